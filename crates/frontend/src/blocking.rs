@@ -104,13 +104,13 @@ struct BlockedCommand {
 }
 
 impl BlockedCommand {
-    /// True if no client will read the reply. A client that has closed its input counts as gone once the
-    /// command has waited.
+    /// True if no client will read the reply. A client that has closed its input counts as gone once it or
+    /// the command has waited.
     fn client_is_gone(&self, clients: &mut Connections) -> bool {
         self.abandoned
-            || clients
-                .of(self.ticket)
-                .is_none_or(|client| client.closing() || (self.waited && client.is_input_closed()))
+            || clients.of(self.ticket).is_none_or(|client| {
+                client.closing() || client.has_given_up() || (self.waited && client.is_input_closed())
+            })
     }
 
     /// True if popped elements exist only in the reply. A move keeps them in a list, and XREADGROUP as

@@ -150,9 +150,13 @@ impl Connections {
 
     /// Records that a client has closed its sending side.
     fn close_input(&mut self, id: ClientId) {
+        /// A client that still reads, such as `nc`, closes its sending side right after its last command.
+        const HALF_CLOSE_WITHIN: base::Duration = base::Duration::from_millis(10);
         let Some(connection) = self.find(id) else { return };
+        let now = self.now;
         if let Some(client) = self.get(connection) {
-            client.input_closed = true;
+            (client.input_closed, client.has_given_up) =
+                (true, now.since(client.arrived) > HALF_CLOSE_WITHIN);
         }
         self.touch(connection);
     }

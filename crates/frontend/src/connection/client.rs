@@ -69,6 +69,8 @@ pub(crate) struct Client {
     pub(super) closing: bool,
     /// The client has closed its sending side. The connection closes once all its commands are answered.
     pub(super) input_closed: bool,
+    /// It had waited for a reply before it did that, so it has probably closed both sides.
+    pub(super) has_given_up: bool,
     /// Parsing waits for the pending commands. Only `order` changes this field and the next four.
     suspended: bool,
     /// The batch that orders all pending commands, if their shards don't.
@@ -191,6 +193,7 @@ impl Client {
             observed: Observed::default(),
             closing: false,
             input_closed: false,
+            has_given_up: false,
             suspended: false,
             batch: None,
             has_more: false,
@@ -292,6 +295,11 @@ impl Client {
     /// True if the client has closed its sending side.
     pub(crate) fn is_input_closed(&self) -> bool {
         self.input_closed
+    }
+
+    /// Whether it has closed its input only after waiting for a reply.
+    pub(crate) fn has_given_up(&self) -> bool {
+        self.has_given_up
     }
 
     /// True if nothing more will be sent, so the connection can close.

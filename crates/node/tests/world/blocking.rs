@@ -560,3 +560,21 @@ fn a_short_pop_gets_the_element_of_a_consumer_that_never_takes_it() {
     world.call(second, "RPUSH l x");
     assert_eq!(world.call(second, "BLPOP l 0.02"), POPPED);
 }
+
+#[test]
+fn a_client_that_gives_up_during_its_first_attempt_takes_nothing() {
+    for (waits_ms, reply, length) in [(0, POPPED, ":0\r\n"), (20, "", ":1\r\n")] {
+        for command in ["PING", "CLIENT PAUSE 300 WRITE"] {
+            let mut world = World::cluster(3);
+            let (other, worker) = (world.connect(1), world.connect(1));
+            world.call(other, "RPUSH l x");
+            world.call(other, command);
+            world.link_delay = Duration::from_millis(20);
+            world.exchange(worker, &request(&["BLPOP", "l", "0"]));
+            world.run_for(Duration::from_millis(waits_ms));
+            world.half_close(worker);
+            world.run_for(Duration::from_secs(1));
+            assert_eq!([world.take(worker), world.call(other, "LLEN l")], [reply, length], "{command}");
+        }
+    }
+}

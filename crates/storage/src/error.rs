@@ -57,6 +57,13 @@ pub enum OpenError {
         /// The other.
         other: String,
     },
+    /// The mirrors disagree about a segment in a way that no repair can decide.
+    Mismatch {
+        /// The segment's file.
+        file: String,
+        /// How they disagree.
+        why: String,
+    },
     /// Not even the beginning of the log is readable in any directory.
     Unreadable {
         /// The directories.
@@ -101,6 +108,11 @@ impl fmt::Display for OpenError {
                 f,
                 "{one} and {other} were each used without the other, so both may hold writes that the other lacks; nothing was \
                  touched; decide which one to keep and start with the other emptied"
+            ),
+            Self::Mismatch { file, why } => write!(
+                f,
+                "{file} {why}; nothing was touched; if that file was put there by mistake, move it away; otherwise start \
+                 with that mirror emptied"
             ),
             Self::Unreadable { disks, why } => write!(
                 f,

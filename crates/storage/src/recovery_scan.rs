@@ -7,7 +7,7 @@ use crate::error::OpenError;
 use crate::format::{self, Format, FormatFile};
 use crate::mirror::{read_all, recreate, segment_name, segment_of_name};
 use crate::op::{Identity, Warning};
-use crate::record::Body;
+use crate::record::{Body, Header};
 use crate::replay::{Replay, Segment};
 use crate::scan::{self, Scan};
 use crate::segments::SPARE;
@@ -128,6 +128,13 @@ impl<D: Disk> Candidate<D> {
             self.failed.insert(segment, error);
             Vec::new()
         })
+    }
+
+    /// The salt in a segment's first header, if that is intact.
+    fn salt(&self, segment: u32) -> Option<u32> {
+        let mut bytes = [0; crate::record::HEADER_BYTES];
+        self.disk.open(&segment_name(segment)).and_then(|file| file.read_at(0, &mut bytes)).ok()?;
+        Header::get(&bytes).filter(|header| header.segment == segment).map(|header| header.salt)
     }
 
     /// Whether it has the segment and no read of it has failed.
@@ -254,6 +261,25 @@ fn highest_number<D>(candidates: &[Candidate<D>]) -> u32 {
         }
     }
     highest
+}
+
+/// Finds a segment that may not belong to this log. Opening would spread its damage to all mirrors.
+pub fn find_mismatch<D: Disk>(members: &mut [Candidate<D>]) -> Option<OpenError> {
+    let numbers: BTreeSet<u32> = members.iter().flat_map(|member| member.segments.iter().copied()).collect();
+    let mismatch = |number, why| Some(OpenError::Mismatch { file: segment_name(number), why });
+    for &number in numbers.iter().filter(|_| members.len() > 1) {
+        let mut salts = members.iter().filter_map(|member| Some((member.disk.name(), member.salt(number)?)));
+        if let Some((one, salt)) = salts.next()
+            && let Some((other, _)) = salts.find(|it| it.1 != salt)
+        {
+            return mismatch(number, format!("is of different logs in {one} and in {other}"));
+        }
+    }
+    let newest = *numbers.last()?;
+    let lacking = members.iter().find(|member| !member.segments.contains(&newest))?.disk.name();
+    let has_head = read_head(members, newest).is_some();
+    let holder = members.iter().find(|member| !has_head && member.can_read(newest))?.disk.name();
+    mismatch(newest, format!("is unreadable in {holder}, and absent from {lacking}"))
 }
 
 /// The I/O error for a segment that no mirror could read, if any. The error may be transient, so the segment

@@ -200,7 +200,9 @@ impl<P: Program> World<P> {
         self.log(|| format!("host {host} can't open its disks: {error}"));
         let state = self.hosts[host].disk_state;
         match error {
-            OpenError::Unreadable { .. } if state.corrupted => self.replace(host),
+            OpenError::Unreadable { .. } | OpenError::Mismatch { .. } if state.corrupted => {
+                self.replace(host)
+            }
             OpenError::Io { .. } | OpenError::Full { .. } if state.failing => {
                 self.schedule_boot(host, self.now + 300 * MILLI);
             }

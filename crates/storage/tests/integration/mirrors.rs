@@ -243,11 +243,11 @@ fn an_unreadable_segment_on_one_mirror_alone_degrades_neither() {
     for (holder, length) in (0..2).flat_map(|holder| lengths.map(|length| (holder, length))) {
         let disks = pair();
         open_all(&disks).0.write(&[create(G1), append(G1, &[entry(1, 1, "on both")])]).unwrap();
-        disks[holder].create("log-00000002").unwrap().write_at(0, &vec![7; length]).unwrap();
+        disks[holder].create("log-00000000").unwrap().write_at(0, &vec![7; length]).unwrap();
         for frees_it in [false, true] {
             let (mut store, recovery) = open_all(&disks);
             assert_eq!(recovery.groups[&G1].entries.len(), 1);
-            assert!(disks[1 - holder].content("log-00000002").is_none());
+            assert!(disks[1 - holder].content("log-00000000").is_none());
             let ops = if frees_it { snapshot(G1, 1, 1, &["all"], true) } else { Vec::new() };
             assert_eq!(store.write(&ops).unwrap().degraded, [""; 0], "{:?}", recovery.warnings);
         }
@@ -257,17 +257,26 @@ fn an_unreadable_segment_on_one_mirror_alone_degrades_neither() {
 }
 
 #[test]
-fn a_stray_file_with_the_last_segment_number_is_named_and_harms_nothing() {
-    for holder in 0..2 {
+fn a_stray_segment_is_named_and_harms_nothing() {
+    let foreign = pair();
+    drop(Store::open(
+        foreign.iter().map(MemoryDisk::handle).collect(),
+        storage::Options { salt: 4711, ..options() },
+    ));
+    for (holder, name) in
+        (0..2).flat_map(|it| ["log-00000001", "log-00000003", "log-7fffffff"].map(|name| (it, name)))
+    {
         let disks = pair();
         open_all(&disks).0.write(&[create(G1), append(G1, &[entry(1, 1, "on both")])]).unwrap();
-        disks[holder].create("log-7fffffff").unwrap();
+        drop(open_all(&disks));
+        let file = disks[holder].open(name).or_else(|_| disks[holder].create(name)).unwrap();
+        file.write_at(0, &foreign[0].content(name).unwrap_or_default()).unwrap();
         for _ in 0..2 {
             let error = Store::open(vec![disks[0].handle(), disks[1].handle()], options()).unwrap_err();
-            assert!(error.to_string().contains("no segment can follow log-7fffffff"), "{error}");
+            assert!(matches!(&error, OpenError::Mismatch { file, .. } if file == name), "{error}");
         }
-        disks[holder].remove("log-7fffffff").unwrap();
-        let (_, recovery) = open_all(&disks);
-        assert_eq!((recovery.warnings, recovery.groups[&G1].entries.len()), (vec![], 1));
+        disks[holder].remove(name).unwrap();
+        let group = &open_all(&disks).1.groups[&G1];
+        assert_eq!((&group.damaged, group.entries.len()), (&None, 1));
     }
 }

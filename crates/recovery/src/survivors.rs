@@ -22,6 +22,11 @@ pub(crate) struct Survivor<D> {
 }
 
 impl<D: Disk> Survivors<D> {
+    /// Whether any of them was started since a recovery has written it.
+    pub fn has_run(&self) -> bool {
+        self.nodes.iter().any(|node| node.reader.identity.as_ref().is_none_or(|it| it.incarnation > 0))
+    }
+
     /// Opens each node's mirrors. Every engine counts as a node. The first is the one to be recovered.
     pub fn open(nodes: Vec<Vec<D>>) -> Result<Self, Error> {
         let mut all = Self { nodes: Vec::new(), empty: Vec::new() };

@@ -38,7 +38,8 @@ pub fn run(arguments: &Recover) -> Result<(), String> {
         }
     }
     let (survivors, plan) = read(dirs, sources).map_err(|why| format!("{why}\nNothing was changed."))?;
-    if sources.survivor.is_empty() && is_recovered(&plan) {
+    // A node that has run since may be an old copy, and needs a new cluster id and higher revisions.
+    if sources.survivor.is_empty() && is_recovered(&plan) && !survivors.has_run() {
         println!("This node was recovered already, and is whole. Nothing was changed.");
         println!("{}", report::next_steps(&[], Some(&plan)));
         return Ok(());

@@ -215,4 +215,7 @@ fn a_recovery_says_that_it_has_stopped_the_backup_until_that_is_started_again() 
     assert_says(&expect(0, &format!("backup start {url} {}", addr(&node))), "kept for 2 years");
     wait_backed_up(&node);
     expect(0, &format!("status --check {}", addr(&node)));
+    drop(node);
+    let later = expect(0, &format!("recover --dir {} --accept-data-loss", dir.at("node")));
+    assert_says(&later, "of the new cluster");
 }

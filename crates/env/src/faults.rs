@@ -116,8 +116,8 @@ impl Fault {
                  jumped ahead, it steps back after 10 s. Otherwise they may be behind: set them"
             ),
             Self::ClockSkewed => format!(
-                "the clock of node {node} differs from the others', so that node leaves leaderships and expiry to them. \
-                 Synchronize the clocks"
+                "the clock of node {node} seems to differ from those of half or more of the nodes, so it leaves \
+                 leaderships and expiry to them. Synchronize all clocks; if they agree, its links are too slow"
             ),
             Self::ClocksDiffer => format!(
                 "the clock of node {node} differs from that of the only other node, so keys may expire early or late. \

@@ -3,6 +3,7 @@
 checks     failures, waiting, and the selection of a script's checks
 ports      free ports on loopback
 processes  child processes and temporary directories
+network    hosts in network namespaces
 resp       the RESP client
 clients    clients that go on while nodes fail
 web        HTTP requests

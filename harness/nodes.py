@@ -1,4 +1,4 @@
-"""Sihai nodes and clusters on loopback. Unless a binary is given, SIHAI names it."""
+"""Sihai nodes and clusters on loopback, or on the hosts of `network`. Unless a binary is given, SIHAI names it."""
 
 import os
 import time
@@ -8,7 +8,8 @@ from pathlib import Path
 
 from . import web
 from .checks import DEADLINE_S, wait_until
-from .ports import HOST, free_port
+from .network import Host
+from .ports import free_port
 from .processes import run, variable
 from .servers import Server
 
@@ -20,7 +21,8 @@ SHARDS = 16
 class Node(Server):
     """`sihai serve`, started but not awaited. `prefix` is a command that executes it, such as `unshare`.
 
-    It asks for `shards`, unless the flags give a number. None leaves that to Sihai.
+    It asks for `shards`, unless the flags give a number. None leaves that to Sihai. Nodes on a `host` share the
+    cluster secret beside their directories.
     """
 
     def __init__(
@@ -33,21 +35,27 @@ class Node(Server):
         ports: Sequence[int] = (),
         prefix: Sequence[str] = (),
         shards: int | None = SHARDS,
+        host: Host | None = None,
     ) -> None:
         if shards and not any(flag.startswith("--shards") for flag in flags):
             flags = [*flags, f"--shards={shards}"]
+        if host:
+            secret = directory.with_name("secret")
+            if not secret.exists():
+                secret.write_text(os.urandom(32).hex())
+            flags = [*flags, f"--bind={host.address}", f"--cluster-secret-file={secret}", "--protected-mode=no"]
         self.ports = ports or [free_port() for _ in range(3)]
         port, self.peer_port, self.http_port = self.ports
         addresses = [f"--port={port}", f"--peer-port={self.peer_port}", f"--http-port={self.http_port}"]
         command = [*prefix, binary or variable("SIHAI"), "serve", f"--dir={directory}", *addresses, *flags]
-        super().__init__(stack, directory, port, command)
+        super().__init__(stack, directory, port, command, host)
 
     @property
     def join_flag(self) -> str:
-        return f"--join={HOST}:{self.peer_port}"
+        return f"--join={self.address}:{self.peer_port}"
 
     def is_ready(self) -> bool:
-        return web.is_ok(self.http_port, "/readyz")
+        return web.is_ok(self.http_port, "/readyz", self.address)
 
 
 def start_cluster(
@@ -105,7 +113,7 @@ def wait_until_settled(nodes: Sequence[Node]) -> None:
 
 def sum_of_terms(node: Node) -> int:
     """It rises with every election."""
-    lines = web.fetch(node.http_port, "/metrics").splitlines()
+    lines = web.fetch(node.http_port, "/metrics", host=node.address).splitlines()
     found = [int(line.split()[-1]) for line in lines if line.startswith(b"sihai_group_term{")]
     assert found
     return sum(found)

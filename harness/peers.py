@@ -1,4 +1,4 @@
-"""Redis, Valkey and etcd on loopback."""
+"""Redis, Valkey and etcd on loopback. The first two also run on the hosts of `network`."""
 
 from contextlib import ExitStack
 from functools import partial
@@ -6,6 +6,7 @@ from pathlib import Path
 
 from . import web
 from .checks import DEADLINE_S, wait_until
+from .network import Host
 from .ports import HOST, free_port
 from .processes import Process, variable
 from .servers import Server
@@ -22,15 +23,16 @@ def module_flags() -> list[str]:
     return [word for path in variable("REDIS8_MODULES").split() for word in ("--loadmodule", path)]
 
 
-def start_peer(stack: ExitStack, directory: Path, server: str | Path, *flags: str) -> Server:
+def start_peer(stack: ExitStack, directory: Path, server: str | Path, *flags: str, host: Host | None = None) -> Server:
     """A Redis or Valkey that has loaded its data, and saves no snapshots by itself."""
     port = free_port()
-    command = [server, "--bind", HOST, "--port", str(port), "--dir", directory, "--save", "", *flags]
-    return Server(stack, directory, port, command).ready()
+    bind = ["--bind", host.address, "--protected-mode", "no"] if host else ["--bind", HOST]
+    command = [server, *bind, "--port", str(port), "--dir", directory, "--save", "", *flags]
+    return Server(stack, directory, port, command, host).ready()
 
 
 def replicate(replica: Server, primary: Server) -> None:
-    replica.call("REPLICAOF", HOST, primary.port)
+    replica.call("REPLICAOF", primary.address, primary.port)
     wait_until(f"the link of {replica.directory.name} is up", lambda: is_link_up(replica), DEADLINE_S)
 
 

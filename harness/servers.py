@@ -7,6 +7,8 @@ from pathlib import Path
 from typing import Any, Self
 
 from .checks import DEADLINE_S
+from .network import Host
+from .ports import HOST
 from .processes import Process
 from .resp import Client, ReplyError, Word
 
@@ -16,8 +18,12 @@ class Server:
 
     password: str | None = None
 
-    def __init__(self, stack: ExitStack, directory: Path, port: int, command: Sequence[str | Path]) -> None:
-        self.directory, self.port, self._command = directory, port, command
+    def __init__(
+        self, stack: ExitStack, directory: Path, port: int, command: Sequence[str | Path], host: Host | None = None
+    ) -> None:
+        self.directory, self.port = directory, port
+        self.address = host.address if host else HOST
+        self._command = [*host.prefix, *command] if host else command
         self._client: Client | None = None
         directory.mkdir(parents=True, exist_ok=True)
         self.start()
@@ -46,7 +52,7 @@ class Server:
         return self
 
     def connect(self, *, text: bool = False, timeout_s: float = DEADLINE_S) -> Client:
-        client = Client(self.port, text=text, timeout_s=timeout_s)
+        client = Client(self.port, text=text, timeout_s=timeout_s, host=self.address)
         if self.password:
             client("AUTH", self.password)
         return client

@@ -1,4 +1,4 @@
-"""HTTP requests on loopback, past any proxy that the environment names."""
+"""HTTP requests, past any proxy that the environment names."""
 
 import contextlib
 import http.client
@@ -7,9 +7,9 @@ from .checks import DEADLINE_S, Failure
 from .ports import HOST
 
 
-def fetch(port: int, path: str, post: str | None = None, timeout_s: float = DEADLINE_S) -> bytes:
+def fetch(port: int, path: str, post: str | None = None, timeout_s: float = DEADLINE_S, host: str = HOST) -> bytes:
     """The body of a response that must have the status 200."""
-    with contextlib.closing(http.client.HTTPConnection(HOST, port, timeout=timeout_s)) as connection:
+    with contextlib.closing(http.client.HTTPConnection(host, port, timeout=timeout_s)) as connection:
         connection.request("GET" if post is None else "POST", path, post)
         response = connection.getresponse()
         body = response.read()
@@ -18,9 +18,9 @@ def fetch(port: int, path: str, post: str | None = None, timeout_s: float = DEAD
     return body
 
 
-def is_ok(port: int, path: str) -> bool:
+def is_ok(port: int, path: str, host: str = HOST) -> bool:
     try:
-        fetch(port, path, timeout_s=5)
+        fetch(port, path, timeout_s=5, host=host)
     except (Failure, OSError, http.client.HTTPException):
         return False
     return True

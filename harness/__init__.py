@@ -4,6 +4,8 @@ checks     failures, waiting, and the selection of a script's checks
 ports      free ports on loopback
 processes  child processes and temporary directories
 network    hosts in network namespaces
+links      delay, bandwidth and loss between those hosts
+carrier    the process that carries the links' packets
 resp       the RESP client
 clients    clients that go on while nodes fail
 web        HTTP requests

@@ -1,7 +1,5 @@
 """Empty BullMQ jobs that are added and completed, with bench/bullmq/jobs.js."""
 
-import json
-import shutil
 from argparse import Namespace
 from collections.abc import Sequence
 from contextlib import ExitStack
@@ -11,22 +9,19 @@ from pathlib import Path
 from harness.checks import DEADLINE_S
 from harness.processes import run
 
+from . import npm
 from .comparison import Comparison
 from .load import Measure
 from .servers import Peer, call
 from .tables import say
-
-SOURCE = Path(__file__).resolve().parents[1] / "bullmq"
 
 
 class BullMq:
     """An installation of the program in `folder`."""
 
     def __init__(self, folder: Path) -> None:
-        self._folder = shutil.copytree(SOURCE, folder, ignore=shutil.ignore_patterns("node_modules"))
-        flags = ["--omit=dev", "--ignore-scripts", "--no-audit", "--no-fund"]
-        run("npm", "install", "--prefix", folder, *flags, timeout_s=600)
-        self.version: str = json.loads((folder / "node_modules/bullmq/package.json").read_text())["version"]
+        self._folder = folder
+        self.version = npm.install("bullmq", folder, "bullmq")
 
     def rate(self, seconds: float, ports: Sequence[int]) -> float:
         """Empties the server first."""

@@ -54,7 +54,7 @@ pub struct RecoveryScan<D> {
     pub others: Vec<Candidate<D>>,
     /// The names of the directories that can't be used at all.
     pub unusable: Vec<String>,
-    /// The log lists active mirrors that aren't present.
+    /// The log lists active mirrors that aren't present or readable.
     pub missing: bool,
     /// Messages for the operator.
     pub warnings: Vec<Warning>,
@@ -249,6 +249,8 @@ pub fn scan_directories<D: Disk>(disks: Vec<D>) -> Result<RecoveryScan<D>, OpenE
         }
         (absent, _) => !absent.is_empty(),
     };
+    // A mirror whose newest segment can't be read may have gone on alone.
+    let missing = missing || members.iter().any(|member| member.faulty);
     Ok(RecoveryScan { members, others, unusable, missing, warnings, mirror_max })
 }
 

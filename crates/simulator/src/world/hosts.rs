@@ -203,6 +203,13 @@ impl<P: Program> World<P> {
             OpenError::Unreadable { .. } | OpenError::Mismatch { .. } if state.corrupted => {
                 self.replace(host)
             }
+            // A torn batch has dropped one mirror, and the other failed at the next start. The operator does
+            // what the error says.
+            OpenError::Diverged { other, .. } if state.failing => {
+                let older = self.hosts[host].disks.iter().filter(|disk| storage::Disk::name(*disk) == *other);
+                older.for_each(|disk| disk.inner.wipe());
+                self.schedule_boot(host, self.now + 300 * MILLI);
+            }
             OpenError::Io { .. } | OpenError::Full { .. } if state.failing => {
                 self.schedule_boot(host, self.now + 300 * MILLI);
             }

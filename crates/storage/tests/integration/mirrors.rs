@@ -280,3 +280,22 @@ fn a_stray_segment_is_named_and_harms_nothing() {
         assert_eq!((&group.damaged, group.entries.len()), (&None, 1));
     }
 }
+
+/// One mirror has gone on alone, and fails during the next start.
+#[test]
+fn a_stale_mirror_is_not_trusted_beside_one_that_cannot_be_read() {
+    for nth in 1..40 {
+        let disks = pair();
+        let (mut store, _) = open_all(&disks);
+        store.write(&[create(G1), append(G1, &[entry(1, 1, "on both")])]).unwrap();
+        disks[0].fail_nth(1, true);
+        store.write(&[append(G1, &[entry(1, 2, "on one")])]).unwrap();
+        drop(store);
+        disks[0].end_faults();
+        disks[1].fail_nth(nth, true);
+        if let Ok((_, recovery)) = Store::open(disks.iter().map(MemoryDisk::handle).collect(), options()) {
+            let group = &recovery.groups[&G1];
+            assert!(group.entries.len() == 2 || group.uncertain_tail.is_some(), "operation {nth}");
+        }
+    }
+}

@@ -209,7 +209,12 @@ impl Coordinator {
             }
             Halt::Missing(needs) if coroutines(self) < COROUTINES_MAX => (Thread::Coroutine, needs),
             Halt::Missing(needs) => (txn.thread, needs),
-            Halt::TooLong => (Thread::Worker, txn.unloaded_keys(io.env)),
+            Halt::TooLong => {
+                let lacks = |database, key: &[u8]| {
+                    txn.attempt.workspace.as_ref().is_some_and(|it| !it.has_key(database, key))
+                };
+                (Thread::Worker, txn.declared_keys(io.env.config().round_trip_bytes, lacks))
+            }
             Halt::Failed(error) if self.scripts.is_killed(id) => {
                 return self.fail_occ(io, raft, id, RequestError::from_resp(error));
             }

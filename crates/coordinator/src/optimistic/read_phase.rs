@@ -64,12 +64,16 @@ struct KeysQuery {
 }
 
 impl OccTxn {
-    /// The keys that its steps name, and its workspace lacks. A worker would take a run to miss them.
-    pub(super) fn unloaded_keys(&self, env: &Env) -> Needs {
+    /// Those of the keys that its steps name which are wanted.
+    pub(super) fn declared_keys(
+        &self,
+        small_bytes_max: u32,
+        is_wanted: impl Fn(DatabaseId, &[u8]) -> bool,
+    ) -> Needs {
         let mut needs = Needs::default();
         for step in self.steps.iter().filter(|step| !step.keys().is_empty()) {
-            for named in named_keys(&step.request.invocation(), env.config().round_trip_bytes) {
-                if self.attempt.workspace.as_ref().is_some_and(|it| !it.has_key(named.database, named.key)) {
+            for named in named_keys(&step.request.invocation(), small_bytes_max) {
+                if is_wanted(named.database, named.key) {
                     needs.add_key((named.database, Bytes::copy_from_slice(named.key)), named.level);
                 }
             }
@@ -102,16 +106,9 @@ impl Coordinator {
         // A watched key is fetched in any case, and must come with what the commands need of it.
         let asks_leaders = !needs.is_empty();
         if asks_leaders || !raft.view().shards.iter().all(|group| raft.can_peek(io.env, *group)) {
-            for invocation in
-                txn.steps.iter().filter(|step| !step.keys().is_empty()).map(|step| step.request.invocation())
-            {
-                for named in named_keys(&invocation, small_bytes_max) {
-                    if asks_leaders || !raft.can_peek(io.env, raft.view().group_of(named.database, named.key))
-                    {
-                        needs.add_key((named.database, Bytes::copy_from_slice(named.key)), named.level);
-                    }
-                }
-            }
+            needs.merge(txn.declared_keys(small_bytes_max, |database, key| {
+                asks_leaders || !raft.can_peek(io.env, raft.view().group_of(database, key))
+            }));
         }
         self.query_leaders(io, raft, id, needs, Supplies::default());
     }

@@ -58,6 +58,10 @@ impl Coordinator {
             workspace.accessed_keys().for_each(|(key, level)| txn.read_plan.add_key(key, level));
             txn.whole_databases.extend(workspace.listed_databases());
         }
+        // The attempt may have ended before it reached them.
+        if txn.is_request_on_worker() {
+            txn.read_plan.merge(txn.declared_keys(io.env.config().round_trip_bytes, |_, _| true));
+        }
         let is_over = match txn.kind {
             TxnKind::Batch(_) => txn.retries > BATCH_RETRIES_MAX,
             TxnKind::Alone(owner) => owner.is_gone(io),

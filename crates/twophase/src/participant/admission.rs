@@ -171,6 +171,17 @@ impl Participant {
         self.propose(Proposal::Prepare { id, from }, Operation::Prepare(prepare), out);
     }
 
+    /// The youngest long freeze on any of these keys. It shares them with no other transaction, whose lock
+    /// could make its successor lose them.
+    fn long_holder<U>(&self, table: &TxnTable<U>, locks: &Locks) -> Option<TxId> {
+        let shared = locks.iter().filter(|lock| lock.mode == Mode::Shared);
+        let has_long = self.prepared.values().any(|txn| txn.is_long);
+        let holders = shared.take_while(|_| has_long).flat_map(|lock| {
+            table.locks().conflicting_owners(lock.database, lock.key.as_deref(), Mode::Exclusive)
+        });
+        holders.filter(|id| self.is_long(*id) && !self.resolving.contains_key(id)).max()
+    }
+
     fn admission<U>(&self, table: &TxnTable<U>, prepare: &Prepare, arrival: u64) -> Admission {
         let (id, locks) = (prepare.id, &prepare.locks);
         // Locks whose outcome is already proposed count as free.
@@ -179,7 +190,7 @@ impl Participant {
             .last_conflicting(locks, |owner| owner != id && !self.resolving.contains_key(&owner));
         let reserved = self.reserved.last_conflicting(locks, |owner| owner != id);
         let reserved = reserved.filter(|_| !base::bug!(self.config.bugs.locks_unchecked));
-        let holder = prepared.max(reserved);
+        let holder = prepared.max(reserved).max(self.long_holder(table, locks));
         if base::bug!(self.config.bugs.older_waits_too) && holder.is_some() {
             return Admission::Wait;
         }

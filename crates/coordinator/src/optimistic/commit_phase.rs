@@ -80,6 +80,19 @@ impl Coordinator {
         }
         txn.round += 1;
         txn.stage = Stage::Committing(results, remainder);
+        self.submit_occ_parts(io, raft, id, (condition, has_writes), &parts);
+    }
+
+    /// Commits a transaction's parts by the cheapest protocol that is right for them.
+    fn submit_occ_parts(
+        &mut self,
+        io: &mut Io,
+        raft: &mut MultiRaft,
+        id: u64,
+        (condition, has_writes): (CommitCondition, bool),
+        parts: &BTreeMap<GroupId, SubTransaction>,
+    ) {
+        let Some(txn) = self.occ.txns.get(&id) else { return };
         let (since, owner) = (txn.since, CommitOwner::Occ(id, txn.round));
         let epoch = txn.epoch();
         let mut parts =

@@ -144,6 +144,9 @@ mod tests {
             Vec::new(),
         );
         step.encode(false, &mut Encoder::new(&mut steps));
+        let mut continued = Vec::new();
+        Step { continues: true, ..step }.encode(false, &mut Encoder::new(&mut continued));
+        assert_eq!(continued, [&steps[..steps.len() - 2], &[5, 2, 1]].concat());
         let id = RequestId { session, sequence: 7, watermark: 6 };
         let request =
             RunRequest { group, id, catalog_index: Index(9), user: Some("u".into()), steps: steps.into() };

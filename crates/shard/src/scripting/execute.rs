@@ -87,14 +87,12 @@ impl ScriptRunner {
                 StepKind::Rejected(reply) => {
                     Ok(StepResult { reply: reply.to_vec(), ..StepResult::default() })
                 }
-                StepKind::Command => {
-                    run_step(&mut workspace, request, None, place, &mut missing).and_then(|result| {
-                        // A receipt logs the replies, and no version tells that a field has expired.
-                        let is_unfit = reply_bytes + result.reply.len() > BATCH_REPLIES_BYTES_MAX
-                            || workspace.writes_expiring_hash(request);
-                        if context.is_batch && is_unfit { Err(Halt::TooLong) } else { Ok(result) }
-                    })
-                }
+                StepKind::Command => match run_step(&mut workspace, request, None, place, &mut missing) {
+                    Ok(it) if context.is_batch && !fits_batch(&workspace, request, reply_bytes, &it) => {
+                        Err(Halt::TooLong)
+                    }
+                    result => result,
+                },
                 StepKind::Attempt { has_waited } => {
                     run_step(&mut workspace, request, Some(*has_waited), place, &mut missing)
                 }
@@ -135,15 +133,7 @@ impl ScriptRunner {
                     }
                 }
                 Err(halt) => {
-                    // Whatever else happens after a guess may be due to it.
-                    let is_real = !workspace.is_spoiled()
-                        || halt == Halt::Conflict
-                        || halt == failed(StopReason::Killed);
-                    execution.halt = Some(if is_real || missing.is_empty() {
-                        halt
-                    } else {
-                        Halt::Missing(Needs::default())
-                    });
+                    execution.halt = Some(cause_of(halt, &workspace, &missing));
                     break;
                 }
             }
@@ -268,6 +258,23 @@ impl Place {
             }
         }
     }
+}
+
+/// Why an execution has ended with `halt`. Nearly anything that happens after a guess may be due to it.
+fn cause_of(halt: Halt, workspace: &Workspace, missing: &Needs) -> Halt {
+    let is_real = !workspace.is_spoiled() || halt == Halt::Conflict || halt == failed(StopReason::Killed);
+    if is_real || missing.is_empty() { halt } else { Halt::Missing(Needs::default()) }
+}
+
+/// Whether an ordinary command can stay in a batch that has `reply_bytes` so far. A receipt logs the replies,
+/// and no version tells that a field has expired.
+fn fits_batch(
+    workspace: &Workspace,
+    command: &OwnedInvocation,
+    reply_bytes: usize,
+    result: &StepResult,
+) -> bool {
+    reply_bytes + result.reply.len() <= BATCH_REPLIES_BYTES_MAX && !workspace.writes_expiring_hash(command)
 }
 
 fn failed(why: StopReason) -> Halt {

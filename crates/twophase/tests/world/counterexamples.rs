@@ -472,3 +472,17 @@ fn wall_clock_regression_does_not_block_transactions() {
     // Values are appended once: each shard has its own.
     holds_with(goes_back, fast_gc);
 }
+
+/// The participants commit a transaction, whose coordinator receives no vote in time.
+fn lost_votes(world: &mut World) {
+    world.hold(votes_to(1));
+    world.begin(1, BTreeMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1))]));
+    world.run(ms(6_000));
+    world.release();
+}
+
+#[test]
+fn a_coordinator_cannot_abort_by_itself() {
+    holds(lost_votes);
+    assert!(violation(lost_votes, |_| {}, Bugs { gateway_aborts_alone: true, ..Bugs::default() }).is_some());
+}

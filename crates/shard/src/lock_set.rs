@@ -183,9 +183,9 @@ pub fn update_lock(shared: &Lock, mode: Mode) -> Lock {
     Lock { database: DatabaseId(shared.database.0 | UPDATE_LOCK_BIT), key: shared.key.clone(), mode }
 }
 
-/// Whether the holder of a lock may have changed what it covers.
-pub fn is_write_lock(lock: &Lock) -> bool {
-    lock.mode == Mode::Exclusive && lock.database.0 & UPDATE_LOCK_BIT == 0
+/// Whether `update_lock` has made a lock.
+pub fn is_update_lock(lock: &Lock) -> bool {
+    lock.database.0 & UPDATE_LOCK_BIT != 0
 }
 
 /// Builds a part that only takes locks. `last_slot` and `epoch` are as in a `Transaction`.

@@ -108,7 +108,10 @@ impl Participant {
                 _ => {}
             },
             Input::Applied { token, status } => self.handle_applied(now, table, token, status, out),
-            Input::WriteBlocked(locks) => self.reads.add_blocked_write(locks),
+            Input::WriteBlocked(locks) => {
+                self.add_blocked_write(table, &locks);
+                self.reads.add_blocked_write(locks);
+            }
             Input::NotProposed { token } => self.handle_not_proposed(token),
             Input::BarrierPassed { token, lease_until } => {
                 self.handle_barrier_passed(now, token, lease_until, out)

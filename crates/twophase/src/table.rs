@@ -182,6 +182,12 @@ impl<U> TxnTable<U> {
         matches!(record.state, State::Prepared { .. }).then_some(&record.participants)
     }
 
+    /// The locks and the result of a transaction, if it is prepared.
+    pub fn prepared_part(&self, id: TxId) -> Option<(&Locks, &Bytes)> {
+        let State::Prepared { locks, result, .. } = &self.records.get(&id)?.state else { return None };
+        Some((locks, result))
+    }
+
     /// All prepared transactions, oldest first.
     pub fn all_prepared(&self) -> impl Iterator<Item = TxId> {
         let prepared =

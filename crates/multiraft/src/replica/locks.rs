@@ -191,7 +191,7 @@ impl Replica {
         first.iter().for_each(|op| self.report_stalled(env, op));
     }
 
-    /// Reports a blocked write, so that no new cross-shard read is admitted ahead of it.
+    /// Reports a blocked write, so that no new cross-shard read or transaction is admitted ahead of it.
     pub(crate) fn report_stalled(&mut self, env: &Env, op: &[u8]) {
         let Ok(op) = decode_op(&mut &op[..]) else { return };
         let mut locks = Vec::new();

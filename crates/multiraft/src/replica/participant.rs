@@ -7,6 +7,7 @@ use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Context;
 use base::codec::Encode;
 use base::{Duration, GroupId, Outbox, SessionId, Time};
+use catalog::Feature;
 use env::events::NodeEvent;
 use env::request::{Outcome, Waiter};
 use env::stats::TransactionStats;
@@ -22,7 +23,7 @@ use std::collections::VecDeque;
 use twophase::participant::{Effect, Input};
 use twophase::{
     Operation, Participant, ParticipantConfig, PendingTxn, ReadId, Rejection, Reply, ReplyBody, RequestBody,
-    Requester, TxnStatus,
+    Requester, TxId, TxnStatus,
 };
 
 /// How long no read window may open while a leadership transfer is waiting.
@@ -162,9 +163,8 @@ impl Replica {
         let span = if cx.env.tracer().is_on() { SpanId::of_request(&request.body) } else { None };
         let key = span.map(|span_id| TraceKey::Span(self.group, span_id));
         let events_before = key.map(|key| cx.env.tracer().event_count(key));
-        // The result of a freeze is one byte. Its locks must pass straight to its successor.
-        let ends_commands = matches!(request.body, RequestBody::Resolve { id, .. }
-            if matches!(self.machine.txns().status(id), TxnStatus::Prepared(result) if result.len() > 1));
+        let ends_commands =
+            matches!(request.body, RequestBody::Resolve { id, .. } if self.frees_locks(cx.env, id));
         self.step_participant(cx, Input::Request(request));
         if ends_commands {
             // Single-shard commands go before the next Prepare, or a stream of pipelines would starve them.
@@ -176,6 +176,15 @@ impl Replica {
         {
             cx.env.trace(key, self.group, Kind::Waits, 0);
         }
+    }
+
+    /// Whether a transaction is prepared, and isn't a freeze, whose locks must pass to its successor.
+    fn frees_locks(&self, env: &Env, id: TxId) -> bool {
+        self.machine.txns().prepared_part(id).is_some_and(|(locks, result)| {
+            // The result of a freeze is one byte, but so is that of a write set.
+            result.len() > 1
+                || env.supports(Feature::RenewedLocks) && !locks.iter().any(lock_set::is_update_lock)
+        })
     }
 
     fn admit_part(&mut self, cx: &mut Context, operations: &[u8]) -> Result<(), RequestError> {

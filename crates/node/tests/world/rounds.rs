@@ -223,3 +223,15 @@ fn pipelines_on_a_contended_key_are_no_slower_than_their_commands() {
     let context = format!("{first:.2}, {later:.2} and {long:.2} against {one_by_one:.2}");
     assert!(first < 1.25 * one_by_one && later < 1.05 * one_by_one && long < 4.0 * one_by_one, "{context}");
 }
+
+#[test]
+fn pipelines_that_read_a_key_do_not_starve_its_writer() {
+    let with_scripts = format!("{SCRIPT}; EXISTS n; ").repeat(6) + "PING";
+    for text in ["INCR own#; EXISTS n", "SET own# 1; EXISTS n a b c", &with_scripts] {
+        let (mut world, _) = distant(4);
+        let clients =
+            Vec::from_iter((0..21).map(|nth| (1 + nth % 3, if nth < 18 { text } else { "INCR n" })));
+        let all = latencies(&mut world, &clients);
+        assert!(all[18..].iter().all(|writer| *writer < 8.0), "{text}: {all:.1?}");
+    }
+}

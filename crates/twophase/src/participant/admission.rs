@@ -20,12 +20,17 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use base::{DatabaseId, Outbox, Time};
 
+/// The most locks of blocked writes that are remembered: every Prepare is compared with them.
+const BLOCKED_WRITES_MAX: usize = 64;
+
 /// Prepares that wait for locks.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     waiting: BTreeMap<TxId, Waiting>,
     wanted: LockTable<TxId>,
     timeouts: BTreeSet<(Time, TxId)>,
+    /// The locks that single-shard writes wait for, each by itself.
+    blocked_writes: Vec<Locks>,
 }
 
 #[derive(Debug)]
@@ -135,6 +140,9 @@ impl Participant {
 
     /// Re-evaluates the queue after locks were released, oldest first.
     pub(super) fn serve_queue<U>(&mut self, table: &TxnTable<U>, out: &mut Outbox<Effect>) {
+        let mut blocked = core::mem::take(&mut self.queue.blocked_writes);
+        blocked.retain(|write| self.youngest_holder(table, write).is_some());
+        self.queue.blocked_writes = blocked;
         let waiting: Vec<TxId> = self.queue.waiting.keys().copied().collect();
         for id in waiting {
             let Some(waiting) = self.queue.waiting.get(&id) else { continue };
@@ -182,15 +190,39 @@ impl Participant {
         holders.filter(|id| self.is_long(*id) && !self.resolving.contains_key(id)).max()
     }
 
+    /// Registers the locks of a single-shard write that transactions block.
+    pub(super) fn add_blocked_write<U>(&mut self, table: &TxnTable<U>, locks: &Locks) {
+        let written = locks.iter().filter(|lock| lock.mode == Mode::Exclusive && lock.key.is_some());
+        for lock in written.map(|lock| Locks::new([lock.clone()])) {
+            let known = &self.queue.blocked_writes;
+            if known.len() < BLOCKED_WRITES_MAX
+                && !known.contains(&lock)
+                && self.youngest_holder(table, &lock).is_some()
+            {
+                self.queue.blocked_writes.push(lock);
+            }
+        }
+    }
+
+    /// The youngest transaction that a write to one of these keys waits for. No other shares its lock, or
+    /// overlapping transactions would starve the write.
+    fn write_blocker<U>(&self, table: &TxnTable<U>, locks: &Locks) -> Option<TxId> {
+        let blocked = self.queue.blocked_writes.iter().filter(|write| write.conflict_with(locks));
+        blocked.filter_map(|write| self.youngest_holder(table, write)).max()
+    }
+
+    /// Locks whose outcome is already proposed count as free.
+    fn youngest_holder<U>(&self, table: &TxnTable<U>, locks: &Locks) -> Option<TxId> {
+        let prepared = table.locks().last_conflicting(locks, |owner| !self.resolving.contains_key(&owner));
+        prepared.max(self.reserved.last_conflicting(locks, |_| !base::bug!(self.config.bugs.locks_unchecked)))
+    }
+
     fn admission<U>(&self, table: &TxnTable<U>, prepare: &Prepare, arrival: u64) -> Admission {
         let (id, locks) = (prepare.id, &prepare.locks);
-        // Locks whose outcome is already proposed count as free.
-        let prepared = table
-            .locks()
-            .last_conflicting(locks, |owner| owner != id && !self.resolving.contains_key(&owner));
-        let reserved = self.reserved.last_conflicting(locks, |owner| owner != id);
-        let reserved = reserved.filter(|_| !base::bug!(self.config.bugs.locks_unchecked));
-        let holder = prepared.max(reserved).max(self.long_holder(table, locks));
+        let holder = self
+            .youngest_holder(table, locks)
+            .max(self.long_holder(table, locks))
+            .max(self.write_blocker(table, locks));
         if base::bug!(self.config.bugs.older_waits_too) && holder.is_some() {
             return Admission::Wait;
         }

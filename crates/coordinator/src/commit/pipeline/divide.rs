@@ -3,7 +3,8 @@
 
 use super::{Pipeline, Request};
 use crate::commit::contention::CONTENDED_ROUNDS;
-use command::Flags;
+use base::GroupId;
+use command::{Flags, Spec};
 use shard::errors::RequestError;
 
 impl Pipeline {
@@ -37,19 +38,30 @@ impl Pipeline {
         })
     }
 
-    /// Divides it so that its `contended` parts are in pieces on one shard each. It stays whole if a request
+    /// Divides it so that its `contended` parts are in pieces that log no lock. It stays whole if a request
     /// rules that out, or the pieces would be too many.
     pub(in crate::commit) fn divide_at(self, contended: &[bool]) -> Vec<Self> {
+        #[derive(Clone, Copy, PartialEq)]
+        enum Piece {
+            OneShard(GroupId),
+            Reads,
+            Uncontended,
+        }
         let parts = Vec::from_iter(self.commands.parts().map(|(group, _)| group).zip(contended));
-        let (mut rest, mut pieces, mut piece, mut last_shard) = (&parts[..], Vec::new(), 0, None);
+        let (mut rest, mut pieces, mut piece, mut last) = (&parts[..], Vec::new(), 0, None);
         for request in &self.requests {
             let own = rest.split_off(..request.parts).unwrap_or_default();
-            let is_on = |shard| own.iter().all(|(group, _)| *group == shard);
-            let shard = own.iter().find(|(_, is_contended)| **is_contended).map(|(group, _)| *group);
-            if !own.is_empty() && !last_shard.flatten().is_some_and(is_on) {
-                piece += usize::from(last_shard.replace(shard).is_some_and(|last| last != shard));
-            }
-            if !shard.is_none_or(is_on) || piece + 1 == CONTENDED_ROUNDS {
+            let hot = own.iter().find(|(_, is_contended)| **is_contended).map(|(group, _)| *group);
+            let fits = |kind: &Piece| match kind {
+                Piece::OneShard(shard) => own.iter().all(|(group, _)| group == shard),
+                Piece::Reads => !request.specs().any(Spec::is_write),
+                Piece::Uncontended => hot.is_none(),
+            };
+            let kinds = [last, Some(Piece::Uncontended), hot.map(Piece::OneShard), Some(Piece::Reads)];
+            let kind = kinds.into_iter().flatten().find(fits);
+            piece += usize::from(last.is_some() && last != kind);
+            last = kind;
+            if kind.is_none() || piece + 1 == CONTENDED_ROUNDS {
                 return vec![self];
             }
             pieces.push(piece);

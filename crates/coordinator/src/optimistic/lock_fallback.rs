@@ -10,6 +10,7 @@ use crate::commit::CommitOwner;
 use crate::coordinator::Coordinator;
 use base::{Duration, GroupId};
 use catalog::Feature;
+use env::api::PipelineOrder;
 use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::lock_set;
@@ -31,6 +32,18 @@ const RENEWAL_MARGIN: Duration = Duration::from_secs(1);
 const LOCK_TIMEOUT: Duration = Duration::from_millis(600);
 
 impl OccTxn {
+    /// The renewal of its locks, unless it has none, or may have become endless.
+    fn renewal(&self, env: &Env) -> Option<Input> {
+        let ticket = self.lock_id.filter(|_| !matches!(self.kind, TxnKind::Page { .. }))?;
+        let is_in_time = |since| env.now().since(since) < self.longest_attempt * 2 + RENEWAL_MARGIN;
+        let computes_long = self.worker_time > LONG_AFTER * self.retries;
+        // With `pipeline-order shard`, a pipelined write can't be repeated, and fails at a lock that lasts.
+        let may_last = computes_long || env.config().pipeline_order != PipelineOrder::Shard;
+        // A session that waited for the locks of a large commit would hold up that commit's own pieces.
+        let is_long = computes_long || self.attempt.is_large;
+        (may_last && self.attempt.since.is_none_or(is_in_time)).then_some(Input::Renew { ticket, is_long })
+    }
+
     /// Decides what the next attempt locks.
     fn record_conflict(&mut self) {
         (self.conflicts, self.has_lacked_shard) = (self.conflicts + 1, false);
@@ -59,21 +72,13 @@ impl Coordinator {
         self.retry_occ(io, raft, id);
     }
 
-    /// Renews the locks of requests. Those of one that has become endless lapse.
+    /// Renews the locks of requests.
     pub(super) fn renew_occ_locks(&mut self, env: &Env) {
         if !env.supports(Feature::RenewedLocks) || base::bug!(env.config().bugs.locks_are_not_renewed) {
             return;
         }
-        let renewal = |(id, txn): (&u64, &OccTxn)| {
-            let is_in_time = |since| env.now().since(since) < txn.longest_attempt * 2 + RENEWAL_MARGIN;
-            let renews =
-                txn.attempt.since.is_none_or(is_in_time) && !matches!(txn.kind, TxnKind::Page { .. });
-            let is_long = txn.worker_time > LONG_AFTER * txn.retries;
-            txn.lock_id
-                .filter(|_| renews && !self.scripts.is_killed(*id))
-                .map(|ticket| Input::Renew { ticket, is_long })
-        };
-        for input in Vec::from_iter(self.occ.txns.iter().filter_map(renewal)) {
+        let alive = self.occ.txns.iter().filter(|(id, _)| !self.scripts.is_killed(**id));
+        for input in Vec::from_iter(alive.filter_map(|(_, txn)| txn.renewal(env))) {
             self.step_coordinator(env, input);
         }
     }

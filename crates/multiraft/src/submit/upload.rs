@@ -35,7 +35,7 @@ const LOCAL_PIECES_MAX: usize = 8;
 /// The pieces in flight to all groups, which may end up in one disk write. Each group may always have one.
 const PIECES_MAX: usize = 16;
 
-/// An upload under locks has priority for this long. By then the shards' recovery has released them.
+/// An upload under locks has priority for this long. One that takes longer shares the link.
 const PRIORITY_TIME: Duration = Duration::from_millis(300);
 
 /// The rate at which a slow machine executes an upload. The timeout of its last step is extended by that.

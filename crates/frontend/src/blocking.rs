@@ -266,6 +266,13 @@ impl Frontend<'_> {
         true
     }
 
+    /// Whether this node knows of a client that is blocked on a key: its own, or any if it leads the shard.
+    pub(crate) fn is_awaited(&self, database: DatabaseId, key: &[u8]) -> bool {
+        let replica = self.raft.replica(self.raft.view().group_of(database, key));
+        self.state.blocked.waiting.has_key(database, key)
+            || replica.is_some_and(|it| it.has_waiters_on(database, key))
+    }
+
     fn is_likely_to_queue(&self, invocation: &Invocation<'_>) -> bool {
         let is_awaited = |key: &[u8]| self.state.blocked.waiting.has_key(invocation.database, key);
         invocation.spec.is_write()

@@ -7,6 +7,7 @@ use crate::split::{Merge, Split};
 use base::{GroupId, Time};
 use bytes::Bytes;
 use catalog::acl::permissions::Access;
+use command::spec::Group;
 use command::{Flags, Spec, id};
 use env::request::ReplyTicket;
 use env::wire::broadcast::BroadcastRequest;
@@ -51,6 +52,7 @@ pub struct Pipeline {
     command_count: usize,
     /// The number of commands that may return data.
     returning: usize,
+    has_push: bool,
     /// The total size of the messages to publish.
     message_bytes: usize,
     /// The ACL that restricts its scripts, unless the user is unrestricted.
@@ -129,6 +131,16 @@ impl Pipeline {
     /// Whether every request is an ordinary command with its keys on one shard.
     pub fn is_plain(&self) -> bool {
         self.requests.iter().all(|it| matches!(it.kind, Kind::Whole(_)) && !it.is_optimistic)
+    }
+
+    /// Whether a command may add something that clients can block for.
+    pub fn has_push(&self) -> bool {
+        self.has_push
+    }
+
+    /// Whether such a command names this key.
+    pub fn pushes_to(&self, key: &[u8]) -> bool {
+        self.invocations().any(|(it, _)| may_push(it.spec) && it.spec.keys(&it.args).contains(&key))
     }
 
     /// Whether a request needs an optimistic transaction.
@@ -235,6 +247,7 @@ impl Pipeline {
         }
         self.command_count += request.specs().count().max(1);
         self.returning += request.specs().filter(|spec| may_return_data(spec)).count();
+        self.has_push |= request.specs().any(may_push);
         self.requests.push(request);
     }
 
@@ -292,4 +305,8 @@ fn may_return_data(spec: &Spec) -> bool {
     } else {
         !matches!(spec.id, id::DEL | id::UNLINK | id::EXPIRE | id::PEXPIRE)
     }
+}
+
+fn may_push(spec: &Spec) -> bool {
+    matches!(spec.group, Group::List | Group::SortedSet | Group::Stream) && spec.flags.has(Flags::DENYOOM)
 }

@@ -5,7 +5,7 @@
 use super::route::{Route, is_pipeline_barrier};
 use crate::connection::Batch;
 use crate::frontend::Frontend;
-use base::GroupId;
+use base::{DatabaseIndex, GroupId};
 use command::{Flags, Scope, Spec, id};
 use coordinator::commit::pipeline::BYTES_MAX;
 use env::api::PipelineOrder;
@@ -152,6 +152,7 @@ impl Frontend<'_> {
         // A transaction hides the access times that OBJECT reports.
         !open.is_full()
             && spec.container() != id::OBJECT
+            && !self.may_pass_blocked_client(index, spec, args)
             && match route.filter(|route| !route.is_optimistic(spec)) {
                 Some(Route::One(group)) if is_confined || *group == local => {
                     open.is_empty() || open.only_shard() == Some(*group)
@@ -164,6 +165,18 @@ impl Frontend<'_> {
                         && self.knows_script(spec, args[1])
                 }
             }
+    }
+
+    /// Whether a command could remove what the open pipeline adds for a blocked client, across the end of a
+    /// script or an EXEC. In Redis that client is served in between.
+    fn may_pass_blocked_client(&self, index: DatabaseIndex, spec: &Spec, args: &[&[u8]]) -> bool {
+        let (open, is_script) = (&self.state.pipeline, spec.scope == Scope::Script);
+        let removes = matches!(spec.name, "del" | "unlink" | "rename" | "zpopmin" | "zpopmax" | "zmpop")
+            || matches!(spec.name, "lpop" | "rpop" | "lmpop" | "lmove" | "rpoplpush");
+        let may_pass = if is_script { open.has_push() } else { removes };
+        let Some(database) = may_pass.then(|| self.raft.database(index)).flatten() else { return false };
+        let mut awaited = spec.keys(args).into_iter().filter(|key| self.is_awaited(database, key));
+        awaited.any(|key| if is_script { open.pushes_to(key) } else { !open.is_plain() })
     }
 
     /// Rejects a command that is behind a failed one in its pipeline. Returns whether it did.

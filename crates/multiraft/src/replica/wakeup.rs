@@ -168,6 +168,11 @@ impl Replica {
         })
     }
 
+    /// Whether a key matters to a blocked command that is registered here.
+    pub fn has_waiters_on(&self, database: DatabaseId, key: &[u8]) -> bool {
+        self.wait_queue.has_waiters_on(database, key)
+    }
+
     /// Whether a woken consumer goes before this read. The result is also stored in `must_yield`.
     #[inline]
     pub(crate) fn yields_to_waiter(&self, invocation: &Invocation<'_>, must_yield: &mut bool) -> bool {

@@ -1,7 +1,7 @@
 //! Blocking commands: clients are served in FIFO order across leader changes, and no element is lost to a
 //! disconnected client.
 
-use crate::common::{Connection, World, config, receive_soon, request};
+use crate::common::{Connection, World, config, pipeline, receive_soon, request};
 use base::Duration;
 use node::Config;
 use node::api::Level;
@@ -576,5 +576,19 @@ fn a_client_that_gives_up_during_its_first_attempt_takes_nothing() {
             world.run_for(Duration::from_secs(1));
             assert_eq!([world.take(worker), world.call(other, "LLEN l")], [reply, length], "{command}");
         }
+    }
+}
+
+#[test]
+fn a_blocked_client_is_served_between_pipelined_scripts_and_transactions() {
+    for text in [
+        "EVAL redis.call('RPUSH','l','x') 0; DEL l",
+        "MULTI; RPUSH l x; EXEC; MULTI; DEL l; EXEC",
+        "MULTI; RPUSH l x; EXEC; EVAL redis.call('LPOP',KEYS[1]) 1 l",
+    ] {
+        let mut world = World::single();
+        let (waiter, client) = (blocked_client(&mut world, 1, &["BLPOP", "l", "0"]), world.connect(1));
+        world.send(client, &pipeline(text));
+        assert_eq!(receive_soon(&mut world, waiter), POPPED, "{text}");
     }
 }

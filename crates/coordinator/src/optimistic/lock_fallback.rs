@@ -28,6 +28,9 @@ const LONG_AFTER: Duration = Duration::from_millis(50);
 /// Locks are renewed for twice the longest attempt so far, plus this.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(1);
 
+/// With more keys than this, a request on a worker locks their databases: its locks are one log operation.
+const KEY_LOCKS_MAX: usize = 20_000;
+
 /// How long a batch or a page waits for its locks.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(600);
 
@@ -114,11 +117,16 @@ impl Coordinator {
             return false;
         };
         let mut locks = BTreeMap::<GroupId, Vec<Lock>>::new();
-        for (database, key) in txn.read_plan.keys.keys() {
+        let mut databases = txn.whole_databases.clone();
+        if txn.is_request_on_worker() && txn.read_plan.keys.len() > KEY_LOCKS_MAX {
+            databases.extend(txn.read_plan.keys.keys().map(|(database, _)| *database));
+        }
+        for (database, key) in txn.read_plan.keys.keys().filter(|(database, _)| !databases.contains(database))
+        {
             let lock = Lock { database: *database, key: Some(key.clone()), mode: Mode::Shared };
             locks.entry(raft.view().group_of(*database, key)).or_default().push(lock);
         }
-        for database in &txn.whole_databases {
+        for database in &databases {
             for group in raft.view().groups_of(*database) {
                 locks.entry(group).or_default().push(Lock {
                     database: *database,

@@ -64,7 +64,14 @@ impl Coordinator {
         }
         let is_over = match txn.kind {
             TxnKind::Batch(_) => txn.retries > BATCH_RETRIES_MAX,
-            TxnKind::Alone(owner) => owner.is_gone(io),
+            // An attempt that can't end in time would only hold up the writers.
+            TxnKind::Alone(owner) => {
+                let ends_after = now.since(txn.began) + txn.worker_time / txn.retries;
+                owner.is_gone(io)
+                    || txn.is_request_on_worker()
+                        && txn.has_script()
+                        && ends_after > io.env.config().script_timeout
+            }
             TxnKind::Page { locks } => !locks,
         };
         let computed = if txn.retries < LONG_ATTEMPTS { Duration::ZERO } else { txn.worker_time };

@@ -158,3 +158,14 @@ fn writers_resume_if_a_locking_script_is_killed_or_endless_or_loses_its_node() {
         assert_eq!(world.take(client), ":2\r\n", "case {nth}");
     }
 }
+
+#[test]
+fn a_script_without_time_for_another_attempt_locks_nothing() {
+    let mut world = cluster(1, 1, 40_000, 0);
+    let (script, writer) = (start(&mut world, 1, INCREMENT), world.connect(1));
+    world.run_for(STEP);
+    world.call(writer, "INCR a");
+    world.run_for(Duration::from_secs(41));
+    assert!(world.take(script).starts_with("-TRYAGAIN"));
+    assert_eq!(world.call(writer, "INCR a"), ":2\r\n");
+}

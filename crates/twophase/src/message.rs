@@ -152,7 +152,7 @@ pub enum Rejection {
     Older(Timestamp),
     /// The wait for locks timed out.
     LockTimeout,
-    /// The lock queue is full.
+    /// The lock queue is full, or the wait would be long.
     Busy,
     /// The timestamp is implausibly far in the future.
     BadTimestamp,

@@ -179,10 +179,11 @@ impl Participant {
             && self.queue.allows_write(database, key)
     }
 
-    /// True if the participant holds no locks beyond those in the table: no reservations and no read windows.
+    /// True if the participant holds no locks beyond those in the table: no reservations, no read windows,
+    /// and no queue, in which the successor of a freeze might be.
     #[inline]
     pub fn holds_no_locks(&self) -> bool {
-        self.reserved.is_empty() && self.reads.hold_no_locks()
+        self.reserved.is_empty() && self.reads.hold_no_locks() && self.queue.len() == 0
     }
 
     /// True if a single-shard read that runs after all current proposals will conflict with no prepared

@@ -169,3 +169,21 @@ fn a_script_without_time_for_another_attempt_locks_nothing() {
     assert!(world.take(script).starts_with("-TRYAGAIN"));
     assert_eq!(world.call(writer, "INCR a"), ":2\r\n");
 }
+
+#[test]
+fn a_transaction_that_waits_for_a_long_script_keeps_no_other_key() {
+    let mut world = cluster(3, 4, 1000, 1);
+    let (writer, other) = (world.connect(2), world.connect(3));
+    start(&mut world, 1, INCREMENT);
+    world.run_for(STEP);
+    world.call(writer, "INCR a");
+    world.run_for(Duration::from_millis(1100));
+    world.send(writer, &pipeline("MSET a 1 c 1"));
+    for count in 1..20 {
+        world.send(other, &pipeline("INCR c"));
+        world.run_for(STEP);
+        assert_eq!(world.take(other), format!(":{count}\r\n"));
+    }
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(world.take(writer), "+OK\r\n");
+}

@@ -179,15 +179,13 @@ impl Participant {
         self.propose(Proposal::Prepare { id, from }, Operation::Prepare(prepare), out);
     }
 
-    /// The youngest long freeze on any of these keys. It shares them with no other transaction, whose lock
+    /// Whether a long freeze has any of these keys. It shares them with no other transaction, whose lock
     /// could make its successor lose them.
-    fn long_holder<U>(&self, table: &TxnTable<U>, locks: &Locks) -> Option<TxId> {
-        let shared = locks.iter().filter(|lock| lock.mode == Mode::Shared);
-        let has_long = self.prepared.values().any(|txn| txn.is_long);
-        let holders = shared.take_while(|_| has_long).flat_map(|lock| {
-            table.locks().conflicting_owners(lock.database, lock.key.as_deref(), Mode::Exclusive)
-        });
-        holders.filter(|id| self.is_long(*id) && !self.resolving.contains_key(id)).max()
+    fn meets_long_freeze<U>(&self, table: &TxnTable<U>, locks: &Locks) -> bool {
+        self.prepared.values().any(|txn| txn.is_long)
+            && locks
+                .iter()
+                .any(|it| self.is_held_long(table, it.database, it.key.as_deref(), Mode::Exclusive))
     }
 
     /// Registers the locks of a single-shard write that transactions block.
@@ -219,10 +217,11 @@ impl Participant {
 
     fn admission<U>(&self, table: &TxnTable<U>, prepare: &Prepare, arrival: u64) -> Admission {
         let (id, locks) = (prepare.id, &prepare.locks);
-        let holder = self
-            .youngest_holder(table, locks)
-            .max(self.long_holder(table, locks))
-            .max(self.write_blocker(table, locks));
+        // While it waited, its locks on other shards would hold up clients that the freeze needn't.
+        if self.meets_long_freeze(table, locks) {
+            return Admission::Reject(Rejection::Busy);
+        }
+        let holder = self.youngest_holder(table, locks).max(self.write_blocker(table, locks));
         if base::bug!(self.config.bugs.older_waits_too) && holder.is_some() {
             return Admission::Wait;
         }

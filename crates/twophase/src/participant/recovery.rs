@@ -65,6 +65,8 @@ impl Participant {
 
     pub(super) fn handle_renew(&mut self, now: Time, id: TxId, is_long: bool) {
         let Some(txn) = self.prepared.get_mut(&id) else { return };
+        // The queue is checked again, since nobody waits for a long freeze.
+        self.freed |= is_long && !txn.is_long;
         self.timers.remove(&(txn.next, id));
         (txn.next, txn.is_long) = (now + self.config.renewal_lease, is_long);
         self.timers.insert((txn.next, id));

@@ -75,8 +75,6 @@ pub struct Bugs {
     pub locks_are_not_renewed: bool,
     /// The pending state has only the last of the writes in flight to a key.
     pub pending_state_skips_writes: bool,
-    /// A batch of scripts may end between the commands of a pipelined EXEC.
-    pub batch_ends_inside_exec: bool,
     /// The commands behind a failed one in a pipeline are executed.
     pub pipelines_ignore_failures: bool,
     /// A job's cursor is logged in an entry of its own, after the page's writes.

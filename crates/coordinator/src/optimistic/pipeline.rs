@@ -146,7 +146,6 @@ impl Coordinator {
         let owner = OccOwner::Client(requests.first_ticket().expect("it has an optimistic request"));
         let mut steps = Vec::with_capacity(requests.part_count());
         for (part, continues) in requests.invocations() {
-            let continues = continues && !base::bug!(env.config().bugs.batch_ends_inside_exec);
             steps.push(Step {
                 continues,
                 ..self.step_of(env, raft, OwnedInvocation::of(&part), owner, &requests.user)

@@ -298,12 +298,6 @@ fn pipeline_continued_after_a_failure_is_detected() {
 
 #[test]
 #[ignore = "second tier"]
-fn batch_that_ends_inside_an_exec_is_detected() {
-    EXEC_CUT_BY_BATCH.assert_detected();
-}
-
-#[test]
-#[ignore = "second tier"]
 fn starved_long_script_is_detected() {
     LOCKS_NOT_RENEWED.assert_detected_as(|violation| violation.checker == "starvation");
 }

@@ -511,7 +511,7 @@ fn range_repair_violations(seed: u64, version: u32) -> Vec<Violation> {
 #[ignore = "second tier"]
 fn range_repair_keeps_batches_atomic() {
     let _passed = base::marks::expect("repair_would_split_batch");
-    for seed in 1..=5 {
+    for seed in 1..=12 {
         assert_eq!(range_repair_violations(seed, catalog::CLUSTER_VERSION), [], "seed {seed}");
     }
     let mut before = (1..=3).flat_map(|seed| range_repair_violations(seed, 6));

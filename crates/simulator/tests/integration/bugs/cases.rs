@@ -472,14 +472,6 @@ pub const PIPELINE_REORDERED: Case = Case {
 pub const PIPELINE_CONTINUED: Case =
     Case { bug: |settings| settings.config.bugs.pipelines_ignore_failures = true, ..PIPELINE_REORDERED };
 
-pub const EXEC_CUT_BY_BATCH: Case = Case {
-    faults: Random(Style::FallingLeaders),
-    bug: |settings| {
-        (settings.config.bugs.batch_ends_inside_exec, settings.config.inline_instructions_max) = (true, 1)
-    },
-    workloads: WorkloadSet { commands: true, ..BASE_ONLY },
-};
-
 pub const LOCKS_NOT_RENEWED: Case = Case {
     faults: Random(Style::FallingLeaders),
     bug: |settings| settings.config.bugs.locks_are_not_renewed = true,
@@ -724,7 +716,6 @@ pub const ALL: &[(&str, Case)] = &[
     ("pipeline-continued", PIPELINE_CONTINUED),
     ("locks-not-renewed", LOCKS_NOT_RENEWED),
     ("pending-write-skipped", PENDING_WRITE_SKIPPED),
-    ("exec-cut-by-batch", EXEC_CUT_BY_BATCH),
     ("read-passes-own-write", READ_PASSES_OWN_WRITE),
     ("cursor-in-own-entry", CURSOR_IN_OWN_ENTRY),
     ("ttl-forgotten-at-expiry", TTL_FORGOTTEN_AT_EXPIRY),

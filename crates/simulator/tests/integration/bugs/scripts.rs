@@ -273,7 +273,7 @@ pub fn separate_shard_leaders_from_the_catalog(world: &mut Cluster) {
     for _ in 0..20 {
         if let Some((meta, _)) = world.leader_of(META) {
             let other = (meta + 1 + world.faults() % 2) % 3;
-            world.start_fault(Fault::PartitionPair(meta, other), 250 * MILLI);
+            world.start_fault(Fault::PartitionPair(meta, other), 600 * MILLI);
         }
         run_for(world, 700);
     }

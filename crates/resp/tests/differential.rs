@@ -92,12 +92,21 @@ fn from_resp3(frame: resp3::types::OwnedFrame) -> Frame {
     }
 }
 
+/// The other crate doesn't tell a null array from a null string, at any depth.
+fn with_one_null(frame: Frame) -> Frame {
+    match frame {
+        Frame::NullArray => Frame::Null,
+        Frame::Array(frames) => Frame::Array(frames.into_iter().map(with_one_null).collect()),
+        frame => frame,
+    }
+}
+
 /// Bytes that often look like the protocol.
 fn garbage() -> impl Strategy<Value = Vec<u8>> {
     let piece = prop_oneof![
         8 => proptest::sample::select(vec![
             "*", "$", "\r\n", "0", "1", "2", "-1", "+a\r\n", ":1\r\n", "$1\r\na\r\n", "$-1\r\n", "*1\r\n", "*2\r\n",
-            "-ERR\r\n",
+            "-ERR\r\n", "*-1\r\n",
         ])
         .prop_map(|text| text.as_bytes().to_vec()),
         1 => proptest::collection::vec(any::<u8>(), 0..4),
@@ -131,8 +140,7 @@ proptest! {
             && let Ok(Some((other, other_used))) = resp2::decode::decode(&input)
         {
             prop_assert_eq!(used, other_used);
-            let expected = if frame == Frame::NullArray { Frame::Null } else { frame };
-            prop_assert_eq!(from_resp2(other), expected);
+            prop_assert_eq!(from_resp2(other), with_one_null(frame));
         }
     }
 

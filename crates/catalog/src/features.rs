@@ -122,4 +122,6 @@ features! {
     MarksDuringSplits = 26,
     /// Heartbeats tell a node that it was removed.
     RemovalNotices = 26,
+    /// A node reports a wrong clock as a fault.
+    ClockFaults = 26,
 }

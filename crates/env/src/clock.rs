@@ -4,7 +4,7 @@
 //! stops leading and corrects its time by the majority's.
 
 use crate::environment::Env;
-use base::UnixMillis;
+use base::{Time, UnixMillis};
 
 /// The number of heartbeats needed to estimate a peer's clock offset.
 pub const CLOCK_SAMPLES: usize = 8;
@@ -74,6 +74,12 @@ impl Env {
     pub fn skipped_since(&self, time: UnixMillis) -> u64 {
         let from = self.clock_gap.from.unwrap_or_default().max(time);
         if from == UnixMillis(0) { 0 } else { from.until(self.clock_gap.to) }
+    }
+
+    /// When the timeout of a request's final step begins. That step gets at least a tenth of
+    /// `request-timeout`, so that a request which has waited long still learns its outcome.
+    pub fn final_step_start(&self, since: Time) -> Time {
+        since + self.now().since(since).saturating_sub(self.config().request_timeout * 9 / 10)
     }
 
     /// The wall time corrected by the majority of known clocks.

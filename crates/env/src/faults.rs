@@ -23,7 +23,7 @@ pub enum Fault {
     TimeAhead(GroupId),
     /// Its wall clock differs from the others'.
     ClockSkewed,
-    /// Its wall clock differs from that of the only other host, so either may be wrong.
+    /// Its wall clock differs from the only other one that it knows, so either may be wrong.
     ClocksDiffer,
     /// A kind that a later release reports.
     Other,
@@ -116,11 +116,12 @@ impl Fault {
                  jumped ahead, it steps back after 10 s. Otherwise they may be behind: set them"
             ),
             Self::ClockSkewed => format!(
-                "the clock of node {node} seems to differ from those of half or more of the nodes, so it leaves \
-                 leaderships and expiry to them. Synchronize all clocks; if they agree, its links are too slow"
+                "the clock of node {node} differs from those of half or more of the nodes, so it leaves \
+                 leaderships and expiry to them. Synchronize all clocks. A node that is down counts with its last \
+                 reading until it is removed"
             ),
             Self::ClocksDiffer => format!(
-                "the clock of node {node} differs from that of the only other node, so keys may expire early or late. \
+                "the clock of node {node} differs from the only other one that is known, so keys may expire early or late. \
                  Synchronize the clocks"
             ),
             Self::Other => format!("node {node} reports a fault that this release doesn't know: see its log"),

@@ -173,6 +173,11 @@ impl Peer {
         &self.faults
     }
 
+    /// Whether a wrong clock is among them.
+    pub fn has_skewed_clock(&self) -> bool {
+        self.faults.contains(&Fault::ClockSkewed)
+    }
+
     /// Records the port on which it acts as a Sentinel, until its next heartbeat.
     pub fn record_sentinel_port(&mut self, port: u16) {
         self.sentinel_port = Some(port);
@@ -227,7 +232,10 @@ impl Peer {
 
     /// Updates `clock_ahead_ms` if there are enough samples.
     fn estimate_clock_offset(&mut self) {
-        let ahead = self.clock_samples.iter().copied().max();
+        // The link's delay may explain why a clock seems behind. It never makes one count as ahead, since a
+        // round trip includes queueing.
+        let delay_ms = self.rtt.map_or(0, |rtt| rtt.as_millis() as i64 / 2);
+        let ahead = self.clock_samples.iter().max().map(|ahead| (ahead + delay_ms).min(0).max(*ahead));
         // No heartbeat delay can explain an offset this large.
         let gross = ahead.is_some_and(|ahead| ahead.unsigned_abs() > GROSS_SKEW_MS);
         if self.clock_samples.len() == CLOCK_SAMPLES || gross {
@@ -410,8 +418,7 @@ impl Env {
     /// Whether this node counts and reports what happens to a key that all nodes have. While they are in
     /// contact, exactly one of them does. A node with a wrong clock expires no keys, and so owns none.
     pub fn owns_key(&self, key: &[u8]) -> bool {
-        let is_skewed = |peer: &Peer| peer.faults.contains(&Fault::ClockSkewed);
-        let owners = self.peers.iter().filter(|(_, peer)| self.is_active(peer) && !is_skewed(peer));
+        let owners = self.peers.iter().filter(|(_, peer)| self.is_active(peer) && !peer.has_skewed_clock());
         let rank = owners.clone().filter(|(node, _)| **node < self.me()).count();
         !self.clock_skewed() && usize::from(base::slot_of(key).number()) % (owners.count() + 1) == rank
     }

@@ -32,7 +32,8 @@ pub(crate) struct CatalogChanges {
 #[derive(Debug)]
 struct CommittedChange {
     as_of: Index,
-    since: Time,
+    /// When it is answered even though this node hasn't applied it.
+    deadline: Time,
     ticket: ReplyTicket,
     reply: Bytes,
 }
@@ -154,9 +155,10 @@ impl Frontend<'_> {
 
     /// Holds a reply back until this node has applied the catalog up to `as_of`.
     pub(crate) fn reply_once_applied(&mut self, ticket: ReplyTicket, as_of: Index, reply: Bytes) {
+        let timeout = self.env.config().request_timeout;
         self.state.catalog_changes.committed.push(CommittedChange {
             as_of,
-            since: self.env.now(),
+            deadline: self.env.final_step_start(ticket.since()) + timeout,
             ticket,
             reply,
         });
@@ -179,13 +181,12 @@ impl Frontend<'_> {
         if self.state.catalog_changes.committed.is_empty() {
             return;
         }
-        let (now, timeout) = (self.env.now(), self.env.config().request_timeout);
-        let known = self.raft.view_as_of();
+        let (now, known) = (self.env.now(), self.raft.view_as_of());
         let ready: Vec<CommittedChange> = self
             .state
             .catalog_changes
             .committed
-            .extract_if(.., |change| change.as_of <= known || now.since(change.since) >= timeout)
+            .extract_if(.., |change| change.as_of <= known || now >= change.deadline)
             .collect();
         for CommittedChange { as_of, ticket, reply, .. } in ready {
             // SCRIPT LOAD needn't wait for the other nodes: one that meets an unknown script syncs its

@@ -64,7 +64,10 @@ impl MultiRaft {
         let has_broken_link = !env.partitioned().is_empty() && self.outage().is_none();
         let unusable = has_broken_link.then(|| self.view.shards.iter().find(is_unusable)).flatten();
         let ahead = self.due_replicas().find(|replica| replica.is_time_ahead(env));
+        // In a cluster of more than two, a third clock may soon decide it.
+        let clocks_differ = !env.clock_agreement().differ && self.has_undecided_skew(env);
         (is_stalled.then_some(Fault::DiskStalled).into_iter())
+            .chain(clocks_differ.then_some(Fault::ClocksDiffer))
             .chain(unheard.map(|node| Fault::Unheard(*node)))
             .chain(ahead.map(|replica| Fault::TimeAhead(replica.group)))
             .chain(unusable.map(|shard| Fault::Unreachable(*shard)))

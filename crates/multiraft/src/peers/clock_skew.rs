@@ -3,8 +3,10 @@
 
 use crate::groups::MultiRaft;
 use base::{NodeId, UnixMillis};
+use catalog::Feature;
 use env::api::Level;
 use env::clock::{ClockAgreement, GROSS_SKEW_MS};
+use env::faults::Fault;
 use env::peer::Peer;
 use env::{Env, Io};
 use shard::state_machine::WallClock;
@@ -41,6 +43,12 @@ impl MultiRaft {
         let Some(peer) = env.peers_mut().get_mut(&from) else { return };
         if peer.record_clock_sample(wall_ms as i64 - local_ms as i64) {
             self.check_clock_skew(env);
+        }
+        // A node of an earlier release declines leaderships without saying why.
+        let peer = &env.peers()[&from];
+        let declines = !Feature::ClockFaults.is_in(peer.version()) && !peer.can_lead();
+        if declines && env.clock_agreement().agree && clock_differs(env, peer) {
+            env.peers_mut().entry(from).and_modify(|peer| peer.record_faults(vec![Fault::ClockSkewed]));
         }
     }
 
@@ -89,6 +97,13 @@ impl MultiRaft {
         }
     }
 
+    /// Whether only two clocks are known, they differ, and neither node has taken the blame.
+    pub(crate) fn has_undecided_skew(&self, env: &Env) -> bool {
+        let mut known = self.other_hosts(env).filter(|peer| peer.clock_ahead_ms().is_some());
+        let only = known.next().filter(|_| known.next().is_none());
+        !env.clock_skewed() && only.is_some_and(|peer| clock_differs(env, peer) && !peer.has_skewed_clock())
+    }
+
     /// One member of each other host, since engines that share a clock count once. Removed members don't
     /// count, because their replacement may read the same clock.
     pub(crate) fn other_hosts<'a>(&'a self, env: &'a Env) -> impl Iterator<Item = &'a Peer> {
@@ -124,4 +139,9 @@ impl MultiRaft {
             );
         }
     }
+}
+
+fn clock_differs(env: &Env, peer: &Peer) -> bool {
+    let bound_ms = env.config().clock_skew_max.as_millis() as u64;
+    peer.clock_ahead_ms().is_some_and(|ahead| ahead.unsigned_abs() > bound_ms)
 }

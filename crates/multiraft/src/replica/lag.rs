@@ -1,12 +1,12 @@
-//! Tells which voters are behind, by time: a count of entries says little, since rates differ. Only the
+//! Tells which replicas are behind, by time: a count of entries says little, since rates differ. Only the
 //! leader knows, because a follower hears of commits as late as of the entries.
 
 use super::Replica;
-use base::{Duration, Index, NodeId, Time};
+use base::{Duration, Index, ReplicaId, Time};
 use std::collections::VecDeque;
 
-/// A voter is behind if it lacks an entry of a period that began this long ago. The status promises a second,
-/// and clocks may drift by 5 %.
+/// A replica is behind if it lacks an entry of a period that began this long ago. The status promises a
+/// second, and clocks may drift by 5 %.
 const LAG_MAX: Duration = Duration::from_millis(950);
 
 /// The resolution of the history.
@@ -29,7 +29,7 @@ impl CommitHistory {
         }
     }
 
-    /// The index that every voter should have by now.
+    /// The index that every replica should have by now.
     fn due(&self, now: Time) -> Index {
         self.0.iter().rfind(|(start, _)| now.since(*start) >= LAG_MAX).map_or(Index::ZERO, |(_, last)| *last)
     }
@@ -45,10 +45,9 @@ impl Replica {
         }
     }
 
-    /// As leader: the nodes whose voters lack entries that were committed a second ago.
-    pub fn lagging_voters(&self, now: Time) -> impl Iterator<Item = NodeId> {
+    /// As leader: the replicas that lack entries which were committed a second ago.
+    pub fn lagging_replicas(&self, now: Time) -> impl Iterator<Item = ReplicaId> {
         let due = self.commit_history.due(now);
-        let voters = self.raft.progress().filter(|(id, _)| self.raft.membership().is_voter(*id));
-        voters.filter(move |(_, progress)| progress.matched() < due).map(|(id, _)| id.node)
+        self.raft.progress().filter(move |(_, progress)| progress.matched() < due).map(|(id, _)| id)
     }
 }

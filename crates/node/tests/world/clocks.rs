@@ -215,3 +215,30 @@ fn first_transaction_of_a_node_succeeds_after_another_nodes_clock_was_ahead() {
     world.run_for(Duration::from_secs(15));
     assert_eq!(world.call(other, "MSET a 3 b 3"), "+OK\r\n");
 }
+
+#[test]
+fn a_slow_link_is_not_taken_for_a_wrong_clock() {
+    let election_timeout = Duration::from_secs(3);
+    let mut world = World::cluster_with(3, node::Config { election_timeout, ..crate::common::config() });
+    world.link_delay = Duration::from_millis(600);
+    world.run_for(Duration::from_secs(10));
+    let skewed = |world: &World| Vec::from_iter(world.status(1).nodes.iter().map(|it| it.faults.len()));
+    assert_eq!(skewed(&world), [0, 0, 0]);
+    world.member(2).clock_ahead_ms = 1000;
+    world.run_for(Duration::from_secs(5));
+    assert_eq!(skewed(&world), [0, 1, 0]);
+}
+
+#[test]
+fn two_survivors_report_that_their_clocks_differ() {
+    let mut world = World::cluster(3);
+    (1..=3).for_each(|node| world.crash(node));
+    world.member(2).clock_ahead_ms = 5000;
+    (1..=2).for_each(|node| world.restart(node));
+    world.run_for(Duration::from_secs(6));
+    let nodes = world.status(1).nodes;
+    assert_eq!(
+        Vec::from_iter(nodes.iter().flat_map(|it| &it.faults).map(|it| it.name())),
+        ["clocks_differ"; 2]
+    );
+}

@@ -377,3 +377,30 @@ fn a_leader_reports_a_voter_that_is_a_second_behind() {
     world.resume_disk(slow);
     assert_eq!(world.status(leader).changes, [""; 0]);
 }
+
+#[test]
+fn the_second_of_two_nodes_is_reported_when_it_is_behind() {
+    let mut world = World::cluster_with(2, node::Config { shards: 1, ..crate::common::config() });
+    let client = world.connect(1);
+    world.run_for(Duration::from_secs(2));
+    world.member(2).disk_hangs = true;
+    assert_eq!(world.call(client, "SET k v"), "+OK\r\n");
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(
+        world.status(1).changes,
+        ["the replica of shard 1 on node 2 is behind by about a second or more"]
+    );
+}
+
+#[test]
+fn a_catalog_change_that_commits_late_is_answered_in_time_by_a_stalled_node() {
+    let mut world = World::cluster(2);
+    let client = world.connect(2);
+    world.run_for(Duration::from_secs(2));
+    (1..=2).for_each(|node| world.member(node).disk_hangs = true);
+    world.send(client, b"ACL SETUSER late on\r\n");
+    world.run_for(Duration::from_secs(3));
+    world.resume_disk(1);
+    world.run_for(Duration::from_millis(2500));
+    assert_eq!(world.take(client), "+OK\r\n");
+}

@@ -206,13 +206,13 @@ impl Inspector<'_> {
             ));
         }
         let Some(awaited) = own.missing_voters(wanted).next() else {
-            return self.check_lag(group, own).map(|finding| (finding, false));
+            return self.check_lag(group, own, wanted).map(|finding| (finding, false));
         };
         Some((format!("a replica of {group} is being built on node {}", awaited.node), is_joining))
     }
 
-    /// A voter that lacks committed entries: this node's own, or one that it leads.
-    fn check_lag(&self, group: GroupId, own: &Replica) -> Option<String> {
+    /// A placed replica that lacks committed entries: this node's own, or one that it leads.
+    fn check_lag(&self, group: GroupId, own: &Replica, wanted: &Placement) -> Option<String> {
         if own.awaits_snapshot() {
             let me = self.env.me();
             return Some(format!("the replica of {group} on node {me} is catching up from a snapshot"));
@@ -221,7 +221,9 @@ impl Inspector<'_> {
             return None;
         }
         // A node that is down is reported as that.
-        let node = own.lagging_voters(self.env.now()).find(|node| self.env.is_in_contact(*node))?;
+        let mut lagging = own.lagging_replicas(self.env.now());
+        let node =
+            lagging.find(|it| wanted.on_node(it.node).is_some() && self.env.is_in_contact(it.node))?.node;
         Some(format!("the replica of {group} on node {node} is behind by about a second or more"))
     }
 

@@ -64,7 +64,7 @@ impl CheckReport {
 pub fn check<D: Disk>(disks: Vec<D>) -> Result<CheckReport, OpenError> {
     let mut dirs = recovery_scan::scan_directories(disks)?;
     let mut faults = std::mem::take(&mut dirs.warnings);
-    faults.extend(recovery_scan::find_mismatch(&mut dirs.members).map(|it| Warning(it.to_string())));
+    faults.extend(recovery_scan::find_stray_segment(&mut dirs.members).map(|it| Warning(it.to_string())));
     let mut replay = recovery_scan::replay(&mut dirs.members, false, &mut faults);
     faults.append(&mut replay.warnings);
     if dirs.missing {

@@ -61,7 +61,7 @@ pub enum OpenError {
     Mismatch {
         /// The segment's file.
         file: String,
-        /// How they disagree.
+        /// How they disagree, and the remedy.
         why: String,
     },
     /// Not even the beginning of the log is readable in any directory.
@@ -109,11 +109,7 @@ impl fmt::Display for OpenError {
                 "{one} and {other} were each used without the other, so both may hold writes that the other lacks; nothing was \
                  touched; decide which one to keep and start with the other emptied"
             ),
-            Self::Mismatch { file, why } => write!(
-                f,
-                "{file} {why}; nothing was touched; if that file was put there by mistake, move it away; otherwise start \
-                 with that mirror emptied"
-            ),
+            Self::Mismatch { file, why } => write!(f, "{file} {why}; nothing was touched"),
             Self::Unreadable { disks, why } => write!(
                 f,
                 "the log in {disks} can't be read ({why}); if no mirror or backup of it exists, empty the directory and let \

@@ -26,7 +26,7 @@ impl<D: Disk> Store<D> {
     /// identity, its incarnation is durably incremented before this returns.
     pub fn open(disks: Vec<D>, options: Options) -> Result<(Self, Recovery), OpenError> {
         let mut dirs = recovery_scan::scan_directories(disks)?;
-        recovery_scan::find_mismatch(&mut dirs.members).map_or(Ok(()), Err)?;
+        recovery_scan::find_stray_segment(&mut dirs.members).map_or(Ok(()), Err)?;
         let mut warnings = std::mem::take(&mut dirs.warnings);
         let mut replay = recovery_scan::replay(&mut dirs.members, true, &mut warnings);
         warnings.append(&mut replay.warnings);

@@ -156,7 +156,11 @@ impl<D: Disk> Candidate<D> {
         if !self.in_use {
             return None;
         }
-        let newest = *self.segments.last()?;
+        self.probe_segment(*self.segments.last()?)
+    }
+
+    /// The end of its log, if `newest` were its last segment.
+    fn probe_segment(&mut self, newest: u32) -> Option<Probe> {
         let image = self.image(newest);
         let head = scan::find_head(&[&image], newest)?;
         let scan = scan::scan(&[&image], newest, &head, None);
@@ -240,6 +244,7 @@ pub fn scan_directories<D: Disk>(disks: Vec<D>) -> Result<RecoveryScan<D>, OpenE
             others.push(candidate);
         }
     }
+    find_foreign_segment(&mut members, best.identity.as_ref()).map_or(Ok(()), Err)?;
     let absent: Vec<u32> = best.mirrors.iter().copied().filter(|id| !seen.contains(id)).collect();
     let missing = match (&absent[..], &mut members[..]) {
         // Its format file is corrupt, but the log implies its id.
@@ -265,23 +270,42 @@ fn highest_number<D>(candidates: &[Candidate<D>]) -> u32 {
     highest
 }
 
-/// Finds a segment that may not belong to this log. Opening would spread its damage to all mirrors.
-pub fn find_mismatch<D: Disk>(members: &mut [Candidate<D>]) -> Option<OpenError> {
+/// Finds a segment whose copies are of different logs. A replay would mix their records.
+fn find_foreign_segment<D: Disk>(
+    members: &mut [Candidate<D>],
+    owner: Option<&Identity>,
+) -> Option<OpenError> {
     let numbers: BTreeSet<u32> = members.iter().flat_map(|member| member.segments.iter().copied()).collect();
-    let mismatch = |number, why| Some(OpenError::Mismatch { file: segment_name(number), why });
-    for &number in numbers.iter().filter(|_| members.len() > 1) {
-        let mut salts = members.iter().filter_map(|member| Some((member.disk.name(), member.salt(number)?)));
-        if let Some((one, salt)) = salts.next()
-            && let Some((other, _)) = salts.find(|it| it.1 != salt)
-        {
-            return mismatch(number, format!("is of different logs in {one} and in {other}"));
-        }
-    }
-    let newest = *numbers.last()?;
+    let has_two_salts =
+        |number| BTreeSet::from_iter(members.iter().filter_map(|it| it.salt(number))).len() > 1;
+    let number = numbers.into_iter().find(|number| members.len() > 1 && has_two_salts(*number))?;
+    let foreign = members.iter_mut().find_map(|member| {
+        let (theirs, ours) =
+            (describe_identity(&member.probe_segment(number)?.identity?), describe_identity(owner?));
+        (theirs != ours)
+            .then(|| format!("in {} belongs to {theirs}, not to {ours}; move it away", member.disk.name()))
+    });
+    let why = foreign.unwrap_or_else(|| {
+        let disks = Vec::from_iter(members.iter().map(|member| member.disk.name())).join(" and ");
+        format!(
+            "is of different logs in {disks}; run 'sihai check' on each directory by itself, and move the file out of the \
+             damaged one"
+        )
+    });
+    Some(OpenError::Mismatch { file: segment_name(number), why })
+}
+
+/// Finds a newest segment that may not belong to this log. A repair would spread its damage to all mirrors.
+pub fn find_stray_segment<D: Disk>(members: &mut [Candidate<D>]) -> Option<OpenError> {
+    let newest = *members.iter().filter_map(|member| member.segments.last()).max()?;
     let lacking = members.iter().find(|member| !member.segments.contains(&newest))?.disk.name();
     let has_head = read_head(members, newest).is_some();
     let holder = members.iter().find(|member| !has_head && member.can_read(newest))?.disk.name();
-    mismatch(newest, format!("is unreadable in {holder}, and absent from {lacking}"))
+    let why = format!(
+        "is unreadable in {holder}, and absent from {lacking}; if it was put there by mistake, move it away; otherwise \
+         start with {holder} emptied"
+    );
+    Some(OpenError::Mismatch { file: segment_name(newest), why })
 }
 
 /// The I/O error for a segment that no mirror could read, if any. The error may be transient, so the segment

@@ -281,6 +281,27 @@ fn a_stray_segment_is_named_and_harms_nothing() {
     }
 }
 
+#[test]
+fn a_foreign_segment_is_told_from_the_own_one_by_every_reader() {
+    let handles = |disks: &[MemoryDisk]| Vec::from_iter(disks.iter().map(MemoryDisk::handle));
+    let (foreign, name) = (pair(), "log-00000001");
+    let other = storage::Options { salt: 4711, ..options() };
+    Store::open(handles(&foreign), other).unwrap().0.write(&[identity(8)]).unwrap();
+    for holder in 0..2 {
+        let disks = pair();
+        open_all(&disks).0.write(&[identity(7), create(G1), append(G1, &[entry(1, 1, "own")])]).unwrap();
+        drop(open_all(&disks));
+        disks[holder].open(name).unwrap().write_at(0, &foreign[0].content(name).unwrap()).unwrap();
+        let expected = format!("{name} in {} belongs to node 1 of cluster {:032x},", disks[holder].name(), 8);
+        for error in [
+            Store::open(handles(&disks), options()).unwrap_err(),
+            storage::Reader::open(handles(&disks)).unwrap_err(),
+        ] {
+            assert!(error.to_string().starts_with(&expected), "{error}");
+        }
+    }
+}
+
 /// One mirror has gone on alone, and fails during the next start.
 #[test]
 fn a_stale_mirror_is_not_trusted_beside_one_that_cannot_be_read() {

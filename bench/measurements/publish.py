@@ -17,7 +17,7 @@ from .tables import Ratio, median_cell, say, table
 PAGE = ROOT / "docs/performance.md"
 SECTIONS = ("run", "one node", "three nodes", "latency", "etcd", "memory", "failover")
 # The parts that fill the rest of the page, after those sections.
-PAGE_PARTS = ("threads", "search-writes", "search-scale", "search-vectors")
+PAGE_PARTS = ("zones", "threads", "search-writes", "search-scale", "search-vectors")
 # The loads that the READMEs repeat.
 HEADLINES = ("SET", "SET, pipelines of 16", "GET", "GET, pipelines of 16", "script", "MGET of 10 keys", BULLMQ)
 READMES = {
@@ -62,6 +62,11 @@ def destination(options: Namespace) -> Path | None:
     return options.out or (PAGE if options.report and not options.quick else None)
 
 
+def writes_readmes(options: Namespace) -> bool:
+    out = destination(options)
+    return out is not None and out.resolve() == PAGE and not options.quick
+
+
 def publish(binary: Path, folder: Path, options: Namespace, peers: Sequence[Peer]) -> None:
     """Measures and prints the report. Writes it to `options.out`, or, unless it is a quick one, to the pages."""
     by_product = {peer.name.split()[0]: peer for peer in peers}
@@ -89,9 +94,10 @@ def publish(binary: Path, folder: Path, options: Namespace, peers: Sequence[Peer
     require(builds.identify(binary) == build, f"{binary} has changed during the run, so nothing is written")
     if out := destination(options):
         write_page(out, sections)
-        if out.resolve() == PAGE and not options.quick:
+        if writes_readmes(options):
             for readme, lines in headlines.items():
                 pages.write(readme, "speed", lines)
+                pages.write(readme, "zones", [])
         say(f"\nwritten to {out}")
 
 

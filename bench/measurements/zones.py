@@ -18,11 +18,13 @@ from harness.peers import replicate, start_peer, wait_until_caught_up
 from harness.processes import Process
 from harness.servers import Server
 
-from . import npm
+from . import npm, pages
 from .load import in_turns
+from .provenance import ROOT
+from .publish import writes_readmes
 from .servers import DURABLE, Peer, node_that_leads
 from .sides import Side
-from .tables import Row, median_cell, say, table, throughput_table
+from .tables import Ratio, Row, median_cell, say, table, throughput_table
 
 ROUND_TRIP_MS = 2
 HANDLERS = 100
@@ -31,6 +33,18 @@ AT_LEADER, AT_FOLLOWER = "Sihai at the leader", "Sihai at a follower"
 NO_WAIT, OWN_WAIT, SHARED_WAIT = "Valkey without WAIT", "Valkey with WAIT 1", "Valkey with a shared WAIT 1"
 # The last argument of ioredis_mix.js.
 WAITS = {NO_WAIT: "none", OWN_WAIT: "each", SHARED_WAIT: "shared"}
+README_WORDS = {
+    ROOT / "README.md": (
+        "100 handlers on one ioredis connection, zones {} ms apart|with INCR|with a script|with MULTI",
+        "three zones ÷ {} with `WAIT 1`, at the leader",
+        "the same ÷ {} that waits for no replica",
+    ),
+    ROOT / "README.zh-CN.md": (
+        "100 个处理程序共用一个 ioredis 连接，可用区间往返 {} 毫秒|用 INCR|用脚本|用 MULTI",
+        "三可用区 ÷ 使用 `WAIT 1` 的 {}，连接领导者",
+        "同上 ÷ 不等待副本的 {}",
+    ),
+}
 
 # The name of a side, and a limiter.
 Case = tuple[str, str]
@@ -72,7 +86,13 @@ def of_zones(binary: Path, folder: Path, options: Namespace, *peers: Peer) -> li
         f"Sihai has one shard on three nodes, and {valkey.name} a primary and two replicas. The round trip between "
         f"zones is set to {ROUND_TRIP_MS} ms; the first table has the median that was measured under each load."
     )
-    return ["## Three zones", "", *_figures_table(turns), "", *_ratios_table(turns), "", note, ""]
+    say("\n".join(["", *_targets_table(turns)]))
+    for readme, words in README_WORDS.items():
+        lines = _headlines(turns, words, valkey)
+        say("\n".join(["", *lines]))
+        if writes_readmes(options):
+            pages.write(readme, "zones", lines)
+    return [*_ratios_table(turns), "", *_figures_table(turns), "", note, ""]
 
 
 class Zones:
@@ -149,8 +169,27 @@ def _figures_table(turns: Mapping[Case, Sequence[Turn]]) -> list[str]:
     return table(["limiter and server", "requests per second", "p50, ms", "p99, ms", "round trip, ms"], rows)
 
 
+def _ratios(turns: Mapping[Case, Sequence[Turn]], ours: str, theirs: str) -> list[Ratio]:
+    """One for each limiter."""
+    return [Ratio(*([turn.rate for turn in turns[side, limiter]] for side in (ours, theirs))) for limiter in LIMITERS]
+
+
 def _ratios_table(turns: Mapping[Case, Sequence[Turn]]) -> list[str]:
-    def row(name: str, wanted: float | None, first: Case, second: Case) -> Row:
+    pairs = [(AT_LEADER, OWN_WAIT), (AT_LEADER, SHARED_WAIT), (AT_LEADER, NO_WAIT), (AT_FOLLOWER, OWN_WAIT)]
+    return table(["", *LIMITERS], ([" ÷ ".join(pair), *map(str, _ratios(turns, *pair))] for pair in pairs))
+
+
+def _headlines(turns: Mapping[Case, Sequence[Turn]], words: Sequence[str], valkey: Peer) -> list[str]:
+    head, *titles = words
+    rows = [
+        [title.format(valkey.name), *(ratio.headline for ratio in _ratios(turns, AT_LEADER, peer))]
+        for title, peer in zip(titles, (OWN_WAIT, NO_WAIT), strict=True)
+    ]
+    return table(head.format(ROUND_TRIP_MS).split("|"), rows)
+
+
+def _targets_table(turns: Mapping[Case, Sequence[Turn]]) -> list[str]:
+    def row(name: str, wanted: float, first: Case, second: Case) -> Row:
         ratios = Row(name, wanted)
         ratios.ours, ratios.theirs = ([turn.rate for turn in turns[case]] for case in (first, second))
         return ratios
@@ -161,8 +200,7 @@ def _ratios_table(turns: Mapping[Case, Sequence[Turn]]) -> list[str]:
         for limiter in LIMITERS[1:]
     ]
     rows += [
-        row(f"{limiter}: {AT_LEADER} / {peer}", wanted, (AT_LEADER, limiter), (peer, limiter))
-        for peer, wanted in ((OWN_WAIT, 1.0), (SHARED_WAIT, None), (NO_WAIT, None))
+        row(f"{limiter}: {AT_LEADER} / {OWN_WAIT}", 1.0, (AT_LEADER, limiter), (OWN_WAIT, limiter))
         for limiter in LIMITERS
     ]
     return throughput_table(rows, "second", "first", "requests")

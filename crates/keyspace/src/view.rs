@@ -76,7 +76,7 @@ impl View<'_> {
         self.live(key).map_or(Revision::NONE, Record::revision)
     }
 
-    /// Reads `key`, which counts as an access. `wants_value` gets its type and memory. A short value is
+    /// Reads `key` without recording an access. `wants_value` gets its type and memory. A short value is
     /// copied, and a long one shared copy-on-write.
     pub fn share(&mut self, key: &[u8], wants_value: impl FnOnce(Kind, u64) -> bool) -> Option<SharedEntry> {
         let (table, record) = (&self.store().table, self.live(key)?);
@@ -85,16 +85,14 @@ impl View<'_> {
             None => Repr::String(Bytes::copy_from_slice(record.value())),
             Some(collection) => Repr::Collection(collection.clone_at(self.now)),
         });
-        let entry = SharedEntry {
+        Some(SharedEntry {
             kind,
             revision: record.revision(),
             expires_at: record.expires_at(),
             next_deadline: self.next_deadline_of(record),
             memory_bytes,
             value: value.map(SharedValue),
-        };
-        self.touch(key);
-        Some(entry)
+        })
     }
 
     /// Like `View::put_value`, for a shared value. Members keep their order, so both keyspaces must have the

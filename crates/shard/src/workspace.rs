@@ -254,7 +254,11 @@ impl Workspace {
             Writer::new(out, *protocol).error(error);
             return Ok(());
         }
-        let named = named_keys(invocation, self.layout.small_bytes_max);
+        let mut named = named_keys(invocation, self.layout.small_bytes_max);
+        // Loading a value counts as a use of its key, and EXISTS or TTL is none.
+        if !self.in_script && spec.is_readonly() && !spec.touches_on_read() && spec.id != id::TOUCH {
+            named.iter_mut().filter(|key| !key.needs_value).for_each(|key| key.level = FetchLevel::Metadata);
+        }
         let has_values = self.load_named(&named, replicas)?;
         if replicas.is_some() && self.walks_far(invocation, &named) {
             return Err(Halt::TooLong);

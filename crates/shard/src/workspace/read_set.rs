@@ -5,6 +5,7 @@
 
 use crate::op::{BadBatch, FetchKey, FetchLevel, slice};
 use base::compact::{byte, put_slice, put_varint, varint};
+use base::database::Database;
 use base::database::Kind;
 use base::{DatabaseId, Revision, UnixMillis};
 use bytes::Bytes;
@@ -94,6 +95,9 @@ pub(crate) fn fetch_key(db: &mut View<'_>, wanted: &FetchKey<'_>, is_local: bool
         }
         level => level == FetchLevel::Value,
     });
+    if entry.is_some() && level != FetchLevel::Metadata {
+        db.touch(name);
+    }
     let version = entry.as_ref().map_or(Revision::NONE, |entry| entry.revision);
     let content =
         entry.map(|SharedEntry { kind, expires_at, next_deadline, memory_bytes, value, .. }| {

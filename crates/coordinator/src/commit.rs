@@ -42,6 +42,7 @@ mod upload;
 pub(crate) struct Commits {
     coordinator: twophase::Coordinator,
     batches: Batches,
+    deferred: batch::Deferred,
     contended: contention::ContendedKeys,
     config: CoordinatorConfig,
     effects: Outbox<Effect>,
@@ -125,7 +126,7 @@ pub enum CommitOwner {
     Batch {
         /// The transactions, in order; at least one.
         members: Vec<BatchedTxn>,
-        /// After a batch was split: the same connection's later transactions, which run one by one.
+        /// The later pieces of a divided pipeline, which run one by one.
         queued: VecDeque<BatchedTxn>,
     },
 }
@@ -139,6 +140,7 @@ impl Commits {
         Self {
             coordinator: twophase::Coordinator::new(config.clone()),
             batches: Batches::default(),
+            deferred: Default::default(),
             contended: Default::default(),
             config,
             effects: Outbox::new(),
@@ -295,7 +297,11 @@ impl Coordinator {
             return ticket;
         }
         let deadline = since + io.env.config().request_timeout;
-        match (self.commit_rejection(io.env, raft, parts.keys().copied(), since), kind) {
+        // Not even an abort could be logged, so the outcome would stay unknown.
+        let cannot_log = kind != CommitKind::Read && io.env.peers().is_empty() && io.env.disk().is_full();
+        let rejection = cannot_log.then(|| io.env.disk().refusal());
+        match (rejection.or_else(|| self.commit_rejection(io.env, raft, parts.keys().copied(), since)), kind)
+        {
             (Some(error), _) => self.finish_commit(io, raft, ticket, Err(error)),
             (None, CommitKind::Read) => {
                 self.step_coordinator(io.env, Input::Read { ticket, parts, is_costly, deadline })

@@ -113,7 +113,7 @@ impl<'a> Split<'a> {
     }
 
     /// Whether a command is a splittable write whose part on each shard doesn't depend on the other shards.
-    pub(crate) fn is_unconditional_write(spec: &Spec, args: &[&[u8]]) -> bool {
+    pub fn is_unconditional_write(spec: &Spec, args: &[&[u8]]) -> bool {
         matches!((spec.id, args.len() % 2), (id::MSET, 1) | (id::DEL | id::UNLINK, _))
     }
 

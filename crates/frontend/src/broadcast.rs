@@ -11,11 +11,13 @@ use crate::frontend::Frontend;
 use crate::pubsub::is_message;
 use base::{Duration, Index, NodeId, Time};
 use bytes::Bytes;
+use command::Spec;
 use coordinator::optimistic::QuestionId;
 use env::request::{ConnectionId, ReplyTicket};
 use env::wire::PeerMessage;
 use env::wire::broadcast::{BroadcastRequest, BroadcastResponse, BroadcastSerial};
 use resp::{Protocol, Writer};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long to wait for the other nodes' responses.
@@ -29,6 +31,7 @@ const SCRIPT_RESPONSE_TIMEOUT: Duration = Duration::from_millis(100);
 pub(crate) struct Broadcasts {
     pending: BTreeMap<u64, PendingBroadcast>,
     next: u64,
+    partial: BTreeMap<u64, PartialReply>,
     /// Peers' `CatalogApplied` requests that wait for the local catalog: index, sender, request id and
     /// arrival time.
     deferred: Vec<(Index, NodeId, u64, Time)>,
@@ -57,6 +60,24 @@ enum PendingReply {
 enum Asker {
     Client(ReplyTicket),
     Script(QuestionId),
+    /// A partial reply, and the index among its counts.
+    Part(u64, usize),
+}
+
+/// A reply that lacks the numbers of its messages' receivers.
+#[derive(Debug)]
+struct PartialReply {
+    ticket: ReplyTicket,
+    rest: Vec<u8>,
+    /// Each number's position in `rest`, and its encoding once it is known.
+    counts: Vec<(usize, Vec<u8>)>,
+    missing: usize,
+}
+
+/// The message of a PUBLISH or SPUBLISH.
+pub(crate) fn message_of(spec: &Spec, args: &[&[u8]]) -> BroadcastRequest {
+    let (channel, message) = (Bytes::copy_from_slice(args[1]), Bytes::copy_from_slice(args[2]));
+    BroadcastRequest::Publish { sharded: spec.id == command::id::SPUBLISH, channel, message }
 }
 
 impl Frontend<'_> {
@@ -101,18 +122,44 @@ impl Frontend<'_> {
         );
     }
 
-    /// Like `broadcast`, for a command that already has its ticket.
-    pub(crate) fn broadcast_for(
+    /// Publishes the messages of a request that already has its ticket. Each comes with the position in
+    /// `reply` at which the number of its receivers belongs.
+    pub(crate) fn publish_for(
         &mut self,
         ticket: ReplyTicket,
-        protocol: Protocol,
-        request: BroadcastRequest,
+        reply: &[u8],
+        messages: Vec<(usize, BroadcastRequest)>,
     ) {
-        let response = self.with_pubsub(|it| it.execute_broadcast(&request));
-        self.await_peers(
-            request.clone(),
-            PendingReply::Merged(Asker::Client(ticket), protocol, request, response),
-        );
+        let id = self.state.next_operation_id();
+        let counts = messages.iter().map(|(position, _)| (*position, Vec::new())).collect();
+        self.state
+            .broadcasts
+            .partial
+            .insert(id, PartialReply { ticket, rest: reply.to_vec(), counts, missing: messages.len() });
+        for (nth, (_, request)) in messages.into_iter().enumerate() {
+            let response = self.with_pubsub(|it| it.execute_broadcast(&request));
+            // A number is the same in both protocols.
+            self.await_peers(
+                request.clone(),
+                PendingReply::Merged(Asker::Part(id, nth), Protocol::Resp2, request, response),
+            );
+        }
+    }
+
+    fn fill_partial_reply(&mut self, id: u64, nth: usize, count: Vec<u8>) {
+        let Entry::Occupied(mut entry) = self.state.broadcasts.partial.entry(id) else { return };
+        let partial = entry.get_mut();
+        (partial.counts[nth].1, partial.missing) = (count, partial.missing - 1);
+        if partial.missing == 0 {
+            let PartialReply { ticket, rest, counts, .. } = entry.remove();
+            let (mut reply, mut copied) = (Vec::new(), 0);
+            for (position, count) in counts {
+                reply.extend_from_slice(&rest[std::mem::replace(&mut copied, position)..position]);
+                reply.extend(count);
+            }
+            reply.extend_from_slice(&rest[copied..]);
+            self.connections.reply(ticket, &reply);
+        }
     }
 
     /// Replies to a catalog change once all responsive nodes have applied it, so that any later command on
@@ -222,6 +269,7 @@ impl Frontend<'_> {
                 match asker {
                     Asker::Client(ticket) => self.connections.reply(ticket, &reply),
                     Asker::Script(id) => self.answer_script(id, reply),
+                    Asker::Part(id, nth) => self.fill_partial_reply(id, nth, reply),
                 }
             }
             PendingReply::CatalogChange(ticket, reply) => self.reply_to_catalog_change(ticket, &reply),

@@ -1,6 +1,5 @@
 //! Hands a client's cross-shard commands to the coordinator, and turns their results into replies.
 
-use crate::connection::Batch;
 use crate::frontend::Frontend;
 use crate::scripts::map_reduce::is_map_reduce;
 use base::GroupId;
@@ -39,18 +38,8 @@ impl Frontend<'_> {
         groups.extend(split.groups());
         let owner = CommitOwner::Command { ticket, spec, protocol, groups, merge: split.merge.clone() };
         self.connections.suspend(connection);
-        if let Some(batch) = self.coordinator.batch_split_command(
-            &mut Io::new(self.env, self.connections),
-            self.raft,
-            owner,
-            ticket.since(),
-            invocation,
-            split,
-        ) && let Some(client) = self.connections.get(connection)
-        {
-            // Later commands must not overtake it on any shard: they join the same batch, or wait.
-            client.continue_in_batch(Batch::Transactions(batch));
-        }
+        let io = &mut Io::new(self.env, self.connections);
+        self.coordinator.batch_split_command(io, self.raft, owner, ticket.since(), invocation, split);
     }
 
     /// Executes a command atomically on every shard, once for each of `databases`.

@@ -1,7 +1,7 @@
 //! Command dispatch: checks a parsed command, and sends it to a shard, to the coordinator, or to its handler
 //! on this node. Every node is a gateway for every key.
 
-use crate::connection::{Batch, Client, ReplyState};
+use crate::connection::{Client, ReplyState};
 use crate::dispatch::order::Path;
 use crate::dispatch::route::Route;
 use crate::frontend::Frontend;
@@ -502,12 +502,7 @@ impl Frontend<'_> {
     }
 
     fn submit_read(&mut self, connection: ConnectionId, group: GroupId, invocation: &Invocation<'_>) {
-        let ordered = self.connections.get(connection).is_some_and(|client| {
-            // Behind writes to other shards, a read must see all that was dispatched before them.
-            client.has_pending_at(group)
-                || (client.batch() == Some(Batch::Alone)
-                    && !self.raft.replica(group).is_some_and(Replica::is_idle))
-        });
+        let ordered = self.connections.get(connection).is_some_and(|client| client.has_pending_at(group));
         let mut yields = false;
         if !ordered
             && let Some(read) =

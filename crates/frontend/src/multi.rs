@@ -57,7 +57,7 @@ pub(crate) struct MultiState {
     paused: Option<Box<reply::PausedReply>>,
 }
 
-/// What an EXEC needs in order to be dispatched again.
+/// The state with which an EXEC can be dispatched again.
 #[derive(Debug, Default)]
 pub(crate) struct KeptTransaction {
     commands: Option<QueuedCommands>,

@@ -29,7 +29,6 @@ impl MultiRaft {
 
     /// Flushes the replicas that were touched, until none is left.
     pub fn flush_groups(&mut self, io: &mut Io) {
-        self.persist_linked(io);
         while !self.shared.dirty.is_empty() {
             let mut dirty = std::mem::take(&mut self.shared.dirty);
             dirty.sort_unstable();
@@ -42,7 +41,6 @@ impl MultiRaft {
                     }
                 }
                 self.adopt_halves(io);
-                self.persist_linked(io);
                 self.update_timer(io.env, group.0 as usize);
             }
             dirty.clear();
@@ -51,7 +49,6 @@ impl MultiRaft {
                 break;
             }
         }
-        self.end_linked_flush();
     }
 
     /// Retries the reads that have let a woken client go first.

@@ -3,9 +3,12 @@
 
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
-use base::{GroupId, UnixMillis};
+use base::database::Database;
+use base::{DatabaseId, GroupId, UnixMillis};
+use command::work;
 use env::Env;
-use shard::op::FetchKey;
+use shard::op::{FetchKey, Invocation};
+use shard::prefetch::{TRANSACTION_KEYS_MAX, prefetch_all};
 use shard::workspace::needs::Replicas;
 use shard::workspace::read_set::FetchedKey;
 use std::cell::{Cell, RefCell};
@@ -54,6 +57,30 @@ impl MultiRaft {
     /// Whether the local replica of a shard can be read.
     pub fn can_peek(&self, env: &Env, group: GroupId) -> bool {
         self.replica(group).is_some_and(|replica| Policy::of(env).allows(replica))
+    }
+
+    /// About the size of a read's reply, if it returns whole values or long ranges that this node has.
+    #[inline]
+    pub fn estimate_reply(&mut self, command: &Invocation<'_>) -> u64 {
+        let Invocation { spec, database, ref args, .. } = *command;
+        let is_whole = matches!(spec.name, "get" | "mget");
+        if !spec.is_readonly() || !is_whole && !work::may_walk(spec) {
+            return 0;
+        }
+        let bytes_at = |key: &[u8]| {
+            let machine = &mut self.replica_mut(self.view.group_of(database, key))?.machine;
+            let time = machine.time();
+            let db = machine.keyspace_mut()?.database(database, time);
+            Some(if is_whole { db.key_info(key)?.memory_bytes } else { work::walked_bytes(spec, args, &db) })
+        };
+        spec.keys(args).into_iter().take(if is_whole { usize::MAX } else { 1 }).filter_map(bytes_at).sum()
+    }
+
+    /// Prefetches the keys that scripts are about to read into the CPU cache.
+    pub fn prefetch<'a>(&self, keys: impl Iterator<Item = (DatabaseId, &'a [u8])>) {
+        prefetch_all(keys.take(TRANSACTION_KEYS_MAX).map(|(database, key)| {
+            self.replica(self.view.group_of(database, key))?.machine.keyspace()?.prefetch(database, key)
+        }));
     }
 
     /// Lends the local replicas to `read`, which must not keep them.

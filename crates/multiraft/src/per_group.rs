@@ -28,10 +28,6 @@ impl GroupSet {
         self.is_listed.get(group.0 as usize) == Some(&true)
     }
 
-    pub(crate) fn as_slice(&self) -> &[GroupId] {
-        &self.listed
-    }
-
     pub(crate) fn retain(&mut self, mut keeps: impl FnMut(GroupId) -> bool) {
         self.listed.retain(|group| {
             let is_kept = keeps(*group);

@@ -49,7 +49,6 @@ mod entry_bounds;
 mod expiring_reads;
 pub mod expiry;
 mod lag;
-pub(crate) mod linked;
 mod locks;
 mod long_operations;
 mod membership;
@@ -329,7 +328,6 @@ impl Replica {
     fn add_waiter(&mut self, cx: &mut Context, waiter: Waiter) {
         if self.batch_waiters.is_empty() {
             cx.shared.dirty.push(self.group);
-            cx.shared.link.writers.insert(self.group);
         }
         self.batch_waiters.push(waiter);
         // Group commit counts only operations with a waiter: unlike a client, a remote delta doesn't send
@@ -375,7 +373,6 @@ impl Replica {
                     self.sync_through = index;
                 }
                 cx.env.counters_mut().proposals += 1;
-                self.record_proposal(cx);
                 let term = self.raft.term();
                 let since = cx.env.now();
                 if self.raft.progress().count() > 1 {

@@ -8,7 +8,6 @@ use crate::memory::Memory;
 use crate::observers::commit_notify::CommitSubscribers;
 use crate::peers::leaders::LeaderHint;
 use crate::per_group::{GroupSet, Totals};
-use crate::replica::linked::BatchLink;
 use base::database::EventClasses;
 use base::{GroupId, NodeId, SessionId, Time};
 use bytes::Bytes;
@@ -49,8 +48,6 @@ pub(crate) struct Shared {
     pub(crate) children: crate::groups::children::Children,
     /// Groups that must be flushed.
     pub(crate) dirty: Vec<GroupId>,
-    /// Whether the shards' open batches must reach the disk together.
-    pub(crate) link: BatchLink,
     /// Peers that have subscribed to immediate commit notifications.
     pub(crate) commit_notify: CommitSubscribers,
     /// Keyspace events of local leaders, waiting to be published.

@@ -72,6 +72,17 @@ impl MultiRaft {
         self.forward(io.env, group, waiter, Request::Write(bytes.into()));
     }
 
+    /// Whether `group` is the only shard of a single node, and takes requests straight into its log. One that
+    /// is being split may reject a request when those behind it are executed already.
+    #[inline]
+    pub fn is_sole_shard(&self, env: &Env, group: GroupId) -> bool {
+        env.peers().is_empty()
+            && self.view.shards == [group]
+            && self.view.split.is_none()
+            && self.replica(group).is_some_and(Replica::commits_alone)
+            && self.forwarders[group.0 as usize].is_empty()
+    }
+
     /// Writes through the forwarder even if this node leads: only a write with a sequence number can be
     /// resolved after leadership is lost.
     pub fn write_persistently(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, op: &Op<'_>) {

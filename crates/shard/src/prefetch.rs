@@ -17,7 +17,7 @@ use keyspace::prefetch::{PREFETCH_BATCH_MAX, Prefetch, prefetch_batch};
 const ONE_KEY_OPERATIONS: usize = 8 * PREFETCH_BATCH_MAX;
 
 /// Beyond this many keys, prefetched lines would be evicted before they are used.
-const TRANSACTION_KEYS_MAX: usize = 512;
+pub const TRANSACTION_KEYS_MAX: usize = 512;
 
 /// A shorter pipeline isn't worth prefetching.
 pub const PREFETCH_MIN: usize = 4;
@@ -80,16 +80,17 @@ pub(crate) fn prefetch_command(keyspace: &Keyspace, invocation: &Invocation<'_>)
     }
 }
 
-/// Prefetches for the first commands of a transaction.
+/// Prefetches for the first keys that a transaction validates or uses.
 pub(crate) fn prefetch_transaction(keyspace: &Keyspace, transaction: &Transaction<'_>) {
     let keys = transaction.commands.iter().flat_map(|Invocation { spec, database, args, .. }| {
         spec.keys(args).into_iter().map(|key| (*database, key))
     });
+    let keys = transaction.watched.iter().map(|watched| (watched.database, watched.key)).chain(keys);
     prefetch_all(keys.take(TRANSACTION_KEYS_MAX).map(|(database, key)| keyspace.prefetch(database, key)));
 }
 
 /// Runs all stages of these lookups, in groups of the maximum size.
-pub(crate) fn prefetch_all<'a>(mut lookups: impl Iterator<Item = Option<Prefetch<'a>>>) {
+pub fn prefetch_all<'a>(mut lookups: impl Iterator<Item = Option<Prefetch<'a>>>) {
     loop {
         let mut prefetches = [None; PREFETCH_BATCH_MAX];
         let mut count = 0;

@@ -4,6 +4,9 @@
 
 use base::{Duration, GroupId, SessionId};
 
+/// The default of `ParticipantConfig::watermark_lag`.
+pub(crate) const WATERMARK_LAG: Duration = Duration::from_secs(10);
+
 /// Settings of a participant.
 #[derive(Clone, Debug)]
 pub struct ParticipantConfig {
@@ -81,7 +84,7 @@ impl ParticipantConfig {
             renewal_lease: Duration::from_millis(600),
             query_every: Duration::from_millis(200),
             abort_after: Duration::from_millis(1_200),
-            watermark_lag: Duration::from_millis(10_000),
+            watermark_lag: WATERMARK_LAG,
             gc_every: Duration::from_millis(1_000),
             unconfirmed_keep: Duration::from_secs(600),
             unconfirmed_records_max: 100_000,

@@ -146,18 +146,20 @@ pub enum ReplyBody {
 }
 
 /// The reason a leader rejected a request without logging it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rejection {
     /// A younger transaction holds the locks. Retry with a timestamp later than this one.
     Older(Timestamp),
     /// The wait for locks timed out.
     LockTimeout,
-    /// The lock queue is full, or the wait would be long.
+    /// The lock queue is full, or the shard takes no Prepare at the moment.
     Busy,
     /// The timestamp is implausibly far in the future.
     BadTimestamp,
     /// The leader has no lease to cover a read window.
     NoLease,
+    /// A long freeze is in the way of these locks, and perhaps of further ones.
+    Frozen(Locks),
 }
 
 impl Encode for Requester {
@@ -381,6 +383,10 @@ impl Encode for Rejection {
             Rejection::Busy => to.u8(3),
             Rejection::BadTimestamp => to.u8(4),
             Rejection::NoLease => to.u8(5),
+            Rejection::Frozen(locks) => {
+                to.u8(6);
+                locks.encode(to);
+            }
         }
     }
 }
@@ -393,6 +399,7 @@ impl Decode for Rejection {
             3 => Rejection::Busy,
             4 => Rejection::BadTimestamp,
             5 => Rejection::NoLease,
+            6 => Rejection::Frozen(Locks::decode(from)?),
             _ => return Err(DecodeError::Invalid("a rejection reason")),
         })
     }

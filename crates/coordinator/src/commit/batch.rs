@@ -15,11 +15,11 @@ use crate::split::Split;
 use base::{GroupId, Time};
 use bytes::Bytes;
 use catalog::acl::permissions::Access;
-use command::{Scope, Spec};
+use command::Scope;
 use env::request::{ReplyTicket, Waiter};
 use env::{Env, Io};
 use multiraft::{MultiRaft, Parts};
-use schedule::{Class, Quorums};
+use schedule::{Class, Contention, Quorums};
 use shard::errors::RequestError;
 use shard::lock_set::{CommitCondition, read_part, write_part};
 use shard::op::{Invocation, Op, Transaction, begin_transaction, decode_op, encode_invocation};
@@ -28,8 +28,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use twophase::coordinator::Input;
 
+mod deferred;
 mod schedule;
 
+pub(super) use deferred::Deferred;
 pub(super) use schedule::Batches;
 
 /// A batch is full at this many command bytes, and a larger transaction is never batched: others would wait
@@ -96,8 +98,7 @@ impl Coordinator {
         self.commits.batches.add(io.env.now(), Class::of(quorums), member);
     }
 
-    /// Commits a multi-key command that is split by shard, in a batch if possible. Returns the batch's number
-    /// if so.
+    /// Commits a multi-key command that is split by shard, in a batch if possible.
     pub fn batch_split_command(
         &mut self,
         io: &mut Io,
@@ -106,7 +107,7 @@ impl Coordinator {
         since: Time,
         invocation: &Invocation<'_>,
         split: &Split<'_>,
-    ) -> Option<u64> {
+    ) {
         let (can_batch, bytes) =
             (Split::is_unconditional_write(invocation.spec, &invocation.args), bytes_of(&invocation.args));
         let Some(quorums) =
@@ -114,12 +115,11 @@ impl Coordinator {
         else {
             let mut parts = BTreeMap::new();
             split.add_to(invocation, &mut parts);
-            self.commit_two_phase(io, raft, owner, since, Split::condition(invocation.spec), parts);
-            return None;
+            return self.commit_two_phase(io, raft, owner, since, Split::condition(invocation.spec), parts);
         };
         let mut member = BatchedTxn::new(owner, since, split.groups().count(), 2 * bytes);
         split.parts(invocation).for_each(|(group, part)| member.commands.add(group, &[part]));
-        Some(self.commits.batches.add(io.env.now(), Class::of(quorums), member))
+        self.commits.batches.add(io.env.now(), Class::of(quorums), member);
     }
 
     /// Commits a connection's consecutive requests as one transaction, in a batch if they write to several
@@ -158,7 +158,8 @@ impl Coordinator {
         if quorums.len() > PIPELINE_QUORUMS_MAX {
             quorums.clear();
         }
-        self.commits.batches.add(io.env.now(), Class { quorums, is_contended: contended.is_some() }, member);
+        let contention = contended.map_or(Contention::None, |_| Contention::Batches);
+        self.commits.batches.add(io.env.now(), Class { quorums, contention }, member);
     }
 
     fn commit_pieces(&mut self, io: &mut Io, raft: &mut MultiRaft, pieces: Vec<Pipeline>) {
@@ -169,24 +170,6 @@ impl Coordinator {
             pieces.into_iter().map(|it| BatchedTxn::of_pipeline(it, since)).collect(),
             since,
         );
-    }
-
-    /// Whether a cross-shard command that arrived at `since` would join batch `number` if it were dispatched
-    /// now.
-    pub fn joins_batch(
-        &self,
-        env: &Env,
-        raft: &MultiRaft,
-        number: u64,
-        since: Time,
-        spec: &Spec,
-        args: &[&[u8]],
-    ) -> bool {
-        let batches = &self.commits.batches;
-        let groups = spec.keys(args).into_iter().map(|key| raft.view().slots.group_of_key(key));
-        Split::is_unconditional_write(spec, args)
-            && (self.quorums_for_batch(env, raft, groups, bytes_of(args), since))
-                .is_some_and(|quorums| batches.find_open(&Class::of(quorums)) == Some(number))
     }
 
     /// The quorums of `groups`, or `None` if a transaction on them with `bytes` of arguments must not be
@@ -217,10 +200,10 @@ impl Coordinator {
     /// Sends the open batches if they are due.
     pub fn flush_txn_batches(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         let now = io.env.now();
-        for (is_contended, members) in self.commits.batches.take_due(now) {
+        for (class, members) in self.commits.batches.take_due(now) {
             let id = self.begin_batch_commit(io, raft, members, VecDeque::new());
             if self.commits.pending.contains_key(&id) {
-                self.commits.batches.record_sent(now, id, is_contended);
+                self.commits.batches.record_sent(now, id, class);
             }
         }
     }
@@ -235,6 +218,7 @@ impl Coordinator {
         queued: VecDeque<BatchedTxn>,
     ) -> u64 {
         let since = members.iter().map(|member| member.since).min().unwrap_or(io.env.now());
+        let since = io.env.final_step_start(since);
         let parts = parts_of(&members);
         if let [BatchedTxn { owner: CommitOwner::Pipeline(pipeline), .. }] = &members[..]
             && let Some(group) = pipeline.only_shard()
@@ -265,6 +249,7 @@ impl Coordinator {
     /// Forces stalled batches to an outcome: most of their members may be unaffected by the cause.
     pub(crate) fn tick_txn_batches(&mut self, env: &Env, raft: &MultiRaft) {
         self.commits.contended.expire(env.now());
+        self.retry_deferred(env);
         self.commits.batches.adapt(env, raft.view().shards.len());
         for ticket in self.commits.batches.take_stalled(env.now()) {
             let owner = self.commits.pending.get(&ticket).map(|commit| &commit.owner);
@@ -285,9 +270,13 @@ impl Coordinator {
         mut queued: VecDeque<BatchedTxn>,
         result: CommitResult,
     ) {
-        let must_split = members.len() > 1 && result.as_ref().is_err_and(|error| !error.is_unknown());
-        self.commits.batches.record_completion(io.env.now(), id, if must_split { 0 } else { members.len() });
-        if must_split {
+        let is_aborted = result.as_ref().is_err_and(|error| !error.is_unknown());
+        self.commits.batches.record_completion(io.env.now(), id, if is_aborted { 0 } else { members.len() });
+        self.defer_frozen(io.env.now(), id, is_aborted, &mut members);
+        if members.is_empty() {
+            return;
+        }
+        if is_aborted && members.len() > 1 {
             return self.split_txn_batch(io, raft, members);
         }
         if result.is_ok() {
@@ -356,17 +345,13 @@ impl Coordinator {
         }
     }
 
-    /// Retries each member alone. Members of one connection run in sequence.
+    /// Retries each member alone. No two are of the same connection.
     fn split_txn_batch(&mut self, io: &mut Io, raft: &mut MultiRaft, members: Vec<BatchedTxn>) {
         base::mark!("txn_batch_split");
         self.commits.batches.record_split(io.env.now());
-        let mut by_client = BTreeMap::<_, VecDeque<BatchedTxn>>::new();
         for member in members {
-            by_client.entry(self.client_of_owner(&member.owner)).or_default().push_back(member);
-        }
-        for mut queued in by_client.into_values() {
-            let first = queued.pop_front();
-            self.begin_batch_commit(io, raft, first.into_iter().collect(), queued);
+            let since = member.since;
+            self.commit_next(io, raft, VecDeque::from([member]), since);
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use super::CommitOwner;
 use super::batch::BatchedTxn;
-use super::pipeline::Pipeline;
+use super::pipeline::{Pipeline, decode_part};
 use crate::coordinator::Coordinator;
 use base::{Duration, Time};
 use env::api::ClientId;
@@ -67,9 +67,8 @@ impl Coordinator {
             if keys.len() >= KEYS_MAX {
                 keys.clear();
             }
-            let parts = pipeline.commands.parts().zip(pipeline.invocations());
-            let names =
-                parts.filter(|((group, _), _)| *group == reply.from).flat_map(|(_, (it, _))| names_of(&it));
+            let parts = pipeline.commands.parts().filter(|(group, _)| *group == reply.from);
+            let names = parts.flat_map(|(_, part)| names_of(&decode_part(part)));
             keys.extend(
                 names.take(KEYS_MAX).map(|key| (key.to_vec(), (now + CONTENDED_FOR, client_of(pipeline)))),
             );

@@ -154,6 +154,7 @@ impl Coordinator {
                 if session == io.env.session() =>
             {
                 self.record_contention(now, &reply);
+                self.cancel_if_frozen(io.env, &reply);
                 if matches!(reply, Reply { body: ReplyBody::Watermark { .. }, .. }) {
                     self.commits.awaiting_handshake.remove(&reply.from);
                 }

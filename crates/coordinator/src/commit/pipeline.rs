@@ -40,6 +40,9 @@ pub(super) const SHARDS_MAX: usize = 128;
 /// computes their replies, and they travel in one message.
 const RETURNING_MAX: usize = 512;
 
+/// Or once its reads are expected to return this many bytes.
+const REPLY_BYTES_MAX: u64 = 2 << 20;
+
 /// A connection's consecutive requests.
 #[derive(Debug, Default)]
 pub struct Pipeline {
@@ -52,6 +55,7 @@ pub struct Pipeline {
     command_count: usize,
     /// The number of commands that may return data.
     returning: usize,
+    expected_reply_bytes: u64,
     has_push: bool,
     /// The total size of the messages to publish.
     message_bytes: usize,
@@ -79,9 +83,18 @@ enum Kind {
     /// A command that is split by shard.
     Split(Box<Merged>),
     /// The commands of an EXEC.
-    Exec(Box<[Merged]>),
+    Exec(Box<[Queued]>),
     /// A message, which is published once the commands before it have committed.
-    Publish(Box<(Protocol, BroadcastRequest)>),
+    Publish(Box<BroadcastRequest>),
+}
+
+/// A command of an EXEC.
+#[derive(Debug)]
+pub enum Queued {
+    /// A script, or a command on keys.
+    OnKeys(Merged),
+    /// A message, which is published after the commit.
+    Publish(&'static Spec, BroadcastRequest),
 }
 
 /// A command whose reply is merged from those of its parts.
@@ -110,6 +123,7 @@ impl Pipeline {
         self.command_count >= COMMANDS_MAX
             || self.shards.len() > SHARDS_MAX
             || self.returning >= RETURNING_MAX
+            || self.expected_reply_bytes >= REPLY_BYTES_MAX
             || self.commands.bytes.len() + self.message_bytes >= BYTES_MAX
     }
 
@@ -138,9 +152,10 @@ impl Pipeline {
         self.has_push
     }
 
-    /// Whether such a command names this key.
-    pub fn pushes_to(&self, key: &[u8]) -> bool {
-        self.invocations().any(|(it, _)| may_push(it.spec) && it.spec.keys(&it.args).contains(&key))
+    /// Whether such a command names one of these keys.
+    pub fn pushes_to(&self, is_wanted: impl Fn(&[u8]) -> bool) -> bool {
+        self.invocations()
+            .any(|(it, _)| may_push(it.spec) && it.spec.keys(&it.args).into_iter().any(&is_wanted))
     }
 
     /// Whether a request needs an optimistic transaction.
@@ -185,6 +200,11 @@ impl Pipeline {
         self.push_part(group, invocation);
     }
 
+    /// Counts the estimated size of a reply.
+    pub fn expect_reply(&mut self, bytes: u64) {
+        self.expected_reply_bytes = self.expected_reply_bytes.saturating_add(bytes);
+    }
+
     /// Appends a command that is split by shard.
     pub fn push_split(&mut self, ticket: ReplyTicket, invocation: &Invocation<'_>, split: &Split<'_>) {
         let (&Invocation { spec, protocol, .. }, parts) = (invocation, split.groups().count());
@@ -198,9 +218,14 @@ impl Pipeline {
         &mut self,
         ticket: ReplyTicket,
         is_optimistic: bool,
-        commands: Vec<Merged>,
+        commands: Vec<Queued>,
         parts: &[(GroupId, &Invocation<'_>)],
     ) {
+        for command in &commands {
+            if let Queued::Publish(_, message) = command {
+                self.count_message(message);
+            }
+        }
         self.push_request(Request {
             ticket,
             parts: parts.len(),
@@ -211,11 +236,9 @@ impl Pipeline {
     }
 
     /// Appends a PUBLISH or SPUBLISH.
-    pub fn push_message(&mut self, ticket: ReplyTicket, protocol: Protocol, request: BroadcastRequest) {
-        if let BroadcastRequest::Publish { channel, message, .. } = &request {
-            self.message_bytes += channel.len() + message.len();
-        }
-        let kind = Kind::Publish(Box::new((protocol, request)));
+    pub fn push_message(&mut self, ticket: ReplyTicket, message: BroadcastRequest) {
+        self.count_message(&message);
+        let kind = Kind::Publish(Box::new(message));
         self.push_request(Request { ticket, parts: 0, is_optimistic: false, kind });
     }
 
@@ -232,11 +255,7 @@ impl Pipeline {
     /// Each part, and whether its request continues with the next.
     pub(crate) fn invocations(&self) -> impl Iterator<Item = (Invocation<'_>, bool)> {
         let continues = self.requests.iter().flat_map(|it| (1..=it.parts).map(|nth| nth < it.parts));
-        let parts = self.commands.parts().map(|(_, mut part)| match decode_op(&mut part) {
-            Ok(Op::Command(invocation)) => invocation,
-            _ => unreachable!("the part was encoded here"),
-        });
-        parts.zip(continues)
+        self.commands.parts().map(|(_, part)| decode_part(part)).zip(continues)
     }
 
     fn push_request(&mut self, request: Request) {
@@ -256,6 +275,12 @@ impl Pipeline {
         self.count_part(group);
     }
 
+    fn count_message(&mut self, request: &BroadcastRequest) {
+        if let BroadcastRequest::Publish { channel, message, .. } = request {
+            self.message_bytes += channel.len() + message.len();
+        }
+    }
+
     fn count_part(&mut self, group: GroupId) {
         match self.shards.binary_search_by_key(&group, |(group, _)| *group) {
             Ok(pos) => self.shards[pos].1 += 1,
@@ -273,8 +298,16 @@ impl Request {
             Kind::Exec(commands) => (None, &commands[..]),
             Kind::Publish(_) => (None, &[][..]),
         };
-        single.into_iter().chain(queued.iter().map(|command| command.spec))
+        single.into_iter().chain(queued.iter().filter_map(|command| match command {
+            Queued::OnKeys(command) => Some(command.spec),
+            Queued::Publish(..) => None,
+        }))
     }
+}
+
+pub(super) fn decode_part(mut part: &[u8]) -> Invocation<'_> {
+    let Ok(Op::Command(invocation)) = decode_op(&mut part) else { unreachable!("the part was encoded here") };
+    invocation
 }
 
 /// Whether a reply means that the commands behind it in its pipeline must not be executed.
@@ -309,4 +342,16 @@ fn may_return_data(spec: &Spec) -> bool {
 
 fn may_push(spec: &Spec) -> bool {
     matches!(spec.group, Group::List | Group::SortedSet | Group::Stream) && spec.flags.has(Flags::DENYOOM)
+}
+
+/// Whether a command may remove an element that was just added. Trimming isn't meant to, and a producer that
+/// trims after each push must not take a round for each.
+pub fn takes_elements(spec: &Spec) -> bool {
+    match spec.group {
+        Group::List | Group::SortedSet if spec.flags.has(Flags::DENYOOM) => {
+            matches!(spec.id, id::LMOVE | id::BLMOVE | id::RPOPLPUSH | id::BRPOPLPUSH)
+        }
+        Group::List | Group::SortedSet => spec.is_write() && spec.name != "ltrim",
+        _ => matches!(spec.id, id::DEL | id::UNLINK | id::RENAME | id::RENAMENX | id::MOVE),
+    }
 }

@@ -93,7 +93,7 @@ impl Coordinator {
         parts: &BTreeMap<GroupId, SubTransaction>,
     ) {
         let Some(txn) = self.occ.txns.get(&id) else { return };
-        let (since, owner) = (txn.since, CommitOwner::Occ(id, txn.round));
+        let (since, owner) = (io.env.final_step_start(txn.since), CommitOwner::Occ(id, txn.round));
         let epoch = txn.epoch();
         let mut parts =
             parts.iter().map(|(group, part)| (*group, Transaction { epoch, ..part.transaction() })).collect();

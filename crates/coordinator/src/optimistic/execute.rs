@@ -14,6 +14,7 @@ use env::trace::record::Kind;
 use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::errors::RequestError;
+use shard::prefetch::PREFETCH_MIN;
 use shard::scripting::execute::{BATCH_INSTRUCTIONS_MAX, Execution, Place};
 use shard::scripting::host::ScriptContext;
 use shard::scripting::step::StepResult;
@@ -71,6 +72,9 @@ impl Coordinator {
                     state: ExecutionStage::New { workspace, steps, context, pauses },
                 },
             );
+        }
+        if txn.steps.len() >= PREFETCH_MIN {
+            raft.prefetch(txn.steps.iter().filter_map(|it| Some((it.request.database, *it.keys().first()?))));
         }
         let (runner, never_killed) = (&mut self.scripts.runner, &self.scripts.default_limits.killed);
         let (workspace, mut execution) = raft.lend_replicas(io.env, |replicas| {

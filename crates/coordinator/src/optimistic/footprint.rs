@@ -17,7 +17,7 @@ pub(super) struct Footprint {
 }
 
 impl Footprint {
-    /// That of a transaction's current attempt.
+    /// That of a transaction.
     pub(super) fn of(txn: &OccTxn) -> Self {
         let Some(workspace) = &txn.attempt.workspace else {
             return Self { has_listed: true, ..Self::default() };
@@ -25,7 +25,10 @@ impl Footprint {
         let mut footprint =
             Self { has_listed: workspace.listed_databases().next().is_some(), ..Self::default() };
         footprint.add(&txn.steps);
-        for ((_, key), _) in workspace.accessed_keys() {
+        // This attempt may have ended before it reached the keys of earlier ones.
+        for (_, key) in
+            workspace.accessed_keys().map(|(key, _)| key).chain(txn.read_plan.keys.keys().cloned())
+        {
             footprint.has_undeclared |= footprint.slots.insert(slot_of(&key));
         }
         footprint

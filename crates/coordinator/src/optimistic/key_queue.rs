@@ -33,9 +33,10 @@ impl KeyQueues {
         keys.iter().any(|key| self.0.get(key).and_then(BTreeSet::first).is_some_and(|first| *first < id))
     }
 
-    /// Whether a transaction up to `newest` is queued on a key that the steps may write.
-    pub(super) fn blocks(&self, steps: &[Step], newest: u64) -> bool {
-        !self.0.is_empty() && self.has_predecessor(newest + 1, &written_keys(steps))
+    /// The transactions up to `newest` that head the queues of the keys which the steps may write.
+    pub(super) fn heads(&self, steps: &[Step], newest: u64) -> impl Iterator<Item = u64> {
+        let keys = if self.0.is_empty() { Vec::new() } else { written_keys(steps) };
+        keys.into_iter().filter_map(|key| self.0.get(&key)?.first().copied()).filter(move |id| *id <= newest)
     }
 }
 

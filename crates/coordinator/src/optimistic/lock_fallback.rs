@@ -10,6 +10,7 @@ use crate::commit::CommitOwner;
 use crate::coordinator::Coordinator;
 use base::{Duration, GroupId};
 use catalog::Feature;
+use catalog::state::databases::is_consistent;
 use env::api::PipelineOrder;
 use env::{Env, Io};
 use multiraft::MultiRaft;
@@ -34,7 +35,25 @@ const KEY_LOCKS_MAX: usize = 20_000;
 /// How long a batch or a page waits for its locks.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(600);
 
+/// Short requests of its node wait this long for an attempt without locks, which may spare it a second.
+const UNLOCKED_WAIT_MAX: Duration = Duration::from_millis(200);
+
 impl OccTxn {
+    /// Whether it is a long request that has taken no locks.
+    pub(super) fn runs_unlocked(&self) -> bool {
+        self.is_request_on_worker() && self.lock_id.is_none()
+    }
+
+    /// Whether its node's short requests on the same keys wait for it. Without locks that last, a stream of
+    /// them would abort it for ever.
+    pub(super) fn holds_back_batches(&self, env: &Env) -> bool {
+        let is_slow = self.attempt.since.is_some_and(|since| env.now().since(since) >= UNLOCKED_WAIT_MAX);
+        !(self.runs_unlocked()
+            && is_slow
+            && env.supports(Feature::RenewedLocks)
+            && is_consistent(self.database()))
+    }
+
     /// The renewal of its locks, unless it has none, or may have become endless.
     fn renewal(&self, env: &Env) -> Option<Input> {
         let ticket = self.lock_id.filter(|_| !matches!(self.kind, TxnKind::Page { .. }))?;

@@ -105,7 +105,12 @@ impl Coordinator {
         }
         // A watched key is fetched in any case, and must come with what the commands need of it.
         let asks_leaders = !needs.is_empty();
-        if asks_leaders || !raft.view().shards.iter().all(|group| raft.can_peek(io.env, *group)) {
+        // Checks the shards or the steps' keys, whichever are fewer.
+        let shards = &raft.view().shards;
+        if asks_leaders
+            || shards.len() > txn.steps.len()
+            || !shards.iter().all(|group| raft.can_peek(io.env, *group))
+        {
             needs.merge(txn.declared_keys(small_bytes_max, |database, key| {
                 asks_leaders || !raft.can_peek(io.env, raft.view().group_of(database, key))
             }));

@@ -106,6 +106,7 @@ impl Coordinator {
         self.tick_busy_scripts(io.env);
         self.tick_forwards(io, raft);
         self.renew_occ_locks(io.env);
+        self.release_held_step_queues(io.env);
         let (now, timeout) = (io.env.now(), io.env.config().request_timeout);
         self.occ.batch_queues.tick(now, raft);
         let is_late = |txn: &OccTxn| match txn.stage {

@@ -7,10 +7,10 @@
 //! Invariant: a step starts only after all earlier steps of its step queue have ended, or in one transaction
 //! with them.
 
-use super::OccOwner;
 use super::batch::{BatchKey, STEPS_MAX, queue_of};
 use super::pipeline::{DIVIDE_FOR, PendingPipeline};
-use super::txn::{Conditions, Origin, Remainder, Run};
+use super::txn::{Conditions, OccTxn, Origin, Remainder, Run};
+use super::{OccOwner, OccTable};
 use crate::coordinator::Coordinator;
 use crate::event::Event;
 use base::{GroupId, Time};
@@ -26,6 +26,10 @@ use std::collections::BTreeMap;
 
 /// After a run was forwarded this often without a result, it is executed here.
 const FORWARDS_MAX: u32 = 2;
+
+/// A request that has left a batch tries this many more, if its keys are busy anyway. Otherwise all that
+/// have met the same lock would take a round each.
+const REJOINS_MAX: u32 = 3;
 
 /// All step queues.
 #[derive(Debug, Default)]
@@ -49,6 +53,7 @@ struct StepQueue {
     /// Whether its next step has failed in a batch.
     is_next_alone: bool,
     forwards: u32,
+    rejoins: u32,
     /// Whether its next run has had its wait for transactions that run alone.
     has_waited: bool,
     is_handed_out: bool,
@@ -56,7 +61,7 @@ struct StepQueue {
     txn: Option<u64>,
 }
 
-/// What the steps of a step queue stand for.
+/// The requests whose steps a step queue holds.
 #[derive(Debug)]
 pub(super) enum Requests {
     /// One command that may be batched.
@@ -81,9 +86,11 @@ impl StepQueue {
                 .iter()
                 .any(|key| leaderless.contains(&raft.view().group_of(step.request.database, key)))
         };
+        // Those that have waited for one transaction are many, and about equally old.
+        let age_max = env.config().request_timeout / if self.has_waited || self.rejoins > 0 { 1 } else { 2 };
         matches!(self.requests, Requests::Alone(_))
             || self.is_next_alone
-            || env.now().since(self.since) >= env.config().request_timeout / 2
+            || env.now().since(self.since) >= age_max
             || !leaderless.is_empty() && self.first_steps(STEPS_MAX).iter().any(needs_leaderless)
     }
 }
@@ -105,6 +112,7 @@ impl StepQueues {
             since,
             is_next_alone: false,
             forwards: 0,
+            rejoins: 0,
             has_waited: false,
             is_handed_out: false,
             txn: None,
@@ -160,13 +168,15 @@ impl Coordinator {
         }
     }
 
-    /// Lets the step queues continue that have waited for a transaction which has now ended.
-    pub(super) fn release_held_step_queues(&mut self) {
-        let (key_queues, StepQueues { all, ready, held, .. }) =
-            (&self.occ.key_queues, &mut self.occ.step_queues);
+    /// Lets the step queues continue whose wait for a transaction is over.
+    pub(super) fn release_held_step_queues(&mut self, env: &Env) {
+        let OccTable { key_queues, txns, step_queues: StepQueues { all, ready, held }, .. } = &mut self.occ;
         held.retain(|(id, newest)| {
             let Some(queue) = all.get(id) else { return false };
-            let must_wait = key_queues.blocks(&queue.steps, *newest);
+            let has_time =
+                queue.owner.is_blocked() || env.now().since(queue.since) < env.config().request_timeout;
+            let mut heads = key_queues.heads(&queue.steps, *newest).filter_map(|id| txns.get(&id));
+            let must_wait = has_time && heads.any(|txn| txn.holds_back_batches(env));
             if !must_wait {
                 ready.push(*id);
             }
@@ -191,8 +201,16 @@ impl Coordinator {
             // The command's own timeout covers the wait for other transactions.
             queue.since = now;
         }
+        let is_behind = |steps: &[Step], counts: &dyn Fn(&OccTxn) -> bool| {
+            self.occ.key_queues.heads(steps, newest).filter_map(|id| self.occ.txns.get(&id)).any(counts)
+        };
+        let may_rejoin = queue.is_next_alone && queue.rejoins < REJOINS_MAX && !owner.is_blocked();
+        if may_rejoin && is_behind(queue.first_steps(1), &|txn| !txn.runs_unlocked()) {
+            (queue.is_next_alone, queue.rejoins) = (false, queue.rejoins + 1);
+        }
         let is_alone = queue.runs_alone(io.env, raft, leaderless);
-        let is_blocked = |steps: &[Step]| !is_alone && self.occ.key_queues.blocks(steps, newest);
+        let is_blocked =
+            |steps: &[Step]| !is_alone && is_behind(steps, &|txn| txn.holds_back_batches(io.env));
         if let Requests::Pipeline(pipeline) = &mut queue.requests {
             if (is_alone || is_blocked(&queue.steps))
                 && let Some(count) = pipeline.defer_ordinary()
@@ -205,7 +223,6 @@ impl Coordinator {
             }
         }
         if !std::mem::replace(&mut queue.has_waited, true) && is_blocked(&queue.steps) {
-            // Otherwise a stream of short scripts would abort a long one for ever.
             base::mark!("batch_waits_for_long_transaction");
             return self.occ.step_queues.held.push((id, newest));
         }
@@ -223,8 +240,10 @@ impl Coordinator {
         let home = home_of(raft, &run.steps);
         let can_forward =
             io.env.supports(Feature::ContinuedSteps) || !run.steps.iter().any(|step| step.continues);
+        // A run that times out on its way gets UNKNOWN.
+        let has_time = now.since(queue.since) < io.env.config().request_timeout * 4 / 5;
         let leader = home
-            .filter(|_| can_forward && queue.forwards < FORWARDS_MAX)
+            .filter(|_| can_forward && has_time && queue.forwards < FORWARDS_MAX)
             .and_then(|home| Some((home, Self::executor_of(io.env, raft, home)?)));
         match leader {
             Some((home, leader)) => {
@@ -260,7 +279,7 @@ impl Coordinator {
         if let Requests::Pipeline(pipeline) = &mut queue.requests {
             let left = pipeline.report((count, since), results, &remainder, &mut self.events);
             if steps.drain(..steps.len() - left).count() > 0 {
-                (queue.since, queue.forwards) = (io.env.now(), 0);
+                (queue.since, queue.forwards, queue.rejoins) = (io.env.now(), 0, 0);
             }
             // Later requests may rely on one whose outcome its client will never learn.
             if owner.is_gone(io) {

@@ -481,7 +481,7 @@ impl Coordinator {
         for next in self.occ.key_queues.leave(id, keys) {
             self.begin_occ_attempt(io, raft, next);
         }
-        self.release_held_step_queues();
+        self.release_held_step_queues(io.env);
     }
 
     /// Releases the locks, the worker and the values of a transaction's attempt.

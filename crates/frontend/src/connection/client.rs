@@ -77,7 +77,7 @@ pub(crate) struct Client {
     batch: Option<Batch>,
     /// More input follows the command being dispatched.
     has_more: bool,
-    /// Its last pipeline had commands that `Batch::Alone` and `Batch::Local` can't take.
+    /// Its last pipeline had commands that `Batch::Log` can't take.
     prefers_pipeline: bool,
     /// A message has had to wait behind `Batch::Reads` since its last pipeline.
     collects_reads: bool,

@@ -47,8 +47,7 @@ impl Client {
         self.failure =
             Some(Box::new(Failure { error: error_behind(reply), extent: Extent::UntilSent(sent) }));
         // A read that waits for a hung disk keeps its place in the log, and so do the writes behind it.
-        let is_in_log =
-            matches!(self.batch(), Some(Batch::Alone | Batch::Local)) && sequence < self.last_write;
+        let is_in_log = matches!(self.batch(), Some(Batch::Log(_))) && sequence < self.last_write;
         is_in_log.then_some(RequestError::Unknown)
     }
 

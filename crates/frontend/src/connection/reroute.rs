@@ -188,7 +188,7 @@ impl Frontend<'_> {
         }
         let route = (self.raft.view().swaps.epoch(), self.raft.database(client.database()));
         if client.pending() > 0 {
-            let are_separate = matches!(client.batch(), None | Some(Batch::Reads | Batch::Transactions(_)));
+            let are_separate = matches!(client.batch(), None | Some(Batch::Reads));
             let may_block =
                 client.batch().is_none() && (spec.flags.has(Flags::BLOCKING) || spec.container() == id::JOB);
             if may_block || route.0 != client.reroute.route.0 || are_separate && route != client.reroute.route

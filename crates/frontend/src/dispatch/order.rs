@@ -7,7 +7,8 @@ use crate::connection::Batch;
 use crate::frontend::Frontend;
 use base::{DatabaseIndex, GroupId};
 use command::{Flags, Scope, Spec, id};
-use coordinator::commit::pipeline::BYTES_MAX;
+use coordinator::commit::pipeline::{BYTES_MAX, takes_elements};
+use coordinator::split::Split;
 use env::api::PipelineOrder;
 use env::request::ConnectionId;
 
@@ -45,6 +46,11 @@ impl Frontend<'_> {
         let is_open = !self.state.pipeline.is_empty();
         // Without a batch, only messages are pending, and they have left.
         let is_first = !has_pending || is_ordered && batch.is_none();
+        // No single shard orders these, so they are collected under `pipeline-order shard` too.
+        let spans_shards = spec.scope == Scope::Script
+            || matches!(route, Some(Route::Split(_)))
+                && Split::is_unconditional_write(spec, args)
+                && is_small(args);
         let joins = if is_ordered && spec.is_publish() && !client.subscribed() {
             if is_first {
                 return Path::Direct;
@@ -55,8 +61,8 @@ impl Frontend<'_> {
             // Even as the only request of a pipeline, one with a script can share a batch with other clients.
             let opens = has_more || may_wait && client.transaction.contains(|it| it.scope == Scope::Script);
             (is_open || is_first && opens) && self.exec_joins_pipeline(connection)
-        } else if spec.scope == Scope::Script && self.env.config().pipeline_order != PipelineOrder::Strict {
-            (is_open || is_first && has_more) && self.joins_pipeline(connection, spec, args, None)
+        } else if spans_shards && self.env.config().pipeline_order != PipelineOrder::Strict {
+            (is_open || is_first && has_more) && self.joins_pipeline(connection, spec, args, route)
         } else if is_ordered && self.join_shared_cut(connection, spec, args, has_more && !has_pending) {
             return Path::Direct;
         } else {
@@ -68,7 +74,7 @@ impl Frontend<'_> {
             client.join_batch(Batch::Pipeline);
             return Path::Collect;
         }
-        if matches!(batch, Some(Batch::Alone | Batch::Local)) {
+        if matches!(batch, Some(Batch::Log(_))) {
             client.prefer_pipeline();
         }
         if has_pending { Path::Wait } else { Path::Direct }
@@ -93,12 +99,10 @@ impl Frontend<'_> {
         }
         let batch = match *route {
             Route::One(_) if !is_plain || collects => Batch::Pipeline,
-            Route::One(group) if group == self.raft.view().local_group => Batch::Local,
-            Route::One(_) if !spec.is_write() && current != Some(Batch::Alone) => Batch::Reads,
-            // With several engines, the next command might be on another's shard, and would have to wait.
-            Route::One(group) if self.env.peers().is_empty() && self.raft.commits_alone(group) => {
-                Batch::Alone
-            }
+            Route::One(group) if group == self.raft.view().local_group => Batch::Log(group),
+            Route::One(group) if !spec.is_write() && current != Some(Batch::Log(group)) => Batch::Reads,
+            // With several shards, the next command might be on another, and would have to wait.
+            Route::One(group) if self.raft.is_sole_shard(self.env, group) => Batch::Log(group),
             _ => Batch::Pipeline,
         };
         let is_lease_read = !spec.is_write()
@@ -112,16 +116,9 @@ impl Frontend<'_> {
             Some(current) if current == batch && batch != Batch::Pipeline => Path::Direct,
             Some(_) => Path::Wait,
         };
-        if path == Path::Direct && current == Some(Batch::Alone) {
-            self.raft.link_batches();
-        }
-        let Some(client) = self.connections.get(connection) else { return path };
-        if path == Path::Wait {
-            if current == Some(Batch::Alone) && !matches!(route, Route::One(_)) {
-                client.prefer_pipeline();
-            }
+        let Some(client) = self.connections.get(connection).filter(|_| path != Path::Wait) else {
             return path;
-        }
+        };
         client.join_batch(batch);
         if spec.is_write() {
             client.record_write();
@@ -171,12 +168,15 @@ impl Frontend<'_> {
     /// script or an EXEC. In Redis that client is served in between.
     fn may_pass_blocked_client(&self, index: DatabaseIndex, spec: &Spec, args: &[&[u8]]) -> bool {
         let (open, is_script) = (&self.state.pipeline, spec.scope == Scope::Script);
-        let removes = matches!(spec.name, "del" | "unlink" | "rename" | "zpopmin" | "zpopmax" | "zmpop")
-            || matches!(spec.name, "lpop" | "rpop" | "lmpop" | "lmove" | "rpoplpush");
-        let may_pass = if is_script { open.has_push() } else { removes };
+        let may_pass = if is_script { open.has_push() } else { takes_elements(spec) };
         let Some(database) = may_pass.then(|| self.raft.database(index)).flatten() else { return false };
-        let mut awaited = spec.keys(args).into_iter().filter(|key| self.is_awaited(database, key));
-        awaited.any(|key| if is_script { open.pushes_to(key) } else { !open.is_plain() })
+        let mut keys = spec.keys(args);
+        if keys.is_empty() {
+            return open.pushes_to(|key| self.is_awaited(database, key));
+        }
+        keys.retain(|key| self.is_awaited(database, key));
+        !keys.is_empty()
+            && if is_script { open.pushes_to(|key| keys.contains(&key)) } else { !open.is_plain() }
     }
 
     /// Rejects a command that is behind a failed one in its pipeline. Returns whether it did.

@@ -4,15 +4,14 @@
 //! Invariant: a pipeline is submitted when its connection's input has been parsed, so at most one is open.
 
 use super::route::Route;
+use crate::broadcast::message_of;
 use crate::frontend::Frontend;
 use crate::multi::exec_error;
 use base::GroupId;
-use bytes::Bytes;
-use command::{Spec, id};
+use command::Spec;
 use coordinator::commit::pipeline::{OPTIMISTIC, Pipeline, RequestResult};
 use env::Io;
 use env::request::{ConnectionId, Waiter};
-use env::wire::broadcast::BroadcastRequest;
 use shard::errors::RequestError;
 use shard::op::{Op, decode_op};
 use shard::scripting::effects::ScriptEffects;
@@ -31,6 +30,7 @@ impl Frontend<'_> {
         let tracked =
             !self.state.tracking.is_empty() && !spec.is_write() && self.track_read(connection, spec, args);
         let ticket = self.connections.ticket(connection, None);
+        self.state.pipeline.expect_reply(self.raft.estimate_reply(&invocation));
         match route {
             Route::One(group) => self.state.pipeline.push(ticket, false, *group, &invocation),
             Route::Split(split) if !route.is_optimistic(spec) => {
@@ -51,11 +51,8 @@ impl Frontend<'_> {
 
     /// Adds a PUBLISH or SPUBLISH to the open pipeline.
     pub(super) fn collect_message(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) {
-        let Some(protocol) = self.connections.get(connection).map(|client| client.protocol()) else { return };
-        let (channel, message) = (Bytes::copy_from_slice(args[1]), Bytes::copy_from_slice(args[2]));
-        let request = BroadcastRequest::Publish { sharded: spec.id == id::SPUBLISH, channel, message };
         let ticket = self.connections.ticket(connection, None);
-        self.state.pipeline.push_message(ticket, protocol, request);
+        self.state.pipeline.push_message(ticket, message_of(spec, args));
     }
 
     /// Submits the open pipeline, if there is one.
@@ -118,7 +115,10 @@ impl Frontend<'_> {
                 effects.by_ref().take(parts).for_each(|own| self.emit_script_effects(Some(ticket), own));
             }
             RequestResult::Queued(spec, reply) => self.connections.record_queued(ticket, spec, reply),
-            RequestResult::Publish(protocol, request) => self.broadcast_for(ticket, protocol, request),
+            RequestResult::Publish { reply, messages, parts } => {
+                effects.by_ref().take(parts).for_each(drop);
+                self.publish_for(ticket, reply, messages);
+            }
         });
     }
 }

@@ -89,8 +89,7 @@ impl Frontend<'_> {
         args: &[&[u8]],
     ) -> bool {
         let Some(client) = self.connections.get(connection) else { return false };
-        let (index, batch, since, is_subscribed) =
-            (client.database(), client.batch(), client.arrived(), client.subscribed());
+        let (index, batch, is_subscribed) = (client.database(), client.batch(), client.subscribed());
         // The previous message has waited for all other commands, and a node's messages stay in order.
         let continues_publishing = client.current().is_publish() && spec.is_publish() && !is_subscribed;
         match spec.scope {
@@ -102,11 +101,10 @@ impl Frontend<'_> {
                     && spec.may_name_several_keys()
                     && self.only_group(index, spec, args).is_none() =>
             {
-                !matches!(batch, Some(Batch::Transactions(batch)) if self.coordinator.joins_batch(self.env, self.raft, batch, since, spec, args))
+                true
             }
             // A pending script may publish to this client.
-            Scope::Connection if batch == Some(Batch::Pipeline) => is_subscribed,
-            Scope::Connection => matches!(batch, Some(Batch::Transactions(_))),
+            Scope::Connection => batch == Some(Batch::Pipeline) && is_subscribed,
             Scope::Keys | Scope::Node => batch.is_some(),
         }
     }

@@ -1,12 +1,13 @@
-//! An EXEC as one request of its connection's pipeline. It has only scripts and commands on keys, and watches
-//! nothing, so the connection can go on while it is pending.
+//! An EXEC as one request of its connection's pipeline. It has only commands on keys, and either scripts or
+//! messages. It watches nothing, so the connection can go on while it is pending.
 
 use super::plan::ExecPlan;
 use super::{KeptTransaction, QueuedCommands, ReplyPart};
+use crate::broadcast::message_of;
 use crate::frontend::Frontend;
 use base::DatabaseIndex;
 use command::Scope;
-use coordinator::commit::pipeline::{BYTES_MAX, COMMANDS_MAX, Merged, OPTIMISTIC};
+use coordinator::commit::pipeline::{BYTES_MAX, COMMANDS_MAX, Merged, OPTIMISTIC, Queued};
 use env::request::{ConnectionId, ReplyTicket};
 use resp::Protocol;
 use shard::op::args_of;
@@ -26,12 +27,19 @@ impl Frontend<'_> {
         };
         let Some(queued) = client.transaction.commands.take_if(fits) else { return false };
         let index = client.database();
+        // Its messages would be out of order with those of a script, or with its own reply.
+        let may_publish =
+            !client.subscribed() && queued.commands.iter().all(|(spec, _)| spec.scope != Scope::Script);
         let joins = queued.commands.iter().all(|(spec, args)| {
             let args = args_of(args);
             let route = (spec.scope == Scope::Keys).then(|| self.route(index, spec, &args));
-            matches!(spec.scope, Scope::Keys | Scope::Script)
-                && self.acl_denial(connection, spec, &args).is_none()
-                && self.joins_pipeline(connection, spec, &args, route.as_ref())
+            self.acl_denial(connection, spec, &args).is_none()
+                && match spec.scope {
+                    Scope::Keys | Scope::Script => {
+                        self.joins_pipeline(connection, spec, &args, route.as_ref())
+                    }
+                    _ => spec.is_publish() && may_publish && !self.state.pipeline.is_full(),
+                }
         });
         if let Some(client) = self.connections.get(connection) {
             client.transaction.commands = Some(queued);
@@ -73,14 +81,16 @@ impl Frontend<'_> {
         let mut by_shard: BTreeMap<_, _> =
             shards.iter().map(|(group, part)| (*group, part.commands.iter())).collect();
         let (local, mut commands, mut parts) = (self.raft.local_group_at(index), Vec::new(), Vec::new());
-        for (part, (_, args)) in layout.into_iter().zip(&queued.commands) {
+        for (part, (spec, args)) in layout.into_iter().zip(&queued.commands) {
             let ReplyPart::Shard(spec, _, groups, merge) = part else {
-                unreachable!("all commands are on keys")
+                commands.push(Queued::Publish(spec, message_of(spec, &args_of(args))));
+                continue;
             };
             self.record_key_accesses(index, spec, &args_of(args));
-            commands.push(Merged { spec, protocol, parts: groups.len(), merge });
+            commands.push(Queued::OnKeys(Merged { spec, protocol, parts: groups.len(), merge }));
             for group in groups {
                 let part = by_shard.get_mut(&group).and_then(Iterator::next).expect("the plan has each part");
+                self.state.pipeline.expect_reply(self.raft.estimate_reply(part));
                 parts.push((local.unwrap_or(group), part));
             }
         }

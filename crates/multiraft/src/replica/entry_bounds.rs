@@ -3,11 +3,15 @@
 //! Only an entry's first operation can be forked, so a long write begins one. All changes of an entry have
 //! one revision, so a read of a revision ends one: two holders of a lock must not get the same fencing token.
 
-use super::linked::HEADROOM_BYTES;
 use super::{BATCH_BYTES, Replica};
 use crate::shared::Context;
+use shard::limits::WRITE_BYTES_MAX;
 use shard::op::upload::UploadOp;
 use shard::op::{Op, decode_op};
+
+/// Raft certainly accepts the open batch if it has room for a full one, and for the largest operation that
+/// could still join it.
+pub(super) const HEADROOM_BYTES: usize = WRITE_BYTES_MAX + 2 * BATCH_BYTES;
 
 /// Whether the open batch takes more operations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,6 +26,12 @@ pub(super) enum BatchEnd {
 }
 
 impl Replica {
+    /// Whether any operation that joins the open batch commits once the local disk has it.
+    #[inline]
+    pub(crate) fn commits_alone(&self) -> bool {
+        self.raft.commits_alone(HEADROOM_BYTES) && self.is_serving() && !self.misses_batch_end()
+    }
+
     /// Whether the next operation would be returned with the open batch. Ending a batch takes room in Raft:
     /// a rejected one is forwarded, and that operation would overtake it.
     #[inline]

@@ -4,7 +4,7 @@
 //! Invariant: such writes are proposed here and now, or dropped. Under another leader, the same revision
 //! would mean another value.
 
-use super::linked::HEADROOM_BYTES;
+use super::entry_bounds::HEADROOM_BYTES;
 use super::validation::IsRead;
 use crate::groups::MultiRaft;
 use crate::submit::local_leader;

@@ -98,6 +98,5 @@ impl MultiRaft {
                 .expect("the caller has just checked the replica");
             replica.write_and_persist(&mut self.shared.context(io), waiter, part);
         }
-        self.persist_linked(io);
     }
 }

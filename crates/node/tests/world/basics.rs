@@ -311,7 +311,9 @@ fn output_backlog_triggers_backpressure() {
 /// Regression: while one command waited for the disk, the replies queued behind it could grow without bound.
 #[test]
 fn queued_replies_count_as_output() {
-    let mut world = World::with(Config { client_output_bytes_max: 80_000, shards: 16, ..config() });
+    let pipeline_order = node::api::PipelineOrder::Shard;
+    let mut world =
+        World::with(Config { client_output_bytes_max: 80_000, shards: 16, pipeline_order, ..config() });
     let client = world.connect(1);
     let value = "v".repeat(6_000);
     assert_eq!(world.call(client, &format!("SET k {value}")), "+OK\r\n");

@@ -585,6 +585,9 @@ fn a_blocked_client_is_served_between_pipelined_scripts_and_transactions() {
         "EVAL redis.call('RPUSH','l','x') 0; DEL l",
         "MULTI; RPUSH l x; EXEC; MULTI; DEL l; EXEC",
         "MULTI; RPUSH l x; EXEC; EVAL redis.call('LPOP',KEYS[1]) 1 l",
+        "MULTI; RPUSH l x; EXEC; EVAL redis.call('LPOP','l') 0",
+        "MULTI; RPUSH l x; EXEC; LREM l 0 x",
+        "MULTI; RPUSH l x; EXEC; MULTI; BLPOP l 0; EXEC",
     ] {
         let mut world = World::single();
         let (waiter, client) = (blocked_client(&mut world, 1, &["BLPOP", "l", "0"]), world.connect(1));

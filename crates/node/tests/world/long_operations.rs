@@ -79,7 +79,7 @@ fn follower_waits_for_a_long_write_beyond_the_request_timeout() {
 #[test]
 fn long_write_sees_the_writes_that_arrived_just_before_it() {
     let _mark = marks::expect("long_write_begins_an_entry");
-    let mut world = World::with(small_limit());
+    let mut world = World::with(node::Config { shards: 1, ..small_limit() });
     let client = world.connect(1);
     fill(&mut world, client);
     let pipeline =

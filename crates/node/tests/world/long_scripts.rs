@@ -72,10 +72,6 @@ fn a_long_script_runs_twice_beside_writers_of_any_kind() {
             &["INCR a", "MGET b c d"],
             &["INCR b", script],
         ] {
-            // A short script on its node waits for both attempts.
-            if script_ms == 4000 && requests.contains(&script) {
-                continue;
-            }
             let mut world = cluster(nodes, shards, script_ms, delay_ms);
             let script = start(&mut world, nodes as u32, INCREMENT);
             finish_beside(&mut world, vec![script], requests);
@@ -186,4 +182,77 @@ fn a_transaction_that_waits_for_a_long_script_keeps_no_other_key() {
     }
     world.run_for(Duration::from_secs(1));
     assert_eq!(world.take(writer), "+OK\r\n");
+}
+
+#[test]
+fn many_scripts_that_have_waited_for_a_long_one_share_their_rounds() {
+    for script_ms in [500, 2500] {
+        let mut world = cluster(3, 1, script_ms, 20);
+        let script = start(&mut world, 1, INCREMENT);
+        finish_beside(&mut world, vec![script], &["EVAL return·redis.call('INCR',KEYS[1]) 1 a"; 60]);
+    }
+}
+
+#[test]
+fn many_transactions_that_have_waited_for_a_long_script_share_their_rounds() {
+    for text in ["MSET a 1 c 1", "MULTI; INCR b; INCR c; EXEC"] {
+        let mut world = cluster(3, 4, 2500, 20);
+        let script = start(&mut world, 1, INCREMENT);
+        finish_beside(&mut world, vec![script], &[text; 60]);
+    }
+}
+
+#[test]
+fn a_writer_waits_for_a_long_script_until_its_timeout() {
+    let script = "EVAL return·redis.call('INCR',KEYS[1]) 1 a";
+    let texts = ["INCR a", "MSET a 1 c 1", "MSETNX a 1 d 1", "SUNIONSTORE b e", script];
+    for (script_ms, is_refused) in [(4200, false), (9000, true)] {
+        let mut world = cluster(3, 4, script_ms, 1);
+        let first = world.connect(2);
+        start(&mut world, 1, INCREMENT);
+        world.run_for(STEP);
+        world.call(first, "INCR a");
+        world.run_for(Duration::from_millis(script_ms + 100));
+        let all = (1..=3).flat_map(|node| texts.map(|text| (node, text)));
+        let writers = Vec::from_iter(all.map(|(node, text)| (world.connect(node), text)));
+        writers.iter().for_each(|(writer, text)| world.send(*writer, &pipeline(text)));
+        world.run_for(Duration::from_secs(5));
+        for (writer, text) in writers {
+            let reply = world.take(writer);
+            let is_right =
+                if is_refused { reply.starts_with("-TRYAGAIN") } else { reply.starts_with([':', '+']) };
+            assert!(is_right, "{text} at {writer:?}, {script_ms} ms: {reply}");
+        }
+    }
+}
+
+#[test]
+fn a_transaction_does_not_wait_for_a_long_script_because_its_batch_does() {
+    let mut world = cluster(3, 4, 1000, 1);
+    let (writer, other) = (world.connect(2), world.connect(2));
+    start(&mut world, 1, INCREMENT);
+    world.run_for(STEP);
+    world.call(writer, "INCR a");
+    world.run_for(Duration::from_millis(1200));
+    world.send(writer, &pipeline("MSET a 1 c 1"));
+    world.send(other, &pipeline("MSET {a}2 1 c 2"));
+    world.run_for(STEP * 2);
+    assert_eq!([writer, other].map(|client| world.take(client)), ["", "+OK\r\n"]);
+}
+
+#[test]
+fn a_script_with_very_many_keys_locks_its_database() {
+    let mut world = cluster(1, 1, 500, 0);
+    let (script, writer) = (world.connect(1), world.connect(1));
+    let keys: String = (0..=20_000).map(|nth| format!(" k{nth}")).collect();
+    world.send(
+        script,
+        &pipeline(&format!("EVAL for·i=1,9000·do·end·return·redis.call('INCR',KEYS[1]) 20001{keys}")),
+    );
+    world.run_for(STEP);
+    world.call(writer, "INCR k0");
+    world.run_for(Duration::from_millis(600));
+    assert_eq!(world.exchange(writer, &pipeline("INCR other")), "");
+    world.run_for(Duration::from_millis(600));
+    assert_eq!([script, writer].map(|client| world.take(client)), [":2\r\n", ":1\r\n"]);
 }

@@ -397,10 +397,16 @@ fn a_catalog_change_that_commits_late_is_answered_in_time_by_a_stalled_node() {
     let mut world = World::cluster(2);
     let client = world.connect(2);
     world.run_for(Duration::from_secs(2));
-    (1..=2).for_each(|node| world.member(node).disk_hangs = true);
+    world.member(2).disk_hangs = true;
+    // These fill the leader's window of unacknowledged entries.
+    let admin = world.connect(1);
+    (0..300).for_each(|nth| _ = world.call(admin, &format!("SCRIPT LOAD return({nth})")));
+    world.member(1).disk_hangs = true;
     world.send(client, b"ACL SETUSER late on\r\n");
     world.run_for(Duration::from_secs(3));
     world.resume_disk(1);
-    world.run_for(Duration::from_millis(2500));
-    assert_eq!(world.take(client), "+OK\r\n");
+    for (ms, reply) in [(1000, ""), (1000, "+OK\r\n")] {
+        world.run_for(Duration::from_millis(ms));
+        assert_eq!(world.take(client), reply);
+    }
 }

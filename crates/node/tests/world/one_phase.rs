@@ -124,20 +124,17 @@ fn one_phase_commit_wakes_blocked_clients_and_invalidates_watches() {
 
 #[test]
 fn full_disk_admits_no_part() {
-    let _mark = base::marks::expect("a_full_disk_prepares_nothing");
     let mut world = World::single();
     let (filler, client) = (world.connect(1), world.connect(1));
     let disk = world.member(1).disk.handle();
     disk.set_capacity(Some(disk.used_bytes()));
     assert_eq!(world.exchange(filler, &request(&["SET", "large", &"x".repeat(1 << 20)])), "");
-    assert_eq!(
-        world.exchange(client, b"MULTI\r\nINCR a\r\nINCR b\r\nEXEC\r\n"),
-        "+OK\r\n+QUEUED\r\n+QUEUED\r\n"
-    );
-    assert_eq!(phases(&world), (0, 1));
+    let exec = b"MULTI\r\nINCR a\r\nINCR b\r\nEXEC\r\n";
+    assert!(world.exchange(client, exec).contains("+QUEUED\r\n-TRYAGAIN not executed: the disk"));
+    assert_eq!(phases(&world), (0, 0));
     disk.set_capacity(None);
     world.run_for(Duration::from_secs(2));
-    assert_eq!(world.take(client), "*2\r\n:1\r\n:1\r\n");
+    assert!(world.exchange(client, exec).ends_with("*2\r\n:1\r\n:1\r\n"));
 }
 
 #[test]

@@ -112,13 +112,12 @@ fn mixed_pipeline_takes_one_round() {
         };
         let pipeline: String = (0..20).map(step).collect();
         let expected: Vec<String> = (1..=20).map(|n| format!("+OK :1 :{n} +PONG :1 -WRONGTYPE")).collect();
-        for attempt in 0..2 {
+        for _ in 0..2 {
             let before = costs(&world, node);
             assert_eq!(words(&mut world, client, &pipeline, 120), expected.join(" "));
             let after = costs(&world, node);
             if nodes == 1 {
-                // The first SET goes by itself, until the connection is known to publish.
-                assert_eq!((after.0 - before.0, after.1 - before.1), (0, 2 - attempt));
+                assert_eq!((after.0 - before.0, after.1 - before.1), (0, 1));
             } else {
                 assert_eq!(after.0 - before.0, 1);
             }
@@ -187,20 +186,26 @@ fn message_is_published_only_after_the_writes_before_it() {
 
 #[test]
 fn nothing_takes_effect_behind_a_failure() {
-    let mut world = World::single();
-    let (filler, client, subscriber) = (world.connect(1), world.connect(1), world.connect(1));
-    world.call(subscriber, "SUBSCRIBE news");
-    assert_eq!(world.call(client, "SET lock held"), "+OK\r\n");
-    let disk = world.member(1).disk.handle();
-    disk.set_capacity(Some(disk.used_bytes()));
-    world.exchange(filler, &request(&["SET", "large", &"x".repeat(1 << 20)]));
-    let pipeline = "SET data 1\r\nPUBLISH news x\r\nPING\r\nMULTI\r\nDEL lock\r\nEXEC\r\nDEL lo";
-    assert_eq!(words(&mut world, client, pipeline, 6), "-TRYAGAIN -TRYAGAIN +PONG +OK -TRYAGAIN -TRYAGAIN");
-    disk.set_capacity(None);
-    world.run_for(Duration::from_secs(2));
-    // The command that had begun to arrive is behind the failure, and the next one isn't.
-    assert_eq!(words(&mut world, client, "ck\r\nEXISTS lock data\r\n", 2), "-TRYAGAIN :1");
-    assert_eq!(world.take(subscriber), "");
+    // With several shards, the transaction is queued before its pipeline fails.
+    for (shards, queued) in [(1, "-TRYAGAIN"), (4, "+QUEUED")] {
+        let mut world = World::with(Config { shards, ..config() });
+        let (filler, client, subscriber) = (world.connect(1), world.connect(1), world.connect(1));
+        world.call(subscriber, "SUBSCRIBE news");
+        assert_eq!(world.call(client, "SET lock held"), "+OK\r\n");
+        let disk = world.member(1).disk.handle();
+        disk.set_capacity(Some(disk.used_bytes()));
+        world.exchange(filler, &request(&["SET", "large", &"x".repeat(1 << 20)]));
+        let pipeline = "SET data 1\r\nPUBLISH news x\r\nPING\r\nMULTI\r\nDEL lock\r\nEXEC\r\nDEL lo";
+        assert_eq!(
+            words(&mut world, client, pipeline, 6),
+            format!("-TRYAGAIN -TRYAGAIN +PONG +OK {queued} -TRYAGAIN")
+        );
+        disk.set_capacity(None);
+        world.run_for(Duration::from_secs(2));
+        // The command that had begun to arrive is behind the failure, and the next one isn't.
+        assert_eq!(words(&mut world, client, "ck\r\nEXISTS lock data\r\n", 2), "-TRYAGAIN :1");
+        assert_eq!(world.take(subscriber), "");
+    }
 }
 
 #[test]
@@ -239,10 +244,14 @@ fn pipeline_with_large_replies_is_divided() {
     let _mark = base::marks::expect("pipeline_halved");
     let (mut world, node) = world_of(3);
     let client = world.connect(node);
-    assert_eq!(world.call(client, "SETRANGE a 999999 x"), ":1000000\r\n");
-    world.send(client, "INCR b\r\nGET a\r\nPUBLISH news x\r\n".repeat(5).as_bytes());
-    let received = lines(&mut world, client, 20);
-    for (nth, replies) in (1..=5).zip(received.chunks(4)) {
+    // The gateway can't foresee the size of a value that the pipeline writes.
+    world.send(
+        client,
+        &pipeline(&format!("SETRANGE a 999999 x{}", "; INCR b; GET a; PUBLISH news x".repeat(5))),
+    );
+    let received = lines(&mut world, client, 21);
+    assert_eq!(received.len(), 21);
+    for (nth, replies) in (1..=5).zip(received[1..].chunks(4)) {
         assert_eq!((&replies[0], replies[2].len(), &replies[3][..]), (&format!(":{nth}"), 1_000_000, ":0"));
     }
 }
@@ -271,12 +280,12 @@ fn noloop_client_gets_no_invalidation_for_its_pipeline() {
 }
 
 #[test]
-fn single_node_orders_a_pipeline_by_its_log() {
+fn single_node_commits_a_pipeline_in_one_write() {
     let mut world = World::single();
     let (client, other) = (world.connect(1), world.connect(1));
     let before = costs(&world, 1).1;
     assert_eq!(world.exchange(client, b"INCR a\r\nINCR b\r\nSTRLEN a\r\nINCR c\r\n"), ":1\r\n".repeat(4));
-    assert_eq!((costs(&world, 1).1 - before, world.status(1).counters.transactions.in_one_phase), (1, 0));
+    assert_eq!((costs(&world, 1).1 - before, world.status(1).counters.transactions.in_one_phase), (1, 1));
 
     assert_eq!(world.call(client, "DEL a b"), ":2\r\n");
 
@@ -306,7 +315,7 @@ fn single_node_orders_a_pipeline_by_its_log() {
 
 #[test]
 fn read_between_writes_on_a_hung_disk_is_unknown_like_them() {
-    let mut world = World::single();
+    let mut world = World::with(Config { shards: 1, ..config() });
     let client = world.connect(1);
     world.member(1).disk_hangs = true;
     assert_eq!(words(&mut world, client, "SET a 1\r\nGET a\r\nDEL a\r\n", 3), "-UNKNOWN -UNKNOWN -UNKNOWN");
@@ -339,7 +348,9 @@ fn requests_of_all_kinds_get_the_replies_that_they_get_one_by_one() {
     let text = format!(
         "SET a 1; {INCR} a; GET a; GET none; MULTI; INCR a; LPUSH a x; MSET b 1 c 2 d 3; MGET d c b; EXEC; PUBLISH news m; \
          RENAME a e; MSETNX a 5 b 5; SELECT 1; {INCR} a; MULTI; {INCR} a; GET a; EXEC; MULTI; NOPE; EXEC; SELECT 0; \
-         MULTI; INCR b; {LONG}; INCR b; EXEC; DEL b c d; {LONG}; PUBLISH news m; EVALSHA 00 0; GET e; MULTI; EXEC; PING"
+         MULTI; INCR b; {LONG}; INCR b; EXEC; DEL b c d; {LONG}; PUBLISH news m; EVALSHA 00 0; \
+         MULTI; PUBLISH news m; INCR f; SPUBLISH news m; MGET f b; PUBLISH other m; EXEC; MULTI; PUBLISH news m; EXEC; \
+         GET e; MULTI; EXEC; PING"
     );
     for (nodes, cluster_version_max) in [(1, 26), (3, 26), (3, 25)] {
         let [together, one_by_one] =
@@ -347,6 +358,8 @@ fn requests_of_all_kinds_get_the_replies_that_they_get_one_by_one() {
                 let mut world =
                     World::cluster_with(nodes, Config { pipeline_order, cluster_version_max, ..config() });
                 let client = world.connect(nodes as u32);
+                let subscriber = world.connect(1);
+                world.call(subscriber, "SUBSCRIBE news");
                 let replies = converse(&mut world, client, &text);
                 let info = world.call(client, "INFO commandstats errorstats");
                 let counts = info
@@ -355,7 +368,7 @@ fn requests_of_all_kinds_get_the_replies_that_they_get_one_by_one() {
                     .map(|it| it.split(',').next().unwrap().to_string());
                 let misses: u64 =
                     (1..=nodes as u32).map(|node| world.status(node).counters.keyspace_misses).sum();
-                (replies, Vec::from_iter(counts), misses)
+                (replies, Vec::from_iter(counts), misses, world.take(subscriber))
             });
         assert!(together.0.ends_with("$1 3 +OK *0 +PONG"), "{together:?}");
         assert_eq!(together, one_by_one, "{nodes} nodes");
@@ -391,7 +404,9 @@ fn messages_of_commands_and_scripts_keep_their_order() {
     converse(
         &mut world,
         client,
-        &format!("PUBLISH c m1; {publish} m2; PUBLISH c m3; {LONG}; PUBLISH c m4; {publish} m5"),
+        &format!(
+            "PUBLISH c m1; {publish} m2; MULTI; INCR a; PUBLISH c m3; EXEC; {LONG}; PUBLISH c m4; {publish} m5"
+        ),
     );
     let received = world.take(subscriber);
     assert_eq!(
@@ -416,5 +431,38 @@ fn pipelined_transactions_are_routed_again_after_a_swap() {
         world.heal();
         world.run_for(Duration::from_secs(1));
         assert_eq!(converse(&mut world, client, "EXEC"), "+OK *1 :21 +OK *1 :22 +OK +OK *1 :11 +OK *1 $2 11");
+    }
+}
+
+#[test]
+fn only_a_use_of_a_key_behind_a_script_resets_its_idle_time() {
+    let mut world = World::single();
+    let client = world.connect(1);
+    world.call(client, "MSET a 1 b 1 c 1 d 1");
+    world.run_for(Duration::from_secs(10));
+    let text = format!("{INCR} n; TTL a; EXISTS b d; GET b; TOUCH c; EXPIRE d 99; INCR d");
+    assert_eq!(converse(&mut world, client, &text), ":1 :-1 :2 $1 1 :1 :1 :2");
+    let is_idle = |key| world.call(client, &format!("OBJECT IDLETIME {key}")).len() > ":9\r\n".len();
+    assert_eq!(["a", "b", "c", "d"].map(is_idle), [true, false, false, false]);
+}
+
+#[test]
+fn cross_shard_writes_share_a_transaction_in_shard_order_too() {
+    let (mut world, client, near, far) = two_leaders(PipelineOrder::Shard);
+    let writes: String = (0..9).map(|n| format!("MSET {near} {n} {far} {n}; ")).collect();
+    assert_eq!(converse(&mut world, client, &format!("{writes}GET {far}")), "+OK ".repeat(9) + "$1 8");
+    assert_eq!(costs(&world, 1).0, 1);
+}
+
+#[test]
+fn reads_of_large_values_fill_a_pipeline() {
+    for read in ["GET a", "MGET a b"] {
+        let mut world = World::single();
+        let client = world.connect(1);
+        world.call(client, "SETRANGE a 999999 x");
+        world.member(1).disk_hangs = true;
+        let before = world.status(1).counters.commands;
+        world.exchange(client, &pipeline(&format!("INCR b{}", format!("; {read}").repeat(100))));
+        assert!((2..6).contains(&(world.status(1).counters.commands - before)), "{read}");
     }
 }

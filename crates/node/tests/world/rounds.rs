@@ -10,7 +10,7 @@ const EXEC: &str = "MULTI; INCR e#; EXPIRE e# 3600; EXEC";
 const MGET: &str = "MGET a b c d k#";
 
 /// One request of each kind. `#` stands for its number.
-const KINDS: [&str; 10] = [
+const KINDS: [&str; 11] = [
     "GET k#",
     "SET k# 1",
     MGET,
@@ -20,6 +20,7 @@ const KINDS: [&str; 10] = [
     SCRIPT,
     EXEC,
     "MULTI; GET a; GET k#; EXEC",
+    "MULTI; SET k# 1; PUBLISH news m; EXEC",
     "MULTI; SET k# 1; EVAL return·redis.call('GET',KEYS[1]) 1 k#; EXEC",
 ];
 
@@ -91,14 +92,16 @@ fn no_pair_of_kinds_takes_a_round_for_each_request() {
 
 #[test]
 fn a_single_node_syncs_at_most_twice_for_any_pair_of_kinds() {
-    let mut world = World::single();
-    world.skips_checks = true;
-    for (first, second) in KINDS.iter().flat_map(|first| KINDS.map(|second| (first, second))) {
-        let (client, before) = (world.connect(1), world.status(1).counters.disk_writes);
-        send(&mut world, client, 20, &format!("{first}; {second}"));
-        await_replies(&mut world, client);
-        let syncs = world.status(1).counters.disk_writes - before;
-        assert!(syncs <= 2, "{syncs}: {first}; {second}");
+    for shards in [1, 4] {
+        let mut world = World::with(Config { shards, ..config() });
+        world.skips_checks = true;
+        for (first, second) in KINDS.iter().flat_map(|first| KINDS.map(|second| (first, second))) {
+            let (client, before) = (world.connect(1), world.status(1).counters.disk_writes);
+            send(&mut world, client, 20, &format!("{first}; {second}"));
+            await_replies(&mut world, client);
+            let syncs = world.status(1).counters.disk_writes - before;
+            assert!(syncs <= 2, "{syncs}: {first}; {second}");
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! What the workload of long scripts records.
+//! The records of the workload of long scripts.
 
 use std::collections::BTreeMap;
 

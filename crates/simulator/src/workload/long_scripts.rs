@@ -17,8 +17,8 @@ const SCRIPT: &str = "local _ = string.rep(string.rep('x', 5000), 1000) \
 pub const KEYS: [&[u8]; 2] = [COUNTER.as_bytes(), OTHER.as_bytes()];
 const COUNTER: &str = "long:counter";
 const OTHER: &str = "long:other";
-/// The id of a command whose reply has no value.
-const QUEUED: usize = 0;
+/// The id of a command whose reply isn't recorded.
+const IGNORED: usize = 0;
 const INCREMENT: usize = 1;
 
 /// The workload of long scripts. The first two workers run them.
@@ -34,7 +34,7 @@ pub fn is_run_by(task: &ScriptTask) -> bool {
 
 impl PoolWorkload for LongScripts {
     fn workers(&self) -> usize {
-        5
+        6
     }
 
     fn next(&mut self, worker: usize, _: u64, history: &mut History, out: &mut Submission) {
@@ -43,10 +43,18 @@ impl PoolWorkload for LongScripts {
             0 | 1 => &[&["EVAL", SCRIPT, "2", COUNTER, OTHER]],
             2 => &[&["INCR", COUNTER]],
             3 => &[&["EVAL", "return redis.call('INCR', KEYS[1])", "1", COUNTER]],
+            4 => &[
+                &["MULTI"],
+                &["INCR", COUNTER],
+                &["PUBLISH", OTHER, "m"],
+                &["EXEC"],
+                &["INCR", OTHER],
+                &["INCR", COUNTER],
+            ],
             _ => &[&["MULTI"], &["INCR", COUNTER], &["INCR", OTHER], &["EXEC"]],
         };
         commands.iter().for_each(|command| resp::push_command(&mut out.bytes, command));
-        out.commands.extend(commands[1..].iter().map(|_| QUEUED).chain([INCREMENT]));
+        out.commands.extend(commands[1..].iter().map(|_| IGNORED).chain([INCREMENT]));
         let is_long = worker < 2;
         out.block_time = if is_long { 3 * SCRIPT_TIME } else { 0 };
         out.think_time = out.rng.between(1, if is_long { 2_000 } else { 60 }) * MILLI;
@@ -66,7 +74,7 @@ impl PoolWorkload for LongScripts {
         history: &mut History,
     ) -> Result<bool, String> {
         match frame.elements().and_then(|replies| replies.first()).unwrap_or(&frame) {
-            _ if command == QUEUED || frame.error_kind().is_some_and(ErrorKind::is_transient) => Ok(false),
+            _ if command == IGNORED || frame.error_kind().is_some_and(ErrorKind::is_transient) => Ok(false),
             _ if frame.error().is_some_and(|error| error.starts_with("EXECABORT")) => Ok(false),
             Frame::Integer(value) => {
                 history.long_scripts.values.push(*value);

@@ -336,7 +336,7 @@ fn locks_stay_exclusive_across_partitions_pauses_and_failovers() {
 /// A single node commits cross-shard transactions in one phase, which never happens with five hosts.
 #[test]
 fn single_node_transactions_stay_atomic_under_disk_faults() {
-    let _marks = ["a_transaction_commits_in_one_phase", "linked_batches_persisted"].map(base::marks::expect);
+    let _mark = base::marks::expect("a_transaction_commits_in_one_phase");
     let plan = repeated(|number| {
         let first = match number % 4 {
             0 => Fault::HungDisk(0),

@@ -295,7 +295,7 @@ fn a_foreign_segment_is_told_from_the_own_one_by_every_reader() {
         let expected = format!("{name} in {} belongs to node 1 of cluster {:032x},", disks[holder].name(), 8);
         for error in [
             Store::open(handles(&disks), options()).unwrap_err(),
-            storage::Reader::open(handles(&disks)).unwrap_err(),
+            storage::reader::Reader::open(handles(&disks)).unwrap_err(),
         ] {
             assert!(error.to_string().starts_with(&expected), "{error}");
         }

@@ -6,6 +6,7 @@
 //! reply based on a shard's log ends it.
 
 use super::{Coordinator, Effect, Outcome, Part, Timer};
+use crate::config::WATERMARK_LAG;
 use crate::ids::{Participants, PendingTxn, Timestamp, TxId};
 use crate::message::{Rejection, RequestBody};
 use crate::operation::{Decision, Prepare};
@@ -14,9 +15,9 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use base::{Duration, GroupId, Outbox, Time};
 use bytes::Bytes;
 
-/// An inherited timestamp is raised to this age: shards would soon garbage-collect an older one, leaving the
-/// outcome unknowable. It still precedes all waiters, which get a new one after `wait_max`.
-const AGE_MAX_MS: u64 = 2_000;
+/// An inherited timestamp is raised to this age, or further if the shards would garbage-collect it before the
+/// deadline. It still precedes all waiters, which get a new one after `wait_max`.
+const AGE_MAX: Duration = Duration::from_secs(2);
 
 /// Options for starting a transaction.
 #[derive(Clone, Copy, Debug)]
@@ -63,6 +64,8 @@ pub(super) struct Transaction {
     in_backoff: bool,
     /// The shards keep their locks after the commit, until `unfreeze`.
     is_freeze: bool,
+    /// A long freeze has refused it, so it keeps trying until its original deadline.
+    is_extended: bool,
 }
 
 impl Coordinator {
@@ -88,10 +91,11 @@ impl Coordinator {
         };
         self.counters.begun += 1;
         let id = self.next_id(now, persistent);
-        let age = age.map(|age| age.max(id.timestamp.minus_millis(AGE_MAX_MS)));
+        let time = deadline.since(now);
+        let age_max = WATERMARK_LAG.saturating_sub(time).clamp(AGE_MAX / 2, AGE_MAX);
+        let age = age.map(|age| age.max(id.timestamp.minus_millis(age_max.as_millis() as u64)));
         let id = TxId { timestamp: age.unwrap_or(id.timestamp), ..id };
         // With a short deadline, leave most of the time for the transaction itself.
-        let time = deadline.since(now);
         let abort_margin = if time > self.config.abort_margin { self.config.abort_margin } else { time / 3 };
         let transaction = Transaction {
             id,
@@ -109,6 +113,7 @@ impl Coordinator {
             backoff: Duration::ZERO,
             in_backoff: false,
             is_freeze: false,
+            is_extended: false,
         };
         self.attempts.insert(id, ticket);
         self.transactions.insert(ticket, transaction);
@@ -158,10 +163,12 @@ impl Coordinator {
         }
         let persistent = transaction.id.is_persistent();
         let persistent = persistent && !base::bug!(self.config.bugs.persistent_gives_up);
-        if now >= transaction.deadline && (transaction.in_backoff || !persistent) {
+        if transaction.in_backoff && now >= transaction.abort_at {
+            return self.finish(ticket, Outcome::TryAgain, out);
+        }
+        if now >= transaction.deadline && !persistent {
             base::mark!("deadline_without_an_outcome");
-            let outcome = if transaction.in_backoff { Outcome::TryAgain } else { Outcome::Unknown };
-            return self.finish(ticket, outcome, out);
+            return self.finish(ticket, Outcome::Unknown, out);
         }
         if transaction.in_backoff {
             self.counters.retries += 1;
@@ -281,6 +288,13 @@ impl Coordinator {
             Rejection::Older(than) => self.clock.catch_up(now, than),
             Rejection::LockTimeout | Rejection::Busy | Rejection::BadTimestamp | Rejection::NoLease => {
                 transaction.backoff = self.config.resend_every;
+            }
+            Rejection::Frozen(_) => {
+                transaction.backoff = self.config.resend_every;
+                if now < transaction.abort_at && !core::mem::replace(&mut transaction.is_extended, true) {
+                    transaction.abort_at = transaction.deadline;
+                    transaction.deadline = transaction.deadline + self.config.abort_margin / 3;
+                }
             }
         }
         if !transaction.participants.contains(from) || transaction.committed {

@@ -23,6 +23,9 @@ use base::{DatabaseId, Outbox, Time};
 /// The most locks of blocked writes that are remembered: every Prepare is compared with them.
 const BLOCKED_WRITES_MAX: usize = 64;
 
+/// The most locks that a rejection names.
+const REPORTED_LOCKS_MAX: usize = 4096;
+
 /// Prepares that wait for locks.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
@@ -179,13 +182,14 @@ impl Participant {
         self.propose(Proposal::Prepare { id, from }, Operation::Prepare(prepare), out);
     }
 
-    /// Whether a long freeze has any of these keys. It shares them with no other transaction, whose lock
-    /// could make its successor lose them.
-    fn meets_long_freeze<U>(&self, table: &TxnTable<U>, locks: &Locks) -> bool {
-        self.prepared.values().any(|txn| txn.is_long)
-            && locks
-                .iter()
-                .any(|it| self.is_held_long(table, it.database, it.key.as_deref(), Mode::Exclusive))
+    /// Those of the locks whose keys a long freeze has, if there are any. It shares them with no other
+    /// transaction, whose lock could make its successor lose them.
+    fn frozen_among<U>(&self, table: &TxnTable<U>, locks: &Locks) -> Option<Locks> {
+        self.prepared.values().find(|txn| txn.is_long)?;
+        let frozen = locks
+            .iter()
+            .filter(|it| self.is_held_long(table, it.database, it.key.as_deref(), Mode::Exclusive));
+        Some(Locks::new(frozen.take(REPORTED_LOCKS_MAX).cloned())).filter(|frozen| !frozen.is_empty())
     }
 
     /// Registers the locks of a single-shard write that transactions block.
@@ -218,8 +222,8 @@ impl Participant {
     fn admission<U>(&self, table: &TxnTable<U>, prepare: &Prepare, arrival: u64) -> Admission {
         let (id, locks) = (prepare.id, &prepare.locks);
         // While it waited, its locks on other shards would hold up clients that the freeze needn't.
-        if self.meets_long_freeze(table, locks) {
-            return Admission::Reject(Rejection::Busy);
+        if let Some(frozen) = self.frozen_among(table, locks) {
+            return Admission::Reject(Rejection::Frozen(frozen));
         }
         let holder = self.youngest_holder(table, locks).max(self.write_blocker(table, locks));
         if base::bug!(self.config.bugs.older_waits_too) && holder.is_some() {

@@ -27,26 +27,31 @@ const SPARSE_SHARDS_MAX: usize = 16;
 /// nodes.
 pub(super) type Quorums = SmallVec<[GroupId; 2]>;
 
-/// What the members of a batch have in common.
-#[derive(Debug, PartialEq, Eq)]
+/// The properties that the members of a batch share.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Class {
     pub(super) quorums: Quorums,
-    /// Whether they have contended keys. Such a batch stays open until the last one has ended: it would only
-    /// wait for that one's locks.
-    pub(super) is_contended: bool,
+    pub(super) contention: Contention,
+}
+
+/// The locks that a batch expects to meet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Contention {
+    None,
+    /// Those of other batches. It stays open until the last such batch has ended, since it would only wait.
+    Batches,
+    LongScript,
 }
 
 /// A coordinator's open and in-flight batches.
 #[derive(Debug, Default)]
 pub(in crate::commit) struct Batches {
-    /// Batches not yet sent, by number.
-    open: BTreeMap<u64, OpenBatch>,
-    /// When each in-flight batch was sent, and whether it is contended, by commit id.
-    in_flight: BTreeMap<u64, (Time, bool)>,
+    /// Batches not yet sent, oldest first.
+    open: Vec<OpenBatch>,
+    /// When each in-flight batch was sent, and its class, by commit id.
+    in_flight: BTreeMap<u64, (Time, Class)>,
     /// Holds the next batch open for the clients that the last one answered.
     linger: Linger,
-    /// The number of the most recently opened batch.
-    last_number: u64,
     /// Batching is off until this time after a split: the cause would probably stall the next batch too.
     disabled_until: Time,
     /// The moving average of the time from a transaction's arrival to its commit.
@@ -68,14 +73,18 @@ struct OpenBatch {
 
 impl Class {
     pub(super) fn of(quorums: Quorums) -> Self {
-        Self { quorums, is_contended: false }
+        Self { quorums, contention: Contention::None }
+    }
+
+    fn is_contended(&self) -> bool {
+        self.contention == Contention::Batches
     }
 }
 
 impl OpenBatch {
     fn is_full(&self) -> bool {
         self.bytes >= BYTES_MAX
-            || self.shards.len() >= SPARSE_SHARDS_MAX && !self.class.is_contended
+            || self.shards.len() >= SPARSE_SHARDS_MAX && !self.class.is_contended()
             || self.shards.len() > SHARDS_MAX
     }
 }
@@ -93,26 +102,28 @@ impl Batches {
         now >= self.disabled_until && now.since(since) <= self.split_after()
     }
 
-    /// The number of the open batch, if any, that accepts a transaction of this class.
-    pub(super) fn find_open(&self, class: &Class) -> Option<u64> {
-        self.open.iter().rfind(|(_, open)| open.class == *class && !open.is_full()).map(|(number, _)| *number)
-    }
-
-    /// Adds a transaction, and returns the number of its batch.
-    pub(super) fn add(&mut self, now: Time, class: Class, member: BatchedTxn) -> u64 {
-        let number = self.find_open(&class).unwrap_or(self.last_number + 1);
-        self.last_number = self.last_number.max(number);
-        let empty = OpenBatch { class, since: now, bytes: 0, shards: BTreeSet::new(), members: Vec::new() };
-        let open = self.open.entry(number).or_insert(empty);
+    /// Adds a transaction to an open batch of its class.
+    pub(super) fn add(&mut self, now: Time, class: Class, member: BatchedTxn) {
+        let found = self.open.iter().rposition(|open| open.class == class && !open.is_full());
+        let position = found.unwrap_or_else(|| {
+            self.open.push(OpenBatch {
+                class,
+                since: now,
+                bytes: 0,
+                shards: BTreeSet::new(),
+                members: Vec::new(),
+            });
+            self.open.len() - 1
+        });
+        let open = &mut self.open[position];
         open.bytes += member.commands().bytes.len();
         open.shards.extend(member.groups().take_while(|_| self.has_many_shards));
         open.members.push(member);
-        number
     }
 
     /// When the open batches must be sent.
     pub(in crate::commit) fn deadline(&self) -> Option<Time> {
-        let first = self.open.values().find(|open| !open.class.is_contended || !self.is_contended())?;
+        let first = self.open.iter().find(|open| !open.class.is_contended() || !self.is_contended())?;
         let latest = first.since + LINGER_MAX;
         Some(match self.linger.deadline() {
             _ if first.is_full() => first.since,
@@ -122,27 +133,31 @@ impl Batches {
         })
     }
 
-    /// Takes the members of each batch that is due, and whether they are contended.
-    pub(super) fn take_due(&mut self, now: Time) -> Vec<(bool, Vec<BatchedTxn>)> {
+    /// Takes the batches that are due.
+    pub(super) fn take_due(&mut self, now: Time) -> Vec<(Class, Vec<BatchedTxn>)> {
         self.linger.poll(now, self.open_len());
         if self.deadline().is_none_or(|at| at > now) {
             return Vec::new();
         }
         self.linger.cancel();
         let is_contended = self.is_contended();
-        let due = self.open.extract_if(.., |_, open| !open.class.is_contended || !is_contended);
-        due.map(|(_, open)| (open.class.is_contended, open.members)).collect()
+        let due = self.open.extract_if(.., |open| !open.class.is_contended() || !is_contended);
+        due.map(|open| (open.class, open.members)).collect()
     }
 
-    pub(super) fn record_sent(&mut self, now: Time, id: u64, is_contended: bool) {
-        self.in_flight.insert(id, (now, is_contended));
+    pub(super) fn record_sent(&mut self, now: Time, id: u64, class: Class) {
+        self.in_flight.insert(id, (now, class));
+    }
+
+    pub(super) fn class_in_flight(&self, id: u64) -> Option<&Class> {
+        self.in_flight.get(&id).map(|(_, class)| class)
     }
 
     /// Takes the commit ids of the batches that have been in flight for too long.
     pub(super) fn take_stalled(&mut self, now: Time) -> Vec<u64> {
         let usual = self.split_after();
-        let stalled = self.in_flight.extract_if(.., |_, (sent_at, is_contended)| {
-            now.since(*sent_at) >= if *is_contended { SPLIT_AFTER_MAX } else { usual }
+        let stalled = self.in_flight.extract_if(.., |_, (sent_at, class)| {
+            now.since(*sent_at) >= if class.contention == Contention::None { usual } else { SPLIT_AFTER_MAX }
         });
         stalled.map(|(id, _)| id).collect()
     }
@@ -165,7 +180,7 @@ impl Batches {
     }
 
     fn is_contended(&self) -> bool {
-        self.in_flight.values().any(|(_, is_contended)| *is_contended)
+        self.in_flight.values().any(|(_, class)| class.is_contended())
     }
 
     fn split_after(&self) -> Duration {
@@ -175,6 +190,6 @@ impl Batches {
 
     /// The number of transactions in open batches.
     fn open_len(&self) -> usize {
-        self.open.values().map(|open| open.members.len()).sum()
+        self.open.iter().map(|open| open.members.len()).sum()
     }
 }

@@ -1,6 +1,6 @@
 //! Builds the replies to a pipeline's requests from those of their parts.
 
-use super::{Kind, Merged, Pipeline, Request};
+use super::{Kind, Merged, Pipeline, Queued, Request};
 use crate::split::merge;
 use base::GroupId;
 use command::Spec;
@@ -23,8 +23,15 @@ pub enum RequestResult<'a> {
     },
     /// A command of an EXEC has had this reply. The EXEC's own follows.
     Queued(&'static Spec, &'a [u8]),
-    /// The message is due.
-    Publish(Protocol, BroadcastRequest),
+    /// The request's messages are due. It has no script.
+    Publish {
+        /// The client's reply, without the numbers of receivers.
+        reply: &'a [u8],
+        /// Each message, and where its number belongs in the reply.
+        messages: Vec<(usize, BroadcastRequest)>,
+        /// The number of its parts.
+        parts: usize,
+    },
 }
 
 impl Pipeline {
@@ -59,14 +66,29 @@ impl Pipeline {
                 }
                 Kind::Exec(commands) => {
                     Writer::new(&mut merged, Protocol::Resp2).array(commands.len());
-                    for command in &commands {
+                    let mut messages = Vec::new();
+                    for command in commands {
                         let start = merged.len();
-                        append(command, &mut merged);
-                        visit(ticket, RequestResult::Queued(command.spec, &merged[start..]));
+                        let spec = match command {
+                            Queued::OnKeys(command) => {
+                                append(&command, &mut merged);
+                                command.spec
+                            }
+                            Queued::Publish(spec, message) => {
+                                messages.push((start, message));
+                                spec
+                            }
+                        };
+                        visit(ticket, RequestResult::Queued(spec, &merged[start..]));
                     }
-                    RequestResult::Reply { reply: &merged, command: None, parts }
+                    match messages.is_empty() {
+                        true => RequestResult::Reply { reply: &merged, command: None, parts },
+                        false => RequestResult::Publish { reply: &merged, messages, parts },
+                    }
                 }
-                Kind::Publish(message) => RequestResult::Publish(message.0, message.1),
+                Kind::Publish(message) => {
+                    RequestResult::Publish { reply: b"", messages: vec![(0, *message)], parts }
+                }
             };
             visit(ticket, result);
         }

@@ -11,22 +11,19 @@
 //! `has_more`, `prefers_pipeline` and `collects_reads` choose among batches, and affect only speed.
 
 use super::{Client, ReplyState};
+use base::GroupId;
 
 /// The batch in which a connection's commands are in flight together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Batch {
-    /// The transaction batch with this id.
-    Transactions(u64),
     /// One transaction, or a single command.
     Pipeline,
     /// Reads, each on one shard.
     Reads,
     /// Searches that share a cut.
     Searches,
-    /// Commands on shards that have no other member, and so commit in the order of this node's WAL.
-    Alone,
-    /// Commands on the local group.
-    Local,
+    /// Commands on a group that has no other member, and so takes them in order.
+    Log(GroupId),
 }
 
 impl Client {
@@ -124,14 +121,13 @@ impl Client {
         self.collects_reads |= self.batch == Some(Batch::Reads);
     }
 
-    /// Records that a command had to wait behind `Batch::Alone` or `Batch::Local`, where a pipeline would
-    /// have taken it.
+    /// Records that a command had to wait behind `Batch::Log`, where a pipeline would have taken it.
     #[inline]
     pub(crate) fn prefer_pipeline(&mut self) {
         self.prefers_pipeline = true;
     }
 
-    /// Records a submitted pipeline. `is_plain`: those two batches could have taken all its commands.
+    /// Records a submitted pipeline. `is_plain`: `Batch::Log` could have taken all its commands.
     #[inline]
     pub(crate) fn record_pipeline(&mut self, is_plain: bool) {
         (self.prefers_pipeline, self.collects_reads) = (!is_plain, false);

@@ -45,6 +45,8 @@ pub struct Peer {
     /// highest sample is the best estimate.
     clock_samples: VecDeque<i64>,
     rtt: Option<Duration>,
+    /// The last two round trips, however long they were.
+    last_round_trips: [Duration; 2],
     version: u32,
     can_lead: bool,
     serving: bool,
@@ -91,6 +93,7 @@ impl Peer {
             clock_ahead_ms: None,
             clock_samples: VecDeque::new(),
             rtt: None,
+            last_round_trips: [Duration::ZERO; 2],
             can_lead: false,
             serving: false,
             removed: false,
@@ -198,10 +201,13 @@ impl Peer {
         self.health = health;
     }
 
-    /// Records the round-trip time of a ping.
-    pub fn record_rtt(&mut self, sample: Duration) {
-        let smoothed = |rtt| (rtt * (RTT_SMOOTHING - 1) + sample) / RTT_SMOOTHING;
-        self.rtt = Some(self.rtt.map_or(sample, smoothed));
+    /// Records the round-trip time of a ping. One above `usual_max` may have measured an outage.
+    pub fn record_rtt(&mut self, sample: Duration, usual_max: Duration) {
+        self.last_round_trips = [self.last_round_trips[1], sample];
+        if sample <= usual_max {
+            let smoothed = |rtt| (rtt * (RTT_SMOOTHING - 1) + sample) / RTT_SMOOTHING;
+            self.rtt = Some(self.rtt.map_or(sample, smoothed));
+        }
     }
 
     /// Records how far its clock seemed ahead in a heartbeat. Returns whether that was the first sample, or
@@ -234,7 +240,7 @@ impl Peer {
     fn estimate_clock_offset(&mut self) {
         // The link's delay may explain why a clock seems behind. It never makes one count as ahead, since a
         // round trip includes queueing.
-        let delay_ms = self.rtt.map_or(0, |rtt| rtt.as_millis() as i64 / 2);
+        let delay_ms = self.last_round_trips[0].min(self.last_round_trips[1]).as_millis() as i64 / 2;
         let ahead = self.clock_samples.iter().max().map(|ahead| (ahead + delay_ms).min(0).max(*ahead));
         // No heartbeat delay can explain an offset this large.
         let gross = ahead.is_some_and(|ahead| ahead.unsigned_abs() > GROSS_SKEW_MS);

@@ -128,10 +128,10 @@ impl MultiRaft {
     }
 }
 
-/// Records a round trip. One that outlasts the silence timeout has measured an outage, not the link.
+/// Records a round trip.
 pub(super) fn handle_pong(env: &mut Env, from: NodeId, sent_at: Time) {
-    let rtt = env.now().since(sent_at);
-    if sent_at <= env.now() && rtt <= env.silence_timeout() {
-        env.peers_mut().entry(from).and_modify(|peer| peer.record_rtt(rtt));
+    let (rtt, usual_max) = (env.now().since(sent_at), env.silence_timeout());
+    if sent_at <= env.now() {
+        env.peers_mut().entry(from).and_modify(|peer| peer.record_rtt(rtt, usual_max));
     }
 }

@@ -230,6 +230,16 @@ fn a_slow_link_is_not_taken_for_a_wrong_clock() {
 }
 
 #[test]
+fn a_link_that_is_too_slow_for_elections_is_not_taken_for_a_wrong_clock() {
+    let mut world = World::cluster(2);
+    for ms in [300, 600, 800] {
+        world.link_delay = Duration::from_millis(ms);
+        world.run_for(Duration::from_secs(6));
+        assert!(world.status(1).nodes.iter().all(|node| node.faults.is_empty()), "{ms} ms");
+    }
+}
+
+#[test]
 fn two_survivors_report_that_their_clocks_differ() {
     let mut world = World::cluster(3);
     (1..=3).for_each(|node| world.crash(node));

@@ -508,9 +508,6 @@ pub struct History {
     pub long_scripts: long_scripts::LongScripts,
     /// The stream of an attached Redis, and the export that it must match.
     pub replication: Option<exports::Replication>,
-    /// Whether a woken client may wait for locks without a bound: between regions, beside scripts that lock a
-    /// whole database, or where cross-shard pops are uploaded to slow disks.
-    pub has_long_lock_waits: bool,
     /// When a shard last got a new leader.
     pub elected_at: u64,
     /// The earlier cluster version, while some node still has it.

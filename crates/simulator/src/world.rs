@@ -302,9 +302,6 @@ impl<P: Program> World<P> {
             workload.reply_max = crate::workload::SPLIT_REPLY_MAX;
         }
         workload.history.pubsub.is_lossy = settings.lossy;
-        workload.history.has_long_lock_waits = settings.workloads.locks
-            || settings.distance == Distance::REGIONS
-            || has_uploads && settings.disk_slowness > 1 && settings.workloads.cross_shard_queues;
         workload.history.old_version = settings.past.version();
         let mut world = Self {
             now: 0,

@@ -129,7 +129,7 @@ impl Checker<'_> {
     /// No client waits for long on a queue that has an element. Links that drop frames never heal, and the
     /// retries that they cause have no bound.
     fn check_wakeups(&self) -> Result<(), String> {
-        let is_bounded = !self.history.pubsub.is_lossy && !self.history.has_long_lock_waits;
+        let is_bounded = !self.history.pubsub.is_lossy;
         let Some(healthy) = self.history.healthy_since.filter(|_| is_bounded) else {
             return Ok(());
         };

@@ -553,6 +553,8 @@ impl Forwarder {
             Waiter::Client(ticket) => self.pending.range(pos + 1..).any(
                 |later| matches!(later.waiter, Waiter::Client(other) if other.client() == ticket.client()),
             ),
+            // The lock may concern only one script of a batch, which its coordinator then takes out.
+            Waiter::Commit { client: None, .. } => return false,
             _ => false,
         };
         // A write that times out on its way gets UNKNOWN.

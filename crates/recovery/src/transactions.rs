@@ -143,9 +143,10 @@ impl History {
             match Operation::from_bytes(Bytes::copy_from_slice(operation)) {
                 Ok(Operation::Prepare(prepare)) => {
                     self.has_uploaded_prepare |= prepare.locks.is_empty();
-                    let written = prepare.locks.iter().filter(|lock| {
-                        lock.mode == twophase::Mode::Exclusive && !shard::lock_set::is_update_lock(lock)
-                    });
+                    let written = prepare
+                        .locks
+                        .iter()
+                        .filter(|lock| lock.mode == twophase::Mode::Exclusive && !lock.is_update());
                     let keys = written.map(|lock| (lock.database, lock.key.as_deref().map(<[u8]>::to_vec)));
                     let keys = (!prepare.locks.is_empty()).then(|| keys.collect());
                     let record = self.record(prepare.id, prepare.participants);

@@ -174,20 +174,6 @@ pub fn read_part(transaction: Transaction<'_>) -> Part {
     }
 }
 
-/// No database has this bit in its id.
-const UPDATE_LOCK_BIT: u64 = 1 << 63;
-
-/// The lock that makes a shared lock an update lock. It conflicts only with others of its kind: readers pass,
-/// but of two transactions that mean to write, one waits before it reads.
-pub fn update_lock(shared: &Lock, mode: Mode) -> Lock {
-    Lock { database: DatabaseId(shared.database.0 | UPDATE_LOCK_BIT), key: shared.key.clone(), mode }
-}
-
-/// Whether `update_lock` has made a lock.
-pub fn is_update_lock(lock: &Lock) -> bool {
-    lock.database.0 & UPDATE_LOCK_BIT != 0
-}
-
 /// Builds a part that only takes locks. `last_slot` and `epoch` are as in a `Transaction`.
 pub fn freeze_part(locks: Locks, last_slot: Option<base::Slot>, epoch: MappingEpoch) -> Part {
     Part { locks, ..read_part(Transaction { last_slot, epoch, ..Transaction::default() }) }

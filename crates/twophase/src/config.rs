@@ -58,7 +58,7 @@ pub struct CoordinatorConfig {
     /// recovery takes over.
     pub resolve_tries: u32,
     /// How many times a cross-shard read is tried with windows before it takes locks through the log.
-    /// Attempts that timed out on locks don't count: they repeat for up to half the read's time.
+    /// Attempts that timed out on locks are counted separately.
     pub read_tries: u32,
     /// The maximum difference in clock rate between two nodes. Windows are shortened by it.
     pub clock_drift_permille: u32,

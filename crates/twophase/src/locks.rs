@@ -16,6 +16,9 @@ const UNINDEXED_LOCKS_MIN: usize = 8;
 /// The most such sets in a table, since every lookup searches them all.
 const UNINDEXED_SETS_MAX: usize = 8;
 
+/// No database has this bit in its id.
+const UPDATE_BIT: u64 = 1 << 63;
+
 /// A lock mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mode {
@@ -64,7 +67,32 @@ impl Mode {
     }
 }
 
+impl Lock {
+    /// The lock that makes this shared lock an update lock. In a table it conflicts only with others of its
+    /// kind: plain readers pass, but of two transactions that mean to write, one waits before it reads.
+    pub fn for_update(&self, mode: Mode) -> Self {
+        Self { database: DatabaseId(self.database.0 | UPDATE_BIT), key: self.key.clone(), mode }
+    }
+
+    /// Whether `for_update` has made it.
+    pub fn is_update(&self) -> bool {
+        self.database.0 & UPDATE_BIT != 0
+    }
+}
+
 impl Locks {
+    /// Further locks that must be free, so that no transaction shares a key with one that means to write it.
+    /// The latter could otherwise not upgrade its lock.
+    pub(crate) fn implied(&self) -> Self {
+        Self::new(self.iter().filter_map(|lock| match (lock.is_update(), lock.mode) {
+            (true, Mode::Exclusive) => {
+                Some(Lock { database: DatabaseId(lock.database.0 & !UPDATE_BIT), ..lock.clone() })
+            }
+            (false, Mode::Shared) => Some(lock.for_update(Mode::Shared)),
+            _ => None,
+        }))
+    }
+
     /// Sorts and deduplicates `locks`.
     pub fn new(locks: impl IntoIterator<Item = Lock>) -> Self {
         let mut locks: Vec<Lock> = locks.into_iter().collect();

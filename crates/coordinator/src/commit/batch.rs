@@ -5,8 +5,10 @@
 //!
 //! Invariant: no transaction fails because of another. Only unconditional transactions that depend on the
 //! same quorums are batched, and a batch that is rejected or stalls is split once it is certain not to have
-//! been executed. The exception is pipelines that need more than `PIPELINE_QUORUMS_MAX` quorums.
+//! been executed. The exceptions are transactions on contended keys, and pipelines that need more than
+//! `PIPELINE_QUORUMS_MAX` quorums.
 
+use super::contention::{by_common_keys, lock_wait_max};
 use super::pipeline::{Pipeline, error_behind, stops_pipeline};
 use super::{CommitKind, CommitOwner, CommitResult};
 use crate::coordinator::Coordinator;
@@ -19,7 +21,7 @@ use command::Scope;
 use env::request::{ReplyTicket, Waiter};
 use env::{Env, Io};
 use multiraft::{MultiRaft, Parts};
-use schedule::{Class, Contention, Quorums};
+use schedule::{Class, Quorums};
 use shard::errors::RequestError;
 use shard::lock_set::{CommitCondition, read_part, write_part};
 use shard::op::{Invocation, Op, Transaction, begin_transaction, decode_op, encode_invocation};
@@ -49,6 +51,8 @@ pub struct BatchedTxn {
     since: Time,
     /// In shard order. Empty if the owner is a pipeline, which holds its commands itself.
     commands: Commands,
+    /// Whether it has left a stalled batch for another.
+    is_regrouped: bool,
 }
 
 /// Commands in log encoding, with their shards.
@@ -95,7 +99,7 @@ impl Coordinator {
         };
         let mut member = BatchedTxn::new(owner, since, parts.len(), 2 * bytes);
         parts.iter().for_each(|(group, part)| member.commands.add(*group, &part.commands));
-        self.commits.batches.add(io.env.now(), Class::of(quorums), member);
+        self.add_to_batch(io.env.now(), quorums, member);
     }
 
     /// Commits a multi-key command that is split by shard, in a batch if possible.
@@ -119,7 +123,7 @@ impl Coordinator {
         };
         let mut member = BatchedTxn::new(owner, since, split.groups().count(), 2 * bytes);
         split.parts(invocation).for_each(|(group, part)| member.commands.add(group, &[part]));
-        self.commits.batches.add(io.env.now(), Class::of(quorums), member);
+        self.add_to_batch(io.env.now(), quorums, member);
     }
 
     /// Commits a connection's consecutive requests as one transaction, in a batch if they write to several
@@ -141,7 +145,11 @@ impl Coordinator {
                 if can_mix { vec![pipeline] } else { pipeline.divide_by_kind() },
             );
         }
-        let contended = self.commits.contended.find_in(io.env.now(), &pipeline);
+        let may_batch = pipeline.only_shard().is_none() && !pipeline.is_read_only();
+        let client = pipeline.first_ticket().map(|ticket| ticket.client());
+        let contended = may_batch
+            .then(|| self.commits.contended.find_in(io.env.now(), client, &pipeline.commands))
+            .flatten();
         if let Some(contended) = &contended {
             match <[Pipeline; 1]>::try_from(pipeline.divide_at(contended)) {
                 Ok([whole]) => pipeline = whole,
@@ -149,7 +157,6 @@ impl Coordinator {
             }
         }
         let bytes = pipeline.commands.bytes.len();
-        let may_batch = pipeline.only_shard().is_none() && !pipeline.is_read_only();
         let member = BatchedTxn::of_pipeline(pipeline, since);
         let quorums = may_batch.then(|| self.quorums_for_batch(io.env, raft, member.groups(), bytes, since));
         let Some(mut quorums) = quorums.flatten() else {
@@ -158,8 +165,13 @@ impl Coordinator {
         if quorums.len() > PIPELINE_QUORUMS_MAX {
             quorums.clear();
         }
-        let contention = contended.map_or(Contention::None, |_| Contention::Batches);
-        self.commits.batches.add(io.env.now(), Class { quorums, contention }, member);
+        self.commits.batches.add(io.env.now(), Class::of(quorums, contended.is_some()), member);
+    }
+
+    fn add_to_batch(&mut self, now: Time, quorums: Quorums, member: BatchedTxn) {
+        let client = self.client_of_owner(&member.owner);
+        let is_contended = self.commits.contended.find_in(now, client, member.commands()).is_some();
+        self.commits.batches.add(now, Class::of(quorums, is_contended), member);
     }
 
     fn commit_pieces(&mut self, io: &mut Io, raft: &mut MultiRaft, pieces: Vec<Pipeline>) {
@@ -250,7 +262,7 @@ impl Coordinator {
     pub(crate) fn tick_txn_batches(&mut self, env: &Env, raft: &MultiRaft) {
         self.commits.contended.expire(env.now());
         self.retry_deferred(env);
-        self.commits.batches.adapt(env, raft.view().shards.len());
+        self.commits.batches.adapt(env, raft.view().shards.len(), lock_wait_max(env, raft));
         for ticket in self.commits.batches.take_stalled(env.now()) {
             let owner = self.commits.pending.get(&ticket).map(|commit| &commit.owner);
             if matches!(owner, Some(CommitOwner::Batch { members, .. }) if members.len() > 1) {
@@ -277,7 +289,7 @@ impl Coordinator {
             return;
         }
         if is_aborted && members.len() > 1 {
-            return self.split_txn_batch(io, raft, members);
+            return self.split_txn_batch(io, raft, members, matches!(result, Err(RequestError::ShardsBusy)));
         }
         if result.is_ok() {
             self.commits.batches.record_latency(io.env.now().since(members[0].since));
@@ -345,10 +357,27 @@ impl Coordinator {
         }
     }
 
-    /// Retries each member alone. No two are of the same connection.
-    fn split_txn_batch(&mut self, io: &mut Io, raft: &mut MultiRaft, members: Vec<BatchedTxn>) {
+    /// Retries each member alone. If the batch `has_stalled`, those with common keys get one more batch first,
+    /// since they would only wait for each other. No two members are of the same connection.
+    fn split_txn_batch(
+        &mut self,
+        io: &mut Io,
+        raft: &mut MultiRaft,
+        mut members: Vec<BatchedTxn>,
+        has_stalled: bool,
+    ) {
         base::mark!("txn_batch_split");
-        self.commits.batches.record_split(io.env.now());
+        let may_regroup = has_stalled && raft.leaderless_shards().next().is_none();
+        let (together, apart) =
+            by_common_keys(members.extract_if(.., |it| may_regroup && !it.is_regrouped).collect());
+        if together.is_empty() {
+            self.commits.batches.record_split(io.env.now());
+        }
+        for member in together {
+            let member = BatchedTxn { is_regrouped: true, ..member };
+            self.commits.batches.add(io.env.now(), Class::of(Quorums::new(), true), member);
+        }
+        members.extend(apart);
         for member in members {
             let since = member.since;
             self.commit_next(io, raft, VecDeque::from([member]), since);
@@ -360,11 +389,16 @@ impl BatchedTxn {
     fn new(owner: CommitOwner, since: Time, shards: usize, bytes: usize) -> Self {
         let mut commands = Commands::default();
         commands.reserve(shards, bytes);
-        Self { owner, since, commands }
+        Self { owner, since, commands, is_regrouped: false }
     }
 
     pub(crate) fn of_pipeline(pipeline: Pipeline, since: Time) -> Self {
-        Self { owner: CommitOwner::Pipeline(Box::new(pipeline)), since, commands: Commands::default() }
+        Self {
+            owner: CommitOwner::Pipeline(Box::new(pipeline)),
+            since,
+            commands: Commands::default(),
+            is_regrouped: false,
+        }
     }
 
     /// Splits into the owner, and the number of replies that each shard has for it.
@@ -382,7 +416,7 @@ impl BatchedTxn {
         if let CommitOwner::Pipeline(pipeline) = &self.owner { Some(pipeline) } else { None }
     }
 
-    fn commands(&self) -> &Commands {
+    pub(super) fn commands(&self) -> &Commands {
         self.pipeline().map_or(&self.commands, |pipeline| &pipeline.commands)
     }
 
@@ -412,6 +446,15 @@ impl Commands {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(command);
         self.parts.push(ShardPart { group, count: 1, bytes: start..self.bytes.len() });
+    }
+
+    /// The commands for some shards.
+    pub(super) fn decode(&self, is_wanted: impl Fn(GroupId) -> bool) -> impl Iterator<Item = Invocation<'_>> {
+        self.parts().filter(move |(group, _)| is_wanted(*group)).flat_map(|(_, mut rest)| {
+            std::iter::from_fn(
+                move || if let Ok(Op::Command(it)) = decode_op(&mut rest) { Some(it) } else { None },
+            )
+        })
     }
 
     /// Each part's shard and encoded commands.

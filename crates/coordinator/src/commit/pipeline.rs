@@ -53,6 +53,8 @@ pub struct Pipeline {
     pub(super) shards: SmallVec<[(GroupId, usize); 16]>,
     /// The number of commands, with those of each EXEC.
     command_count: usize,
+    /// The number of ordinary commands on one shard.
+    plain_count: usize,
     /// The number of commands that may return data.
     returning: usize,
     expected_reply_bytes: u64,
@@ -144,7 +146,15 @@ impl Pipeline {
 
     /// Whether every request is an ordinary command with its keys on one shard.
     pub fn is_plain(&self) -> bool {
-        self.requests.iter().all(|it| matches!(it.kind, Kind::Whole(_)) && !it.is_optimistic)
+        self.plain_count == self.requests.len()
+    }
+
+    /// Whether an EXEC or an optimistic request names this key.
+    pub fn has_script_or_exec_on(&self, key: &[u8]) -> bool {
+        let counts = |it: &Request| it.is_optimistic || matches!(it.kind, Kind::Exec(_));
+        let flags = self.requests.iter().flat_map(|it| std::iter::repeat_n(counts(it), it.parts));
+        let parts = self.commands.parts().zip(flags).filter(|(_, counts)| *counts);
+        parts.map(|((_, part), _)| decode_part(part)).any(|it| it.spec.keys(&it.args).contains(&key))
     }
 
     /// Whether a command may add something that clients can block for.
@@ -266,6 +276,7 @@ impl Pipeline {
         }
         self.command_count += request.specs().count().max(1);
         self.returning += request.specs().filter(|spec| may_return_data(spec)).count();
+        self.plain_count += usize::from(matches!(request.kind, Kind::Whole(_)) && !request.is_optimistic);
         self.has_push |= request.specs().any(may_push);
         self.requests.push(request);
     }
@@ -305,7 +316,7 @@ impl Request {
     }
 }
 
-pub(super) fn decode_part(mut part: &[u8]) -> Invocation<'_> {
+fn decode_part(mut part: &[u8]) -> Invocation<'_> {
     let Ok(Op::Command(invocation)) = decode_op(&mut part) else { unreachable!("the part was encoded here") };
     invocation
 }

@@ -22,10 +22,6 @@ use std::collections::{BTreeMap, VecDeque};
 /// A batch takes no further run, and a run no further request, once it has this many steps.
 pub(super) const STEPS_MAX: usize = 1024;
 
-/// A batch that hasn't reached its commit after this long is split: one of its requests may need a shard that
-/// doesn't respond. The next batch of its batch queue doesn't wait longer for it.
-pub(super) const SPLIT_AFTER: Duration = Duration::from_secs(1);
-
 /// The next batch waits only this long while some shard has no leader. At other times a slow batch is likely
 /// to commit, and the next would only conflict with it.
 const OUTAGE_WAIT_MAX: Duration = Duration::from_millis(200);
@@ -65,6 +61,8 @@ struct BatchQueue {
     /// When the next may overlap it.
     overlap_at: Option<Time>,
     overlapped: Vec<OverlappedBatch>,
+    /// The keys of the last batch, if it had to queue for their locks. So will the next on those keys.
+    contended: Option<Footprint>,
 }
 
 /// A batch that only the requests on its own keys wait for.
@@ -166,6 +164,16 @@ impl BatchQueues {
         }
     }
 
+    /// Records that a batch has got its locks, and its footprint if it has queued for them.
+    pub(super) fn record_locks(&mut self, key: BatchKey, contended: Option<Footprint>) {
+        self.all.entry(key).and_modify(|queue| queue.contended = contended);
+    }
+
+    /// Whether these steps would probably lose an attempt without locks.
+    pub(super) fn expects_conflict(&self, key: BatchKey, steps: &[Step]) -> bool {
+        self.all.get(&key).and_then(|queue| queue.contended.as_ref()).is_some_and(|it| it.overlaps(steps))
+    }
+
     /// Records that a batch has ended.
     pub(super) fn release(&mut self, key: BatchKey, id: u64) {
         if let Some(queue) = self.all.get_mut(&key) {
@@ -175,9 +183,9 @@ impl BatchQueues {
     }
 
     /// Frees the batch queues whose batch is slow.
-    pub(super) fn tick(&mut self, now: Time, raft: &MultiRaft) {
+    pub(super) fn tick(&mut self, now: Time, raft: &MultiRaft, split_after: Duration) {
         let is_outage = !self.all.is_empty() && raft.leaderless_shards().next().is_some();
-        let wait_max = if is_outage { OUTAGE_WAIT_MAX } else { SPLIT_AFTER };
+        let wait_max = if is_outage { OUTAGE_WAIT_MAX } else { split_after };
         for queue in self.all.values_mut() {
             self.is_due |= queue.release(|_, since| now.since(since) >= wait_max);
         }

@@ -34,6 +34,13 @@ impl Footprint {
         footprint
     }
 
+    /// That of the keys that steps name.
+    pub(super) fn of_steps(steps: &[Step]) -> Self {
+        let mut footprint = Self::default();
+        footprint.add(steps);
+        footprint
+    }
+
     /// Adds the keys that steps name.
     pub(super) fn add(&mut self, steps: &[Step]) {
         self.slots.extend(steps.iter().flat_map(Step::keys).map(slot_of));

@@ -8,6 +8,7 @@
 //! executed.
 
 use super::txn::{Origin, Remainder, Run};
+use crate::commit::contention::lock_wait_max;
 use crate::coordinator::Coordinator;
 use base::codec::{Decode, Encoder};
 use base::{Duration, GroupId, NodeId, Time};
@@ -217,6 +218,7 @@ impl Coordinator {
     /// Settles the runs whose leader is lost or silent, and gives up on those that have timed out.
     pub(super) fn tick_forwards(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         let (now, timeout) = (io.env.now(), io.env.config().request_timeout);
+        let settle_after = lock_wait_max(io.env, raft).clamp(timeout / 3, timeout * 3 / 5);
         for key @ (group, _) in self.occ.forwards.all.keys().copied().collect::<Vec<_>>() {
             let Some(forward) = self.occ.forwards.all.get(&key) else { continue };
             let waited = now.since(forward.sent_at);
@@ -230,7 +232,7 @@ impl Coordinator {
                     RequestError::TimedOut
                 };
                 self.return_run(io, run, Vec::new(), Remainder::Failed(error));
-            } else if is_replaced || waited >= timeout / 3 {
+            } else if is_replaced || waited >= settle_after {
                 // A message may be lost. Settling sooner would abort a merely slow leader's batches.
                 self.settle(io, raft, key);
             }

@@ -5,6 +5,7 @@
 //! Only liveness depends on the locks. Versions are validated as usual, so locks that time out because the
 //! transaction or its node was slow do no harm.
 
+use super::footprint::Footprint;
 use super::txn::{OccTxn, Remainder, Run, Stage, TxnKind};
 use crate::commit::CommitOwner;
 use crate::coordinator::Coordinator;
@@ -32,8 +33,8 @@ const RENEWAL_MARGIN: Duration = Duration::from_secs(1);
 /// With more keys than this, a request on a worker locks their databases: its locks are one log operation.
 const KEY_LOCKS_MAX: usize = 20_000;
 
-/// How long a batch or a page waits for its locks.
-const LOCK_TIMEOUT: Duration = Duration::from_millis(600);
+/// How long a page waits for its locks.
+const PAGE_LOCK_TIMEOUT: Duration = Duration::from_millis(600);
 
 /// Short requests of its node wait this long for an attempt without locks, which may spare it a second.
 const UNLOCKED_WAIT_MAX: Duration = Duration::from_millis(200);
@@ -67,12 +68,13 @@ impl OccTxn {
     }
 
     /// Decides what the next attempt locks.
-    fn record_conflict(&mut self) {
+    fn record_conflict(&mut self, env: &Env) {
         (self.conflicts, self.has_lacked_shard) = (self.conflicts + 1, false);
         let workspace = self.attempt.workspace.as_deref();
         // Any new key conflicts with KEYS, SCAN or DBSIZE.
         let has_listed = workspace.is_some_and(|it| it.listed_databases().next().is_some());
-        if has_listed || self.attempt.is_large || self.is_request_on_worker() {
+        let is_slow = self.attempt.since.is_some_and(|since| env.now().since(since) > LONG_AFTER);
+        if has_listed || is_slow || self.attempt.is_large || self.is_request_on_worker() {
             self.conflicts = self.conflicts.max(CONFLICTS_MAX);
         }
         // Its keys differ from one attempt to the next, so only a lock on their database covers them.
@@ -90,7 +92,7 @@ impl Coordinator {
         if self.return_short_pipelines(io, id) {
             return self.finish_occ(io, raft, id, Vec::new(), Remainder::Again);
         }
-        self.occ.txns.entry(id).and_modify(OccTxn::record_conflict);
+        self.occ.txns.entry(id).and_modify(|txn| txn.record_conflict(io.env));
         self.retry_occ(io, raft, id);
     }
 
@@ -127,9 +129,22 @@ impl Coordinator {
         is_empty
     }
 
+    /// Has a new batch lock its declared keys at once, if its predecessor had to queue for them.
+    fn anticipate_conflict(&mut self, env: &Env, id: u64) {
+        let Some(txn) = self.occ.txns.get_mut(&id) else { return };
+        let TxnKind::Batch(key) = txn.kind else { return };
+        if txn.retries == 0 && self.occ.batch_queues.expects_conflict(key, &txn.steps) {
+            base::mark!("batch_locks_at_once");
+            txn.conflicts = CONFLICTS_MAX;
+            self.occ.batch_queues.overlap(key, id, Footprint::of_steps(&txn.steps));
+            txn.read_plan = txn.declared_keys(env.config().round_trip_bytes, |_, _| true);
+        }
+    }
+
     /// Requests locks on the read plan's keys if the transaction has conflicted often enough. Returns whether
     /// it did.
     pub(super) fn lock_occ_keys(&mut self, env: &mut Env, raft: &MultiRaft, id: u64) -> bool {
+        self.anticipate_conflict(env, id);
         let Some(txn) = self.occ.txns.get(&id).filter(|txn| {
             txn.conflicts >= CONFLICTS_MAX || matches!(txn.kind, TxnKind::Page { locks: true })
         }) else {
@@ -161,17 +176,20 @@ impl Coordinator {
         base::mark!("occ_locks_keys");
         let mode = if txn.steps.iter().any(Step::may_write) { Mode::Exclusive } else { Mode::Shared };
         for locks in locks.values_mut().filter(|_| env.supports(Feature::RenewedLocks)) {
-            locks.extend(Vec::from_iter(locks.iter().map(|lock| lock_set::update_lock(lock, mode))));
+            locks.extend(Vec::from_iter(locks.iter().map(|lock| lock.for_update(mode))));
         }
-        let timeout =
-            if matches!(txn.kind, TxnKind::Alone(_)) { env.config().request_timeout } else { LOCK_TIMEOUT };
+        let timeout = match txn.kind {
+            // A batch leaves the queue when it is split.
+            TxnKind::Alone(_) | TxnKind::Batch(_) => env.config().request_timeout,
+            TxnKind::Page { .. } => PAGE_LOCK_TIMEOUT,
+        };
         let (last_slots, epoch) = (raft.view().slots.last_slots(), txn.epoch());
         let part = |(group, locks)| {
             (group, lock_set::freeze_part(Locks::new(locks), last_slots.get(&group).copied(), epoch))
         };
         let ticket = self.begin_commit(env, CommitOwner::KeyLocks(id), 0);
         if let Some(txn) = self.occ.txns.get_mut(&id) {
-            (txn.stage, txn.lock_id) = (Stage::Locking, Some(ticket));
+            (txn.stage, txn.lock_id) = (Stage::Locking(env.now()), Some(ticket));
         }
         let (parts, deadline) = (locks.into_iter().map(part).collect(), env.now() + timeout);
         self.step_coordinator(env, Input::Freeze { ticket, parts, deadline });
@@ -180,9 +198,13 @@ impl Coordinator {
 
     /// The locks are held, or couldn't be acquired. The attempt continues either way.
     pub(crate) fn handle_occ_locked(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, ticket: u64) {
-        if self.occ.txns.get(&id).is_some_and(|txn| txn.lock_id == Some(ticket)) {
-            self.begin_reading(io, raft, id);
+        let Some(txn) = self.occ.txns.get(&id).filter(|txn| txn.lock_id == Some(ticket)) else { return };
+        if let (TxnKind::Batch(key), &Stage::Locking(since)) = (txn.kind, &txn.stage) {
+            let usual = LONG_AFTER + io.env.round_trips().max().unwrap_or_default() * 3;
+            let has_queued = io.env.now().since(since) > usual;
+            self.occ.batch_queues.record_locks(key, has_queued.then(|| Footprint::of_steps(&txn.steps)));
         }
+        self.begin_reading(io, raft, id);
     }
 
     /// Releases the transaction's locks, or cancels the request for them.

@@ -1,8 +1,8 @@
 //! Retries of optimistic transactions, with random exponential backoff, and their timeouts.
 
-use super::batch::SPLIT_AFTER;
 use super::footprint::Footprint;
 use super::txn::{OccTxn, Stage, TxnKind};
+use crate::commit::contention::lock_wait_max;
 use crate::coordinator::Coordinator;
 use base::Duration;
 use env::Env;
@@ -59,7 +59,7 @@ impl Coordinator {
             txn.whole_databases.extend(workspace.listed_databases());
         }
         // The attempt may have ended before it reached them.
-        if txn.is_request_on_worker() {
+        if txn.is_request_on_worker() || txn.read_plan.is_empty() {
             txn.read_plan.merge(txn.declared_keys(io.env.config().round_trip_bytes, |_, _| true));
         }
         let is_over = match txn.kind {
@@ -108,14 +108,16 @@ impl Coordinator {
         self.renew_occ_locks(io.env);
         self.release_held_step_queues(io.env);
         let (now, timeout) = (io.env.now(), io.env.config().request_timeout);
-        self.occ.batch_queues.tick(now, raft);
+        // One of a batch's requests may need a shard that doesn't respond.
+        let split_after = lock_wait_max(io.env, raft);
+        self.occ.batch_queues.tick(now, raft, split_after);
         let is_late = |txn: &OccTxn| match txn.stage {
             Stage::Committing(..) => false,
-            _ if txn.is_batch() => now.since(txn.began) >= SPLIT_AFTER || now.since(txn.since) >= timeout,
+            _ if txn.is_batch() => now.since(txn.began) >= split_after || now.since(txn.since) >= timeout,
             Stage::Waiting if txn.is_queued_attempt() => false,
             // Commands always end, and scripts have `script-timeout`.
             Stage::Runnable | Stage::Running => false,
-            Stage::Waiting | Stage::Locking => now.since(txn.since) >= timeout,
+            Stage::Waiting | Stage::Locking(_) => now.since(txn.since) >= timeout,
             // The queries time out themselves, and name the cause.
             Stage::Fetching(_) => false,
         };

@@ -86,8 +86,9 @@ impl StepQueue {
                 .iter()
                 .any(|key| leaderless.contains(&raft.view().group_of(step.request.database, key)))
         };
-        // Those that have waited for one transaction are many, and about equally old.
-        let age_max = env.config().request_timeout / if self.has_waited || self.rejoins > 0 { 1 } else { 2 };
+        // Those that have waited for one transaction or leader are many, and about equally old.
+        let age_max = env.config().request_timeout
+            / if self.has_waited || self.rejoins + self.forwards > 0 { 1 } else { 2 };
         matches!(self.requests, Requests::Alone(_))
             || self.is_next_alone
             || env.now().since(self.since) >= age_max
@@ -208,21 +209,23 @@ impl Coordinator {
         if may_rejoin && is_behind(queue.first_steps(1), &|txn| !txn.runs_unlocked()) {
             (queue.is_next_alone, queue.rejoins) = (false, queue.rejoins + 1);
         }
-        let is_alone = queue.runs_alone(io.env, raft, leaderless);
-        let is_blocked =
-            |steps: &[Step]| !is_alone && is_behind(steps, &|txn| txn.holds_back_batches(io.env));
+        let is_blocked = |steps: &[Step]| is_behind(steps, &|txn| txn.holds_back_batches(io.env));
+        let mut is_alone = queue.runs_alone(io.env, raft, leaderless);
         if let Requests::Pipeline(pipeline) = &mut queue.requests {
             if (is_alone || is_blocked(&queue.steps))
                 && let Some(count) = pipeline.defer_ordinary()
             {
                 queue.steps.truncate(count);
                 self.occ.divides_until = now + DIVIDE_FOR;
+                // Its ordinary requests may be why it has left its batch.
+                queue.is_next_alone = false;
+                is_alone = queue.runs_alone(io.env, raft, leaderless);
             }
             if queue.steps.is_empty() {
                 return self.commit_later_pieces(io, raft, id);
             }
         }
-        if !std::mem::replace(&mut queue.has_waited, true) && is_blocked(&queue.steps) {
+        if !std::mem::replace(&mut queue.has_waited, true) && !is_alone && is_blocked(&queue.steps) {
             base::mark!("batch_waits_for_long_transaction");
             return self.occ.step_queues.held.push((id, newest));
         }

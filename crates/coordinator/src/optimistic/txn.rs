@@ -162,8 +162,8 @@ pub(super) struct Attempt {
 pub(super) enum Stage {
     /// Queued behind another transaction, or backing off.
     Waiting,
-    /// Waiting for locks on its keys.
-    Locking,
+    /// Waiting for locks on its keys, since then.
+    Locking(Time),
     /// Waiting for keys or answers.
     Fetching(PendingReads),
     /// Ready to execute.
@@ -311,6 +311,10 @@ impl OccTable {
             TxnKind::Alone(owner) => owner.is_blocked(),
             TxnKind::Page { .. } => false,
         })
+    }
+
+    pub(crate) fn is_batch(&self, id: u64) -> bool {
+        self.txns.get(&id).is_some_and(OccTxn::is_batch)
     }
 
     /// The client of a transaction, if it runs alone.

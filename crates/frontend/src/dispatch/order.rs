@@ -5,6 +5,7 @@
 use super::route::{Route, is_pipeline_barrier};
 use crate::connection::Batch;
 use crate::frontend::Frontend;
+use base::database::EventClass;
 use base::{DatabaseIndex, GroupId};
 use command::{Flags, Scope, Spec, id};
 use coordinator::commit::pipeline::{BYTES_MAX, takes_elements};
@@ -94,7 +95,10 @@ impl Frontend<'_> {
         let is_plain = is_small(args)
             && !(spec.flags.has(Flags::BLOCKING) && command::blocking::timeout_ms(spec, args).is_some());
         if !self.state.pipeline.is_empty() {
-            let joins = is_plain && self.joins_pipeline(connection, spec, args, Some(route));
+            let index = client.database();
+            let joins = is_plain
+                && !self.follows_wakeup(index, spec, args)
+                && self.joins_pipeline(connection, spec, args, Some(route));
             return if joins { Path::Collect } else { Path::Wait };
         }
         let batch = match *route {
@@ -146,9 +150,11 @@ impl Frontend<'_> {
         // The commands before one that waits for an election needn't wait, or fail with it.
         let has_leader =
             |group: GroupId| self.raft.leader_state(group).is_some_and(|hint| hint.missing_since.is_none());
-        // A transaction hides the access times that OBJECT reports.
+        // A transaction hides the access times that OBJECT reports, and one that writes reports no misses.
+        let reports_usage = spec.container() == id::OBJECT
+            || spec.is_readonly() && self.raft.event_classes().has(EventClass::KeyMiss);
         !open.is_full()
-            && spec.container() != id::OBJECT
+            && !reports_usage
             && !self.may_pass_blocked_client(index, spec, args)
             && match route.filter(|route| !route.is_optimistic(spec)) {
                 Some(Route::One(group)) if is_confined || *group == local => {
@@ -177,6 +183,18 @@ impl Frontend<'_> {
         keys.retain(|key| self.is_awaited(database, key));
         !keys.is_empty()
             && if is_script { open.pushes_to(|key| keys.contains(&key)) } else { !open.is_plain() }
+    }
+
+    /// Whether a single command has an awaited key in common with a script or an EXEC of the open pipeline.
+    /// It must then see the key after the blocked client's pop.
+    fn follows_wakeup(&self, index: DatabaseIndex, spec: &Spec, args: &[&[u8]]) -> bool {
+        let open = &self.state.pipeline;
+        let Some(database) = (!open.is_plain()).then(|| self.raft.database(index)).flatten() else {
+            return false;
+        };
+        spec.keys(args)
+            .into_iter()
+            .any(|key| self.is_awaited(database, key) && open.has_script_or_exec_on(key))
     }
 
     /// Rejects a command that is behind a failed one in its pipeline. Returns whether it did.

@@ -104,17 +104,21 @@ impl Frontend<'_> {
     ) {
         let (since, mut effects) = (pipeline.since(), effects.into_iter());
         let is_slow = self.is_slow(self.env.now().since(since));
+        let record_if_slow = |this: &mut Self, ticket, command: Option<&[u8]>| {
+            if is_slow && let Some(Ok(Op::Command(slow))) = command.map(|mut it| decode_op(&mut it)) {
+                this.record_slow_reply(ticket, since, slow.spec, &slow.args);
+            }
+        };
         pipeline.for_each_result(next_reply, |ticket, result| match result {
             RequestResult::Reply { reply, command, parts } => {
-                if is_slow
-                    && let Some(Ok(Op::Command(slow))) = command.map(|mut command| decode_op(&mut command))
-                {
-                    self.record_slow_reply(ticket, since, slow.spec, &slow.args);
-                }
+                record_if_slow(self, ticket, command);
                 self.reply_executed(ticket, reply);
                 effects.by_ref().take(parts).for_each(|own| self.emit_script_effects(Some(ticket), own));
             }
-            RequestResult::Queued(spec, reply) => self.connections.record_queued(ticket, spec, reply),
+            RequestResult::Queued { spec, reply, command } => {
+                record_if_slow(self, ticket, command);
+                self.connections.record_queued(ticket, spec, reply);
+            }
             RequestResult::Publish { reply, messages, parts } => {
                 effects.by_ref().take(parts).for_each(drop);
                 self.publish_for(ticket, reply, messages);

@@ -165,8 +165,10 @@ impl Replica {
     /// Times out parked commands, and rechecks the sessions that a lock blocks.
     pub(crate) fn tick_lock_waits(&mut self, cx: &mut Context, is_late: impl Fn(Waiter, Time) -> bool) {
         if !self.txns.parked.is_empty() {
-            let is_expired = |parked: &Parked| is_late(parked.waiter, parked.since);
-            let (expired, rest) = std::mem::take(&mut self.txns.parked).into_iter().partition(is_expired);
+            let all = std::mem::take(&mut self.txns.parked);
+            let is_expired =
+                |parked: &Parked| is_late(parked.waiter, parked.since) || self.holds_up_batch(cx.env, parked);
+            let (expired, rest) = all.into_iter().partition(is_expired);
             self.txns.parked = rest;
             let expired: VecDeque<Parked> = expired;
             for parked in expired {
@@ -179,6 +181,12 @@ impl Replica {
             self.resume_sessions(cx);
             self.report_stalled_writes(cx.env);
         }
+    }
+
+    /// Whether the commit of several clients' scripts has met a lock that no session would wait for.
+    fn holds_up_batch(&self, env: &Env, parked: &Parked) -> bool {
+        matches!(parked, Parked { waiter: Waiter::Commit { client: None, .. }, request: Request::Write(op), .. }
+            if self.lock_wait(env, op, true, true) == Some(false))
     }
 
     /// Reports the first blocked write of the parked queue and of each session to the participant.

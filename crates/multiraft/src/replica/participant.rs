@@ -183,7 +183,7 @@ impl Replica {
         self.machine.txns().prepared_part(id).is_some_and(|(locks, result)| {
             // The result of a freeze is one byte, but so is that of a write set.
             result.len() > 1
-                || env.supports(Feature::RenewedLocks) && !locks.iter().any(lock_set::is_update_lock)
+                || env.supports(Feature::RenewedLocks) && !locks.iter().any(twophase::Lock::is_update)
         })
     }
 

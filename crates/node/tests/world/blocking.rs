@@ -587,6 +587,7 @@ fn a_blocked_client_is_served_between_pipelined_scripts_and_transactions() {
         "MULTI; RPUSH l x; EXEC; EVAL redis.call('LPOP',KEYS[1]) 1 l",
         "MULTI; RPUSH l x; EXEC; EVAL redis.call('LPOP','l') 0",
         "MULTI; RPUSH l x; EXEC; LREM l 0 x",
+        "EVAL redis.call('RPUSH',KEYS[1],'x') 1 l; LPUSH l y",
         "MULTI; RPUSH l x; EXEC; MULTI; BLPOP l 0; EXEC",
     ] {
         let mut world = World::single();

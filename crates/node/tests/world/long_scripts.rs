@@ -256,3 +256,25 @@ fn a_script_with_very_many_keys_locks_its_database() {
     world.run_for(Duration::from_millis(600));
     assert_eq!([script, writer].map(|client| world.take(client)), [":2\r\n", ":1\r\n"]);
 }
+
+#[test]
+fn a_script_does_not_wait_for_a_long_one_because_its_batch_does() {
+    for shards in [1, 4] {
+        let mut world = cluster(3, shards, 2000, 5);
+        let texts = ["1 a", "2 a c", "1 {a}own"]
+            .map(|keys| format!("EVAL redis.call('INCR',KEYS[1])redis.call('GET',KEYS[#KEYS]) {keys}"));
+        let mut clients =
+            Vec::from_iter((0..9).map(|nth| (world.connect(1 + nth / 3), &texts[nth as usize % 3], 0)));
+        start(&mut world, 1, INCREMENT);
+        for ms in (0..4500).step_by(5) {
+            for (client, text, sent_at) in &mut clients {
+                assert!(ms - *sent_at < 700 || !text.ends_with("own"), "{shards} shards, since {sent_at} ms");
+                if ms == 0 || !world.take(*client).is_empty() {
+                    world.send(*client, &pipeline(text));
+                    *sent_at = ms;
+                }
+            }
+            world.run_for(Duration::from_millis(5));
+        }
+    }
+}

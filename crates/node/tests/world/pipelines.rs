@@ -466,3 +466,22 @@ fn reads_of_large_values_fill_a_pipeline() {
         assert!((2..6).contains(&(world.status(1).counters.commands - before)), "{read}");
     }
 }
+
+#[test]
+fn a_read_behind_a_write_reports_its_miss() {
+    let mut world = World::single();
+    let (client, subscriber) = (world.connect(1), world.connect(1));
+    world.call(client, "CONFIG SET notify-keyspace-events Em");
+    world.call(subscriber, "SUBSCRIBE __keyevent@0__:keymiss");
+    converse(&mut world, client, "SET a 1; GET b; MULTI; INCR a; EXEC; MGET b c");
+    assert_eq!(world.take(subscriber).matches("keymiss").count(), 3);
+}
+
+#[test]
+fn the_slow_log_has_the_commands_of_a_pipelined_transaction() {
+    let mut world = World::single();
+    let client = world.connect(1);
+    world.call(client, "CONFIG SET slowlog-log-slower-than 0");
+    converse(&mut world, client, "MULTI; INCR queued; EXEC; PING");
+    assert!(world.call(client, "SLOWLOG GET").contains("queued"));
+}

@@ -24,11 +24,16 @@ const KINDS: [&str; 11] = [
     "MULTI; SET k# 1; EVAL return·redis.call('GET',KEYS[1]) 1 k#; EXEC",
 ];
 
+fn cluster(nodes: u32, shards: u32, round_trip: Duration) -> World {
+    let mut world = World::cluster_with(nodes.into(), Config { shards, ..config() });
+    (world.link_delay, world.skips_checks) = (round_trip / 2, true);
+    world.run_for(Duration::from_secs(5));
+    world
+}
+
 /// Three distant nodes, with a client at the leader of the key `a`, and one at a follower.
 fn distant(shards: u32) -> (World, [Connection; 2]) {
-    let mut world = World::cluster_with(3, Config { shards, ..config() });
-    (world.link_delay, world.skips_checks) = (ROUND_TRIP / 2, true);
-    world.run_for(Duration::from_secs(5));
+    let mut world = cluster(3, shards, ROUND_TRIP);
     let leader = world.leader_of("a");
     let clients = [leader, leader % 3 + 1].map(|node| world.connect(node));
     (world, clients)
@@ -237,4 +242,53 @@ fn pipelines_that_read_a_key_do_not_starve_its_writer() {
         let all = latencies(&mut world, &clients);
         assert!(all[18..].iter().all(|writer| *writer < 8.0), "{text}: {all:.1?}");
     }
+}
+
+/// Has that many clients repeat each text for eight seconds at a round trip of 40 ms. Returns each text's
+/// errors, and its longest wait in milliseconds.
+fn contend<'a>(nodes: u32, each: u32, texts: &[&'a str]) -> Vec<(&'a str, u32, u32)> {
+    let mut world = cluster(nodes, 8, ROUND_TRIP * 2);
+    let all = (0..texts.len()).flat_map(|kind| (0..each).map(move |nth| (kind, 1 + nth % nodes)));
+    let mut clients = Vec::from_iter(all.map(|(kind, node)| (kind, world.connect(node), 0)));
+    let mut worst = Vec::from_iter(texts.iter().map(|text| (*text, 0, 0)));
+    for ms in (0..8000).step_by(10) {
+        for (nth, (kind, client, sent_at)) in clients.iter_mut().enumerate() {
+            let (replies, (text, errors, longest)) = (world.take(*client), &mut worst[*kind]);
+            (*errors, *longest) = (
+                *errors + u32::from(replies.lines().any(|it| it.starts_with('-'))),
+                (ms - *sent_at).max(*longest),
+            );
+            if ms == 0 || replies.ends_with("end\r\n") {
+                send(&mut world, *client, 1, &text.replace('#', &nth.to_string()));
+                *sent_at = ms;
+            }
+        }
+        world.run_for(Duration::from_millis(10));
+    }
+    worst
+}
+
+#[test]
+fn many_transactions_on_one_key_share_their_rounds() {
+    for text in ["MULTI; INCR a; INCR own#; EXEC", "MSET a 1 own# 1"] {
+        let (_, errors, longest) = contend(4, 200, &[text])[0];
+        assert!(errors == 0 && longest < 2500, "{text}: {errors} errors, {longest} ms");
+    }
+}
+
+#[test]
+fn cross_shard_writers_starve_no_other_kind() {
+    let script = |keys| format!("EVAL for·_,k·in·ipairs(KEYS)·do·redis.call('INCR',k)·end {keys}");
+    let scripts = ["1 a", "2 b a", "2 a c", "1 {a}other", "1 a; INCR d; MGET a b"].map(script);
+    let mut texts =
+        vec!["INCR a", "INCR a; INCR b", "MULTI; INCR a; INCR c; EXEC", "MGET a b c", "COPY a e REPLACE"];
+    texts.extend(scripts.iter().map(String::as_str));
+    let all = [(3, 5), (5, 5), (5, 20)].map(|(nodes, each)| contend(nodes, each, &texts));
+    assert!(all.iter().flatten().all(|(_, errors, _)| *errors == 0), "{all:?}");
+}
+
+#[test]
+fn a_cross_shard_read_soon_takes_its_turn_among_writers() {
+    let all = contend(3, 5, &["MGET a b c", "INCR a; INCR b", "MULTI; INCR a; INCR c; EXEC"]);
+    assert!(all.iter().all(|(_, errors, longest)| *errors == 0 && *longest < 1800), "{all:?}");
 }

@@ -13,9 +13,11 @@ use base::{Duration, GroupId, Outbox, Time};
 use bytes::Bytes;
 
 /// The backoff after an attempt that timed out on locks, which lets transactions and single-shard writes take
-/// the locks it held. Doubles each time, up to `DOUBLINGS_MAX` times.
+/// the locks it held. Doubles each time.
 const BACKOFF: Duration = Duration::from_millis(1);
-const DOUBLINGS_MAX: u32 = 7;
+
+/// After this many such attempts a read falls back to the log, where it keeps its place among the writers.
+const WAITS_MAX: u32 = 4;
 
 /// A cross-shard read in flight.
 #[derive(Debug)]
@@ -138,13 +140,12 @@ impl Coordinator {
         let Some(mut pending) = self.end_read(ticket, out) else { return };
         pending.waits += u32::from(has_waited);
         pending.tries_left = pending.tries_left.saturating_sub(u32::from(!has_waited));
-        if pending.tries_left == 0 || now >= pending.fallback_at {
+        if pending.tries_left == 0 || pending.waits == WAITS_MAX || now >= pending.fallback_at {
             base::mark!("a_read_takes_locks_through_the_log");
             return self.begin(now, ticket, pending.parts, BeginOptions::until(pending.deadline), out);
         }
         self.counters.read_retries += 1;
-        let backoff =
-            if has_waited { BACKOFF * (1 << pending.waits.min(DOUBLINGS_MAX)) } else { Duration::ZERO };
+        let backoff = if has_waited { BACKOFF * (1 << pending.waits) } else { Duration::ZERO };
         pending.read = ReadId { session: self.config.session, sequence: self.next_sequence() };
         // The request is sent no earlier than this, so windows are never overestimated.
         (pending.next, pending.sent) = (now + backoff, now + backoff);

@@ -43,7 +43,7 @@ struct Waiting {
     until: Time,
     /// Its position in the arrival order of reads and transactions.
     arrival: u64,
-    /// Whether it takes over the locks of a long freeze. No write may pass it while it waits for a read.
+    /// Whether it takes over the locks of a freeze. No write may pass it while it waits for a read.
     is_successor: bool,
 }
 
@@ -127,8 +127,9 @@ impl Participant {
             Admission::Wait => {
                 self.counters.waited += 1;
                 self.send_status(from, id, 0, TxnStatus::Waiting, out);
-                let is_successor =
-                    self.resolving.keys().any(|ended| ended.session == id.session && self.is_long(*ended));
+                let is_successor = self.resolving.keys().any(|ended| {
+                    ended.session == id.session && (ended.timestamp == id.timestamp || self.is_long(*ended))
+                });
                 self.queue.push(Waiting {
                     prepare,
                     from,
@@ -182,8 +183,7 @@ impl Participant {
         self.propose(Proposal::Prepare { id, from }, Operation::Prepare(prepare), out);
     }
 
-    /// Those of the locks whose keys a long freeze has, if there are any. It shares them with no other
-    /// transaction, whose lock could make its successor lose them.
+    /// Those of the locks whose keys a long freeze has, if there are any.
     fn frozen_among<U>(&self, table: &TxnTable<U>, locks: &Locks) -> Option<Locks> {
         self.prepared.values().find(|txn| txn.is_long)?;
         let frozen = locks
@@ -225,7 +225,9 @@ impl Participant {
         if let Some(frozen) = self.frozen_among(table, locks) {
             return Admission::Reject(Rejection::Frozen(frozen));
         }
-        let holder = self.youngest_holder(table, locks).max(self.write_blocker(table, locks));
+        let needed = [locks, &locks.implied()];
+        let holder = needed.iter().filter_map(|locks| self.youngest_holder(table, locks)).max();
+        let holder = holder.max(self.write_blocker(table, locks));
         if base::bug!(self.config.bugs.older_waits_too) && holder.is_some() {
             return Admission::Wait;
         }
@@ -237,7 +239,12 @@ impl Participant {
             Some(_) => Admission::Wait,
             // An older waiter goes first, or it could starve. Waiting for reads is safe because they time
             // out.
-            None if self.queue.wanted.conflicts_with(locks, |owner| owner < id) => Admission::Wait,
+            None if needed
+                .iter()
+                .any(|locks| self.queue.wanted.conflicts_with(locks, |owner| owner < id)) =>
+            {
+                Admission::Wait
+            }
             None if self.reads.conflicts_with(locks, arrival) => Admission::Wait,
             None => Admission::Admit,
         }

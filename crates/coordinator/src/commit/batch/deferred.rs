@@ -3,13 +3,14 @@
 
 use super::BatchedTxn;
 use super::schedule::{Class, Contention, Quorums};
+use crate::commit::CommitOwner;
 use crate::coordinator::Coordinator;
 use crate::event::{Committed, Event};
 use base::{Duration, Time};
 use env::Env;
 use shard::errors::RequestError;
 use shard::lock_set::visit_locks;
-use shard::op::decode_op;
+use shard::op::Op;
 use std::collections::{BTreeMap, BTreeSet};
 use twophase::coordinator::Input;
 use twophase::{Locks, Rejection, Reply, ReplyBody};
@@ -26,16 +27,19 @@ pub(in crate::commit) struct Deferred {
 }
 
 impl Coordinator {
-    /// Aborts a batch if a reply says that it has met a long script's locks.
+    /// Aborts a batch of transactions or scripts if a reply says that it has met a long script's locks.
     pub(in crate::commit) fn cancel_if_frozen(&mut self, env: &Env, reply: &Reply) {
-        if let ReplyBody::Rejected { id, rejection: Rejection::Frozen(locks) } = &reply.body
-            && let Some(ticket) = self.commits.coordinator.ticket_of(*id)
-            && let Some(class) = self.commits.batches.class_in_flight(ticket)
-        {
+        let ReplyBody::Rejected { id, rejection: Rejection::Frozen(locks) } = &reply.body else { return };
+        let Some(ticket) = self.commits.coordinator.ticket_of(*id) else { return };
+        let owner = self.commits.pending.get(&ticket).map(|commit| &commit.owner);
+        if let Some(class) = self.commits.batches.class_in_flight(ticket) {
             let refused = self.commits.deferred.refused.entry(ticket);
             refused.or_insert((class.clone(), Vec::new())).1.push(locks.clone());
-            self.step_coordinator(env, Input::Cancel { ticket });
+        } else if !matches!(owner, Some(CommitOwner::Occ(txn, _) | CommitOwner::KeyLocks(txn)) if self.occ.is_batch(*txn))
+        {
+            return;
         }
+        self.step_coordinator(env, Input::Cancel { ticket });
     }
 
     /// Takes all members of a batch that has ended, if it `is_aborted` for that reason.
@@ -53,9 +57,9 @@ impl Coordinator {
             locks.iter().flat_map(Locks::iter).map(|it| (it.database, it.key.as_deref())),
         );
         let must_wait = |member: &mut BatchedTxn| {
-            let mut commands = &member.commands().bytes[..];
-            std::iter::from_fn(|| decode_op(&mut commands).ok())
-                .any(|op| !visit_locks(&op, &mut |database, key, _| !frozen.contains(&(database, key))))
+            member.commands().decode(|_| true).any(|it| {
+                !visit_locks(&Op::Command(it), &mut |database, key, _| !frozen.contains(&(database, key)))
+            })
         };
         let waiting = Vec::from_iter(members.extract_if(.., must_wait));
         if !waiting.is_empty() {

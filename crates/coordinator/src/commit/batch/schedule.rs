@@ -58,6 +58,7 @@ pub(in crate::commit) struct Batches {
     latency: Duration,
     /// The round trip to the farthest node.
     round_trip: Duration,
+    lock_wait_max: Duration,
     has_many_shards: bool,
 }
 
@@ -72,8 +73,12 @@ struct OpenBatch {
 }
 
 impl Class {
-    pub(super) fn of(quorums: Quorums) -> Self {
-        Self { quorums, contention: Contention::None }
+    /// Transactions on contended keys share a batch whichever quorums they need.
+    pub(super) fn of(quorums: Quorums, is_contended: bool) -> Self {
+        match is_contended {
+            true => Self { quorums: Quorums::new(), contention: Contention::Batches },
+            false => Self { quorums, contention: Contention::None },
+        }
     }
 
     fn is_contended(&self) -> bool {
@@ -91,7 +96,8 @@ impl OpenBatch {
 
 impl Batches {
     /// Follows the cluster's size and distances.
-    pub(super) fn adapt(&mut self, env: &Env, shards: usize) {
+    pub(super) fn adapt(&mut self, env: &Env, shards: usize, lock_wait_max: Duration) {
+        self.lock_wait_max = lock_wait_max;
         self.round_trip = env.round_trips().max().unwrap_or_default();
         self.has_many_shards = shards > SHARDS_MAX && !env.peers().is_empty();
     }
@@ -157,7 +163,8 @@ impl Batches {
     pub(super) fn take_stalled(&mut self, now: Time) -> Vec<u64> {
         let usual = self.split_after();
         let stalled = self.in_flight.extract_if(.., |_, (sent_at, class)| {
-            now.since(*sent_at) >= if class.contention == Contention::None { usual } else { SPLIT_AFTER_MAX }
+            now.since(*sent_at)
+                >= if class.contention == Contention::None { usual } else { self.lock_wait_max }
         });
         stalled.map(|(id, _)| id).collect()
     }

@@ -21,8 +21,15 @@ pub enum RequestResult<'a> {
         /// The number of its parts.
         parts: usize,
     },
-    /// A command of an EXEC has had this reply. The EXEC's own follows.
-    Queued(&'static Spec, &'a [u8]),
+    /// A command of an EXEC has ended. The EXEC's own result follows.
+    Queued {
+        /// The command.
+        spec: &'static Spec,
+        /// Its reply, which is empty for a message.
+        reply: &'a [u8],
+        /// The command in log encoding, if it has one part.
+        command: Option<&'a [u8]>,
+    },
     /// The request's messages are due. It has no script.
     Publish {
         /// The client's reply, without the numbers of receivers.
@@ -51,9 +58,10 @@ impl Pipeline {
         for Request { ticket, parts, kind, .. } in self.requests {
             merged.clear();
             let mut append = |command: &Merged, to: &mut Vec<u8>| {
-                let own: SmallVec<[_; 16]> =
-                    replies.by_ref().take(command.parts).map(|(reply, _)| reply).collect();
+                let (own, encoded): (SmallVec<[_; 16]>, SmallVec<[_; 16]>) =
+                    replies.by_ref().take(command.parts).unzip();
                 merge(&command.merge, command.spec, command.protocol, &own, 0, to);
+                encoded.first().copied().filter(|_| command.parts == 1)
             };
             let result = match kind {
                 Kind::Whole(_) => {
@@ -69,17 +77,14 @@ impl Pipeline {
                     let mut messages = Vec::new();
                     for command in commands {
                         let start = merged.len();
-                        let spec = match command {
-                            Queued::OnKeys(command) => {
-                                append(&command, &mut merged);
-                                command.spec
-                            }
+                        let (spec, command) = match command {
+                            Queued::OnKeys(command) => (command.spec, append(&command, &mut merged)),
                             Queued::Publish(spec, message) => {
                                 messages.push((start, message));
-                                spec
+                                (spec, None)
                             }
                         };
-                        visit(ticket, RequestResult::Queued(spec, &merged[start..]));
+                        visit(ticket, RequestResult::Queued { spec, reply: &merged[start..], command });
                     }
                     match messages.is_empty() {
                         true => RequestResult::Reply { reply: &merged, command: None, parts },

@@ -47,6 +47,8 @@ pub struct Peer {
     rtt: Option<Duration>,
     /// The last two round trips, however long they were.
     last_round_trips: [Duration; 2],
+    /// The number of round trips that were measured on this link.
+    pongs: u64,
     version: u32,
     can_lead: bool,
     serving: bool,
@@ -93,6 +95,7 @@ impl Peer {
             clock_ahead_ms: None,
             clock_samples: VecDeque::new(),
             rtt: None,
+            pongs: 0,
             last_round_trips: [Duration::ZERO; 2],
             can_lead: false,
             serving: false,
@@ -120,7 +123,7 @@ impl Peer {
         self.down_since = now;
         // The peer may come back running another release.
         self.version = 0;
-        self.rtt = None;
+        (self.rtt, self.pongs) = (None, 0);
         self.frame = Vec::new();
     }
 
@@ -204,6 +207,7 @@ impl Peer {
     /// Records the round-trip time of a ping. One above `usual_max` may have measured an outage.
     pub fn record_rtt(&mut self, sample: Duration, usual_max: Duration) {
         self.last_round_trips = [self.last_round_trips[1], sample];
+        self.pongs += 1;
         if sample <= usual_max {
             let smoothed = |rtt| (rtt * (RTT_SMOOTHING - 1) + sample) / RTT_SMOOTHING;
             self.rtt = Some(self.rtt.map_or(sample, smoothed));
@@ -332,6 +336,11 @@ impl Peer {
     /// The smoothed round-trip time, once it has been measured on this link.
     pub fn rtt(&self) -> Option<Duration> {
         self.rtt
+    }
+
+    /// Whether its clock may only seem behind, because the delay of its link is unknown.
+    pub fn may_only_seem_behind(&self) -> bool {
+        self.pongs < 2 && self.clock_ahead_ms.is_some_and(|ms| ms < 0 && ms.unsigned_abs() <= GROSS_SKEW_MS)
     }
 
     /// Whether a reading of its wall clock has arrived.

@@ -36,7 +36,9 @@ impl MultiRaft {
         let faults: Vec<Fault> = (is_gone.then_some(Fault::DirectoryGone).into_iter())
             .chain(self.detector.starvation.is_slow(now).then_some(Fault::Slow))
             .chain(env.clock_skewed().then_some(Fault::ClockSkewed))
-            .chain(env.clock_agreement().differ.then_some(Fault::ClocksDiffer))
+            .chain(
+                (env.clock_agreement().differ && self.has_undecided_skew(env)).then_some(Fault::ClocksDiffer),
+            )
             .chain(self.quarantined.first().map(|group| Fault::Contradicted(*group)))
             .chain(confirmed.map(|(fault, _)| *fault))
             .collect();

@@ -357,8 +357,8 @@ impl Coordinator {
         }
     }
 
-    /// Retries each member alone. If the batch `has_stalled`, those with common keys get one more batch first,
-    /// since they would only wait for each other. No two members are of the same connection.
+    /// Retries each member alone. If the batch `has_stalled`, those with common keys get one more batch
+    /// first, since they would only wait for each other. No two members are of the same connection.
     fn split_txn_batch(
         &mut self,
         io: &mut Io,

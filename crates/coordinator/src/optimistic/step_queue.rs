@@ -87,8 +87,8 @@ impl StepQueue {
                 .any(|key| leaderless.contains(&raft.view().group_of(step.request.database, key)))
         };
         // Those that have waited for one transaction or leader are many, and about equally old.
-        let age_max = env.config().request_timeout
-            / if self.has_waited || self.rejoins + self.forwards > 0 { 1 } else { 2 };
+        let is_one_of_many = self.has_waited || self.rejoins + self.forwards > 0;
+        let age_max = env.config().request_timeout / if is_one_of_many { 1 } else { 2 };
         matches!(self.requests, Requests::Alone(_))
             || self.is_next_alone
             || env.now().since(self.since) >= age_max

@@ -143,5 +143,5 @@ impl MultiRaft {
 
 fn clock_differs(env: &Env, peer: &Peer) -> bool {
     let bound_ms = env.config().clock_skew_max.as_millis() as u64;
-    peer.clock_ahead_ms().is_some_and(|ahead| ahead.unsigned_abs() > bound_ms)
+    peer.clock_ahead_ms().is_some_and(|ahead| ahead.unsigned_abs() > bound_ms) && !peer.may_only_seem_behind()
 }

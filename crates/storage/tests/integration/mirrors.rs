@@ -282,7 +282,7 @@ fn a_stray_segment_is_named_and_harms_nothing() {
 }
 
 #[test]
-fn a_foreign_segment_is_told_from_the_own_one_by_every_reader() {
+fn every_reader_names_the_mirror_with_a_foreign_segment() {
     let handles = |disks: &[MemoryDisk]| Vec::from_iter(disks.iter().map(MemoryDisk::handle));
     let (foreign, name) = (pair(), "log-00000001");
     let other = storage::Options { salt: 4711, ..options() };

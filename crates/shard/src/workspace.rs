@@ -325,6 +325,7 @@ impl Workspace {
         out.truncate(reply_at);
         let has_written = self.execution.writes.count() > writes_before;
         self.execution.is_spoiled |= has_written;
+        self.check_fetchable(&missing)?;
         let needs = self.load_missing(missing, replicas)?;
         if needs.is_empty() && !has_written { Ok(false) } else { Err(Halt::Missing(needs)) }
     }

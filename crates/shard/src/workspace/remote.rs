@@ -83,6 +83,19 @@ impl Workspace {
         Err(Halt::Missing(self.needs_for_values(&wanted)))
     }
 
+    /// Halts if one of these values is the result of an evaluation. Fetching its key alone may not help.
+    pub(super) fn check_fetchable(&mut self, needs: &Needs) -> Result<(), Halt> {
+        let is_evaluated = |loaded: &LoadedKey| loaded.has_diverged && loaded.withheld_bytes.is_some();
+        let mut keys = needs.keys.keys();
+        let Some((database, key)) =
+            keys.find(|(database, key)| self.keys.get(*database, key).is_some_and(is_evaluated))
+        else {
+            return Ok(());
+        };
+        let named = NamedKey { database: *database, key, level: FetchLevel::Value, needs_value: true };
+        Err(Halt::Missing(self.needs_for_values(&[&named])))
+    }
+
     /// What must be fetched to have the values of these keys. A value that evaluations have produced can only
     /// be computed again, from all values that they have read.
     fn needs_for_values(&mut self, wanted: &[&NamedKey<'_>]) -> Needs {

@@ -572,3 +572,12 @@ fn copied_values_are_limited() {
     assert_eq!((0..fitting).try_for_each(&mut supply), Ok(()));
     assert_eq!(supply(fitting), Err(Halt::Failed(read_set::too_large())));
 }
+
+#[test]
+fn a_command_can_read_an_evaluated_value_that_it_does_not_name() {
+    let mut shards = Shards { are_remote: true, are_large: true, ..Shards::new(4) };
+    let requests = |lines: [&str; 2]| lines.map(|line| request(line, Protocol::Resp2));
+    shards.run(&requests(["SET {a}x 1", "RPUSH list z"]), 0, false);
+    let replies = shards.run(&requests(["BITOP OR {a}z {a}x", "SORT list BY nosort GET {a}*"]), 0, false);
+    assert_eq!((&replies[1][..], shards.evaluations), (&b"*1\r\n$1\r\n1\r\n"[..], 1));
+}

@@ -84,7 +84,7 @@ def of_zones(binary: Path, folder: Path, options: Namespace, *peers: Peer) -> li
     note = (
         f"{HANDLERS} handlers share one connection of ioredis {version}. A request is the rate limiter, GET and SET. "
         f"Sihai has one shard on three nodes, and {valkey.name} a primary and two replicas. The round trip between "
-        f"zones is set to {ROUND_TRIP_MS} ms; the first table has the median that was measured under each load."
+        f"zones is set to {ROUND_TRIP_MS} ms; the last table has the median that was measured under each load."
     )
     say("\n".join(["", *_targets_table(turns)]))
     for readme, words in README_WORDS.items():

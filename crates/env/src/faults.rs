@@ -118,7 +118,7 @@ impl Fault {
             Self::ClockSkewed => format!(
                 "the clock of node {node} differs from those of half or more of the nodes, so it leaves \
                  leaderships and expiry to them. Synchronize all clocks. A node that is down counts with its last \
-                 reading until it is removed, and one whose link keeps breaking from delay may seem behind"
+                 reading until it is removed"
             ),
             Self::ClocksDiffer => format!(
                 "the clock of node {node} differs from the only other one that is known, so keys may expire early or late. \

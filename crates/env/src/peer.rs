@@ -47,8 +47,8 @@ pub struct Peer {
     rtt: Option<Duration>,
     /// The last two round trips, however long they were.
     last_round_trips: [Duration; 2],
-    /// The number of round trips that were measured on this link.
-    pongs: u64,
+    /// The number of clock samples since this link's last round trip, if it has had one.
+    samples_since_pong: Option<usize>,
     version: u32,
     can_lead: bool,
     serving: bool,
@@ -95,7 +95,7 @@ impl Peer {
             clock_ahead_ms: None,
             clock_samples: VecDeque::new(),
             rtt: None,
-            pongs: 0,
+            samples_since_pong: None,
             last_round_trips: [Duration::ZERO; 2],
             can_lead: false,
             serving: false,
@@ -123,7 +123,7 @@ impl Peer {
         self.down_since = now;
         // The peer may come back running another release.
         self.version = 0;
-        (self.rtt, self.pongs) = (None, 0);
+        (self.rtt, self.samples_since_pong) = (None, None);
         self.frame = Vec::new();
     }
 
@@ -207,7 +207,7 @@ impl Peer {
     /// Records the round-trip time of a ping. One above `usual_max` may have measured an outage.
     pub fn record_rtt(&mut self, sample: Duration, usual_max: Duration) {
         self.last_round_trips = [self.last_round_trips[1], sample];
-        self.pongs += 1;
+        self.samples_since_pong = Some(0);
         if sample <= usual_max {
             let smoothed = |rtt| (rtt * (RTT_SMOOTHING - 1) + sample) / RTT_SMOOTHING;
             self.rtt = Some(self.rtt.map_or(sample, smoothed));
@@ -215,8 +215,9 @@ impl Peer {
     }
 
     /// Records how far its clock seemed ahead in a heartbeat. Returns whether that was the first sample, or
-    /// has shown that its clock was set back by far.
-    pub fn record_clock_sample(&mut self, ahead_ms: i64) -> bool {
+    /// has shown that its clock was set back by far. A link that isn't pinged counts as having no delay.
+    pub fn record_clock_sample(&mut self, ahead_ms: i64, is_pinged: bool) -> bool {
+        self.samples_since_pong = if is_pinged { self.samples_since_pong.map(|it| it + 1) } else { Some(0) };
         if self.clock_samples.len() == CLOCK_SAMPLES {
             self.clock_samples.pop_front();
         }
@@ -240,16 +241,21 @@ impl Peer {
         self.estimate_clock_offset();
     }
 
-    /// Updates `clock_ahead_ms` if there are enough samples.
+    /// Updates `clock_ahead_ms` if there are enough samples. Delay makes a clock seem behind, so the estimate
+    /// falls below zero only as far as a recent round trip can't explain.
     fn estimate_clock_offset(&mut self) {
-        // The link's delay may explain why a clock seems behind. It never makes one count as ahead, since a
-        // round trip includes queueing.
-        let delay_ms = self.last_round_trips[0].min(self.last_round_trips[1]).as_millis() as i64 / 2;
-        let ahead = self.clock_samples.iter().max().map(|ahead| (ahead + delay_ms).min(0).max(*ahead));
+        let Some(seen) = self.clock_samples.iter().max().copied() else { return };
         // No heartbeat delay can explain an offset this large.
-        let gross = ahead.is_some_and(|ahead| ahead.unsigned_abs() > GROSS_SKEW_MS);
-        if self.clock_samples.len() == CLOCK_SAMPLES || gross {
-            self.clock_ahead_ms = ahead;
+        if seen.unsigned_abs() > GROSS_SKEW_MS {
+            self.clock_ahead_ms = Some(seen);
+        } else if self.clock_samples.len() == CLOCK_SAMPLES {
+            // A round trip includes queueing, so it never makes a clock count as ahead.
+            let without = |delay: Duration| (seen + delay.as_millis() as i64).min(0).max(seen);
+            let [one, other] = self.last_round_trips;
+            let knows_delay = seen >= 0 || self.samples_since_pong.is_some_and(|it| it < CLOCK_SAMPLES);
+            let highest = if knows_delay { without(one.max(other)) } else { 0 };
+            let former = self.clock_ahead_ms.or(knows_delay.then_some(highest));
+            self.clock_ahead_ms = former.map(|ms| ms.clamp(without(one.min(other) / 2), highest));
         }
     }
 
@@ -336,11 +342,6 @@ impl Peer {
     /// The smoothed round-trip time, once it has been measured on this link.
     pub fn rtt(&self) -> Option<Duration> {
         self.rtt
-    }
-
-    /// Whether its clock may only seem behind, because the delay of its link is unknown.
-    pub fn may_only_seem_behind(&self) -> bool {
-        self.pongs < 2 && self.clock_ahead_ms.is_some_and(|ms| ms < 0 && ms.unsigned_abs() <= GROSS_SKEW_MS)
     }
 
     /// Whether a reading of its wall clock has arrived.

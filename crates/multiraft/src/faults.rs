@@ -30,15 +30,14 @@ impl MultiRaft {
         let (now, me) = (env.now(), env.me());
         let since = |fault: Fault| (fault, self.detector.suspected_since.get(&fault).copied().unwrap_or(now));
         self.detector.suspected_since = self.suspicions(env).map(since).collect();
-        let confirmed =
-            self.detector.suspected_since.iter().filter(|(_, at)| now.since(**at) >= CONFIRMATION);
+        // With only two members, no third clock can decide which is wrong.
+        let is_certain = |fault: &Fault| *fault == Fault::ClocksDiffer && env.clock_agreement().differ;
+        let suspected = self.detector.suspected_since.iter();
+        let confirmed = suspected.filter(|(fault, at)| is_certain(fault) || now.since(**at) >= CONFIRMATION);
         let is_gone = env.disk().is_directory_gone() || env.system_stats().is_directory_gone;
         let faults: Vec<Fault> = (is_gone.then_some(Fault::DirectoryGone).into_iter())
             .chain(self.detector.starvation.is_slow(now).then_some(Fault::Slow))
             .chain(env.clock_skewed().then_some(Fault::ClockSkewed))
-            .chain(
-                (env.clock_agreement().differ && self.has_undecided_skew(env)).then_some(Fault::ClocksDiffer),
-            )
             .chain(self.quarantined.first().map(|group| Fault::Contradicted(*group)))
             .chain(confirmed.map(|(fault, _)| *fault))
             .collect();
@@ -46,8 +45,10 @@ impl MultiRaft {
             return;
         }
         let former = env.replace_faults(faults.clone());
-        // `check_clock_skew` has logged a wrong clock, with its offset.
-        for fault in faults.iter().filter(|fault| !former.contains(fault) && !fault.is_of_clock()) {
+        // `check_clock_skew` has logged these, with the offset.
+        let is_clock_logged = env.clock_skewed() || env.clock_agreement().differ;
+        for fault in faults.iter().filter(|it| !(former.contains(it) || it.is_of_clock() && is_clock_logged))
+        {
             env.log(if fault.is_grave() { Level::Error } else { Level::Warn }, fault.describe(me));
         }
         for fault in former.iter().filter(|fault| !faults.contains(fault)) {
@@ -66,10 +67,8 @@ impl MultiRaft {
         let has_broken_link = !env.partitioned().is_empty() && self.outage().is_none();
         let unusable = has_broken_link.then(|| self.view.shards.iter().find(is_unusable)).flatten();
         let ahead = self.due_replicas().find(|replica| replica.is_time_ahead(env));
-        // In a cluster of more than two, a third clock may soon decide it.
-        let clocks_differ = !env.clock_agreement().differ && self.has_undecided_skew(env);
         (is_stalled.then_some(Fault::DiskStalled).into_iter())
-            .chain(clocks_differ.then_some(Fault::ClocksDiffer))
+            .chain(self.has_undecided_skew(env).then_some(Fault::ClocksDiffer))
             .chain(unheard.map(|node| Fault::Unheard(*node)))
             .chain(ahead.map(|replica| Fault::TimeAhead(replica.group)))
             .chain(unusable.map(|shard| Fault::Unreachable(*shard)))

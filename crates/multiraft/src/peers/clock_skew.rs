@@ -39,9 +39,9 @@ impl MultiRaft {
         if env.just_resumed() {
             return;
         }
-        let local_ms = env.wall().0;
+        let (local_ms, is_pinged) = (env.wall().0, env.supports(Feature::Gather));
         let Some(peer) = env.peers_mut().get_mut(&from) else { return };
-        if peer.record_clock_sample(wall_ms as i64 - local_ms as i64) {
+        if peer.record_clock_sample(wall_ms as i64 - local_ms as i64, is_pinged) {
             self.check_clock_skew(env);
         }
         // A node of an earlier release declines leaderships without saying why.
@@ -143,5 +143,5 @@ impl MultiRaft {
 
 fn clock_differs(env: &Env, peer: &Peer) -> bool {
     let bound_ms = env.config().clock_skew_max.as_millis() as u64;
-    peer.clock_ahead_ms().is_some_and(|ahead| ahead.unsigned_abs() > bound_ms) && !peer.may_only_seem_behind()
+    peer.clock_ahead_ms().is_some_and(|ahead| ahead.unsigned_abs() > bound_ms)
 }

@@ -224,7 +224,8 @@ fn a_slow_link_is_not_taken_for_a_wrong_clock() {
     world.run_for(Duration::from_secs(10));
     let skewed = |world: &World| Vec::from_iter(world.status(1).nodes.iter().map(|it| it.faults.len()));
     assert_eq!(skewed(&world), [0, 0, 0]);
-    world.member(2).clock_ahead_ms = 1000;
+    // The whole round trip might be spent in one direction.
+    world.member(2).clock_ahead_ms = 1200;
     world.run_for(Duration::from_secs(5));
     assert_eq!(skewed(&world), [0, 1, 0]);
 }
@@ -251,4 +252,23 @@ fn two_survivors_report_that_their_clocks_differ() {
         Vec::from_iter(nodes.iter().flat_map(|it| &it.faults).map(|it| it.name())),
         ["clocks_differ"; 2]
     );
+    assert!(world.member(1).logs.iter().any(|(_, text)| text.contains("Synchronize the clocks")));
+}
+
+#[test]
+fn slow_links_that_keep_breaking_are_not_taken_for_wrong_clocks() {
+    for nodes in [2, 3] {
+        let election_timeout = Duration::from_secs(1);
+        let mut world =
+            World::cluster_with(nodes, node::Config { election_timeout, ..crate::common::config() });
+        world.link_delay = Duration::from_millis(900);
+        for _ in 0..12 {
+            (1..nodes as u32).for_each(|node| world.isolate(node));
+            world.run_for(Duration::from_millis(10));
+            world.heal();
+            world.run_for(Duration::from_millis(1500));
+        }
+        let mut lines = world.members.values().flat_map(|member| &member.logs);
+        assert_eq!(lines.find(|(_, text)| text.contains("clock")), None, "{nodes} nodes");
+    }
 }

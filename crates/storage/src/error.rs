@@ -45,9 +45,9 @@ pub enum OpenError {
     },
     /// The directories belong to different clusters or nodes.
     Identities {
-        /// One directory and its owner.
+        /// One directory's newest segment, and its owner.
         one: (String, String),
-        /// Another directory and its owner.
+        /// The same of another directory.
         other: (String, String),
     },
     /// Each directory was used without the other, so both may hold acknowledged writes.
@@ -101,7 +101,8 @@ impl fmt::Display for OpenError {
             ),
             Self::Identities { one, other } => write!(
                 f,
-                "{} belongs to {}, but {} belongs to {}; nothing was touched; give only directories of one node",
+                "{} belongs to {}, but {} belongs to {}; nothing was touched; give only directories of one node, \
+                 or move away a file that was put there by mistake",
                 one.0, one.1, other.0, other.1
             ),
             Self::Diverged { one, other } => write!(

@@ -159,6 +159,11 @@ impl<D: Disk> Candidate<D> {
         self.probe_segment(*self.segments.last()?)
     }
 
+    /// Its last segment and its directory, for a message.
+    fn describe_newest(&self) -> String {
+        format!("{} in {}", segment_name(self.segments.last().copied().unwrap_or(0)), self.disk.name())
+    }
+
     /// The end of its log, if `newest` were its last segment.
     fn probe_segment(&mut self, newest: u32) -> Option<Probe> {
         let image = self.image(newest);
@@ -191,8 +196,8 @@ fn check_identities<D: Disk>(candidates: &[Candidate<D>]) -> Result<(), OpenErro
             None => known = Some((candidate, identity)),
             Some((other, theirs)) if (theirs.cluster, theirs.node) != (identity.cluster, identity.node) => {
                 return Err(OpenError::Identities {
-                    one: (other.disk.name(), describe_identity(theirs)),
-                    other: (candidate.disk.name(), describe_identity(identity)),
+                    one: (other.describe_newest(), describe_identity(theirs)),
+                    other: (candidate.describe_newest(), describe_identity(identity)),
                 });
             }
             Some(_) => {}

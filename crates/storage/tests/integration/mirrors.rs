@@ -136,6 +136,7 @@ fn directories_of_two_nodes_are_rejected() {
     let before = [files(&disks[0]), files(&disks[1])];
     let error = Store::open(disks.iter().map(MemoryDisk::handle).collect(), options()).unwrap_err();
     assert!(matches!(error, OpenError::Identities { .. }), "{error}");
+    assert!(error.to_string().contains(&format!("log-00000001 in {}", disks[1].name())), "{error}");
     assert!(error.to_string().contains("nothing was touched"), "{error}");
     assert_eq!(before, [files(&disks[0]), files(&disks[1])]);
 }

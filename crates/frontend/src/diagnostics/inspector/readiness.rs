@@ -211,7 +211,7 @@ impl Inspector<'_> {
         Some((format!("a replica of {group} is being built on node {}", awaited.node), is_joining))
     }
 
-    /// A placed replica that lacks committed entries: this node's own, or one that it leads.
+    /// A voter or placed replica that lacks committed entries: this node's own, or one that it leads.
     fn check_lag(&self, group: GroupId, own: &Replica, wanted: &Placement) -> Option<String> {
         if own.awaits_snapshot() {
             let me = self.env.me();
@@ -222,8 +222,9 @@ impl Inspector<'_> {
         }
         // A node that is down is reported as that.
         let mut lagging = own.lagging_replicas(self.env.now());
-        let node =
-            lagging.find(|it| wanted.on_node(it.node).is_some() && self.env.is_in_contact(it.node))?.node;
+        let counts =
+            |it: &ReplicaId| wanted.on_node(it.node).is_some() || own.raft().membership().is_voter(*it);
+        let node = lagging.find(|it| counts(it) && self.env.is_in_contact(it.node))?.node;
         Some(format!("the replica of {group} on node {node} is behind by about a second or more"))
     }
 

@@ -124,4 +124,8 @@ features! {
     RemovalNotices = 26,
     /// A node reports a wrong clock as a fault.
     ClockFaults = 26,
+    /// An optimistic transaction must commit before a hash field that it has read expires.
+    FieldDeadlines = 26,
+    /// A forwarded request can name the one that it must not pass at a lock.
+    OrderedLockRetries = 26,
 }

@@ -18,7 +18,7 @@
 //! | `read_phase`, `local_read` | fetch what the local replicas can't supply |
 //! | `execute` | runs the commands, on the engine's thread or on a worker |
 //! | `commit_phase` | validates and writes |
-//! | `retry`, `lock_fallback` | handle conflicts and timeouts |
+//! | `retry`, `lock_fallback`, `swaps` | handle conflicts and timeouts |
 //! | `page` | runs a page of a job as such a transaction |
 //! | `blocking` | withdraws attempts of blocking commands |
 
@@ -38,7 +38,7 @@ use key_queue::KeyQueues;
 use multiraft::MultiRaft;
 use shard::op::RequestId;
 use shard::scripting::step::CallGuard;
-use shard::workspace::{Layout, OwnedInvocation};
+use shard::workspace::{FieldChecks, Layout, OwnedInvocation};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use step_queue::{Requests, StepQueues};
@@ -60,6 +60,7 @@ mod read_phase;
 mod receive;
 mod retry;
 mod step_queue;
+mod swaps;
 mod txn;
 
 /// The recipient of an optimistic transaction's result.
@@ -130,6 +131,7 @@ pub(crate) struct OccTable {
     bytes: u64,
     last_id: u64,
     key_queues: KeyQueues,
+    swap_aborts: swaps::SwapAborts,
     /// The transactions that are ready to execute.
     runnable: VecDeque<u64>,
     /// When this flush began, and the instructions that the engine had spent on scripts by then.
@@ -236,6 +238,10 @@ impl Coordinator {
             small_bytes_max: env.config().round_trip_bytes,
             can_ask: env.supports(Feature::Receipts),
             records_bits: is_available(database) && env.supports(Feature::Generations),
+            field_checks: match env.supports(Feature::FieldDeadlines) && !is_available(database) {
+                true => FieldChecks::All,
+                false => FieldChecks::None,
+            },
         })
     }
 }

@@ -261,6 +261,9 @@ pub struct ForwardRequest {
     pub id: u64,
     /// The lowest write sequence that the gateway still awaits a reply for.
     pub watermark: u64,
+    /// The id of its client's previous request. If that is rejected for a lock, so is this one, and the gateway
+    /// can repeat both in order.
+    pub follows: Option<u64>,
     /// The write or read.
     pub body: ForwardOp,
 }

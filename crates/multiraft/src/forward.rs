@@ -26,11 +26,13 @@ use env::trace::TraceKey;
 use env::trace::propagation::SpanId;
 use env::trace::record::Kind;
 use env::wire::{ForwardOp, ForwardRequest};
+use lock_retries::LockRetry;
 use shard::errors::RequestError;
 use shard::nil::NIL_REPLY;
 use shard::op::{Op, encode_op};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+mod lock_retries;
 pub(crate) mod receiver;
 mod sessions;
 #[cfg(test)]
@@ -39,9 +41,6 @@ mod tests;
 /// After a `NotLeader` or `OutOfOrder` outcome, the forwarder waits this long for news of a leader before it
 /// resends.
 const RETRY_BACKOFF: Duration = Duration::from_millis(15);
-
-/// The delay before retrying a request that met a long-held lock.
-const LOCK_BACKOFF: Duration = Duration::from_millis(40);
 
 /// A request that is unanswered for this long may have been lost, and is resent.
 const RESEND_AFTER: Duration = Duration::from_millis(700);
@@ -76,8 +75,8 @@ pub(crate) struct Forwarder {
     sent: usize,
     /// Their total payload size.
     in_flight_bytes: usize,
-    /// Requests that met a long-held lock, with the time of their retry.
-    lock_retries: VecDeque<(Time, LockRetry)>,
+    /// Requests that met a long-held lock, in the order of their retries.
+    lock_retries: VecDeque<LockRetry>,
     target: Option<NodeId>,
     /// The reachable leader, and since when it has been that.
     leader_since: Option<(NodeId, Time)>,
@@ -97,14 +96,6 @@ pub(crate) struct Forwarder {
     /// For clients with resent commands: the value of `rewinds` when the request behind their latest accepted
     /// reply was sent.
     accepted_rewind: BTreeMap<ClientId, u64>,
-}
-
-#[derive(Debug)]
-struct LockRetry {
-    waiter: Waiter,
-    request: Request,
-    since: Time,
-    persistent: bool,
 }
 
 #[derive(Debug)]
@@ -233,7 +224,7 @@ impl Forwarder {
     /// The requests to send to `leader` now, in order. If this node is the leader, the caller hands them to
     /// the local replica.
     pub(crate) fn poll_requests(&mut self, cx: &mut Context, leader: Option<NodeId>) -> Vec<ForwardRequest> {
-        self.requeue_retries(cx.env.now());
+        self.requeue_retries(cx);
         if self.leader_since.map(|(node, _)| node) != leader {
             self.leader_since = leader.map(|node| (node, cx.env.now()));
         }
@@ -259,7 +250,7 @@ impl Forwarder {
             }
         }
         let watermark = self.ack_watermark();
-        let mut due = Vec::new();
+        let (mut due, mut predecessors) = (Vec::new(), self.predecessors(cx.env).into_iter());
         for pending in self.pending.iter_mut().skip(self.sent) {
             if self.in_flight_bytes >= WINDOW_BYTES {
                 base::mark!("forwarding_window_full");
@@ -281,6 +272,7 @@ impl Forwarder {
                 session: cx.env.session(),
                 id: pending.wire_id(),
                 watermark,
+                follows: predecessors.next().flatten(),
                 body: pending.body.clone(),
             });
         }
@@ -354,6 +346,7 @@ impl Forwarder {
             .collect();
         for id in expired {
             let Some(pending) = self.take(id) else { continue };
+            self.overtake_retries(&pending);
             let outcome = match pending.body {
                 ForwardOp::Write { .. } if pending.sent_at.is_some() => Outcome::Unknown,
                 _ if leaderless => Outcome::Rejected(RequestError::NoQuorum(self.group)),
@@ -366,7 +359,7 @@ impl Forwarder {
     /// When the forwarder must be polled again, if anything is pending.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let pending = if self.pending.is_empty() { None } else { Some(self.not_before) };
-        let retry = self.lock_retries.front().map(|(at, _)| *at);
+        let retry = self.lock_retries.front().map(|retry| retry.at);
         [pending, retry].into_iter().flatten().min()
     }
 
@@ -379,7 +372,7 @@ impl Forwarder {
     /// Whether a command of this client awaits a reply or a retry.
     pub(crate) fn has_request_of(&self, client: ClientId) -> bool {
         let pending = self.pending.iter().map(|pending| pending.waiter);
-        let retries = self.lock_retries.iter().map(|(_, retry)| retry.waiter);
+        let retries = self.lock_retries.iter().map(LockRetry::waiter);
         pending.chain(retries).any(|waiter| waiter.client() == Some(client))
     }
 
@@ -391,7 +384,7 @@ impl Forwarder {
 
     /// Whether a lock retry is due.
     pub(crate) fn has_due_retry(&self, now: Time) -> bool {
-        self.lock_retries.front().is_some_and(|(at, _)| *at <= now)
+        self.lock_retries.front().is_some_and(|retry| retry.at <= now)
     }
 
     /// The sequence number of the next write.
@@ -515,23 +508,7 @@ impl Forwarder {
                 if self.target != Some(from) && self.pending[pos].persistent && reply == NIL_REPLY => {}
             // Resent until the group's log has the outcome.
             Outcome::Unknown if self.pending[pos].persistent => {}
-            Outcome::Rejected(RequestError::Locked) if self.may_retry(cx.env, pos) => {
-                base::mark!("gateway_retries_locked_request");
-                let Some(locked) = self.take(id) else { return };
-                self.mark_overtaken(&locked, false);
-                let PendingRequest { waiter, since, body, persistent, .. } = locked;
-                let request = match body {
-                    ForwardOp::Write { op, .. } => Request::Write(op),
-                    ForwardOp::Read { query, .. } => Request::Read(query),
-                };
-                if let Waiter::Client(ticket) = waiter {
-                    cx.replies.suspend(ticket);
-                }
-                self.lock_retries.push_back((
-                    cx.env.now() + LOCK_BACKOFF,
-                    LockRetry { waiter, request, since, persistent },
-                ));
-            }
+            Outcome::Rejected(RequestError::Locked) => self.handle_locked(cx, id),
             outcome => {
                 if let Some(pending) = self.take(id) {
                     self.mark_overtaken(&pending, matches!(outcome, Outcome::Done(_)));
@@ -545,43 +522,11 @@ impl Forwarder {
         }
     }
 
-    /// Whether a request that met a lock can be retried at the back of the queue: no later request of its
-    /// client would overtake it, and it has time left.
-    fn may_retry(&self, env: &Env, pos: usize) -> bool {
-        let request = &self.pending[pos];
-        let behind = match request.waiter {
-            Waiter::Client(ticket) => self.pending.range(pos + 1..).any(
-                |later| matches!(later.waiter, Waiter::Client(other) if other.client() == ticket.client()),
-            ),
-            // The lock may concern only one script of a batch, which its coordinator then takes out.
-            Waiter::Commit { client: None, .. } => return false,
-            _ => false,
-        };
-        // A write that times out on its way gets UNKNOWN.
-        let round_trip = request.sent_at.map_or(Duration::ZERO, |at| env.now().since(at));
-        !behind
-            && !request.overtaken
-            && env.now().since(request.since) + LOCK_BACKOFF + round_trip * 2 < env.config().request_timeout
-    }
-
-    /// Appends the lock retries that are due.
-    fn requeue_retries(&mut self, now: Time) {
-        while self.lock_retries.front().is_some_and(|(at, _)| *at <= now) {
-            let Some((_, LockRetry { waiter, request, since, persistent })) = self.lock_retries.pop_front()
-            else {
-                return;
-            };
-            self.push(waiter, request, since);
-            if persistent {
-                self.persist_last();
-            }
-        }
-    }
-
     /// Marks the earlier requests of an answered request's client. Earlier reads were either executed before
     /// it or can't be executed any more: they would show state that the later command hadn't seen.
     fn mark_overtaken(&mut self, answered: &PendingRequest, is_done: bool) {
         let Waiter::Client(by) = answered.waiter else { return };
+        self.overtake_retries(answered);
         for earlier in self.pending.iter_mut().take_while(|earlier| earlier.id < answered.id) {
             if let Waiter::Client(ticket) = earlier.waiter
                 && ticket.client() == by.client()

@@ -5,7 +5,7 @@ use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
 use base::database::Database;
 use base::{DatabaseId, GroupId, UnixMillis};
-use command::work;
+use command::{Flags, id, work};
 use env::Env;
 use shard::op::{FetchKey, Invocation};
 use shard::prefetch::{TRANSACTION_KEYS_MAX, prefetch_all};
@@ -13,6 +13,9 @@ use shard::workspace::needs::Replicas;
 use shard::workspace::read_set::FetchedKey;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+
+/// The assumed size of a range of a large value, if only its command can tell how long it is.
+const RANGE_BYTES: u64 = 32 << 10;
 
 /// The conditions under which this node peeks at the moment.
 #[derive(Clone, Copy, Debug)]
@@ -59,19 +62,25 @@ impl MultiRaft {
         self.replica(group).is_some_and(|replica| Policy::of(env).allows(replica))
     }
 
-    /// About the size of a read's reply, if it returns whole values or long ranges that this node has.
+    /// About the size of a read's reply, by the values that this node has.
     #[inline]
     pub fn estimate_reply(&mut self, command: &Invocation<'_>) -> u64 {
         let Invocation { spec, database, ref args, .. } = *command;
-        let is_whole = matches!(spec.name, "get" | "mget");
-        if !spec.is_readonly() || !is_whole && !work::may_walk(spec) {
+        let is_whole = matches!(spec.id, id::GET | id::MGET);
+        if !spec.is_readonly() || !is_whole && spec.flags.has(Flags::FAST) {
             return 0;
         }
         let bytes_at = |key: &[u8]| {
             let machine = &mut self.replica_mut(self.view.group_of(database, key))?.machine;
             let time = machine.time();
-            let db = machine.keyspace_mut()?.database(database, time);
-            Some(if is_whole { db.key_info(key)?.memory_bytes } else { work::walked_bytes(spec, args, &db) })
+            // A view would create the database.
+            let db = machine.keyspace_mut().filter(|it| it.len(database) > 0)?.database(database, time);
+            let bytes = db.key_info(key)?.memory_bytes;
+            Some(match work::may_walk(spec) {
+                true => work::walked_bytes(spec, args, &db),
+                false if is_whole => bytes,
+                false => bytes.min(RANGE_BYTES),
+            })
         };
         spec.keys(args).into_iter().take(if is_whole { usize::MAX } else { 1 }).filter_map(bytes_at).sum()
     }

@@ -107,6 +107,8 @@ pub struct Bugs {
     pub watch_skips_missing_keys: bool,
     /// Other clients see a key expire while a transaction that has read it is undecided.
     pub expiry_ignores_readers: bool,
+    /// A script commits although a hash field that it has read has expired.
+    pub commits_ignore_field_expiry: bool,
     /// ACL DELUSER replies before its change is committed.
     pub deluser_replies_early: bool,
     /// An export takes a replica's last snapshot instead of a new one.

@@ -39,12 +39,16 @@ pub enum RequestError {
     TimedOut,
     /// A cross-shard transaction holds a key. The gateway may retry by itself.
     Locked,
+    /// The same, once the gateway has given up. Unlike that, it is never logged.
+    KeyHeld,
     /// A cross-shard transaction waited too long for others, or for a leader.
     ShardsBusy,
     /// A cross-shard read timed out.
     ReadTimedOut,
     /// An optimistic transaction kept conflicting until its timeout.
     Contention,
+    /// A script has lost a conflict, and another attempt wouldn't end within `script-timeout`.
+    NoTimeForRetry,
     /// A script has reached `script-timeout`.
     ScriptTimedOut,
     /// A function over all shards has reached `request-timeout`.
@@ -74,7 +78,7 @@ pub enum RequestError {
 use RequestError::*;
 
 /// The variants with a fixed text.
-const FIXED: [RequestError; 22] = [
+const FIXED: [RequestError; 24] = [
     Unknown,
     LeaderChanged,
     NoLeader,
@@ -84,6 +88,8 @@ const FIXED: [RequestError; 22] = [
     LeaderDirectoryGone,
     TimedOut,
     Locked,
+    KeyHeld,
+    NoTimeForRetry,
     ShardsBusy,
     ReadTimedOut,
     Contention,
@@ -143,7 +149,14 @@ impl RequestError {
             NoLeader | NoCatalog | Overtaken | Interrupted => true,
             error => matches!(
                 error,
-                Unknown | NoQuorum(_) | LeaderChanged | TimedOut | Locked | ShardsBusy | ReadTimedOut
+                Unknown
+                    | NoQuorum(_)
+                    | LeaderChanged
+                    | TimedOut
+                    | Locked
+                    | KeyHeld
+                    | ShardsBusy
+                    | ReadTimedOut
             ),
         }
     }
@@ -158,6 +171,8 @@ impl RequestError {
         matches!(
             self,
             Locked
+                | KeyHeld
+                | NoTimeForRetry
                 | TimedOut
                 | LeaderChanged
                 | NoLeader
@@ -212,9 +227,16 @@ impl RequestError {
                 "-TRYAGAIN not executed: a transaction over several shards holds a key of it, and its outcome isn't \
                  known yet; retry\r\n"
             }
+            KeyHeld => {
+                "-TRYAGAIN not executed: a transaction over several shards or a long script holds a key of it; retry\r\n"
+            }
             ShardsBusy => {
-                "-TRYAGAIN not executed: other transactions hold its keys, or one of its shards has no leader at the \
-                 moment; retry\r\n"
+                "-TRYAGAIN not executed: other transactions hold its keys, such as a long script, or one of its shards has \
+                 no leader at the moment; retry\r\n"
+            }
+            NoTimeForRetry => {
+                "-TRYAGAIN not executed: other clients kept changing its keys, and script-timeout leaves no time for \
+                 another attempt; retry\r\n"
             }
             ReadTimedOut => {
                 "-TRYAGAIN not executed: one of its shards didn't answer in time (its leader was lost, or its disk is \

@@ -327,6 +327,8 @@ pub struct Transaction<'a> {
     pub write_set: Option<WriteSet<'a>>,
     /// KEYS, SCAN and DBSIZE commands that must still have the same results.
     pub listings: Vec<ListingCheck<'a>>,
+    /// The shard's time must be earlier. A hash field that was read expires then, without a new version.
+    pub deadline: Option<UnixMillis>,
     /// The forwarded requests that it executes. None of them may be executed or cancelled already.
     pub receipts: Vec<Receipt<'a>>,
     /// The encoded checkpoint of the job whose page this is. It must be the job's next one.
@@ -381,6 +383,8 @@ pub struct Evaluation<'a> {
     pub has_waited: bool,
     /// Whether a script has called it.
     pub in_script: bool,
+    /// Whether the answer may say when a hash field that it names expires.
+    pub wants_deadline: bool,
     /// The largest value that the answer includes.
     pub small_bytes_max: u32,
     /// The command, the versions of its keys, and a write set with the mutations that precede it.

@@ -35,6 +35,7 @@ use write_log::WriteLog;
 
 pub(crate) mod apply;
 mod evaluate;
+mod fields;
 mod invocation;
 mod keys;
 mod listing;
@@ -50,6 +51,7 @@ mod view;
 mod write_log;
 pub(crate) mod write_set;
 
+pub use fields::FieldChecks;
 pub use invocation::OwnedInvocation;
 pub use write_log::SubTransaction;
 
@@ -69,6 +71,8 @@ pub struct Workspace {
     pub(crate) in_script: bool,
     /// Whether any execution has begun.
     has_begun: bool,
+    /// Whether a hash was loaded with a field that expires.
+    has_expiring_fields: bool,
     execution: ExecutionState,
 }
 
@@ -115,6 +119,8 @@ pub struct Layout {
     pub can_ask: bool,
     /// Whether the database merges single bits.
     pub records_bits: bool,
+    /// The hash fields that must not expire before the commit.
+    pub field_checks: FieldChecks,
 }
 
 /// The reason why a command produced no reply.
@@ -158,7 +164,17 @@ impl Workspace {
     pub fn new(layout: Layout, seed: u64) -> Self {
         let execution = ExecutionState { is_spoiled: true, ..ExecutionState::new(&layout, UnixMillis(0)) };
         let (keys, answers) = (KeyTable::new(layout.hash_key), BTreeMap::new());
-        Self { layout, seed, keys, bytes: 0, answers, in_script: false, has_begun: false, execution }
+        Self {
+            layout,
+            seed,
+            keys,
+            bytes: 0,
+            answers,
+            in_script: false,
+            has_begun: false,
+            has_expiring_fields: false,
+            execution,
+        }
     }
 
     /// The transaction that runs `commands` on their one key, on condition that it doesn't exist. It isn't
@@ -260,6 +276,9 @@ impl Workspace {
             named.iter_mut().filter(|key| !key.needs_value).for_each(|key| key.level = FetchLevel::Metadata);
         }
         let has_values = self.load_named(&named, replicas)?;
+        if self.has_expiring_fields {
+            self.record_fields(invocation, &named);
+        }
         if replicas.is_some() && self.walks_far(invocation, &named) {
             return Err(Halt::TooLong);
         }
@@ -407,8 +426,7 @@ impl Workspace {
         let loaded = || self.keys.get(command.database, &command.args[1])?.fetched.content.as_ref();
         command.spec.group == Group::Hash
             && command.spec.is_write()
-            && loaded()
-                .is_some_and(|it| it.first_expiry.is_some_and(|at| at < soon && Some(at) != it.expires_at))
+            && loaded().is_some_and(|it| it.field_expiry().is_some_and(|at| at < soon))
     }
 
     /// The shard of all keys that the execution has accessed, if there is one.
@@ -451,6 +469,7 @@ impl Workspace {
             let FetchedKey { database, key, version, .. } = &loaded.fetched;
             let part = parts.entry(self.layout.slots.group_of_key(key)).or_default();
             part.watched.push((*database, key.clone(), *version));
+            part.deadline = part.deadline.into_iter().chain(loaded.deadline(self.layout.field_checks)).min();
         }
         for (group, listing) in &self.execution.listings {
             parts.entry(*group).or_default().listings.push(listing.clone());

@@ -450,17 +450,18 @@ impl Commands {
 
     /// The commands for some shards.
     pub(super) fn decode(&self, is_wanted: impl Fn(GroupId) -> bool) -> impl Iterator<Item = Invocation<'_>> {
-        self.parts().filter(move |(group, _)| is_wanted(*group)).flat_map(|(_, mut rest)| {
-            std::iter::from_fn(
-                move || if let Ok(Op::Command(it)) = decode_op(&mut rest) { Some(it) } else { None },
-            )
-        })
+        self.parts().filter(move |(group, _)| is_wanted(*group)).flat_map(|(_, part)| decode_commands(part))
     }
 
     /// Each part's shard and encoded commands.
     pub(super) fn parts(&self) -> impl Iterator<Item = (GroupId, &[u8])> {
         self.parts.iter().map(|part| (part.group, &self.bytes[part.bytes.clone()]))
     }
+}
+
+/// The commands of a part.
+pub(super) fn decode_commands(mut part: &[u8]) -> impl Iterator<Item = Invocation<'_>> {
+    std::iter::from_fn(move || if let Ok(Op::Command(it)) = decode_op(&mut part) { Some(it) } else { None })
 }
 
 /// Submits an encoded transaction to its only shard, as an ordinary write or read.

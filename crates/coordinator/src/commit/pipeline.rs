@@ -2,7 +2,7 @@
 //! order at the cost of one round (`docs/decisions/0033-pipeline-order.md`). That transaction is optimistic
 //! if one of them must be. `divide` cuts it into pieces, and `results` builds its replies.
 
-use super::batch::Commands;
+use super::batch::{Commands, decode_commands};
 use crate::split::{Merge, Split};
 use base::{GroupId, Time};
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use env::request::ReplyTicket;
 use env::wire::broadcast::BroadcastRequest;
 use resp::Protocol;
 use shard::errors::RequestError;
-use shard::op::{Invocation, Op, decode_op};
+use shard::op::Invocation;
 use smallvec::SmallVec;
 use std::sync::Arc;
 
@@ -153,8 +153,9 @@ impl Pipeline {
     pub fn has_script_or_exec_on(&self, key: &[u8]) -> bool {
         let counts = |it: &Request| it.is_optimistic || matches!(it.kind, Kind::Exec(_));
         let flags = self.requests.iter().flat_map(|it| std::iter::repeat_n(counts(it), it.parts));
+        // Most parts needn't be decoded.
         let parts = self.commands.parts().zip(flags).filter(|(_, counts)| *counts);
-        parts.map(|((_, part), _)| decode_part(part)).any(|it| it.spec.keys(&it.args).contains(&key))
+        parts.flat_map(|((_, part), _)| decode_commands(part)).any(|it| it.spec.keys(&it.args).contains(&key))
     }
 
     /// Whether a command may add something that clients can block for.
@@ -265,7 +266,7 @@ impl Pipeline {
     /// Each part, and whether its request continues with the next.
     pub(crate) fn invocations(&self) -> impl Iterator<Item = (Invocation<'_>, bool)> {
         let continues = self.requests.iter().flat_map(|it| (1..=it.parts).map(|nth| nth < it.parts));
-        self.commands.parts().map(|(_, part)| decode_part(part)).zip(continues)
+        self.commands.decode(|_| true).zip(continues)
     }
 
     fn push_request(&mut self, request: Request) {
@@ -316,11 +317,6 @@ impl Request {
     }
 }
 
-fn decode_part(mut part: &[u8]) -> Invocation<'_> {
-    let Ok(Op::Command(invocation)) = decode_op(&mut part) else { unreachable!("the part was encoded here") };
-    invocation
-}
-
 /// Whether a reply means that the commands behind it in its pipeline must not be executed.
 #[inline]
 pub fn stops_pipeline(reply: &[u8]) -> bool {
@@ -362,7 +358,7 @@ pub fn takes_elements(spec: &Spec) -> bool {
         Group::List | Group::SortedSet if spec.flags.has(Flags::DENYOOM) => {
             matches!(spec.id, id::LMOVE | id::BLMOVE | id::RPOPLPUSH | id::BRPOPLPUSH)
         }
-        Group::List | Group::SortedSet => spec.is_write() && spec.name != "ltrim",
+        Group::List | Group::SortedSet => spec.is_write() && spec.id != id::LTRIM,
         _ => matches!(spec.id, id::DEL | id::UNLINK | id::RENAME | id::RENAMENX | id::MOVE),
     }
 }

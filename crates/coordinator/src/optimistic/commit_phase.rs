@@ -180,6 +180,9 @@ fn plant_bugs(bugs: &shard::bugs::Bugs, parts: &mut BTreeMap<GroupId, SubTransac
     if base::bug!(bugs.runs_ignore_versions) {
         parts.values_mut().for_each(|part| part.watched.clear());
     }
+    if base::bug!(bugs.commits_ignore_field_expiry) {
+        parts.values_mut().for_each(|part| part.deadline = None);
+    }
     if base::bug!(bugs.listings_skip_validation) {
         parts.values_mut().for_each(|part| part.listings.clear());
     }

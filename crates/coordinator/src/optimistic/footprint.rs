@@ -23,8 +23,7 @@ impl Footprint {
             return Self { has_listed: true, ..Self::default() };
         };
         let mut footprint =
-            Self { has_listed: workspace.listed_databases().next().is_some(), ..Self::default() };
-        footprint.add(&txn.steps);
+            Self { has_listed: workspace.listed_databases().next().is_some(), ..Self::of_steps(&txn.steps) };
         // This attempt may have ended before it reached the keys of earlier ones.
         for (_, key) in
             workspace.accessed_keys().map(|(key, _)| key).chain(txn.read_plan.keys.keys().cloned())

@@ -12,9 +12,9 @@ use crate::coordinator::Coordinator;
 use base::{Duration, GroupId};
 use catalog::Feature;
 use catalog::state::databases::is_consistent;
-use env::api::PipelineOrder;
 use env::{Env, Io};
 use multiraft::MultiRaft;
+use shard::errors::RequestError;
 use shard::lock_set;
 use shard::scripting::step::Step;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ use twophase::coordinator::Input;
 use twophase::{Lock, Locks, Mode};
 
 /// A transaction locks its keys after this many conflicts, or after one if an attempt is costly.
-const CONFLICTS_MAX: u32 = 2;
+pub(super) const CONFLICTS_MAX: u32 = 2;
 
 /// An attempt that spends longer on workers is long: no forwarding session or batch waits for its locks.
 const LONG_AFTER: Duration = Duration::from_millis(50);
@@ -60,17 +60,20 @@ impl OccTxn {
         let ticket = self.lock_id.filter(|_| !matches!(self.kind, TxnKind::Page { .. }))?;
         let is_in_time = |since| env.now().since(since) < self.longest_attempt * 2 + RENEWAL_MARGIN;
         let computes_long = self.worker_time > LONG_AFTER * self.retries;
-        // With `pipeline-order shard`, a pipelined write can't be repeated, and fails at a lock that lasts.
-        let may_last = computes_long || env.config().pipeline_order != PipelineOrder::Shard;
         // A session that waited for the locks of a large commit would hold up that commit's own pieces.
         let is_long = computes_long || self.attempt.is_large;
-        (may_last && self.attempt.since.is_none_or(is_in_time)).then_some(Input::Renew { ticket, is_long })
+        self.attempt.since.is_none_or(is_in_time).then_some(Input::Renew { ticket, is_long })
     }
 
     /// Decides what the next attempt locks.
     fn record_conflict(&mut self, env: &Env) {
-        (self.conflicts, self.has_lacked_shard) = (self.conflicts + 1, false);
+        (self.conflicts, self.retry_cause) = (self.conflicts + 1, RequestError::Contention);
         let workspace = self.attempt.workspace.as_deref();
+        // The leader's clock may be ahead of this one.
+        let latest = env.agreed_wall().plus(env.config().clock_skew_max.as_millis() as u64);
+        self.has_outlasted_field |= workspace
+            .and_then(|it| it.field_deadline())
+            .is_some_and(|at| at <= env.agreed_wall() || at <= latest && self.conflicts > CONFLICTS_MAX);
         // Any new key conflicts with KEYS, SCAN or DBSIZE.
         let has_listed = workspace.is_some_and(|it| it.listed_databases().next().is_some());
         let is_slow = self.attempt.since.is_some_and(|since| env.now().since(since) > LONG_AFTER);

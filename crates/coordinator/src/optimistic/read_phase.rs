@@ -20,10 +20,10 @@ use multiraft::MultiRaft;
 use resp::Protocol;
 use shard::errors::RequestError;
 use shard::op::{FetchKey, FetchLevel, Op};
-use shard::workspace::Workspace;
 use shard::workspace::needs::{Needs, Question, Supplies};
 use shard::workspace::read_plan::{named_keys, violates_watch};
 use shard::workspace::read_set::{self, ReadSet, WORKSPACE_BYTES_MAX};
+use shard::workspace::{FieldChecks, Workspace};
 use std::collections::BTreeMap;
 
 /// A query with more key bytes than this is split, to bound the message size.
@@ -94,6 +94,9 @@ impl Coordinator {
         let small_bytes_max =
             layout.round_trip_bytes.saturating_mul(txn.steps.len().min(FETCH_SHARES_MAX) as u32);
         layout.small_bytes_max = small_bytes_max;
+        if txn.has_outlasted_field {
+            layout.field_checks = FieldChecks::Named;
+        }
         txn.attempt.since = Some(io.env.now());
         txn.attempt.workspace = Some(Box::new(Workspace::new(layout, txn.seed)));
         let first_key = txn.steps.first().and_then(|step| step.keys().first().copied());
@@ -299,7 +302,8 @@ fn queries_for(env: &mut Env, raft: &mut MultiRaft, needs: Needs, reads_locally:
             && local_read::has_large(raft, group, (database, &key), env.config().local_read_bytes_min);
         let level = if is_local {
             raft.subscribe_to_commits(env);
-            FetchLevel::Metadata
+            // The former counts as a use of the key, by which the leader evicts.
+            if env.supports(Feature::Receipts) { FetchLevel::SmallValue(0) } else { FetchLevel::Metadata }
         } else if raft.is_serving(group) || !env.supports(Feature::Receipts) {
             // A local leader shares any value for free, and an older release can't evaluate commands.
             whole(level)

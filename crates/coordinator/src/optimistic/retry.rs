@@ -36,11 +36,17 @@ impl Coordinator {
     ) {
         // Only the steps' gateways know which indexes their clients have selected.
         if *error == RequestError::Swapped {
+            self.occ.txns.get(&id).into_iter().for_each(|txn| self.occ.swap_aborts.record(io.env.now(), txn));
             return self.fail_occ(io, raft, id, RequestError::Swapped);
         }
-        let lacks_shard =
-            matches!(error, RequestError::NoQuorum(_) | RequestError::TimedOut | RequestError::LeaderChanged);
-        self.occ.txns.entry(id).and_modify(|txn| txn.has_lacked_shard = lacks_shard);
+        let cause = match error {
+            RequestError::NoQuorum(_) | RequestError::TimedOut | RequestError::LeaderChanged => {
+                RequestError::TimedOut
+            }
+            RequestError::KeyHeld | RequestError::ShardsBusy => error.clone(),
+            _ => RequestError::Contention,
+        };
+        self.occ.txns.entry(id).and_modify(|txn| txn.retry_cause = cause);
         self.retry_occ(io, raft, id);
     }
 
@@ -76,7 +82,10 @@ impl Coordinator {
         };
         let computed = if txn.retries < LONG_ATTEMPTS { Duration::ZERO } else { txn.worker_time };
         if is_over || now.since(txn.since) + computed >= io.env.config().request_timeout {
-            let error = if is_over { RequestError::Contention } else { txn.retries_error() };
+            let error = match txn.kind {
+                TxnKind::Alone(_) if is_over && txn.has_script() => RequestError::NoTimeForRetry,
+                _ => txn.retries_error(),
+            };
             return self.fail_occ(io, raft, id, error);
         }
         if let (TxnKind::Batch(key), 1) = (txn.kind, txn.retries) {
@@ -106,6 +115,7 @@ impl Coordinator {
         self.tick_busy_scripts(io.env);
         self.tick_forwards(io, raft);
         self.renew_occ_locks(io.env);
+        self.occ.swap_aborts.expire(io.env);
         self.release_held_step_queues(io.env);
         let (now, timeout) = (io.env.now(), io.env.config().request_timeout);
         // One of a batch's requests may need a shard that doesn't respond.

@@ -210,7 +210,8 @@ impl Coordinator {
             (queue.is_next_alone, queue.rejoins) = (false, queue.rejoins + 1);
         }
         let is_blocked = |steps: &[Step]| is_behind(steps, &|txn| txn.holds_back_batches(io.env));
-        let mut is_alone = queue.runs_alone(io.env, raft, leaderless);
+        let needs_locks = self.occ.swap_aborts.needs_locks(owner.client(), queue.since);
+        let mut is_alone = needs_locks || queue.runs_alone(io.env, raft, leaderless);
         if let Requests::Pipeline(pipeline) = &mut queue.requests {
             if (is_alone || is_blocked(&queue.steps))
                 && let Some(count) = pipeline.defer_ordinary()
@@ -219,7 +220,7 @@ impl Coordinator {
                 self.occ.divides_until = now + DIVIDE_FOR;
                 // Its ordinary requests may be why it has left its batch.
                 queue.is_next_alone = false;
-                is_alone = queue.runs_alone(io.env, raft, leaderless);
+                is_alone = needs_locks || queue.runs_alone(io.env, raft, leaderless);
             }
             if queue.steps.is_empty() {
                 return self.commit_later_pieces(io, raft, id);

@@ -86,8 +86,10 @@ pub(super) struct OccTxn {
     /// The seed of the commands' random choices, the same in every attempt.
     pub(super) seed: u64,
     pub(super) retries: u32,
-    /// Whether a shard's failure, and not a conflict, has caused the last retry.
-    pub(super) has_lacked_shard: bool,
+    /// The cause of the last retry, as its client would be told.
+    pub(super) retry_cause: RequestError,
+    /// Whether a hash field has expired under an attempt. In a hash that it lists, another always might.
+    pub(super) has_outlasted_field: bool,
     /// The number of attempts in which a local follower lacked the leader's version.
     pub(super) misses: u32,
     pub(super) conflicts: u32,
@@ -191,7 +193,8 @@ impl OccTxn {
             conditions: Conditions::default(),
             seed: env.rng().next_u64(),
             retries: 0,
-            has_lacked_shard: false,
+            retry_cause: RequestError::Contention,
+            has_outlasted_field: false,
             misses: 0,
             conflicts: 0,
             longest_attempt: Duration::ZERO,
@@ -232,7 +235,7 @@ impl OccTxn {
         let is_interrupted = is_stopping && took >= config.request_timeout;
         let may_end = (is_late || is_interrupted) && !matches!(self.stage, Stage::Committing(..));
         (may_end && self.has_script()).then_some(match is_late && !env.just_resumed() {
-            true if self.conflicts > 0 => RequestError::Contention,
+            true if self.conflicts > 0 => RequestError::NoTimeForRetry,
             true => RequestError::ScriptTimedOut,
             false => RequestError::Interrupted,
         })
@@ -240,10 +243,12 @@ impl OccTxn {
 
     /// The error for retries that have used up its time.
     pub(super) fn retries_error(&self) -> RequestError {
-        if self.has_lacked_shard && !matches!(self.kind, TxnKind::Page { .. }) {
-            RequestError::TimedOut
-        } else {
-            RequestError::Contention
+        match (self.kind, &self.stage) {
+            (TxnKind::Page { .. }, _) => RequestError::Contention,
+            _ if self.retry_cause != RequestError::Contention => self.retry_cause.clone(),
+            (_, Stage::Locking(_)) => RequestError::KeyHeld,
+            (_, Stage::Waiting) if self.retries == 0 => RequestError::KeyHeld,
+            _ => RequestError::Contention,
         }
     }
 
@@ -357,7 +362,8 @@ impl Coordinator {
         self.occ.key_queues.join(id, &queue_keys);
         self.occ.step_queues.set_txn(run.origin, id);
         self.trace_runs(io.env, id, std::slice::from_ref(&run));
-        let txn = OccTxn::new(TxnKind::Alone(owner), vec![run], io.env);
+        let mut txn = OccTxn::new(TxnKind::Alone(owner), vec![run], io.env);
+        self.occ.swap_aborts.plan_locks(io.env, owner.client(), &mut txn);
         self.occ.txns.insert(id, OccTxn { conditions, queue_keys, ..txn });
         self.begin_occ_attempt(io, raft, id);
     }

@@ -364,6 +364,10 @@ impl Encode for ForwardRequest {
         encode_session(self.session, to);
         to.u64(self.id);
         to.u64(self.watermark);
+        if let Some(follows) = self.follows {
+            to.u8(4);
+            to.u64(follows);
+        }
         match &self.body {
             ForwardOp::Write { sequence, is_retry, op } => {
                 to.u8(1);
@@ -385,9 +389,13 @@ impl Decode for ForwardRequest {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         let (group, session) = (GroupId(from.u32()?), decode_session(from)?);
         let (id, watermark) = (from.u64()?, from.u64()?);
-        let body = match from.u8()? {
+        let (follows, kind) = match from.u8()? {
+            4 => (Some(from.u64()?), from.u8()?),
+            kind => (None, kind),
+        };
+        let body = match kind {
             1 => ForwardOp::Write { sequence: from.u64()?, is_retry: from.bool()?, op: from.bytes()? },
-            kind @ (2 | 3) => ForwardOp::Read {
+            2 | 3 => ForwardOp::Read {
                 after: from.u64()?,
                 is_retry: from.bool()?,
                 is_independent: kind == 3,
@@ -395,7 +403,7 @@ impl Decode for ForwardRequest {
             },
             _ => return Err(DecodeError::Invalid("a request")),
         };
-        Ok(Self { group, session, id, watermark, body })
+        Ok(Self { group, session, id, watermark, follows, body })
     }
 }
 

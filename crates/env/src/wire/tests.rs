@@ -35,8 +35,17 @@ fn chunk_id() -> ChunkId {
 
 fn examples() -> Vec<(PeerMessage, &'static str)> {
     let session = SessionId { node: NodeId(3), incarnation: 5 };
-    let request =
-        |body| PeerMessage::Request(ForwardRequest { group: GroupId(2), session, id: 8, watermark: 6, body });
+    let following = |follows, body| {
+        PeerMessage::Request(ForwardRequest {
+            group: GroupId(2),
+            session,
+            id: 8,
+            watermark: 6,
+            follows,
+            body,
+        })
+    };
+    let request = |body| following(None, body);
     let reply = |result| PeerMessage::Reply(ForwardReply { group: GroupId(2), session, id: 8, result });
     let header = "02000000 03000000 0500000000000000 0800000000000000";
     let leak = |text: String| -> &'static str { Box::leak(text.into_boxed_str()) };
@@ -69,6 +78,10 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
                 active_peers: vec![NodeId(5)],
             }),
             "02 0201000000000000 03000000 01 01000000 02000000 0400000000000000 00 01000000 05000000",
+        ),
+        (
+            following(Some(4), ForwardOp::Write { sequence: 7, is_retry: false, op: Bytes::new() }),
+            leak(format!("03 {header} 0600000000000000 04 0400000000000000 01 0700000000000000 00 00000000")),
         ),
         (
             request(ForwardOp::Write { sequence: 7, is_retry: false, op: Bytes::from_static(b"w") }),

@@ -1,6 +1,7 @@
 //! Pub/sub commands: SUBSCRIBE, UNSUBSCRIBE, PUBLISH, PUBSUB and their pattern and sharded variants.
 
 use super::CommandResult;
+use crate::broadcast::message_of;
 use crate::connection::{ClientOption, ReplyMode};
 use crate::frontend::Frontend;
 use bytes::Bytes;
@@ -16,15 +17,10 @@ impl Frontend<'_> {
         spec: &'static Spec,
         args: &[&[u8]],
     ) -> CommandResult {
-        let bytes = |arg: &[u8]| Bytes::copy_from_slice(arg);
         match subscription_action(spec) {
             Some((kind, true)) => self.subscribe(connection, spec, kind, &args[1..]),
             Some((kind, false)) => self.unsubscribe(connection, spec, kind, &args[1..]),
-            None if spec.is_publish() => {
-                let (channel, message) = (bytes(args[1]), bytes(args[2]));
-                let sharded = spec.id == id::SPUBLISH;
-                self.broadcast(connection, BroadcastRequest::Publish { sharded, channel, message });
-            }
+            None if spec.is_publish() => self.broadcast(connection, message_of(spec, args)),
             None => return self.pubsub_introspect(connection, spec, &args[1..]),
         }
         Ok(())

@@ -229,6 +229,7 @@ impl Frontend<'_> {
         if pending.count() > client.reroute.rejected.len() {
             return false;
         }
+        let since = self.coordinator.timeout_start_after_swap(client.id, since);
         self.connections.admission.release_all(client);
         let has_time = self.env.now().since(since) < self.env.config().request_timeout;
         if has_time && self.raft.view().swaps.epoch() > client.reroute.route.0 {

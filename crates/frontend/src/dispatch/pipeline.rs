@@ -7,11 +7,12 @@ use super::route::Route;
 use crate::broadcast::message_of;
 use crate::frontend::Frontend;
 use crate::multi::exec_error;
-use base::GroupId;
-use command::Spec;
+use base::{GroupId, Time};
+use command::{Spec, id};
 use coordinator::commit::pipeline::{OPTIMISTIC, Pipeline, RequestResult};
 use env::Io;
-use env::request::{ConnectionId, Waiter};
+use env::request::{ConnectionId, ReplyTicket, Waiter};
+use env::wire::broadcast::BroadcastRequest;
 use shard::errors::RequestError;
 use shard::op::{Op, decode_op};
 use shard::scripting::effects::ScriptEffects;
@@ -121,8 +122,20 @@ impl Frontend<'_> {
             }
             RequestResult::Publish { reply, messages, parts } => {
                 effects.by_ref().take(parts).for_each(drop);
+                messages
+                    .iter()
+                    .filter(|_| is_slow)
+                    .for_each(|(_, it)| self.record_slow_message(ticket, since, it));
                 self.publish_for(ticket, reply, messages);
             }
         });
+    }
+
+    fn record_slow_message(&mut self, ticket: ReplyTicket, since: Time, request: &BroadcastRequest) {
+        if let BroadcastRequest::Publish { sharded, channel, message } = request
+            && let Some(spec) = command::by_id(if *sharded { id::SPUBLISH } else { id::PUBLISH })
+        {
+            self.record_slow_reply(ticket, since, spec, &[spec.name.as_bytes(), channel, message]);
+        }
     }
 }

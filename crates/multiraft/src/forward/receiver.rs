@@ -15,7 +15,10 @@ use env::trace::record::Kind;
 use env::wire::{ForwardOp, ForwardRequest};
 use shard::errors::RequestError;
 use shard::op::{Op, RequestId, decode_op, encode_op};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// A session remembers this many requests that it has rejected for a lock.
+const LOCKED_MAX: usize = 4096;
 
 /// This leader's state for one gateway's forwarding session, in the current term.
 #[derive(Debug)]
@@ -32,6 +35,8 @@ pub(crate) struct SessionState {
     /// The outcomes of writes that were rejected without a log entry, so that a duplicate gets the same
     /// outcome. The session moves past them when the watermark does.
     rejected: BTreeMap<u64, Outcome>,
+    /// The ids of requests that were rejected for a lock, until their successors have been too.
+    locked: BTreeSet<u64>,
 }
 
 impl Replica {
@@ -56,6 +61,7 @@ impl Replica {
                 queued: VecDeque::new(),
                 watermark: 0,
                 rejected: BTreeMap::new(),
+                locked: BTreeSet::new(),
             };
             self.sessions.insert(request.session.node, state);
         }
@@ -103,8 +109,9 @@ impl Replica {
             Some(false) => {
                 base::mark!("forwarding_session_skips_old_lock");
                 let rejection = Outcome::Rejected(RequestError::Locked);
-                let ForwardRequest { session, id, watermark, body, .. } = request;
+                let ForwardRequest { session, id, watermark, follows, body, .. } = request;
                 let state = self.sessions.get_mut(&session.node).expect("the session exists");
+                state.record_locked(id, follows);
                 state.advance_watermark(watermark);
                 let waiter = Waiter::Forwarded { session, id };
                 match body {
@@ -234,7 +241,14 @@ impl Replica {
         base::mark!("forwarded_read_requeued");
         // Its order is checked already.
         let body = ForwardOp::Read { after: 0, is_retry: true, is_independent: false, query };
-        state.queued.push_front(ForwardRequest { group: self.group, session, id, watermark: 0, body });
+        state.queued.push_front(ForwardRequest {
+            group: self.group,
+            session,
+            id,
+            watermark: 0,
+            follows: None,
+            body,
+        });
     }
 
     /// Whether this session's clients may have writes in flight here, up to sequence `through`. Always true
@@ -354,23 +368,27 @@ impl Replica {
     /// `None` unless a lock blocks a request that would be executed now; otherwise whether its session waits
     /// for the lock.
     fn session_lock_wait(&self, env: &Env, request: &ForwardRequest) -> Option<bool> {
-        if self.txns.lock_free {
+        if self.txns.lock_free && request.follows.is_none() {
             return None;
         }
         let state = self.sessions.get(&request.session.node)?;
+        let lock_wait = |payload, is_write, ordered| match request.follows {
+            Some(earlier) if state.locked.contains(&earlier) => Some(false),
+            _ => self.lock_wait(env, payload, is_write, ordered),
+        };
         let frontier = state.frontier(request.watermark, matches!(request.body, ForwardOp::Read { .. }));
         match &request.body {
             ForwardOp::Write { sequence, op, .. } => {
                 let is_next = *sequence == frontier + 1
                     && *sequence >= state.watermark
                     && !state.rejected.contains_key(sequence);
-                is_next.then(|| self.lock_wait(env, op, true, true))?
+                is_next.then(|| lock_wait(op, true, true))?
             }
             ForwardOp::Read { after, is_retry, query, .. } => {
                 let in_order = *after <= frontier && (*is_retry || *after >= state.last);
                 let ordered = self.needs_log_position(env, request)
                     || self.last_placed_read(request.session.node).is_some();
-                in_order.then(|| self.lock_wait(env, query, false, ordered && !self.is_idle()))?
+                in_order.then(|| lock_wait(query, false, ordered && !self.is_idle()))?
             }
         }
     }
@@ -386,6 +404,13 @@ impl SessionState {
             frontier += 1;
         }
         frontier
+    }
+
+    fn record_locked(&mut self, wire_id: u64, follows: Option<u64>) {
+        if !follows.is_some_and(|earlier| self.locked.remove(&earlier)) && self.locked.len() >= LOCKED_MAX {
+            self.locked.pop_first();
+        }
+        self.locked.insert(super::without_attempt(wire_id));
     }
 
     /// Raises the ack watermark, and forgets the rejections below it.

@@ -1,4 +1,5 @@
-use super::{Forwarder, ID_BITS, LOCK_BACKOFF, RESEND_AFTER, RETRY_BACKOFF, WINDOW_BYTES};
+use super::lock_retries::LOCK_BACKOFF;
+use super::{Forwarder, ID_BITS, RESEND_AFTER, RETRY_BACKOFF, WINDOW_BYTES};
 use crate::peers::leaders::LeaderHint;
 use crate::shared::{Context, Shared};
 use base::{GroupId, NodeId, SessionId, Time, UnixMillis};
@@ -219,13 +220,20 @@ fn old_leader_cannot_complete_requests_resent_to_the_new_one() {
 #[test]
 fn locked_write_is_not_retried_after_a_later_command() {
     let locked = || Outcome::Rejected(RequestError::Locked);
-    for (later, retried) in [(done("+old\r\n"), 0), (locked(), 1)] {
-        let (mut node, mut forwarder) = write_and_read();
-        forwarder.handle_reply(&mut node.context(), LEADER, 2, later);
-        forwarder.handle_reply(&mut node.context(), LEADER, 1, locked());
-        assert!(node.output().starts_with("-TRYAGAIN "));
-        node.env.set_now(node.env.now() + LOCK_BACKOFF);
-        assert_eq!(forwarder.poll_requests(&mut node.context(), Some(LEADER)).len(), retried);
+    for (later, retried) in [(done("+old\r\n"), &[][..]), (locked(), &[true, false])] {
+        for order in [[1, 2], [2, 1]] {
+            let (mut node, mut forwarder) = write_and_read();
+            let mut sent = Vec::new();
+            for id in order {
+                let outcome = if id == 1 { locked() } else { later.clone() };
+                forwarder.handle_reply(&mut node.context(), LEADER, id, outcome);
+                node.env.set_now(node.env.now() + LOCK_BACKOFF);
+                sent.extend(forwarder.poll_requests(&mut node.context(), Some(LEADER)));
+            }
+            let are_writes = sent.iter().map(|it| matches!(it.body, env::wire::ForwardOp::Write { .. }));
+            assert_eq!(Vec::from_iter(are_writes), retried);
+            assert_eq!(node.output().starts_with("-TRYAGAIN "), retried.is_empty());
+        }
     }
 }
 

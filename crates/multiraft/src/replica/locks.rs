@@ -173,7 +173,7 @@ impl Replica {
             let expired: VecDeque<Parked> = expired;
             for parked in expired {
                 base::mark!("a_lock_outlasts_a_command");
-                let rejection = Outcome::Rejected(RequestError::Locked);
+                let rejection = Outcome::Rejected(RequestError::KeyHeld);
                 cx.complete(self.group, parked.waiter, rejection);
             }
         }

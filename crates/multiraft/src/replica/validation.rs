@@ -26,9 +26,10 @@ impl Replica {
         }
         let time = self.time(env).max(self.machine.time());
         let Some(keyspace) = self.machine.keyspace_mut() else { return false };
-        part.watched.iter().all(|Watched { database, key, version }| {
-            keyspace.version(*database, key, time).is_unchanged_since(*version)
-        })
+        part.deadline.is_none_or(|deadline| time < deadline)
+            && part.watched.iter().all(|Watched { database, key, version }| {
+                keyspace.version(*database, key, time).is_unchanged_since(*version)
+            })
     }
 
     /// Whether an operation that isn't applied yet may change a key that was read.

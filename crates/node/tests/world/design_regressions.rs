@@ -351,9 +351,15 @@ fn rejected_write_is_not_executed_by_a_late_duplicate() {
         let ask = ForwardOp::Write { sequence, is_retry: again, op: op.clone().into() };
         // A session of node 3 that is newer than its real one.
         let session = SessionId { node: NodeId(3), incarnation: u64::MAX };
-        let bytes =
-            PeerMessage::Request(ForwardRequest { group, session, id: sequence, watermark: 1, body: ask })
-                .to_bytes();
+        let bytes = PeerMessage::Request(ForwardRequest {
+            group,
+            session,
+            id: sequence,
+            watermark: 1,
+            follows: None,
+            body: ask,
+        })
+        .to_bytes();
         Input::Peer { from: NodeId(3), bytes }
     };
     assert_eq!(world.call(client, "CONFIG SET maxmemory 1"), "+OK\r\n");

@@ -162,7 +162,8 @@ fn a_script_without_time_for_another_attempt_locks_nothing() {
     world.run_for(STEP);
     world.call(writer, "INCR a");
     world.run_for(Duration::from_secs(41));
-    assert!(world.take(script).starts_with("-TRYAGAIN"));
+    let reply = world.take(script);
+    assert!(reply.starts_with("-TRYAGAIN") && reply.contains("script-timeout"), "{reply}");
     assert_eq!(world.call(writer, "INCR a"), ":2\r\n");
 }
 
@@ -219,8 +220,11 @@ fn a_writer_waits_for_a_long_script_until_its_timeout() {
         world.run_for(Duration::from_secs(5));
         for (writer, text) in writers {
             let reply = world.take(writer);
-            let is_right =
-                if is_refused { reply.starts_with("-TRYAGAIN") } else { reply.starts_with([':', '+']) };
+            let is_right = if is_refused {
+                reply.starts_with("-TRYAGAIN") && reply.contains("long script")
+            } else {
+                reply.starts_with([':', '+'])
+            };
             assert!(is_right, "{text} at {writer:?}, {script_ms} ms: {reply}");
         }
     }
@@ -277,4 +281,54 @@ fn a_script_does_not_wait_for_a_long_one_because_its_batch_does() {
             world.run_for(Duration::from_millis(5));
         }
     }
+}
+
+#[test]
+fn a_pipeline_in_shard_order_waits_for_a_long_script_and_keeps_that_order() {
+    let mut world = cluster(3, 1, 500, 1);
+    let clients = [1, 2, 3].map(|node| world.connect(node));
+    start(&mut world, 1, INCREMENT);
+    clients.iter().for_each(|client| _ = world.call(*client, "CONFIG SET pipeline-order shard"));
+    world.call(clients[0], "INCR a");
+    world.run_for(Duration::from_millis(600));
+    for (nth, client) in clients.into_iter().enumerate() {
+        let text = format!("INCR c{nth}; SET a 5; GET c{nth}; INCR c{nth}; SET a 6; GET c{nth}");
+        world.send(client, &pipeline(&text));
+    }
+    world.run_for(STEP * 10);
+    let reader = world.connect(1);
+    assert_eq!(world.call(reader, "MGET c0 c1 c2"), format!("*3\r\n{}", "$1\r\n1\r\n".repeat(3)));
+    world.run_for(Duration::from_secs(1));
+    let expected = ":1\r\n+OK\r\n$1\r\n1\r\n:2\r\n+OK\r\n$1\r\n2\r\n";
+    assert_eq!(clients.map(|client| world.take(client)), [expected; 3]);
+}
+
+#[test]
+fn a_script_finishes_beside_continual_swaps() {
+    for (nodes, shards, script_ms, delay_ms) in [(1, 1, 500, 0), (3, 4, 500, 1), (5, 4, 0, 20)] {
+        for node in 1..=nodes as u32 {
+            let mut world = cluster(nodes, shards, script_ms, delay_ms);
+            let (swapper, script) = (world.connect(1), start(&mut world, node, INCREMENT));
+            world.send(swapper, &pipeline("SWAPDB 0 1"));
+            while world.client(script).bytes.is_empty() {
+                let reply = world.take(swapper);
+                if !reply.is_empty() {
+                    assert_eq!(reply, "+OK\r\n");
+                    world.send(swapper, &pipeline("SWAPDB 0 1"));
+                }
+                world.run_for(Duration::from_millis(2));
+            }
+            assert_eq!(world.take(script), ":7\r\n", "node {node} of {nodes}");
+        }
+    }
+}
+
+#[test]
+fn a_script_that_outlasts_the_request_timeout_runs_again_after_a_swap() {
+    let mut world = cluster(3, 1, 6000, 1);
+    let (swapper, script) = (world.connect(1), start(&mut world, 2, INCREMENT));
+    world.run_for(STEP);
+    assert_eq!(world.call(swapper, "SWAPDB 0 1"), "+OK\r\n");
+    world.run_for(Duration::from_secs(13));
+    assert_eq!(world.take(script), ":7\r\n");
 }

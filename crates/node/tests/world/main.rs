@@ -53,6 +53,7 @@ mod error_kinds;
 /// Keyspace notifications.
 mod events;
 mod failover;
+mod field_expiry;
 /// SIHAI GATHER and DEBUG DROP.
 mod gather;
 /// Nodes that run, but not well.

@@ -485,3 +485,25 @@ fn the_slow_log_has_the_commands_of_a_pipelined_transaction() {
     converse(&mut world, client, "MULTI; INCR queued; EXEC; PING");
     assert!(world.call(client, "SLOWLOG GET").contains("queued"));
 }
+
+#[test]
+fn each_read_behind_a_script_is_a_use_of_its_key() {
+    let mut world = World::single();
+    let client = world.connect(1);
+    converse(&mut world, client, "CONFIG SET maxmemory-policy allkeys-lfu; MSET hot 1 checked 1");
+    let reads = "; EXISTS hot checked; GET hot".repeat(200);
+    converse(&mut world, client, &format!("EVAL return 1 other{reads}"));
+    let [hot, checked] = ["hot", "checked"]
+        .map(|key| world.call(client, &format!("OBJECT FREQ {key}"))[1..].trim().parse::<u32>().unwrap());
+    assert!(hot > checked + 2, "{hot} and {checked}");
+}
+
+#[test]
+fn a_pipelined_message_is_in_the_slow_log() {
+    let mut world = World::cluster(3);
+    let client = world.connect(1);
+    world.call(client, "CONFIG SET slowlog-log-slower-than 0");
+    converse(&mut world, client, "SET k 1; PUBLISH plain m; MULTI; INCR k; PUBLISH queued m; EXEC; GET k");
+    let log = world.call(client, "SLOWLOG GET 20");
+    assert_eq!(["plain", "queued"].map(|channel| log.matches(channel).count()), [1, 1], "{log}");
+}

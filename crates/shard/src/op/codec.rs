@@ -116,11 +116,19 @@ fn encode_time_change(to: &mut Vec<u8>, change: TimeChange) {
 }
 
 fn encode_evaluation(to: &mut Vec<u8>, evaluation: &Evaluation<'_>) {
-    to.extend([16, u8::from(evaluation.has_waited) | u8::from(evaluation.in_script) << 1]);
+    let Evaluation { has_waited, in_script, wants_deadline, .. } = *evaluation;
+    to.extend([16, u8::from(has_waited) | u8::from(in_script) << 1 | u8::from(wants_deadline) << 2]);
     put_varint(to, evaluation.time.0);
     put_varint(to, evaluation.seed);
     put_varint(to, evaluation.small_bytes_max.into());
     encode_transaction(to, &evaluation.transaction);
+}
+
+fn decode_evaluation<'a>(rest: &mut &'a [u8]) -> Result<Evaluation<'a>, BadBatch> {
+    let (flags, time, seed) = (byte(rest)?, UnixMillis(varint(rest)?), varint(rest)?);
+    let [has_waited, in_script, wants_deadline] = [1, 2, 4].map(|flag| flags & flag != 0);
+    let (small_bytes_max, transaction) = (narrow(varint(rest)?)?, decode_transaction(rest)?);
+    Ok(Evaluation { time, seed, has_waited, in_script, wants_deadline, small_bytes_max, transaction })
 }
 
 fn encode_mapping_fence(to: &mut Vec<u8>, epoch: MappingEpoch, databases: &[DatabaseId]) {
@@ -194,9 +202,18 @@ fn encode_transaction(to: &mut Vec<u8>, transaction: &Transaction<'_>) {
     let write_set = transaction.write_set.as_ref();
     let parts = transaction.listings.len() + transaction.receipts.len() + transaction.commands.len();
     let has_epoch = transaction.epoch != MappingEpoch::FIRST;
-    let singles =
-        [write_set.is_some(), transaction.checkpoint.is_some(), transaction.last_slot.is_some(), has_epoch];
+    let singles = [
+        write_set.is_some(),
+        transaction.checkpoint.is_some(),
+        transaction.last_slot.is_some(),
+        transaction.deadline.is_some(),
+        has_epoch,
+    ];
     put_varint(to, parts as u64 + singles.into_iter().map(u64::from).sum::<u64>());
+    if let Some(deadline) = transaction.deadline {
+        to.push(8);
+        put_varint(to, deadline.0);
+    }
     if has_epoch {
         to.push(7);
         put_varint(to, transaction.epoch.0);
@@ -321,19 +338,7 @@ pub fn decode_op<'a>(rest: &mut &'a [u8]) -> Result<Op<'a>, BadBatch> {
         13 => Ok(Op::Crdt(slice(rest)?)),
         14 => Ok(Op::Reject(slice(rest)?)),
         15 => decode_request_id(rest).map(Op::Settle),
-        16 => {
-            let (flags, time, seed) = (byte(rest)?, UnixMillis(varint(rest)?), varint(rest)?);
-            let (has_waited, in_script) = (flags & 1 != 0, flags & 2 != 0);
-            let (small_bytes_max, transaction) = (narrow(varint(rest)?)?, decode_transaction(rest)?);
-            Ok(Op::Evaluate(Box::new(Evaluation {
-                time,
-                seed,
-                has_waited,
-                in_script,
-                small_bytes_max,
-                transaction,
-            })))
-        }
+        16 => Ok(Op::Evaluate(Box::new(decode_evaluation(rest)?))),
         kind @ 18..=20 => UploadOp::decode(kind, rest).map(Op::Upload),
         21 => Ok(Op::Jobs(Box::new(JobFences::from_bytes(Bytes::copy_from_slice(slice(rest)?))?))),
         22 => Ok(Op::Accumulator(JobId(varint(rest)?))),
@@ -398,6 +403,7 @@ fn decode_transaction<'a>(rest: &mut &'a [u8]) -> Result<Transaction<'a>, BadBat
             5 if transaction.checkpoint.is_none() => transaction.checkpoint = Some(slice(rest)?),
             6 if transaction.last_slot.is_none() => transaction.last_slot = Some(decode_slot(rest)?),
             7 => transaction.epoch = MappingEpoch(varint(rest)?),
+            8 if transaction.deadline.is_none() => transaction.deadline = Some(UnixMillis(varint(rest)?)),
             _ => return Err(BadBatch("a part of a transaction")),
         }
     }

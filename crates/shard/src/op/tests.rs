@@ -162,6 +162,7 @@ fn encodings_of_cluster_version_11_are_stable() {
         seed: 8,
         has_waited: false,
         in_script: true,
+        wants_deadline: false,
         small_bytes_max: 300,
         transaction,
     };
@@ -184,6 +185,14 @@ fn encodings_of_cluster_version_11_are_stable() {
         (
             Op::Transaction(Transaction { listings, receipts, ..Transaction::default() }),
             format!("06 00 02 03 {command} 09 ac02 04 03 ac02 07 05 0172"),
+        ),
+        (
+            Op::Transaction(Transaction { deadline: Some(UnixMillis(300)), ..Transaction::default() }),
+            "06 00 01 08 ac02".into(),
+        ),
+        (
+            Op::Evaluate(Box::new(Evaluation { wants_deadline: true, ..evaluation.clone() })),
+            format!("10 06 09 08 ac02 00 01 {command}"),
         ),
         (Op::Evaluate(Box::new(evaluation)), format!("10 02 09 08 ac02 00 01 {command}")),
     ] {

@@ -267,7 +267,7 @@ fn cause_of(halt: Halt, workspace: &Workspace, missing: &Needs) -> Halt {
 }
 
 /// Whether an ordinary command can stay in a batch that has `reply_bytes` so far. A receipt logs the replies,
-/// and no version tells that a field has expired.
+/// and the expiry of a field must not repeat it.
 fn fits_batch(
     workspace: &Workspace,
     command: &OwnedInvocation,

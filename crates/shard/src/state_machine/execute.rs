@@ -212,11 +212,13 @@ pub(super) fn run_transaction(
     seed: u64,
     to: &mut Vec<u8>,
 ) -> bool {
-    let unchanged = transaction.watched.iter().all(|watched| {
-        keyspace.version(watched.database, watched.key, now).is_unchanged_since(watched.version)
-    }) && transaction.listings.iter().all(|ListingCheck { command, time, digest }| {
-        part_of(command, &keyspace.database(command.database, *time), 0).digest(command.spec) == *digest
-    });
+    let unchanged = transaction.deadline.is_none_or(|deadline| now < deadline)
+        && transaction.watched.iter().all(|watched| {
+            keyspace.version(watched.database, watched.key, now).is_unchanged_since(watched.version)
+        })
+        && transaction.listings.iter().all(|ListingCheck { command, time, digest }| {
+            part_of(command, &keyspace.database(command.database, *time), 0).digest(command.spec) == *digest
+        });
     to.push(u8::from(unchanged));
     if !unchanged {
         return false;

@@ -206,8 +206,10 @@ impl Shard for ShardData<'_> {
         let undo = self.keyspace.end_undoable();
         let rejection = match condition {
             // A read whose watched key has changed is prepared, and says so in its result. Replicas of 0.1.0
-            // do the same, and know no listings.
-            _ if !is_valid && !transaction.listings.is_empty() => RequestError::Contention.to_resp(),
+            // do the same, and know no listings or deadlines.
+            _ if !is_valid && (!transaction.listings.is_empty() || transaction.deadline.is_some()) => {
+                RequestError::Contention.to_resp()
+            }
             // With its length prefix, as `run_transaction` writes each reply.
             CommitCondition::AllOrNone if outcome.get(1..) == Some(b"\x04\0\0\0:0\r\n") => ":0\r\n".into(),
             CommitCondition::Batch if outcome.len() > BATCH_REPLIES_BYTES_MAX => {

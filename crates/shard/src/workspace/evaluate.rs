@@ -5,13 +5,13 @@ use super::needs::Supplies;
 use super::read_plan::{NamedKey, named_keys};
 use super::read_set::{self, FetchedKey, ReadSet, fetch_key};
 use super::write_set::Mutation;
-use super::{Halt, Layout, Workspace};
+use super::{FieldChecks, Halt, Layout, Workspace};
 use crate::errors::RequestError;
 use crate::op::{BadBatch, Evaluation, FetchKey, FetchLevel, WriteSet, slice};
 use crate::state_machine::StateMachine;
 use crate::whole_shard::run_part;
 use crate::workspace::apply::apply_write_set;
-use base::compact::{byte, put_slice};
+use base::compact::{byte, put_slice, put_varint, varint};
 use base::database::EventClasses;
 use base::{GroupId, Revision, UnixMillis};
 use bytes::Bytes;
@@ -22,10 +22,13 @@ use routing::SlotMap;
 const CONFLICT: u8 = 0;
 const DONE: u8 = 1;
 const FAILED: u8 = 2;
+const DONE_WITH_DEADLINE: u8 = 3;
 
 /// The result of a command that a shard has evaluated.
 pub(super) struct Evaluated {
     pub(super) reply: Bytes,
+    /// When the first hash field that the command names expires.
+    pub(super) deadline: Option<UnixMillis>,
     mutations: Bytes,
     /// The keys that the command names, as it has left them.
     pub(super) keys: Vec<FetchedKey>,
@@ -44,9 +47,11 @@ impl Evaluated {
 
     fn decode_done(answer: &Bytes, named: &[NamedKey<'_>]) -> Result<Self, BadBatch> {
         let mut rest = &answer[..];
-        if byte(&mut rest)? != DONE {
-            return Err(BadBatch("the outcome of an evaluation"));
-        }
+        let deadline = match byte(&mut rest)? {
+            DONE => None,
+            DONE_WITH_DEADLINE => Some(UnixMillis(varint(&mut rest)?)),
+            _ => return Err(BadBatch("the outcome of an evaluation")),
+        };
         let (reply, mutations) = (answer.slice_ref(slice(&mut rest)?), answer.slice_ref(slice(&mut rest)?));
         let mut unread = &mutations[..];
         while !unread.is_empty() {
@@ -54,7 +59,12 @@ impl Evaluated {
         }
         let wanted = |key: &NamedKey<'_>| (key.database, Bytes::copy_from_slice(key.key), FetchLevel::Value);
         let wanted: Vec<_> = named.iter().map(wanted).collect();
-        Ok(Self { reply, mutations, keys: read_set::decode(&answer.slice_ref(rest), &wanted)?.keys })
+        Ok(Self {
+            reply,
+            deadline,
+            mutations,
+            keys: read_set::decode(&answer.slice_ref(rest), &wanted)?.keys,
+        })
     }
 
     pub(super) fn mutations(&self) -> impl Iterator<Item = Mutation<'_>> {
@@ -91,6 +101,7 @@ impl StateMachine {
             small_bytes_max: 0,
             can_ask: false,
             records_bits: false,
+            field_checks: if evaluation.wants_deadline { FieldChecks::Named } else { FieldChecks::None },
         };
         match self.evaluate_on(Workspace::new(layout, 0), evaluation, now) {
             Ok(answer) => answer,
@@ -106,7 +117,8 @@ impl StateMachine {
         evaluation: &Evaluation<'_>,
         now: UnixMillis,
     ) -> Result<Vec<u8>, Halt> {
-        let Evaluation { time, seed, has_waited, in_script, small_bytes_max, ref transaction } = *evaluation;
+        let Evaluation { time, seed, has_waited, in_script, small_bytes_max, ref transaction, .. } =
+            *evaluation;
         let too_large = || Halt::Failed(read_set::too_large());
         let wanted = transaction.watched.iter().map(|key| FetchKey {
             database: key.database,
@@ -126,12 +138,16 @@ impl StateMachine {
         if workspace.now() != time {
             return Err(Halt::Conflict);
         }
+        let (command, mut reply) = (&transaction.commands[0], Vec::new());
+        let named = named_keys(command, 0);
+        workspace.record_fields(command, &named);
         let earlier = transaction.write_set.iter().flat_map(WriteSet::mutations);
         apply_write_set(&mut workspace.execution.keyspace, None, earlier, time);
         workspace.in_script = in_script;
-        let (command, mut reply) = (&transaction.commands[0], Vec::new());
         workspace.execute(command, has_waited, seed, false, None, &mut reply)?;
-        let mut answer = vec![DONE];
+        let deadline = workspace.field_deadline();
+        let mut answer = vec![if deadline.is_some() { DONE_WITH_DEADLINE } else { DONE }];
+        deadline.into_iter().for_each(|at| put_varint(&mut answer, at.0));
         put_slice(&mut answer, &reply);
         put_slice(
             &mut answer,
@@ -146,7 +162,7 @@ impl StateMachine {
             let mut db = workspace.execution.keyspace.database(named.database, time);
             FetchedKey { version: Revision::NONE, ..fetch_key(&mut db, &wanted, false) }
         };
-        let keys = named_keys(command, 0).iter().map(after).collect();
+        let keys = named.iter().map(after).collect();
         answer.extend(ReadSet { time, keys }.encode().ok_or_else(too_large)?);
         Ok(answer)
     }

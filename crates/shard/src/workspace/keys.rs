@@ -1,5 +1,6 @@
 //! The keys that a workspace has loaded, and what has happened to each in the current run.
 
+use super::fields::ReadFields;
 use crate::workspace::read_set::FetchedKey;
 use base::DatabaseId;
 use hashbrown::HashTable;
@@ -34,6 +35,8 @@ pub(super) struct LoadedKey {
     pub(super) withheld_bytes: Option<u64>,
     /// The cost of the commands that its shard has evaluated on it, in bytes.
     pub(super) evaluation_cost: u64,
+    /// What commands have read of it, if it is a hash with fields that expire.
+    pub(super) fields: Option<Box<ReadFields>>,
 }
 
 impl LoadedKey {
@@ -47,6 +50,7 @@ impl LoadedKey {
             has_diverged: false,
             withheld_bytes: content.and_then(|content| content.withheld_bytes),
             evaluation_cost: 0,
+            fields: None,
             fetched,
         }
     }

@@ -120,6 +120,7 @@ impl Workspace {
             seed: 0,
             has_waited: false,
             in_script: true,
+            wants_deadline: false,
             small_bytes_max: 0,
             transaction,
         };

@@ -71,8 +71,13 @@ impl Workspace {
         let (mut needs, mut has_values) = (Needs::default(), true);
         for &NamedKey { database, key, level, needs_value } in named {
             if let Some(loaded) = self.keys.get(database, key) {
-                loaded.is_touched.set(true);
+                let is_reused =
+                    loaded.is_touched.replace(true) && !self.in_script && level != FetchLevel::Metadata;
                 if !loaded.is_placeholder.get() || !needs_value || loaded.withheld_bytes.is_some() {
+                    // For eviction, each command is a use of its key, and not only the one that loads it.
+                    if is_reused {
+                        self.peek(FetchKey { database, key, level: FetchLevel::SmallValue(0) }, replicas);
+                    }
                     has_values &= !loaded.is_placeholder.get();
                     continue;
                 }
@@ -142,7 +147,10 @@ impl Workspace {
         {
             self.store(&fetched)?;
         }
-        let loaded = LoadedKey::new(fetched);
+        self.has_expiring_fields |= content.is_some_and(|content| content.field_expiry().is_some());
+        let known = self.has_expiring_fields.then(|| self.keys.get_mut(fetched.database, &fetched.key));
+        let fields = known.flatten().and_then(|known| known.fields.take());
+        let loaded = LoadedKey { fields, ..LoadedKey::new(fetched) };
         loaded.is_touched.set(is_touched);
         self.keys.insert(loaded);
         Ok(())

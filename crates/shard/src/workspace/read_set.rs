@@ -53,6 +53,13 @@ pub struct Content {
     pub withheld_bytes: Option<u64>,
 }
 
+impl Content {
+    /// When its first field expires, unless the key does so before.
+    pub(super) fn field_expiry(&self) -> Option<UnixMillis> {
+        self.first_expiry.filter(|at| Some(*at) != self.expires_at)
+    }
+}
+
 /// A fetched value.
 #[derive(Clone, Debug)]
 pub enum Value {

@@ -13,7 +13,7 @@ use super::read_plan::{NamedKey, named_keys};
 use super::read_set::{FetchedKey, WORKSPACE_BYTES_MAX};
 use super::write_log::SubTransaction;
 use super::write_set::{Action, Mutation};
-use super::{Halt, Workspace};
+use super::{FieldChecks, Halt, Workspace};
 use crate::op::{Args, Evaluation, FetchLevel, Invocation, Op, encode_op};
 use base::GroupId;
 use base::database::{Database, Kind};
@@ -226,6 +226,7 @@ impl Workspace {
             seed,
             has_waited,
             in_script: self.in_script,
+            wants_deadline: self.layout.field_checks != FieldChecks::None,
             small_bytes_max: self.layout.small_bytes_max,
             transaction,
         };
@@ -236,6 +237,7 @@ impl Workspace {
         for key in &named {
             if let Some(loaded) = self.keys.get_mut(key.database, key.key) {
                 loaded.evaluation_cost += cost;
+                evaluated.deadline.into_iter().for_each(|at| loaded.record_deadline(at));
             }
         }
         Ok(Prepared::Remote(group, evaluated))

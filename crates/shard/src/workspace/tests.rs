@@ -71,6 +71,7 @@ impl Shards {
             small_bytes_max: if self.are_large { 0 } else { u32::MAX },
             can_ask: true,
             records_bits: false,
+            field_checks: super::FieldChecks::All,
         }
     }
 
@@ -580,4 +581,46 @@ fn a_command_can_read_an_evaluated_value_that_it_does_not_name() {
     shards.run(&requests(["SET {a}x 1", "RPUSH list z"]), 0, false);
     let replies = shards.run(&requests(["BITOP OR {a}z {a}x", "SORT list BY nosort GET {a}*"]), 0, false);
     assert_eq!((&replies[1][..], shards.evaluations), (&b"*1\r\n$1\r\n1\r\n"[..], 1));
+}
+
+#[test]
+fn pending_values_are_those_that_apply_produces() {
+    let (mut rng, mut shard, mut compared) = (Rng::new(7), Shards::new(1), 0);
+    for _ in 0..3000 {
+        let mut entry = || {
+            shard.now = shard.now.plus(rng.below(200));
+            let mut batch = BatchWriter::default();
+            for _ in 0..3 {
+                let requests =
+                    [0; 2].map(|_| request(&random_request(&mut rng, &[shard.now]), Protocol::Resp2));
+                let commands = requests.iter().map(OwnedInvocation::invocation).collect();
+                match rng.chance(1, 2) {
+                    true => batch.push(None, &Op::Command(requests[0].invocation())),
+                    false => {
+                        batch.push(None, &Op::Transaction(Transaction { commands, ..Transaction::default() }))
+                    }
+                };
+            }
+            batch.finish(shard.now, rng.next_u64())
+        };
+        let (entries, key) = ([entry(), entry()], format!("k{}", rng.below(KEYS)));
+        let (machine, now) = (&mut shard.machines[0], shard.now);
+        let wanted = [FetchKey { database: SELECTED, key: key.as_bytes(), level: FetchLevel::Value }];
+        let before = machine.fetch(&wanted, now).unwrap().keys;
+        let pending = machine.peek_pending(
+            &[&entries[0], &entries[1]],
+            &[(SELECTED, key.as_bytes())].into(),
+            now,
+            u64::MAX,
+        );
+        entries
+            .iter()
+            .for_each(|entry| machine.apply(machine.applied.next(), entry, |_, _, _, _| {}).unwrap());
+        if let Some(keys) = pending {
+            compared += keys.len();
+            let expected = read_set::ReadSet { time: now, keys: if keys.is_empty() { before } else { keys } };
+            assert_eq!(expected.encode(), machine.fetch(&wanted, now).unwrap().encode(), "{entries:?}");
+        }
+    }
+    assert!(compared > 1000, "{compared}");
 }

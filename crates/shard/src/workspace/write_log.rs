@@ -131,6 +131,8 @@ pub struct SubTransaction {
     pub watched: Vec<(DatabaseId, Bytes, Revision)>,
     /// The KEYS, SCAN and DBSIZE commands to validate, each with its time and the digest of its result.
     pub listings: Vec<(OwnedInvocation, UnixMillis, u64)>,
+    /// When the first hash field that it has read expires.
+    pub deadline: Option<UnixMillis>,
     /// The forwarded requests that the transaction executes, each with its results.
     pub receipts: Vec<(RequestId, Bytes)>,
     /// The encoded checkpoint, if it is a job's page on this shard.
@@ -175,6 +177,7 @@ impl SubTransaction {
             listings: listings.collect(),
             receipts: self.receipts.iter().map(|(id, results)| Receipt { id: *id, results }).collect(),
             commands: self.commands.iter().map(OwnedInvocation::invocation).collect(),
+            deadline: self.deadline,
             last_slot: None,
             epoch: MappingEpoch::FIRST,
             checkpoint: self.checkpoint.as_deref(),

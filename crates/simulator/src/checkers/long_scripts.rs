@@ -1,4 +1,5 @@
-//! No increment is lost to a long script, and in a healthy cluster each finishes within three attempts.
+//! No increment is lost to a long script, none brings back an expired hash field, and in a healthy cluster
+//! each finishes within three attempts.
 
 use super::Violation;
 use crate::history::History;
@@ -6,7 +7,7 @@ use std::collections::BTreeSet;
 
 const ATTEMPTS_MAX: u32 = 3;
 
-/// Checks both.
+/// Checks all three.
 pub fn check(history: &History) -> Vec<Violation> {
     let mut seen = BTreeSet::new();
     let repeated = history.long_scripts.values.iter().find(|value| !seen.insert(**value));
@@ -17,5 +18,11 @@ pub fn check(history: &History) -> Vec<Violation> {
             Violation::new("starvation", format!("a long script has run {runs} times on host {host}"))
         },
     );
-    lost.into_iter().chain(starved).collect()
+    let revived = history.long_scripts.kept.intersection(&history.long_scripts.missed).map(|round| {
+        Violation::new(
+            "expiry",
+            format!("the field of round {} was gone, and then kept", round.escape_ascii()),
+        )
+    });
+    lost.into_iter().chain(revived).chain(starved).collect()
 }

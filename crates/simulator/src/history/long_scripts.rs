@@ -1,12 +1,16 @@
 //! The records of the workload of long scripts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The increments of its counter, and the runs of its scripts.
 #[derive(Clone, Debug, Default)]
 pub struct LongScripts {
     /// The value that each increment has returned.
     pub values: Vec<i64>,
+    /// The rounds in which a script has kept the field from expiring.
+    pub kept: BTreeSet<Vec<u8>>,
+    /// The rounds in which a reader has missed it.
+    pub missed: BTreeSet<Vec<u8>>,
     /// The most keys that it has written.
     pub keys_max: usize,
     /// How often each call has run on a worker of the healthy cluster, by host and transaction.

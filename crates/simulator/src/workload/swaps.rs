@@ -21,10 +21,6 @@ const ROUND_REQUESTS: usize = 40;
 /// A round ends, or the swaps pause, at this many unknown outcomes: each doubles the checker's work.
 const UNKNOWN_MAX: usize = 3;
 
-/// Each swap has a script over two shards begin again, and nothing bounds how often. After this many swaps it
-/// may time out.
-const STARVING_SWAPS_MIN: usize = 6;
-
 const INCREMENT_ALL: &str =
     "local all = {} for i, key in ipairs(KEYS) do all[i] = redis.call('INCR', key) end return all";
 
@@ -38,8 +34,6 @@ pub struct Swaps {
     /// The workers that watch another key. That has their next script fetch its keys from their leaders.
     watch_others: [bool; WORKERS],
     has_raised_revisions: bool,
-    /// The positions in the history of the scripts on both counters.
-    two_key_scripts: Vec<usize>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -113,14 +107,11 @@ impl Swaps {
             14..=17 => (vec![vec!["GETDEL", a]], false, vec![Take(db, 0)]),
             18..=20 => (vec![vec!["GET", a]], false, vec![Get(db, 0)]),
             21 => (vec![vec!["MGET", a, b]], false, vec![Get(db, 0), Get(db, 1)]),
-            22 => {
-                self.two_key_scripts.push(history.swaps.len());
-                (
-                    vec![vec!["EVAL", INCREMENT_ALL, "2", a, b]],
-                    false,
-                    vec![Increment(db, 0), Increment(db, 1)],
-                )
-            }
+            22 => (
+                vec![vec!["EVAL", INCREMENT_ALL, "2", a, b]],
+                false,
+                vec![Increment(db, 0), Increment(db, 1)],
+            ),
             23 => (vec![vec!["INCR", a], vec!["INCR", b]], true, vec![Increment(db, 0), Increment(db, 1)]),
             24 => (vec![vec!["GET", a], swap], true, vec![Get(db, 0), Swap]),
             25 => (vec![swap, vec!["GET", a]], true, vec![Swap, Get(db, 0)]),
@@ -189,9 +180,6 @@ impl PoolWorkload for Swaps {
             }
             Purpose::Other => return Ok(false),
         };
-        let is_starved = frame.error().is_some_and(|it| it.contains("swapped"))
-            && self.two_key_scripts.contains(&at)
-            && is_starved(history, at);
         let (request, mut results) = (&mut history.swaps[at], Vec::new());
         let is_healthy = history.healthy_since.is_some_and(|since| since <= request.called);
         let error = collect_numbers(&frame, &mut results).err();
@@ -200,7 +188,6 @@ impl PoolWorkload for Swaps {
             Ok(()) => Outcome::Done(now, results),
             Err(Some("EXECABORT")) if !is_healthy || request.steps[0] == Step::Swap => Outcome::Rejected,
             Err(Some("TRYAGAIN" | "NOQUORUM" | "LOADING")) if !is_healthy => Outcome::Rejected,
-            Err(Some("TRYAGAIN")) if is_starved => Outcome::Rejected,
             Err(Some("UNKNOWN")) if !is_healthy => Outcome::Unknown,
             Err(_) => return Err(format!("{request:?} was answered {}", error.unwrap_or_default())),
         };
@@ -236,14 +223,6 @@ impl PoolWorkload for Swaps {
 /// The keys of a round's counters.
 pub fn counter_keys(round: usize) -> [String; 2] {
     [format!("hits{round}"), format!("misses{round}")]
-}
-
-/// Whether a request has met one swap after another.
-fn is_starved(history: &History, at: usize) -> bool {
-    let called = history.swaps[at].called;
-    let is_later =
-        |it: &&Request| it.may_swap() && matches!(it.outcome, Outcome::Done(end, _) if end > called);
-    history.swaps.iter().filter(is_later).count() >= STARVING_SWAPS_MIN
 }
 
 /// Whether the checker can take another swap.

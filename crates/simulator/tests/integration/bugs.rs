@@ -298,6 +298,12 @@ fn pipeline_continued_after_a_failure_is_detected() {
 
 #[test]
 #[ignore = "second tier"]
+fn revived_hash_field_is_detected() {
+    FIELD_REVIVED.assert_detected_as(|violation| violation.checker == "expiry");
+}
+
+#[test]
+#[ignore = "second tier"]
 fn starved_long_script_is_detected() {
     LOCKS_NOT_RENEWED.assert_detected_as(|violation| violation.checker == "starvation");
 }

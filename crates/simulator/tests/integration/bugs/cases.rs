@@ -472,6 +472,9 @@ pub const PIPELINE_REORDERED: Case = Case {
 pub const PIPELINE_CONTINUED: Case =
     Case { bug: |settings| settings.config.bugs.pipelines_ignore_failures = true, ..PIPELINE_REORDERED };
 
+pub const FIELD_REVIVED: Case =
+    Case { bug: |settings| settings.config.bugs.commits_ignore_field_expiry = true, ..LOCKS_NOT_RENEWED };
+
 pub const LOCKS_NOT_RENEWED: Case = Case {
     faults: Random(Style::FallingLeaders),
     bug: |settings| settings.config.bugs.locks_are_not_renewed = true,
@@ -714,6 +717,7 @@ pub const ALL: &[(&str, Case)] = &[
     ("stale-report", STALE_REPORT),
     ("pipeline-reordered", PIPELINE_REORDERED),
     ("pipeline-continued", PIPELINE_CONTINUED),
+    ("field-revived", FIELD_REVIVED),
     ("locks-not-renewed", LOCKS_NOT_RENEWED),
     ("pending-write-skipped", PENDING_WRITE_SKIPPED),
     ("read-passes-own-write", READ_PASSES_OWN_WRITE),

@@ -1,0 +1,126 @@
+//! Repeats the forwarded requests that a leader has rejected for a long-held lock.
+//!
+//! Invariant: a request is repeated only if no later one of its client may have been executed. So a client's
+//! rejected requests wait for the replies to its others, and are then queued again in their order.
+
+use super::{Forwarder, PendingRequest};
+use crate::shared::Context;
+use base::{Duration, Time};
+use catalog::Feature;
+use env::Env;
+use env::api::{ClientId, PipelineOrder};
+use env::request::{Outcome, Request, Waiter};
+use env::wire::ForwardOp;
+use shard::errors::RequestError;
+use std::collections::BTreeMap;
+
+/// The delay before a retry.
+pub(super) const LOCK_BACKOFF: Duration = Duration::from_millis(40);
+
+/// The rejected commands of one client, or one other request.
+#[derive(Debug)]
+pub(super) struct LockRetry {
+    /// When they are due.
+    pub(super) at: Time,
+    requests: Vec<PendingRequest>,
+    /// How long the last rejection took to arrive.
+    round_trip: Duration,
+    /// The highest id among the client's requests that have had another outcome.
+    overtaken_by: u64,
+}
+
+impl LockRetry {
+    pub(super) fn waiter(&self) -> Waiter {
+        self.requests[0].waiter
+    }
+}
+
+impl Forwarder {
+    /// Sets a rejected request aside.
+    pub(super) fn handle_locked(&mut self, cx: &mut Context, id: u64) {
+        let Some(locked) = self.take(id) else { return };
+        // The lock may concern only one script of a batch, which its coordinator then takes out.
+        if locked.overtaken || matches!(locked.waiter, Waiter::Commit { client: None, .. }) {
+            return cx.complete(self.group, locked.waiter, Outcome::Rejected(RequestError::KeyHeld));
+        }
+        if let Waiter::Client(ticket) = locked.waiter {
+            cx.replies.suspend(ticket);
+        }
+        let now = cx.env.now();
+        let round_trip = now.since(locked.sent_at.unwrap_or(now));
+        match self.retry_beside(&locked) {
+            Some(retry) => {
+                retry.round_trip = round_trip;
+                retry.requests.push(locked);
+            }
+            None => {
+                let (at, requests) = (now + LOCK_BACKOFF, vec![locked]);
+                self.lock_retries.push_back(LockRetry { at, requests, round_trip, overtaken_by: 0 });
+            }
+        }
+    }
+
+    /// Rules out the retries of the requests before one that may have been executed.
+    #[inline]
+    pub(super) fn overtake_retries(&mut self, ended: &PendingRequest) {
+        if let Some(retry) = self.retry_beside(ended) {
+            retry.overtaken_by = retry.overtaken_by.max(ended.id);
+        }
+    }
+
+    /// Appends the retries that are due.
+    pub(super) fn requeue_retries(&mut self, cx: &mut Context) {
+        let now = cx.env.now();
+        while let Some(mut retry) = self.lock_retries.pop_front_if(|retry| retry.at <= now) {
+            let client = client_of(retry.waiter());
+            if client.is_some() && self.pending.iter().any(|it| client_of(it.waiter) == client) {
+                self.lock_retries.push_back(LockRetry { at: now + LOCK_BACKOFF, ..retry });
+                continue;
+            }
+            retry.requests.sort_unstable_by_key(|request| request.id);
+            for PendingRequest { id, waiter, since, body, persistent, .. } in retry.requests {
+                // A write that times out on its way gets UNKNOWN.
+                let is_late = now.since(since) + retry.round_trip * 2 >= cx.env.config().request_timeout;
+                if is_late || id < retry.overtaken_by {
+                    cx.complete(self.group, waiter, Outcome::Rejected(RequestError::KeyHeld));
+                    continue;
+                }
+                base::mark!("gateway_retries_locked_request");
+                let request = match body {
+                    ForwardOp::Write { op, .. } => Request::Write(op),
+                    ForwardOp::Read { query, .. } => Request::Read(query),
+                };
+                self.push(waiter, request, since);
+                if persistent {
+                    self.persist_last();
+                }
+            }
+        }
+    }
+
+    /// For each unsent request, its client's previous one. Only in shard order does a client forward
+    /// anything behind a write.
+    pub(super) fn predecessors(&self, env: &Env) -> Vec<Option<u64>> {
+        let is_needed = env.config().pipeline_order == PipelineOrder::Shard && self.sent < self.pending.len();
+        if !is_needed || !env.supports(Feature::OrderedLockRetries) {
+            return Vec::new();
+        }
+        let last_of =
+            |it: &LockRetry| Some((client_of(it.waiter())?, it.requests.iter().map(|it| it.id).max()?));
+        let mut last = BTreeMap::from_iter(self.lock_retries.iter().filter_map(last_of));
+        let all =
+            self.pending.iter().map(|it| last.insert(client_of(it.waiter)?, it.id).filter(|id| *id < it.id));
+        Vec::from_iter(all).split_off(self.sent)
+    }
+
+    /// The retry of a request's client.
+    fn retry_beside(&mut self, request: &PendingRequest) -> Option<&mut LockRetry> {
+        let client = client_of(request.waiter)?;
+        self.lock_retries.iter_mut().rfind(|retry| client_of(retry.waiter()) == Some(client))
+    }
+}
+
+/// The client of a plain command. Any other request is the only one of its connection.
+fn client_of(waiter: Waiter) -> Option<ClientId> {
+    if let Waiter::Client(ticket) = waiter { Some(ticket.client()) } else { None }
+}

@@ -1,0 +1,84 @@
+//! A hash field expires without a new version of its key. So a transaction that has read one gets a deadline,
+//! which its shard checks like a version: it must not commit after another client has missed the field.
+
+use super::Workspace;
+use super::keys::LoadedKey;
+use super::read_plan::NamedKey;
+use crate::op::Invocation;
+use base::UnixMillis;
+use base::database::Hashes;
+use command::spec::Group;
+use command::{Spec, id};
+use std::collections::BTreeSet;
+
+/// The fields whose expiry is a conflict.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FieldChecks {
+    /// None: the cluster version has no deadlines, or the database is available.
+    None,
+    /// Those that a command has named.
+    Named,
+    /// Also those that a command such as HLEN or HGETALL has only counted or listed.
+    All,
+}
+
+/// What an execution has read of a hash.
+#[derive(Debug, Default)]
+pub(super) struct ReadFields {
+    /// Only the first access to a field counts. A later one may find a TTL that the transaction has set.
+    named: BTreeSet<Vec<u8>>,
+    /// When the first of those expires.
+    deadline: Option<UnixMillis>,
+    is_listed: bool,
+}
+
+impl LoadedKey {
+    /// When the first field that was read expires.
+    pub(super) fn deadline(&self, checks: FieldChecks) -> Option<UnixMillis> {
+        let first = self.fetched.content.as_ref()?.field_expiry()?;
+        match checks {
+            FieldChecks::None => None,
+            // SORT reads hashes that it doesn't name.
+            FieldChecks::All if self.fields.as_ref().is_none_or(|it| it.is_listed) => Some(first),
+            FieldChecks::All | FieldChecks::Named => self.fields.as_ref()?.deadline,
+        }
+    }
+
+    /// Records that a field which a command has named expires then.
+    pub(super) fn record_deadline(&mut self, at: UnixMillis) {
+        let deadline = &mut self.fields.get_or_insert_default().deadline;
+        *deadline = Some(deadline.map_or(at, |known| known.min(at)));
+    }
+}
+
+impl Workspace {
+    /// When the first field that the execution has read expires.
+    pub fn field_deadline(&self) -> Option<UnixMillis> {
+        let touched = self.keys.iter().filter(|loaded| loaded.is_touched.get());
+        touched.filter_map(|loaded| loaded.deadline(self.layout.field_checks)).min()
+    }
+
+    /// Records the fields that a command is about to read. Any argument may be the name of one.
+    pub(super) fn record_fields(&mut self, command: &Invocation<'_>, named: &[NamedKey<'_>]) {
+        let now = self.execution.now;
+        for &NamedKey { database, key, needs_value, .. } in named {
+            let has_expiry =
+                |it: &&mut LoadedKey| it.fetched.content.iter().any(|it| it.field_expiry().is_some());
+            let Some(loaded) = self.keys.get_mut(database, key).filter(has_expiry) else { continue };
+            let fields = loaded.fields.get_or_insert_default();
+            let db = self.execution.keyspace.database(database, now);
+            if !names_fields(command.spec) {
+                fields.is_listed |= needs_value;
+            } else if let Some(hash) = db.hash(key).ok().flatten().filter(|_| !loaded.is_placeholder.get()) {
+                let new = command.args[2..].iter().filter(|arg| fields.named.insert(arg.to_vec()));
+                let first = new.filter_map(|field| hash.expires_at(field, now)?).min();
+                first.into_iter().for_each(|at| loaded.record_deadline(at));
+            }
+        }
+    }
+}
+
+fn names_fields(spec: &Spec) -> bool {
+    spec.group == Group::Hash
+        && !matches!(spec.id, id::HGETALL | id::HKEYS | id::HLEN | id::HRANDFIELD | id::HSCAN | id::HVALS)
+}

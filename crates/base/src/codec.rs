@@ -3,7 +3,7 @@
 //! the input rather than copies.
 
 use alloc::vec::Vec;
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 mod values;
 
@@ -175,7 +175,7 @@ impl Decoder {
     fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let (head, _) = self.rest.split_first_chunk::<N>().ok_or(DecodeError::Short)?;
         let head = *head;
-        let _ = self.rest.split_to(N);
+        self.rest.advance(N);
         Ok(head)
     }
 

@@ -51,9 +51,8 @@ impl Deadlines {
     pub(crate) fn remove(&mut self, at: Option<UnixMillis>, position: Position) {
         let Some(at) = at else { return };
         let rank = self.rank((at, position));
-        let known = self.due.get(rank) == Some(&(at, position));
+        let known = rank < self.due.len() && self.due.remove(rank) == (at, position);
         base::invariant!("every volatile key is in the index of deadlines", known);
-        self.due.remove(rank);
         if rank == 0 {
             self.first = self.due.first().map(|&(at, _)| at);
         }

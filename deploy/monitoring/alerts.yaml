@@ -104,6 +104,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Node {{ $labels.node }} is out of memory, so writes that add data get OOM."
+      - alert: SihaiWritesRefused
+        # A store that is full refuses writes only between two deletions.
+        expr: max by (job, node) (max_over_time(sihai_node_refusing_writes[2m])) == 1 unless on (job, node) sihai_node_memory_full == 1
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.node }} is at maxmemory with nothing to evict, so writes that add data get OOM."
       - alert: SihaiClockSkew
         expr: max by (job) (abs(sihai_node_clock_ahead_seconds)) > 0.25
         for: 5m

@@ -153,6 +153,16 @@ tests:
             exp_annotations: {summary: "Node 2 is out of memory, so writes that add data get OOM."}
   - interval: 1m
     input_series:
+      - {series: 'sihai_node_refusing_writes{job="sihai",instance="a",node="2"}', values: 0x29 1x40}
+    alert_rule_test:
+      - {alertname: SihaiWritesRefused, eval_time: 30m}
+      - alertname: SihaiWritesRefused
+        eval_time: 34m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: sihai, node: "2"}
+            exp_annotations: {summary: "Node 2 is at maxmemory with nothing to evict, so writes that add data get OOM."}
+  - interval: 1m
+    input_series:
       - {series: 'sihai_node_clock_ahead_seconds{job="sihai",instance="a",node="2"}', values: 0.1x29 -0.3x40}
     alert_rule_test:
       - {alertname: SihaiClockSkew, eval_time: 30m}

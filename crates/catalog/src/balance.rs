@@ -14,9 +14,12 @@ use std::fmt;
 
 mod leaders;
 mod moves;
+mod pressure;
 mod splits;
 #[cfg(test)]
 mod tests;
+
+pub use pressure::obstacle;
 
 /// The balancer's thresholds. Only tests change them.
 #[derive(Clone, Copy, Debug)]
@@ -55,7 +58,7 @@ impl Default for Thresholds {
 /// The state of the cluster that the catalog doesn't have.
 #[derive(Clone, Debug, Default)]
 pub struct Measurements {
-    /// Every member that isn't taken for dead.
+    /// Every member that serves, and has no fault.
     pub nodes: BTreeMap<NodeId, NodeLoad>,
     /// Every shard.
     pub shards: BTreeMap<GroupId, ShardLoad>,
@@ -67,6 +70,8 @@ pub struct Measurements {
     pub resting_leaders: BTreeSet<GroupId>,
     /// Whether all nodes together have used less than half of what saturates one, for [`Thresholds::rest`].
     pub is_quiet: bool,
+    /// Whether a member is missing from `nodes` that may soon be back. Only memory is then a reason to act.
+    pub is_degraded: bool,
 }
 
 /// One member.
@@ -76,6 +81,8 @@ pub struct NodeLoad {
     pub capacity_bytes: u64,
     /// Those that it holds.
     pub used_bytes: u64,
+    /// The size of a further replica that fits, by the forecast.
+    pub room_bytes: u64,
     /// Whether its disk is full.
     pub is_disk_full: bool,
     /// Whether it has used a whole core for about a minute.
@@ -93,7 +100,7 @@ pub struct ShardLoad {
     pub rate: u64,
     /// Whether its replicas are those that the catalog wants.
     pub is_settled: bool,
-    /// A slot with at least a quarter of its bytes on each side, if its leader has just looked for one.
+    /// A slot with at least a quarter of its bytes on each side, if its leader has found one.
     pub cut: Option<Slot>,
 }
 
@@ -121,7 +128,7 @@ pub enum Reason {
     TooLarge,
     /// It is large, and there are too few shards for the engines.
     FewShards,
-    /// One of its nodes has used half of its memory.
+    /// One of its nodes is short of memory, and another has more room.
     Memory,
     /// Its leader is saturated.
     Saturated,
@@ -143,7 +150,12 @@ pub fn decide(catalog: &Catalog, measured: &Measurements, thresholds: &Threshold
     if catalog.open_split().is_some() {
         return Vec::new();
     }
-    if let Some(decision) = leaders::by_load(catalog, measured).filter(|_| settings.moves) {
+    let is_pressed = pressure::exists(catalog, measured);
+    if measured.is_degraded && !is_pressed {
+        return Vec::new();
+    }
+    let moves_leaders = settings.moves && !measured.is_degraded;
+    if let Some(decision) = leaders::by_load(catalog, measured).filter(|_| moves_leaders) {
         return vec![decision];
     }
     let mut decisions = Vec::new();
@@ -153,19 +165,22 @@ pub fn decide(catalog: &Catalog, measured: &Measurements, thresholds: &Threshold
     if settings.moves && decisions.is_empty() && catalog.is_weighted() {
         decisions = moves::of_replicas(catalog, measured, thresholds);
     }
-    if settings.moves && decisions.is_empty() && catalog.leaders().together_on.is_none() {
+    if is_pressed && settings.splits && settings.moves && decisions.is_empty() && catalog.is_weighted() {
+        decisions.extend(pressure::split(catalog, measured, thresholds));
+    }
+    if moves_leaders && decisions.is_empty() && catalog.leaders().together_on.is_none() {
         decisions = moves::of_leaders(catalog, measured, thresholds);
     }
     if !catalog.is_weighted() {
         // Until then the catalog keeps the counts even, which is right for small and quiet shards.
         let any = |holds: &dyn Fn(&ShardLoad) -> bool| measured.shards.values().any(holds);
         let is_busy = !decisions.is_empty() && any(&|shard| shard.rate > thresholds.base_rate);
-        match is_busy || any(&|shard| shard.bytes > thresholds.base_bytes) {
+        match is_busy || is_pressed || any(&|shard| shard.bytes > thresholds.base_bytes) {
             true => decisions.insert(0, Decision::TakeOver),
             false => decisions.retain(|decision| matches!(decision, Decision::Split(..))),
         }
     }
-    if settings.moves && decisions.is_empty() {
+    if moves_leaders && decisions.is_empty() {
         decisions = match catalog.leaders().together_on {
             Some(primary) => leaders::back_to_primary(catalog, measured, primary),
             None => moves::into_leader_zone(catalog, measured),
@@ -216,7 +231,7 @@ impl fmt::Display for Reason {
         f.write_str(match self {
             Self::TooLarge => "it is larger than shard-bytes-max",
             Self::FewShards => "it is large, and there are too few shards to use all nodes",
-            Self::Memory => "one of its nodes has used half of its memory",
+            Self::Memory => "one of its nodes is short of memory",
             Self::Saturated => "its leader has been saturated for a minute",
             Self::UnevenData => "the first holds more data for its memory",
             Self::UnevenLoad => "the first leads more of the load",

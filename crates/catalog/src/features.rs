@@ -128,4 +128,8 @@ features! {
     FieldDeadlines = 26,
     /// A forwarded request can name the one that it must not pass at a lock.
     OrderedLockRetries = 26,
+    /// Nodes report the sizes of their replicas, so that leaders keep every node within its limits.
+    MemoryReports = 26,
+    /// A node records that it has published nothing, so that its crash closes no subscriber.
+    SilentRestarts = 26,
 }

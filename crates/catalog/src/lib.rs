@@ -17,6 +17,7 @@
 //! - [`acl`]: users, their rules, and the permission check.
 //! - [`settings`]: the cluster-wide parameters of CONFIG. [`memory`] has the limits among them.
 //! - [`balance`]: the choice of splits and moves, from measurements that the catalog doesn't store.
+//! - [`forecast`]: whether a placement fits the nodes' memory and disks.
 //! - [`jobs`]: the definition, state and result of a job.
 //! - [`backup`]: the continuous backup, and the changes that a restore makes.
 //! - [`modes`]: the commands that an available database rejects.
@@ -30,6 +31,7 @@ pub mod command;
 pub mod comparison;
 pub mod digest;
 pub mod features;
+pub mod forecast;
 pub mod jobs;
 pub mod member;
 pub mod memory;

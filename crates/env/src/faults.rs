@@ -154,6 +154,12 @@ impl Env {
         }
     }
 
+    /// Whether replicas differ, so that none may be removed: it might be the right one.
+    pub fn has_disputed_replica(&self, catalog: &catalog::Catalog) -> bool {
+        catalog.active().any(|(node, _)| self.is_contradicted(node))
+            || catalog.comparison().is_some_and(|last| !last.differences.is_empty())
+    }
+
     /// Whether a member has a replica that a leader has contradicted.
     pub fn is_contradicted(&self, node: NodeId) -> bool {
         self.faults_of(node).iter().any(|fault| matches!(fault, Fault::Contradicted(_)))

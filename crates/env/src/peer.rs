@@ -10,7 +10,7 @@ use base::codec::{Encode, Encoder};
 use base::{Duration, NodeId, Time};
 use bytes::Bytes;
 use catalog::memory::KEY_OVERHEAD_BYTES;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 pub mod flow;
 
@@ -56,6 +56,8 @@ pub struct Peer {
     active_peers: Vec<NodeId>,
     /// Since when its heartbeats have said that it doesn't hear this node.
     deaf_since: Option<Time>,
+    /// Since when other members have heard it without a break.
+    witnessed_since: Option<Time>,
     faults: Vec<Fault>,
     sentinel_port: Option<u16>,
     /// The number of consecutive checks in which it had been silent for too long.
@@ -102,6 +104,7 @@ impl Peer {
             removed: false,
             active_peers: Vec::new(),
             deaf_since: None,
+            witnessed_since: None,
             faults: Vec::new(),
             sentinel_port: None,
             silent_checks: 0,
@@ -462,12 +465,17 @@ impl Env {
         if base::bug!(self.config().bugs.overlooks_one_way_links) {
             return;
         }
+        let witnessed =
+            BTreeSet::from_iter(self.active_peers().flat_map(|it| &self.peers[&it].active_peers).copied());
+        for (node, peer) in &mut self.peers {
+            peer.witnessed_since = witnessed.contains(node).then(|| peer.witnessed_since.unwrap_or(self.now));
+        }
         let is_long = |since: Time| self.now.since(since) > self.silence_timeout() * 3 / 2;
         let is_deaf = |peer: &Peer| self.is_active(peer) && peer.deaf_since.is_some_and(is_long);
         let lost = self.peers.iter().filter(|(_, peer)| is_long(peer.last_received) || is_deaf(peer));
-        let is_alive =
-            |node: &NodeId| self.active_peers().any(|other| self.peers[&other].active_peers.contains(node));
-        self.partitioned = lost.map(|(node, _)| *node).filter(is_alive).collect();
+        // A node that keeps stalling reaches now one member and now another. No leader would serve it better.
+        let steady = lost.filter(|(_, peer)| peer.witnessed_since.is_some_and(is_long));
+        self.partitioned = steady.map(|(node, _)| *node).collect();
     }
 
     /// How long a peer may be silent before it is suspected.
@@ -506,6 +514,14 @@ impl Health {
         });
         self.disk_full.then(|| disk_warning(node)).into_iter().chain(memory)
     }
+}
+
+/// The operator warning for refused writes. `subject` is such as "node 1 is".
+pub fn refusal_warning(subject: &str) -> String {
+    format!(
+        "{subject} at maxmemory with nothing to evict, so writes that add data there get OOM. Delete keys, raise maxmemory, or \
+         add a node"
+    )
 }
 
 /// The operator warning for a full disk.

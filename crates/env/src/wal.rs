@@ -33,6 +33,8 @@ pub enum DiskWrite {
     Snapshot(GroupId),
     /// A client waiting in WAITAOF.
     Client(ReplyTicket),
+    /// The commands that wait to publish for the first time.
+    EndOfSilence,
 }
 
 /// The purpose of a disk read.
@@ -79,6 +81,13 @@ impl Env {
         let ops = std::mem::take(&mut self.disk_ops);
         let token = self.write_disk(waiter, ops);
         self.disk.group_commit.handle_submitted(token);
+    }
+
+    /// Submits the record that this node may publish, after all queued writes.
+    pub fn write_end_of_silence(&mut self, op: Op) {
+        self.flush_disk();
+        self.fsync.require_sync();
+        self.write_disk(DiskWrite::EndOfSilence, vec![op]);
     }
 
     /// Submits a snapshot operation as a synced write of its own, after all queued writes. Returns its token.

@@ -211,6 +211,8 @@ pub enum PeerMessage {
     },
     /// The sender's memory use.
     Usage(usage::Usage),
+    /// The same from cluster version 26.
+    Memory(Box<usage::MemoryReport>),
     /// The sender's load, for the balancer.
     Load(Box<load::Load>),
     /// The keys of available databases that the sender's clients have read, for eviction.
@@ -261,7 +263,7 @@ pub struct ForwardRequest {
     pub id: u64,
     /// The lowest write sequence that the gateway still awaits a reply for.
     pub watermark: u64,
-    /// The id of its client's previous request. If that is rejected for a lock, so is this one, and the gateway
+    /// The id of its client's previous request. If a lock rejects that, so it does this one, and the gateway
     /// can repeat both in order.
     pub follows: Option<u64>,
     /// The write or read.

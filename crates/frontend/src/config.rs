@@ -93,6 +93,8 @@ pub(crate) enum ConfigChange {
     },
     /// `requirepass`, of the cluster; `None` removes the password.
     Password(Option<PasswordDigest>),
+    /// `overcommit yes`, which is no parameter: the other changes are made even if the replicas don't fit.
+    Overcommit,
 }
 
 impl ConfigChange {
@@ -136,7 +138,7 @@ impl ConfigChange {
             Self::PipelineOrder(order) => config.pipeline_order = order,
             Self::ProtectedMode(on) => config.protected_mode = on,
             Self::AclLogLength(count) => config.acl_log_length_max = count,
-            Self::Password(_) | Self::Events(_) | Self::Cluster { .. } => {}
+            Self::Password(_) | Self::Overcommit | Self::Events(_) | Self::Cluster { .. } => {}
         }
     }
 }
@@ -469,6 +471,17 @@ fn parse_set(arguments: &[&[u8]], config: &Config, catalog: &Catalog) -> Result<
     let mut changes = Vec::new();
     for [name, value] in pairs {
         let text = std::str::from_utf8(value).map_err(|_| "argument must be a text in UTF-8".to_string());
+        if name.eq_ignore_ascii_case(b"overcommit") {
+            if pairs.len() == 1 {
+                return Err(failed(
+                    "overcommit",
+                    "it isn't stored, so give it together with the change that it allows",
+                ));
+            }
+            let is_on = text.and_then(boolean).map_err(|why| failed("overcommit", &why))?;
+            changes.extend(is_on.then_some(ConfigChange::Overcommit));
+            continue;
+        }
         if let Some((key, read)) = parse_cluster_setting(name, text) {
             match read.and_then(|value| upgrade::check(catalog, key, value)) {
                 _ if seen.contains(&key) => return Err(failed(key, "duplicate parameter")),

@@ -231,7 +231,8 @@ impl Frontend<'_> {
         true
     }
 
-    /// True if a command must wait for a split, a swap, or pending commands that were routed otherwise.
+    /// True if a command must wait for a split, a swap, pending commands that were routed otherwise, or
+    /// its node's first permission to publish.
     #[inline]
     fn must_wait_for_route(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
         if !self.record_route(connection, spec) {
@@ -240,6 +241,7 @@ impl Frontend<'_> {
         }
         self.state.split_hold.is_on() && self.must_wait_for_split(connection, spec, args)
             || self.must_wait_for_swap(connection, spec)
+            || self.must_wait_to_publish(connection, spec)
     }
 
     /// True if a command must wait for a newer catalog, or for a swap. An error is its reply.

@@ -189,6 +189,7 @@ impl<'a> Frontend<'a> {
         self.connections.tick_admission();
         self.tick_broadcasts();
         self.with_pubsub(|it| it.tick_streams());
+        self.resume_publishers();
         self.exporter().tick_exports();
         self.tick_backups();
         self.exporter().tick_followers();

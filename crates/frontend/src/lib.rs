@@ -63,6 +63,7 @@ mod frontend;
 mod jobs;
 mod migrate;
 mod multi;
+mod placement;
 mod pubsub;
 mod scripts;
 mod search;

@@ -6,10 +6,11 @@ use crate::frontend::{Frontend, FrontendState};
 use base::Time;
 use bytes::Bytes;
 use catalog::view::CatalogView;
-use command::{CommandId, Spec, id};
+use command::{CommandId, Scope, Spec, id};
 use env::Env;
 use env::api::ClientId;
 use env::request::ConnectionId;
+use env::wire::relay::MESSAGE_TIMEOUT;
 use resp::Protocol;
 use smallvec::SmallVec;
 
@@ -47,6 +48,8 @@ pub struct PubSub<'a> {
     view: &'a CatalogView,
     /// When this node started.
     started: Time,
+    /// The first of its earlier incarnations that have all published nothing.
+    silent_since: Option<u64>,
     events: SmallVec<[Event; 1]>,
 }
 
@@ -58,12 +61,46 @@ enum Event {
 }
 
 impl Frontend<'_> {
+    /// True if a command that may publish must wait until the disk says that this node does. It is then
+    /// parsed again.
+    #[inline]
+    pub(crate) fn must_wait_to_publish(&mut self, connection: ConnectionId, spec: &Spec) -> bool {
+        if self.raft.may_publish() || !spec.is_publish() && spec.scope != Scope::Script {
+            return false;
+        }
+        self.raft.end_silence(self.env);
+        let Some(client) = self.connections.get(connection) else { return false };
+        // Pub/sub must go on without a disk.
+        let waits =
+            !self.raft.may_publish() && self.env.disk().is_responsive(self.env.now(), MESSAGE_TIMEOUT / 5);
+        if waits {
+            client.hold();
+            self.state.streams.held.insert(client.id());
+        }
+        waits
+    }
+
+    /// Lets those commands look again.
+    pub(crate) fn resume_publishers(&mut self) {
+        let held = std::mem::take(&mut self.state.streams.held);
+        self.resume_held(held);
+    }
+
     /// Lends pub/sub to `act`, and then passes its events on.
     pub fn with_pubsub<T>(&mut self, act: impl FnOnce(&mut PubSub<'_>) -> T) -> T {
         let Self { state, connections, env, raft, .. } = self;
         let FrontendState { subscriptions, streams, startup, .. } = state;
         let (view, started, events) = (raft.view(), startup.started(), SmallVec::new());
-        let mut pubsub = PubSub { subscriptions, streams, connections, env, view, started, events };
+        let mut pubsub = PubSub {
+            subscriptions,
+            streams,
+            connections,
+            env,
+            view,
+            started,
+            silent_since: raft.silent_since(),
+            events,
+        };
         let result = act(&mut pubsub);
         for event in pubsub.events {
             match event {

@@ -20,6 +20,10 @@ impl PageBytes {
         self.total
     }
 
+    pub(crate) fn of(&self, page: usize) -> u64 {
+        self.by_page[page]
+    }
+
     /// Records that something in `page` has had the size `before`, and has the size `after`.
     #[inline]
     pub(crate) fn change(&mut self, page: usize, before: u64, after: u64) {

@@ -6,7 +6,11 @@
 use crate::keyspace::Keyspace;
 use crate::mutators::Store;
 use crate::position::Position;
+use crate::table::{PAGES, SLOTS};
 use base::{Rng, Slot};
+
+/// Of a slot with more keys, only so many are weighed. That bounds the time for a page.
+const WEIGHED_KEYS_MAX: usize = 16;
 
 impl Keyspace {
     /// Moves the keys from slot `at` on into a new keyspace, and aborts a running snapshot. No undo log may
@@ -22,20 +26,35 @@ impl Keyspace {
         upper
     }
 
-    /// Estimates the bytes along the slots from about `samples` keys, in the order of their slots. A large
-    /// value that isn't among them is missing from the sum.
-    pub fn sample_bytes(&self, samples: u64, rng: &mut Rng) -> Vec<(Slot, u64)> {
-        let mut found = Vec::new();
-        for Store { table, memory_bytes, .. } in &self.stores {
-            let share = u128::from(samples) * u128::from(memory_bytes.total())
-                / u128::from(self.memory_bytes().max(1));
-            let stride = table.len().div_ceil(share as u64 + 1).max(1);
-            for nth in (rng.below(stride)..table.len()).step_by(stride as usize) {
-                let (number, slot, rank) = table.slot_of_nth(nth);
-                let record = &crate::pick::draw(number, slot, rank, rng).record;
-                found.push((Slot::of_hash(number), table.cost(record) * stride));
+    /// The bytes in each page of slots that has any, with its first slot.
+    pub fn bytes_by_page(&self) -> Vec<(Slot, u64)> {
+        let bytes = |page| self.stores.iter().map(|store| store.memory_bytes.of(page)).sum();
+        (0..PAGES)
+            .map(|page| (Slot::of_hash((page * SLOTS) as u16), bytes(page)))
+            .filter(|it| it.1 > 0)
+            .collect()
+    }
+
+    /// The same, with an estimate for each slot of the largest page. Large values that it has missed count as
+    /// one, so they don't seem divisible.
+    pub fn bytes_by_slot(&self, rng: &mut Rng) -> Vec<(Slot, u64)> {
+        let mut found = self.bytes_by_page();
+        let Some(at) = (0..found.len()).max_by_key(|at| found[*at].1) else { return found };
+        for number in (found[at].0.number()..).take(SLOTS) {
+            for Store { table, .. } in &self.stores {
+                let Some(slot) = table.slot(Position::of_slot(number)).filter(|it| it.len() > 0) else {
+                    continue;
+                };
+                let stride = slot.len().div_ceil(WEIGHED_KEYS_MAX);
+                let ranks = (rng.below(stride as u64)..slot.len() as u64).step_by(stride);
+                let costs = ranks.map(|rank| table.cost(&crate::pick::draw(number, slot, rank, rng).record));
+                let bytes = costs.sum::<u64>() * stride as u64;
+                found[at].1 = found[at].1.saturating_sub(bytes);
+                found.push((Slot::of_hash(number), bytes));
             }
         }
+        // The page's first slot may belong to another shard.
+        found[at].0 = found.last().map_or(found[at].0, |(last, _)| *last);
         found.sort_unstable();
         found
     }
@@ -90,14 +109,19 @@ mod tests {
     }
 
     #[test]
-    fn samples_tell_where_the_bytes_are() {
+    fn weights_tell_where_the_bytes_are() {
         let keyspace = filled(|slot| slot.number() < 1000 || slot.number() >= 13384);
-        let samples = keyspace.sample_bytes(256, &mut Rng::new(1));
-        let percent = |end| {
-            let below = samples.iter().filter(|(slot, _)| slot.number() < end);
-            below.map(|(_, bytes)| bytes).sum::<u64>() * 100 / keyspace.memory_bytes()
-        };
-        assert!((15..35).contains(&percent(8000)) && (80..120).contains(&percent(16384)), "{samples:?}");
+        let narrow = filled(|slot| (300..400).contains(&slot.number()));
+        for (keyspace, weights, quarter) in [
+            (&keyspace, keyspace.bytes_by_page(), 8000),
+            (&narrow, narrow.bytes_by_slot(&mut Rng::new(1)), 325),
+        ] {
+            let percent = |end| {
+                let below = weights.iter().filter(|(slot, _)| slot.number() < end);
+                below.map(|(_, bytes)| bytes).sum::<u64>() * 100 / keyspace.memory_bytes()
+            };
+            assert!((15..35).contains(&percent(quarter)) && percent(16384) == 100, "{weights:?}");
+        }
     }
 
     #[test]

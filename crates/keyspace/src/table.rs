@@ -11,7 +11,7 @@ use crate::types::Collection;
 use base::database::StringRef;
 
 pub(crate) const PAGES: usize = 64;
-const SLOTS: usize = base::Slot::COUNT as usize / PAGES;
+pub(crate) const SLOTS: usize = base::Slot::COUNT as usize / PAGES;
 
 /// All entries of a database.
 #[derive(Debug, Default)]

@@ -74,6 +74,12 @@ impl MultiRaft {
                 self.disk.degraded = report.degraded;
                 if report.segments != self.disk.segments.0 {
                     self.disk.segments = (report.segments, self.is_wal_long(io.env, report.segments));
+                    // No snapshot ever frees the entries of these.
+                    let stuck =
+                        report.oldest_segment_groups.iter().filter(|it| self.quarantined.contains(it));
+                    for &group in stuck.filter(|_| self.disk.segments.1) {
+                        io.env.append_to_wal(storage::Op::Relocate { group });
+                    }
                 }
                 let long = self.disk.segments.1 || report.uses_reserve;
                 self.disk.pinned = report.oldest_segment_groups.into_iter().filter(|_| long).collect();
@@ -95,6 +101,7 @@ impl MultiRaft {
                         }
                     }
                     Some(DiskWrite::Client(ticket)) => return Some(DiskEvent::Synced(ticket)),
+                    Some(DiskWrite::EndOfSilence) => self.silence.is_removing = false,
                     None => {}
                 }
                 None

@@ -101,6 +101,7 @@ pub struct MultiRaft {
     pub(crate) service: ServiceState,
     /// The groups whose replica a leader has contradicted.
     pub(crate) quarantined: BTreeSet<GroupId>,
+    pub(crate) silence: crate::startup::silence::Silence,
     pub(crate) detector: FaultDetector,
     pub(crate) indexing: crate::indexes::Indexing,
 }
@@ -161,6 +162,7 @@ impl MultiRaft {
             next_ping: now,
             service: ServiceState::default(),
             quarantined: BTreeSet::new(),
+            silence: Default::default(),
             detector: FaultDetector::default(),
             indexing: Default::default(),
         };

@@ -2,14 +2,11 @@
 
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
-use base::{GroupId, Time};
+use base::{GroupId, Slot, Time};
 use catalog::settings::balance;
 use env::Env;
 use env::wire::load::{LedShard, Load};
 use std::collections::BTreeMap;
-
-/// The keys from which a cut is estimated. Few, since that delays clients; each report draws others.
-const CUT_SAMPLES: u64 = 256;
 
 /// The counters at the last measurement.
 #[derive(Debug, Default)]
@@ -18,8 +15,12 @@ pub(crate) struct LoadMeter {
     cpu_us: Option<u64>,
     requests: BTreeMap<GroupId, u64>,
     last_sampled: GroupId,
+    /// The cuts that were found among the keys of shards, each with the shard that it had split off last.
+    cuts: BTreeMap<(GroupId, Option<GroupId>), Slot>,
     /// The placement epoch at which this node's balancer has last had nothing to do.
     balanced_epoch: u64,
+    /// Why, if something needs doing.
+    obstacle: Option<String>,
 }
 
 impl MultiRaft {
@@ -29,23 +30,32 @@ impl MultiRaft {
         let (millis, settings) =
             (env.now().since(before.at).as_millis().max(1) as u64, balance::from_catalog(catalog));
         let led: Vec<&Replica> = self.replicas().filter(|it| it.is_serving() && it.is_shard()).collect();
-        let largest = led.iter().map(|it| it.machine.memory_bytes()).max().unwrap_or(0);
-        let is_large =
-            |it: &&&Replica| it.machine.memory_bytes() >= settings.shard_bytes_max.min(largest / 2);
-        let large = led.iter().filter(is_large).filter(|_| settings.splits).map(|it| it.group);
-        let sampled = large.min_by_key(|group| (*group <= before.last_sampled, *group));
+        let led_keys =
+            led.iter().filter(|_| settings.splits).filter_map(|it| Some((*it, it.machine.keyspace()?)));
+        // A visit of keys delays clients, so each report makes only one.
+        let uncut =
+            led_keys.filter(|(_, keys)| keys.memory_bytes() > 0 && cut_of(&keys.bytes_by_page()).is_none());
+        let sampled = uncut.min_by_key(|(it, _)| (it.group <= before.last_sampled, it.group));
+        let range_of = |it: &Replica| (it.group, it.machine.ownership().and_then(|own| own.last_child));
+        let cuts = BTreeMap::from_iter(led.iter().filter_map(|replica| {
+            let cut = match sampled.filter(|(it, _)| it.group == replica.group) {
+                Some((_, keys)) => cut_of(&keys.bytes_by_slot(env.rng())),
+                None => before.cuts.get(&range_of(replica)).copied(),
+            };
+            Some((range_of(replica), cut?))
+        }));
         let shards = led.iter().map(|replica| {
             let (shard, bytes, requests) =
-                (replica.group, replica.machine.memory_bytes(), replica.requests());
+                (replica.group, replica.machine.resident_bytes(), replica.requests());
             let growth = before.requests.get(&shard).map_or(0, |then| requests.saturating_sub(*then));
-            let keyspace = replica.machine.keyspace().filter(|_| sampled == Some(shard));
+            let keyspace = replica.machine.keyspace().filter(|it| settings.splits && it.memory_bytes() > 0);
             LedShard {
                 shard,
                 bytes,
                 rate: (growth * 1000 / millis) as u32,
                 is_settled: catalog.placement_of(shard).is_some_and(|wanted| replica.is_settled(wanted)),
                 cut: keyspace
-                    .and_then(|it| routing::median_cut(&it.sample_bytes(CUT_SAMPLES, env.rng()), bytes)),
+                    .and_then(|it| cut_of(&it.bytes_by_page()).or(cuts.get(&range_of(replica)).copied())),
             }
         });
         let shards = shards.collect();
@@ -65,15 +75,24 @@ impl MultiRaft {
             at: env.now(),
             cpu_us: Some(cpu_us),
             requests: led.iter().map(|replica| (replica.group, replica.requests())).collect(),
-            last_sampled: sampled.unwrap_or_default(),
+            last_sampled: sampled.map(|(it, _)| it.group).unwrap_or_default(),
+            cuts,
+            obstacle: before.obstacle.clone(),
             balanced_epoch: before.balanced_epoch,
         };
         Some(load)
     }
 
-    /// Records that the balancer has nothing to do at this placement epoch.
-    pub fn record_balanced(&mut self, epoch: u64) {
-        self.load.balanced_epoch = epoch;
+    /// Records that the balancer does nothing at this placement epoch, and why if it should.
+    pub fn record_balanced(&mut self, epoch: u64, obstacle: Option<String>) {
+        (self.load.balanced_epoch, self.load.obstacle) = (epoch, obstacle);
+    }
+
+    /// That reason, if this node runs the balancer.
+    pub fn balancer_obstacle(&self) -> Option<&str> {
+        let is_current =
+            self.is_serving(GroupId::META) && self.catalog()?.epoch() == self.load.balanced_epoch;
+        self.load.obstacle.as_deref().filter(|_| is_current)
     }
 
     /// Whether this node runs the balancer, and that may yet move something.
@@ -84,4 +103,8 @@ impl MultiRaft {
                 && catalog.epoch() != self.load.balanced_epoch
         })
     }
+}
+
+fn cut_of(weights: &[(Slot, u64)]) -> Option<Slot> {
+    routing::median_cut(weights, weights.iter().map(|(_, bytes)| bytes).sum())
 }

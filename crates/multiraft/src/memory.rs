@@ -5,22 +5,28 @@
 //! command that may add data, so a rejected command leaves no trace in any log. If the policy allows
 //! eviction, keys are evicted first.
 //!
-//! `budgets` has the limits of single databases, and that of the local ones. `eviction` chooses the keys,
-//! with the help of the peers' `accesses`. `capacity` enforces the limits that disks and the system impose.
+//! `budgets` has the limits of single databases, and that of the local ones. Nodes report their `usage`, from
+//! which `quotas` derives a `quota` for each limit of each node, and `forecast` what a placement would need.
+//! `eviction` chooses the keys, with the help of the shards' `priorities` and the peers' `accesses`.
+//! `capacity` enforces the limits that disks and the system impose.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::per_group::{GroupSet, Totals};
 use crate::replica::Replica;
-use base::{GroupId, Time};
+use base::{DatabaseId, GroupId, Time};
 use budgets::{Budgets, Limit};
 use catalog::memory::MemoryLimits;
 use env::Env;
-use std::collections::BTreeSet;
+use quota::Quota;
 
 mod accesses;
 pub(crate) mod budgets;
 pub(crate) mod capacity;
 pub(crate) mod eviction;
+mod forecast;
+mod priorities;
+mod quota;
+mod quotas;
 pub(crate) mod usage;
 
 /// How far the estimate for pending operations may exceed the limit before commands are rejected: most of
@@ -36,17 +42,15 @@ pub struct Memory {
     pub(crate) used: u64,
     /// Bytes that pending operations may add.
     pub(crate) pending_growth: u64,
-    /// Bytes that pending removals will free.
-    pub(crate) pending_free: u64,
     /// Bytes that the next operation adds beyond the size of its arguments.
     next_growth: u64,
     /// The limits besides `maxmemory`.
     budgets: Budgets,
-    /// The limits for which the last eviction step found no key to evict.
-    exhausted: BTreeSet<Limit>,
+    quotas: quotas::Quotas,
+    priorities: priorities::Priorities,
     /// Since when a limit has been exceeded.
     exceeded_since: Option<Time>,
-    /// Each replica's part of `used`, `pending_growth` and `pending_free` when it was last counted.
+    /// Each replica's size, and what its pending operations may add and will free, when it was last counted.
     counted: [Totals; 3],
     /// The groups whose parts may have changed since.
     pub(crate) uncounted: GroupSet,
@@ -66,20 +70,59 @@ impl Memory {
 
     /// Whether there is a limit.
     #[inline]
-    pub(crate) fn is_limited(&self) -> bool {
+    pub fn is_limited(&self) -> bool {
         self.limits.bytes != 0 || self.budgets.has_limits()
     }
 
     /// Whether any limit is exceeded.
     #[inline]
     pub(crate) fn has_excess(&self) -> bool {
-        self.is_limited() && self.all_limits().any(|limit| self.excess(limit) > 0)
+        self.quotas.all.iter().any(|quota| quota.excess(self.next_growth) > 0)
     }
 
-    /// Whether `maxmemory` rejects a command that may add data, after eviction has been tried.
+    /// Whether `maxmemory` of a node that stores a group rejects a command that may add data, after eviction
+    /// has been tried. Without a group, all nodes store it.
     #[inline]
-    pub(crate) fn is_full(&self) -> bool {
-        self.limits.bytes != 0 && self.rejects(Limit::Node)
+    pub(crate) fn is_full(&self, group: Option<GroupId>) -> bool {
+        self.rejects(Limit::Node, group)
+    }
+
+    /// Counts the bytes that a pending operation of a group adds and frees: for the limit of a database, or
+    /// else for those of the nodes. Returns whether there is such a limit.
+    pub(crate) fn add_pending(
+        &mut self,
+        group: GroupId,
+        database: Option<DatabaseId>,
+        growth: u64,
+        freed: u64,
+    ) -> bool {
+        let concerned =
+            self.quotas.all.iter_mut().filter(|it| it.limit.database() == database && it.covers(group));
+        concerned.fold(false, |_, quota| {
+            quota.add_pending(growth, freed);
+            true
+        })
+    }
+
+    #[inline]
+    fn rejects(&self, limit: Limit, group: Option<GroupId>) -> bool {
+        let mut reached = self.quotas.all.iter().filter(|it| it.limit == limit && self.is_spent(it));
+        reached.any(|quota| group.is_none_or(|group| quota.covers(group)))
+    }
+
+    /// Whether a quota is reached, and no leader can evict for it.
+    #[inline]
+    fn is_spent(&self, quota: &Quota) -> bool {
+        quota.is_reached()
+            && (quota.state.is_exhausted && !quota.others.can_evict
+                || self.victims_of(quota.limit).is_empty())
+    }
+
+    /// The sums of a quota's groups.
+    fn sums_of(&self, quota: &Quota) -> [u64; 3] {
+        let counted = quota.limit.database().map_or(Some(&self.counted), |id| self.budgets.counted(id));
+        let sum = |totals: &Totals| quota.groups.iter().map(|group| totals.of(*group)).sum();
+        counted.map_or([0; 3], |counted| counted.each_ref().map(sum))
     }
 }
 
@@ -91,15 +134,16 @@ impl MultiRaft {
     }
 
     /// Recomputes the accounting, if admission control is active.
-    pub fn measure_memory(&mut self, env: &Env) {
+    pub fn measure_memory(&mut self, env: &mut Env) {
         if self.shared.needs_admission(env) {
             self.count_memory();
         }
+        self.update_quotas(env);
     }
 
     /// Counts the replicas that may have changed.
     pub(crate) fn count_memory(&mut self) {
-        let Memory { counted, uncounted, used, pending_growth, pending_free, budgets, .. } =
+        let Memory { counted, uncounted, used, pending_growth, budgets, quotas, .. } =
             &mut self.shared.memory;
         self.shared.dirty.iter().for_each(|group| uncounted.insert(*group));
         uncounted.retain(|group| {
@@ -109,11 +153,16 @@ impl MultiRaft {
             let parts = [replica.map_or(0, |replica| replica.machine.resident_bytes()), growth, freed];
             counted.iter_mut().zip(parts).for_each(|(totals, part)| totals.set(group, part));
             budgets.count(group, replica);
+            quotas.record_role(group, replica.is_some_and(Replica::is_serving));
             // An open batch grows without a flush.
             replica.is_some_and(Replica::has_open_batch)
         });
-        [*used, *pending_growth, *pending_free] = counted.each_ref().map(Totals::sum);
-        budgets.sum_up();
+        (*used, *pending_growth) = (counted[0].sum(), counted[1].sum());
+        let memory = &mut self.shared.memory;
+        for at in 0..memory.quotas.all.len() {
+            let sums = memory.sums_of(&memory.quotas.all[at]);
+            memory.quotas.all[at].set_sums(sums);
+        }
     }
 
     /// Panics if a replica has changed unnoticed.

@@ -37,7 +37,8 @@ impl MultiRaft {
             PeerMessage::Health(health) => {
                 io.env.peers_mut().entry(from).and_modify(|peer| peer.record_health(health));
             }
-            PeerMessage::Usage(usage) => self.handle_usage(io.env, from, usage),
+            PeerMessage::Usage(usage) => self.handle_usage(io.env, from, usage.into()),
+            PeerMessage::Memory(report) => self.handle_usage(io.env, from, *report),
             PeerMessage::MemberRemoved => self.handle_removal_notice(io.env, from),
             PeerMessage::NotServing => {
                 io.env.peers_mut().entry(from).and_modify(|peer| peer.record_not_serving());

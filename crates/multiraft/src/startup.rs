@@ -17,6 +17,7 @@ use storage::{Identity, RecoveredGroup, SnapshotRecord};
 
 pub(crate) mod barrier;
 pub(crate) mod identity;
+pub(crate) mod silence;
 
 /// A replica whose state is being loaded at startup.
 #[derive(Debug)]

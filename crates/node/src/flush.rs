@@ -38,7 +38,7 @@ impl Node {
         self.available.tick_repair_commit(io, &mut self.raft);
         self.coordinator.flush_commits(io, &mut self.raft);
         self.frontend().handle_coordinator_events();
-        self.raft.measure_memory(&self.env);
+        self.raft.measure_memory(&mut self.env);
     }
 
     /// Phase 2: hands results to those that wait for them. Results precede wake-ups, so that a wake-up finds

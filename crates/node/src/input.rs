@@ -126,6 +126,7 @@ impl Node {
             | PeerMessage::MemberRemoved
             | PeerMessage::SentinelPort(_)
             | PeerMessage::Usage(_)
+            | PeerMessage::Memory(_)
             | PeerMessage::Faults(_)
             | PeerMessage::ReadStarted { .. }
             | PeerMessage::Ping(_)

@@ -109,6 +109,10 @@ pub struct Bugs {
     pub expiry_ignores_readers: bool,
     /// A script commits although a hash field that it has read has expired.
     pub commits_ignore_field_expiry: bool,
+    /// A leader looks only at the memory of its own node.
+    pub leaders_ignore_followers_memory: bool,
+    /// The balancer treats full nodes like any others.
+    pub balancer_ignores_pressure: bool,
     /// ACL DELUSER replies before its change is committed.
     pub deluser_replies_early: bool,
     /// An export takes a replica's last snapshot instead of a new one.

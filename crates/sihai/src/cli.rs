@@ -138,6 +138,9 @@ pub struct Status {
     /// problem, and 1 if a shard doesn't serve or the node can't be reached.
     #[arg(long)]
     pub check: bool,
+    /// With --check, exit with 0 although writes are refused at maxmemory, so that a rollout can go on.
+    #[arg(long, env = "SIHAI_ALLOW_FULL", value_parser = clap::builder::BoolishValueParser::new())]
+    pub allow_full: bool,
 }
 
 /// The arguments of `sihai database`.

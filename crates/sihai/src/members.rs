@@ -44,6 +44,9 @@ pub enum Members {
         /// Remove it even if fewer than three nodes remain, or its local databases are lost.
         #[arg(long)]
         force: bool,
+        /// Remove it even if its replicas don't fit on the others, which then evict keys or refuse writes.
+        #[arg(long)]
+        overcommit: bool,
         /// The node to ask, and the timeout.
         #[command(flatten)]
         wait: Wait,
@@ -65,7 +68,9 @@ pub fn run(command: &Members) -> Result<(), String> {
     match command {
         Members::List(asked) => list(&asked.addr, &asked.credentials()?)?,
         Members::Drain { id, force, wait } => drain(*id, *force, wait, &wait.asked.credentials()?)?,
-        Members::Remove { id, force, wait } => remove::run(*id, *force, wait, &wait.asked.credentials()?)?,
+        Members::Remove { id, force, overcommit, wait } => {
+            remove::run(*id, *force, *overcommit, wait, &wait.asked.credentials()?)?
+        }
     }
     Ok(())
 }

@@ -27,6 +27,7 @@ pub fn run(arguments: &Status) -> Result<Exit, String> {
         print!("{}", render(report, &peers));
     }
     Ok(match health {
+        Health::Full if arguments.check && !arguments.allow_full => Exit::WithExceptions,
         Health::Degraded if arguments.check => Exit::WithExceptions,
         Health::Down if arguments.check => Exit::Failure,
         _ => Exit::Success,
@@ -167,9 +168,12 @@ pub(crate) fn nodes(report: &Report, peers: &PeerReports) -> String {
             lag,
             clock,
             own_report.map_or("?", Report::release).to_string(),
+            node.data_bytes
+                .zip(node.capacity_bytes)
+                .map_or("?".into(), |(used, all)| format!("{} of {}", bytes(used), bytes(all))),
         ]
     });
-    table(["NODE", "STATE", "CLIENTS", "LEADS", "COPIES", "LAG", "CLOCK", "VERSION"], rows)
+    table(["NODE", "STATE", "CLIENTS", "LEADS", "COPIES", "LAG", "CLOCK", "VERSION", "DATA"], rows)
 }
 
 /// Shards with the same leader and placement share a row.

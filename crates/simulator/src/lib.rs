@@ -10,6 +10,7 @@
 //! - [`checkers`]: the safety properties that every run must satisfy.
 #![forbid(unsafe_code)]
 
+pub mod capacity;
 /// Safety checkers, one property per file.
 pub mod checkers;
 /// Requests from the command table, and their model.
@@ -36,6 +37,7 @@ pub mod scale;
 pub mod seed;
 /// The same clients on real sockets.
 pub mod sockets;
+mod tolerance;
 /// Simulated clients.
 pub mod workload;
 /// Hosts, networks, disks and clocks.

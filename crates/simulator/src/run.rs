@@ -345,25 +345,32 @@ fn heal_and_check<P: Program>(world: &mut World<P>) {
             check(world).unwrap_or_else(|violation| world.report(violation));
         }
     }
-    let Settings { inspects, seed, hosts, workloads, .. } = *world.settings();
+    if world.settings().inspects && world.settings().hosts >= 3 && world.violations().is_empty() {
+        check_destructively(world);
+    }
+}
+
+/// Runs at most one of the checks that leave the cluster unfit for the others.
+fn check_destructively<P: Program>(world: &mut World<P>) {
+    let Settings { seed, hosts, workloads, lossy, ref engines, .. } = *world.settings();
     // A backup could take the changed value from the victim, and a full node would refuse it.
-    let may_tamper = inspects && hosts >= 3 && !workloads.backups && !workloads.maxmemory;
-    if may_tamper && seed.is_multiple_of(3) && world.violations().is_empty() {
-        divergence::check(world, (seed / 3) as usize % hosts);
+    if workloads.backups || workloads.maxmemory {
+        return;
+    }
+    let policies = catalog::memory::EvictionPolicy::ALL;
+    match seed % 12 {
+        0 | 3 | 6 | 9 => divergence::check(world, (seed / 3) as usize % hosts),
+        _ if lossy || !engines.is_empty() => {}
+        1 | 7 => crate::tolerance::check(world),
+        2 | 8 => crate::capacity::check(world, Some(policies[seed as usize / 6 % (policies.len() - 1)].name)),
+        4 => crate::capacity::check(world, None),
+        _ => {}
     }
 }
 
 /// Checks that the placement comes to rest.
 fn check_balancer_stops<P: Program>(world: &mut World<P>) {
-    let mut changed = (None, world.now());
-    let rests = |world: &mut World<P>| {
-        let epoch = world.status_of(0).map(|status| status.epoch);
-        if epoch != changed.0 {
-            changed = (epoch, world.now());
-        }
-        world.now() >= changed.1 + BALANCED
-    };
-    if world.settings().config.seeds.splits && !world.wait(BALANCE_MAX, SECOND / 4, rests) {
+    if world.settings().config.seeds.splits && !world.wait_for_placement(BALANCE_MAX, BALANCED) {
         world.report(Violation::new("balance", "the balancer keeps moving the shards of an idle cluster"));
     }
 }

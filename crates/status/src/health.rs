@@ -3,6 +3,8 @@
 
 use crate::json::{Group, Node, Report};
 use env::faults::Fault;
+use env::peer::refusal_warning;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How many problems of another node are shown; querying that node shows them all.
 const REASONS_MAX: usize = 3;
@@ -12,6 +14,8 @@ const REASONS_MAX: usize = 3;
 pub enum Health {
     /// Every shard serves, every node is connected, and none that replied reports a problem.
     Healthy,
+    /// The same, but a node is at `maxmemory` and refuses new data. That is no reason to stop a rollout.
+    Full,
     /// Every shard serves, but a node is missing, not ready, or out of disk or memory, or a mirror has
     /// failed.
     Degraded,
@@ -53,8 +57,10 @@ pub struct Assessment {
 impl Assessment {
     /// Judges by the report of the node that was asked, and those of the others.
     pub fn of(report: &Report, peers: &PeerReports) -> Self {
-        let shards: Vec<&Group> = report.groups.iter().filter(|group| group.group > 0).collect();
-        let lost = shards.iter().filter(|group| group.leader.is_none()).count();
+        let lost = report.groups.iter().filter(|group| group.group > 0 && group.leader.is_none()).count();
+        let groups = actual_groups(report, peers);
+        let shards: Vec<&Group> = groups.iter().copied().filter(|group| group.group > 0).collect();
+        let refusal = refusal(report, peers);
         let mut details = problems(report);
         for other in &peers.reports {
             let mut found = problems(other);
@@ -92,16 +98,57 @@ impl Assessment {
             (Health::Degraded, "Every shard serves, but not all is as it should be:".into())
         } else if let Some(message) = missing_nodes(report, &shards) {
             (Health::Degraded, format!("Every shard serves, but {message}."))
+        } else if refusal.is_some() {
+            (Health::Full, "Every shard serves, but writes that add data are refused:".into())
         } else {
-            details.extend(report.notes.iter().cloned().chain(unused_nodes(report)));
-            (Health::Healthy, healthy_summary(report, &shards))
+            (Health::Healthy, healthy_summary(report, &shards) + &tolerance(report, &groups))
         };
+        details.extend(refusal);
+        // Only the meta group's leader knows why the balancer doesn't act.
+        let leads_meta = |it: &&Report| it.groups.first().is_some_and(Group::is_led_here);
+        details.extend(peers.reports.iter().find(leads_meta).unwrap_or(report).notes.iter().cloned());
+        details.extend(unused_nodes(report).filter(|_| health == Health::Healthy));
         let failed = peers.failed.iter();
         details.extend(failed.map(|MissingReport { node, why, .. }| {
             format!("node {node} is linked, but gave no report of its own: {why}")
         }));
         Self { health, headline, details }
     }
+}
+
+/// Each group as its most advanced replica reports it. A node without one knows only what the catalog wants.
+fn actual_groups<'a>(report: &'a Report, peers: &'a PeerReports) -> Vec<&'a Group> {
+    let mut groups = BTreeMap::from_iter(report.groups.iter().map(|group| (group.group, group)));
+    let applied = |group: &Group| group.own.as_ref().map_or(0, |own| own.applied);
+    for other in peers.reports.iter().flat_map(|peer| &peer.groups) {
+        if let Some(known) = groups.get_mut(&other.group).filter(|known| applied(known) < applied(other)) {
+            *known = other;
+        }
+    }
+    groups.into_values().collect()
+}
+
+/// Names the nodes that refuse writes for `maxmemory`. A memory cap has a warning of its own.
+fn refusal(report: &Report, peers: &PeerReports) -> Option<String> {
+    let all = peers.reports.iter().chain([report]).flat_map(|it| &it.nodes);
+    let full = BTreeSet::from_iter(all.filter(|it| it.refusing_writes && !it.memory_full).map(|it| it.id));
+    Some(refusal_warning(&subject(&full, "is", "are")?))
+}
+
+/// Such as "nodes 1, 2 are", unless there are none.
+fn subject(nodes: &BTreeSet<u32>, one: &str, several: &str) -> Option<String> {
+    match &Vec::from_iter(nodes.iter().map(u32::to_string))[..] {
+        [] => None,
+        [node] => Some(format!("node {node} {one}")),
+        nodes => Some(format!("nodes {} {several}", nodes.join(", "))),
+    }
+}
+
+/// How many more of its voters a group can lose. One on a removed node is about to go.
+fn spare_voters(report: &Report, group: &Group) -> usize {
+    let voters = group.copies.iter().filter(|replica| replica.voter);
+    let is_up = |id: u32| report.nodes.iter().any(|node| node.id == id && (node.me || node.linked));
+    voters.clone().filter(|replica| is_up(replica.node)).count().saturating_sub(voters.count() / 2 + 1)
 }
 
 /// The problems that a node reports about itself.
@@ -123,19 +170,9 @@ fn stores_nothing(node: &Node) -> bool {
 
 /// Describes the missing nodes, if any, and the effect of losing one more.
 fn missing_nodes(report: &Report, shards: &[&Group]) -> Option<String> {
-    let absent: Vec<u32> =
-        report.nodes.iter().filter(|node| !node.me && !node.linked).map(|node| node.id).collect();
-    let names = match &absent[..] {
-        [] => return None,
-        [node] => format!("node {node} isn't"),
-        nodes => format!("nodes {} aren't", nodes.iter().map(u32::to_string).collect::<Vec<_>>().join(", ")),
-    };
-    // A shard is at risk if it has no voter beyond its quorum.
-    let is_at_risk = |group: &&&Group| {
-        let voters = group.copies.iter().filter(|replica| replica.voter);
-        let left = voters.clone().filter(|replica| !absent.contains(&replica.node)).count();
-        left <= voters.count() / 2 + 1
-    };
+    let absent = report.nodes.iter().filter(|node| !node.me && !node.linked).map(|node| node.id);
+    let names = subject(&absent.collect(), "isn't", "aren't")?;
+    let is_at_risk = |group: &&&Group| spare_voters(report, group) == 0;
     let risk = match shards.iter().filter(is_at_risk).count() {
         0 => "every shard could still lose one more".to_string(),
         at_risk if at_risk == shards.len() => "if one more is lost, shards stop".to_string(),
@@ -147,13 +184,8 @@ fn missing_nodes(report: &Report, shards: &[&Group]) -> Option<String> {
 /// Names the nodes that hold no shard. They serve clients all the same.
 fn unused_nodes(report: &Report) -> Option<String> {
     // Every node has the meta group.
-    let unused: Vec<String> =
-        report.nodes.iter().filter(|node| node.copies == 1).map(|node| node.id.to_string()).collect();
-    let names = match &unused[..] {
-        [] => return None,
-        [node] => format!("node {node} holds"),
-        nodes => format!("nodes {} hold", nodes.join(", ")),
-    };
+    let unused = report.nodes.iter().filter(|node| node.copies == 1).map(|node| node.id);
+    let names = subject(&unused.collect(), "holds", "hold")?;
     let enough = (2 * report.nodes.len()).div_ceil(report.copies_wanted.max(1));
     Some(match report.auto_balance {
         _ if enough > report.shards as usize => {
@@ -178,16 +210,14 @@ fn healthy_summary(report: &Report, shards: &[&Group]) -> String {
         1 => format!("1 shard serves with {copies}"),
         count => format!("{count} shards serve with {copies} each"),
     };
-    format!("All is well: {serving}, and {safety}.{}", tolerance(report))
+    format!("All is well: {serving}, and {safety}.")
 }
 
 /// The sentence about what may fail, if anything may.
-fn tolerance(report: &Report) -> String {
-    let spare =
-        |group: &Group| group.copies.iter().filter(|replica| replica.voter).count().saturating_sub(1) / 2;
+fn tolerance(report: &Report, groups: &[&Group]) -> String {
     let survives_zone = !report.zones.is_empty() && report.zones.iter().all(|zone| zone.may_be_lost);
     let zone = if survives_zone { ", or any one zone" } else { "" };
-    match report.groups.iter().map(spare).min().unwrap_or(0) {
+    match groups.iter().map(|group| spare_voters(report, group)).min().unwrap_or(0) {
         0 => String::new(),
         1 => format!(" Any one node may fail{zone}."),
         nodes => format!(" Any {nodes} nodes may fail{zone}."),

@@ -394,6 +394,7 @@ fn sihai(fields: &mut Fields, status: &Status, config: &Config) {
     fields.flag("cluster_version_hold", status.cluster_version_hold);
     fields.field("node_id", status.me);
     fields.flag("ready", status.ready);
+    fields.field("nodes_refusing_writes", status.nodes.iter().filter(|it| it.is_refusing_writes()).count());
     for (number, why) in status.not_ready.iter().enumerate() {
         fields.field(format_args!("not_ready_{number}"), one_line(why));
     }

@@ -133,9 +133,18 @@ pub struct Node {
     /// Whether its disk is full.
     #[serde(default)]
     pub disk_full: bool,
-    /// Whether it has reached its memory limit.
+    /// Whether it has reached the limit that follows from its memory cap.
     #[serde(default)]
     pub memory_full: bool,
+    /// Whether writes that add data to it get `OOM`, for that limit or for `maxmemory`.
+    #[serde(default)]
+    pub refusing_writes: bool,
+    /// The size of its data, if it has reported that.
+    #[serde(default)]
+    pub data_bytes: Option<u64>,
+    /// The data that it may hold: by `maxmemory`, its memory cap, or half of its machine's memory.
+    #[serde(default)]
+    pub capacity_bytes: Option<u64>,
     /// The smoothed round-trip time from the reporting node, if it is known and the link is up.
     #[serde(default)]
     pub rtt_us: Option<u64>,
@@ -492,6 +501,9 @@ impl Node {
             clock_ahead_ms: node.clock_ahead_ms,
             disk_full: node.health.disk_full,
             memory_full: node.health.memory_full(),
+            refusing_writes: node.is_refusing_writes(),
+            data_bytes: node.memory.map(|(used, _)| used),
+            capacity_bytes: node.memory.map(|(_, capacity)| capacity),
             rtt_us: node.rtt_us,
             zone: node.zone.clone(),
             serving: Some(!node.not_serving),

@@ -148,9 +148,18 @@ pub struct NodeStatus {
     pub health: Health,
     /// The faults that it reports.
     pub faults: Vec<Fault>,
+    /// The bytes of its data, and those that it may hold, if it has reported them.
+    pub memory: Option<(u64, u64)>,
+    /// Whether it is at `maxmemory` with nothing to evict.
+    pub is_at_maxmemory: bool,
 }
 
 impl NodeStatus {
+    /// Whether writes that add data to it get `OOM`.
+    pub fn is_refusing_writes(&self) -> bool {
+        self.is_at_maxmemory || self.health.memory_full()
+    }
+
     /// Sentences about its faults and its capacity.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
         self.faults.iter().map(|fault| fault.describe(self.id)).chain(self.health.warnings(self.id))

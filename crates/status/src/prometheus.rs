@@ -238,6 +238,11 @@ fn node_metrics(page: &mut Page, status: &Status) {
         "Whether the node has reached the limit that follows from its memory cap.",
         each(&|node| Some(u8::from(node.health.memory_full()).to_string())),
     );
+    page.gauges(
+        "node_refusing_writes",
+        "Whether writes that add data to the node get OOM: it is at a memory limit with nothing to evict.",
+        each(&|node| Some(u8::from(node.is_refusing_writes()).to_string())),
+    );
     let faults = status.nodes.iter().flat_map(|node| {
         Fault::NAMES.map(|kind| {
             let has_it = node.faults.iter().any(|fault| fault.name() == kind);

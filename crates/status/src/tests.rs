@@ -16,6 +16,8 @@ use std::collections::BTreeMap;
 fn node(id: u32, connected: bool, leads: usize) -> NodeStatus {
     NodeStatus {
         sentinel_port: None,
+        memory: None,
+        is_at_maxmemory: false,
         id: NodeId(id),
         not_serving: false,
         zone: None,

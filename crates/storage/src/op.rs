@@ -176,6 +176,12 @@ pub enum Op {
     },
     /// Tries to refill a reserve that is in use. Not logged.
     Reclaim,
+    /// Copies the entries of a replica that takes no snapshots to the end of the log, if that frees much of
+    /// it. Not logged itself.
+    Relocate {
+        /// The group.
+        group: GroupId,
+    },
 }
 
 /// The state found when opening a store.

@@ -205,13 +205,40 @@ impl<D: Disk> Store<D> {
         }
         if bound > 0 {
             self.make_room(bound + batch_bound(copies), appends)?;
-            self.write_batch(ops)?;
+            self.write_batch(ops.clone())?;
+        }
+        for op in ops {
+            if let Op::Relocate { group } = op {
+                self.relocate(*group)?;
+            }
         }
         while std::mem::take(&mut self.mirrors.changed) {
             self.write_mirrors()?;
         }
         self.clean_up().map_err(must_not_be_full)?;
         Ok(self.report())
+    }
+
+    /// Writes a group's entries again, atomically. If they can't be read or don't fit, they stay.
+    fn relocate(&mut self, group: GroupId) -> Result<(), WriteError> {
+        let Some(here) = self.contents.groups.get(&group).filter(|it| it.damaged.is_none()) else {
+            return Ok(());
+        };
+        let (first, last) = (here.base().0.next(), here.last().0);
+        let bytes: u64 = here.extents().iter().map(|it| u64::from(it.location.payload_bytes)).sum();
+        if first > last || bytes * 3 > self.segments.values().sum() || self.uses_reserve() {
+            return Ok(());
+        }
+        let read = self.entries(group, first, last, u64::MAX).ok();
+        let Some(entries) = read.filter(|it| it.last().is_some_and(|entry| entry.index == last)) else {
+            return Ok(());
+        };
+        let ops = [Op::AtomicMarker, Op::Append { group, entries }];
+        match self.make_room(ops.iter().map(op_bound).sum::<u64>() + batch_bound(false), true) {
+            Ok(()) => self.write_batch(ops.iter()),
+            Err(error @ WriteError::Fatal(_)) => Err(error),
+            Err(_) => Ok(()),
+        }
     }
 
     /// Does an op's work outside the log: writes chunks, and syncs a snapshot before the log records it as
@@ -293,7 +320,7 @@ impl<D: Disk> Store<D> {
                 self.batch.control(Kind::Settled, *group, none, |_| {});
                 self.group(*group).uncertain_tail = None;
             }
-            Op::SnapshotChunk { .. } | Op::SnapshotAbandon { .. } | Op::Reclaim => {}
+            Op::SnapshotChunk { .. } | Op::SnapshotAbandon { .. } | Op::Reclaim | Op::Relocate { .. } => {}
         }
     }
 
@@ -551,6 +578,6 @@ pub(crate) fn op_bound(op: &Op) -> u64 {
             // A member may be in two of the four sets.
             control_bound(64 + 2 * 8 * members + 12 * snapshot.chunks.len())
         }
-        Op::SnapshotChunk { .. } | Op::SnapshotAbandon { .. } | Op::Reclaim => 0,
+        Op::SnapshotChunk { .. } | Op::SnapshotAbandon { .. } | Op::Reclaim | Op::Relocate { .. } => 0,
     }
 }

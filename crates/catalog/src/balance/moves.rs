@@ -3,7 +3,7 @@
 //! Invariant: a move leaves its target clearly below where its source was. So the loads only get more even,
 //! and under a steady load the moves end.
 
-use super::{Decision, Measurements, Reason, Thresholds};
+use super::{Decision, Measurements, Reason, Thresholds, pressure};
 use crate::state::Catalog;
 use crate::state::moves::{Constraints, Move};
 use crate::state::placement::Placement;
@@ -12,6 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Nodes whose loads are this close to the mean are left alone.
 const TOLERANCE: f64 = 0.1;
+/// Under memory pressure, the fullest node ends the cluster's capacity. Any two then differ by at most this.
+const PRESSED_TOLERANCE: f64 = 0.08;
 /// A shard with less than this share of its node's average weight isn't worth moving.
 const WEIGHT_SHARE_MIN: f64 = 0.25;
 /// The moves of large shards that one node takes part in at once.
@@ -20,10 +22,11 @@ const MOVES_PER_NODE: usize = 2;
 const MOVES_MAX: usize = 32;
 
 /// The weights of shards on nodes.
-struct Loads {
+pub(super) struct Loads {
     weights: BTreeMap<GroupId, f64>,
     nodes: BTreeMap<NodeId, Node>,
     margin: f64,
+    is_pressed: bool,
 }
 
 struct Node {
@@ -39,9 +42,8 @@ pub(super) fn of_replicas(
     thresholds: &Thresholds,
 ) -> Vec<Decision> {
     let (constraints, mut placements) = (Constraints::of(catalog), catalog.placement().clone());
-    let weights = measured.shards.iter().map(|(id, shard)| (*id, shard.bytes + thresholds.base_bytes));
-    let capacities = measured.nodes.iter().map(|(id, node)| (*id, node.capacity_bytes));
-    let mut loads = Loads::new(weights, capacities, |shard| nodes_of(&placements[&shard]), thresholds.margin);
+    let mut loads = Loads::of_bytes(catalog, measured, thresholds);
+    let mut room = BTreeMap::from_iter(measured.nodes.iter().map(|(id, node)| (*id, node.room_bytes)));
     let is_large = |shard: GroupId| measured.shards[&shard].bytes > thresholds.base_bytes;
     let mut moving: BTreeSet<GroupId> =
         measured.shards.iter().filter(|(_, shard)| !shard.is_settled).map(|(id, _)| *id).collect();
@@ -58,10 +60,11 @@ pub(super) fn of_replicas(
             let (target, bytes) = (&measured.nodes[&to], measured.shards[&shard].bytes);
             let is_free = |node| transfers.get(&node).is_none_or(|count| *count < MOVES_PER_NODE);
             let is_allowed = !moving.contains(&shard)
-                && !measured.resting_replicas.contains(&(shard, from))
+                && (!measured.resting_replicas.contains(&(shard, from))
+                    || pressure::is_urgent(&measured.nodes[&from]))
                 && (!is_large(shard) || (is_free(from) && is_free(to)))
                 && !target.is_disk_full
-                && bytes < target.capacity_bytes.saturating_sub(target.used_bytes)
+                && bytes < room[&to]
                 && constraints.check(&placements[&shard], step).is_ok();
             is_allowed.then(|| {
                 let mut nodes = nodes_of(&placements[&shard]);
@@ -73,6 +76,7 @@ pub(super) fn of_replicas(
         let Some(step) = loads.take_best_move(rank) else { break };
         placements.entry(step.shard).and_modify(|placement| constraints.apply(placement, step, 0));
         moving.insert(step.shard);
+        room.entry(step.to).and_modify(|room| *room -= measured.shards[&step.shard].bytes);
         decisions.push(Decision::MoveReplica(step, Reason::UnevenData));
     }
     decisions
@@ -121,6 +125,40 @@ fn nodes_of(placement: &Placement) -> BTreeSet<NodeId> {
 }
 
 impl Loads {
+    /// The replicas by their size, where the catalog places them.
+    pub(super) fn of_bytes(catalog: &Catalog, measured: &Measurements, thresholds: &Thresholds) -> Self {
+        let is_pressed = pressure::exists(catalog, measured);
+        let base = if is_pressed { 0 } else { thresholds.base_bytes };
+        let weights = measured.shards.iter().map(|(id, shard)| (*id, shard.bytes + base));
+        let capacities = measured.nodes.iter().map(|(id, node)| (*id, node.capacity_bytes));
+        let holders = |shard| nodes_of(&catalog.placement()[&shard]);
+        Self { is_pressed, ..Self::new(weights, capacities, holders, thresholds.margin) }
+    }
+
+    /// The moves from the fullest nodes to clearly emptier ones, whether or not the constraints allow them.
+    pub(super) fn relieving_moves(&self) -> impl Iterator<Item = Move> {
+        let fullest = self.nodes.values().map(|node| node.share(0.0)).fold(0.0, f64::max);
+        let is_near = move |node: &Node, tolerance: f64| node.share(0.0) * (1.0 + tolerance) >= fullest;
+        let sources = self.nodes.iter().filter(move |(_, node)| is_near(node, PRESSED_TOLERANCE / 4.0));
+        sources.flat_map(move |(&from, source)| {
+            let targets = self.nodes.iter().filter(move |(_, node)| !is_near(node, PRESSED_TOLERANCE * 1.25));
+            targets.flat_map(move |(&to, _)| source.shards.iter().map(move |&shard| Move { shard, from, to }))
+        })
+    }
+
+    /// Whether a move leaves its target clearly below where its source was.
+    pub(super) fn improves(&self, Move { shard, from, to }: Move) -> bool {
+        let weight = self.weights[&shard];
+        self.nodes[&to].share(weight * (1.0 + self.margin)) <= self.nodes[&from].share(-weight * self.margin)
+    }
+
+    /// Whether its shard is large enough to be worth it.
+    pub(super) fn matters(&self, Move { shard, from, .. }: Move) -> bool {
+        let source = &self.nodes[&from];
+        let lightest = source.load / source.shards.len() as f64 * WEIGHT_SHARE_MIN;
+        self.weights[&shard] >= if self.is_pressed { lightest.min(source.load / 200.0) } else { lightest }
+    }
+
     fn new<N: IntoIterator<Item = NodeId>>(
         weights: impl Iterator<Item = (GroupId, u64)>,
         capacities: impl Iterator<Item = (NodeId, u64)>,
@@ -133,6 +171,7 @@ impl Loads {
             weights: weights.map(|(shard, weight)| (shard, weight as f64)).collect(),
             nodes: capacities.map(|(node, capacity)| (node, empty(capacity))).collect(),
             margin,
+            is_pressed: false,
         };
         for (&shard, weight) in &loads.weights {
             for holder in holders(shard) {
@@ -152,15 +191,15 @@ impl Loads {
         let pairs = order.iter().rev().flat_map(|source| order.iter().map(move |target| (*source, *target)));
         let mut uneven = pairs.filter(|((_, source), (_, target))| {
             let (high, low) = (source.share(0.0), target.share(0.0));
+            if self.is_pressed {
+                return high > low * (1.0 + PRESSED_TOLERANCE);
+            }
             high > mean && low < mean && (high > mean * (1.0 + TOLERANCE) || low < mean * (1.0 - TOLERANCE))
         });
         let step = uneven.find_map(|((&from, source), (&to, target))| {
-            let lightest = source.load / source.shards.len() as f64 * WEIGHT_SHARE_MIN;
             let candidates = source.shards.iter().filter_map(|&shard| {
                 let (weight, step) = (self.weights[&shard], Move { shard, from, to });
-                let improves =
-                    target.share(weight * (1.0 + self.margin)) <= source.share(-weight * self.margin);
-                let rank = (improves && weight >= lightest).then(|| rank(step))??;
+                let rank = (self.improves(step) && self.matters(step)).then(|| rank(step))??;
                 Some((rank, (source.share(-weight) - target.share(weight)).abs(), step))
             });
             candidates.max_by(|a, b| a.0.cmp(&b.0).then(b.1.total_cmp(&a.1))).map(|(.., step)| step)

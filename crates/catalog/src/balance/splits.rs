@@ -21,24 +21,23 @@ pub(super) fn choose(
     bytes_max: u64,
 ) -> Option<Decision> {
     let Measurements { nodes, shards, .. } = measured;
-    let count_max = (REPLICAS_PER_ENGINE_MAX * nodes.len() / catalog.replicas_wanted()).min(SHARDS_MAX);
-    if shards.len() >= count_max || nodes.values().any(|node| node.is_disk_full) {
-        return None;
-    }
     // A host that only replaces another must cause no split, so a new one counts only in need.
     let lacks_shards = |counts_new: bool| {
         let engines = nodes.iter().filter(|(_, node)| counts_new || !node.is_new).map(|(id, _)| *id);
-        shards.len() < shards_wanted(catalog, &engines.collect::<Vec<_>>())
+        shard_count(catalog) < shards_wanted(catalog, &engines.collect::<Vec<_>>())
     };
     let (may_relieve, may_spread) = (lacks_shards(true), lacks_shards(false));
     let largest = shards.values().map(|shard| shard.bytes).max()?;
     let by_bytes = |id: GroupId, shard: &ShardLoad| {
         let holders = catalog.placement_of(id)?.all().filter_map(|replica| nodes.get(&replica.node));
-        let is_short = holders.into_iter().any(|node| node.used_bytes >= node.capacity_bytes / 2);
+        let is_short = holders.into_iter().any(|node| {
+            node.used_bytes >= node.capacity_bytes / 2
+                && shard.bytes > thresholds.base_bytes.min(node.capacity_bytes / 8)
+        });
         let reason = match shard.bytes {
             bytes if bytes > bytes_max => Reason::TooLarge,
             bytes if bytes < largest / 2 => return None,
-            bytes if may_relieve && is_short && bytes > thresholds.base_bytes => Reason::Memory,
+            _ if may_relieve && is_short => Reason::Memory,
             bytes if may_spread && bytes > thresholds.spread_bytes => Reason::FewShards,
             _ => return None,
         };
@@ -47,19 +46,37 @@ pub(super) fn choose(
     let leaders = catalog.leaders();
     let by_load = |(slots, id): (SlotRange, GroupId)| {
         let leader: &NodeLoad = nodes.get(&leaders.of(id, catalog.placement_of(id)?)?.node)?;
-        let (rate, at) =
-            (leader.is_saturated && shards[&id].is_settled).then(|| cut_of(slots, &measured.accesses))??;
+        let (rate, at) = (leader.is_saturated && is_allowed(catalog, measured, id))
+            .then(|| cut_of(slots, &measured.accesses))??;
         (rate > thresholds.base_rate).then_some((rate, Decision::Split(id, at, Reason::Saturated)))
     };
-    let settled = shards.iter().filter(|(_, shard)| shard.is_settled);
+    let settled = shards.iter().filter(|(id, _)| is_allowed(catalog, measured, **id));
     let large = settled.filter_map(|(id, shard)| by_bytes(*id, shard)).max_by_key(|(bytes, _)| *bytes);
     let busy =
         || catalog.slots().ranges().filter(|_| may_relieve).filter_map(by_load).max_by_key(|(rate, _)| *rate);
     large.or_else(busy).map(|(_, decision)| decision)
 }
 
+/// Whether a shard may be split now.
+pub(super) fn is_allowed(catalog: &Catalog, measured: &Measurements, shard: GroupId) -> bool {
+    let mut holders = catalog.placement()[&shard].all().filter_map(|it| measured.nodes.get(&it.node));
+    measured.shards.get(&shard).is_some_and(|it| it.is_settled)
+        && !holders.any(|node| node.is_disk_full)
+        && shard_count(catalog) < SHARDS_MAX
+        && replicas_per_engine(catalog, measured) < REPLICAS_PER_ENGINE_MAX
+}
+
+pub(super) fn replicas_per_engine(catalog: &Catalog, measured: &Measurements) -> usize {
+    let replicas = catalog.placement().values().last().map_or(0, |placement| placement.all().count());
+    shard_count(catalog) * replicas / measured.nodes.len().max(1)
+}
+
+pub(super) fn shard_count(catalog: &Catalog) -> usize {
+    catalog.placement().len() - 1
+}
+
 /// The number of shards that these engines can share. It is 1 if each has every shard anyway.
-fn shards_wanted(catalog: &Catalog, engines: &[NodeId]) -> usize {
+pub(super) fn shards_wanted(catalog: &Catalog, engines: &[NodeId]) -> usize {
     let hosts: BTreeSet<NodeId> = engines.iter().map(|engine| catalog.host_of(*engine)).collect();
     let replicas = replication::from_catalog(catalog).replicas(hosts.len());
     if engines.len() > replicas { (REPLICAS_PER_ENGINE * engines.len()).div_ceil(replicas) } else { 1 }

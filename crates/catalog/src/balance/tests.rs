@@ -37,9 +37,10 @@ impl Cluster {
         if node > 1 {
             self.apply(CatalogCommand::AddNode { request });
         }
-        self.measured
-            .nodes
-            .insert(NodeId(node), NodeLoad { capacity_bytes: 16 << 30, ..NodeLoad::default() });
+        self.measured.nodes.insert(
+            NodeId(node),
+            NodeLoad { capacity_bytes: 16 << 30, room_bytes: 16 << 30, ..NodeLoad::default() },
+        );
     }
 
     fn apply(&mut self, command: CatalogCommand) {

@@ -253,7 +253,7 @@ const SIHAI: &[Spec] = &[
     server(498, "sihai|remove", -4).flags(&[F::ADMIN, F::NOSCRIPT]).docs(
         "7.2.0",
         "O(N) for N replicas on the node",
-        "NODE <id> [FORCE]: removes a node from the cluster, and rebuilds its replicas elsewhere.",
+        "NODE <id> [FORCE] [OVERCOMMIT]: removes a node from the cluster, and rebuilds its replicas elsewhere.",
     ),
     server(919, "sihai|gather", -3)
         .flags(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE, F::SKIP_SLOWLOG, F::NO_MULTI])
@@ -288,10 +288,10 @@ const SIHAI: &[Spec] = &[
         "O(N) for N keys in the shard",
         "<shard> [AT <slot>]: begins to split the shard, and returns the number of the new one.",
     ),
-    server(996, "sihai|move", 5).flags(&[F::ADMIN, F::NOSCRIPT, F::NO_MULTI]).docs(
+    server(996, "sihai|move", -5).flags(&[F::ADMIN, F::NOSCRIPT, F::NO_MULTI]).docs(
         "7.2.0",
         "O(1)",
-        "<shard> <from> <to>: begins to move the shard's replica from one node to another.",
+        "<shard> <from> <to> [OVERCOMMIT]: begins to move the shard's replica from one node to another.",
     ),
     server(994, "sihai|rebuild", 3).flags(&[F::ADMIN, F::NOSCRIPT, F::NO_MULTI]).docs(
         "7.2.0",

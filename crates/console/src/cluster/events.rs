@@ -90,7 +90,7 @@ fn reason_text(language: Language, reason: Reason) -> &'static str {
     match reason {
         Reason::TooLarge => language.pick("larger than shard-bytes-max", "超过 shard-bytes-max"),
         Reason::FewShards => language.pick("too few shards to use all nodes", "分片太少，用不上所有节点"),
-        Reason::Memory => language.pick("a node has used half of its memory", "有节点的内存已用过半"),
+        Reason::Memory => language.pick("a node is short of memory", "有节点内存紧张"),
         Reason::Saturated => language.pick("the leader is saturated", "领导者已满载"),
         Reason::UnevenData => language.pick("to even out the data", "为了均衡数据"),
         Reason::UnevenLoad => language.pick("to even out the load", "为了均衡负载"),

@@ -219,13 +219,13 @@ fn capacity(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
                 "新数据可能被拒绝。请释放磁盘空间或删除键。"
             ),
         )
-    } else if let Some(names) = those(|node| node.memory_full) {
+    } else if let Some(names) = those(|node| node.memory_full || node.refusing_writes) {
         (
             tr!(language, "The memory limit is reached on {names}.", "{names}已达到内存上限。"),
             tr!(
                 language,
-                "New data may be refused. Raise the limit, or delete keys.",
-                "新数据可能被拒绝。请提高上限或删除键。"
+                "New data is refused. Raise the limit, delete keys, or add a node.",
+                "新数据会被拒绝。请提高上限、删除键或添加节点。"
             ),
         )
     } else {

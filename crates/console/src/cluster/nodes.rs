@@ -6,6 +6,7 @@ use crate::format;
 use crate::layout::{self, Tone};
 use crate::viewer::Viewer;
 use maud::{Markup, html};
+use status::json::Report;
 
 pub(super) fn render(viewer: &Viewer, cluster: &Cluster) -> Markup {
     let language = viewer.language;
@@ -53,7 +54,7 @@ fn row(viewer: &Viewer, cluster: &Cluster, member: &Member) -> Markup {
             @if let Some(latest) = latest {
                 @let (report, age) = (&latest.report, format::duration(language, latest.age_ms));
                 td.number { (format::count(report.counters.clients)) }
-                td.number { (format::bytes(report.machine.keyspace_bytes)) }
+                td.number { (data_of(viewer, report)) }
                 td.number { (format::bytes(report.machine.memory_bytes)) }
                 td.number { (format::bytes(report.disk.free_bytes)) }
                 td.number { (format::duration(language, report.uptime_ms)) }
@@ -65,5 +66,19 @@ fn row(viewer: &Viewer, cluster: &Cluster, member: &Member) -> Markup {
                 td.age { (language.pick("no report", "无报告")) }
             }
         }
+    }
+}
+
+/// A node's data against its limit.
+fn data_of(viewer: &Viewer, report: &Report) -> Markup {
+    let own = report.nodes.iter().find(|node| node.me);
+    let Some((used, limit)) = own.and_then(|node| node.data_bytes.zip(node.capacity_bytes)) else {
+        return html! { (format::bytes(report.machine.keyspace_bytes)) };
+    };
+    // A cache that evicts is meant to be full.
+    let high = if own.is_some_and(|node| node.refusing_writes) { 0 } else { limit };
+    html! {
+        (format::bytes(used)) " / " (format::bytes(limit)) " "
+        meter value=(used) max=(limit) high=(high) optimum="0" aria-label=(viewer.language.pick("Share of the limit", "上限占用比例")) {}
     }
 }

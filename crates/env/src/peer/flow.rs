@@ -43,6 +43,7 @@ impl Flow {
             | PeerMessage::SentinelPort(_)
             | PeerMessage::Faults(_)
             | PeerMessage::Usage(_)
+            | PeerMessage::Memory(_)
             | PeerMessage::Ping(_)
             | PeerMessage::Pong(_) => Flow::Heartbeats,
             PeerMessage::Request(request) => Flow::Requests(request.group),

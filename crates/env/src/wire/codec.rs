@@ -177,6 +177,10 @@ impl PeerMessage {
                 to.u8(38);
                 usage.encode(to);
             }
+            PeerMessage::Memory(report) => {
+                to.u8(50);
+                report.encode(to);
+            }
             PeerMessage::Backup(message) => {
                 to.u8(39);
                 message.encode(to);
@@ -350,6 +354,7 @@ fn decode_background(kind: u8, from: &mut Decoder) -> Result<PeerMessage, Decode
         47 => PeerMessage::Relay(Box::new(super::relay::RelayMessage::decode(from)?)),
         48 => PeerMessage::SentinelPort(from.u16()?),
         49 => PeerMessage::MemberRemoved,
+        50 => PeerMessage::Memory(Box::new(Decode::decode(from)?)),
         _ => return Err(DecodeError::Invalid("a message between nodes")),
     })
 }

@@ -30,7 +30,7 @@ pub struct LedShard {
     pub rate: u32,
     /// Whether its replicas are those that the catalog wants.
     pub is_settled: bool,
-    /// A slot that about halves its bytes. Each report looks for one in one shard.
+    /// A slot that about halves its bytes.
     pub cut: Option<Slot>,
 }
 

@@ -34,6 +34,8 @@ pub struct Position {
     pub newest: [(u64, Duration); 2],
     /// Whether its last message is `BroadcastRequest::End`.
     pub has_ended: bool,
+    /// The first of the incarnations before it that have all published nothing.
+    pub silent_since: Option<u64>,
 }
 
 /// A request for the messages of a stream that follow number `after`.
@@ -81,20 +83,18 @@ impl Encode for Position {
             to.u64(number);
             put_age(to, age);
         }
-        to.bool(self.has_ended);
+        to.u8(u8::from(self.has_ended) | u8::from(self.silent_since.is_some()) << 1);
+        self.silent_since.into_iter().for_each(|incarnation| to.u64(incarnation));
     }
 }
 
 impl Decode for Position {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(Self {
-            id: from.u64()?,
-            incarnation: from.u64()?,
-            age: age(from)?,
-            last: from.u64()?,
-            newest: [(from.u64()?, age(from)?), (from.u64()?, age(from)?)],
-            has_ended: from.bool()?,
-        })
+        let (id, incarnation, stream_age, last) = (from.u64()?, from.u64()?, age(from)?, from.u64()?);
+        let newest = [(from.u64()?, age(from)?), (from.u64()?, age(from)?)];
+        let flags @ 0..4 = from.u8()? else { return Err(DecodeError::Invalid("a stream's flags")) };
+        let silent_since = (flags & 2 != 0).then(|| from.u64()).transpose()?;
+        Ok(Self { id, incarnation, age: stream_age, last, newest, has_ended: flags & 1 != 0, silent_since })
     }
 }
 

@@ -14,7 +14,7 @@ use crate::wire::broadcast::{self, BroadcastRequest, BroadcastResponse, Broadcas
 use crate::wire::gather::{GatherRequest, Topic};
 use crate::wire::page::{PageId, PageRequest, PageResult};
 use crate::wire::snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
-use crate::wire::usage::Usage;
+use crate::wire::usage::{DataUsage, MemoryReport, ReplicaUsage, Usage};
 use base::codec::{Decode, Encode};
 use base::database::StreamId;
 use base::{DatabaseId, GroupId, Index, NodeId, ReplicaId, Revision, SessionId, Term, Time, UnixMillis};
@@ -31,6 +31,18 @@ fn hex(bytes: &[u8]) -> String {
 
 fn chunk_id() -> ChunkId {
     ChunkId { group: GroupId(2), index: Index(9), term: Term(4), number: 1 }
+}
+
+fn memory_report() -> MemoryReport {
+    let total = DataUsage { bytes: 9, candidates: 8, priority: 6 };
+    let databases = [(base::DatabaseId(3), total)].into();
+    let replica = ReplicaUsage { leads_in: Some(Term(4)), last_child: Some(GroupId(5)), total, databases };
+    MemoryReport {
+        capacity_bytes: 7,
+        is_capped: true,
+        disk_free_bytes: None,
+        replicas: [(GroupId(2), replica)].into(),
+    }
 }
 
 fn examples() -> Vec<(PeerMessage, &'static str)> {
@@ -346,6 +358,12 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
         (PeerMessage::NotServing, "25"),
         (PeerMessage::MemberRemoved, "31"),
         (
+            PeerMessage::Memory(Box::new(memory_report())),
+            "32 0700000000000000 01 00 01000000 02000000 01 0400000000000000 01 05000000 \
+             0900000000000000 0800000000000000 06000000 \
+             01000000 0300000000000000 0900000000000000 0800000000000000 06000000",
+        ),
+        (
             PeerMessage::Digests(super::digests::Digests {
                 id: 1,
                 page: keyspace::DigestPage {
@@ -494,6 +512,7 @@ fn relay_encodings_are_stable() {
         last: 4,
         newest: [(5, ms(6)), (7, ms(8))],
         has_ended: true,
+        silent_since: None,
     };
     let of_position: String =
         (1..=8).map(|number| format!("0{number}00000000000000")).chain(["01".into()]).collect();
@@ -505,6 +524,10 @@ fn relay_encodings_are_stable() {
     let relay = |message| PeerMessage::Relay(Box::new(message));
     for (message, golden) in [
         (relay(RelayMessage::Position(position)), format!("2f 01 {of_position}")),
+        (
+            relay(RelayMessage::Position(Position { silent_since: Some(1), ..position })),
+            format!("2f 01 {} 03 0100000000000000", &of_position[..128]),
+        ),
         (relay(RelayMessage::Fetch(fetch)), format!("2f 02 {of_fetch}")),
         (
             relay(RelayMessage::Batch(batch)),

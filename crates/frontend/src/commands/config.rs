@@ -32,7 +32,7 @@ impl Frontend<'_> {
                     self.apply_node_config(&changes);
                     return self.reply_ok(connection);
                 }
-                self.prepare_replication(&settings)?;
+                self.prepare_replication(&settings, changes.contains(&ConfigChange::Overcommit))?;
                 // All or nothing: `finish_config_set` applies the node-local settings once the cluster-wide
                 // ones are committed.
                 self.change_catalog(connection, args, &CatalogCommand::SetAll { settings });

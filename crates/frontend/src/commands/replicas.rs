@@ -33,11 +33,16 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    /// SIHAI MOVE shard from to.
+    /// SIHAI MOVE shard from to, perhaps with OVERCOMMIT.
     pub(super) fn move_replica(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         self.env.require(Feature::Balancer, "that needs")?;
         let (shard, from, to) =
             (self.parse_group(args[2])?, parse_node_id(args[3])?, parse_node_id(args[4])?);
+        let overcommits = match args[5..] {
+            [] => false,
+            [option] if option.eq_ignore_ascii_case(b"overcommit") => true,
+            _ => return Err("ERR SIHAI MOVE takes a shard, two nodes, and perhaps OVERCOMMIT".into()),
+        };
         let step = Move { shard, from, to };
         if let Some(catalog) = self.raft.catalog().filter(|_| self.raft.outage().is_none()) {
             catalog.check_move(step).map_err(|why| format!("ERR {why}"))?;
@@ -47,17 +52,10 @@ impl Frontend<'_> {
                     format!("ERR node {to} is down or not serving, so it can't take a replica").into()
                 );
             }
-            let bytes = self.raft.size_of(self.env, shard).unwrap_or(0);
-            let room = self.raft.capacities(catalog).find(|(node, ..)| *node == to);
-            if let Some(room) =
-                room.map(|(_, free, to_come)| free.saturating_sub(to_come)).filter(|it| *it <= bytes)
-            {
-                return Err(
-                    format!("ERR {shard} has {bytes} bytes, and node {to} has room for {room}").into()
-                );
-            }
         }
-        self.change_catalog(connection, args, &CatalogCommand::MoveReplica(step));
+        let change = CatalogCommand::MoveReplica(step);
+        self.prepare_placement(&change, overcommits)?;
+        self.change_catalog(connection, args, &change);
         Ok(())
     }
 

@@ -90,16 +90,14 @@ impl Frontend<'_> {
     }
 
     fn remove_node(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
-        let (id, force) = match &args[2..] {
-            [object, id] if is(object, "node") => (id, false),
-            [object, id, option] if is(object, "node") && is(option, "force") => (id, true),
-            _ => return Err(syntax()),
-        };
-        self.change_catalog(
-            connection,
-            args,
-            &CatalogCommand::RemoveNode { node: parse_node_id(id)?, force },
-        );
+        let [force, overcommits] =
+            ["force", "overcommit"].map(|name| args[4..].iter().any(|arg| is(arg, name)));
+        if !is(args[2], "node") || args.len() != 4 + usize::from(force) + usize::from(overcommits) {
+            return Err(syntax());
+        }
+        let change = CatalogCommand::RemoveNode { node: parse_node_id(args[3])?, force };
+        self.prepare_placement(&change, overcommits)?;
+        self.change_catalog(connection, args, &change);
         Ok(())
     }
 }

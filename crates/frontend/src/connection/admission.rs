@@ -3,6 +3,8 @@
 //!
 //! Each admitted command adds its cost to the load until it is answered. One that is answered at once, or
 //! that waits by design, counts until the end of the flush, which bounds the work of a flush.
+//!
+//! Close to a memory limit, writes also wait while too many bytes are in flight (`growth`).
 
 use super::{Client, Connections, QueuedReply};
 use crate::frontend::Frontend;
@@ -14,6 +16,7 @@ use env::stats::AdmissionStats;
 use limit::Limit;
 use std::collections::VecDeque;
 
+mod growth;
 mod limit;
 
 /// A connection with at most this much input is in the class of small requests.
@@ -32,8 +35,8 @@ const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Admission {
     limit: Limit,
-    /// For small requests, and for the others.
-    classes: [Class; 2],
+    /// For small requests, for the others, and for `growth`.
+    classes: [Class; 3],
     /// The connection whose turn it is, while it is being resumed.
     admitted: Option<ConnectionId>,
     /// The time of the last flush, and the load that has counted since.
@@ -54,6 +57,10 @@ pub(super) struct Share {
     class: usize,
     cost: u64,
     commands: u64,
+    /// Its part of the window for writes.
+    growth: u64,
+    /// The bytes of the commands that it has queued for an EXEC.
+    queued_bytes: u64,
     changed_at: Time,
     /// Whether the connection is in the queue of its class.
     pub(super) is_waiting: bool,
@@ -64,6 +71,8 @@ pub(super) struct Share {
 pub(super) struct Turn {
     class: usize,
     cost_left: u64,
+    /// Whether it has passed the writers that wait for the window.
+    may_grow: bool,
 }
 
 impl Admission {
@@ -75,17 +84,24 @@ impl Admission {
     #[inline]
     pub(super) fn release(&mut self, client: &mut Client, now: Time) {
         let share = &mut client.share;
-        if share.commands > 0 {
-            let cost = if share.cost == share.commands { 1 } else { share.cost / share.commands };
-            (share.cost, share.commands, share.changed_at) = (share.cost - cost, share.commands - 1, now);
-            self.classes[share.class].load -= cost;
-            self.limit.record_answer(cost);
+        if share.commands == 0 {
+            return;
         }
+        if share.growth > 0 {
+            let growth = share.growth / share.commands;
+            share.growth -= growth;
+            self.classes[growth::CLASS].load -= growth;
+        }
+        let cost = if share.cost == share.commands { 1 } else { share.cost / share.commands };
+        (share.cost, share.commands, share.changed_at) = (share.cost - cost, share.commands - 1, now);
+        self.classes[share.class].load -= cost;
+        self.limit.record_answer(cost);
     }
 
     /// Gives back a client's whole share.
     pub(super) fn release_all(&mut self, client: &mut Client) {
         client.share.commands = 0;
+        self.classes[growth::CLASS].load -= std::mem::take(&mut client.share.growth);
         self.classes[client.share.class].load -= std::mem::take(&mut client.share.cost);
     }
 
@@ -121,6 +137,9 @@ impl Admission {
 
     #[inline]
     fn has_room(&self, class: usize) -> bool {
+        if class == growth::CLASS {
+            return self.classes[class].load < growth::WINDOW;
+        }
         self.load() < self.limit.value()
             || self.classes[class].load < self.limit.value().div_ceil(RESERVED_SHARE)
     }
@@ -182,6 +201,9 @@ impl Frontend<'_> {
         if base::bug!(self.env.config().bugs.admits_everything) {
             return true;
         }
+        if self.raft.memory().is_limited() && self.must_await_window(connection, turn, args) {
+            return self.await_admission(connection, growth::CLASS);
+        }
         if turn.cost_left > 0 {
             return true;
         }
@@ -191,7 +213,7 @@ impl Frontend<'_> {
         if admission.admitted.take() == Some(connection) || is_open {
             // A long pipeline stays one transaction on a node that has nothing else to do.
             let factor = if admission.load() == 0 && !admission.has_waiting() { 4 } else { 1 };
-            *turn = Turn { class, cost_left: admission.limit.value() * factor };
+            (turn.class, turn.cost_left) = (class, admission.limit.value() * factor);
             return true;
         }
         !command::resolve(args).is_ok_and(needs_admission) || self.await_admission(connection, class)
@@ -238,6 +260,9 @@ impl Frontend<'_> {
         } else {
             let class = &mut admission.classes[turn.class];
             (class.load, class.flush_load) = (class.load + cost, class.flush_load + cost);
+        }
+        if self.raft.memory().is_limited() {
+            self.charge_window(connection, args.len(), bytes, holds_share);
         }
     }
 

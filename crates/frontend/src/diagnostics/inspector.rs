@@ -121,7 +121,11 @@ impl<'a> Inspector<'a> {
                 .push("a restore is running, or was interrupted: the same command resumes it".into());
         }
         status.warnings.extend(self.stuck_swap_warning());
+        status.warnings.extend(self.raft.zone_shortage(self.env).map(|figures| {
+            format!("the new --zone of node {} takes effect only once the replicas fit: {figures}", status.me)
+        }));
         status.notes = self.placement_notes(meta);
+        status.notes.extend(self.raft.balancer_obstacle().map(String::from));
         status.primary = self.raft.primary(self.env);
         (status.not_ready, status.changes) = self.assess_readiness(meta);
         status.ready = status.not_ready.is_empty();
@@ -302,6 +306,8 @@ impl<'a> Inspector<'a> {
                         ..health
                     },
                     faults,
+                    memory: self.raft.memory_of(self.env, id).filter(|_| me || in_contact),
+                    is_at_maxmemory: self.raft.memory().refuses_writes(id),
                     clock_ahead_ms: if me { Some(0) } else { peer.and_then(|peer| peer.clock_ahead_ms()) },
                     rtt_us: rtt.map(|rtt| rtt.as_micros() as u64),
                 }

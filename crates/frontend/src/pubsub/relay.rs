@@ -11,10 +11,11 @@ use super::stream::{Missed, Stream, latest_time};
 use base::codec::Decode;
 use base::{Duration, NodeId, Time};
 use catalog::Feature;
+use env::api::ClientId;
 use env::wire::PeerMessage;
 use env::wire::broadcast::{BroadcastRequest, BroadcastSerial};
 use env::wire::relay::{Batch, Fetch, MESSAGE_TIMEOUT, Position, RelayMessage};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The interval at which a node tells its position.
 const POSITION_INTERVAL: Duration = Duration::from_millis(200);
@@ -34,6 +35,8 @@ pub(crate) struct Streams {
     own: Option<Stream>,
     origins: BTreeMap<NodeId, Origin>,
     position_sent_at: Time,
+    /// The clients that wait to publish until the next tick.
+    pub(super) held: BTreeSet<ClientId>,
 }
 
 /// The receive state for one other node's stream.
@@ -75,10 +78,18 @@ impl Origin {
     fn begin_stream(&mut self, now: Time, started: Time, position: &Position) -> Missed {
         let began = latest_time(now, position.age);
         let mut stream = Stream::new(position.id, position.incarnation, began);
+        stream.silent_since = position.silent_since;
+        let silent = position.silent_since.unwrap_or(position.incarnation)..=position.incarnation;
         let missed = match self.stream.take().filter(|old| old.incarnation > 0) {
-            Some(old) if old.has_ended() && old.incarnation + 1 == position.incarnation => [None; 2],
+            // This node has all that was published before those incarnations.
+            Some(old)
+                if old.incarnation < position.incarnation
+                    && silent.contains(&(old.incarnation + u64::from(old.has_ended()))) =>
+            {
+                [None; 2]
+            }
             None if position.age > now.since(started) => stream.skip_to(now, position),
-            None if position.incarnation == 1 => [None; 2],
+            None if silent.contains(&1) => [None; 2],
             // What an earlier incarnation has published last, nobody may know.
             _ => [Some(began); 2],
         };
@@ -104,7 +115,12 @@ impl PubSub<'_> {
 
     fn own_stream(&mut self) -> &mut Stream {
         let (incarnation, started) = (self.env.session().incarnation, self.started);
-        self.streams.own.get_or_insert_with(|| Stream::new(self.env.rng().next_u64(), incarnation, started))
+        let own = self
+            .streams
+            .own
+            .get_or_insert_with(|| Stream::new(self.env.rng().next_u64(), incarnation, started));
+        own.silent_since = self.silent_since;
+        own
     }
 
     /// Appends a message to this node's stream, and returns its serial number.

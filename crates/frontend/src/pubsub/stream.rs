@@ -32,6 +32,8 @@ pub(super) struct Stream {
     pub(super) id: u64,
     /// Its origin's incarnation; 0 until a position has named it.
     pub(super) incarnation: u64,
+    /// As in `Position`.
+    pub(super) silent_since: Option<u64>,
     began: Time,
     last: u64,
     newest: [(u64, Time); 2],
@@ -50,7 +52,17 @@ pub(super) fn latest_time(now: Time, age: Duration) -> Time {
 impl Stream {
     pub(super) fn new(id: u64, incarnation: u64, began: Time) -> Self {
         let (newest, kept) = ([(0, began); 2], VecDeque::new());
-        Self { id, incarnation, began, last: 0, newest, has_ended: false, kept, kept_bytes: 0 }
+        Self {
+            id,
+            incarnation,
+            silent_since: None,
+            began,
+            last: 0,
+            newest,
+            has_ended: false,
+            kept,
+            kept_bytes: 0,
+        }
     }
 
     /// The number of the last message.
@@ -125,6 +137,7 @@ impl Stream {
             last: self.last,
             newest: self.newest.map(|(number, at)| (number, now.since(at))),
             has_ended: self.has_ended,
+            silent_since: self.silent_since,
         }
     }
 

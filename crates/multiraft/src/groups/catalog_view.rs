@@ -148,6 +148,7 @@ impl MultiRaft {
         };
         self.ensure_local_group(env);
         self.refresh_indexes(env);
+        self.refresh_silence(env);
         self.refresh_budgets(env);
         self.measure_memory(env);
         self.update_timing(env, timing);

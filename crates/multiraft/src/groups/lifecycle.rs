@@ -46,7 +46,10 @@ impl MultiRaft {
     }
 
     /// Makes `replica` this node's active replica of its group.
-    pub(crate) fn activate_replica(&mut self, env: &Env, mut replica: Replica) {
+    pub(crate) fn activate_replica(&mut self, env: &mut Env, mut replica: Replica) {
+        if replica.is_shard() {
+            self.end_silence(env);
+        }
         let group = replica.group;
         replica.machine.set_bugs(env.config().bugs);
         replica.set_bugs(env.config().bugs.twophase);

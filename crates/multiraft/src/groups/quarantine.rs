@@ -1,6 +1,6 @@
 //! Replicas that a leader has contradicted. They may hold the only copy of acknowledged writes.
 //!
-//! Invariant: until an operator gives such a replica up, its files don't change, also after a restart, and no
+//! Invariant: until an operator gives such a replica up, its data is kept, also after a restart, and no
 //! other replica of its group is created on this node. A shard's is unloaded, so that nothing reads it. The
 //! catalog stays readable, since the node couldn't forward commands without it.
 

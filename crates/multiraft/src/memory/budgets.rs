@@ -3,14 +3,14 @@
 //! A database may have a limit and an eviction policy of its own. Local databases have a common limit just
 //! below the node's, so that they are refused or evicted before any replicated data is.
 
-use super::{Memory, OVERSHOOT_BYTES_MAX};
+use super::Memory;
 use crate::groups::MultiRaft;
 use crate::per_group::Totals;
 use crate::replica::Replica;
 use crate::replica::admission::{growing_databases, growth_of};
 use base::{DatabaseId, GroupId};
 use bytes::Bytes;
-use catalog::memory::{EvictionPolicy, KEY_OVERHEAD_BYTES};
+use catalog::memory::EvictionPolicy;
 use catalog::state::databases::{is_available, is_consistent};
 use env::request::{Outcome, Waiter};
 use env::{Env, Io};
@@ -35,6 +35,13 @@ pub(crate) enum Limit {
     Node,
 }
 
+impl Limit {
+    /// The database whose bytes it counts, unless it counts all.
+    pub(super) fn database(self) -> Option<DatabaseId> {
+        if let Self::Database(id) = self { Some(id) } else { None }
+    }
+}
+
 /// The databases that are local to this node, or have a limit or a policy of their own.
 #[derive(Debug, Default)]
 pub(crate) struct Budgets {
@@ -52,9 +59,8 @@ struct Budget {
     is_local: bool,
     /// Its number and name, for errors.
     title: String,
-    /// What it uses, and what pending operations may add and will free: each replica's part, and the sums.
+    /// What it uses, and what pending operations may add and will free, in each replica.
     counted: [Totals; 3],
-    sums: [u64; 3],
 }
 
 /// The keys among which one step of eviction chooses.
@@ -87,50 +93,36 @@ impl Budgets {
         }
     }
 
-    pub(super) fn sum_up(&mut self) {
-        self.databases
-            .values_mut()
-            .for_each(|budget| budget.sums = budget.counted.each_ref().map(Totals::sum));
+    pub(super) fn counted(&self, database: DatabaseId) -> Option<&[Totals; 3]> {
+        self.databases.get(&database).map(|budget| &budget.counted)
+    }
+
+    /// The databases that have a limit of their own.
+    pub(super) fn limited_databases(&self) -> impl Iterator<Item = DatabaseId> {
+        self.databases.iter().filter(|(_, budget)| budget.bytes > 0).map(|(id, _)| *id)
     }
 }
 
 impl Memory {
     /// The limits in force, in the order in which keys are evicted for them.
     pub(super) fn all_limits(&self) -> impl Iterator<Item = Limit> {
-        let own = self.budgets.databases.keys().map(|id| Limit::Database(*id));
-        own.chain([Limit::Local, Limit::Node]).filter(|limit| self.state_of(*limit).0 > 0)
+        let own = self.budgets.limited_databases().map(Limit::Database);
+        own.chain([Limit::Local, Limit::Node]).filter(|limit| self.bytes_of(*limit) > 0)
     }
 
-    /// A limit's bytes; and the used ones, those that pending operations may add, and those that they free.
-    fn state_of(&self, limit: Limit) -> (u64, [u64; 3]) {
-        let all = [self.used, self.pending_growth, self.pending_free];
+    /// A limit's bytes on this node; 0 if there is none.
+    pub(super) fn bytes_of(&self, limit: Limit) -> u64 {
         match limit {
-            Limit::Database(id) => {
-                self.budgets.databases.get(&id).map_or((0, [0; 3]), |it| (it.bytes, it.sums))
-            }
-            Limit::Local => (self.budgets.local_bytes, all),
-            Limit::Node => (self.limits.bytes, all),
+            Limit::Database(id) => self.budgets.databases.get(&id).map_or(0, |it| it.bytes),
+            Limit::Local => self.budgets.local_bytes,
+            Limit::Node => self.limits.bytes,
         }
     }
 
-    /// The bytes to free so that used memory, pending operations and the next operation fit within a limit.
-    pub(super) fn excess(&self, limit: Limit) -> u64 {
-        let (bytes, [used, growth, freed]) = self.state_of(limit);
-        let next = if matches!(limit, Limit::Database(_)) { 0 } else { self.next_growth };
-        (used + growth + next).saturating_sub(freed).saturating_sub(bytes)
-    }
-
-    /// Whether a limit rejects a command that may add data, after eviction has been tried.
-    pub(super) fn rejects(&self, limit: Limit) -> bool {
-        let (bytes, [used, _, freed]) = self.state_of(limit);
-        let is_reached = used.saturating_sub(freed) + KEY_OVERHEAD_BYTES > bytes
-            || self.excess(limit) > OVERSHOOT_BYTES_MAX;
-        bytes > 0 && is_reached && (self.exhausted.contains(&limit) || self.victims_of(limit).is_empty())
-    }
-
-    /// The error for adding data to a database, if its own limit or that of the local databases rejects it.
-    pub(crate) fn check_budget(&self, database: DatabaseId) -> Result<(), RequestError> {
-        self.check(database, |limit| self.rejects(limit))
+    /// The error for adding data to a database in a group, if its own limit or that of the local databases
+    /// rejects it.
+    pub(crate) fn check_budget(&self, group: GroupId, database: DatabaseId) -> Result<(), RequestError> {
+        self.check(database, |limit| self.rejects(limit, Some(group)))
     }
 
     /// The same, if no eviction that those limits allow could make room for `bytes`.
@@ -139,10 +131,10 @@ impl Memory {
             let may_evict = |budget: &Budget| budget.policy.unwrap_or(self.limits.policy).strategy.is_some();
             let local = self.budgets.databases.values().filter(|budget| budget.is_local && may_evict(budget));
             let kept = match limit {
-                Limit::Local => self.used.saturating_sub(local.map(|budget| budget.sums[0]).sum()),
+                Limit::Local => self.used.saturating_sub(local.map(|budget| budget.counted[0].sum()).sum()),
                 _ => 0,
             };
-            (1..kept + bytes).contains(&self.state_of(limit).0)
+            (1..kept + bytes).contains(&self.bytes_of(limit))
         })
     }
 
@@ -169,30 +161,14 @@ impl Memory {
             Limit::Database(id) => is_available(*id),
             other => *other == Limit::Node,
         };
-        let mut states = self.all_limits().filter(is_concerned).map(|limit| self.state_of(limit));
-        states.any(|(bytes, [used, ..])| used > bytes / 100 * LOCAL_PERCENT)
-    }
-
-    /// The part of a limit's excess that this node's pending operations and the next one cause.
-    pub(super) fn own_excess(&self, limit: Limit) -> u64 {
-        let (_, [_, growth, freed]) = self.state_of(limit);
-        self.excess(limit).min((growth + self.next_growth).saturating_sub(freed))
+        let mut concerned = self.quotas.all.iter().filter(|quota| is_concerned(&quota.limit));
+        concerned.any(|quota| quota.used() > quota.bytes / 100 * LOCAL_PERCENT)
     }
 
     /// Whether any database has a budget.
     #[inline]
     pub(crate) fn has_budgets(&self) -> bool {
         self.budgets.has_limits
-    }
-
-    /// Counts a pending operation's bytes for its database. Returns false if that has no limit.
-    pub(crate) fn add_pending(&mut self, database: DatabaseId, growth: u64, freed: u64) -> bool {
-        let budget = self.budgets.databases.get_mut(&database).filter(|budget| budget.bytes > 0);
-        budget
-            .map(|budget| {
-                (budget.sums[1], budget.sums[2]) = (budget.sums[1] + growth, budget.sums[2] + freed)
-            })
-            .is_some()
     }
 
     /// The steps of eviction for a limit. Databases with a policy of their own give way first.
@@ -216,7 +192,7 @@ impl Memory {
         own == victims.is_own.then_some(victims.policy) && self.counts_for(victims.limit, database)
     }
 
-    fn counts_for(&self, limit: Limit, database: DatabaseId) -> bool {
+    pub(super) fn counts_for(&self, limit: Limit, database: DatabaseId) -> bool {
         match limit {
             Limit::Database(id) => id == database,
             Limit::Local => self.budgets.databases.get(&database).is_some_and(|budget| budget.is_local),
@@ -274,6 +250,7 @@ impl MultiRaft {
         let has_own = databases.values().any(|budget| budget.bytes > 0);
         let memory = &mut self.shared.memory;
         memory.budgets = Budgets { databases, local_bytes, has_limits: has_own || local_bytes > 0 };
+        memory.quotas.record_change();
         if memory.budgets.has_limits {
             (0..self.replicas.len() as u32).for_each(|group| memory.uncounted.insert(GroupId(group)));
         }

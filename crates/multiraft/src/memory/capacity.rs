@@ -13,8 +13,7 @@ use bytes::Bytes;
 use catalog::state::databases::is_available;
 use env::Env;
 use env::api::Level;
-use env::peer::Health;
-use env::wire::usage::Usage;
+use env::peer::{Health, refusal_warning};
 use shard::errors::RequestError;
 use shard::op::Op;
 
@@ -24,6 +23,9 @@ const RECLAIM_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between two rounds of snapshots while the disk is full: deleted keys free space only through a
 /// snapshot.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Refused writes are logged again after a pause of this length.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(60);
 
 /// Memory of a process without data, with a margin.
 const BASE_MEMORY_BYTES: u64 = 64 << 20;
@@ -38,6 +40,8 @@ pub(crate) struct Capacity {
     next_reclaim: Time,
     next_compaction: Time,
     was_memory_full: bool,
+    /// When this node last refused writes for `maxmemory`.
+    refused_at: Option<Time>,
 }
 
 impl MultiRaft {
@@ -60,19 +64,6 @@ impl MultiRaft {
         self.memory_limit(env).or(fallback).unwrap_or(u64::MAX / engines)
     }
 
-    /// This node's memory use.
-    pub(crate) fn usage(&self, env: &Env) -> Usage {
-        let limit = self.capacity_bytes(env);
-        let sizes = self.replicas().map(|replica| (replica.group, replica.machine.resident_bytes()));
-        let used = sizes.clone().map(|(_, bytes)| bytes).sum();
-        Usage {
-            free_bytes: if env.disk().lacks_space() { 0 } else { limit.saturating_sub(used) },
-            shard_bytes: sizes
-                .filter(|(group, _)| !group.is_meta() && *group != self.view.local_group)
-                .collect(),
-        }
-    }
-
     /// Logs when the memory limit is reached, and tries to regain disk space while it is short.
     pub(crate) fn tick_capacity(&mut self, env: &mut Env) {
         let capacity = &mut self.capacity;
@@ -82,6 +73,11 @@ impl MultiRaft {
         let health = Health { disk_full: false, ..self.shared.health_of(env, env.me()) };
         if !std::mem::replace(&mut capacity.was_memory_full, health.memory_full()) {
             health.warnings(env.me()).for_each(|warning| env.log(Level::Error, warning));
+        }
+        if self.shared.memory.refuses_writes(env.me())
+            && capacity.refused_at.replace(env.now()).is_none_or(|at| env.now().since(at) > REFUSAL_PAUSE)
+        {
+            env.log(Level::Error, refusal_warning(&format!("node {} is", env.me())));
         }
         // A completely full disk retries its first queued write instead.
         if !env.disk().lacks_space() || env.disk().is_full() {

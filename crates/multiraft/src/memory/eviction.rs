@@ -1,6 +1,6 @@
-//! Key eviction under `maxmemory`. The leaders on this node choose victims, uniformly across all their
-//! shards, and log the eviction. The entry names each key's revision, so a key that changes in the meantime
-//! survives.
+//! Key eviction under `maxmemory`. The leaders on this node choose victims, uniformly across their shards
+//! on the node that is full, and log the eviction. The entry names each key's revision, so a key that changes
+//! in the meantime survives.
 //!
 //! LRU and LFU are approximated as in Redis, by random sampling into a pool of the best recent candidates. No
 //! recency or frequency list is kept, and a step costs the same for any number of keys.
@@ -9,7 +9,7 @@ use super::OVERSHOOT_BYTES_MAX;
 use super::budgets::{Limit, Victims};
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
-use base::{DatabaseId, Duration, GroupId, Revision, Rng, UnixMillis};
+use base::{DatabaseId, Duration, GroupId, NodeId, Revision, Rng, UnixMillis};
 use bytes::Bytes;
 use catalog::memory::EvictionStrategy;
 use catalog::state::databases::is_available;
@@ -34,8 +34,8 @@ const KEYS_MAX: u64 = 4096;
 const TURN: Duration = Duration::from_millis(500);
 const TURNS_MAX: usize = 4;
 
-/// A pool for each step of eviction: by limit, by policy, and by whether the policy is the databases' own.
-pub(crate) type EvictionPools = BTreeMap<(Limit, &'static str, bool), EvictionPool>;
+/// A pool for each step of eviction: by node, limit and policy, and by whether that is the databases' own.
+pub(crate) type EvictionPools = BTreeMap<(NodeId, Limit, &'static str, bool), EvictionPool>;
 
 /// The best sampled candidates not yet evicted, best last.
 #[derive(Debug, Default)]
@@ -107,60 +107,52 @@ impl MultiRaft {
     #[inline]
     pub fn is_out_of_memory(&self) -> bool {
         let memory = &self.shared.memory;
-        let can_leader_evict = |victims: Victims| {
-            let has_database = |database| memory.is_among(victims, database);
-            let among = Among { volatile: victims.policy.volatile, has_database: &has_database };
-            let followers = self.replicas().filter(|replica| !replica.is_serving());
-            followers.filter_map(|it| it.machine.keyspace()).any(|keyspace| keyspace.candidates(among) > 0)
-        };
-        memory.is_full() && !memory.victims_of(Limit::Node).into_iter().any(can_leader_evict)
+        let can_leader_evict =
+            |it: &Replica| !it.is_serving() && memory.first_victims(it, Limit::Node).is_some();
+        // Only this node stores its local group.
+        memory.is_full(Some(self.view.local_group)) && !self.replicas().any(can_leader_evict)
     }
 
     fn evict(&mut self, io: &mut Io) {
         self.shared.memory.exceeded_since.get_or_insert(io.env.now());
-        for limit in self.shared.memory.all_limits().collect::<Vec<_>>() {
-            if self.shared.memory.excess(limit) == 0 {
+        for at in 0..self.shared.memory.quotas.all.len() {
+            let (memory, quota) = (&self.shared.memory, &self.shared.memory.quotas.all[at]);
+            if quota.excess(memory.next_growth) == 0 {
                 continue;
             }
             // A later step is taken only if the earlier ones have no keys left.
-            let steps = self.shared.memory.victims_of(limit);
-            let has_evicted = steps.into_iter().any(|victims| self.evict_among(io, victims));
+            let (limit, steps) = (quota.limit, memory.victims_of(quota.limit));
+            let has_evicted = steps.into_iter().any(|victims| self.evict_among(io, at, victims));
             let may_find_more = has_evicted
                 || !self.replicas().any(|it| it.may_evict(io.env) && it.machine.keyspace().is_some());
-            let exhausted = &mut self.shared.memory.exhausted;
-            if may_find_more {
-                exhausted.remove(&limit)
-            } else {
-                exhausted.insert(limit)
-            };
+            let quotas = &mut self.shared.memory.quotas.all[at..];
+            quotas[0].state.is_exhausted = !may_find_more;
             if has_evicted && limit == Limit::Local {
                 // No replicated key goes while local ones can.
-                exhausted.remove(&Limit::Node);
-                return;
+                let own = quotas.iter_mut().filter(|quota| quota.node == io.env.me());
+                return own.for_each(|quota| quota.state.is_exhausted = false);
             }
         }
     }
 
-    /// Takes one step, and returns whether it has found a victim, or leaves that to a peer.
-    fn evict_among(&mut self, io: &mut Io, victims: Victims) -> bool {
+    /// Takes one step for the quota at this position. Returns whether it has found a victim, or leaves that
+    /// to a peer.
+    fn evict_among(&mut self, io: &mut Io, at: usize, victims: Victims) -> bool {
         let (memory, Some(strategy)) = (&self.shared.memory, victims.policy.strategy) else { return false };
+        let quota = &memory.quotas.all[at];
         let has_database = |database| memory.is_among(victims, database);
         let among = Among { volatile: victims.policy.volatile, has_database: &has_database };
-        let led: Vec<LedShard> = self
-            .replicas
-            .iter()
-            .enumerate()
-            .filter_map(|(index, state)| {
-                let replica = state.active().filter(|replica| replica.may_evict(io.env))?;
-                Some((index, replica.machine.keyspace()?.candidates(among)))
-            })
+        let led =
+            quota.groups.iter().filter_map(|group| self.replica(*group).filter(|it| it.may_evict(io.env)));
+        let led: Vec<LedShard> = led
+            .filter_map(|it| Some((it.group.0 as usize, it.machine.keyspace()?.candidates(among))))
             .collect();
         let now = io.env.wall();
         let (mut chosen, mut count) = (BTreeMap::<usize, Vec<Victim>>::new(), 0);
         let keys_max = keys_max(memory.limits.tenacity);
-        let awaits_peer = self.awaits_peer_eviction(io.env, among);
+        let awaits_peer = quota.node == io.env.me() && self.awaits_peer_eviction(io.env, among);
         let mut excess =
-            if awaits_peer { memory.own_excess(victims.limit) } else { memory.excess(victims.limit) };
+            if awaits_peer { quota.own_excess(memory.next_growth) } else { quota.excess(memory.next_growth) };
         let mut search = Search {
             replicas: &self.replicas,
             led: &led,
@@ -170,7 +162,7 @@ impl MultiRaft {
             rng: io.env.rng(),
             pool: self
                 .eviction_pools
-                .entry((victims.limit, victims.policy.name, victims.is_own))
+                .entry((quota.node, victims.limit, victims.policy.name, victims.is_own))
                 .or_default(),
         };
         let mut taken = Chosen::default();

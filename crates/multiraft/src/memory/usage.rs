@@ -1,74 +1,142 @@
-//! The members' reports of their memory use, from which any node can tell where further replicas fit.
+//! The members' reports of what they hold. From them, any node can tell how full each of the others is.
 
+use super::budgets::Limit;
 use crate::groups::MultiRaft;
+use crate::replica::Replica;
 use base::{Duration, GroupId, NodeId, Time};
-use catalog::Catalog;
 use catalog::Feature;
 use env::Env;
 use env::wire::PeerMessage;
-use env::wire::usage::Usage;
+use env::wire::usage::{DataUsage, MemoryReport, ReplicaUsage, Usage};
 use std::collections::BTreeMap;
 
-/// The interval between two reports to all members.
+/// The longest interval between two reports.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The interval between two to the meta group's leader while a member is silent, and may need a rebuild.
-const URGENT_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval while sizes change. Close to a limit, it is that of the heartbeats.
+const BUSY_INTERVAL: Duration = Duration::from_millis(500);
 /// An older report isn't used.
 const AGE_MAX: Duration = Duration::from_secs(12);
+/// No replica is this large, so sums of sizes don't overflow.
+const BYTES_MAX: u64 = 1 << 46;
 
 /// The last report of each member.
 #[derive(Debug, Default)]
 pub(crate) struct UsageReports {
-    reports: BTreeMap<NodeId, (Time, Usage)>,
-    next: Time,
-    next_urgent: Time,
+    /// This node's own is the one that it has sent.
+    reports: BTreeMap<NodeId, (Time, MemoryReport)>,
+}
+
+impl UsageReports {
+    pub(super) fn of(&self, node: NodeId) -> Option<&MemoryReport> {
+        self.reports.get(&node).map(|(_, report)| report)
+    }
+
+    /// All reports, with `own` for this node.
+    pub(super) fn with<'a>(
+        &'a self,
+        me: NodeId,
+        own: &'a MemoryReport,
+    ) -> impl Iterator<Item = (NodeId, &'a MemoryReport)> + Clone {
+        let others = self.reports.iter().filter(move |(node, _)| **node != me);
+        [(me, own)].into_iter().chain(others.map(|(node, (_, report))| (*node, report)))
+    }
+}
+
+/// Each shard as its newest leader has reported it, or without one, its largest replica.
+pub(super) fn by_leaders<'a>(
+    reports: impl Iterator<Item = (NodeId, &'a MemoryReport)>,
+    local_group: GroupId,
+) -> BTreeMap<GroupId, (NodeId, &'a ReplicaUsage)> {
+    let mut led = BTreeMap::<GroupId, (NodeId, &ReplicaUsage)>::new();
+    for (node, report) in reports {
+        for (group, replica) in report.replicas.iter().filter(|(group, _)| **group != local_group) {
+            let rank = |it: &ReplicaUsage| (it.leads_in, it.total.bytes);
+            if led.get(group).is_none_or(|(_, known)| rank(known) < rank(replica)) {
+                led.insert(*group, (node, replica));
+            }
+        }
+    }
+    led
 }
 
 impl MultiRaft {
-    /// Sends this node's report, if that is due. A starting node must not call this: it lacks its data yet.
+    /// Runs at every heartbeat. A starting node must not call this: it lacks its data yet.
     pub fn report_usage(&mut self, env: &mut Env) {
-        let (now, me) = (env.now(), env.me());
-        let is_regular = now >= self.usage_reports.next;
-        let is_urgent =
-            now >= self.usage_reports.next_urgent && env.peers().keys().any(|node| !env.is_in_contact(*node));
-        if !(is_regular || is_urgent) || !env.supports(Feature::Zones) {
-            return;
-        }
-        let usage = self.usage(env);
-        if is_regular {
-            self.usage_reports.next = now + INTERVAL;
-            env.send_to_all(&PeerMessage::Usage(usage.clone()));
-        } else if let Some(leader) = self.leader_of(env, GroupId::META).filter(|leader| *leader != me) {
-            env.send(leader, &PeerMessage::Usage(usage.clone()));
-        }
-        self.usage_reports.next_urgent = now + URGENT_INTERVAL;
+        let now = env.now();
         self.usage_reports.reports.retain(|_, (at, _)| now.since(*at) <= AGE_MAX);
-        self.usage_reports.reports.insert(me, (now, usage));
+        self.tick_quotas(env);
+        let is_due = self.usage_reports.reports.get(&env.me()).is_none_or(|(at, last)| {
+            let may_have_news = self.shared.memory.is_nearly_full()
+                || now.since(*at) >= BUSY_INTERVAL && last.used_bytes() != self.shared.memory.used;
+            now.since(*at) >= INTERVAL
+                || env.peers().values().any(|peer| peer.is_up() && peer.up_since() >= *at)
+                || may_have_news && last.replicas != self.memory_report(env).replicas
+        });
+        if is_due {
+            self.send_usage(env);
+        }
+    }
+
+    pub(super) fn send_usage(&mut self, env: &mut Env) {
+        let report = self.memory_report(env);
+        if env.supports(Feature::MemoryReports) {
+            env.send_to_all(&PeerMessage::Memory(Box::new(report.clone())));
+        } else if env.supports(Feature::Zones) {
+            let shards = report.replicas.iter().filter(|(group, _)| **group != self.view.local_group);
+            let free_bytes = report.capacity_bytes.saturating_sub(report.used_bytes());
+            env.send_to_all(&PeerMessage::Usage(Usage {
+                free_bytes: if env.disk().lacks_space() { 0 } else { free_bytes },
+                shard_bytes: shards.map(|(group, replica)| (*group, replica.total.bytes)).collect(),
+            }));
+        }
+        self.handle_usage(env, env.me(), report);
     }
 
     /// Records a member's report.
-    pub(crate) fn handle_usage(&mut self, env: &Env, from: NodeId, usage: Usage) {
-        self.usage_reports.reports.insert(from, (env.now(), usage));
-    }
-
-    /// The size of a group at its leader, if it has one that has reported.
-    pub fn size_of(&self, env: &Env, group: GroupId) -> Option<u64> {
-        let (_, usage) = self.usage_reports.reports.get(&self.leader_of(env, group)?)?;
-        usage.shard_bytes.get(&group).copied().or(group.is_meta().then_some(0))
-    }
-
-    /// For each member that has reported: the bytes that it can still take, and those that it has yet to
-    /// receive for the replicas that `catalog` places on it.
-    pub fn capacities(&self, catalog: &Catalog) -> impl Iterator<Item = (NodeId, u64, u64)> {
-        let reports = &self.usage_reports.reports;
-        let mut sizes = BTreeMap::<GroupId, u64>::new();
-        for (group, bytes) in reports.values().flat_map(|(_, usage)| &usage.shard_bytes) {
-            sizes.entry(*group).and_modify(|size| *size = *bytes.max(size)).or_insert(*bytes);
+    pub(crate) fn handle_usage(&mut self, env: &Env, from: NodeId, report: MemoryReport) {
+        let parts = report.replicas.values().flat_map(|it| it.databases.values().chain([&it.total]));
+        if parts.map(|part| part.bytes).fold(0, u64::saturating_add) < BYTES_MAX {
+            self.usage_reports.reports.insert(from, (env.now(), report));
+            self.shared.memory.quotas.invalidate();
         }
-        reports.iter().map(move |(&node, (_, usage))| {
-            let held = |group| usage.shard_bytes.get(&group).copied().unwrap_or(0);
-            let missing = |group| sizes.get(&group).map_or(0, |size| size - held(group));
-            (node, usage.free_bytes, catalog.replicas_on(node).map(|(group, _)| missing(group)).sum())
-        })
+    }
+
+    /// What this node holds now.
+    pub(super) fn memory_report(&self, env: &Env) -> MemoryReport {
+        // A split's new shard is empty here while its keys are still in its parent.
+        let has_own_keys = |group: &GroupId| {
+            let split = self.catalog().and_then(|catalog| catalog.open_split());
+            self.view.placement.contains_key(group) && split.is_none_or(|open| open.child != *group)
+        };
+        let placed = self.view.placement.iter().filter(|(_, placed)| placed.on_node(env.me()).is_some());
+        let mut replicas = BTreeMap::from_iter(placed.map(|(group, _)| (*group, ReplicaUsage::default())));
+        replicas.retain(|group, _| !group.is_meta() && has_own_keys(group) && !self.is_quarantined(*group));
+        let held = self.replicas().filter(|replica| replica.machine.keyspace().is_some());
+        replicas.extend(held.map(|replica| (replica.group, self.usage_of(replica))));
+        let disk_free_bytes = Some(env.system_stats().disk_free_bytes).filter(|bytes| *bytes > 0);
+        MemoryReport {
+            capacity_bytes: self.capacity_bytes(env),
+            is_capped: self.memory_limit(env).is_some(),
+            disk_free_bytes: if env.disk().lacks_space() { Some(0) } else { disk_free_bytes },
+            replicas,
+        }
+    }
+
+    fn usage_of(&self, replica: &Replica) -> ReplicaUsage {
+        let (memory, machine) = (&self.shared.memory, &replica.machine);
+        let part = |limit, bytes| DataUsage {
+            bytes,
+            candidates: memory.first_victims(replica, limit).map_or(0, |(_, count)| count),
+            priority: memory.priorities.of(replica.group, limit),
+        };
+        let limited = memory.budgets.limited_databases();
+        ReplicaUsage {
+            leads_in: replica.is_serving().then(|| replica.raft.term()),
+            last_child: machine.ownership().and_then(|own| own.last_child),
+            total: part(Limit::Node, machine.resident_bytes()),
+            databases: limited
+                .map(|id| (id, part(Limit::Database(id), machine.memory_bytes_of(id))))
+                .collect(),
+        }
     }
 }

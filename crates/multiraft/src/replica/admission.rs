@@ -7,6 +7,7 @@ use base::database::Database;
 use base::{DatabaseId, UnixMillis};
 use bytes::Bytes;
 use catalog::memory::KEY_OVERHEAD_BYTES;
+use catalog::state::databases::is_available;
 use command::{Flags, id};
 use env::Env;
 use resp::request::BULK_BYTES_MAX;
@@ -86,18 +87,23 @@ impl Replica {
         let Some(bytes) = growth_of(op) else { return Ok(()) };
         // Like any other write, a large one is checked against `maxmemory` once, and may then exceed it.
         let is_reserved = matches!(op, Op::Upload(UploadOp::Piece(Piece { offset: 1.., .. })));
-        if cx.shared.memory.is_full() && !is_reserved {
+        let group = self.group;
+        let is_on_all_nodes = self.id().is_local() && growing_databases(op).into_iter().any(is_available);
+        if cx.shared.memory.is_full((!is_on_all_nodes).then_some(group)) && !is_reserved {
             return Err(RequestError::OutOfMemory);
         }
         let budgeted = if cx.shared.memory.has_budgets() { growing_databases(op) } else { BTreeSet::new() };
-        budgeted.iter().try_for_each(|database| cx.shared.memory.check_budget(*database))?;
+        budgeted.iter().try_for_each(|database| cx.shared.memory.check_budget(group, *database))?;
         if cx.shared.must_check_capacity(cx.env) {
             let gap = self.gap_bytes(op);
             self.check_capacity(cx, op, bytes + gap)?;
         }
         self.admission.batch.growth += bytes;
         cx.shared.memory.pending_growth += bytes;
-        for database in budgeted.into_iter().filter(|it| cx.shared.memory.add_pending(*it, bytes, 0)) {
+        cx.shared.memory.add_pending(group, None, bytes, 0);
+        for database in
+            budgeted.into_iter().filter(|it| cx.shared.memory.add_pending(group, Some(*it), bytes, 0))
+        {
             self.admission.batch.of_databases.entry(database).or_default().0 += bytes;
         }
         Ok(())
@@ -140,8 +146,8 @@ impl Replica {
         if self.admission.removing.entry(database).or_default().insert(key.clone()) {
             self.admission.batch.freed += bytes;
             self.admission.batch.keys.push((database, key));
-            cx.shared.memory.pending_free += bytes;
-            if cx.shared.memory.add_pending(database, 0, bytes) {
+            cx.shared.memory.add_pending(self.group, None, 0, bytes);
+            if cx.shared.memory.add_pending(self.group, Some(database), 0, bytes) {
                 self.admission.batch.of_databases.entry(database).or_default().1 += bytes;
             }
         }

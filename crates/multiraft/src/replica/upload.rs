@@ -22,7 +22,7 @@ impl Replica {
         }
         super::admission::growing_databases(&op)
             .into_iter()
-            .try_for_each(|it| cx.shared.memory.check_budget(it))?;
+            .try_for_each(|it| cx.shared.memory.check_budget(self.group, it))?;
         match self.gap_bytes(&op) {
             0 => Ok(()),
             gap => self.check_capacity(cx, &op, gap),

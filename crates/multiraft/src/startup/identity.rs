@@ -16,6 +16,9 @@ use storage::{Identity, Op as DiskOp};
 /// The minimum number of heartbeats per election timeout.
 const HEARTBEATS_MIN: u32 = 4;
 
+/// Stands for no group, and precedes `LocalMetadata::silent_since`.
+const SILENT: u32 = u32::MAX;
+
 /// The metadata in the identity record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct LocalMetadata {
@@ -27,12 +30,16 @@ struct LocalMetadata {
     peers: Vec<PeerAddress>,
     /// The groups whose replica a leader has contradicted.
     quarantined: BTreeSet<GroupId>,
+    /// No incarnation from this one on has published a message.
+    silent_since: Option<u64>,
 }
 
 impl MultiRaft {
     /// Restores the metadata that an earlier incarnation wrote.
     pub(crate) fn restore_metadata(&mut self, env: &mut Env, settings: Bytes) -> Result<(), DecodeError> {
-        let LocalMetadata { generations, timing, peers, quarantined } = LocalMetadata::decode(settings)?;
+        let LocalMetadata { generations, timing, peers, quarantined, silent_since } =
+            LocalMetadata::decode(settings)?;
+        (self.silence.since, self.silence.restored) = (silent_since, silent_since);
         (self.generations, self.quarantined) = (generations, quarantined);
         if let Some(timing) = timing {
             self.apply_timing(env, timing);
@@ -45,19 +52,24 @@ impl MultiRaft {
 
     /// Queues the identity record, with the current metadata, for the next WAL write.
     pub(crate) fn persist_identity(&mut self, env: &mut Env) {
+        env.append_to_wal(self.identity_op(env));
+    }
+
+    pub(super) fn identity_op(&self, env: &Env) -> DiskOp {
         let me = env.me();
         let metadata = LocalMetadata {
             generations: self.generations.clone(),
             timing: self.timing,
             quarantined: self.quarantined.clone(),
+            silent_since: self.silence.since,
             peers: self.view.addresses.iter().filter(|peer| peer.node != me).cloned().collect(),
         };
-        env.append_to_wal(DiskOp::Identity(Identity {
+        DiskOp::Identity(Identity {
             cluster: self.cluster,
             node: env.me(),
             incarnation: env.session().incarnation,
             settings: metadata.encode(),
-        }));
+        })
     }
 
     /// Adopts and persists the timing that the catalog says the cluster was created with.
@@ -119,6 +131,10 @@ impl LocalMetadata {
             to.str(address);
         }
         self.quarantined.iter().for_each(|group| to.u32(group.0));
+        if let Some(incarnation) = self.silent_since {
+            to.u32(SILENT);
+            to.u64(incarnation);
+        }
         bytes.into()
     }
 
@@ -148,7 +164,10 @@ impl LocalMetadata {
             metadata.peers.push(PeerAddress { node: NodeId(from.u32()?), address: from.string()? });
         }
         while !from.is_empty() {
-            metadata.quarantined.insert(GroupId(from.u32()?));
+            match from.u32()? {
+                SILENT => metadata.silent_since = Some(from.u64()?),
+                group => _ = metadata.quarantined.insert(GroupId(group)),
+            }
         }
         Ok(metadata)
     }
@@ -182,6 +201,10 @@ mod tests {
         let fresh = LocalMetadata { timing: None, generations: BTreeMap::new(), ..all.clone() };
         let quarantined = LocalMetadata { quarantined: [GroupId(5)].into(), ..LocalMetadata::default() };
         for (metadata, golden) in [
+            (
+                &LocalMetadata { silent_since: Some(7), ..LocalMetadata::default() },
+                "00000000 0000000000000000 00000000 00 00000000 ffffffff 0700000000000000",
+            ),
             (&quarantined, "00000000 0000000000000000 00000000 00 00000000 05000000"),
             (
                 &all,

@@ -1,8 +1,8 @@
 //! Runs the balancer (`docs/decisions/0047-balancer.md`). Every node reports its load to the meta group's
 //! leader, which averages the reports, and logs what `catalog::balance` decides.
 //!
-//! Nothing is decided unless all members serve and have reported on the current placement: a repair must not
-//! compete with moves, and a silent node would look empty.
+//! Nothing is decided until the healthy members have reported on the current placement. The others neither
+//! get nor give up a replica: a silent node would look empty.
 
 use crate::Node;
 use base::{Duration, GroupId, NodeId, Time};
@@ -75,13 +75,24 @@ impl Node {
             return;
         };
         let epoch = catalog.epoch();
-        if !self.is_sound(catalog) {
-            return self.raft.record_balanced(epoch);
+        if catalog.awaited_members().is_some() || self.env.has_disputed_replica(catalog) {
+            let why = "the balancer rests while replicas differ, since a move could destroy the right one";
+            return self.raft.record_balanced(epoch, catalog.awaited_members().is_none().then(|| why.into()));
         }
-        let Some(measured) = self.measurements(catalog) else { return };
-        let decisions = balance::decide(catalog, &measured, &self.env.config().balance);
-        if decisions.is_empty() && measured.shards.values().all(|shard| shard.is_settled) {
-            self.raft.record_balanced(epoch);
+        let is_degraded = !self.balancer.history.members.keys().all(|node| self.is_fit(*node));
+        let Some(measured) = self.measurements(catalog, is_degraded) else {
+            if is_degraded {
+                let why = "the balancer waits until every shard has a healthy leader";
+                self.raft.record_balanced(epoch, Some(why.into()).filter(|_| self.raft.memory().is_short()));
+            }
+            return;
+        };
+        let thresholds = &self.env.config().balance;
+        let decisions = balance::decide(catalog, &measured, thresholds);
+        let is_settled = measured.shards.values().all(|shard| shard.is_settled);
+        if decisions.is_empty() && (is_settled || is_degraded) {
+            let obstacle = is_settled.then(|| balance::obstacle(catalog, &measured, thresholds)).flatten();
+            self.raft.record_balanced(epoch, obstacle);
         }
         for decision in decisions {
             self.env.record_decision(decision);
@@ -120,19 +131,14 @@ impl Node {
         }
     }
 
-    /// Whether all living members serve, and no replica is in doubt. A move could destroy the right one. A
-    /// wrong clock puts none in doubt.
-    fn is_sound(&self, catalog: &Catalog) -> bool {
-        let is_fit = |node: &NodeId| {
-            self.raft.serves_clients(&self.env, *node)
-                && self.env.faults_of(*node).iter().all(|it| it.is_of_clock())
-        };
-        self.balancer.history.members.keys().all(is_fit)
-            && catalog.awaited_members().is_none()
-            && catalog.comparison().is_none_or(|last| last.differences.is_empty())
+    /// Whether a member serves, and has no fault that concerns its replicas.
+    fn is_fit(&self, node: NodeId) -> bool {
+        self.raft.serves_clients(&self.env, node)
+            && self.env.faults_of(node).iter().all(|it| it.is_of_clock())
     }
 
-    fn measurements(&self, catalog: &Catalog) -> Option<Measurements> {
+    fn measurements(&self, catalog: &Catalog, is_degraded: bool) -> Option<Measurements> {
+        let forecast = self.raft.forecast(&self.env, catalog);
         let (Balancer { reports, rates, history, .. }, now) = (&self.balancer, self.env.now());
         let mut measured = Measurements {
             resting_replicas: history.moved_replicas.keys().copied().collect(),
@@ -141,9 +147,10 @@ impl Node {
                 .balancer
                 .quiet_since
                 .is_some_and(|since| now.since(since) >= self.env.config().balance.rest),
+            is_degraded,
             ..Measurements::default()
         };
-        for (&node, &since) in &history.members {
+        for (&node, &since) in history.members.iter().filter(|(node, _)| self.is_fit(**node)) {
             if now.since(since) < JOIN_DELAY {
                 return None;
             }
@@ -152,7 +159,12 @@ impl Node {
             let Reported { load, busy_since, .. } = reports.get(&node).filter(is_current)?;
             let node_load = NodeLoad {
                 capacity_bytes: load.capacity_bytes,
-                used_bytes: load.used_bytes,
+                used_bytes: if base::bug!(self.env.config().bugs.balancer_ignores_pressure) {
+                    0
+                } else {
+                    load.used_bytes
+                },
+                room_bytes: forecast.room_bytes(node),
                 is_disk_full: self.raft.health_of(&self.env, node).disk_full,
                 is_saturated: busy_since
                     .is_some_and(|since| now.since(since) >= self.env.config().balance.saturation_time),

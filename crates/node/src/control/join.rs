@@ -39,7 +39,10 @@ impl Node {
             && !self.frontend.is_loading()
             && !self.raft.is_forwarding(GroupId::META)
         {
-            self.change_catalog(&CatalogCommand::SetZone { node, zone: zone.clone() });
+            let command = CatalogCommand::SetZone { node, zone: zone.clone() };
+            if self.raft.zone_shortage(&self.env).is_none() {
+                self.change_catalog(&command);
+            }
         }
     }
 

@@ -10,7 +10,7 @@ use catalog::Catalog;
 use catalog::Feature;
 use catalog::command::CatalogCommand;
 use env::api::Level;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The interval between the leader's decisions.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -84,43 +84,36 @@ impl Node {
     /// At most one move for each group, and the dead hosts with a replica that has no place.
     fn plan_rebuilds(&self, catalog: &Catalog) -> (Vec<CatalogCommand>, BTreeSet<NodeId>) {
         let (mut commands, mut stranded) = (Vec::new(), BTreeSet::new());
-        let mut capacities = self.capacities(catalog);
+        if !catalog.active().any(|(node, _)| self.is_dead(node)) {
+            return (commands, stranded);
+        }
+        let mut forecast = self.raft.forecast(&self.env, catalog);
+        let mut counts =
+            BTreeMap::from_iter(catalog.active().map(|(it, _)| (it, catalog.replicas_on(it).count())));
         for (&group, placement) in catalog.placement() {
             // A group without a leader has nobody to copy from.
-            let Some(bytes) = self.raft.size_of(&self.env, group) else { continue };
+            let Some(bytes) = self.raft.leader_of(&self.env, group).and(forecast.size_of(group)) else {
+                continue;
+            };
             for &dead in placement.replicas.iter().filter(|voter| self.is_dead(catalog.host_of(voter.node))) {
-                let spares = catalog.spares_for(group, dead.node);
-                let fitting = capacities
-                    .iter_mut()
-                    .filter(|spare| spares.contains(&spare.node) && spare.free_bytes > bytes);
-                let Some(spare) = fitting.min_by_key(|spare| spare.replicas) else {
+                let fits = |spare: &NodeId| {
+                    let has_room = match group.is_meta() {
+                        true => !self.raft.health_of(&self.env, *spare).disk_full,
+                        false => forecast.room_bytes(*spare) > bytes,
+                    };
+                    has_room && self.raft.serves_clients(&self.env, *spare)
+                };
+                let spares = catalog.spares_for(group, dead.node).into_iter().filter(fits);
+                let Some(on) = spares.min_by_key(|spare| counts[spare]) else {
                     stranded.insert(catalog.host_of(dead.node));
                     continue;
                 };
-                spare.free_bytes -= bytes;
-                spare.replicas += 1;
-                commands.push(CatalogCommand::RebuildReplica { group, dead, on: spare.node });
+                forecast.add(group, on);
+                *counts.entry(on).or_default() += 1;
+                commands.push(CatalogCommand::RebuildReplica { group, dead, on });
                 break;
             }
         }
         (commands, stranded)
     }
-
-    fn capacities(&self, catalog: &Catalog) -> Vec<Capacity> {
-        let serving =
-            self.raft.capacities(catalog).filter(|(node, ..)| self.raft.serves_clients(&self.env, *node));
-        let capacities = serving.map(|(node, free_bytes, to_come)| Capacity {
-            node,
-            free_bytes: free_bytes.saturating_sub(to_come),
-            replicas: catalog.replicas_on(node).count(),
-        });
-        capacities.collect()
-    }
-}
-
-/// A member's load once the replicas that are placed on it have been built.
-struct Capacity {
-    node: NodeId,
-    free_bytes: u64,
-    replicas: usize,
 }

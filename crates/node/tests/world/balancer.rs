@@ -60,6 +60,21 @@ fn one_large_key_causes_no_split() {
 }
 
 #[test]
+fn a_few_large_keys_among_many_small_ones_are_split() {
+    let (mut world, client) = cluster(1);
+    world.skips_checks = true;
+    let pairs: String = (0..5000).map(|n| format!(" small{n} v")).collect();
+    assert_replies(&mut world, client, &[(&format!("MSET{pairs}"), "+OK")]);
+    for n in 0..4 {
+        assert_replies(&mut world, client, &[(&format!("SETRANGE large{n} 999999 x"), ":1000000")]);
+    }
+    assert_replies(&mut world, client, &[("CONFIG SET auto-split yes shard-bytes-max 4mb", "+OK")]);
+    world.run_for(Duration::from_secs(3));
+    let sizes = Vec::from_iter(world.status(1).groups[1..].iter().map(|it| it.local.unwrap().memory_bytes));
+    assert!(sizes.len() == 2 && sizes.iter().all(|bytes| *bytes > 2_000_000), "{sizes:?}");
+}
+
+#[test]
 fn nothing_moves_while_a_node_is_down() {
     let (mut world, _) = cluster(4);
     world.crash(3);

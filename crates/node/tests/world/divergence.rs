@@ -79,6 +79,8 @@ fn a_comparison_runs_unasked() {
 /// Nodes 2 and 3 have elected a leader in the term in which node 1 has committed a write that they lack.
 fn forked_in_one_term(later_writes: usize) -> World {
     let mut world = World::cluster_with(3, Config { shards: 1, ..config() });
+    let admin = world.connect(1);
+    world.call(admin, "DATABASE CREATE own MODE LOCAL");
     world.run_for(Duration::from_secs(4));
     (1..=3).for_each(|node| world.kill(node));
     let old_copy = world.member(2).disk.duplicate("old");
@@ -86,7 +88,8 @@ fn forked_in_one_term(later_writes: usize) -> World {
         nodes.into_iter().for_each(|node| world.restart(node));
         world.run_for(Duration::from_secs(3));
         let client = world.connect(2);
-        (0..writes).for_each(|n| assert_eq!(world.call(client, &format!("SET k{n} {writes}")), "+OK\r\n"));
+        (0..writes)
+            .for_each(|n| assert_eq!(world.call(client, &format!("SET forked{n} {writes}")), "+OK\r\n"));
         world.run_for(Duration::from_millis(500));
         if nodes[0] == 1 {
             nodes.into_iter().for_each(|node| world.kill(node));
@@ -113,6 +116,28 @@ fn no_drain_or_lower_factor_counts_on_a_contradicted_replica() {
     let client = world.connect(2);
     assert!(world.call(client, "SHUTDOWN SAFE").contains("would have no majority"));
     assert!(world.call(client, "CONFIG SET replication-factor 1").contains("may hold the only copy"));
+}
+
+#[test]
+fn a_contradicted_replica_keeps_its_entries_but_not_the_whole_log() {
+    let mut world = forked_in_one_term(3);
+    for _ in 0..2 {
+        world.kill(1);
+        world.restart(1);
+        world.run_for(Duration::from_secs(3));
+        let client = world.connect(1);
+        assert_eq!(world.call(client, "SELECT own"), "+OK\r\n");
+        for _ in 0..100 {
+            assert_eq!(world.call(client, &format!("SET k {}", "v".repeat(60_000))), "+OK\r\n");
+            world.run_for(Duration::from_millis(50));
+        }
+        let disk = &world.member(1).disk;
+        let names = disk.names();
+        assert!(names.iter().filter(|name| name.starts_with("log-")).count() <= 8, "{names:?}");
+        let has_write =
+            |name: &String| disk.content(name).is_some_and(|it| it.windows(7).any(|at| at == b"forked9"));
+        assert!(names.iter().any(has_write));
+    }
 }
 
 #[test]

@@ -87,6 +87,24 @@ fn leaderships_leave_a_node_that_runs_a_tenth_of_the_time() {
 }
 
 #[test]
+fn a_node_that_is_reached_only_now_and_then_moves_no_leadership_between_the_others() {
+    let mut world = settled();
+    let flicker = |world: &mut World, seconds: u32| {
+        for second in 0..seconds {
+            world.isolate(1);
+            world.run_for(Duration::from_millis(900));
+            world.heal();
+            world.cut_link(1, 2 + second / 2 % 2);
+            world.run_for(Duration::from_millis(100));
+        }
+    };
+    flicker(&mut world, 8);
+    let before = terms(&world);
+    flicker(&mut world, 24);
+    assert_eq!(terms(&world), before);
+}
+
+#[test]
 fn a_starting_node_refuses_no_select_on_a_connection_that_stays_open() {
     let mut world = settled();
     world.kill(1);

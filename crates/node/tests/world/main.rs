@@ -55,6 +55,7 @@ mod events;
 mod failover;
 mod field_expiry;
 /// SIHAI GATHER and DEBUG DROP.
+mod full_clusters;
 mod gather;
 /// Nodes that run, but not well.
 mod grey_failures;

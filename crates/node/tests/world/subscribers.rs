@@ -126,6 +126,25 @@ fn a_publisher_that_restarts_at_once_has_lost_its_unsent_messages() {
 }
 
 #[test]
+fn a_node_without_a_shard_closes_subscribers_only_once_it_has_published() {
+    let mut world = World::cluster_with(4, Config { shards: 1, ..config() });
+    world.run_for(SECOND * 2);
+    let subscriber = subscribe(&mut world, 2, "news");
+    let restart = |world: &mut World| {
+        world.crash(4);
+        world.heal();
+        world.restart(4);
+        world.run_for(SECOND * 2);
+    };
+    (0..3).for_each(|_| restart(&mut world));
+    assert_eq!(received(&mut world, subscriber), Some(Vec::new()));
+    world.isolate(4);
+    publish(&mut world, 4, 1);
+    restart(&mut world);
+    assert_eq!(received(&mut world, subscriber), None);
+}
+
+#[test]
 fn messages_that_are_no_longer_kept_close_their_subscribers() {
     let mut world = cluster("");
     let (subscriber, publisher) = (subscribe(&mut world, 3, "news"), world.connect(1));

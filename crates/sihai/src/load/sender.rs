@@ -5,7 +5,8 @@
 //! replied UNKNOWN), the key is sent again, and if it then exists, its value is compared.
 
 use super::Counts;
-use super::plan::{Command, RestorePlan, pipelines, to_command};
+use super::plan::{Command, RestorePlan, approximate_bytes, pipelines, to_command};
+use super::room::Room;
 use crate::gateways::Gateways;
 use base::UnixMillis;
 use client::connection::{Connection, Credentials};
@@ -101,7 +102,7 @@ impl SenderPool {
         let (batches, waiting) = sync_channel(connections * QUEUED_BATCHES);
         let (results, done) = channel();
         let waiting = Arc::new(Mutex::new(waiting));
-        let stop = Arc::new(AtomicBool::new(false));
+        let (stop, room) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::default()));
         let workers = (0..connections).map(|number| {
             let worker = Worker {
                 target: target.clone(),
@@ -110,10 +111,10 @@ impl SenderPool {
                 stop: stop.clone(),
                 request: Vec::new(),
             };
-            let (waiting, results) = (waiting.clone(), results.clone());
+            let (waiting, room, results) = (waiting.clone(), room.clone(), results.clone());
             std::thread::Builder::new()
                 .name(format!("import-{number}"))
-                .spawn(move || worker.run(&waiting, &results))
+                .spawn(move || worker.run(&waiting, &room, &results))
         });
         let workers = workers.collect::<io::Result<_>>()?;
         Ok(Self { batches: Some(batches), done, workers, stop })
@@ -175,7 +176,7 @@ struct PendingKey {
 }
 
 impl Worker {
-    fn run(mut self, waiting: &Mutex<Receiver<Batch>>, results: &Sender<BatchResult>) {
+    fn run(mut self, waiting: &Mutex<Receiver<Batch>>, room: &Mutex<Room>, results: &Sender<BatchResult>) {
         loop {
             let batch = match waiting.lock() {
                 Ok(waiting) => waiting.recv(),
@@ -185,6 +186,9 @@ impl Worker {
             if self.stop.load(Ordering::Relaxed) {
                 return;
             }
+            let bytes: usize = batch.keys.iter().map(|it| it.key.len() + approximate_bytes(&it.value)).sum();
+            let Ok(mut room) = room.lock() else { return };
+            let _alone = (!room.reserve(&self.target, bytes as u64)).then_some(room);
             let outcome = if batch.as_mset { self.deliver_mset(&batch) } else { self.deliver(&batch) };
             if results.send(BatchResult { number: batch.number, outcome }).is_err() {
                 return;

@@ -9,7 +9,13 @@ use client::connection::Credentials;
 use client::human::printable;
 use status::json::{Group, Node, Report};
 
-pub(super) fn run(id: u32, force: bool, wait: &Wait, credentials: &Credentials) -> Result<(), String> {
+pub(super) fn run(
+    id: u32,
+    force: bool,
+    overcommit: bool,
+    wait: &Wait,
+    credentials: &Credentials,
+) -> Result<(), String> {
     let asked = &wait.asked.addr;
     let before = fetch_report(asked, credentials)?;
     let (leaving, staying): (Vec<&Node>, Vec<&Node>) =
@@ -37,6 +43,7 @@ pub(super) fn run(id: u32, force: bool, wait: &Wait, credentials: &Credentials) 
     let (named, number) = (Endpoint::named(asked, &before), id.to_string());
     let mut args: Vec<&[u8]> = vec![b"SIHAI", b"REMOVE", b"NODE", number.as_bytes()];
     args.extend(force.then_some(&b"FORCE"[..]));
+    args.extend(overcommit.then_some(&b"OVERCOMMIT"[..]));
     named.call(credentials, &args)?;
     eprintln!("node {id} is no longer a member; its replicas move even if this command is interrupted");
     lost.iter().for_each(|keys| eprintln!("NOT moved: {keys}"));

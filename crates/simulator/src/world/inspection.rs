@@ -69,6 +69,18 @@ impl<P: Program> World<P> {
         this.process.as_ref().filter(|_| !this.is_paused())?.program.status(this.clock.monotonic(self.now))
     }
 
+    /// Waits until the placement has been the same for the time `rest`. Returns whether it has.
+    pub(crate) fn wait_for_placement(&mut self, at_most: u64, rest: u64) -> bool {
+        let mut changed = (None, self.now);
+        self.wait(at_most, SECOND / 4, |world| {
+            let epoch = world.status_of(0).map(|status| status.epoch);
+            if epoch != changed.0 {
+                changed = (epoch, world.now);
+            }
+            world.now >= changed.1 + rest
+        })
+    }
+
     fn check_health(&mut self, statuses: &[Option<Status>]) {
         let reports: Vec<Report> = statuses.iter().flatten().map(Report::of).collect();
         let peers = PeerReports { reports, failed: Vec::new() };

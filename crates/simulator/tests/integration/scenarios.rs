@@ -3,6 +3,7 @@
 //! `bugs.rs` proves that the checkers can fail.
 
 mod backups;
+mod capacity;
 mod formation;
 mod recovery;
 

@@ -82,6 +82,7 @@ fn crash_at(seed: u64, nth: u64, mirrors: usize) -> bool {
     let mut acknowledged = model.clone();
     for _ in 0..20 {
         pending = random_ops(&mut rng, &mut model, &mut serial);
+        pending.extend(seed.is_multiple_of(3).then(|| Op::Relocate { group: GroupId(rng.below(4) as u32) }));
         match store.write(&pending) {
             Ok(_) => acknowledged = model.clone(),
             Err(WriteError::Fatal(_)) => {

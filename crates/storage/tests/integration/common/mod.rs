@@ -96,6 +96,7 @@ pub fn apply(model: &mut BTreeMap<GroupId, RecoveredGroup>, op: &Op) {
         | Op::AtomicMarker
         | Op::SnapshotChunk { .. }
         | Op::SnapshotAbandon { .. }
+        | Op::Relocate { .. }
         | Op::Reclaim => {}
     }
 }

@@ -1,0 +1,146 @@
+//! Predicts each node's memory and disk under a placement, from what the nodes hold now. Operators' changes,
+//! the balancer and the rebuilding of dead nodes' replicas all ask it.
+
+use crate::state::Catalog;
+use crate::state::moves::{Constraints, Move};
+use base::{GroupId, NodeId};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// What a node may hold, and what it holds.
+#[derive(Clone, Debug, Default)]
+pub struct NodeCapacity {
+    /// Its limit for data.
+    pub memory_bytes: u64,
+    /// The space on its disk, if that is known.
+    pub disk_free_bytes: Option<u64>,
+    /// The size of its local and available databases, which no placement moves.
+    pub local_bytes: u64,
+    /// That of each of its shard replicas.
+    pub held: BTreeMap<GroupId, u64>,
+}
+
+/// The nodes under a placement.
+#[derive(Clone, Debug)]
+pub struct Forecast {
+    sizes: BTreeMap<GroupId, u64>,
+    nodes: BTreeMap<NodeId, Node>,
+}
+
+#[derive(Clone, Debug)]
+struct Node {
+    capacity: NodeCapacity,
+    /// The size of its data once all replicas are in place.
+    planned_bytes: u64,
+    /// The part of that which it has yet to receive.
+    incoming_bytes: u64,
+}
+
+impl Forecast {
+    /// The forecast for shards of these sizes, where `catalog` places them.
+    pub fn new(
+        catalog: &Catalog,
+        sizes: BTreeMap<GroupId, u64>,
+        nodes: BTreeMap<NodeId, NodeCapacity>,
+    ) -> Self {
+        let empty = |capacity: NodeCapacity| Node {
+            planned_bytes: capacity.local_bytes,
+            incoming_bytes: 0,
+            capacity,
+        };
+        let mut forecast = Self { sizes, nodes: nodes.into_iter().map(|(id, it)| (id, empty(it))).collect() };
+        for (group, placement) in catalog.placement() {
+            placement.all().for_each(|replica| forecast.add(*group, replica.node));
+        }
+        forecast
+    }
+
+    /// The size of a group, if a node has reported it.
+    pub fn size_of(&self, group: GroupId) -> Option<u64> {
+        self.sizes.get(&group).copied().or(group.is_meta().then_some(0))
+    }
+
+    /// Places a further replica on a node.
+    pub fn add(&mut self, group: GroupId, node: NodeId) {
+        let bytes = self.size_of(group).unwrap_or(0);
+        self.nodes.entry(node).and_modify(|node| {
+            node.planned_bytes += bytes;
+            node.incoming_bytes += bytes.saturating_sub(node.capacity.held.get(&group).copied().unwrap_or(0));
+        });
+    }
+
+    /// The size of a further replica that fits on a node even before others have left it.
+    pub fn room_bytes(&self, node: NodeId) -> u64 {
+        let Some(Node { capacity, incoming_bytes, .. }) = self.nodes.get(&node) else { return 0 };
+        let memory =
+            capacity.memory_bytes.saturating_sub(capacity.local_bytes + capacity.held.values().sum::<u64>());
+        memory.min(capacity.disk_free_bytes.unwrap_or(u64::MAX)).saturating_sub(*incoming_bytes)
+    }
+
+    /// Describes the nodes that get more than `before`, and more than they can hold.
+    pub fn shortage(&self, before: &Self) -> Option<String> {
+        let grows = |(id, node): &(&NodeId, &Node)| {
+            before.nodes.get(id).is_none_or(|it| it.planned_bytes < node.planned_bytes)
+        };
+        let short = self.nodes.iter().filter(grows).filter_map(|(id, node)| {
+            let Node {
+                capacity: NodeCapacity { memory_bytes, disk_free_bytes, .. },
+                planned_bytes,
+                incoming_bytes,
+            } = *node;
+            if planned_bytes > memory_bytes {
+                let percent = (node.fill(0) * 100.0).ceil();
+                return Some(format!(
+                    "node {id} would hold {}, {percent} % of its limit of {}",
+                    size(planned_bytes),
+                    size(memory_bytes)
+                ));
+            }
+            let free = disk_free_bytes.filter(|free| *free < incoming_bytes)?;
+            Some(format!(
+                "node {id} would get {} more, and its disk has {} free",
+                size(incoming_bytes),
+                size(free)
+            ))
+        });
+        Some(Vec::from_iter(short.take(5)).join("; ")).filter(|text| !text.is_empty())
+    }
+
+    /// Moves that take the replicas off a member and its engines, each to the node that stays emptiest. The
+    /// catalog itself would go by their number.
+    pub fn moves_off(mut self, catalog: &Catalog, leaving: NodeId) -> Vec<Move> {
+        let leaves = |node: NodeId| node == leaving || catalog.host_of(node) == leaving;
+        let (constraints, mut moves) = (Constraints::of(catalog), Vec::new());
+        let mut shards = Vec::from_iter(catalog.placement().iter().filter(|(group, _)| !group.is_meta()));
+        shards.sort_by_key(|(shard, _)| Reverse(self.size_of(**shard)));
+        for (&shard, placement) in shards {
+            let Some(from) = placement.all().map(|replica| replica.node).find(|node| leaves(*node)) else {
+                continue;
+            };
+            let is_target =
+                |to: NodeId| !leaves(to) && constraints.check(placement, Move { shard, from, to }).is_ok();
+            let fill = |to: NodeId| Some((self.nodes.get(&to)?.fill(self.size_of(shard)?), to));
+            let targets = catalog.active().map(|(node, _)| node).filter(|to| is_target(*to)).filter_map(fill);
+            if let Some((_, to)) = targets.min_by(|a, b| a.0.total_cmp(&b.0)) {
+                self.add(shard, to);
+                moves.push(Move { shard, from, to });
+            }
+        }
+        moves
+    }
+}
+
+impl Node {
+    /// The share of its memory that it would use with `more` bytes.
+    fn fill(&self, more: u64) -> f64 {
+        (self.planned_bytes + more) as f64 / self.capacity.memory_bytes.max(1) as f64
+    }
+}
+
+fn size(bytes: u64) -> String {
+    if bytes < 1 << 20 {
+        format!("{bytes} bytes")
+    } else {
+        format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+    }
+}

@@ -1,0 +1,67 @@
+//! Bounds the bytes of a gateway's writes in flight by its share of the free memory. Otherwise a burst could
+//! take a node far above its limit, or make a small shard evict all its keys.
+
+use super::Turn;
+use crate::connection::Connections;
+use crate::frontend::Frontend;
+use catalog::memory::KEY_OVERHEAD_BYTES;
+use command::{Flags, Scope, Spec, id};
+use env::request::ConnectionId;
+
+/// The class of the writers that wait.
+pub(super) const CLASS: usize = 2;
+
+/// Its load when the window is full. Windows differ by database, so a write counts as a part of its own.
+pub(super) const WINDOW: u64 = 1 << 30;
+
+impl Frontend<'_> {
+    /// Whether a command may add data, and it isn't its turn yet.
+    pub(super) fn must_await_window(
+        &self,
+        connection: ConnectionId,
+        turn: &mut Turn,
+        args: &[&[u8]],
+    ) -> bool {
+        let admission = &self.connections.admission;
+        turn.may_grow |=
+            admission.classes[CLASS].waiting.is_empty() || admission.admitted == Some(connection);
+        !(turn.may_grow && admission.has_room(CLASS))
+            && command::resolve(args).is_ok_and(may_grow)
+            && self.window_of(connection).is_some()
+    }
+
+    /// Counts the command that was just dispatched.
+    pub(super) fn charge_window(
+        &mut self,
+        connection: ConnectionId,
+        args: usize,
+        bytes: usize,
+        is_pending: bool,
+    ) {
+        let grows = self.connections.at(connection).is_some_and(|client| may_grow(client.current));
+        let Some(window) = grows.then(|| self.window_of(connection)).flatten() else { return };
+        let Connections { clients, admission, .. } = &mut *self.connections;
+        let Some(client) = clients[connection.index()].as_deref_mut() else { return };
+        let bytes = bytes as u64
+            + KEY_OVERHEAD_BYTES * (args as u64 / 2)
+            + std::mem::take(&mut client.share.queued_bytes);
+        if is_pending {
+            let part = (bytes.saturating_mul(WINDOW) / window).min(WINDOW);
+            client.share.growth += part;
+            admission.classes[CLASS].load += part;
+        } else if client.transaction.in_multi() {
+            client.share.queued_bytes = bytes;
+        }
+    }
+
+    fn window_of(&self, connection: ConnectionId) -> Option<u64> {
+        let database = self.raft.database(self.connections.at(connection)?.database())?;
+        self.raft.memory().write_window(database, self.env.peers().len() + 1)
+    }
+}
+
+fn may_grow(spec: &Spec) -> bool {
+    spec.flags.has(Flags::DENYOOM)
+        || spec.id == id::EXEC
+        || spec.scope == Scope::Script && !spec.is_readonly()
+}

@@ -1,0 +1,97 @@
+//! Estimates for each shard that this node leads how readily its keys can go. Only a leader knows which are
+//! read, so leaders on different nodes compare these numbers to share an eviction.
+
+use super::Memory;
+use super::budgets::{Limit, Victims};
+use crate::groups::MultiRaft;
+use crate::replica::Replica;
+use base::{GroupId, UnixMillis};
+use catalog::memory::EvictionStrategy;
+use env::Env;
+use keyspace::eviction::{Among, Candidate};
+use std::collections::BTreeMap;
+
+/// The shards that are sampled in one period, and the keys of each.
+const SHARDS_MAX: usize = 16;
+const SAMPLES: usize = 16;
+
+/// The factor for a database with a policy of its own, which gives way first.
+const OWN_POLICY_FACTOR: u32 = 1 << 12;
+
+/// The last estimates.
+#[derive(Debug, Default)]
+pub(super) struct Priorities {
+    by_group: BTreeMap<(GroupId, Limit), u32>,
+    last_sampled: GroupId,
+    /// The memory in use then. Without writes nothing is evicted, and new estimates would only be traffic.
+    used: u64,
+}
+
+impl Priorities {
+    /// 0 if it is unknown.
+    pub(super) fn of(&self, group: GroupId, limit: Limit) -> u32 {
+        self.by_group.get(&(group, limit)).copied().unwrap_or(0)
+    }
+}
+
+impl Memory {
+    /// The first step of eviction for a limit in which a replica has keys, and their number.
+    pub(super) fn first_victims(&self, replica: &Replica, limit: Limit) -> Option<(Victims, u64)> {
+        let keyspace = replica.machine.keyspace().filter(|_| self.is_limited())?;
+        self.victims_of(limit).into_iter().find_map(|victims| {
+            let has_database = |database| self.is_among(victims, database);
+            let count =
+                keyspace.candidates(Among { volatile: victims.policy.volatile, has_database: &has_database });
+            (count > 0).then_some((victims, count))
+        })
+    }
+
+    fn sample_priority(&self, env: &mut Env, replica: &Replica, limit: Limit) -> Option<u32> {
+        let ((victims, _), now) = (self.first_victims(replica, limit)?, env.wall());
+        let has_database = |database| self.is_among(victims, database);
+        let among = Among { volatile: victims.policy.volatile, has_database: &has_database };
+        let best = (0..SAMPLES).try_fold(1, |best: u32, _| {
+            let candidate = replica.machine.keyspace()?.sample_candidate(among, now, env.rng())?;
+            Some(best.max(priority_of(victims.policy.strategy?, &candidate, now)?))
+        })?;
+        Some(best.saturating_mul(if victims.is_own { OWN_POLICY_FACTOR } else { 1 }))
+    }
+}
+
+impl MultiRaft {
+    /// Updates the estimates of the next shards, if leaders on several nodes may have to evict.
+    pub(super) fn sample_priorities(&mut self, env: &mut Env) {
+        let memory = &self.shared.memory;
+        let used = memory.quotas.all.iter().map(|it| it.used()).fold(0, u64::wrapping_add);
+        let is_shared = memory.quotas.all.iter().any(|it| it.others.can_evict);
+        if !is_shared || !memory.is_nearly_full() || used == memory.priorities.used {
+            return;
+        }
+        let last = memory.priorities.last_sampled;
+        let led = self.replicas().filter(|replica| replica.is_serving());
+        let in_turn = led.clone().filter(|it| it.group > last).chain(led.filter(|it| it.group <= last));
+        let mut sampled = Vec::new();
+        for replica in in_turn.take(SHARDS_MAX) {
+            for limit in memory.all_limits() {
+                sampled
+                    .push(((replica.group, limit), memory.sample_priority(env, replica, limit).unwrap_or(0)));
+            }
+        }
+        let priorities = &mut self.shared.memory.priorities;
+        (priorities.last_sampled, priorities.used) =
+            (sampled.last().map_or(last, |((group, _), _)| *group), used);
+        priorities.by_group.extend(sampled);
+    }
+}
+
+/// A number that is twice as high for a key that is half as valuable. `None` for one from a snapshot, whose
+/// last use is unknown.
+fn priority_of(strategy: EvictionStrategy, candidate: &Candidate<'_>, now: UnixMillis) -> Option<u32> {
+    let idle_s = candidate.idle_s.checked_add(1);
+    match strategy {
+        EvictionStrategy::Random => Some(1),
+        EvictionStrategy::Lru => idle_s,
+        EvictionStrategy::Lfu => idle_s.map(|_| 1 << 12u8.saturating_sub(candidate.frequency)),
+        EvictionStrategy::Ttl => Some(((1 << 20) / (now.until(candidate.deadline?) / 1000 + 1)) as u32),
+    }
+}

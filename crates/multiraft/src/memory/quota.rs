@@ -1,0 +1,146 @@
+//! One memory limit of one node, as the leaders on this node enforce it.
+//!
+//! If only they can evict for it, they evict exactly the excess. Otherwise each leader would do so, and
+//! together they would evict a multiple. Then each evicts at once only what would raise the node above a
+//! ceiling, and once in a period its share of the rest.
+
+use super::OVERSHOOT_BYTES_MAX;
+use super::budgets::Limit;
+use base::{GroupId, NodeId};
+use catalog::memory::KEY_OVERHEAD_BYTES;
+
+/// With several evicting nodes, the ceiling is one part in this many above the limit. Within that margin,
+/// memory passes from shards with idle keys to those that grow.
+const MARGIN_SHARE: u64 = 50;
+
+/// The part of the excess that is evicted in one period. Less than all, because reports lag.
+const GAIN: f64 = 0.5;
+
+/// A change by one part in this many of a limit is reported at once.
+const REPORTED_SHARE: u64 = 256;
+
+/// A growth by more than one part in this many of a limit can't come from the writes in flight.
+const JUMP_SHARE: u64 = 16;
+
+/// A limit, and what counts against it.
+#[derive(Debug)]
+pub(super) struct Quota {
+    pub(super) node: NodeId,
+    pub(super) limit: Limit,
+    pub(super) bytes: u64,
+    /// The node's groups whose sizes are taken from the local replicas, in order.
+    pub(super) groups: Vec<GroupId>,
+    /// What those use, and what their pending operations may add and will free.
+    pub(super) sums: [u64; 3],
+    /// What they used according to this node's last report.
+    pub(super) reported: u64,
+    pub(super) others: Others,
+    pub(super) state: EvictionState,
+}
+
+/// What the reports say about a node's other groups.
+#[derive(Debug, Default)]
+pub(super) struct Others {
+    pub(super) count: usize,
+    pub(super) bytes: u64,
+    /// Whether one of their leaders has a key to evict.
+    pub(super) can_evict: bool,
+    /// The part of an excess that falls to the leaders on this node; `None` if no group has a key to evict.
+    pub(super) own_share: Option<f64>,
+}
+
+/// What outlasts a new report.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct EvictionState {
+    ceiling: u64,
+    /// The bytes to evict in this period. Negative after a key that was larger.
+    due: i64,
+    /// Whether the last step found no key.
+    pub(super) is_exhausted: bool,
+}
+
+impl Quota {
+    /// The bytes that the node holds once it has caught up with its shards' leaders.
+    pub(super) fn used(&self) -> u64 {
+        self.others.bytes + self.sums[0]
+    }
+
+    #[inline]
+    pub(super) fn covers(&self, group: GroupId) -> bool {
+        self.groups.binary_search(&group).is_ok()
+    }
+
+    /// The bytes to evict before an operation that adds `next` beyond the size of its arguments.
+    #[inline]
+    pub(super) fn excess(&self, next: u64) -> u64 {
+        let next = if matches!(self.limit, Limit::Database(_)) { 0 } else { next };
+        let total = (self.used() + self.sums[1] + next).saturating_sub(self.sums[2]);
+        let due = total.saturating_sub(self.bytes).min(self.state.due.max(0) as u64);
+        total.saturating_sub(self.state.ceiling).max(due)
+    }
+
+    /// The part of that which this node's pending operations and the next one cause.
+    pub(super) fn own_excess(&self, next: u64) -> u64 {
+        self.excess(next).min((self.sums[1] + next).saturating_sub(self.sums[2]))
+    }
+
+    /// Whether nothing more fits without an eviction.
+    #[inline]
+    pub(super) fn is_reached(&self) -> bool {
+        let kept = self.used().saturating_sub(self.sums[2]);
+        kept + KEY_OVERHEAD_BYTES > self.bytes
+            || kept + self.sums[1] > self.bytes.saturating_add(OVERSHOOT_BYTES_MAX)
+    }
+
+    /// Whether the other nodes must learn of this one's changes now.
+    pub(super) fn has_news(&self) -> bool {
+        let is_full = |own: u64| self.others.bytes + own + KEY_OVERHEAD_BYTES > self.bytes;
+        self.sums[0].abs_diff(self.reported) > self.bytes / REPORTED_SHARE
+            || self.others.own_share.is_none() && is_full(self.sums[0]) != is_full(self.reported)
+    }
+
+    /// Counts the bytes that a pending operation adds and frees.
+    pub(super) fn add_pending(&mut self, growth: u64, freed: u64) {
+        (self.sums[1], self.sums[2]) = (self.sums[1] + growth, self.sums[2] + freed);
+        if self.state.due > 0 {
+            self.state.due -= freed as i64;
+        }
+    }
+
+    /// Takes new sums. The ceiling follows a node down to its limit, so that no write refills what was freed.
+    pub(super) fn set_sums(&mut self, sums: [u64; 3]) {
+        self.sums = sums;
+        self.state.ceiling = self.state.ceiling.min(self.shared_ceiling());
+    }
+
+    /// Continues from the `former` quota. If the limit, the node's shards or their sizes have jumped, there
+    /// may be a large excess, whose shares are known only in the next period.
+    pub(super) fn resume(&mut self, former: Option<&Self>) {
+        let shape = |it: &Self| (it.bytes, it.groups.len() + it.others.count);
+        let is_close = |former: &Self| {
+            self.used() <= former.used().max(self.bytes).saturating_add(self.bytes / JUMP_SHARE)
+        };
+        match former.filter(|former| shape(former) == shape(self) && is_close(former)) {
+            Some(former) => self.state = former.state,
+            None if self.others.bytes > 0 && self.limit != Limit::Local => {
+                self.state.ceiling = self.shared_ceiling()
+            }
+            None => self.state.ceiling = self.bytes,
+        }
+    }
+
+    /// Decides what the leaders on this node evict in the next period.
+    pub(super) fn begin_period(&mut self) {
+        let excess = self.used().saturating_sub(self.sums[2]).saturating_sub(self.bytes);
+        (self.state.ceiling, self.state.due) = match self.others.own_share {
+            Some(share) if share < 1.0 => {
+                (self.shared_ceiling(), self.state.due.min(0) + (excess as f64 * share * GAIN).ceil() as i64)
+            }
+            _ => (self.bytes, 0),
+        };
+    }
+
+    fn shared_ceiling(&self) -> u64 {
+        self.used().max(self.bytes.saturating_add(self.bytes / MARGIN_SHARE))
+    }
+}

@@ -1,0 +1,206 @@
+//! Derives a `Quota` for every limit of every node from the reports (`docs/decisions/0008-memory-limits.md`).
+//!
+//! A shard counts with the size that it has at its leader, on every node that has a replica or is to get one.
+//! So a follower's lag hides nothing, and room is made before a replica arrives.
+
+use super::Memory;
+use super::budgets::Limit;
+use super::quota::{EvictionState, Others, Quota};
+use super::usage::by_leaders;
+use crate::groups::MultiRaft;
+use base::{DatabaseId, Duration, GroupId, NodeId, Time};
+use catalog::Feature;
+use catalog::state::databases::is_consistent;
+use env::Env;
+use env::wire::usage::{DataUsage, MemoryReport, ReplicaUsage};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The shortest period. A longer round trip extends it, so that the last one's evictions are known.
+const PERIOD: Duration = Duration::from_millis(90);
+
+/// A cache stays at this percentage of a memory cap's limit, at which writes would be refused.
+const CAPPED_PERCENT: u64 = 90;
+
+/// The writes in flight at all gateways may exceed the free memory by one part in this many of a limit.
+const IN_FLIGHT_SHARE: u64 = 32;
+const IN_FLIGHT_BYTES_MIN: u64 = 2 << 10;
+
+/// The quotas of all nodes that this one is in contact with.
+#[derive(Debug, Default)]
+pub(super) struct Quotas {
+    /// In the order in which keys are evicted for them.
+    pub(super) all: Vec<Quota>,
+    /// The groups that this node led when they were derived.
+    led: BTreeSet<GroupId>,
+    is_valid: bool,
+    /// Whether the other nodes must learn of a change of the leaderships or the catalog.
+    has_news: bool,
+    next_period: Time,
+}
+
+impl Quotas {
+    /// Has them derived again.
+    pub(super) fn invalidate(&mut self) {
+        self.is_valid = false;
+    }
+
+    /// The same after a change on this node.
+    pub(super) fn record_change(&mut self) {
+        (self.is_valid, self.has_news) = (false, true);
+    }
+
+    /// Notices a change of leadership.
+    pub(super) fn record_role(&mut self, group: GroupId, leads: bool) {
+        if if leads { self.led.insert(group) } else { self.led.remove(&group) } {
+            self.record_change();
+        }
+    }
+}
+
+impl Memory {
+    /// The bytes of writes to a database that one of `gateways` nodes may have in flight, if it has a limit.
+    /// No leader knows what the others are proposing, so this bounds the overshoot.
+    pub fn write_window(&self, database: DatabaseId, gateways: usize) -> Option<u64> {
+        let concerned = self.quotas.all.iter().filter(|it| self.counts_for(it.limit, database));
+        let room =
+            concerned.map(|it| it.bytes.saturating_sub(it.used()).saturating_add(it.bytes / IN_FLIGHT_SHARE));
+        Some((room.min()? / gateways as u64).max(IN_FLIGHT_BYTES_MIN))
+    }
+
+    /// Whether a node is at `maxmemory`, and none of its keys may be evicted.
+    pub fn refuses_writes(&self, node: NodeId) -> bool {
+        let quota = self.quotas.all.iter().find(|it| (it.node, it.limit) == (node, Limit::Node));
+        quota.is_some_and(|it| it.is_reached() && it.others.own_share.is_none())
+    }
+
+    /// Whether some node has used most of some limit.
+    pub(super) fn is_nearly_full(&self) -> bool {
+        self.quotas.all.iter().any(|it| it.used() >= it.bytes / 10 * 9)
+    }
+}
+
+impl MultiRaft {
+    /// Derives the quotas again if they are out of date, and reports what the other nodes must know.
+    pub(super) fn update_quotas(&mut self, env: &mut Env) {
+        let Memory { quotas, .. } = &mut self.shared.memory;
+        let has_news = std::mem::take(&mut quotas.has_news) || quotas.all.iter().any(Quota::has_news);
+        if has_news && self.usage_reports.of(env.me()).is_some() {
+            self.send_usage(env);
+        }
+        if std::mem::replace(&mut self.shared.memory.quotas.is_valid, true) {
+            return;
+        }
+        let mut all = if self.shared.memory.is_limited() { self.derive_quotas(env) } else { Vec::new() };
+        let memory = &mut self.shared.memory;
+        let former = BTreeMap::from_iter(memory.quotas.all.iter().map(|it| ((it.node, it.limit), it)));
+        for quota in &mut all {
+            quota.sums = memory.sums_of(quota);
+            quota.resume(former.get(&(quota.node, quota.limit)).copied());
+        }
+        memory.quotas.all = all;
+    }
+
+    /// Begins a period if the last is over.
+    pub(super) fn tick_quotas(&mut self, env: &mut Env) {
+        if !self.shared.memory.is_limited() || env.now() < self.shared.memory.quotas.next_period {
+            return;
+        }
+        self.sample_priorities(env);
+        self.shared.memory.quotas.invalidate();
+        self.measure_memory(env);
+        let quotas = &mut self.shared.memory.quotas;
+        quotas.next_period = env.now() + PERIOD.max(env.round_trips().max().unwrap_or_default() * 2);
+        quotas.all.iter_mut().for_each(Quota::begin_period);
+    }
+
+    fn derive_quotas(&self, env: &Env) -> Vec<Quota> {
+        let (me, own) = (env.me(), self.memory_report(env));
+        let counts_peers = env.supports(Feature::MemoryReports)
+            && !base::bug!(env.config().bugs.leaders_ignore_followers_memory);
+        // A dead node must not block writes.
+        let counts = |node: NodeId| node == me || counts_peers && env.is_in_contact(node);
+        let reports = self.usage_reports.with(me, &own).filter(|(node, _)| counts(*node));
+        let leaders = by_leaders(reports.clone(), self.view.local_group);
+        let mut all = Vec::new();
+        for limit in self.shared.memory.all_limits() {
+            for (node, report) in reports.clone() {
+                let Some(bytes) = self.limit_of(me, node, limit, report) else { continue };
+                let (groups, others) = self.divide_groups(me, (node, report), limit, &leaders);
+                let sent = |group| part_of(self.usage_reports.of(me)?.replicas.get(group)?, limit);
+                let reported = groups.iter().filter_map(sent).map(|part| part.bytes).sum();
+                let state = EvictionState::default();
+                all.push(Quota { node, limit, bytes, groups, sums: [0; 3], reported, others, state });
+            }
+        }
+        all
+    }
+
+    /// The bytes of a node's limit, if this node's leaders must keep to it.
+    fn limit_of(&self, me: NodeId, node: NodeId, limit: Limit, report: &MemoryReport) -> Option<u64> {
+        let (memory, catalog) = (&self.shared.memory, self.catalog()?);
+        let own = memory.bytes_of(limit);
+        let scaled =
+            own.saturating_mul(catalog.engines_with(me) as u64) / catalog.engines_with(node).max(1) as u64;
+        match limit {
+            Limit::Node if report.is_capped && memory.limits.policy.strategy.is_some() => {
+                Some(scaled.min(report.capacity_bytes / 100 * CAPPED_PERCENT))
+            }
+            Limit::Node => Some(scaled),
+            Limit::Database(id) if is_consistent(id) => Some(scaled),
+            Limit::Database(_) | Limit::Local => (node == me).then_some(own),
+        }
+    }
+
+    /// Divides a node's groups into those whose sizes the local replicas tell best, and the others.
+    fn divide_groups(
+        &self,
+        me: NodeId,
+        (node, report): (NodeId, &MemoryReport),
+        limit: Limit,
+        leaders: &BTreeMap<GroupId, (NodeId, &ReplicaUsage)>,
+    ) -> (Vec<GroupId>, Others) {
+        let (mut groups, mut others, mut parts) = (Vec::new(), Others::default(), Vec::new());
+        for (group, replica) in &report.replicas {
+            let best = leaders.get(group).copied().filter(|(_, it)| part_of(it, limit).is_some());
+            let has_leader = best.is_some_and(|(_, it)| it.leads_in.is_some());
+            let is_better = |it: &ReplicaUsage| {
+                has_leader && it.last_child == replica.last_child || replica.total.bytes == 0
+            };
+            let (source, usage) = best.filter(|(_, it)| is_better(it)).unwrap_or((node, replica));
+            let part = part_of(usage, limit).unwrap_or_default();
+            if source == me {
+                groups.push(*group);
+            } else {
+                (others.count, others.bytes) = (others.count + 1, others.bytes + part.bytes);
+            }
+            let is_own = source == me && usage.leads_in.is_some();
+            if part.candidates > 0 && limit != Limit::Local {
+                others.can_evict |= !is_own && (has_leader || usage.leads_in.is_some());
+                parts.push((is_own, part));
+            }
+        }
+        others.own_share = own_share(&parts);
+        (groups, others)
+    }
+}
+
+fn part_of(replica: &ReplicaUsage, limit: Limit) -> Option<DataUsage> {
+    match limit {
+        Limit::Database(id) => replica.databases.get(&id).copied(),
+        Limit::Local | Limit::Node => Some(replica.total),
+    }
+}
+
+/// The share of the flagged parts in an eviction from all. It grows steeply with their priority, so that all
+/// shards come to evict keys of the same age, and one with only hot keys keeps them.
+fn own_share(parts: &[(bool, DataUsage)]) -> Option<f64> {
+    let highest = parts.iter().map(|(_, part)| part.priority).max()?.max(1);
+    let weight = |(_, part): &(bool, DataUsage)| {
+        let priority = f64::from(if part.priority == 0 { highest } else { part.priority });
+        part.candidates as f64 * priority * priority
+    };
+    Some(
+        parts.iter().filter(|(is_own, _)| *is_own).map(weight).sum::<f64>()
+            / parts.iter().map(weight).sum::<f64>(),
+    )
+}

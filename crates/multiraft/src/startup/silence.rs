@@ -1,0 +1,62 @@
+//! A node without a shard records on its disk that it has published nothing, so that its next start closes no
+//! subscriber on the other nodes (`docs/decisions/0049-subscribers.md`).
+//!
+//! Invariant: that record is gone from the disk before anything that may publish takes effect.
+
+use crate::groups::MultiRaft;
+use catalog::Feature;
+use catalog::state::databases::is_consistent;
+use env::Env;
+
+/// What this node knows about its own publishing.
+#[derive(Debug, Default)]
+pub(crate) struct Silence {
+    /// The record: no incarnation from this one on has published.
+    pub(super) since: Option<u64>,
+    /// The record that this incarnation has found.
+    pub(super) restored: Option<u64>,
+    /// Whether this incarnation may have published.
+    has_ended: bool,
+    /// Whether the record's removal is on its way to the disk.
+    pub(crate) is_removing: bool,
+}
+
+impl MultiRaft {
+    /// The first of the incarnations before this one that have all published nothing.
+    pub fn silent_since(&self) -> Option<u64> {
+        self.silence.restored
+    }
+
+    /// Whether `end_silence` has nothing left to do.
+    #[inline]
+    pub fn may_publish(&self) -> bool {
+        self.silence.has_ended && !self.silence.is_removing
+    }
+
+    /// Removes the record, because this node is about to publish.
+    pub fn end_silence(&mut self, env: &mut Env) {
+        self.silence.has_ended = true;
+        if self.silence.since.take().is_some() {
+            self.silence.is_removing = true;
+            env.write_end_of_silence(self.identity_op(env));
+        }
+    }
+
+    /// Follows the catalog. The local group publishes keyspace events, as a shard's replica does.
+    pub(crate) fn refresh_silence(&mut self, env: &mut Env) {
+        if self.silence.has_ended {
+            return;
+        }
+        let has_local_events = self.shared.event_classes != Default::default()
+            && self.view.databases.iter().flatten().any(|database| !is_consistent(*database));
+        if has_local_events {
+            self.end_silence(env);
+        } else if self.silence.since.is_none()
+            && env.supports(Feature::SilentRestarts)
+            && self.view.placement.values().filter(|it| it.on_node(env.me()).is_some()).count() == 1
+        {
+            self.silence.since = Some(env.session().incarnation);
+            self.persist_identity(env);
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! Memory limits and capacity where not every node has every shard.
+
+use crate::common::{Connection, World, assert_replies, config, pipeline};
+use base::Duration;
+use node::Config;
+use status::health::{Assessment, Health, PeerReports};
+use status::json::Report;
+
+const SECOND: Duration = Duration::from_secs(1);
+const LIMIT: u64 = 512 << 10;
+
+/// The SETs of one pipeline, of about 2 kB each.
+const PIPELINE: usize = 25;
+
+struct Cluster {
+    world: World,
+    clients: Vec<Connection>,
+    written: usize,
+    /// The most that any node has held.
+    peak: u64,
+}
+
+impl Cluster {
+    fn new(nodes: u32, shards: u32, settings: &str) -> Self {
+        let mut world = World::cluster_with(nodes.into(), Config { shards, ..config() });
+        (world.skips_checks, world.link_delay) = (true, Duration::from_millis(1));
+        let clients = (1..=nodes).map(|node| world.connect(node)).collect();
+        let mut cluster = Self { world, clients, written: 0, peak: 0 };
+        cluster.expect_ok(&format!("CONFIG SET maxmemory {LIMIT} {settings}"));
+        cluster.world.run_for(SECOND * 2);
+        cluster
+    }
+
+    fn call(&mut self, command: &str) -> String {
+        self.world.call(self.clients[0], command)
+    }
+
+    #[track_caller]
+    fn expect_ok(&mut self, command: &str) {
+        assert_replies(&mut self.world, self.clients[0], &[(command, "+OK")]);
+    }
+
+    fn keys(&mut self) -> usize {
+        self.call("DBSIZE")[1..].trim().parse().unwrap()
+    }
+
+    fn running(&self) -> Vec<u32> {
+        self.world.members.iter().filter(|(_, it)| it.node.is_some()).map(|(id, _)| id.0).collect()
+    }
+
+    fn used(&self) -> Vec<u64> {
+        let replicas = |node| self.world.status(node).groups.into_iter().filter_map(|group| group.local);
+        self.running().into_iter().map(|node| replicas(node).map(|own| own.memory_bytes).sum()).collect()
+    }
+
+    /// Sends a pipeline of new keys through the next node. Returns whether none was refused.
+    fn write(&mut self) -> bool {
+        let client = self.clients[self.written / PIPELINE % self.clients.len()];
+        let sets = (self.written..).take(PIPELINE).map(|n| format!("SET key{n} {}", "v".repeat(2000)));
+        self.world.send(client, &pipeline(&Vec::from_iter(sets).join("; ")));
+        self.written += PIPELINE;
+        let mut replies = String::new();
+        while replies.lines().count() < PIPELINE {
+            self.world.run_for(Duration::from_millis(40));
+            replies += &self.world.take(client);
+            self.peak = self.used().into_iter().fold(self.peak, u64::max);
+        }
+        assert!(replies.lines().all(|line| line == "+OK" || line.starts_with("-OOM")), "{replies}");
+        !replies.contains("OOM")
+    }
+
+    #[track_caller]
+    fn assert_is_cache(&mut self, limit: u64) {
+        (0..80).for_each(|round| assert!(self.write(), "OOM in round {round}: {:?}", self.used()));
+        assert!((limit * 9 / 10..=limit * 11 / 10).contains(&self.peak), "{} of {limit}", self.peak);
+    }
+
+    /// Writes until the balancer makes no more room.
+    fn fill(&mut self) {
+        for _ in 0..10 {
+            self.wait_for_balancer();
+            if self.assess().health == Health::Full {
+                return;
+            }
+            while self.write() {}
+        }
+        panic!("the store isn't full: {:?}", self.used());
+    }
+
+    fn wait_for_balancer(&mut self) {
+        for _ in 0..30 {
+            let epoch = self.world.status(1).epoch;
+            self.world.run_for(SECOND * 7);
+            if epoch == self.world.status(1).epoch {
+                return;
+            }
+        }
+        panic!("the balancer doesn't stop");
+    }
+
+    fn assess(&self) -> Assessment {
+        let mut reports =
+            Vec::from_iter(self.running().into_iter().map(|it| Report::of(&self.world.status(it))));
+        let last = reports.pop().unwrap();
+        Assessment::of(&last, &PeerReports { reports, failed: Vec::new() })
+    }
+
+    fn keys_of_shards(&self) -> Vec<u64> {
+        let groups = self.running().into_iter().flat_map(|node| self.world.status(node).groups);
+        groups
+            .filter(|it| !it.slots.is_empty())
+            .filter_map(|it| it.local)
+            .filter(|it| it.leads)
+            .map(|it| it.keys)
+            .collect()
+    }
+}
+
+#[test]
+fn a_cache_keeps_every_node_within_its_limit_and_every_shard_filled() {
+    for (nodes, shards, leaders) in [(3, 4, "spread"), (4, 3, "spread"), (5, 4, "primary"), (7, 16, "spread")]
+    {
+        let settings = format!("maxmemory-policy allkeys-lru auto-balance no leader-placement {leaders}");
+        let mut cluster = Cluster::new(nodes, shards, &settings);
+        cluster.assert_is_cache(LIMIT);
+        let keys = cluster.keys_of_shards();
+        assert!(keys.iter().min().unwrap() * 4 > *keys.iter().max().unwrap(), "{nodes} nodes: {keys:?}");
+        cluster.world.run_for(SECOND);
+        assert_eq!(cluster.assess().health, Health::Healthy);
+    }
+}
+
+#[test]
+fn a_databases_own_limit_holds_on_every_node() {
+    let mut cluster = Cluster::new(5, 4, "auto-balance no");
+    cluster.expect_ok(&format!("DATABASE SET 0 MAXMEMORY {} MAXMEMORY-POLICY allkeys-lru", LIMIT / 2));
+    cluster.world.run_for(SECOND);
+    cluster.assert_is_cache(LIMIT / 2);
+}
+
+#[test]
+fn a_cache_evicts_for_a_smaller_node() {
+    let mut cluster = Cluster::new(4, 4, "maxmemory-policy allkeys-lru auto-balance no");
+    cluster.expect_ok("CONFIG SET maxmemory 100mb");
+    // An eighth of a small cap is for data.
+    cluster.world.member(4).config.memory_cap_bytes = Some(8 * LIMIT);
+    cluster.world.kill(4);
+    cluster.world.restart(4);
+    cluster.clients.pop();
+    cluster.world.run_for(SECOND * 3);
+    assert!((0..60).all(|_| cluster.write()), "{:?}", cluster.used());
+    assert!((LIMIT * 8 / 10..LIMIT).contains(&cluster.used()[3]), "{:?}", cluster.used());
+}
+
+#[test]
+fn a_lower_limit_evicts_only_what_it_must() {
+    let mut cluster = Cluster::new(4, 4, "maxmemory-policy allkeys-lru auto-balance no");
+    cluster.assert_is_cache(LIMIT);
+    cluster.expect_ok(&format!("CONFIG SET maxmemory {}", LIMIT / 2));
+    cluster.world.run_for(SECOND * 3);
+    let used = cluster.used();
+    assert!(used.iter().all(|bytes| (LIMIT * 4 / 10..=LIMIT / 2).contains(bytes)), "{used:?}");
+}
+
+#[test]
+fn each_node_adds_its_share_to_a_full_store() {
+    let mut cluster = Cluster::new(3, 1, "auto-split yes");
+    cluster.fill();
+    let (of_three, Assessment { headline, details, .. }) = (cluster.keys(), cluster.assess());
+    assert_eq!(cluster.world.status(1).shards, 1);
+    assert!(
+        headline.contains("are refused") && details[0].starts_with("nodes 1, 2, 3 are at maxmemory"),
+        "{details:?}"
+    );
+    assert!(cluster.world.member(2).logs.iter().any(|(_, line)| line.contains("node 2 is at maxmemory")));
+    for nodes in 4..=5 {
+        cluster.world.join_ready();
+        cluster.fill();
+        assert!(cluster.keys() * 30 >= of_three * nodes * 9, "{:?}", cluster.used());
+    }
+    assert!(cluster.peak <= LIMIT * 11 / 10, "{}", cluster.peak);
+    cluster.expect_ok("FLUSHALL");
+    cluster.world.run_for(SECOND);
+    assert_eq!(cluster.assess().health, Health::Healthy);
+}
+
+#[test]
+fn the_healthy_nodes_make_room_while_one_is_down() {
+    let mut cluster = Cluster::new(5, 1, "auto-split yes");
+    cluster.world.kill(5);
+    cluster.clients.pop();
+    while cluster.write() {}
+    cluster.wait_for_balancer();
+    assert!(cluster.used().iter().all(|bytes| *bytes < LIMIT * 9 / 10), "{:?}", cluster.used());
+}
+
+#[test]
+fn the_status_says_why_the_balancer_makes_no_room() {
+    let mut cluster = Cluster::new(4, 1, "auto-split no");
+    cluster.fill();
+    let details = cluster.assess().details;
+    assert!(details.iter().any(|line| line.ends_with("auto-split is off")), "{details:?}");
+}
+
+#[test]
+fn a_change_that_does_not_fit_needs_overcommit() {
+    let mut cluster = Cluster::new(5, 5, "auto-balance no");
+    cluster.fill();
+    let (epoch, keys) = (cluster.world.status(1).epoch, cluster.keys());
+    let holders = Vec::from_iter(cluster.world.status(1).groups[1].replicas.iter().map(|it| it.id.node.0));
+    let a_move = format!("SIHAI MOVE 1 {} {}", holders[0], (1..=5).find(|it| !holders.contains(it)).unwrap());
+    for change in
+        ["SIHAI REMOVE NODE 5", "SIHAI REMOVE NODE 5 FORCE", "CONFIG SET replication-factor 5", &a_move]
+    {
+        let reply = cluster.call(change);
+        assert!(
+            reply.contains("don't fit") && reply.contains("% of its limit of 524288 bytes"),
+            "{change}: {reply}"
+        );
+    }
+    assert_eq!(cluster.world.status(1).epoch, epoch);
+    cluster.expect_ok(&format!("{a_move} OVERCOMMIT"));
+    cluster.expect_ok("CONFIG SET replication-factor 5 overcommit yes");
+    cluster.world.run_for(SECOND * 5);
+    assert!(
+        cluster.used().iter().all(|bytes| *bytes > LIMIT) && cluster.keys() == keys,
+        "{:?}",
+        cluster.used()
+    );
+}
+
+#[test]
+fn a_dead_node_is_removed_although_the_others_are_full() {
+    let mut cluster = Cluster::new(4, 4, "auto-balance no");
+    cluster.fill();
+    cluster.world.kill(4);
+    cluster.world.run_for(SECOND * 3);
+    cluster.expect_ok("SIHAI REMOVE NODE 4");
+}
+
+#[test]
+fn a_cache_that_loses_a_node_evicts_only_what_it_must() {
+    let mut cluster = Cluster::new(4, 4, "maxmemory-policy allkeys-lru");
+    cluster.assert_is_cache(LIMIT);
+    cluster.expect_ok("SIHAI REMOVE NODE 4 OVERCOMMIT");
+    cluster.world.run_for(SECOND * 10);
+    let used = cluster.used();
+    assert!(used[..3].iter().all(|bytes| (LIMIT * 9 / 10..=LIMIT).contains(bytes)), "{used:?}");
+}
+
+#[test]
+fn a_removed_voters_replica_goes_to_a_spare_that_is_up() {
+    let mut cluster = Cluster::new(7, 1, "auto-split no");
+    [3, 4].into_iter().for_each(|node| cluster.world.kill(node));
+    cluster.world.run_for(SECOND * 3);
+    assert!(!cluster.assess().headline.contains("could still lose one more"));
+    cluster.expect_ok("SIHAI REMOVE NODE 3");
+    cluster.world.run_for(SECOND * 5);
+    let Assessment { headline, details, .. } = cluster.assess();
+    assert!(headline.contains("could still lose one more"), "{headline} {details:?}");
+    cluster.world.kill(2);
+    cluster.expect_ok("SET key value");
+}

@@ -1,0 +1,96 @@
+//! Holds a load back while a node is nearly full and the balancer is making room on the others. A load is
+//! faster than the balancer, and would otherwise be refused, or evict its own keys.
+
+use super::sender::Target;
+use status::json::Report;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The balancer is taken to be done once nothing has moved for this long. It pauses for less after a join.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(8);
+/// A move is awaited for this long.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The load waits from this share of a node's memory on, if that is so much above the mean.
+const FULL_SHARE: f64 = 0.7;
+const UNEVEN_FACTOR: f64 = 1.1;
+
+/// Keys take a multiple of their encoded size, so only this part of the free memory is sent unchecked.
+const UNCHECKED_SHARE: u64 = 16;
+
+/// What the connections of one load may still send.
+#[derive(Debug, Default)]
+pub(super) struct Room {
+    unchecked_bytes: u64,
+    /// The placement epoch at which waiting was in vain, and how uneven the nodes were.
+    given_up: Option<(u64, f64)>,
+}
+
+/// How full the nodes are.
+struct Fill {
+    fullest: u32,
+    share: f64,
+    /// That share, divided by the mean.
+    unevenness: f64,
+    free_bytes: u64,
+}
+
+impl Room {
+    /// Waits until a batch may be sent. Returns whether others may be in flight beside it.
+    pub(super) fn reserve(&mut self, target: &Target, bytes: u64) -> bool {
+        if bytes > self.unchecked_bytes {
+            self.unchecked_bytes = self.wait(target).map_or(u64::MAX, |free| free / UNCHECKED_SHARE);
+        }
+        self.unchecked_bytes = self.unchecked_bytes.saturating_sub(bytes);
+        self.unchecked_bytes > 0
+    }
+
+    /// Returns the fullest node's free memory, unless the balancer can never add to it.
+    fn wait(&mut self, target: &Target) -> Option<u64> {
+        let mut changed: Option<(u64, Instant)> = None;
+        loop {
+            let report = target.gateways.current().report(&target.credentials).ok()?;
+            let fill = Fill::of(&report)
+                .filter(|_| report.auto_balance && report.nodes.len() > report.copies_wanted)?;
+            let accepted =
+                self.given_up.filter(|(epoch, _)| *epoch == report.epoch).map_or(1.0, |(_, it)| it);
+            if fill.share < FULL_SHARE || fill.unevenness < accepted * UNEVEN_FACTOR {
+                return Some(fill.free_bytes);
+            }
+            if changed.is_none() {
+                let Fill { fullest, share, .. } = fill;
+                eprintln!(
+                    "node {fullest} is {:.0} % full: waiting for the balancer to make room",
+                    share * 100.0
+                );
+            }
+            let current = changed.filter(|(epoch, _)| *epoch == report.epoch);
+            let (_, since) = *changed.insert(current.unwrap_or_else(|| (report.epoch, Instant::now())));
+            if since.elapsed() > MOVE_TIMEOUT
+                || since.elapsed() > IDLE_TIMEOUT && !is_balancing(&report, target)
+            {
+                self.given_up = Some((report.epoch, fill.unevenness));
+                return Some(fill.free_bytes);
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+}
+
+impl Fill {
+    fn of(report: &Report) -> Option<Self> {
+        let nodes =
+            report.nodes.iter().filter_map(|it| Some((it.id, it.data_bytes?, it.capacity_bytes?.max(1))));
+        let shares = nodes.clone().map(|(id, used, all)| (id, used as f64 / all as f64));
+        let mean = shares.clone().map(|(_, share)| share).sum::<f64>() / nodes.clone().count() as f64;
+        let (fullest, share) = shares.max_by(|a, b| a.1.total_cmp(&b.1))?;
+        let free_bytes = nodes.map(|(_, used, all)| all.saturating_sub(used)).min()?;
+        Some(Self { fullest, share, unevenness: share / mean, free_bytes })
+    }
+}
+
+fn is_balancing(report: &Report, target: &Target) -> bool {
+    let peers =
+        crate::query::gather_peer_reports(&target.gateways.current().address, report, &target.credentials);
+    peers.reports.iter().chain([report]).any(|it| it.balancing)
+}

@@ -1,0 +1,105 @@
+//! Fills a healthy cluster at the end of a run, as a cache or as a store.
+//!
+//! No node exceeds its limit by more than a tenth. A cache refuses no write, and empties no shard. A store
+//! refuses writes for good only once the nodes together are nine tenths full, and its status then says so.
+
+use crate::checkers::Violation;
+use crate::commands::is_out_of_memory;
+use crate::world::{MILLI, OWN_DATABASE, Program, SECOND, World};
+use status::Status;
+
+const LIMIT_BYTES: u64 = 256 << 10;
+const VALUE_BYTES: usize = 1000;
+
+/// The commands in each host's pipeline.
+const PIPELINE: usize = 12;
+const REPLY_MAX: u64 = 60 * SECOND;
+
+/// How long the balancer may take to make room, and how long it must then rest.
+const BALANCE_MAX: u64 = 180 * SECOND;
+const BALANCED: u64 = 5 * SECOND;
+
+/// Checks a cache with this policy, or else a store. Deletes all keys first.
+pub fn check<P: Program>(world: &mut World<P>, policy: Option<&str>) {
+    let filled = prepare(world, policy)
+        .and_then(|()| if policy.is_some() { fill_cache(world) } else { fill_store(world) });
+    filled.unwrap_or_else(|text| world.report(Violation::new("capacity", text)));
+}
+
+fn prepare<P: Program>(world: &mut World<P>, policy: Option<&str>) -> Result<(), String> {
+    (0..world.host_count()).try_for_each(|host| world.call(host, &["FLUSHALL".into()]).map(drop))?;
+    let policy = policy.unwrap_or("noeviction");
+    let settings =
+        format!("maxmemory {LIMIT_BYTES} maxmemory-policy {policy} auto-split yes auto-balance yes");
+    world.call(0, &[format!("CONFIG SET {settings}")])?;
+    world.run_until(world.now() + SECOND);
+    Ok(())
+}
+
+fn fill_cache<P: Program>(world: &mut World<P>) -> Result<(), String> {
+    // Three times what three replicas of each key allow.
+    for _ in 0..LIMIT_BYTES as usize / (PIPELINE * VALUE_BYTES) {
+        if !write(world)? {
+            return Err("a cache has refused a write".into());
+        }
+        world.run_until(world.now() + 200 * MILLI);
+    }
+    for group in statuses(world).flat_map(|status| status.groups) {
+        let slots: u16 = group.slots.iter().map(|(first, last)| last - first + 1).sum();
+        if group.local.is_some_and(|own| own.leads && own.keys == 0) && slots >= 2048 {
+            return Err(format!("a cache has emptied {}", group.group));
+        }
+    }
+    Ok(())
+}
+
+fn fill_store<P: Program>(world: &mut World<P>) -> Result<(), String> {
+    let refuses = |status: Status| status.nodes.iter().any(|node| node.is_refusing_writes());
+    for _ in 0..20 {
+        while write(world)? {}
+        if !world.wait_for_placement(BALANCE_MAX, BALANCED) {
+            return Err("the balancer keeps moving the shards of a full store".into());
+        }
+        if statuses(world).all(refuses) {
+            let used = Vec::from_iter(statuses(world).map(|status| used_bytes(&status)));
+            // A zone with few nodes holds as much as the others.
+            let is_used = !world.settings().zones.is_empty()
+                || used.iter().sum::<u64>() * 10 >= LIMIT_BYTES * used.len() as u64 * 9;
+            return is_used
+                .then_some(())
+                .ok_or(format!("a store refuses writes with {used:?} of {LIMIT_BYTES} bytes"));
+        }
+    }
+    Err("a store refuses writes, and its status doesn't say so".into())
+}
+
+/// Sends a pipeline of new keys through each host. Returns whether none was refused.
+fn write<P: Program>(world: &mut World<P>) -> Result<bool, String> {
+    let (now, value) = (world.now(), "v".repeat(VALUE_BYTES));
+    let mut requests = Vec::from_iter((0..world.host_count()).map(|host| {
+        let sets = (0..PIPELINE).map(|nth| format!("SET {nth}:{host}:{now} {value} EX 3600"));
+        world.request(host, &Vec::from_iter([format!("SELECT {OWN_DATABASE}")].into_iter().chain(sets)))
+    }));
+    let (mut replies, mut most) = (Vec::new(), 0);
+    let is_answered = world.wait(REPLY_MAX, 20 * MILLI, |world| {
+        requests.retain(|request| world.poll_replies(*request).map(|all| replies.extend(all)).is_none());
+        most = statuses(world).map(|status| used_bytes(&status)).fold(most, u64::max);
+        requests.is_empty()
+    });
+    match replies.iter().filter(|reply| !is_out_of_memory(reply)).find_map(|reply| reply.error()) {
+        _ if most > LIMIT_BYTES + LIMIT_BYTES / 10 => {
+            Err(format!("a node holds {most} of {LIMIT_BYTES} bytes"))
+        }
+        _ if !is_answered => Err("a write got no reply".into()),
+        Some(error) => Err(format!("a write got {error}")),
+        None => Ok(!replies.iter().any(is_out_of_memory)),
+    }
+}
+
+fn statuses<P: Program>(world: &World<P>) -> impl Iterator<Item = Status> {
+    (0..world.host_count()).filter_map(|host| world.status_of(host))
+}
+
+fn used_bytes(status: &Status) -> u64 {
+    status.groups.iter().filter_map(|group| group.local).map(|own| own.memory_bytes).sum()
+}

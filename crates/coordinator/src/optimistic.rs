@@ -238,6 +238,7 @@ impl Coordinator {
             small_bytes_max: env.config().round_trip_bytes,
             can_ask: env.supports(Feature::Receipts),
             records_bits: is_available(database) && env.supports(Feature::Generations),
+            locked_hashes: Default::default(),
             field_checks: match env.supports(Feature::FieldDeadlines) && !is_available(database) {
                 true => FieldChecks::All,
                 false => FieldChecks::None,

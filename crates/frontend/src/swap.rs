@@ -212,7 +212,8 @@ impl Frontend<'_> {
             Stage::Waiting(_) if is_late && view.swaps.open().is_some() => {
                 return Err(RequestError::Other(SWAP_IN_PROGRESS.into()));
             }
-            Stage::Waiting(_) | Stage::Fencing(_) if is_late => return Err(RequestError::TimedOut),
+            Stage::Waiting(_) if is_late => return Err(RequestError::TimedOut),
+            Stage::Fencing(_) if is_late => return Err(RequestError::ShardsBusy),
             Stage::Waiting(as_of) if *as_of <= view.as_of && view.swaps.open().is_none() => {
                 return self.open_swap(swap);
             }

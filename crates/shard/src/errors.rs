@@ -243,7 +243,7 @@ impl RequestError {
                  slow or full); retry\r\n"
             }
             Contention => {
-                "-TRYAGAIN not executed: other clients kept changing its keys until request-timeout; retry\r\n"
+                "-TRYAGAIN not executed: other clients kept changing its keys, or they kept expiring, until request-timeout; retry\r\n"
             }
             ScriptTimedOut => {
                 "-ERR the script was ended, and nothing that it did took effect: it ran for as long as a script may \

@@ -2,7 +2,7 @@
 //!
 //! A lock covers one key, or this shard's part of a database if the operation accesses all of it.
 
-use crate::op::{Invocation, Op, Transaction, WriteSet, decode_op, encode_op};
+use crate::op::{FetchLevel, Invocation, Op, Transaction, WriteSet, decode_op, encode_op};
 use crate::workspace::write_set::Action;
 use base::{DatabaseId, MappingEpoch};
 use bytes::Bytes;
@@ -62,9 +62,9 @@ pub fn visit_locks<'a>(
             visit_command(invocation, visit)
         }
         Op::Transaction(transaction) => visit_transaction(transaction, visit),
-        Op::Fetch(wanted, _) => {
-            wanted.iter().all(|wanted| visit(wanted.database, Some(wanted.key), Mode::Shared))
-        }
+        Op::Fetch(wanted, _) => wanted.iter().all(|wanted| {
+            wanted.level == FetchLevel::LockedValue || visit(wanted.database, Some(wanted.key), Mode::Shared)
+        }),
         Op::Evaluate(evaluation) => visit_transaction(&evaluation.transaction, &mut |database, key, _| {
             visit(database, key, Mode::Shared)
         }),

@@ -302,6 +302,8 @@ pub enum FetchLevel {
     SmallValue(u32),
     /// Also its value.
     Value,
+    /// The same despite a lock, which is the asker's own. Its commit verifies that.
+    LockedValue,
 }
 
 /// A key chosen for eviction. It is spared if it has changed since.

@@ -29,7 +29,7 @@ use read_set::FetchedKey;
 use resp::Writer;
 use routing::SlotMap;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use view::RecordingView;
 use write_log::WriteLog;
 
@@ -121,6 +121,8 @@ pub struct Layout {
     pub records_bits: bool,
     /// The hash fields that must not expire before the commit.
     pub field_checks: FieldChecks,
+    /// The hashes that are exempt, because a lock keeps others from seeing their fields expire.
+    pub locked_hashes: BTreeSet<DatabaseKey>,
 }
 
 /// The reason why a command produced no reply.
@@ -469,7 +471,7 @@ impl Workspace {
             let FetchedKey { database, key, version, .. } = &loaded.fetched;
             let part = parts.entry(self.layout.slots.group_of_key(key)).or_default();
             part.watched.push((*database, key.clone(), *version));
-            part.deadline = part.deadline.into_iter().chain(loaded.deadline(self.layout.field_checks)).min();
+            part.deadline = part.deadline.into_iter().chain(loaded.deadline(&self.layout)).min();
         }
         for (group, listing) in &self.execution.listings {
             parts.entry(*group).or_default().listings.push(listing.clone());

@@ -6,7 +6,7 @@
 
 use crate::clock::HybridClock;
 use crate::config::CoordinatorConfig;
-use crate::ids::{Participants, ReadId, Timestamp, TxId};
+use crate::ids::{ReadId, Timestamp, TxId};
 use crate::locks::Locks;
 use crate::message::{Reply, ReplyBody, Request, RequestBody, Requester};
 use crate::operation::Check;
@@ -15,7 +15,7 @@ use base::{Core, GroupId, Outbox, Time, UnixMillis};
 use bytes::Bytes;
 use reads::PendingRead;
 use resolving::Resolving;
-use transaction::{BeginOptions, Transaction};
+use transaction::{BeginOptions, Frozen, Transaction};
 
 /// Cross-shard reads.
 mod reads;
@@ -66,7 +66,8 @@ pub enum Input {
         deadline: Time,
     },
     /// [`Input::Unfreeze`] of `frozen` and [`Input::Begin`] in one step. The new transaction inherits the
-    /// freeze's timestamp, so it gets the locks before all waiters.
+    /// freeze's timestamp, so it gets the locks before all waiters. If the freeze has kept readers from a
+    /// key and that lock has lapsed, the outcome is a conflict.
     UnfreezeAndBegin {
         /// The ticket of the freeze.
         frozen: u64,
@@ -193,7 +194,7 @@ pub struct Coordinator {
     read_attempts: BTreeMap<ReadId, u64>,
     resolving: BTreeMap<TxId, Resolving>,
     /// Committed freezes whose locks are still held, by ticket.
-    frozen: BTreeMap<u64, (TxId, Participants)>,
+    frozen: BTreeMap<u64, Frozen>,
     timers: BTreeSet<(Time, Timer)>,
     counters: Counters,
 }
@@ -240,7 +241,7 @@ impl Coordinator {
 
     /// The transaction that holds the locks of the freeze `ticket`.
     pub fn frozen_txn(&self, ticket: u64) -> Option<TxId> {
-        self.frozen.get(&ticket).map(|(id, _)| *id)
+        self.frozen.get(&ticket).map(|frozen| frozen.id)
     }
 
     /// The ticket of a read attempt in flight.
@@ -313,14 +314,14 @@ impl Core for Coordinator {
                 self.begin(now, ticket, parts, BeginOptions::until(deadline), out);
                 self.mark_freeze(ticket);
             }
-            Input::UnfreezeAndBegin { frozen, ticket, parts, deadline, persistent } => {
+            Input::UnfreezeAndBegin { frozen, ticket, mut parts, deadline, persistent } => {
                 let age = self.frozen_txn(frozen).map(|id| id.timestamp);
-                self.unfreeze(now, frozen, out);
+                self.unfreeze(now, frozen, &mut parts, out);
                 self.begin(now, ticket, parts, BeginOptions { deadline, age, persistent }, out);
             }
             Input::Cancel { ticket } => self.cancel(now, ticket, out),
             Input::Renew { ticket, is_long } => self.renew(ticket, is_long, out),
-            Input::Unfreeze { ticket } => self.unfreeze(now, ticket, out),
+            Input::Unfreeze { ticket } => self.unfreeze(now, ticket, &mut BTreeMap::new(), out),
             Input::Read { ticket, parts, is_costly, deadline } => {
                 self.counters.reads += 1;
                 let tries = if is_costly { 1 } else { self.config.read_tries };

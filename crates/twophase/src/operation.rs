@@ -66,6 +66,21 @@ pub struct Check {
     pub version: Revision,
 }
 
+impl Check {
+    /// No database has this id.
+    const HANDOVER: DatabaseId = DatabaseId(u64::MAX);
+
+    /// The condition that a transaction gets the locks of a freeze of its session without a gap. Only the
+    /// leader can tell, and removes it then. In the log it always fails.
+    pub(crate) fn handover_from(freeze: TxId) -> Self {
+        Self { database: Self::HANDOVER, key: Bytes::new(), version: Revision(freeze.sequence) }
+    }
+
+    pub(crate) fn is_handover(&self) -> bool {
+        self.database == Self::HANDOVER
+    }
+}
+
 /// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Decision {

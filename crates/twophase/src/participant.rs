@@ -49,6 +49,8 @@ pub struct Participant {
     /// Prepares that are proposed but not applied, with the locks that they will take.
     preparing: BTreeMap<TxId, Locks>,
     reserved: LockTable<TxId>,
+    /// The last of those that takes a freeze's locks without a gap.
+    last_handover: Option<TxId>,
     /// Outcomes that are proposed but not applied, with the requesters awaiting confirmation.
     resolving: BTreeMap<TxId, BTreeSet<Requester>>,
     queue: Queue,
@@ -82,6 +84,7 @@ impl Participant {
             proposals: BTreeMap::new(),
             preparing: BTreeMap::new(),
             reserved: LockTable::default(),
+            last_handover: None,
             resolving: BTreeMap::new(),
             queue: Queue::default(),
             reads: Reads::default(),
@@ -125,7 +128,7 @@ impl Participant {
             return;
         }
         self.expire_reads(now, out);
-        self.expire_waiters(now, out);
+        self.expire_waiters(now, table, out);
         self.tick_recovery(now, table, out);
         self.tick_watermarks(now, table, out);
         if core::mem::take(&mut self.freed) {
@@ -197,6 +200,12 @@ impl Participant {
         let is_live = |owner| !self.resolving.contains_key(&owner);
         !table.locks().conflicts_with_key(database, key, Mode::Shared, is_live)
             && !self.reserved.conflicts_with_key(database, key, Mode::Shared, |_| true)
+    }
+
+    /// Whether every read must pass `allows_queued_read`, because the table may have released the locks of a
+    /// freeze one entry before their successor takes them.
+    pub fn is_handing_over(&self) -> bool {
+        self.last_handover.is_some_and(|id| self.preparing.contains_key(&id))
     }
 
     /// The earliest time at which this leader learned of a prepared transaction that blocks this access.

@@ -261,10 +261,10 @@ impl<U> TxnTable<U> {
             base::mark!("locked_when_applied");
             return Err(AbortReason::Locked);
         }
-        let changed = prepare
-            .checks
-            .iter()
-            .any(|check| !shard.version(check.database, &check.key).is_unchanged_since(check.version));
+        let changed = prepare.checks.iter().any(|check| {
+            check.is_handover()
+                || !shard.version(check.database, &check.key).is_unchanged_since(check.version)
+        });
         let changed = changed && !base::bug!(self.bugs.versions_unchecked);
         if changed {
             return Err(AbortReason::Conflict);

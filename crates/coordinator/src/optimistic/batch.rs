@@ -12,6 +12,7 @@ use super::footprint::Footprint;
 use super::txn::Run;
 use crate::coordinator::Coordinator;
 use base::{DatabaseId, Duration, GroupId, Slot, Time, slot_of};
+use bytes::Bytes;
 use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::op::args_of;
@@ -32,6 +33,9 @@ const OVERLAP_STEPS_MAX: usize = 128;
 /// Up to this many batches of a batch queue begin within a round trip, but none this soon after the last.
 const OVERLAPS_MAX: u32 = 4;
 const OVERLAP_AFTER_MIN: Duration = Duration::from_micros(500);
+
+/// Contention is remembered for this long, so also while the clients' replies are on their way.
+const CONTENDED_FOR: Duration = Duration::from_secs(3);
 
 /// Identifies a batch queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,8 +65,8 @@ struct BatchQueue {
     /// When the next may overlap it.
     overlap_at: Option<Time>,
     overlapped: Vec<OverlappedBatch>,
-    /// The keys of the last batch, if it had to queue for their locks. So will the next on those keys.
-    contended: Option<Footprint>,
+    /// The keys of the last batch, if it had to queue for their locks, and until when the next will too.
+    contended: Option<(Footprint, Time)>,
 }
 
 /// A batch that only the requests on its own keys wait for.
@@ -165,13 +169,18 @@ impl BatchQueues {
     }
 
     /// Records that a batch has got its locks, and its footprint if it has queued for them.
-    pub(super) fn record_locks(&mut self, key: BatchKey, contended: Option<Footprint>) {
-        self.all.entry(key).and_modify(|queue| queue.contended = contended);
+    pub(super) fn record_locks(&mut self, now: Time, key: BatchKey, contended: Option<Footprint>) {
+        self.all
+            .entry(key)
+            .and_modify(|queue| queue.contended = contended.map(|it| (it, now + CONTENDED_FOR)));
     }
 
     /// Whether these steps would probably lose an attempt without locks.
     pub(super) fn expects_conflict(&self, key: BatchKey, steps: &[Step]) -> bool {
-        self.all.get(&key).and_then(|queue| queue.contended.as_ref()).is_some_and(|it| it.overlaps(steps))
+        self.all
+            .get(&key)
+            .and_then(|queue| queue.contended.as_ref())
+            .is_some_and(|(keys, _)| keys.overlaps(steps))
     }
 
     /// Records that a batch has ended.
@@ -188,6 +197,7 @@ impl BatchQueues {
         let wait_max = if is_outage { OUTAGE_WAIT_MAX } else { split_after };
         for queue in self.all.values_mut() {
             self.is_due |= queue.release(|_, since| now.since(since) >= wait_max);
+            self.is_due |= queue.contended.take_if(|(_, until)| *until <= now).is_some();
         }
     }
 
@@ -213,6 +223,26 @@ impl Coordinator {
         }
     }
 
+    /// Adds those of the runs behind a batch whose keys it has locked. They would only queue as long again.
+    pub(super) fn share_locks(&mut self, env: &mut Env, key: BatchKey, id: u64) {
+        let queue = self.occ.batch_queues.all.get_mut(&key).filter(|_| !key.is_blocking);
+        let batch = queue.and_then(|queue| queue.overlapped.iter_mut().find(|it| it.id == id));
+        let Some((batch, txn)) = batch.zip(self.occ.txns.get(&id)) else { return };
+        let is_locked = |step: &Step| {
+            let has_key =
+                |key| txn.read_plan.keys.contains_key(&(step.request.database, Bytes::copy_from_slice(key)));
+            step.keys().into_iter().all(has_key)
+        };
+        let mut steps = txn.steps.len();
+        let runs = Vec::from_iter(batch.held.extract_if(.., |run| {
+            let joins = steps < STEPS_MAX && run.steps.iter().all(is_locked);
+            steps += if joins { run.steps.len() } else { 0 };
+            joins
+        }));
+        self.trace_runs(env, id, &runs);
+        self.occ.txns.entry(id).and_modify(|txn| txn.add_runs(runs));
+    }
+
     /// Starts a batch in every batch queue that has requests and none in flight.
     pub(super) fn start_batches(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         if !std::mem::take(&mut self.occ.batch_queues.is_due) {
@@ -227,7 +257,7 @@ impl Coordinator {
                 queue.overlap_at = None;
                 batches.push((self.occ.last_id, *key, runs));
             }
-            queue.in_flight.is_some() || !queue.overlapped.is_empty()
+            queue.in_flight.is_some() || !queue.overlapped.is_empty() || queue.contended.is_some()
         });
         for (id, key, runs) in batches {
             self.start_batch(io, raft, id, key, runs);

@@ -36,6 +36,7 @@ impl Coordinator {
         // A single query to a single shard is already atomic.
         let is_valid = txn.attempt.queries <= 1
             && workspace.key_count() == txn.attempt.queried_keys
+            && txn.expiring_hashes.is_empty()
             && !txn.conditions.is_tracking;
         let is_valid = is_valid || base::bug!(io.env.config().bugs.peeks_skip_validation);
         let has_writes = workspace.write_count() > 0 || workspace.has_deferred_commands();

@@ -31,6 +31,9 @@ use std::collections::BTreeMap;
 /// A leader that has been replaced gets this long to finish.
 const HANDOVER_WAIT: Duration = Duration::from_millis(50);
 
+/// A run that times out soon after it was sent gets this long to be settled, so that its outcome is known.
+const SETTLEMENT_WAIT: Duration = Duration::from_millis(300);
+
 /// The outcome of a blocking command's attempt is awaited for this long, since it may have popped an element.
 const PERSISTENCE_MAX: Duration = Duration::from_secs(600);
 
@@ -170,8 +173,10 @@ impl Coordinator {
 
     /// Returns a run to its step queue, with its encoded results unless it wasn't executed.
     fn finish_forward(&mut self, io: &mut Io, key: (GroupId, u64), results: Option<Bytes>) {
-        let Some(Forward { run, .. }) = self.occ.forwards.all.remove(&key) else { return };
+        let Some(Forward { run, is_persistent, .. }) = self.occ.forwards.all.remove(&key) else { return };
+        let is_late = !is_persistent && io.env.now().since(run.since) >= io.env.config().request_timeout;
         let (results, remainder) = match results.map(RunResults::from_bytes) {
+            None if is_late => (Vec::new(), Remainder::Failed(RequestError::ShardsBusy)),
             None => (Vec::new(), Remainder::Again),
             Some(Ok(RunResults { results, is_next_alone })) => {
                 (results, if is_next_alone { Remainder::Alone } else { Remainder::Again })
@@ -224,7 +229,9 @@ impl Coordinator {
             let waited = now.since(forward.sent_at);
             let is_replaced =
                 raft.leader_of(io.env, group) != Some(forward.leader) && waited >= HANDOVER_WAIT;
-            if now.since(forward.run.since) >= if forward.is_persistent { PERSISTENCE_MAX } else { timeout } {
+            let deadline = forward.run.since + if forward.is_persistent { PERSISTENCE_MAX } else { timeout };
+            let may_settle = waited < settle_after + SETTLEMENT_WAIT && now < deadline + SETTLEMENT_WAIT;
+            if now >= deadline && !may_settle {
                 let Some(Forward { run, .. }) = self.occ.forwards.all.remove(&key) else { continue };
                 let error = if run.steps.iter().any(Step::may_write) {
                     RequestError::Unknown
@@ -232,7 +239,7 @@ impl Coordinator {
                     RequestError::TimedOut
                 };
                 self.return_run(io, run, Vec::new(), Remainder::Failed(error));
-            } else if is_replaced || waited >= settle_after {
+            } else if is_replaced || waited >= settle_after || now >= deadline {
                 // A message may be lost. Settling sooner would abort a merely slow leader's batches.
                 self.settle(io, raft, key);
             }

@@ -3,7 +3,8 @@
 //! them, and renews those while it runs. Its commit then takes them over, ahead of all waiting transactions.
 //!
 //! Only liveness depends on the locks. Versions are validated as usual, so locks that time out because the
-//! transaction or its node was slow do no harm.
+//! transaction or its node was slow do no harm. A hash whose fields keep expiring is locked against readers
+//! too, and the commit validates that this lock hasn't lapsed.
 
 use super::footprint::Footprint;
 use super::txn::{OccTxn, Remainder, Run, Stage, TxnKind};
@@ -71,9 +72,9 @@ impl OccTxn {
         let workspace = self.attempt.workspace.as_deref();
         // The leader's clock may be ahead of this one.
         let latest = env.agreed_wall().plus(env.config().clock_skew_max.as_millis() as u64);
-        self.has_outlasted_field |= workspace
-            .and_then(|it| it.field_deadline())
-            .is_some_and(|at| at <= env.agreed_wall() || at <= latest && self.conflicts > CONFLICTS_MAX);
+        let has_passed = |at| at <= env.agreed_wall() || at <= latest && self.conflicts > CONFLICTS_MAX;
+        let deadlines = workspace.into_iter().flat_map(|it| it.field_deadlines());
+        self.expiring_hashes.extend(deadlines.filter(|(_, at)| has_passed(*at)).map(|(key, _)| key));
         // Any new key conflicts with KEYS, SCAN or DBSIZE.
         let has_listed = workspace.is_some_and(|it| it.listed_databases().next().is_some());
         let is_slow = self.attempt.since.is_some_and(|since| env.now().since(since) > LONG_AFTER);
@@ -163,6 +164,10 @@ impl Coordinator {
             let lock = Lock { database: *database, key: Some(key.clone()), mode: Mode::Shared };
             locks.entry(raft.view().group_of(*database, key)).or_default().push(lock);
         }
+        for (database, key) in &txn.expiring_hashes {
+            let lock = Lock { database: *database, key: Some(key.clone()), mode: Mode::Exclusive };
+            locks.entry(raft.view().group_of(*database, key)).or_default().push(lock);
+        }
         for database in &databases {
             for group in raft.view().groups_of(*database) {
                 locks.entry(group).or_default().push(Lock {
@@ -205,7 +210,17 @@ impl Coordinator {
         if let (TxnKind::Batch(key), &Stage::Locking(since)) = (txn.kind, &txn.stage) {
             let usual = LONG_AFTER + io.env.round_trips().max().unwrap_or_default() * 3;
             let has_queued = io.env.now().since(since) > usual;
-            self.occ.batch_queues.record_locks(key, has_queued.then(|| Footprint::of_steps(&txn.steps)));
+            self.occ.batch_queues.record_locks(
+                io.env.now(),
+                key,
+                has_queued.then(|| Footprint::of_steps(&txn.steps)),
+            );
+            if has_queued {
+                self.share_locks(io.env, key, id);
+                if self.return_settled_runs(io, raft, id) {
+                    return self.finish_occ(io, raft, id, Vec::new(), Remainder::Again);
+                }
+            }
         }
         self.begin_reading(io, raft, id);
     }

@@ -19,12 +19,13 @@ use env::{Env, Io};
 use multiraft::MultiRaft;
 use resp::Protocol;
 use shard::errors::RequestError;
+use shard::lock_set::DatabaseKey;
 use shard::op::{FetchKey, FetchLevel, Op};
+use shard::workspace::Workspace;
 use shard::workspace::needs::{Needs, Question, Supplies};
 use shard::workspace::read_plan::{named_keys, violates_watch};
 use shard::workspace::read_set::{self, ReadSet, WORKSPACE_BYTES_MAX};
-use shard::workspace::{FieldChecks, Workspace};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A query with more key bytes than this is split, to bound the message size.
 const QUERY_BYTES_MAX: usize = 1 << 20;
@@ -89,14 +90,16 @@ impl Coordinator {
         let Some(mut layout) = self.workspace_layout(io.env, raft, database) else {
             return self.fail_occ(io, raft, id, RequestError::NoCatalog);
         };
+        let has_locks = self.occ.txns.get(&id).and_then(|txn| self.frozen_txn(txn.lock_id?)).is_some();
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         // Each step would take a round trip for a value that isn't fetched.
         let small_bytes_max =
             layout.round_trip_bytes.saturating_mul(txn.steps.len().min(FETCH_SHARES_MAX) as u32);
         layout.small_bytes_max = small_bytes_max;
-        if txn.has_outlasted_field {
-            layout.field_checks = FieldChecks::Named;
+        if !has_locks {
+            txn.expiring_hashes.clear();
         }
+        layout.locked_hashes = txn.expiring_hashes.clone();
         txn.attempt.since = Some(io.env.now());
         txn.attempt.workspace = Some(Box::new(Workspace::new(layout, txn.seed)));
         let first_key = txn.steps.first().and_then(|step| step.keys().first().copied());
@@ -157,7 +160,7 @@ impl Coordinator {
         if io.env.tracer().is_on() && !needs.keys.is_empty() {
             io.env.trace(TraceKey::Optimistic(id), None, Kind::Fetches, needs.keys.len() as u64);
         }
-        let queries = queries_for(io.env, raft, needs, txn.misses < MISSES_MAX);
+        let queries = queries_for(io.env, raft, needs, txn.misses < MISSES_MAX, &txn.expiring_hashes);
         txn.attempt.queries += queries.len();
         let (round, since) = (txn.round, txn.since);
         for (part, query) in (0..).zip(&queries) {
@@ -293,14 +296,24 @@ impl Coordinator {
 }
 
 /// The queries for `needs`. If `reads_locally`, large values are taken from local followers.
-fn queries_for(env: &mut Env, raft: &mut MultiRaft, needs: Needs, reads_locally: bool) -> Vec<Query> {
+fn queries_for(
+    env: &mut Env,
+    raft: &mut MultiRaft,
+    needs: Needs,
+    reads_locally: bool,
+    locked: &BTreeSet<DatabaseKey>,
+) -> Vec<Query> {
     let mut by_group = BTreeMap::<GroupId, Vec<KeysQuery>>::new();
-    for ((database, key), level) in needs.keys {
+    for (name, level) in needs.keys {
+        let (is_locked, (database, key)) = (locked.contains(&name), name);
         let group = raft.view().group_of(database, &key);
         let is_local = reads_locally
+            && !is_locked
             && level > FetchLevel::Metadata
             && local_read::has_large(raft, group, (database, &key), env.config().local_read_bytes_min);
-        let level = if is_local {
+        let level = if is_locked {
+            FetchLevel::LockedValue
+        } else if is_local {
             raft.subscribe_to_commits(env);
             // The former counts as a use of the key, by which the leader evicts.
             if env.supports(Feature::Receipts) { FetchLevel::SmallValue(0) } else { FetchLevel::Metadata }

@@ -88,8 +88,8 @@ pub(super) struct OccTxn {
     pub(super) retries: u32,
     /// The cause of the last retry, as its client would be told.
     pub(super) retry_cause: RequestError,
-    /// Whether a hash field has expired under an attempt. In a hash that it lists, another always might.
-    pub(super) has_outlasted_field: bool,
+    /// The hashes in which a field has expired under an attempt. Its locks on them also stop readers.
+    pub(super) expiring_hashes: BTreeSet<DatabaseKey>,
     /// The number of attempts in which a local follower lacked the leader's version.
     pub(super) misses: u32,
     pub(super) conflicts: u32,
@@ -194,7 +194,7 @@ impl OccTxn {
             seed: env.rng().next_u64(),
             retries: 0,
             retry_cause: RequestError::Contention,
-            has_outlasted_field: false,
+            expiring_hashes: BTreeSet::new(),
             misses: 0,
             conflicts: 0,
             longest_attempt: Duration::ZERO,
@@ -289,11 +289,15 @@ impl OccTxn {
     /// Takes some runs out.
     pub(super) fn take_runs_if(&mut self, is_chosen: impl Fn(&Run) -> bool) -> Vec<Run> {
         let (chosen, others): (Vec<Run>, _) = self.take_runs().partition(is_chosen);
-        for Run { origin, since, steps } in others {
+        self.add_runs(others);
+        chosen
+    }
+
+    pub(super) fn add_runs(&mut self, runs: Vec<Run>) {
+        for Run { origin, since, steps } in runs {
             self.members.push(Member { origin, since, count: steps.len() });
             self.steps.extend(steps);
         }
-        chosen
     }
 
     /// Takes all runs out.
@@ -369,7 +373,7 @@ impl Coordinator {
     }
 
     /// Has the traces of these runs follow their transaction.
-    fn trace_runs(&self, env: &mut Env, id: u64, runs: &[Run]) {
+    pub(super) fn trace_runs(&self, env: &mut Env, id: u64, runs: &[Run]) {
         if env.tracer().is_on() {
             for key in runs.iter().filter_map(|run| self.occ.step_queues.trace_key_of(run.origin)) {
                 env.tracer_mut().alias(key, TraceKey::Optimistic(id));
@@ -404,7 +408,7 @@ impl Coordinator {
 
     /// Returns the forwarded runs that can't commit here any more, or that a new leader should execute.
     /// Returns whether no step is left.
-    fn return_settled_runs(&mut self, io: &mut Io, raft: &MultiRaft, id: u64) -> bool {
+    pub(super) fn return_settled_runs(&mut self, io: &mut Io, raft: &MultiRaft, id: u64) -> bool {
         let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.is_batch()) else { return false };
         txn.return_forwarded(io.env, |_, group, request, _| {
             !raft

@@ -98,6 +98,7 @@ impl Replica {
             return false;
         }
         self.machine.is_locked(op)
+            || self.txns.participant.is_handing_over() && !self.locks_allow_ordered_read(op)
     }
 
     /// Whether an encoded query must wait for a lock. If `ordered`, it is checked as executing after all

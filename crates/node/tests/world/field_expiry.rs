@@ -51,6 +51,32 @@ fn a_script_does_not_act_on_a_field_that_a_reader_has_missed() {
     }
 }
 
+/// Readers wait for the second attempt. If its locks lapse, they see fields go, and it must not commit.
+#[test]
+fn a_script_renews_no_field_of_a_busy_hash_that_a_reader_has_missed() {
+    let source = format!(
+        "{LONG} local all = redis.call('HKEYS', 'a') redis.call('RENAME', 'a', 'b') \
+         redis.call('HPERSIST', 'b', 'FIELDS', #all, unpack(all)) redis.call('RENAME', 'b', 'a') return #all"
+    );
+    for (nodes, shards, lapses) in [(1, 1, false), (3, 1, false), (5, 4, false), (3, 1, true)] {
+        let mut world = cluster(nodes, shards, false);
+        let (leader, node) = (world.leader_of("a"), world.leader_of("a") % nodes as u32 + 1);
+        let (reader, script) = (world.connect(leader), world.connect(node));
+        (1..200).for_each(|n| _ = world.call(reader, &format!("HSETEX a PX {} FIELDS 1 f{n} 1", n * 20)));
+        world.send(script, &request(&["EVAL", &source, "2", "a", "b"]));
+        let mut lengths = Vec::new();
+        for step in 0..150 {
+            world.member(node).paused = lapses && (14..110).contains(&step);
+            world.send(reader, &request(&["HLEN", "a"]));
+            world.run_for(Duration::from_millis(10));
+            lengths.extend(world.take(reader).lines().map(|line| line[1..].parse::<u32>().unwrap()));
+        }
+        assert!(lengths.is_sorted_by(|a, b| a >= b) && lengths[149] > 100, "{nodes} nodes: {lengths:?}");
+        assert_eq!(world.take(script), format!(":{}\r\n", lengths[149]));
+        assert_eq!(lengths[149] < 160, lapses, "{lengths:?}");
+    }
+}
+
 #[test]
 fn a_script_finishes_while_other_fields_keep_expiring() {
     for call in ["'HINCRBY', 'a', 'n', 1", "'HLEN', 'a'"] {

@@ -247,8 +247,16 @@ fn pipelines_that_read_a_key_do_not_starve_its_writer() {
 /// Has that many clients repeat each text for eight seconds at a round trip of 40 ms. Returns each text's
 /// errors, and its longest wait in milliseconds.
 fn contend<'a>(nodes: u32, each: u32, texts: &[&'a str]) -> Vec<(&'a str, u32, u32)> {
-    let mut world = cluster(nodes, 8, ROUND_TRIP * 2);
     let all = (0..texts.len()).flat_map(|kind| (0..each).map(move |nth| (kind, 1 + nth % nodes)));
+    contend_in(cluster(nodes, 8, ROUND_TRIP * 2), all, texts)
+}
+
+/// The same with a client for each of `all`: a text's position, and a node.
+fn contend_in<'a>(
+    mut world: World,
+    all: impl Iterator<Item = (usize, u32)>,
+    texts: &[&'a str],
+) -> Vec<(&'a str, u32, u32)> {
     let mut clients = Vec::from_iter(all.map(|(kind, node)| (kind, world.connect(node), 0)));
     let mut worst = Vec::from_iter(texts.iter().map(|text| (*text, 0, 0)));
     for ms in (0..8000).step_by(10) {
@@ -285,6 +293,22 @@ fn cross_shard_writers_starve_no_other_kind() {
     texts.extend(scripts.iter().map(String::as_str));
     let all = [(3, 5), (5, 5), (5, 20)].map(|(nodes, each)| contend(nodes, each, &texts));
     assert!(all.iter().flatten().all(|(_, errors, _)| *errors == 0), "{all:?}");
+}
+
+#[test]
+fn transfers_around_a_ring_of_keys_keep_their_place_in_a_long_queue() {
+    let of_node = |(x, y)| {
+        let script = format!("EVAL redis.call('INCR',KEYS[1])·redis.call('INCR',KEYS[2]) 2 {x} {y}");
+        [script, format!("MULTI; INCR {x}; INCR {y}; EXEC"), "MGET a b c d".into()]
+    };
+    let texts = Vec::from_iter("abcda".chars().zip("bcdab".chars()).flat_map(of_node));
+    let texts = Vec::from_iter(texts.iter().map(String::as_str));
+    let all = [20, 40, 50].map(|ms| {
+        let clients = (0..texts.len()).map(|nth| (nth, 1 + nth as u32 / 3));
+        let worst = contend_in(cluster(5, 4, Duration::from_millis(ms)), clients, &texts);
+        Vec::from_iter(worst.into_iter().map(|(_, errors, longest)| (errors, longest)))
+    });
+    assert!(all.iter().flatten().all(|(errors, _)| *errors == 0), "{all:?}");
 }
 
 #[test]

@@ -164,6 +164,7 @@ fn encode_level(to: &mut Vec<u8>, level: FetchLevel) {
         FetchLevel::Version => to.push(0),
         FetchLevel::Metadata => to.push(1),
         FetchLevel::Value => to.push(2),
+        FetchLevel::LockedValue => to.push(4),
         FetchLevel::SmallValue(bytes_max) => {
             to.push(3);
             put_varint(to, bytes_max.into());
@@ -177,6 +178,7 @@ fn decode_level(rest: &mut &[u8]) -> Result<FetchLevel, BadBatch> {
         1 => Ok(FetchLevel::Metadata),
         2 => Ok(FetchLevel::Value),
         3 => Ok(FetchLevel::SmallValue(narrow(varint(rest)?)?)),
+        4 => Ok(FetchLevel::LockedValue),
         _ => Err(BadBatch("a fetch level")),
     }
 }

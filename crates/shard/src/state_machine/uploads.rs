@@ -145,7 +145,8 @@ impl Uploads {
         match self.part(id) {
             Some(Part { locks, checks, operations }) => {
                 prepare.locks = twophase::Locks::new(locks.iter().chain(prepare.locks.iter()).cloned());
-                (prepare.checks, prepare.operations) = (checks, operations);
+                prepare.checks.extend(checks);
+                prepare.operations = operations;
             }
             None => prepare.operations = lock_set::rejection(UPLOAD_LOST),
         }

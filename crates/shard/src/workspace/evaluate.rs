@@ -101,6 +101,7 @@ impl StateMachine {
             small_bytes_max: 0,
             can_ask: false,
             records_bits: false,
+            locked_hashes: Default::default(),
             field_checks: if evaluation.wants_deadline { FieldChecks::Named } else { FieldChecks::None },
         };
         match self.evaluate_on(Workspace::new(layout, 0), evaluation, now) {
@@ -145,7 +146,7 @@ impl StateMachine {
         apply_write_set(&mut workspace.execution.keyspace, None, earlier, time);
         workspace.in_script = in_script;
         workspace.execute(command, has_waited, seed, false, None, &mut reply)?;
-        let deadline = workspace.field_deadline();
+        let deadline = workspace.field_deadlines().map(|(_, at)| at).min();
         let mut answer = vec![if deadline.is_some() { DONE_WITH_DEADLINE } else { DONE }];
         deadline.into_iter().for_each(|at| put_varint(&mut answer, at.0));
         put_slice(&mut answer, &reply);

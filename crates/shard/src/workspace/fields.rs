@@ -1,9 +1,10 @@
 //! A hash field expires without a new version of its key. So a transaction that has read one gets a deadline,
 //! which its shard checks like a version: it must not commit after another client has missed the field.
 
-use super::Workspace;
 use super::keys::LoadedKey;
 use super::read_plan::NamedKey;
+use super::{Layout, Workspace};
+use crate::lock_set::DatabaseKey;
 use crate::op::Invocation;
 use base::UnixMillis;
 use base::database::Hashes;
@@ -16,7 +17,7 @@ use std::collections::BTreeSet;
 pub enum FieldChecks {
     /// None: the cluster version has no deadlines, or the database is available.
     None,
-    /// Those that a command has named.
+    /// Those that a command has named. A leader that evaluates one reports these; the asker knows the rest.
     Named,
     /// Also those that a command such as HLEN or HGETALL has only counted or listed.
     All,
@@ -33,10 +34,15 @@ pub(super) struct ReadFields {
 }
 
 impl LoadedKey {
+    fn name(&self) -> DatabaseKey {
+        (self.fetched.database, self.fetched.key.clone())
+    }
+
     /// When the first field that was read expires.
-    pub(super) fn deadline(&self, checks: FieldChecks) -> Option<UnixMillis> {
+    pub(super) fn deadline(&self, layout: &Layout) -> Option<UnixMillis> {
         let first = self.fetched.content.as_ref()?.field_expiry()?;
-        match checks {
+        match layout.field_checks {
+            _ if layout.locked_hashes.contains(&self.name()) => None,
             FieldChecks::None => None,
             // SORT reads hashes that it doesn't name.
             FieldChecks::All if self.fields.as_ref().is_none_or(|it| it.is_listed) => Some(first),
@@ -52,10 +58,10 @@ impl LoadedKey {
 }
 
 impl Workspace {
-    /// When the first field that the execution has read expires.
-    pub fn field_deadline(&self) -> Option<UnixMillis> {
+    /// For each hash, when the first field that the execution has read expires.
+    pub fn field_deadlines(&self) -> impl Iterator<Item = (DatabaseKey, UnixMillis)> {
         let touched = self.keys.iter().filter(|loaded| loaded.is_touched.get());
-        touched.filter_map(|loaded| loaded.deadline(self.layout.field_checks)).min()
+        touched.filter_map(|loaded| loaded.deadline(&self.layout).map(|at| (loaded.name(), at)))
     }
 
     /// Records the fields that a command is about to read. Any argument may be the name of one.

@@ -100,7 +100,7 @@ pub(crate) fn fetch_key(db: &mut View<'_>, wanted: &FetchKey<'_>, is_local: bool
         FetchLevel::SmallValue(bytes_max) => {
             bytes <= u64::from(bytes_max) || is_local && kind != Kind::String
         }
-        level => level == FetchLevel::Value,
+        level => level >= FetchLevel::Value,
     });
     if entry.is_some() && level != FetchLevel::Metadata {
         db.touch(name);

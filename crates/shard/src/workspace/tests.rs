@@ -71,6 +71,7 @@ impl Shards {
             small_bytes_max: if self.are_large { 0 } else { u32::MAX },
             can_ask: true,
             records_bits: false,
+            locked_hashes: Default::default(),
             field_checks: super::FieldChecks::All,
         }
     }

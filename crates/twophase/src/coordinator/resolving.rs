@@ -26,10 +26,10 @@ impl Coordinator {
         id: TxId,
         participants: Participants,
         decision: Decision,
-        informed: Option<GroupId>,
+        informed: &[GroupId],
         out: &mut Outbox<Effect>,
     ) {
-        let missing = participants.iter().filter(|group| Some(*group) != informed).collect();
+        let missing = participants.iter().filter(|group| !informed.contains(group)).collect();
         let has_results = decision == Decision::Commit;
         self.resolving.insert(id, Resolving { participants, missing, decision, has_results, tries: 0 });
         self.tick_resolving(now, id, out);

@@ -8,16 +8,18 @@
 use super::{Coordinator, Effect, Outcome, Part, Timer};
 use crate::config::WATERMARK_LAG;
 use crate::ids::{Participants, PendingTxn, Timestamp, TxId};
+use crate::locks::{Lock, Mode};
 use crate::message::{Rejection, RequestBody};
-use crate::operation::{Decision, Prepare};
+use crate::operation::{Check, Decision, Prepare};
 use crate::table::{AbortReason, TxnStatus};
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
 use base::{Duration, GroupId, Outbox, Time};
 use bytes::Bytes;
 
 /// An inherited timestamp is raised to this age, or further if the shards would garbage-collect it before the
-/// deadline. It still precedes all waiters, which get a new one after `wait_max`.
-const AGE_MAX: Duration = Duration::from_secs(2);
+/// deadline. It still precedes all waiters, which get a new one after three times `wait_max`.
+const AGE_MAX: Duration = Duration::from_secs(4);
 
 /// Options for starting a transaction.
 #[derive(Clone, Copy, Debug)]
@@ -68,6 +70,15 @@ pub(super) struct Transaction {
     is_extended: bool,
 }
 
+/// A committed freeze whose locks are still held.
+#[derive(Debug)]
+pub(super) struct Frozen {
+    pub(super) id: TxId,
+    participants: Participants,
+    /// The shards on which it keeps readers from a key.
+    exclusive: Vec<GroupId>,
+}
+
 impl Coordinator {
     /// The transactions whose outcome isn't known yet.
     pub fn pending_transactions(&self) -> impl Iterator<Item = PendingTxn<'_>> {
@@ -92,7 +103,7 @@ impl Coordinator {
         self.counters.begun += 1;
         let id = self.next_id(now, persistent);
         let time = deadline.since(now);
-        let age_max = WATERMARK_LAG.saturating_sub(time).clamp(AGE_MAX / 2, AGE_MAX);
+        let age_max = WATERMARK_LAG.saturating_sub(time).clamp(AGE_MAX / 4, AGE_MAX);
         let age = age.map(|age| age.max(id.timestamp.minus_millis(age_max.as_millis() as u64)));
         let id = TxId { timestamp: age.unwrap_or(id.timestamp), ..id };
         // With a short deadline, leave most of the time for the transaction itself.
@@ -129,19 +140,30 @@ impl Coordinator {
 
     pub(super) fn renew(&self, ticket: u64, is_long: bool, out: &mut Outbox<Effect>) {
         let in_flight = self.transactions.get(&ticket).map(|txn| (txn.id, &txn.participants));
-        let frozen = self.frozen.get(&ticket).map(|(id, participants)| (*id, participants));
+        let frozen = self.frozen.get(&ticket).map(|frozen| (frozen.id, &frozen.participants));
         if let Some((id, participants)) = in_flight.or(frozen) {
             participants.iter().for_each(|group| self.send(group, RequestBody::Renew { id, is_long }, out));
         }
     }
 
-    /// Releases a freeze, whether it has committed or is still in flight.
-    pub(super) fn unfreeze(&mut self, now: Time, ticket: u64, out: &mut Outbox<Effect>) {
+    /// Releases a freeze, whether it has committed or is still in flight. Where no reader may come between it
+    /// and its `successor`, that one's Prepare releases it instead.
+    pub(super) fn unfreeze(
+        &mut self,
+        now: Time,
+        ticket: u64,
+        successor: &mut BTreeMap<GroupId, Part>,
+        out: &mut Outbox<Effect>,
+    ) {
         if let Some(transaction) = self.transactions.get_mut(&ticket) {
             transaction.is_freeze = false;
         }
-        if let Some((id, participants)) = self.frozen.remove(&ticket) {
-            self.resolve(now, id, participants, Decision::Commit, None, out);
+        if let Some(Frozen { id, participants, mut exclusive }) = self.frozen.remove(&ticket) {
+            exclusive.retain(|group| successor.contains_key(group));
+            for (_, part) in successor.iter_mut().filter(|(group, _)| exclusive.contains(group)) {
+                part.checks.push(Check::handover_from(id));
+            }
+            self.resolve(now, id, participants, Decision::Commit, &exclusive, out);
         }
     }
 
@@ -337,13 +359,17 @@ impl Coordinator {
         let results = core::mem::take(&mut transaction.results);
         let (id, participants, is_freeze) =
             (transaction.id, transaction.participants.clone(), transaction.is_freeze);
+        let stops_readers = |it: &Lock| it.mode == Mode::Exclusive && it.key.is_some() && !it.is_update();
+        let exclusive =
+            transaction.parts.iter().filter(|(_, part)| is_freeze && part.locks.iter().any(stops_readers));
+        let exclusive = exclusive.map(|(group, _)| *group).collect();
         // Reply to the client first.
         self.finish(ticket, Outcome::Done(results), out);
         if is_freeze {
-            self.frozen.insert(ticket, (id, participants));
+            self.frozen.insert(ticket, Frozen { id, participants, exclusive });
             return;
         }
-        self.resolve(now, id, participants, Decision::Commit, None, out);
+        self.resolve(now, id, participants, Decision::Commit, &[], out);
     }
 
     /// Ends an aborted attempt. `informed` is the shard whose log reported the abort.
@@ -368,7 +394,7 @@ impl Coordinator {
             _ => self.finish(ticket, Outcome::TryAgain, out),
         }
         // Release the old attempt's locks before the new one requests them.
-        self.resolve(now, old, participants, Decision::Abort, informed, out);
+        self.resolve(now, old, participants, Decision::Abort, informed.as_slice(), out);
         self.tick_transaction(now, ticket, out);
     }
 

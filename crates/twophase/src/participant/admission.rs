@@ -14,7 +14,7 @@ use crate::clock::HybridClock;
 use crate::ids::TxId;
 use crate::locks::{LockTable, Locks, Mode};
 use crate::message::{Rejection, Requester};
-use crate::operation::{Operation, Prepare};
+use crate::operation::{Check, Decision, Operation, Prepare};
 use crate::table::{TxnStatus, TxnTable};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -25,6 +25,10 @@ const BLOCKED_WRITES_MAX: usize = 64;
 
 /// The most locks that a rejection names.
 const REPORTED_LOCKS_MAX: usize = 4096;
+
+/// In a queue that moves, a Prepare waits for up to this many times `wait_max`. A rejected one would begin
+/// again at the end, so that none got through a long queue.
+const WAITS_MAX: u32 = 3;
 
 /// Prepares that wait for locks.
 #[derive(Debug, Default)]
@@ -40,6 +44,7 @@ pub(super) struct Queue {
 struct Waiting {
     prepare: Prepare,
     from: Requester,
+    since: Time,
     until: Time,
     /// Its position in the arrival order of reads and transactions.
     arrival: u64,
@@ -102,7 +107,7 @@ impl Participant {
         now: Time,
         table: &TxnTable<U>,
         from: Requester,
-        prepare: Prepare,
+        mut prepare: Prepare,
         out: &mut Outbox<Effect>,
     ) {
         let id = prepare.id;
@@ -118,6 +123,15 @@ impl Participant {
             return self.reject(from, id, Rejection::BadTimestamp, out);
         }
         self.clock.catch_up(now, id.timestamp);
+        // It takes the freeze's place before all waiting reads.
+        if self.release_predecessor(table, from, &prepare, out)
+            && matches!(self.admission(table, &prepare, 0), Admission::Admit)
+        {
+            base::mark!("locks_handed_over");
+            prepare.checks.pop();
+            self.last_handover = Some(id);
+            return self.propose_prepare(from, prepare, out);
+        }
         let arrival = self.next_arrival();
         match self.admission(table, &prepare, arrival) {
             Admission::Admit => self.propose_prepare(from, prepare, out),
@@ -133,6 +147,7 @@ impl Participant {
                 self.queue.push(Waiting {
                     prepare,
                     from,
+                    since: now,
                     until: now + self.config.wait_max,
                     arrival,
                     is_successor,
@@ -140,6 +155,24 @@ impl Participant {
             }
             Admission::Reject(rejection) => self.reject(from, id, rejection, out),
         }
+    }
+
+    /// Ends the freeze whose locks a Prepare must get without a gap. Returns whether that still had them.
+    fn release_predecessor<U>(
+        &mut self,
+        table: &TxnTable<U>,
+        from: Requester,
+        prepare: &Prepare,
+        out: &mut Outbox<Effect>,
+    ) -> bool {
+        let Some(check) = prepare.checks.last().filter(|check| check.is_handover()) else { return false };
+        let is_named = |id: &TxId| id.session == prepare.id.session && Check::handover_from(*id) == *check;
+        let held = table.all_prepared().find(is_named).filter(|id| !self.resolving.contains_key(id));
+        let Some((id, participants)) = held.and_then(|id| Some((id, table.prepared(id)?.clone()))) else {
+            return false;
+        };
+        self.handle_resolve(table, from, id, participants, Decision::Commit, true, out);
+        true
     }
 
     /// Re-evaluates the queue after locks were released, oldest first.
@@ -163,11 +196,18 @@ impl Participant {
     }
 
     /// Rejects the Prepares whose wait has timed out. Nothing was logged for them.
-    pub(super) fn expire_waiters(&mut self, now: Time, out: &mut Outbox<Effect>) {
+    pub(super) fn expire_waiters<U>(&mut self, now: Time, table: &TxnTable<U>, out: &mut Outbox<Effect>) {
         while let Some((at, id)) = self.queue.timeouts.first().copied()
             && at <= now
         {
-            if let Some(waiting) = self.queue.take(id) {
+            let Some(waiting) = self.queue.take(id) else { continue };
+            let holder =
+                self.youngest_holder(table, &waiting.prepare.locks).and_then(|it| self.prepared.get(&it));
+            let until = (holder.map_or(now, |it| it.since) + self.config.wait_max)
+                .min(waiting.since + self.config.wait_max * WAITS_MAX);
+            if until > now {
+                self.queue.push(Waiting { until, ..waiting });
+            } else {
                 base::mark!("waited_too_long");
                 self.reject(waiting.from, id, Rejection::LockTimeout, out);
                 self.freed = true;

@@ -75,8 +75,12 @@ impl Coordinator {
         else {
             return;
         };
-        let commit = self.commits.coordinator.ticket_of(id).and_then(|it| self.commits.pending.get(&it));
-        let Some(CommitOwner::Batch { members, .. }) = commit.map(|commit| &commit.owner) else { return };
+        let Some(ticket) = self.commits.coordinator.ticket_of(id) else { return };
+        let members = match self.commits.pending.get(&ticket).map(|commit| &commit.owner) {
+            Some(CommitOwner::Batch { members, .. }) => members,
+            Some(&CommitOwner::Occ(txn, _)) => return self.record_queued_commit(now, txn, ticket),
+            _ => return,
+        };
         for member in members {
             let entry = (now + CONTENDED_FOR, self.client_of_owner(member.owner()));
             let keys = &mut self.commits.contended.0;

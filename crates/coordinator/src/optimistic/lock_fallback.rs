@@ -10,7 +10,7 @@ use super::footprint::Footprint;
 use super::txn::{OccTxn, Remainder, Run, Stage, TxnKind};
 use crate::commit::CommitOwner;
 use crate::coordinator::Coordinator;
-use base::{Duration, GroupId};
+use base::{Duration, GroupId, Time};
 use catalog::Feature;
 use catalog::state::databases::is_consistent;
 use env::{Env, Io};
@@ -39,6 +39,11 @@ const PAGE_LOCK_TIMEOUT: Duration = Duration::from_millis(600);
 
 /// Short requests of its node wait this long for an attempt without locks, which may spare it a second.
 const UNLOCKED_WAIT_MAX: Duration = Duration::from_millis(200);
+
+/// Whether a wait for locks has lasted longer than one holder explains.
+fn is_long_queue(env: &Env, since: Time) -> bool {
+    env.now().since(since) > LONG_AFTER + env.round_trips().max().unwrap_or_default() * 3
+}
 
 impl OccTxn {
     /// Whether it is a long request that has taken no locks.
@@ -98,6 +103,26 @@ impl Coordinator {
         }
         self.occ.txns.entry(id).and_modify(|txn| txn.record_conflict(io.env));
         self.retry_occ(io, raft, id);
+    }
+
+    /// Records that the commit `ticket` of a transaction waits for a lock.
+    pub(crate) fn record_queued_commit(&mut self, now: Time, id: u64, ticket: u64) {
+        if let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.lock_id.is_none())
+            && matches!(txn.kind, TxnKind::Batch(key) if !key.is_blocking)
+        {
+            txn.attempt.queued_commit.get_or_insert((ticket, now));
+        }
+    }
+
+    /// Has the batches whose commit is in a long queue take locks instead. Those ahead will change the keys,
+    /// so the commit would only fail at its turn, and queue once more.
+    pub(super) fn cancel_queued_commits(&mut self, env: &Env) {
+        let tickets = Vec::from_iter(self.occ.txns.values_mut().filter_map(|txn| {
+            let (ticket, _) = txn.attempt.queued_commit.take_if(|(_, since)| is_long_queue(env, *since))?;
+            txn.conflicts = CONFLICTS_MAX;
+            Some(ticket)
+        }));
+        tickets.into_iter().for_each(|ticket| self.step_coordinator(env, Input::Cancel { ticket }));
     }
 
     /// Renews the locks of requests.
@@ -208,8 +233,7 @@ impl Coordinator {
     pub(crate) fn handle_occ_locked(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, ticket: u64) {
         let Some(txn) = self.occ.txns.get(&id).filter(|txn| txn.lock_id == Some(ticket)) else { return };
         if let (TxnKind::Batch(key), &Stage::Locking(since)) = (txn.kind, &txn.stage) {
-            let usual = LONG_AFTER + io.env.round_trips().max().unwrap_or_default() * 3;
-            let has_queued = io.env.now().since(since) > usual;
+            let has_queued = is_long_queue(io.env, since);
             self.occ.batch_queues.record_locks(
                 io.env.now(),
                 key,

@@ -115,15 +115,22 @@ impl Coordinator {
         self.tick_busy_scripts(io.env);
         self.tick_forwards(io, raft);
         self.renew_occ_locks(io.env);
+        self.cancel_queued_commits(io.env);
         self.occ.swap_aborts.expire(io.env);
         self.release_held_step_queues(io.env);
         let (now, timeout) = (io.env.now(), io.env.config().request_timeout);
         // One of a batch's requests may need a shard that doesn't respond.
         let split_after = lock_wait_max(io.env, raft);
         self.occ.batch_queues.tick(now, raft, split_after);
+        let stalled_since = |txn: &OccTxn| match txn.stage {
+            Stage::Locking(since) => since,
+            _ => txn.lock_id.and(txn.attempt.since).unwrap_or(txn.began),
+        };
         let is_late = |txn: &OccTxn| match txn.stage {
             Stage::Committing(..) => false,
-            _ if txn.is_batch() => now.since(txn.began) >= split_after || now.since(txn.since) >= timeout,
+            _ if txn.is_batch() => {
+                now.since(stalled_since(txn)) >= split_after || now.since(txn.since) >= timeout
+            }
             Stage::Waiting if txn.is_queued_attempt() => false,
             // Commands always end, and scripts have `script-timeout`.
             Stage::Runnable | Stage::Running => false,

@@ -158,6 +158,8 @@ pub(super) struct Attempt {
     pub(super) is_large: bool,
     /// Whether it has read values that its leader has only proposed.
     pub(super) has_read_pending: bool,
+    /// The id of its commit if that waits for a lock, and since when.
+    pub(super) queued_commit: Option<(u64, Time)>,
 }
 
 #[derive(Debug)]

@@ -299,12 +299,13 @@ fn cross_shard_writers_starve_no_other_kind() {
 fn transfers_around_a_ring_of_keys_keep_their_place_in_a_long_queue() {
     let of_node = |(x, y)| {
         let script = format!("EVAL redis.call('INCR',KEYS[1])·redis.call('INCR',KEYS[2]) 2 {x} {y}");
-        [script, format!("MULTI; INCR {x}; INCR {y}; EXEC"), "MGET a b c d".into()]
+        let undeclared = format!("EVAL redis.call('INCR','{x}')·redis.call('INCR','{y}') 0");
+        [script, undeclared, format!("MULTI; INCR {x}; INCR {y}; EXEC"), "MGET a b c d".into()]
     };
     let texts = Vec::from_iter("abcda".chars().zip("bcdab".chars()).flat_map(of_node));
     let texts = Vec::from_iter(texts.iter().map(String::as_str));
     let all = [20, 40, 50].map(|ms| {
-        let clients = (0..texts.len()).map(|nth| (nth, 1 + nth as u32 / 3));
+        let clients = (0..texts.len()).map(|nth| (nth, 1 + nth as u32 / 4));
         let worst = contend_in(cluster(5, 4, Duration::from_millis(ms)), clients, &texts);
         Vec::from_iter(worst.into_iter().map(|(_, errors, longest)| (errors, longest)))
     });

@@ -527,8 +527,8 @@ fn key_expiring_before_apply_keeps_its_ttl() {
     }
 }
 
-/// A hash field may expire between a script and the application of its write set. It must neither come back
-/// without a TTL, nor vanish if the script extended its TTL.
+/// Below cluster version 26, a write set is applied although a field that its script has read has expired.
+/// That must neither come back without a TTL, nor vanish if the script extended its TTL.
 #[test]
 fn hash_field_ttl_survives_a_late_apply() {
     for (command, left) in [
@@ -539,7 +539,8 @@ fn hash_field_ttl_survives_a_late_apply() {
         let mut shards = Shards::new(4);
         let parse = |args| request(args, Protocol::Resp2);
         shards.run(&[parse("HSET k1 f 1 g 1"), parse("HPEXPIRE k1 50 FIELDS 1 f")], 1, true);
-        let mut workspace = Workspace::new(shards.layout(), 1);
+        let mut workspace =
+            Workspace::new(Layout { field_checks: super::FieldChecks::None, ..shards.layout() }, 1);
         shards.fetch(&mut workspace, &[(SELECTED, Bytes::from("k1"), FetchLevel::Value)]);
         workspace.begin(shards.now).expect("all are values");
         assert!(run(&mut workspace, &parse(command)).is_ok(), "{command}");

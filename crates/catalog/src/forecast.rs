@@ -89,12 +89,7 @@ impl Forecast {
                 incoming_bytes,
             } = *node;
             if planned_bytes > memory_bytes {
-                let percent = (node.fill(0) * 100.0).ceil();
-                return Some(format!(
-                    "node {id} would hold {}, {percent} % of its limit of {}",
-                    size(planned_bytes),
-                    size(memory_bytes)
-                ));
+                return Some(format!("node {id} {}", describe_excess(planned_bytes, memory_bytes)));
             }
             let free = disk_free_bytes.filter(|free| *free < incoming_bytes)?;
             Some(format!(
@@ -104,6 +99,16 @@ impl Forecast {
             ))
         });
         Some(Vec::from_iter(short.take(5)).join("; ")).filter(|text| !text.is_empty())
+    }
+
+    /// Describes what `changed` places on a new node, if that is clearly more than its limit and than any
+    /// other node has. A full cluster is a little above its limit, and must still be able to add a copy.
+    pub fn shortage_of_new(&self, changed: &Catalog, node: NodeId, memory_bytes: u64) -> Option<String> {
+        let placed = changed.placement().iter().filter(|(_, placement)| placement.on_node(node).is_some());
+        let bytes: u64 = placed.filter_map(|(group, _)| self.size_of(*group)).sum();
+        let most = self.nodes.values().map(|node| node.planned_bytes).fold(memory_bytes, u64::max);
+        (bytes.saturating_sub(most) > most / 10)
+            .then(|| format!("this node {}", describe_excess(bytes, memory_bytes)))
     }
 
     /// Moves that take the replicas off a member and its engines, each to the node that stays emptiest. The
@@ -135,6 +140,11 @@ impl Node {
     fn fill(&self, more: u64) -> f64 {
         (self.planned_bytes + more) as f64 / self.capacity.memory_bytes.max(1) as f64
     }
+}
+
+fn describe_excess(bytes: u64, limit: u64) -> String {
+    let percent = bytes.saturating_mul(100).div_ceil(limit.max(1));
+    format!("would hold {}, {percent} % of its limit of {}", size(bytes), size(limit))
 }
 
 fn size(bytes: u64) -> String {

@@ -51,9 +51,10 @@ impl Frontend<'_> {
                 CatalogCommand::RemoveNode { .. } => "OVERCOMMIT ('sihai node remove --overcommit')",
                 _ => "OVERCOMMIT",
             };
-            let factor = replication::from_catalog(&changed).factor;
+            let [old, new] = [catalog, &changed].map(|it| replication::from_catalog(it).factor);
+            let count = if new == old { "the".into() } else { new.to_string() };
             return Err(format!(
-                "ERR {factor} replicas don't fit: {figures}. Nothing was changed. Add a node or free some room \
+                "ERR {count} replicas don't fit: {figures}. Nothing was changed. Add a node or free some room \
                  first. With {option} the change is made anyway, and full nodes evict keys or refuse writes"
             )
             .into());

@@ -111,6 +111,8 @@ pub struct Replica {
     sync_through: Index,
     /// The memory effects of pending operations.
     pub(crate) admission: Admission,
+    /// Since when it has put off a new replica whose node must evict first.
+    awaits_room_since: Option<Time>,
     commit_history: lag::CommitHistory,
     inflight: VecDeque<Inflight>,
     /// Committed entries, the first of which takes several flushes to apply, or waits for its fork.
@@ -191,6 +193,7 @@ impl Replica {
             pending_reader: Waiter::None,
             sync_through: Index::ZERO,
             admission: Admission::default(),
+            awaits_room_since: None,
             commit_history: Default::default(),
             inflight: VecDeque::new(),
             unapplied: VecDeque::new(),

@@ -176,7 +176,7 @@ fn info_output_is_stable() {
         transactions_unknown:0|transactions_in_one_phase:0|transactions_retries:0|transactions_rounds:0|transactions_reads:0|\
         transactions_read_retries:0|transactions_prepares:0|transactions_waits:0|transactions_refused:0|\
         transactions_recoveries:0|transactions_commands_waited:0||\
-        # Sihai|sihai_version:0.1.0|cluster_id:00000000000000000000000000000abc|cluster_version:9|cluster_version_hold:0|node_id:1|ready:0|\
+        # Sihai|sihai_version:0.1.0|cluster_id:00000000000000000000000000000abc|cluster_version:9|cluster_version_hold:0|node_id:1|ready:0|nodes_refusing_writes:0|\
         not_ready_0:node 3 can't be \"reached\"|nodes:3|nodes_linked:2|placement_epoch:3|shards:2|\
         shards_without_leader:0|shards_kept_here:2|copies_wanted:3|copies_held:3|copies_voting:3|acknowledged_on_disks:2|\
         durability:an acknowledged write is on 2 nodes' disks|db0_mode:consistent|\
@@ -366,7 +366,8 @@ fn status_json_is_stable() {
         \"copies_held\":1,\"copies_voting\":1,\"acknowledged_on_disks\":1,\
         \"nodes\":[{\"id\":1,\"host\":1,\"me\":true,\"client\":\"10.0.0.1:6379\",\"peer\":\"10.0.0.1:16379\",\
         \"http\":\"10.0.0.1:8379\",\"linked\":true,\"silent_ms\":0,\"leads\":1,\"copies\":3,\"clock_ahead_ms\":null,\
-        \"disk_full\":false,\"memory_full\":false,\"rtt_us\":null,\"zone\":null,\"serving\":true,\"faults\":[]}],\
+        \"disk_full\":false,\"memory_full\":false,\"refusing_writes\":false,\"data_bytes\":null,\"capacity_bytes\":null,\
+        \"rtt_us\":null,\"zone\":null,\"serving\":true,\"faults\":[]}],\
         \"groups\":[{\"group\":0,\"name\":\"meta\",\"slots\":[],\"leader\":2,\"term\":2,\"copies\":[\
         {\"node\":1,\"generation\":4,\"voter\":true,\"durable\":null,\"lag\":null},\
         {\"node\":2,\"generation\":4,\"voter\":true,\"durable\":null,\"lag\":null},\

@@ -59,7 +59,7 @@ pub fn obstacle(catalog: &Catalog, measured: &Measurements, thresholds: &Thresho
     let (id, fullest) = measured.nodes.iter().max_by_key(|(_, node)| percent(node))?;
     let (other, emptiest) = measured.nodes.iter().min_by_key(|(_, node)| percent(node))?;
     let (high, low) = (percent(fullest), percent(emptiest));
-    if !exists(catalog, measured) || !is_urgent(fullest) || low + 20 > high {
+    if !exists(catalog, measured) || !is_urgent(fullest) || low + 20 > high.min(100) {
         return None;
     }
     let (settings, loads) = (balance::from_catalog(catalog), Loads::of_bytes(catalog, measured, thresholds));

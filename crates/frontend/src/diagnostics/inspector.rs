@@ -126,6 +126,7 @@ impl<'a> Inspector<'a> {
         }));
         status.notes = self.placement_notes(meta);
         status.notes.extend(self.raft.balancer_obstacle().map(String::from));
+        status.notes.extend(self.raft.memory().full_database_notes());
         status.primary = self.raft.primary(self.env);
         (status.not_ready, status.changes) = self.assess_readiness(meta);
         status.ready = status.not_ready.is_empty();

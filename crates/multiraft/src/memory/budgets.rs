@@ -97,6 +97,10 @@ impl Budgets {
         self.databases.get(&database).map(|budget| &budget.counted)
     }
 
+    pub(super) fn title_of(&self, database: DatabaseId) -> Option<&str> {
+        self.databases.get(&database).map(|budget| &budget.title[..])
+    }
+
     /// The databases that have a limit of their own.
     pub(super) fn limited_databases(&self) -> impl Iterator<Item = DatabaseId> {
         self.databases.iter().filter(|(_, budget)| budget.bytes > 0).map(|(id, _)| *id)

@@ -1,10 +1,11 @@
 //! Predicts each node's memory and disk under a placement. Every change of the placement asks this first.
 
-use super::usage::by_leaders;
+use super::budgets::Limit;
+use super::usage::{by_leaders, part_of};
 use crate::groups::MultiRaft;
 use base::NodeId;
 use catalog::Catalog;
-use catalog::command::CatalogCommand;
+use catalog::command::{CatalogCommand, CatalogOutcome};
 use catalog::forecast::{Forecast, NodeCapacity};
 use env::Env;
 use std::collections::BTreeMap;
@@ -12,16 +13,27 @@ use std::collections::BTreeMap;
 impl MultiRaft {
     /// The forecast for the members that have reported, under the placement of `catalog`.
     pub fn forecast(&self, env: &Env, catalog: &Catalog) -> Forecast {
+        // One CONFIG SET may change both the placement and the limit.
+        let new =
+            Some(maxmemory(catalog)).filter(|new| self.catalog().is_some_and(|it| maxmemory(it) != *new));
+        self.forecast_of(env, catalog, Limit::Node, new)
+    }
+
+    /// The same for the data that counts against a limit. `bytes` replaces the limit of each host.
+    fn forecast_of(&self, env: &Env, catalog: &Catalog, limit: Limit, bytes: Option<u64>) -> Forecast {
         let (own, local_group) = (self.memory_report(env), self.view.local_group);
         let reports = self.usage_reports.with(env.me(), &own);
+        let size = |replica| part_of(replica, limit).map_or(0, |part| part.bytes);
         let shards = by_leaders(reports.clone(), local_group).into_iter();
-        let sizes = shards.map(|(group, (_, replica))| (group, replica.total.bytes)).collect();
+        let sizes = shards.map(|(group, (_, replica))| (group, size(replica))).collect();
         let nodes = reports.map(|(node, report)| {
-            let mut held =
-                BTreeMap::from_iter(report.replicas.iter().map(|(group, it)| (*group, it.total.bytes)));
+            let mut held = BTreeMap::from_iter(report.replicas.iter().map(|(group, it)| (*group, size(it))));
             let local_bytes = held.remove(&local_group).unwrap_or(0);
-            let (memory_bytes, disk_free_bytes) = (report.capacity_bytes, report.disk_free_bytes);
-            (node, NodeCapacity { memory_bytes, disk_free_bytes, local_bytes, held })
+            let memory_bytes = match bytes.filter(|_| limit != Limit::Node || !report.is_capped) {
+                Some(bytes) => bytes.div_ceil(catalog.engines_with(node).max(1) as u64),
+                None => report.capacity_bytes,
+            };
+            (node, NodeCapacity { memory_bytes, disk_free_bytes: report.disk_free_bytes, local_bytes, held })
         });
         Forecast::new(catalog, sizes, nodes.collect())
     }
@@ -30,7 +42,22 @@ impl MultiRaft {
     pub fn shortage_after(&self, env: &Env, commands: &[CatalogCommand]) -> Option<String> {
         let (catalog, mut changed) = (self.catalog()?, self.catalog()?.clone());
         commands.iter().for_each(|command| drop(changed.apply(command.clone())));
-        self.forecast(env, &changed).shortage(&self.forecast(env, catalog))
+        self.forecast(env, &changed).shortage(&self.forecast(env, catalog)).or_else(|| {
+            catalog.databases().iter().find_map(|(index, record)| {
+                let bytes = Some(record.options.maxmemory).filter(|bytes| *bytes > 0)?;
+                let forecast = |it| self.forecast_of(env, it, Limit::Database(record.id), Some(bytes));
+                Some(format!("in database {}, {}", index.0, forecast(&changed).shortage(&forecast(catalog))?))
+            })
+        })
+    }
+
+    /// The same for a joining node. The first of a further zone may get a replica of every shard.
+    pub fn join_shortage(&self, env: &Env, join: &CatalogCommand) -> Option<String> {
+        let (catalog, mut changed) = (self.catalog()?, self.catalog()?.clone());
+        let CatalogOutcome::Joined { node } = changed.apply(join.clone()) else { return None };
+        // A retry, a further engine, and the replacement of a lost disk are never refused.
+        let is_added = changed.hosts().engines.len() > catalog.hosts().engines.len();
+        self.forecast(env, catalog).shortage_of_new(&changed, node, maxmemory(catalog)).filter(|_| is_added)
     }
 
     /// The same for a change to the zone that this node was started with.
@@ -51,4 +78,10 @@ impl MultiRaft {
         let report = self.usage_reports.of(node).filter(|_| env.supports(catalog::Feature::MemoryReports))?;
         Some((report.used_bytes(), report.capacity_bytes))
     }
+}
+
+fn maxmemory(catalog: &Catalog) -> u64 {
+    Some(catalog::settings::memory::from_catalog(catalog).bytes)
+        .filter(|bytes| *bytes > 0)
+        .unwrap_or(u64::MAX)
 }

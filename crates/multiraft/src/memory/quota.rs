@@ -2,16 +2,16 @@
 //!
 //! If only they can evict for it, they evict exactly the excess. Otherwise each leader would do so, and
 //! together they would evict a multiple. Then each evicts at once only what would raise the node above a
-//! ceiling, and once in a period its share of the rest.
+//! ceiling, and from time to time its share of the rest.
 
 use super::OVERSHOOT_BYTES_MAX;
 use super::budgets::Limit;
-use base::{GroupId, NodeId};
+use base::{Duration, GroupId, NodeId, Time};
 use catalog::memory::KEY_OVERHEAD_BYTES;
 
 /// With several evicting nodes, the ceiling is one part in this many above the limit. Within that margin,
 /// memory passes from shards with idle keys to those that grow.
-const MARGIN_SHARE: u64 = 50;
+const MARGIN_SHARE: u64 = 25;
 
 /// The part of the excess that is evicted in one period. Less than all, because reports lag.
 const GAIN: f64 = 0.5;
@@ -55,6 +55,8 @@ pub(super) struct EvictionState {
     ceiling: u64,
     /// The bytes to evict in this period. Negative after a key that was larger.
     due: i64,
+    /// When the others have seen the effect of the last small share.
+    next_share: Time,
     /// Whether the last step found no key.
     pub(super) is_exhausted: bool,
 }
@@ -90,6 +92,11 @@ impl Quota {
         let kept = self.used().saturating_sub(self.sums[2]);
         kept + KEY_OVERHEAD_BYTES > self.bytes
             || kept + self.sums[1] > self.bytes.saturating_add(OVERSHOOT_BYTES_MAX)
+    }
+
+    /// Whether it is reached, and no key may be evicted for it.
+    pub(super) fn refuses_writes(&self) -> bool {
+        self.is_reached() && self.others.own_share.is_none()
     }
 
     /// Whether the other nodes must learn of this one's changes now.
@@ -131,13 +138,26 @@ impl Quota {
 
     /// Decides what the leaders on this node evict in the next period.
     pub(super) fn begin_period(&mut self) {
+        (self.state.ceiling, self.state.due) =
+            self.own_due().map_or((self.bytes, 0), |due| (self.shared_ceiling(), due));
+    }
+
+    /// Takes a share of a small excess within a period. Otherwise a shard that grows fast would reach the
+    /// ceiling, and its leader would empty its other shards for it.
+    pub(super) fn take_small_share(&mut self, now: Time, round_trip: Duration) {
+        let is_small = (1..=self.bytes / JUMP_SHARE).contains(&self.used().saturating_sub(self.bytes));
+        if let Some(due) =
+            self.own_due().filter(|_| is_small && self.sums[2] == 0 && now >= self.state.next_share)
+        {
+            (self.state.due, self.state.next_share) = (due, now + round_trip);
+        }
+    }
+
+    /// The bytes that fall to the leaders on this node, if they share the eviction.
+    fn own_due(&self) -> Option<i64> {
         let excess = self.used().saturating_sub(self.sums[2]).saturating_sub(self.bytes);
-        (self.state.ceiling, self.state.due) = match self.others.own_share {
-            Some(share) if share < 1.0 => {
-                (self.shared_ceiling(), self.state.due.min(0) + (excess as f64 * share * GAIN).ceil() as i64)
-            }
-            _ => (self.bytes, 0),
-        };
+        let share = self.others.own_share.filter(|share| *share < 1.0)?;
+        Some(self.state.due.min(0) + (excess as f64 * share * GAIN).ceil() as i64)
     }
 
     fn shared_ceiling(&self) -> u64 {

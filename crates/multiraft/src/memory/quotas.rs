@@ -6,7 +6,7 @@
 use super::Memory;
 use super::budgets::Limit;
 use super::quota::{EvictionState, Others, Quota};
-use super::usage::by_leaders;
+use super::usage::{by_leaders, part_of};
 use crate::groups::MultiRaft;
 use base::{DatabaseId, Duration, GroupId, NodeId, Time};
 use catalog::Feature;
@@ -69,8 +69,31 @@ impl Memory {
 
     /// Whether a node is at `maxmemory`, and none of its keys may be evicted.
     pub fn refuses_writes(&self, node: NodeId) -> bool {
-        let quota = self.quotas.all.iter().find(|it| (it.node, it.limit) == (node, Limit::Node));
-        quota.is_some_and(|it| it.is_reached() && it.others.own_share.is_none())
+        self.quota_of(node).is_some_and(Quota::refuses_writes)
+    }
+
+    /// Sentences about the databases that are at their own limit on some node, with nothing to evict.
+    pub fn full_database_notes(&self) -> impl Iterator<Item = String> {
+        let full =
+            self.quotas.all.iter().filter(|it| it.refuses_writes()).filter_map(|it| it.limit.database());
+        let titles = BTreeSet::from_iter(full).into_iter().filter_map(|id| self.budgets.title_of(id));
+        titles.map(|title| {
+            format!("database {title} is at its own MAXMEMORY, and refuses writes that add data")
+        })
+    }
+
+    /// Whether a node is clearly over `maxmemory` with a shard of this size that this one leads, and eviction
+    /// will change that.
+    pub(crate) fn must_evict_for(&self, node: NodeId, group: GroupId, bytes: u64) -> bool {
+        self.quota_of(node).filter(|it| it.others.own_share.is_some()).is_some_and(|it| {
+            // It may not have reported the shard yet.
+            let used = it.used() + if it.covers(group) { 0 } else { bytes };
+            used.saturating_sub(it.bytes) > it.bytes / IN_FLIGHT_SHARE
+        })
+    }
+
+    fn quota_of(&self, node: NodeId) -> Option<&Quota> {
+        self.quotas.all.iter().find(|it| (it.node, it.limit) == (node, Limit::Node))
     }
 
     /// Whether some node has used most of some limit.
@@ -91,11 +114,12 @@ impl MultiRaft {
             return;
         }
         let mut all = if self.shared.memory.is_limited() { self.derive_quotas(env) } else { Vec::new() };
-        let memory = &mut self.shared.memory;
+        let (memory, round_trip) = (&mut self.shared.memory, env.round_trips().max().unwrap_or_default());
         let former = BTreeMap::from_iter(memory.quotas.all.iter().map(|it| ((it.node, it.limit), it)));
         for quota in &mut all {
             quota.sums = memory.sums_of(quota);
             quota.resume(former.get(&(quota.node, quota.limit)).copied());
+            quota.take_small_share(env.now(), round_trip);
         }
         memory.quotas.all = all;
     }
@@ -181,13 +205,6 @@ impl MultiRaft {
         }
         others.own_share = own_share(&parts);
         (groups, others)
-    }
-}
-
-fn part_of(replica: &ReplicaUsage, limit: Limit) -> Option<DataUsage> {
-    match limit {
-        Limit::Database(id) => replica.databases.get(&id).copied(),
-        Limit::Local | Limit::Node => Some(replica.total),
     }
 }
 

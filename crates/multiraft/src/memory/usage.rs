@@ -59,6 +59,14 @@ pub(super) fn by_leaders<'a>(
     led
 }
 
+/// What counts against a limit in a replica.
+pub(super) fn part_of(replica: &ReplicaUsage, limit: Limit) -> Option<DataUsage> {
+    match limit {
+        Limit::Database(id) => replica.databases.get(&id).copied(),
+        Limit::Local | Limit::Node => Some(replica.total),
+    }
+}
+
 impl MultiRaft {
     /// Runs at every heartbeat. A starting node must not call this: it lacks its data yet.
     pub fn report_usage(&mut self, env: &mut Env) {

@@ -23,6 +23,9 @@ const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay before another leadership transfer after a failed one: writes are blocked during a transfer.
 const TRANSFER_BACKOFF: Duration = Duration::from_secs(3);
 
+/// A new replica waits this long for a cache to make room. It may be needed to replace a lost one.
+const ROOM_WAIT_MAX: Duration = Duration::from_secs(10);
+
 impl Replica {
     /// The size of a quorum.
     pub(crate) fn majority(&self) -> u32 {
@@ -72,9 +75,23 @@ impl Replica {
             return;
         }
         let Some(change) = self.next_change(cx.env, wanted, needs_removed) else { return };
-        if self.raft.propose_config(change).is_ok() {
+        if !self.waits_for_eviction(cx, &change) && self.raft.propose_config(change).is_ok() {
             cx.shared.dirty.push(self.group);
         }
+    }
+
+    /// Whether a change would send the shard to a node for which keys have yet to be evicted.
+    fn waits_for_eviction(&mut self, cx: &Context, change: &ConfigChange) -> bool {
+        let (now, bytes) = (cx.env.now(), self.machine.resident_bytes());
+        let lacks_room = |step: &ConfigStep| match *step {
+            ConfigStep::AddLearner(new) if self.is_shard() && !self.raft.membership().contains(new) => {
+                cx.shared.memory.must_evict_for(new.node, self.group, bytes)
+            }
+            _ => false,
+        };
+        self.awaits_room_since =
+            change.steps.iter().any(lacks_room).then(|| self.awaits_room_since.unwrap_or(now));
+        self.awaits_room_since.is_some_and(|since| now.since(since) < ROOM_WAIT_MAX)
     }
 
     fn next_change(&self, env: &Env, wanted: &Placement, needs_removed: bool) -> Option<ConfigChange> {

@@ -54,10 +54,17 @@ impl Node {
             // A further engine retries until this node has the catalog.
             return;
         }
-        let command = CatalogCommand::AddNode { request: request.clone() }.to_bytes();
+        let command = CatalogCommand::AddNode { request: request.clone() };
+        if let Some(figures) = self.raft.join_shortage(&self.env, &command) {
+            let reply = JoinReply::Rejected(format!(
+                "the replicas don't fit: {figures}, since zones take precedence over balance. Give it the --zone \
+                 of another node, or raise maxmemory until its own zone has more nodes"
+            ));
+            return self.env.emit(Effect::JoinReply { ticket, reply });
+        }
         self.joins.insert(ticket, request);
         self.raft.ensure_group(&self.env, GroupId::META);
-        self.write(GroupId::META, Waiter::Join(ticket), &Op::Catalog(&command));
+        self.write(GroupId::META, Waiter::Join(ticket), &Op::Catalog(&command.to_bytes()));
     }
 
     /// Answers a join request. Without an outcome there is no reply, and the joining node retries.

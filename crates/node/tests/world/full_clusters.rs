@@ -15,6 +15,7 @@ const PIPELINE: usize = 25;
 struct Cluster {
     world: World,
     clients: Vec<Connection>,
+    prefix: &'static str,
     written: usize,
     /// The most that any node has held.
     peak: u64,
@@ -25,7 +26,7 @@ impl Cluster {
         let mut world = World::cluster_with(nodes.into(), Config { shards, ..config() });
         (world.skips_checks, world.link_delay) = (true, Duration::from_millis(1));
         let clients = (1..=nodes).map(|node| world.connect(node)).collect();
-        let mut cluster = Self { world, clients, written: 0, peak: 0 };
+        let mut cluster = Self { world, clients, prefix: "key", written: 0, peak: 0 };
         cluster.expect_ok(&format!("CONFIG SET maxmemory {LIMIT} {settings}"));
         cluster.world.run_for(SECOND * 2);
         cluster
@@ -56,7 +57,8 @@ impl Cluster {
     /// Sends a pipeline of new keys through the next node. Returns whether none was refused.
     fn write(&mut self) -> bool {
         let client = self.clients[self.written / PIPELINE % self.clients.len()];
-        let sets = (self.written..).take(PIPELINE).map(|n| format!("SET key{n} {}", "v".repeat(2000)));
+        let sets =
+            (self.written..).take(PIPELINE).map(|n| format!("SET {}{n} {}", self.prefix, "v".repeat(2000)));
         self.world.send(client, &pipeline(&Vec::from_iter(sets).join("; ")));
         self.written += PIPELINE;
         let mut replies = String::new();
@@ -243,7 +245,10 @@ fn a_cache_that_loses_a_node_evicts_only_what_it_must() {
     let mut cluster = Cluster::new(4, 4, "maxmemory-policy allkeys-lru");
     cluster.assert_is_cache(LIMIT);
     cluster.expect_ok("SIHAI REMOVE NODE 4 OVERCOMMIT");
-    cluster.world.run_for(SECOND * 10);
+    for _ in 0..500 {
+        cluster.world.run_for(SECOND / 100);
+        assert!(cluster.used().iter().all(|bytes| *bytes <= LIMIT * 11 / 10), "{:?}", cluster.used());
+    }
     let used = cluster.used();
     assert!(used[..3].iter().all(|bytes| (LIMIT * 9 / 10..=LIMIT).contains(bytes)), "{used:?}");
 }
@@ -260,4 +265,53 @@ fn a_removed_voters_replica_goes_to_a_spare_that_is_up() {
     assert!(headline.contains("could still lose one more"), "{headline} {details:?}");
     cluster.world.kill(2);
     cluster.expect_ok("SET key value");
+}
+
+#[test]
+fn a_shard_that_grows_fast_takes_room_from_the_shards_of_all_leaders() {
+    let mut cluster =
+        Cluster::new(3, 6, "maxmemory-policy allkeys-lru auto-balance no leader-placement spread");
+    cluster.assert_is_cache(LIMIT);
+    cluster.world.run_for(SECOND * 10);
+    cluster.prefix = "{hot}";
+    assert!((0..4).all(|_| cluster.write()) && cluster.peak <= LIMIT * 11 / 10, "{}", cluster.peak);
+    let mut keys = cluster.keys_of_shards();
+    keys.sort();
+    assert!(keys[0] * 3 > keys[3], "{keys:?}");
+}
+
+#[test]
+fn a_full_database_is_named_and_must_fit_after_a_change() {
+    let mut cluster = Cluster::new(4, 4, "auto-balance no");
+    cluster.expect_ok(&format!("DATABASE SET 0 MAXMEMORY {}", LIMIT / 2));
+    while cluster.write() {}
+    cluster.world.run_for(SECOND);
+    let details = cluster.assess().details;
+    assert!(details.iter().any(|line| line.starts_with("database 0 is at its own MAXMEMORY")), "{details:?}");
+    let reply = cluster.call("SIHAI REMOVE NODE 4");
+    assert!(reply.starts_with("-ERR the replicas don't fit: in database 0, node "), "{reply}");
+}
+
+#[test]
+fn a_limit_in_the_same_command_counts_for_a_change() {
+    let mut cluster = Cluster::new(5, 5, "auto-balance no");
+    cluster.fill();
+    cluster.expect_ok(&format!("CONFIG SET replication-factor 5 maxmemory {}", LIMIT * 2));
+}
+
+#[test]
+fn the_first_node_of_a_third_zone_joins_only_if_all_data_fits_on_it() {
+    let mut cluster = Cluster::new(4, 4, "auto-balance yes");
+    for (node, zone) in (1..).zip(["a", "a", "b", "b"]) {
+        cluster.world.member(node).config.zone = Some(zone.into());
+        cluster.world.kill(node);
+        cluster.world.restart(node);
+        cluster.world.until_ready();
+    }
+    cluster.clients = vec![cluster.world.connect(1)];
+    cluster.fill();
+    let reply = format!("{:?}", cluster.world.request_join(None));
+    assert!(reply.contains("don't fit: this node would hold"), "{reply} {:?}", cluster.used());
+    cluster.expect_ok(&format!("CONFIG SET maxmemory {}", LIMIT * 2));
+    cluster.world.join();
 }

@@ -13,6 +13,7 @@ fn seen_by(me: u32) -> Status {
         replicas: 7,
         clock_ahead_ms: (id != me).then_some(-3),
         rtt_us: None,
+        memory: Some((1 << 20, 8 << 20)),
         addresses: node::api::Addresses { client: format!("10.0.0.{id}:6379"), ..Default::default() },
         ..Default::default()
     });
@@ -64,10 +65,10 @@ fn a_healthy_cluster_is_shown_as_one() {
     let wanted = "\
 All is well: 6 shards serve with 3 copies each, and an acknowledged write is on the disks of 2 nodes. Any one node may fail.
 
-NODE  STATE       CLIENTS        LEADS  COPIES  LAG         CLOCK  VERSION
-1     up (asked)  10.0.0.1:6379  2      7       none        -      0.1.0
-2     up          10.0.0.2:6379  2      7       none        -3 ms  0.1.0
-3     up          10.0.0.3:6379  2      7       10 entries  -3 ms  0.1.0
+NODE  STATE       CLIENTS        LEADS  COPIES  LAG         CLOCK  VERSION  DATA
+1     up (asked)  10.0.0.1:6379  2      7       none        -      0.1.0    1.0 MiB of 8.0 MiB
+2     up          10.0.0.2:6379  2      7       none        -3 ms  0.1.0    1.0 MiB of 8.0 MiB
+3     up          10.0.0.3:6379  2      7       10 entries  -3 ms  0.1.0    1.0 MiB of 8.0 MiB
 
 SHARDS  LED BY  COPIES ON  CATCHING UP
 1-2     node 1  1 2 3      -
@@ -89,7 +90,11 @@ fn each_node_is_shown_with_its_own_version() {
     let second = Status { cluster_version: 16, ..seen_by(2) };
     let versions = |peers| -> Vec<String> {
         let table = super::nodes(&report(&upgraded), &peers);
-        table.lines().filter_map(|row| row.split(' ').next_back()).map(String::from).collect()
+        table
+            .lines()
+            .filter_map(|row| row.rsplit_once("  ")?.0.split_whitespace().next_back())
+            .map(String::from)
+            .collect()
     };
     assert_eq!(versions(others([second, seen_by(3)])), ["VERSION", "0.3.0-dev+1a2b3c4d", "0.2.0", "0.1.0"]);
     assert_eq!(versions(PeerReports::default()), ["VERSION", "0.3.0-dev+1a2b3c4d", "?", "?"]);

@@ -297,7 +297,10 @@ fn the_binary_and_its_node_name_the_same_version() {
     let mut node = Node::start(Ports::free(), &["--dir", &dir.at("data")]);
     node.wait_ready();
     let status = run(&["status", "--addr", &format!("127.0.0.1:{}", node.ports.client)]).out;
-    assert!(status.lines().any(|row| row.starts_with("1 ") && row.ends_with(sihai::VERSION)), "{status}");
+    assert!(
+        status.lines().any(|row| row.starts_with("1 ") && row.split(' ').any(|cell| cell == sihai::VERSION)),
+        "{status}"
+    );
 }
 
 #[test]

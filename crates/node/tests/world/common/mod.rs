@@ -391,8 +391,8 @@ impl World {
         self.join_on(None)
     }
 
-    /// Like `join`. With `host`, the node is another engine in that node's process.
-    pub fn join_on(&mut self, host: Option<u32>) -> u32 {
+    /// Asks node 1 to admit the next node.
+    pub fn request_join(&mut self, host: Option<u32>) -> JoinReply {
         let number = self.members.len() as u64 + 1;
         let ticket = self.next_ticket;
         self.next_ticket += 1;
@@ -404,7 +404,13 @@ impl World {
         };
         self.member(1).inbox.push(Input::Join { ticket, request });
         self.until("the joining node is accepted", |world| world.join_replies.contains_key(&ticket));
-        let Some(JoinReply::Accepted { cluster, node, peers }) = self.join_replies.remove(&ticket) else {
+        self.join_replies.remove(&ticket).expect("a reply")
+    }
+
+    /// Like `join`. With `host`, the node is another engine in that node's process.
+    pub fn join_on(&mut self, host: Option<u32>) -> u32 {
+        let number = self.members.len() as u64 + 1;
+        let JoinReply::Accepted { cluster, node, peers } = self.request_join(host) else {
             panic!("the joining node was rejected");
         };
         let disk = MemoryDisk::new(format!("node {}", node.0));

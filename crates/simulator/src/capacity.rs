@@ -8,7 +8,8 @@ use crate::commands::is_out_of_memory;
 use crate::world::{MILLI, OWN_DATABASE, Program, SECOND, World};
 use status::Status;
 
-const LIMIT_BYTES: u64 = 256 << 10;
+/// The limit lies this far above what remains after a flush: the digests of available databases.
+const ROOM_BYTES: u64 = 256 << 10;
 const VALUE_BYTES: usize = 1000;
 
 /// The commands in each host's pipeline.
@@ -22,24 +23,26 @@ const BALANCED: u64 = 5 * SECOND;
 /// Checks a cache with this policy, or else a store. Deletes all keys first.
 pub fn check<P: Program>(world: &mut World<P>, policy: Option<&str>) {
     let filled = prepare(world, policy)
-        .and_then(|()| if policy.is_some() { fill_cache(world) } else { fill_store(world) });
+        .and_then(|limit| if policy.is_some() { fill_cache(world, limit) } else { fill_store(world, limit) });
     filled.unwrap_or_else(|text| world.report(Violation::new("capacity", text)));
 }
 
-fn prepare<P: Program>(world: &mut World<P>, policy: Option<&str>) -> Result<(), String> {
+/// Returns the limit.
+fn prepare<P: Program>(world: &mut World<P>, policy: Option<&str>) -> Result<u64, String> {
     (0..world.host_count()).try_for_each(|host| world.call(host, &["FLUSHALL".into()]).map(drop))?;
+    world.run_until(world.now() + SECOND);
+    let limit = ROOM_BYTES + statuses(world).map(|status| used_bytes(&status)).max().unwrap_or(0);
     let policy = policy.unwrap_or("noeviction");
-    let settings =
-        format!("maxmemory {LIMIT_BYTES} maxmemory-policy {policy} auto-split yes auto-balance yes");
+    let settings = format!("maxmemory {limit} maxmemory-policy {policy} auto-split yes auto-balance yes");
     world.call(0, &[format!("CONFIG SET {settings}")])?;
     world.run_until(world.now() + SECOND);
-    Ok(())
+    Ok(limit)
 }
 
-fn fill_cache<P: Program>(world: &mut World<P>) -> Result<(), String> {
+fn fill_cache<P: Program>(world: &mut World<P>, limit: u64) -> Result<(), String> {
     // Three times what three replicas of each key allow.
-    for _ in 0..LIMIT_BYTES as usize / (PIPELINE * VALUE_BYTES) {
-        if !write(world)? {
+    for _ in 0..ROOM_BYTES as usize / (PIPELINE * VALUE_BYTES) {
+        if !write(world, limit)? {
             return Err("a cache has refused a write".into());
         }
         world.run_until(world.now() + 200 * MILLI);
@@ -53,10 +56,10 @@ fn fill_cache<P: Program>(world: &mut World<P>) -> Result<(), String> {
     Ok(())
 }
 
-fn fill_store<P: Program>(world: &mut World<P>) -> Result<(), String> {
+fn fill_store<P: Program>(world: &mut World<P>, limit: u64) -> Result<(), String> {
     let refuses = |status: Status| status.nodes.iter().any(|node| node.is_refusing_writes());
     for _ in 0..20 {
-        while write(world)? {}
+        while write(world, limit)? {}
         if !world.wait_for_placement(BALANCE_MAX, BALANCED) {
             return Err("the balancer keeps moving the shards of a full store".into());
         }
@@ -64,17 +67,17 @@ fn fill_store<P: Program>(world: &mut World<P>) -> Result<(), String> {
             let used = Vec::from_iter(statuses(world).map(|status| used_bytes(&status)));
             // A zone with few nodes holds as much as the others.
             let is_used = !world.settings().zones.is_empty()
-                || used.iter().sum::<u64>() * 10 >= LIMIT_BYTES * used.len() as u64 * 9;
+                || used.iter().sum::<u64>() * 10 >= limit * used.len() as u64 * 9;
             return is_used
                 .then_some(())
-                .ok_or(format!("a store refuses writes with {used:?} of {LIMIT_BYTES} bytes"));
+                .ok_or(format!("a store refuses writes with {used:?} of {limit} bytes"));
         }
     }
     Err("a store refuses writes, and its status doesn't say so".into())
 }
 
 /// Sends a pipeline of new keys through each host. Returns whether none was refused.
-fn write<P: Program>(world: &mut World<P>) -> Result<bool, String> {
+fn write<P: Program>(world: &mut World<P>, limit: u64) -> Result<bool, String> {
     let (now, value) = (world.now(), "v".repeat(VALUE_BYTES));
     let mut requests = Vec::from_iter((0..world.host_count()).map(|host| {
         let sets = (0..PIPELINE).map(|nth| format!("SET {nth}:{host}:{now} {value} EX 3600"));
@@ -87,9 +90,7 @@ fn write<P: Program>(world: &mut World<P>) -> Result<bool, String> {
         requests.is_empty()
     });
     match replies.iter().filter(|reply| !is_out_of_memory(reply)).find_map(|reply| reply.error()) {
-        _ if most > LIMIT_BYTES + LIMIT_BYTES / 10 => {
-            Err(format!("a node holds {most} of {LIMIT_BYTES} bytes"))
-        }
+        _ if most > limit + limit / 10 => Err(format!("a node holds {most} of {limit} bytes")),
         _ if !is_answered => Err("a write got no reply".into()),
         Some(error) => Err(format!("a write got {error}")),
         None => Ok(!replies.iter().any(is_out_of_memory)),
@@ -101,5 +102,11 @@ fn statuses<P: Program>(world: &World<P>) -> impl Iterator<Item = Status> {
 }
 
 fn used_bytes(status: &Status) -> u64 {
-    status.groups.iter().filter_map(|group| group.local).map(|own| own.memory_bytes).sum()
+    status
+        .nodes
+        .iter()
+        .find(|node| node.id == status.me)
+        .and_then(|node| node.memory)
+        .expect("its own size")
+        .0
 }

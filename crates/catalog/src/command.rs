@@ -228,6 +228,13 @@ pub enum CatalogCommand {
     Index(IndexChange),
     /// Opens, commits or cancels a swap of databases.
     Swap(SwapStep),
+    /// Applies commands that were checked against a placement, unless that has changed since.
+    AtEpoch {
+        /// The placement's epoch.
+        epoch: u64,
+        /// The commands, none of this kind. The outcome is that of the last.
+        commands: Vec<CatalogCommand>,
+    },
 }
 
 /// A change to one setting.
@@ -329,6 +336,7 @@ impl CatalogCommand {
             CatalogCommand::SetDatabaseOptions { .. } => 36,
             CatalogCommand::Index(_) => 37,
             CatalogCommand::Swap(_) => 38,
+            CatalogCommand::AtEpoch { .. } => 39,
         }
     }
 }
@@ -380,6 +388,10 @@ impl Encode for CatalogCommand {
             CatalogCommand::Job(change) => change.encode(to),
             CatalogCommand::Index(change) => change.encode(to),
             CatalogCommand::Swap(step) => step.encode(to),
+            CatalogCommand::AtEpoch { epoch, commands } => {
+                to.u64(*epoch);
+                to.list(Vec::from_iter(commands.iter().map(Encode::to_bytes)).iter());
+            }
             CatalogCommand::SetZone { node, zone } => {
                 node.encode(to);
                 to.str(zone);
@@ -523,9 +535,22 @@ impl Decode for CatalogCommand {
             36 => CatalogCommand::SetDatabaseOptions { id: DatabaseId(from.u64()?), changes: from.list()? },
             37 => CatalogCommand::Index(IndexChange::decode(from)?),
             38 => CatalogCommand::Swap(SwapStep::decode(from)?),
+            39 => decode_at_epoch(from)?,
             _ => return Err(DecodeError::Invalid("a catalog command's kind")),
         })
     }
+}
+
+fn decode_at_epoch(from: &mut Decoder) -> Result<CatalogCommand, DecodeError> {
+    let decode = |bytes: Bytes| match bytes[..] {
+        [_, 39, ..] => Err(DecodeError::Invalid("a nested condition")),
+        _ => CatalogCommand::from_bytes(bytes),
+    };
+    let (epoch, commands) = (from.u64()?, from.list::<Bytes>()?);
+    Ok(CatalogCommand::AtEpoch {
+        epoch,
+        commands: commands.into_iter().map(decode).collect::<Result<_, _>>()?,
+    })
 }
 
 impl Encode for Setting {

@@ -130,6 +130,8 @@ features! {
     OrderedLockRetries = 26,
     /// Nodes report the sizes of their replicas, so that leaders keep every node within its limits.
     MemoryReports = 26,
+    /// A change of the placement names the epoch at which it was checked.
+    ConditionalPlacement = 26,
     /// A node records that it has published nothing, so that its crash closes no subscriber.
     SilentRestarts = 26,
 }

@@ -10,6 +10,8 @@ pub enum Rejection {
     IndexExists,
     /// No index has that id any more.
     IndexChanged,
+    /// The command was checked against an older placement.
+    PlacementChanged,
     /// A reason that is only shown.
     Other(String),
 }
@@ -21,12 +23,13 @@ impl Rejection {
             // Redis's error, which programs compare literally.
             Self::IndexExists => "Index already exists",
             Self::IndexChanged => "Unknown index name (no such index): it was dropped or altered meanwhile",
+            Self::PlacementChanged => "the placement has changed meanwhile",
             Self::Other(text) => text,
         }
     }
 
     pub(crate) fn from_text(text: String) -> Self {
-        [Self::IndexExists, Self::IndexChanged]
+        [Self::IndexExists, Self::IndexChanged, Self::PlacementChanged]
             .into_iter()
             .find(|it| it.text() == text)
             .unwrap_or(Self::Other(text))

@@ -506,12 +506,7 @@ impl Health {
 
     /// Operator warnings about `node`.
     pub fn warnings(&self, node: NodeId) -> impl Iterator<Item = String> {
-        let memory = self.memory_full().then(|| {
-            format!(
-                "node {node} has reached its memory limit: writes that add data to its shards get OOM. Delete keys, or raise the \
-                 memory cap of its process"
-            )
-        });
+        let memory = self.memory_full().then(|| cap_warning(node));
         self.disk_full.then(|| disk_warning(node)).into_iter().chain(memory)
     }
 }
@@ -521,6 +516,21 @@ pub fn refusal_warning(subject: &str) -> String {
     format!(
         "{subject} at maxmemory with nothing to evict, so writes that add data there get OOM. Delete keys, raise maxmemory, or \
          add a node"
+    )
+}
+
+/// The operator warning for a node at its memory cap.
+pub fn cap_warning(node: NodeId) -> String {
+    format!(
+        "node {node} has reached its memory limit: writes that add data to its shards get OOM. Delete keys, or raise the \
+         memory cap of its process"
+    )
+}
+
+/// The operator warning for a database that refuses writes.
+pub fn database_warning(title: &str) -> String {
+    format!(
+        "database {title} is at its own MAXMEMORY with nothing to evict. Delete keys, or change it with DATABASE SET"
     )
 }
 

@@ -102,12 +102,20 @@ impl Frontend<'_> {
 
     /// Handles the result of a client's catalog change.
     pub fn handle_catalog_result(&mut self, ticket: ReplyTicket, reply: Result<Bytes, RequestError>) {
+        let outcome = reply.map(outcome_of);
+        let overtaken_at = match outcome {
+            Ok(Ok((CatalogOutcome::Rejected(Rejection::PlacementChanged), as_of))) => Some(as_of),
+            _ => None,
+        };
+        if self.state.placement_changes.retries(ticket, overtaken_at) {
+            return;
+        }
         let follows_deletion =
             self.state.catalog_changes.deletions.extract_if(.., |it| *it == ticket).count() > 0;
         let custom = self.state.catalog_changes.replies.iter().position(|(waiting, _)| *waiting == ticket);
         let custom = custom.map(|at| self.state.catalog_changes.replies.swap_remove(at).1);
         let request = self.state.catalog_changes.requests.iter().find(|(request, ..)| *request == ticket);
-        let reply = match reply.map(outcome_of) {
+        let reply = match outcome {
             Ok(Ok((CatalogOutcome::Rejected(reason), _))) => Bytes::from(match reason {
                 Rejection::IndexExists => format!("-{}\r\n", reason.text()),
                 // The index may well exist. To a drop, though, libraries expect Redis's error.

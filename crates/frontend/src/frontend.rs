@@ -52,6 +52,7 @@ pub struct FrontendState {
     pub(crate) acl_log: AccessLog,
     pub(crate) catalog_syncs: CatalogSyncs,
     pub(crate) catalog_changes: CatalogChanges,
+    pub(crate) placement_changes: crate::placement::PlacementChanges,
     pub(crate) pipeline: Pipeline,
     pub(crate) closed_in_exec: crate::multi::ClosedInExec,
     pub(crate) scatter: Scatters,
@@ -105,6 +106,7 @@ impl FrontendState {
             acl_log: AccessLog::default(),
             catalog_syncs: CatalogSyncs::default(),
             catalog_changes: CatalogChanges::default(),
+            placement_changes: Default::default(),
             pipeline: Pipeline::default(),
             closed_in_exec: Default::default(),
             scatter: Scatters::default(),
@@ -209,6 +211,7 @@ impl<'a> Frontend<'a> {
         self.ack_catalog_applied();
         self.advance_swaps();
         self.poll_local_fences();
+        self.poll_placement_changes();
         self.poll_catalog_changes();
         self.finish_catalog_syncs();
         if self.env.tracer().is_on() {

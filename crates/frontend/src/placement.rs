@@ -1,34 +1,89 @@
 //! Checks an operator's change of the placement against what the catalog doesn't know: which nodes are down,
-//! and whether the others have room.
+//! and whether the others have room. If another change comes between the check and the log, it is checked again.
 
+use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
 use base::codec::Encode;
-use base::{GroupId, NodeId};
+use base::{GroupId, Index, NodeId};
 use catalog::Feature;
 use catalog::command::{CatalogCommand, CatalogOutcome};
 use catalog::settings::replication;
-use env::request::Waiter;
+use env::request::{ConnectionId, ReplyTicket, Waiter};
+use shard::errors::RequestError;
 use shard::op::Op;
 use std::borrow::Cow;
 
+/// The changes that may need another check.
+#[derive(Debug, Default)]
+pub(crate) struct PlacementChanges {
+    proposed: Vec<(ReplyTicket, CatalogCommand)>,
+    /// Each waits until this node has applied the catalog up to an index.
+    overtaken: Vec<(ReplyTicket, CatalogCommand, Index)>,
+}
+
+impl PlacementChanges {
+    /// Records the outcome of any catalog change. Returns whether it will be checked again.
+    pub(crate) fn retries(&mut self, ticket: ReplyTicket, overtaken_at: Option<Index>) -> bool {
+        let proposed = self.proposed.extract_if(.., |(it, _)| *it == ticket).next();
+        let Some(((_, change), as_of)) = proposed.zip(overtaken_at) else { return false };
+        self.overtaken.push((ticket, change, as_of));
+        true
+    }
+}
+
 impl Frontend<'_> {
-    /// Refuses a change that doesn't fit, unless `overcommits`. Otherwise logs what must precede it.
-    pub(crate) fn prepare_placement(
+    /// Like `change_catalog`, but refuses a change that doesn't fit, unless `overcommits`.
+    pub(crate) fn change_placement(
+        &mut self,
+        connection: ConnectionId,
+        args: &[&[u8]],
+        change: CatalogCommand,
+        overcommits: bool,
+    ) -> CommandResult {
+        let command = self.prepare_placement(&change, overcommits)?;
+        if let Some(ticket) = self.await_catalog_change(connection, args) {
+            self.state.placement_changes.proposed.push((ticket, change));
+            self.change_catalog_for(ticket, &command, None);
+        }
+        Ok(())
+    }
+
+    /// Checks the overtaken changes again, once this node knows the newer placement.
+    pub(crate) fn poll_placement_changes(&mut self) {
+        for (ticket, change, as_of) in std::mem::take(&mut self.state.placement_changes.overtaken) {
+            if self.env.now().since(ticket.since()) >= self.env.config().request_timeout {
+                self.reply_to_catalog_change(ticket, &RequestError::Interrupted.to_resp());
+            } else if self.raft.view_as_of() < as_of {
+                self.state.placement_changes.overtaken.push((ticket, change, as_of));
+            } else {
+                match self.prepare_placement(&change, false) {
+                    Ok(command) => {
+                        self.state.placement_changes.proposed.push((ticket, change));
+                        self.change_catalog_for(ticket, &command, None);
+                    }
+                    Err(error) => self.reply_to_catalog_change(ticket, format!("-{error}\r\n").as_bytes()),
+                }
+            }
+        }
+    }
+
+    /// Returns the command to log. What must precede the change is in it, or has been submitted.
+    fn prepare_placement(
         &mut self,
         change: &CatalogCommand,
         overcommits: bool,
-    ) -> Result<(), Cow<'static, str>> {
+    ) -> Result<CatalogCommand, Cow<'static, str>> {
         let Some(catalog) = self.raft.catalog().filter(|_| self.raft.outage().is_none()) else {
-            return Ok(());
+            return Ok(change.clone());
         };
         let mut changed = catalog.clone();
+        let leaving = if let CatalogCommand::RemoveNode { node, .. } = change { Some(*node) } else { None };
         // The catalog gives its own reason.
         if matches!(changed.apply(change.clone()), CatalogOutcome::Rejected(_))
             || changed.placement() == catalog.placement()
         {
-            return Ok(());
+            return Ok(change.clone());
         }
-        let leaving = if let CatalogCommand::RemoveNode { node, .. } = change { Some(*node) } else { None };
         let is_down = |node: &NodeId| !self.raft.serves_clients(self.env, *node);
         // These hosts get no new replica, and are the first to give one up.
         let mut hosts = Vec::from_iter(catalog.hosts().engines.into_keys().filter(is_down));
@@ -59,10 +114,14 @@ impl Frontend<'_> {
             )
             .into());
         }
+        if !overcommits && !is_dead && self.env.supports(Feature::ConditionalPlacement) {
+            first.push(change.clone());
+            return Ok(CatalogCommand::AtEpoch { epoch: catalog.epoch(), commands: first });
+        }
         first
             .iter()
             .for_each(|command| self.write(GroupId::META, Waiter::None, &Op::Catalog(&command.to_bytes())));
-        Ok(())
+        Ok(change.clone())
     }
 
     /// Refuses the removal of a replica while it may be the right one.

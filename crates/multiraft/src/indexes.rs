@@ -4,7 +4,7 @@
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Shared;
 use crate::submit::local_leader;
-use base::{Duration, GroupId, MappingEpoch, Time};
+use base::{DatabaseId, Duration, GroupId, MappingEpoch, Time};
 use bytes::Bytes;
 use catalog::state::databases::is_consistent;
 use env::api::LongWork;
@@ -71,6 +71,12 @@ impl MultiRaft {
     /// The parsed definition with this id.
     pub fn index_definition(&self, id: u64) -> Option<&Definition> {
         self.indexing.definitions.get(&id)?.as_ref()
+    }
+
+    /// Whether an index covers a key.
+    pub(crate) fn is_indexed(&self, database: DatabaseId, key: &[u8]) -> bool {
+        let definitions = self.indexing.definitions.values().flatten().filter(|it| it.database == database);
+        definitions.flat_map(|it| it.schema.prefixes()).any(|prefix| key.starts_with(prefix))
     }
 
     /// Forks an index on all its shards in one step, if this node leads them under leases and none has a

@@ -8,7 +8,7 @@
 //! `budgets` has the limits of single databases, and that of the local ones. Nodes report their `usage`, from
 //! which `quotas` derives a `quota` for each limit of each node, and `forecast` what a placement would need.
 //! `eviction` chooses the keys, with the help of the shards' `priorities` and the peers' `accesses`.
-//! `capacity` enforces the limits that disks and the system impose.
+//! `capacity` enforces the limits that disks and the system impose. `growth` estimates writes for gateways.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::per_group::{GroupSet, Totals};
@@ -24,6 +24,7 @@ pub(crate) mod budgets;
 pub(crate) mod capacity;
 pub(crate) mod eviction;
 mod forecast;
+mod growth;
 mod priorities;
 mod quota;
 mod quotas;

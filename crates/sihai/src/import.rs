@@ -43,6 +43,7 @@ use self::arguments::Import;
 use crate::Exit;
 use crate::endpoint::Endpoint;
 use crate::gateways::Gateways;
+use crate::load::evictions::Evictions;
 use crate::load::sender::{Existing, Target};
 use crate::progress::Progress;
 use input::Input;
@@ -95,11 +96,22 @@ pub fn run(arguments: &Import) -> Result<Exit, String> {
         },
         resumed: false,
     };
-    match (&arguments.file, &arguments.from) {
-        (Some(path), _) => import_file(arguments, target, path),
+    let evictions = || match arguments.dry_run {
+        true => Evictions::default(),
+        false => Evictions::count(target.gateways.current(), &target.credentials),
+    };
+    let before = evictions();
+    let exit = match (&arguments.file, &arguments.from) {
+        (Some(path), _) => import_file(arguments, target.clone(), path),
         (None, Some(url)) => live::import(arguments, &target, url),
         (None, None) => Err("name a file, or a running Redis with --from".into()),
-    }
+    }?;
+    let evicted @ 1.. = evictions().since(&before) else { return Ok(exit) };
+    let keys = client::human::keys(evicted);
+    println!(
+        "The cluster has evicted {keys} meanwhile, so imported ones may be missing: it is at maxmemory."
+    );
+    Ok(if matches!(exit, Exit::Success) { Exit::WithExceptions } else { exit })
 }
 
 fn import_file(arguments: &Import, mut target: Target, path: &Path) -> Result<Exit, String> {

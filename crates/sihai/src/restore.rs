@@ -55,6 +55,7 @@ pub fn run(arguments: &Arguments) -> Result<Exit, String> {
     let is_own = point.series.cluster.is_some_and(|id| cluster.has_id(id));
     let spared = databases::check_empty(arguments, &contents, &source, is_own)?;
     choice::announce(arguments, point, &contents, &source);
+    cluster.warn_if_filled();
     let (archive, mut spool) = (Metered::new(&store, point), FileSpool::create()?);
     let restored = Restore::open(&archive, &mut spool, point).map_err(explain).and_then(|restore| {
         let catalog = restore.catalog()?;
@@ -73,7 +74,7 @@ pub fn run(arguments: &Arguments) -> Result<Exit, String> {
         archive.progress.borrow_mut().end();
         let has_indexes = indexes::restore(&catalog, &destinations, arguments.dry_run, &mut cluster);
         let remarks = metadata::restore(arguments, &catalog, is_own, &mut cluster)
-            .map_err(|why| format!("{why}. {}", writer::RESUME))?;
+            .map_err(|why| format!("{}. {}", why.trim_end_matches('.'), writer::RESUME))?;
         if !arguments.dry_run {
             writer.finish(&mut cluster)?;
             databases::restore_limits(&catalog, &destinations, is_own, &mut cluster)?;

@@ -2,8 +2,9 @@
 //! one place, so they can't disagree.
 
 use crate::json::{Group, Node, Report};
+use base::NodeId;
 use env::faults::Fault;
-use env::peer::refusal_warning;
+use env::peer::{cap_warning, database_warning, refusal_warning};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How many problems of another node are shown; querying that node shows them all.
@@ -14,10 +15,9 @@ const REASONS_MAX: usize = 3;
 pub enum Health {
     /// Every shard serves, every node is connected, and none that replied reports a problem.
     Healthy,
-    /// The same, but a node is at `maxmemory` and refuses new data. That is no reason to stop a rollout.
+    /// The same, but a node is at a memory limit and refuses new data. That is no reason to stop a rollout.
     Full,
-    /// Every shard serves, but a node is missing, not ready, or out of disk or memory, or a mirror has
-    /// failed.
+    /// Every shard serves, but a node is missing, not ready, or out of disk, or a mirror has failed.
     Degraded,
     /// Some shard doesn't serve through the queried node.
     Down,
@@ -60,7 +60,7 @@ impl Assessment {
         let lost = report.groups.iter().filter(|group| group.group > 0 && group.leader.is_none()).count();
         let groups = actual_groups(report, peers);
         let shards: Vec<&Group> = groups.iter().copied().filter(|group| group.group > 0).collect();
-        let refusal = refusal(report, peers);
+        let refusals = refusals(report, peers);
         let mut details = problems(report);
         for other in &peers.reports {
             let mut found = problems(other);
@@ -74,7 +74,7 @@ impl Assessment {
         }
         // Warnings name their node, and every node repeats them.
         for warning in [report].into_iter().chain(&peers.reports).flat_map(|report| &report.warnings) {
-            if !details.iter().any(|line| line.ends_with(warning)) {
+            if !details.iter().chain(&refusals).any(|line| line.ends_with(warning)) {
                 details.push(warning.clone());
             }
         }
@@ -98,12 +98,12 @@ impl Assessment {
             (Health::Degraded, "Every shard serves, but not all is as it should be:".into())
         } else if let Some(message) = missing_nodes(report, &shards) {
             (Health::Degraded, format!("Every shard serves, but {message}."))
-        } else if refusal.is_some() {
+        } else if !refusals.is_empty() {
             (Health::Full, "Every shard serves, but writes that add data are refused:".into())
         } else {
             (Health::Healthy, healthy_summary(report, &shards) + &tolerance(report, &groups))
         };
-        details.extend(refusal);
+        details.extend(refusals);
         // Only the meta group's leader knows why the balancer doesn't act.
         let leads_meta = |it: &&Report| it.groups.first().is_some_and(Group::is_led_here);
         details.extend(peers.reports.iter().find(leads_meta).unwrap_or(report).notes.iter().cloned());
@@ -128,11 +128,15 @@ fn actual_groups<'a>(report: &'a Report, peers: &'a PeerReports) -> Vec<&'a Grou
     groups.into_values().collect()
 }
 
-/// Names the nodes that refuse writes for `maxmemory`. A memory cap has a warning of its own.
-fn refusal(report: &Report, peers: &PeerReports) -> Option<String> {
+/// Names the nodes and the databases that refuse writes.
+fn refusals(report: &Report, peers: &PeerReports) -> Vec<String> {
     let all = peers.reports.iter().chain([report]).flat_map(|it| &it.nodes);
-    let full = BTreeSet::from_iter(all.filter(|it| it.refusing_writes && !it.memory_full).map(|it| it.id));
-    Some(refusal_warning(&subject(&full, "is", "are")?))
+    let full = all.clone().filter(|it| it.refusing_writes && !it.memory_full && it.full_databases.is_empty());
+    let nodes = subject(&full.map(|it| it.id).collect(), "is", "are").map(|it| refusal_warning(&it));
+    let capped =
+        BTreeSet::from_iter(all.clone().filter(|it| it.memory_full).map(|it| cap_warning(NodeId(it.id))));
+    let databases = BTreeSet::from_iter(all.flat_map(|it| &it.full_databases).map(|it| database_warning(it)));
+    nodes.into_iter().chain(capped).chain(databases).collect()
 }
 
 /// Such as "nodes 1, 2 are", unless there are none.

@@ -136,9 +136,12 @@ pub struct Node {
     /// Whether it has reached the limit that follows from its memory cap.
     #[serde(default)]
     pub memory_full: bool,
-    /// Whether writes that add data to it get `OOM`, for that limit or for `maxmemory`.
+    /// Whether writes that add data to it get `OOM`, for that limit, for `maxmemory`, or for a database's.
     #[serde(default)]
     pub refusing_writes: bool,
+    /// The databases that are at their own limit there, unless it is at `maxmemory` anyway.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub full_databases: Vec<String>,
     /// The size of its data, if it has reported that.
     #[serde(default)]
     pub data_bytes: Option<u64>,
@@ -502,6 +505,7 @@ impl Node {
             disk_full: node.health.disk_full,
             memory_full: node.health.memory_full(),
             refusing_writes: node.is_refusing_writes(),
+            full_databases: if node.is_at_maxmemory { Vec::new() } else { node.full_databases.clone() },
             data_bytes: node.memory.map(|(used, _)| used),
             capacity_bytes: node.memory.map(|(_, capacity)| capacity),
             rtt_us: node.rtt_us,

@@ -152,12 +152,14 @@ pub struct NodeStatus {
     pub memory: Option<(u64, u64)>,
     /// Whether it is at `maxmemory` with nothing to evict.
     pub is_at_maxmemory: bool,
+    /// The databases that are at their own limit there, with nothing to evict.
+    pub full_databases: Vec<String>,
 }
 
 impl NodeStatus {
     /// Whether writes that add data to it get `OOM`.
     pub fn is_refusing_writes(&self) -> bool {
-        self.is_at_maxmemory || self.health.memory_full()
+        self.is_at_maxmemory || self.health.memory_full() || !self.full_databases.is_empty()
     }
 
     /// Sentences about its faults and its capacity.

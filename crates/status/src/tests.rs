@@ -18,6 +18,7 @@ fn node(id: u32, connected: bool, leads: usize) -> NodeStatus {
         sentinel_port: None,
         memory: None,
         is_at_maxmemory: false,
+        full_databases: Vec::new(),
         id: NodeId(id),
         not_serving: false,
         zone: None,

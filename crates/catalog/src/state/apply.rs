@@ -9,6 +9,7 @@ use crate::acl::rules::Rule;
 use crate::acl::{DEFAULT, NAME_BYTES_MAX, USER_BYTES_MAX, USERS_MAX, User};
 use crate::command::{CatalogCommand, CatalogOutcome, Setting};
 use crate::member::{Addresses, JoinRequest};
+use crate::rejection::Rejection;
 use crate::settings::replication::{self, DEFAULT_FACTOR};
 use crate::state::placement;
 use crate::state::scripts::RestorePolicy;
@@ -40,6 +41,7 @@ impl Catalog {
         }
         let (replication, only_repaired) = (replication::from_catalog(self), self.only_repairs());
         let outcome = match command {
+            CatalogCommand::AtEpoch { epoch, commands } => return self.apply_at(epoch, commands),
             CatalogCommand::AddNode { request } => self.add_node(request),
             CatalogCommand::RemoveNode { node, force } => self.remove_node(node, force),
             CatalogCommand::SetAddresses { node, addresses } => self.set_addresses(node, addresses),
@@ -98,6 +100,13 @@ impl Catalog {
         self.settle_jobs();
         self.settle_indexes();
         outcome.unwrap_or_else(|why| CatalogOutcome::Rejected(why.into()))
+    }
+
+    fn apply_at(&mut self, epoch: u64, commands: Vec<CatalogCommand>) -> CatalogOutcome {
+        if epoch != self.epoch {
+            return CatalogOutcome::Rejected(Rejection::PlacementChanged);
+        }
+        commands.into_iter().fold(CatalogOutcome::Done, |_, command| self.apply(command))
     }
 
     fn add_node(&mut self, request: JoinRequest) -> Result<CatalogOutcome, String> {

@@ -632,3 +632,12 @@ fn split_encodings_are_stable() {
         apply(&mut catalog, finish.clone());
     }
 }
+
+#[test]
+fn a_conditional_command_has_a_stable_encoding_and_is_never_nested() {
+    let command = CatalogCommand::AtEpoch { epoch: 7, commands: vec![CatalogCommand::FlushScripts] };
+    assert_eq!(command.to_bytes()[..], [1, 39, 7, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 2, 0, 0, 0, 1, 15]);
+    assert_eq!(CatalogCommand::from_bytes(command.to_bytes()).as_ref(), Ok(&command));
+    let nested = CatalogCommand::AtEpoch { epoch: 7, commands: vec![command] };
+    assert!(CatalogCommand::from_bytes(nested.to_bytes()).is_err());
+}

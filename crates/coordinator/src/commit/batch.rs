@@ -297,7 +297,7 @@ impl Coordinator {
         let is_stopped = result.as_ref().is_err_and(|error| stops_pipeline(&error.to_resp()));
         let since = if is_stopped { members[0].since } else { io.env.now() };
         match result {
-            Err(error) if members.len() == 1 => self.fail_member(members.remove(0), error, &mut queued),
+            Err(error) if members.len() == 1 => self.fail_member(raft, members.remove(0), error, &mut queued),
             result => self.events.push_back(Event::Committed(Committed::batch(members, result))),
         }
         self.commit_next(io, raft, queued, since);
@@ -328,7 +328,7 @@ impl Coordinator {
             }
             // Checked here, or thousands of immediate rejections would each recurse into this function.
             match self.commit_rejection(io.env, raft, next.groups(), next.since) {
-                Some(error) => self.fail_member(next, error, &mut queued),
+                Some(error) => self.fail_member(raft, next, error, &mut queued),
                 None => {
                     self.begin_batch_commit(io, raft, vec![next], queued);
                     return;
@@ -338,14 +338,20 @@ impl Coordinator {
     }
 
     /// Handles the error of a member that was committed alone. Pieces of a pipeline may get another try.
-    fn fail_member(&mut self, member: BatchedTxn, error: RequestError, queued: &mut VecDeque<BatchedTxn>) {
+    fn fail_member(
+        &mut self,
+        raft: &MultiRaft,
+        member: BatchedTxn,
+        error: RequestError,
+        queued: &mut VecDeque<BatchedTxn>,
+    ) {
         let mut fail = |member, error| {
             self.events.push_back(Event::Committed(Committed::batch(vec![member], Err(error))));
         };
         let BatchedTxn { owner: CommitOwner::Pipeline(pipeline), since, .. } = member else {
             return fail(member, error);
         };
-        let (failed, pieces) = pipeline.divide(&error);
+        let (failed, pieces) = pipeline.divide(raft, &error);
         for piece in pieces.into_iter().rev() {
             queued.push_front(BatchedTxn::of_pipeline(piece, since));
         }

@@ -32,10 +32,19 @@ impl Frontend<'_> {
                     self.apply_node_config(&changes);
                     return self.reply_ok(connection);
                 }
-                self.prepare_replication(&settings, changes.contains(&ConfigChange::Overcommit))?;
+                let places = self.check_replication(&settings)?;
                 // All or nothing: `finish_config_set` applies the node-local settings once the cluster-wide
                 // ones are committed.
-                self.change_catalog(connection, args, &CatalogCommand::SetAll { settings });
+                let change = CatalogCommand::SetAll { settings };
+                if places {
+                    return self.change_placement(
+                        connection,
+                        args,
+                        change,
+                        changes.contains(&ConfigChange::Overcommit),
+                    );
+                }
+                self.change_catalog(connection, args, &change);
             }
             ConfigCommand::ResetStat => {
                 self.save_counters_for_history();

@@ -54,9 +54,7 @@ impl Frontend<'_> {
             }
         }
         let change = CatalogCommand::MoveReplica(step);
-        self.prepare_placement(&change, overcommits)?;
-        self.change_catalog(connection, args, &change);
-        Ok(())
+        self.change_placement(connection, args, change, overcommits)
     }
 
     /// SIHAI LEADER shard node.

@@ -96,9 +96,7 @@ impl Frontend<'_> {
             return Err(syntax());
         }
         let change = CatalogCommand::RemoveNode { node: parse_node_id(args[3])?, force };
-        self.prepare_placement(&change, overcommits)?;
-        self.change_catalog(connection, args, &change);
-        Ok(())
+        self.change_placement(connection, args, change, overcommits)
     }
 }
 

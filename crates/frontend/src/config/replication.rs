@@ -8,12 +8,8 @@ use catalog::settings::replication::{self, FACTOR, LEADER_ZONE};
 use std::borrow::Cow;
 
 impl Frontend<'_> {
-    /// Refuses settings that can't work, and prepares the catalog for the others.
-    pub(crate) fn prepare_replication(
-        &mut self,
-        settings: &[Setting],
-        overcommits: bool,
-    ) -> Result<(), Cow<'static, str>> {
+    /// Refuses settings that can't work. Returns whether they concern the placement.
+    pub(crate) fn check_replication(&self, settings: &[Setting]) -> Result<bool, Cow<'static, str>> {
         if settings.iter().any(|setting| setting.key == balance::LEADER_PLACEMENT) {
             self.env.require(Feature::LeaderPlacement, "that needs")?;
         }
@@ -21,10 +17,10 @@ impl Frontend<'_> {
             self.env.require(Feature::Balancer, "that needs")?;
         }
         let is_concerned = settings.iter().any(|setting| [FACTOR, LEADER_ZONE].contains(&&*setting.key));
-        let Some(catalog) = self.raft.catalog().filter(|_| is_concerned) else { return Ok(()) };
+        let Some(catalog) = self.raft.catalog().filter(|_| is_concerned) else { return Ok(false) };
         self.env.require(Feature::ReplicationFactor, "that needs")?;
         let (mut changed, change) = (catalog.clone(), CatalogCommand::SetAll { settings: settings.to_vec() });
-        changed.apply(change.clone());
+        changed.apply(change);
         let (old, new) = (replication::from_catalog(catalog), replication::from_catalog(&changed));
         if let Some(zone) = new.leader_zone.as_deref().filter(|_| new.leader_zone != old.leader_zone)
             && catalog.active().all(|(node, _)| catalog.zone_of(node) != Some(zone))
@@ -34,6 +30,6 @@ impl Frontend<'_> {
         if new.factor < old.factor {
             self.require_agreement()?;
         }
-        self.prepare_placement(&change, overcommits)
+        Ok(true)
     }
 }

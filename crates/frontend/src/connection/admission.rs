@@ -262,7 +262,7 @@ impl Frontend<'_> {
             (class.load, class.flush_load) = (class.load + cost, class.flush_load + cost);
         }
         if self.raft.memory().is_limited() {
-            self.charge_window(connection, args.len(), bytes, holds_share);
+            self.charge_window(connection, args, bytes, holds_share);
         }
     }
 

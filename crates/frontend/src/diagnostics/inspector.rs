@@ -126,7 +126,12 @@ impl<'a> Inspector<'a> {
         }));
         status.notes = self.placement_notes(meta);
         status.notes.extend(self.raft.balancer_obstacle().map(String::from));
-        status.notes.extend(self.raft.memory().full_database_notes());
+        status.notes.extend(self.raft.memory().refuses_local_writes().then(|| {
+            format!(
+                "the local databases of node {} refuse writes that add data: its memory is nearly full",
+                status.me
+            )
+        }));
         status.primary = self.raft.primary(self.env);
         (status.not_ready, status.changes) = self.assess_readiness(meta);
         status.ready = status.not_ready.is_empty();
@@ -309,6 +314,7 @@ impl<'a> Inspector<'a> {
                     faults,
                     memory: self.raft.memory_of(self.env, id).filter(|_| me || in_contact),
                     is_at_maxmemory: self.raft.memory().refuses_writes(id),
+                    full_databases: self.raft.memory().full_databases(id),
                     clock_ahead_ms: if me { Some(0) } else { peer.and_then(|peer| peer.clock_ahead_ms()) },
                     rtt_us: rtt.map(|rtt| rtt.as_micros() as u64),
                 }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use catalog::state::databases::is_available;
 use env::Env;
 use env::api::Level;
-use env::peer::{Health, refusal_warning};
+use env::peer::{Health, database_warning, refusal_warning};
 use shard::errors::RequestError;
 use shard::op::Op;
 
@@ -40,7 +40,7 @@ pub(crate) struct Capacity {
     next_reclaim: Time,
     next_compaction: Time,
     was_memory_full: bool,
-    /// When this node last refused writes for `maxmemory`.
+    /// When this node last refused writes for `maxmemory`, or a database's.
     refused_at: Option<Time>,
 }
 
@@ -74,10 +74,15 @@ impl MultiRaft {
         if !std::mem::replace(&mut capacity.was_memory_full, health.memory_full()) {
             health.warnings(env.me()).for_each(|warning| env.log(Level::Error, warning));
         }
-        if self.shared.memory.refuses_writes(env.me())
+        let memory = &self.shared.memory;
+        let refusal = match memory.refuses_writes(env.me()) {
+            true => Some(refusal_warning(&format!("node {} is", env.me()))),
+            false => memory.full_databases(env.me()).first().map(|title| database_warning(title)),
+        };
+        if let Some(warning) = refusal
             && capacity.refused_at.replace(env.now()).is_none_or(|at| env.now().since(at) > REFUSAL_PAUSE)
         {
-            env.log(Level::Error, refusal_warning(&format!("node {} is", env.me())));
+            env.log(Level::Error, warning);
         }
         // A completely full disk retries its first queued write instead.
         if !env.disk().lacks_space() || env.disk().is_full() {

@@ -168,9 +168,7 @@ impl MultiRaft {
         let mut taken = Chosen::default();
         while excess > 0 && count < KEYS_MAX && (count < keys_max || excess > OVERSHOOT_BYTES_MAX) {
             let Some(mut victim) = search.next(strategy, &taken) else { break };
-            let indexes = search.replica(victim.replica).map(|replica| replica.machine.indexes());
-            victim.memory_bytes +=
-                indexes.map_or(0, |it| it.memory_bytes_of_key(victim.database, &victim.key));
+            victim.memory_bytes += search.replica(victim.replica).map_or(0, |it| victim.further_bytes(it));
             (excess, count) = (excess.saturating_sub(victim.memory_bytes), count + 1);
             taken.0.entry((victim.replica, victim.database)).or_default().insert(victim.key.clone());
             chosen.entry(victim.replica).or_default().push(victim);
@@ -217,6 +215,15 @@ impl Victim {
             revision: candidate.revision,
             memory_bytes: candidate.memory_bytes,
         }
+    }
+
+    /// About what its removal frees outside the keyspace: in indexes, or of the CRDT state.
+    fn further_bytes(&self, Replica { machine, .. }: &Replica) -> u64 {
+        if !is_available(self.database) {
+            return machine.indexes().memory_bytes_of_key(self.database, &self.key);
+        }
+        let keys = machine.keyspace().map_or(0, |keyspace| keyspace.memory_bytes_of(self.database));
+        self.memory_bytes.saturating_mul(machine.memory_bytes_of(self.database) - keys) / keys.max(1)
     }
 
     /// The victim as it is logged.

@@ -5,7 +5,7 @@ use super::Memory;
 use super::budgets::{Limit, Victims};
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
-use base::{GroupId, UnixMillis};
+use base::{Duration, GroupId, Time, UnixMillis};
 use catalog::memory::EvictionStrategy;
 use env::Env;
 use keyspace::eviction::{Among, Candidate};
@@ -18,16 +18,24 @@ const SAMPLES: usize = 16;
 /// The factor for a database with a policy of its own, which gives way first.
 const OWN_POLICY_FACTOR: u32 = 1 << 12;
 
+/// Older estimates can't be compared with another node's new ones.
+const AGE_MAX: Duration = Duration::from_secs(1);
+
 /// The last estimates.
 #[derive(Debug, Default)]
 pub(super) struct Priorities {
     by_group: BTreeMap<(GroupId, Limit), u32>,
     last_sampled: GroupId,
+    sampled_at: Time,
     /// The memory in use then. Without writes nothing is evicted, and new estimates would only be traffic.
     used: u64,
 }
 
 impl Priorities {
+    pub(super) fn are_stale(&self, now: Time) -> bool {
+        now.since(self.sampled_at) > AGE_MAX
+    }
+
     /// 0 if it is unknown.
     pub(super) fn of(&self, group: GroupId, limit: Limit) -> u32 {
         self.by_group.get(&(group, limit)).copied().unwrap_or(0)
@@ -67,6 +75,11 @@ impl MultiRaft {
         if !is_shared || !memory.is_nearly_full() || used == memory.priorities.used {
             return;
         }
+        if memory.priorities.are_stale(env.now()) {
+            self.shared.memory.quotas.record_change();
+        }
+        self.shared.memory.priorities.sampled_at = env.now();
+        let memory = &self.shared.memory;
         let last = memory.priorities.last_sampled;
         let led = self.replicas().filter(|replica| replica.is_serving());
         let in_turn = led.clone().filter(|it| it.group > last).chain(led.filter(|it| it.group <= last));

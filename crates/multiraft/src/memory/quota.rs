@@ -34,6 +34,8 @@ pub(super) struct Quota {
     pub(super) sums: [u64; 3],
     /// What they used according to this node's last report.
     pub(super) reported: u64,
+    /// Whether that report has promised keys to evict.
+    pub(super) has_reported_keys: bool,
     pub(super) others: Others,
     pub(super) state: EvictionState,
 }
@@ -103,6 +105,7 @@ impl Quota {
     pub(super) fn has_news(&self) -> bool {
         let is_full = |own: u64| self.others.bytes + own + KEY_OVERHEAD_BYTES > self.bytes;
         self.sums[0].abs_diff(self.reported) > self.bytes / REPORTED_SHARE
+            || self.state.is_exhausted && self.has_reported_keys && self.sums[0] != self.reported
             || self.others.own_share.is_none() && is_full(self.sums[0]) != is_full(self.reported)
     }
 

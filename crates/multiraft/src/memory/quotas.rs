@@ -21,7 +21,9 @@ const PERIOD: Duration = Duration::from_millis(90);
 /// A cache stays at this percentage of a memory cap's limit, at which writes would be refused.
 const CAPPED_PERCENT: u64 = 90;
 
-/// The writes in flight at all gateways may exceed the free memory by one part in this many of a limit.
+/// The writes in flight at all gateways take at most one part in this many of the free memory, since their
+/// sizes are estimates, and one part in `IN_FLIGHT_SHARE` of the limit besides.
+const FREE_SHARE: u64 = 8;
 const IN_FLIGHT_SHARE: u64 = 32;
 const IN_FLIGHT_BYTES_MIN: u64 = 2 << 10;
 
@@ -63,7 +65,7 @@ impl Memory {
     pub fn write_window(&self, database: DatabaseId, gateways: usize) -> Option<u64> {
         let concerned = self.quotas.all.iter().filter(|it| self.counts_for(it.limit, database));
         let room =
-            concerned.map(|it| it.bytes.saturating_sub(it.used()).saturating_add(it.bytes / IN_FLIGHT_SHARE));
+            concerned.map(|it| it.bytes.saturating_sub(it.used()) / FREE_SHARE + it.bytes / IN_FLIGHT_SHARE);
         Some((room.min()? / gateways as u64).max(IN_FLIGHT_BYTES_MIN))
     }
 
@@ -72,14 +74,19 @@ impl Memory {
         self.quota_of(node).is_some_and(Quota::refuses_writes)
     }
 
-    /// Sentences about the databases that are at their own limit on some node, with nothing to evict.
-    pub fn full_database_notes(&self) -> impl Iterator<Item = String> {
-        let full =
-            self.quotas.all.iter().filter(|it| it.refuses_writes()).filter_map(|it| it.limit.database());
-        let titles = BTreeSet::from_iter(full).into_iter().filter_map(|id| self.budgets.title_of(id));
-        titles.map(|title| {
-            format!("database {title} is at its own MAXMEMORY, and refuses writes that add data")
-        })
+    /// The numbers and names of the databases that are at their own limit on a node, with nothing to evict.
+    pub fn full_databases(&self, node: NodeId) -> Vec<String> {
+        let full = self.refusing().filter(|it| it.node == node);
+        full.filter_map(|it| Some(self.budgets.title_of(it.limit.database()?)?.into())).collect()
+    }
+
+    /// Whether this node's local databases have given way, and refuse writes.
+    pub fn refuses_local_writes(&self) -> bool {
+        self.rejects(Limit::Local, None)
+    }
+
+    fn refusing(&self) -> impl Iterator<Item = &Quota> {
+        self.quotas.all.iter().filter(|it| it.limit != Limit::Local && it.refuses_writes())
     }
 
     /// Whether a node is clearly over `maxmemory` with a shard of this size that this one leads, and eviction
@@ -103,8 +110,18 @@ impl Memory {
 }
 
 impl MultiRaft {
+    /// Whether, by the reports, a shard's leader refuses writes that add data to a database.
+    pub fn refuses_growth(&self, group: GroupId, database: DatabaseId) -> bool {
+        let (memory, placed) = (&self.shared.memory, self.view.placement.get(&group));
+        let mut concerned = memory.refusing().filter(|it| memory.counts_for(it.limit, database));
+        concerned.any(|it| placed.is_some_and(|placed| placed.on_node(it.node).is_some()))
+    }
+
     /// Derives the quotas again if they are out of date, and reports what the other nodes must know.
     pub(super) fn update_quotas(&mut self, env: &mut Env) {
+        if self.shared.memory.priorities.are_stale(env.now()) {
+            self.sample_priorities(env);
+        }
         let Memory { quotas, .. } = &mut self.shared.memory;
         let has_news = std::mem::take(&mut quotas.has_news) || quotas.all.iter().any(Quota::has_news);
         if has_news && self.usage_reports.of(env.me()).is_some() {
@@ -152,8 +169,19 @@ impl MultiRaft {
                 let (groups, others) = self.divide_groups(me, (node, report), limit, &leaders);
                 let sent = |group| part_of(self.usage_reports.of(me)?.replicas.get(group)?, limit);
                 let reported = groups.iter().filter_map(sent).map(|part| part.bytes).sum();
+                let has_reported_keys = groups.iter().filter_map(sent).any(|part| part.candidates > 0);
                 let state = EvictionState::default();
-                all.push(Quota { node, limit, bytes, groups, sums: [0; 3], reported, others, state });
+                all.push(Quota {
+                    node,
+                    limit,
+                    bytes,
+                    groups,
+                    sums: [0; 3],
+                    reported,
+                    has_reported_keys,
+                    others,
+                    state,
+                });
             }
         }
         all

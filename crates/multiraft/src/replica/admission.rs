@@ -8,7 +8,7 @@ use base::{DatabaseId, UnixMillis};
 use bytes::Bytes;
 use catalog::memory::KEY_OVERHEAD_BYTES;
 use catalog::state::databases::is_available;
-use command::{Flags, id};
+use command::{Flags, Spec, id};
 use env::Env;
 use resp::request::BULK_BYTES_MAX;
 use shard::errors::RequestError;
@@ -112,10 +112,10 @@ impl Replica {
     /// The bytes of padding that SETBIT or SETRANGE adds when it writes past the end of a string.
     pub(crate) fn gap_bytes(&mut self, op: &Op<'_>) -> u64 {
         // The largest, not the sum: a pipeline usually extends one string many times.
-        op.commands().iter().map(|command| self.gap_bytes_of(command)).max().unwrap_or(0)
+        op.commands().iter().map(|it| self.gap_bytes_of(it.spec, it.database, &it.args)).max().unwrap_or(0)
     }
 
-    fn gap_bytes_of(&mut self, Invocation { spec, database, args, .. }: &Invocation<'_>) -> u64 {
+    pub(crate) fn gap_bytes_of(&mut self, spec: &Spec, database: DatabaseId, args: &[&[u8]]) -> u64 {
         let units_per_byte = match spec.id {
             id::SETBIT => 8,
             id::SETRANGE if !args[3].is_empty() => 1,
@@ -127,7 +127,7 @@ impl Replica {
             offset.map(|offset| offset / units_per_byte).filter(|bytes| *bytes < BULK_BYTES_MAX as u64);
         let time = self.machine.time();
         let Some(keyspace) = self.machine.keyspace_mut() else { return 0 };
-        let info = keyspace.database(*database, time).key_info(args[1]);
+        let info = keyspace.database(database, time).key_info(args[1]);
         bytes.unwrap_or(0).saturating_sub(info.map_or(0, |info| info.memory_bytes))
     }
 

@@ -50,8 +50,8 @@ impl Cluster {
     }
 
     fn used(&self) -> Vec<u64> {
-        let replicas = |node| self.world.status(node).groups.into_iter().filter_map(|group| group.local);
-        self.running().into_iter().map(|node| replicas(node).map(|own| own.memory_bytes).sum()).collect()
+        let own = |node| self.world.status(node).nodes.into_iter().find(|it| it.id.0 == node)?.memory;
+        self.running().into_iter().map(|node| own(node).map_or(0, |(used, _)| used)).collect()
     }
 
     /// Sends a pipeline of new keys through the next node. Returns whether none was refused.
@@ -69,6 +69,22 @@ impl Cluster {
         }
         assert!(replies.lines().all(|line| line == "+OK" || line.starts_with("-OOM")), "{replies}");
         !replies.contains("OOM")
+    }
+
+    /// Sends one pipeline through each of the first nodes. Returns the number of errors.
+    fn burst(&mut self, nodes: usize, count: usize, command: &str) -> usize {
+        for client in &self.clients[..nodes] {
+            let all = (self.written..).take(count).map(|n| command.replace('#', &n.to_string()));
+            self.world.send(*client, &pipeline(&Vec::from_iter(all).join("; ")));
+            self.written += count;
+        }
+        let mut replies = String::new();
+        while replies.lines().count() < nodes * count {
+            self.world.run_for(Duration::from_millis(5));
+            self.clients.iter().for_each(|client| replies += &self.world.take(*client));
+            self.peak = self.used().into_iter().fold(self.peak, u64::max);
+        }
+        replies.lines().filter(|line| line.starts_with('-')).count()
     }
 
     #[track_caller]
@@ -286,7 +302,8 @@ fn a_full_database_is_named_and_must_fit_after_a_change() {
     cluster.expect_ok(&format!("DATABASE SET 0 MAXMEMORY {}", LIMIT / 2));
     while cluster.write() {}
     cluster.world.run_for(SECOND);
-    let details = cluster.assess().details;
+    let Assessment { health, details, .. } = cluster.assess();
+    assert_eq!((health, details.len()), (Health::Full, 1));
     assert!(details.iter().any(|line| line.starts_with("database 0 is at its own MAXMEMORY")), "{details:?}");
     let reply = cluster.call("SIHAI REMOVE NODE 4");
     assert!(reply.starts_with("-ERR the replicas don't fit: in database 0, node "), "{reply}");
@@ -314,4 +331,73 @@ fn the_first_node_of_a_third_zone_joins_only_if_all_data_fits_on_it() {
     assert!(reply.contains("don't fit: this node would hold"), "{reply} {:?}", cluster.used());
     cluster.expect_ok(&format!("CONFIG SET maxmemory {}", LIMIT * 2));
     cluster.world.join();
+}
+
+#[test]
+fn writes_that_take_more_than_their_arguments_keep_the_limit() {
+    let words = |separator| Vec::from_iter((0..16).map(|n| format!("w{n}x#"))).join(separator);
+    for (database, command) in [
+        (0, "SETBIT k# 40000 1".into()),
+        (0, "EVAL return(redis.call('SET',KEYS[1],string.rep('x',5000))) 1 k#".into()),
+        (0, format!("JSON.SET k# $ [{}]", ["[1]"; 25].join(","))),
+        (0, format!("HSET doc# text {}", words(","))),
+        (5, format!("HSET k# {}", words(" "))),
+    ] {
+        for policy in ["noeviction", "allkeys-lru"] {
+            let mut cluster = Cluster::new(3, 1, &format!("maxmemory-policy {policy}"));
+            cluster.expect_ok("FT.CREATE docs PREFIX 1 doc SCHEMA text TEXT");
+            cluster.call("DATABASE CREATE carts MODE available INDEX 5");
+            cluster.world.run_for(SECOND);
+            cluster.clients.iter().for_each(|it| _ = cluster.world.call(*it, &format!("SELECT {database}")));
+            // An available write takes no time here, so a whole pipeline would precede the first gossip.
+            let bursts = if database == 0 { 1 } else { 100 };
+            let errors: usize = (0..bursts).map(|_| cluster.burst(3, 300 / bursts, &command)).sum();
+            let percent = cluster.peak * 100 / LIMIT;
+            let holds = (90..110).contains(&percent) && (errors > 0) == (policy == "noeviction");
+            assert!(holds, "{command}, {policy}: {errors} errors, {percent} %");
+        }
+    }
+}
+
+#[test]
+fn a_pipeline_writes_to_the_shards_that_have_room() {
+    let mut cluster = Cluster::new(7, 14, "auto-balance no auto-split no");
+    cluster.prefix = "{hot}";
+    while cluster.write() {}
+    cluster.world.run_for(SECOND);
+    let errors: usize = (0..60).map(|_| cluster.burst(1, 1, "SET k# 1")).sum();
+    cluster.written -= 60;
+    assert!((1..60).contains(&errors), "{errors}");
+    assert_eq!(cluster.burst(1, 60, "SET k# 1"), errors);
+}
+
+#[test]
+fn of_two_simultaneous_removals_the_second_must_fit_after_the_first() {
+    for (pipelines, accepted) in [(11, 1), (5, 2)] {
+        let mut cluster = Cluster::new(5, 20, "auto-balance no");
+        assert!((0..pipelines).all(|_| cluster.write()));
+        cluster.world.run_for(SECOND);
+        (0..2).for_each(|n| {
+            cluster.world.send(cluster.clients[n], &pipeline(&format!("SIHAI REMOVE NODE {}", n + 4)))
+        });
+        cluster.world.run_for(SECOND * 2);
+        let replies = [0, 1].map(|n| cluster.world.take(cluster.clients[n])).concat();
+        assert_eq!(
+            ["+OK", "don't fit"].map(|it| replies.matches(it).count()),
+            [accepted, 2 - accepted],
+            "{replies}"
+        );
+    }
+}
+
+#[test]
+fn a_store_at_its_memory_cap_is_full_and_not_degraded() {
+    let mut cluster = Cluster::new(3, 1, "auto-split no");
+    cluster.expect_ok("CONFIG SET maxmemory 0");
+    cluster.world.member(3).config.memory_cap_bytes = Some(8 * LIMIT);
+    cluster.world.kill(3);
+    cluster.world.restart(3);
+    cluster.clients.pop();
+    cluster.fill();
+    assert!(cluster.assess().details[0].starts_with("node 3 has reached its memory limit"));
 }

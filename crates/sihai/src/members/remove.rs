@@ -63,7 +63,9 @@ pub(super) fn run(
             may_need_removed_node(&report, group)
                 && (group.leader.is_some() || !unrelated.contains(&group.group))
         };
-        let advice = match report.groups.iter().any(|group| group.leader.is_none() && is_moving(group)) {
+        // With all other replicas up, a group lacks a leader only during a transfer.
+        let may_be_last = before.copies_voting < 3 || before.nodes.iter().chain(&report.nodes).any(|it| !it.me && !it.linked);
+        let advice = match may_be_last && report.groups.iter().any(|group| group.leader.is_none() && is_moving(group)) {
             true => {
                 format!(". Node {id} may have the only copy: keep its directory, and start it unless it has exited by itself")
             }

@@ -5,6 +5,7 @@ use super::databases::Destination;
 use crate::cli::NodeArgs;
 use crate::endpoint::Endpoint;
 use crate::gateways::Gateways;
+use crate::load::evictions::Evictions;
 use crate::query;
 use base::UnixMillis;
 use base::codec::Encode;
@@ -12,7 +13,7 @@ use catalog::backup::BackupChange;
 use client::connection::{Connection, Credentials};
 use client::retry::{Failure, retry};
 use resp::Frame;
-use status::json::{Database, Report};
+use status::json::{Database, Node, Report};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -29,7 +30,7 @@ pub(super) struct Cluster {
     report: Report,
     reported_at: Instant,
     /// The keys that each node had evicted by then.
-    evictions: BTreeMap<u32, u64>,
+    evictions: Evictions,
     /// They stay logged in when the users are restored.
     connections: BTreeMap<Endpoint, Connection>,
 }
@@ -45,7 +46,7 @@ impl Cluster {
             address: node.addr.clone(),
             gateways: Gateways::only(named.clone()),
             credentials,
-            evictions: BTreeMap::new(),
+            evictions: Evictions::default(),
             connections: BTreeMap::new(),
         };
         // This waits for a node that is starting, which gives a report but doesn't know its databases yet. It
@@ -114,9 +115,17 @@ impl Cluster {
 
     /// Whether a node that answers has evicted keys since the restore began.
     pub(super) fn has_evicted(&self) -> bool {
-        self.count_evictions()
-            .iter()
-            .any(|(node, now)| self.evictions.get(node).is_some_and(|before| now > before))
+        self.count_evictions().since(&self.evictions) > 0
+    }
+
+    /// Warns if a node was more than half full before the restore: another copy of its data wouldn't fit.
+    pub(super) fn warn_if_filled(&self) {
+        let percent = |it: &Node| Some((it.data_bytes? * 100 / it.capacity_bytes?.max(1), it.id));
+        if let Some((percent @ 51.., node)) = self.report.nodes.iter().filter_map(percent).max() {
+            eprintln!(
+                "node {node} is {percent} % full already: at its limit, a cache evicts live keys for the restored ones, and a store refuses writes"
+            );
+        }
     }
 
     /// Raises the revisions of all shards, and of the local groups that get keys.
@@ -195,8 +204,8 @@ impl Cluster {
         self.reports().iter().map(used).max().unwrap_or(0)
     }
 
-    fn count_evictions(&self) -> BTreeMap<u32, u64> {
-        self.reports().iter().map(|report| (report.node, report.counters.evicted)).collect()
+    fn count_evictions(&self) -> Evictions {
+        Evictions::count(self.gateways.current(), &self.credentials)
     }
 
     /// The reports of the nodes that answer.

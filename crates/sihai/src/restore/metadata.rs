@@ -104,8 +104,10 @@ pub(super) fn restore(
     let chosen =
         catalog::backup::PLACEMENT_SETTINGS.into_iter().filter_map(|key| Some((key, catalog.setting(key)?)));
     // Most clusters have `auto-split yes` from their start.
-    let chosen: Vec<String> =
-        chosen.filter(|(_, value)| *value != "yes").map(|(key, value)| format!("{key} {value}")).collect();
+    let chosen: Vec<String> = chosen
+        .filter(|(_, value)| !["yes", ""].contains(value))
+        .map(|(key, value)| format!("{key} {value}"))
+        .collect();
     if has_settings && !chosen.is_empty() {
         remarks.notes.push(format!(
             "The settings of placement aren't restored. The backup's cluster had: {}.",

@@ -5,16 +5,24 @@ use super::{Pipeline, Request};
 use crate::commit::contention::CONTENDED_ROUNDS;
 use base::GroupId;
 use command::{Flags, Spec};
+use multiraft::MultiRaft;
 use shard::errors::RequestError;
 
 impl Pipeline {
     /// Divides a pipeline that wasn't executed into the requests that get `error` as their reply, and the
     /// pieces to commit in its place.
-    pub(in crate::commit) fn divide(mut self, error: &RequestError) -> (Option<Self>, Vec<Self>) {
-        let grows = |request: &Request| request.specs().any(|spec| spec.flags.has(Flags::DENYOOM));
+    pub(in crate::commit) fn divide(
+        mut self,
+        raft: &MultiRaft,
+        error: &RequestError,
+    ) -> (Option<Self>, Vec<Self>) {
         // As in Redis, the commands that add no data are executed when memory is full.
         if error.is_out_of_memory() && self.requests.iter().any(grows) {
-            let mut pieces = self.partition(|_, request| usize::from(!grows(request)));
+            // So are those for shards and databases that have room, if this node knows which are full.
+            let refused = self.refused_requests(raft);
+            let is_known = refused.contains(&true);
+            let mut pieces =
+                self.partition(|at, request| usize::from(!grows(request) || is_known && !refused[at]));
             return (Some(pieces.remove(0)), pieces);
         }
         if self.len() == 1 || !concerns_some_commands(error) {
@@ -22,6 +30,19 @@ impl Pipeline {
         }
         base::mark!("pipeline_halved");
         (None, vec![self.take_front(self.len() / 2), self])
+    }
+
+    /// For each request, whether it adds data where memory is full.
+    fn refused_requests(&self, raft: &MultiRaft) -> Vec<bool> {
+        let mut parts = self
+            .commands
+            .parts()
+            .zip(self.invocations())
+            .map(|((group, _), (part, _))| raft.refuses_growth(group, part.database));
+        let is_refused = |request: &Request| {
+            parts.by_ref().take(request.parts).filter(|it| *it).count() > 0 && grows(request)
+        };
+        self.requests.iter().map(is_refused).collect()
     }
 
     /// Divides it into pieces of ordinary requests, and pieces of optimistic ones on one database.
@@ -109,6 +130,10 @@ impl Pipeline {
         }
         pieces
     }
+}
+
+fn grows(request: &Request) -> bool {
+    request.specs().any(|spec| spec.flags.has(Flags::DENYOOM))
 }
 
 /// Whether a rejection may be due to only some of the commands, or to the size of all their replies.

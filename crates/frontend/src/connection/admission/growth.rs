@@ -4,7 +4,7 @@
 use super::Turn;
 use crate::connection::Connections;
 use crate::frontend::Frontend;
-use catalog::memory::KEY_OVERHEAD_BYTES;
+use base::DatabaseId;
 use command::{Flags, Scope, Spec, id};
 use env::request::ConnectionId;
 
@@ -13,6 +13,9 @@ pub(super) const CLASS: usize = 2;
 
 /// Its load when the window is full. Windows differ by database, so a write counts as a part of its own.
 pub(super) const WINDOW: u64 = 1 << 30;
+
+/// The guess for a script or a copy. It is at most half of the window, so that a slow one stops nobody.
+const UNKNOWN_BYTES: u64 = 16 << 10;
 
 impl Frontend<'_> {
     /// Whether a command may add data, and it isn't its turn yet.
@@ -34,17 +37,18 @@ impl Frontend<'_> {
     pub(super) fn charge_window(
         &mut self,
         connection: ConnectionId,
-        args: usize,
+        args: &[&[u8]],
         bytes: usize,
         is_pending: bool,
     ) {
-        let grows = self.connections.at(connection).is_some_and(|client| may_grow(client.current));
-        let Some(window) = grows.then(|| self.window_of(connection)).flatten() else { return };
+        let spec = self.connections.at(connection).map(|client| client.current).filter(|it| may_grow(it));
+        let Some(spec) = spec else { return };
+        let Some((database, window)) = self.window_of(connection) else { return };
+        let guess = UNKNOWN_BYTES.min(window / 2).max(bytes as u64);
+        let bytes = self.raft.estimate_growth(database, spec, args).unwrap_or(guess);
         let Connections { clients, admission, .. } = &mut *self.connections;
         let Some(client) = clients[connection.index()].as_deref_mut() else { return };
-        let bytes = bytes as u64
-            + KEY_OVERHEAD_BYTES * (args as u64 / 2)
-            + std::mem::take(&mut client.share.queued_bytes);
+        let bytes = bytes + std::mem::take(&mut client.share.queued_bytes);
         if is_pending {
             let part = (bytes.saturating_mul(WINDOW) / window).min(WINDOW);
             client.share.growth += part;
@@ -54,9 +58,9 @@ impl Frontend<'_> {
         }
     }
 
-    fn window_of(&self, connection: ConnectionId) -> Option<u64> {
+    fn window_of(&self, connection: ConnectionId) -> Option<(DatabaseId, u64)> {
         let database = self.raft.database(self.connections.at(connection)?.database())?;
-        self.raft.memory().write_window(database, self.env.peers().len() + 1)
+        Some((database, self.raft.memory().write_window(database, self.env.peers().len() + 1)?))
     }
 }
 

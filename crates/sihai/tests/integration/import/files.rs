@@ -66,6 +66,14 @@ fn gzip_pipes_and_the_end_mark_of_redis_cli_are_read() {
 }
 
 #[test]
+fn an_import_into_a_smaller_cache_reports_the_evictions() {
+    let fixture = Fixture::new("import-cache");
+    fixture.call(&["CONFIG", "SET", "maxmemory", "100kb", "maxmemory-policy", "allkeys-lru"]);
+    let keys: Vec<Key> = (0..200).map(|n| key(0, &format!("k{n}"), string(&"v".repeat(1000)))).collect();
+    assert_exit(&fixture.import(&[&fixture.file("dump.rdb", &file_of(&keys))]), 3, "has evicted");
+}
+
+#[test]
 fn a_file_of_valkey_is_read_and_an_array_is_named() {
     let fixture = Fixture::new("import-newer");
     let valkey = [b"VALKEY080", &VALKEY_HASH[..1], b"\x01h", &VALKEY_HASH[1..], END].concat();

@@ -115,7 +115,7 @@ impl Memory {
     #[inline]
     fn is_spent(&self, quota: &Quota) -> bool {
         quota.is_reached()
-            && (quota.state.is_exhausted && !quota.others.can_evict
+            && (quota.state.is_exhausted && quota.excess(0) > 0 && !quota.others.can_evict
                 || self.victims_of(quota.limit).is_empty())
     }
 

@@ -35,6 +35,8 @@ pub(crate) struct Snapshots {
     bytes: u64,
     /// The state's memory use when that snapshot was recorded.
     memory_bytes: u64,
+    /// The most that it has used under a memory limit since the last snapshot began.
+    peak_bytes: u64,
     /// Fetches replacements for corrupt chunks of that snapshot.
     repair: Option<ChunkFetcher>,
     /// Whether that snapshot has corrupt chunks that no peer can supply.
@@ -162,6 +164,16 @@ impl Replica {
     /// Estimates how much larger the next snapshot will be than the last.
     fn snapshot_growth(&self) -> u64 {
         self.machine.memory_bytes().saturating_sub(self.snapshots.memory_bytes)
+    }
+
+    /// Records the state's size after an entry.
+    pub(crate) fn record_peak(&mut self) {
+        self.snapshots.peak_bytes = self.snapshots.peak_bytes.max(self.machine.resident_bytes());
+    }
+
+    /// How much more than this replica a new one would hold for a while, as it replays the log.
+    pub(crate) fn replay_excess_bytes(&self) -> u64 {
+        self.snapshots.peak_bytes.saturating_sub(self.machine.resident_bytes())
     }
 
     /// Asks for a new snapshot, as soon as there is something new to cover.

@@ -118,6 +118,7 @@ impl MultiRaft {
         for at in 0..self.shared.memory.quotas.all.len() {
             let (memory, quota) = (&self.shared.memory, &self.shared.memory.quotas.all[at]);
             if quota.excess(memory.next_growth) == 0 {
+                self.shared.memory.quotas.all[at].state.is_exhausted = false;
                 continue;
             }
             // A later step is taken only if the earlier ones have no keys left.
@@ -268,7 +269,10 @@ impl<'a> Search<'a> {
             EvictionStrategy::Random => {
                 self.sample(taken).map(|(index, candidate)| Victim::of(index, &candidate))
             }
-            EvictionStrategy::Lru | EvictionStrategy::Lfu => self.best(strategy, taken),
+            // A pool of keys that are gone admits no sample, and is empty after the first try.
+            EvictionStrategy::Lru | EvictionStrategy::Lfu => {
+                self.best(strategy, taken).or_else(|| self.best(strategy, taken))
+            }
         }
     }
 

@@ -99,6 +99,12 @@ impl Memory {
         })
     }
 
+    /// Whether this many further bytes, of one of several shards, could take a node clearly over `maxmemory`.
+    pub(crate) fn is_tight_for(&self, node: NodeId, bytes: u64) -> bool {
+        self.quota_of(node)
+            .is_some_and(|it| bytes > it.bytes / IN_FLIGHT_SHARE / 2 && it.used() + bytes > it.bytes / 2)
+    }
+
     fn quota_of(&self, node: NodeId) -> Option<&Quota> {
         self.quotas.all.iter().find(|it| (it.node, it.limit) == (node, Limit::Node))
     }

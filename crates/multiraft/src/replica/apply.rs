@@ -107,6 +107,9 @@ impl Replica {
             self.raft.persist_commit_index();
         }
         self.count_evicted(cx.env);
+        if cx.shared.memory.is_limited() {
+            self.record_peak();
+        }
         if !is_serving && let Some(keyspace) = self.machine.keyspace_mut() {
             // Discard the hit and miss counts: the replica that served the commands has counted them.
             keyspace.take_lookups();

@@ -75,22 +75,31 @@ impl Replica {
             return;
         }
         let Some(change) = self.next_change(cx.env, wanted, needs_removed) else { return };
-        if !self.waits_for_eviction(cx, &change) && self.raft.propose_config(change).is_ok() {
+        if !self.waits_for_room(cx, &change) && self.raft.propose_config(change).is_ok() {
+            self.awaits_room_since = None;
             cx.shared.dirty.push(self.group);
         }
     }
 
-    /// Whether a change would send the shard to a node for which keys have yet to be evicted.
-    fn waits_for_eviction(&mut self, cx: &Context, change: &ConfigChange) -> bool {
-        let (now, bytes) = (cx.env.now(), self.machine.resident_bytes());
-        let lacks_room = |step: &ConfigStep| match *step {
+    /// Whether a change would send the shard to a node for which keys have yet to be evicted, or with a log
+    /// that would bring many removed keys back for a while. A new snapshot replaces that log.
+    fn waits_for_room(&mut self, cx: &Context, change: &ConfigChange) -> bool {
+        let (now, memory) = (cx.env.now(), &cx.shared.memory);
+        let mut targets = change.steps.iter().filter_map(|step| match *step {
             ConfigStep::AddLearner(new) if self.is_shard() && !self.raft.membership().contains(new) => {
-                cx.shared.memory.must_evict_for(new.node, self.group, bytes)
+                Some(new.node)
             }
-            _ => false,
-        };
-        self.awaits_room_since =
-            change.steps.iter().any(lacks_room).then(|| self.awaits_room_since.unwrap_or(now));
+            _ => None,
+        });
+        let must_evict =
+            targets.clone().any(|it| memory.must_evict_for(it, self.group, self.machine.resident_bytes()));
+        let must_compact =
+            !must_evict && targets.any(|it| memory.is_tight_for(it, self.replay_excess_bytes()));
+        if must_compact {
+            self.request_snapshot();
+        }
+        let waits = must_evict || must_compact || self.awaits_room_since.is_some() && self.is_snapshotting();
+        self.awaits_room_since = waits.then(|| self.awaits_room_since.unwrap_or(now));
         self.awaits_room_since.is_some_and(|since| now.since(since) < ROOM_WAIT_MAX)
     }
 

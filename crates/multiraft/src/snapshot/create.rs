@@ -127,7 +127,7 @@ impl Replica {
         } else {
             self.machine.begin_snapshot();
         }
-        self.log_bytes = 0;
+        (self.log_bytes, self.snapshots.peak_bytes) = (0, self.machine.resident_bytes());
         self.snapshots.writer = Some(SnapshotWriter {
             id: SnapshotId { index, term },
             membership: self.raft.membership().clone(),

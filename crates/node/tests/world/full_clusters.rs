@@ -401,3 +401,17 @@ fn a_store_at_its_memory_cap_is_full_and_not_degraded() {
     cluster.fill();
     assert!(cluster.assess().details[0].starts_with("node 3 has reached its memory limit"));
 }
+
+#[test]
+fn a_cache_refuses_nothing_after_a_flush_or_a_time_as_a_store() {
+    let mut cluster = Cluster::new(3, 1, "auto-split no");
+    cluster.expect_ok("CONFIG SET maxmemory 20000");
+    assert!(cluster.burst(1, 600, "SET k# 1") > 0);
+    cluster.expect_ok("CONFIG SET maxmemory-policy allkeys-lru");
+    for _ in 0..2 {
+        cluster.world.run_for(SECOND * 5);
+        assert_eq!((0..20).map(|_| cluster.burst(1, 1, "SET k# 1")).sum::<usize>(), 0);
+        cluster.expect_ok("FLUSHALL");
+        assert_eq!(cluster.burst(1, 600, "SET k# 1"), 0);
+    }
+}

@@ -1,5 +1,5 @@
 //! Checks an operator's change of the placement against what the catalog doesn't know: which nodes are down,
-//! and whether the others have room. If another change comes between the check and the log, it is checked again.
+//! and whether the others have room. It is checked again if another change is logged first.
 
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;

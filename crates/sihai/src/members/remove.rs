@@ -9,6 +9,12 @@ use client::connection::Credentials;
 use client::human::printable;
 use status::json::{Group, Node, Report};
 
+/// Whether the leaving node could have a group's only copy. With all other replicas up, a group lacks a
+/// leader only during a transfer.
+fn may_be_last(before: &Report, now: &Report) -> bool {
+    before.copies_voting < 3 || before.nodes.iter().chain(&now.nodes).any(|it| !it.me && !it.linked)
+}
+
 pub(super) fn run(
     id: u32,
     force: bool,
@@ -63,9 +69,7 @@ pub(super) fn run(
             may_need_removed_node(&report, group)
                 && (group.leader.is_some() || !unrelated.contains(&group.group))
         };
-        // With all other replicas up, a group lacks a leader only during a transfer.
-        let may_be_last = before.copies_voting < 3 || before.nodes.iter().chain(&report.nodes).any(|it| !it.me && !it.linked);
-        let advice = match may_be_last && report.groups.iter().any(|group| group.leader.is_none() && is_moving(group)) {
+        let advice = match may_be_last(&before, &report) && report.groups.iter().any(|group| group.leader.is_none() && is_moving(group)) {
             true => {
                 format!(". Node {id} may have the only copy: keep its directory, and start it unless it has exited by itself")
             }

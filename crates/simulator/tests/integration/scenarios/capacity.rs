@@ -8,7 +8,14 @@ use simulator::world::{SECOND, Settings, World};
 
 /// The findings of the capacity checker in a cluster without faults.
 fn findings(shards: u32, policy: Option<&str>, bug: fn(&mut Settings)) -> Vec<String> {
-    let mut settings = Settings { hosts: 5, clients: 0, lossy: false, engines: [].into(), ..settings(1) };
+    let mut settings = Settings {
+        hosts: 5,
+        workloads: Default::default(),
+        clients: 0,
+        lossy: false,
+        engines: [].into(),
+        ..settings(1)
+    };
     settings.config.shards = shards;
     bug(&mut settings);
     let mut world = World::<Node>::new(settings, Injector::new(Vec::new()));

@@ -7,7 +7,7 @@ use base::{GroupId, NodeId};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// What a node may hold, and what it holds.
+/// A node's capacity and contents.
 #[derive(Clone, Debug, Default)]
 pub struct NodeCapacity {
     /// Its limit for data.

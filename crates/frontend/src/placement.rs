@@ -78,11 +78,13 @@ impl Frontend<'_> {
         };
         let mut changed = catalog.clone();
         let leaving = if let CatalogCommand::RemoveNode { node, .. } = change { Some(*node) } else { None };
+        let is_dead = leaving.is_some_and(|node| node != self.env.me() && !self.env.is_in_contact(node));
+        let must_fit = !overcommits && !is_dead;
         // The catalog gives its own reason.
         if matches!(changed.apply(change.clone()), CatalogOutcome::Rejected(_))
             || changed.placement() == catalog.placement()
         {
-            return Ok(change.clone());
+            return Ok(if must_fit { catalog.at_this_epoch(change.clone()) } else { change.clone() });
         }
         let is_down = |node: &NodeId| !self.raft.serves_clients(self.env, *node);
         // These hosts get no new replica, and are the first to give one up.
@@ -99,8 +101,7 @@ impl Frontend<'_> {
             let moves = self.raft.forecast(self.env, &marked).moves_off(&marked, node);
             first.extend(moves.into_iter().map(CatalogCommand::MoveReplica));
         }
-        let is_dead = leaving.is_some_and(|node| node != self.env.me() && !self.env.is_in_contact(node));
-        if let Some(figures) = shortage(&first).filter(|_| !overcommits && !is_dead) {
+        if let Some(figures) = shortage(&first).filter(|_| must_fit) {
             let option = match change {
                 CatalogCommand::SetAll { .. } => "'overcommit yes' in the same CONFIG SET",
                 CatalogCommand::RemoveNode { .. } => "OVERCOMMIT ('sihai node remove --overcommit')",
@@ -114,7 +115,7 @@ impl Frontend<'_> {
             )
             .into());
         }
-        if !overcommits && !is_dead && self.env.supports(Feature::ConditionalPlacement) {
+        if must_fit && self.env.supports(Feature::ConditionalPlacement) {
             first.push(change.clone());
             return Ok(CatalogCommand::AtEpoch { epoch: catalog.epoch(), commands: first });
         }

@@ -75,8 +75,11 @@ impl MultiRaft {
 
     /// Whether an index covers a key.
     pub(crate) fn is_indexed(&self, database: DatabaseId, key: &[u8]) -> bool {
-        let definitions = self.indexing.definitions.values().flatten().filter(|it| it.database == database);
-        definitions.flat_map(|it| it.schema.prefixes()).any(|prefix| key.starts_with(prefix))
+        self.indexing
+            .definitions
+            .values()
+            .flatten()
+            .any(|it| it.database == database && it.schema.covers(key))
     }
 
     /// Forks an index on all its shards in one step, if this node leads them under leases and none has a

@@ -75,7 +75,7 @@ mod submit;
 mod tick;
 
 pub use groups::MultiRaft;
-pub use memory::Memory;
+pub use memory::{Growth, Memory};
 pub use peers::leaders::LeaderHint;
 pub use service::Outage;
 pub use submit::{LeaseRead, Parts, UploadedParts};

@@ -7,7 +7,7 @@
 //!
 //! `budgets` has the limits of single databases, and that of the local ones. Nodes report their `usage`, from
 //! which `quotas` derives a `quota` for each limit of each node, and `forecast` what a placement would need.
-//! `eviction` chooses the keys, with the help of the shards' `priorities` and the peers' `accesses`.
+//! `eviction` chooses the keys, by the shards' `priorities` and `floors`, and the peers' `accesses`.
 //! `capacity` enforces the limits that disks and the system impose. `growth` estimates writes for gateways.
 
 use crate::groups::{MultiRaft, ReplicaState};
@@ -23,12 +23,15 @@ mod accesses;
 pub(crate) mod budgets;
 pub(crate) mod capacity;
 pub(crate) mod eviction;
+mod floors;
 mod forecast;
 mod growth;
 mod priorities;
 mod quota;
 mod quotas;
 pub(crate) mod usage;
+
+pub use growth::Growth;
 
 /// How far the estimate for pending operations may exceed the limit before commands are rejected: most of
 /// them may overwrite existing data and add nothing.
@@ -119,9 +122,19 @@ impl Memory {
                 || self.victims_of(quota.limit).is_empty())
     }
 
+    /// The bytes of a replica that count against a limit, less those that pending operations will free.
+    fn kept_bytes(&self, limit: Limit, replica: &Replica) -> u64 {
+        let used = self.counted_for(limit).map_or(0, |[used, ..]| used.of(replica.group));
+        used.saturating_sub(replica.pending_memory().map(|it| it.freed).sum())
+    }
+
+    fn counted_for(&self, limit: Limit) -> Option<&[Totals; 3]> {
+        limit.database().map_or(Some(&self.counted), |id| self.budgets.counted(id))
+    }
+
     /// The sums of a quota's groups.
     fn sums_of(&self, quota: &Quota) -> [u64; 3] {
-        let counted = quota.limit.database().map_or(Some(&self.counted), |id| self.budgets.counted(id));
+        let counted = self.counted_for(quota.limit);
         let sum = |totals: &Totals| quota.groups.iter().map(|group| totals.of(*group)).sum();
         counted.map_or([0; 3], |counted| counted.each_ref().map(sum))
     }

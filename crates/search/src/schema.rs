@@ -102,7 +102,8 @@ impl Schema {
         self.fields.len()
     }
 
-    pub(crate) fn covers(&self, key: &[u8]) -> bool {
+    /// Whether a key has one of its prefixes.
+    pub fn covers(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
 

@@ -1,5 +1,6 @@
 //! Single commands to a node, and the status reports of a node and its peers.
 
+use crate::endpoint::Endpoint;
 use client::connection::{Connection, Credentials};
 use client::retry::Failure;
 use resp::{ErrorKind, Frame};
@@ -100,6 +101,14 @@ pub(crate) fn gather_peer_reports(address: &str, report: &Report, credentials: &
         }
     }
     peers
+}
+
+/// The reports of all nodes that answer, directly or through this one.
+pub(crate) fn gather_reports(endpoint: &Endpoint, credentials: &Credentials) -> Vec<Report> {
+    let Ok(report) = endpoint.report(credentials) else { return Vec::new() };
+    let mut reports = gather_peer_reports(&endpoint.address, &report, credentials).reports;
+    reports.push(report);
+    reports
 }
 
 fn fetch_status(address: &str, credentials: &Credentials, timeout: Duration) -> Result<String, Failure> {

@@ -4,6 +4,7 @@
 //! depend only on the state and the command, so that all replicas agree.
 
 use super::{Catalog, Member, MemberState, setting};
+use crate::Feature;
 use crate::acl::password::PasswordDigest;
 use crate::acl::rules::Rule;
 use crate::acl::{DEFAULT, NAME_BYTES_MAX, USER_BYTES_MAX, USERS_MAX, User};
@@ -100,6 +101,14 @@ impl Catalog {
         self.settle_jobs();
         self.settle_indexes();
         outcome.unwrap_or_else(|why| CatalogOutcome::Rejected(why.into()))
+    }
+
+    /// Makes a command fail if the placement changes before it, where the cluster version allows.
+    pub fn at_this_epoch(&self, command: CatalogCommand) -> CatalogCommand {
+        match self.supports(Feature::ConditionalPlacement) {
+            true => CatalogCommand::AtEpoch { epoch: self.epoch, commands: vec![command] },
+            false => command,
+        }
     }
 
     fn apply_at(&mut self, epoch: u64, commands: Vec<CatalogCommand>) -> CatalogOutcome {

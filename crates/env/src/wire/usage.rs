@@ -25,7 +25,7 @@ pub struct MemoryReport {
     pub replicas: BTreeMap<GroupId, ReplicaUsage>,
 }
 
-/// What one replica holds.
+/// The memory use of one replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaUsage {
     /// The term in which it leads, if it does.

@@ -59,6 +59,8 @@ pub(super) struct Share {
     commands: u64,
     /// Its part of the window for writes.
     growth: u64,
+    /// How many of its commands, at most, are writes of unknown size.
+    unknown_writes: u64,
     /// The bytes of the commands that it has queued for an EXEC.
     queued_bytes: u64,
     changed_at: Time,
@@ -94,13 +96,14 @@ impl Admission {
         }
         let cost = if share.cost == share.commands { 1 } else { share.cost / share.commands };
         (share.cost, share.commands, share.changed_at) = (share.cost - cost, share.commands - 1, now);
+        share.unknown_writes = share.unknown_writes.min(share.commands);
         self.classes[share.class].load -= cost;
         self.limit.record_answer(cost);
     }
 
     /// Gives back a client's whole share.
     pub(super) fn release_all(&mut self, client: &mut Client) {
-        client.share.commands = 0;
+        (client.share.commands, client.share.unknown_writes) = (0, 0);
         self.classes[growth::CLASS].load -= std::mem::take(&mut client.share.growth);
         self.classes[client.share.class].load -= std::mem::take(&mut client.share.cost);
     }

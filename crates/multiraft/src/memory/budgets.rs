@@ -59,7 +59,7 @@ struct Budget {
     is_local: bool,
     /// Its number and name, for errors.
     title: String,
-    /// What it uses, and what pending operations may add and will free, in each replica.
+    /// Its size in each replica, and the bytes that pending operations may add and will free.
     counted: [Totals; 3],
 }
 

@@ -11,10 +11,12 @@ use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
 use base::{DatabaseId, Duration, GroupId, NodeId, Revision, Rng, UnixMillis};
 use bytes::Bytes;
+use catalog::backup::RESTORE_KEY;
 use catalog::memory::EvictionStrategy;
 use catalog::state::databases::is_available;
 use env::request::Waiter;
 use env::{Env, Io};
+use keyspace::Keyspace;
 use keyspace::eviction::{Among, Candidate};
 use shard::op::{Evicted, Op, encode_op};
 use std::collections::{BTreeMap, BTreeSet};
@@ -145,7 +147,17 @@ impl MultiRaft {
         let among = Among { volatile: victims.policy.volatile, has_database: &has_database };
         let led =
             quota.groups.iter().filter_map(|group| self.replica(*group).filter(|it| it.may_evict(io.env)));
+        let is_spared = |it: &Replica| quota.floors.spares(it.group, memory.kept_bytes(quota.limit, it));
+        let has_keys = |it: &Replica| {
+            it.machine
+                .keyspace()
+                .is_some_and(|keys| evictable_keys(keys, among) > it.admission.removing_count())
+        };
+        // No write is refused for the sake of a floor.
+        let spares = led.clone().any(is_spared)
+            && (quota.others.can_evict || led.clone().any(|it| !is_spared(it) && has_keys(it)));
         let led: Vec<LedShard> = led
+            .filter(|it| !spares || !is_spared(it))
             .filter_map(|it| Some((it.group.0 as usize, it.machine.keyspace()?.candidates(among))))
             .collect();
         let now = io.env.wall();
@@ -281,7 +293,7 @@ impl<'a> Search<'a> {
         let is_evictable = |replica: &Replica| {
             !replica.admission.is_removing(database, key) && replica.may_remove_key(database, key)
         };
-        !chosen && self.replica(index).is_some_and(is_evictable)
+        !chosen && key != RESTORE_KEY && self.replica(index).is_some_and(is_evictable)
     }
 
     /// The key that expires next, no later than `until` if that is given.
@@ -354,6 +366,14 @@ impl<'a> Search<'a> {
         }
         None
     }
+}
+
+/// The number of candidates, without the records of restores: only they tell that one is unfinished.
+pub(super) fn evictable_keys(keyspace: &Keyspace, among: Among<'_>) -> u64 {
+    let has_record = |id: &DatabaseId| (among.has_database)(*id) && keyspace.contains(*id, RESTORE_KEY);
+    let records =
+        if among.volatile { 0 } else { keyspace.database_ids().into_iter().filter(has_record).count() };
+    keyspace.candidates(among).saturating_sub(records as u64)
 }
 
 /// The number of keys that may be evicted before one command. Redis's tenacity limits microseconds; this

@@ -1,10 +1,11 @@
-//! A gateway's estimate of the memory that a command adds. It errs on the high side: it only delays writes.
+//! A gateway's estimate of the memory that a command adds. It errs on the high side, since it only delays
+//! writes. A leader evicts and refuses by its estimate, so that one counts only the arguments.
 
 use crate::groups::MultiRaft;
 use base::DatabaseId;
 use catalog::memory::KEY_OVERHEAD_BYTES;
 use catalog::state::databases::is_available;
-use command::spec::Group;
+use command::spec::{Group, KeyFlags};
 use command::{Scope, Spec, id};
 
 /// The CRDT metadata for each argument.
@@ -13,25 +14,56 @@ const AVAILABLE_OVERHEAD_BYTES: u64 = 128;
 /// A text of short values takes this many times its size as a JSON tree, or in a search index.
 const TEXT_FACTOR: u64 = 16;
 
+/// The memory that a command adds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Growth {
+    /// About this many bytes.
+    About(u64),
+    /// Only its execution tells. It copies keys that have this many bytes now, if any.
+    Computed(u64),
+    /// It may well be large: the command copies keys that this node lacks, or reserves memory.
+    Unknown,
+}
+
 impl MultiRaft {
-    /// The estimate, unless the command's arguments don't tell.
-    pub fn estimate_growth(&mut self, database: DatabaseId, spec: &Spec, args: &[&[u8]]) -> Option<u64> {
+    /// The estimate for a command that may add data.
+    pub fn estimate_growth(&mut self, database: DatabaseId, spec: &Spec, args: &[&[u8]]) -> Growth {
         let bytes: u64 = args.iter().map(|arg| arg.len() as u64).sum();
         let content = match (spec.id, spec.group) {
-            (id::SETBIT | id::SETRANGE, _) if args.len() == 4 => {
-                let replica = self.replica_mut(self.view.group_of(database, args[1]))?;
-                bytes + replica.gap_bytes_of(spec, database, args)
+            _ if !spec.accepts_argc(args.len()) => bytes,
+            (id::SETBIT | id::SETRANGE, _) => match self.replica_mut(self.view.group_of(database, args[1])) {
+                Some(replica) => bytes + replica.gap_bytes_of(spec, database, args),
+                None => return Growth::Computed(0),
+            },
+            _ if spec.scope == Scope::Script || spec.id == id::BITFIELD => return Growth::Computed(0),
+            _ if copies_keys(spec, args) => {
+                return self.source_bytes(database, spec, args).map_or(Growth::Unknown, Growth::Computed);
             }
-            _ if matches!(spec.name, "copy" | "sort" | "bitop" | "bitfield" | "pfmerge" | "bf.reserve") => {
-                return None;
-            }
-            _ if spec.scope == Scope::Script || spec.name.ends_with("store") => return None,
+            (_, Group::Bloom) if spec.name == "bf.reserve" => return Growth::Unknown,
             (_, Group::Json) => bytes * TEXT_FACTOR,
-            (_, Group::Hash) if self.is_indexed(database, args.get(1)?) => bytes * TEXT_FACTOR,
+            (_, Group::Hash) if self.is_indexed(database, args[1]) => bytes * TEXT_FACTOR,
             _ => bytes,
         };
         let overhead = if is_available(database) { AVAILABLE_OVERHEAD_BYTES } else { 0 }
             + if spec.group == Group::String { KEY_OVERHEAD_BYTES / 2 } else { KEY_OVERHEAD_BYTES };
-        Some(content + overhead * args.len() as u64)
+        Growth::About(content + overhead * args.len() as u64)
     }
+
+    /// The size of the keys that a command only reads, if this node has their shards.
+    fn source_bytes(&self, database: DatabaseId, spec: &Spec, args: &[&[u8]]) -> Option<u64> {
+        let size = |key: &[u8]| {
+            let machine = &self.replica(self.view.group_of(database, key))?.machine;
+            Some(machine.keyspace()?.candidate(database, key, machine.time()).map_or(0, |it| it.memory_bytes))
+        };
+        spec.key_refs(args)
+            .iter()
+            .filter(|it| it.flags.has(KeyFlags::RO))
+            .map(|it| size(args[it.index]))
+            .sum()
+    }
+}
+
+/// Whether a write makes one key from others, like COPY or SUNIONSTORE.
+fn copies_keys(spec: &Spec, args: &[&[u8]]) -> bool {
+    spec.keys.iter().any(|it| it.flags.has(KeyFlags::RO)) && spec.key_refs(args).len() > 1
 }

@@ -3,6 +3,7 @@
 
 use super::Memory;
 use super::budgets::{Limit, Victims};
+use super::eviction::evictable_keys;
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
 use base::{Duration, GroupId, Time, UnixMillis};
@@ -48,8 +49,10 @@ impl Memory {
         let keyspace = replica.machine.keyspace().filter(|_| self.is_limited())?;
         self.victims_of(limit).into_iter().find_map(|victims| {
             let has_database = |database| self.is_among(victims, database);
-            let count =
-                keyspace.candidates(Among { volatile: victims.policy.volatile, has_database: &has_database });
+            let count = evictable_keys(
+                keyspace,
+                Among { volatile: victims.policy.volatile, has_database: &has_database },
+            );
             (count > 0).then_some((victims, count))
         })
     }

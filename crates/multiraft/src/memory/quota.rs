@@ -6,6 +6,7 @@
 
 use super::OVERSHOOT_BYTES_MAX;
 use super::budgets::Limit;
+use super::floors::Floors;
 use base::{Duration, GroupId, NodeId, Time};
 use catalog::memory::KEY_OVERHEAD_BYTES;
 
@@ -30,17 +31,18 @@ pub(super) struct Quota {
     pub(super) bytes: u64,
     /// The node's groups whose sizes are taken from the local replicas, in order.
     pub(super) groups: Vec<GroupId>,
-    /// What those use, and what their pending operations may add and will free.
+    /// Their size, and the bytes that their pending operations may add and will free.
     pub(super) sums: [u64; 3],
-    /// What they used according to this node's last report.
+    /// Their size according to this node's last report.
     pub(super) reported: u64,
     /// Whether that report has promised keys to evict.
     pub(super) has_reported_keys: bool,
     pub(super) others: Others,
+    pub(super) floors: Floors,
     pub(super) state: EvictionState,
 }
 
-/// What the reports say about a node's other groups.
+/// A node's other groups, as reported.
 #[derive(Debug, Default)]
 pub(super) struct Others {
     pub(super) count: usize,
@@ -51,7 +53,7 @@ pub(super) struct Others {
     pub(super) own_share: Option<f64>,
 }
 
-/// What outlasts a new report.
+/// The state that outlasts a new report.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct EvictionState {
     ceiling: u64,

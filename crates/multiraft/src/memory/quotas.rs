@@ -5,6 +5,7 @@
 
 use super::Memory;
 use super::budgets::Limit;
+use super::floors::Floors;
 use super::quota::{EvictionState, Others, Quota};
 use super::usage::{by_leaders, part_of};
 use crate::groups::MultiRaft;
@@ -69,6 +70,12 @@ impl Memory {
         Some((room.min()? / gateways as u64).max(IN_FLIGHT_BYTES_MIN))
     }
 
+    /// The part of that window which the operations pending at this node's leaders leave.
+    pub fn write_window_left(&self, database: DatabaseId, gateways: usize) -> Option<u64> {
+        let window = self.write_window(database, gateways)?;
+        Some(window.saturating_sub(self.pending_growth).max(window / 4))
+    }
+
     /// Whether a node is at `maxmemory`, and none of its keys may be evicted.
     pub fn refuses_writes(&self, node: NodeId) -> bool {
         self.quota_of(node).is_some_and(Quota::refuses_writes)
@@ -125,7 +132,7 @@ impl MultiRaft {
 
     /// Derives the quotas again if they are out of date, and reports what the other nodes must know.
     pub(super) fn update_quotas(&mut self, env: &mut Env) {
-        if self.shared.memory.priorities.are_stale(env.now()) {
+        if self.shared.memory.is_limited() && self.shared.memory.priorities.are_stale(env.now()) {
             self.sample_priorities(env);
         }
         let Memory { quotas, .. } = &mut self.shared.memory;
@@ -172,7 +179,8 @@ impl MultiRaft {
         for limit in self.shared.memory.all_limits() {
             for (node, report) in reports.clone() {
                 let Some(bytes) = self.limit_of(me, node, limit, report) else { continue };
-                let (groups, others) = self.divide_groups(me, (node, report), limit, &leaders);
+                let mut floors = self.floors(report, limit, bytes);
+                let (groups, others) = self.divide_groups(me, (node, report), limit, &leaders, &mut floors);
                 let sent = |group| part_of(self.usage_reports.of(me)?.replicas.get(group)?, limit);
                 let reported = groups.iter().filter_map(sent).map(|part| part.bytes).sum();
                 let has_reported_keys = groups.iter().filter_map(sent).any(|part| part.candidates > 0);
@@ -186,6 +194,7 @@ impl MultiRaft {
                     reported,
                     has_reported_keys,
                     others,
+                    floors,
                     state,
                 });
             }
@@ -209,14 +218,17 @@ impl MultiRaft {
         }
     }
 
-    /// Divides a node's groups into those whose sizes the local replicas tell best, and the others.
+    /// Divides a node's groups into those whose sizes the local replicas tell best, and the others. Drops the
+    /// floors if no group can give way for them.
     fn divide_groups(
         &self,
         me: NodeId,
         (node, report): (NodeId, &MemoryReport),
         limit: Limit,
         leaders: &BTreeMap<GroupId, (NodeId, &ReplicaUsage)>,
+        floors: &mut Floors,
     ) -> (Vec<GroupId>, Others) {
+        let mut can_yield = false;
         let (mut groups, mut others, mut parts) = (Vec::new(), Others::default(), Vec::new());
         for (group, replica) in &report.replicas {
             let best = leaders.get(group).copied().filter(|(_, it)| part_of(it, limit).is_some());
@@ -233,10 +245,16 @@ impl MultiRaft {
             }
             let is_own = source == me && usage.leads_in.is_some();
             if part.candidates > 0 && limit != Limit::Local {
-                others.can_evict |= !is_own && (has_leader || usage.leads_in.is_some());
-                parts.push((is_own, part));
+                let is_led = has_leader || usage.leads_in.is_some();
+                others.can_evict |= !is_own && is_led;
+                can_yield |= is_led && floors.can_yield(*group, part);
+                parts.push((*group, is_own, part));
             }
         }
+        if !can_yield {
+            *floors = Floors::default();
+        }
+        parts.retain(|(group, _, part)| !floors.spares(*group, part.bytes));
         others.own_share = own_share(&parts);
         (groups, others)
     }
@@ -244,14 +262,14 @@ impl MultiRaft {
 
 /// The share of the flagged parts in an eviction from all. It grows steeply with their priority, so that all
 /// shards come to evict keys of the same age, and one with only hot keys keeps them.
-fn own_share(parts: &[(bool, DataUsage)]) -> Option<f64> {
-    let highest = parts.iter().map(|(_, part)| part.priority).max()?.max(1);
-    let weight = |(_, part): &(bool, DataUsage)| {
+fn own_share(parts: &[(GroupId, bool, DataUsage)]) -> Option<f64> {
+    let highest = parts.iter().map(|(.., part)| part.priority).max()?.max(1);
+    let weight = |(.., part): &(GroupId, bool, DataUsage)| {
         let priority = f64::from(if part.priority == 0 { highest } else { part.priority });
         part.candidates as f64 * priority * priority
     };
     Some(
-        parts.iter().filter(|(is_own, _)| *is_own).map(weight).sum::<f64>()
+        parts.iter().filter(|(_, is_own, _)| *is_own).map(weight).sum::<f64>()
             / parts.iter().map(weight).sum::<f64>(),
     )
 }

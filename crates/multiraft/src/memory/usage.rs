@@ -59,7 +59,7 @@ pub(super) fn by_leaders<'a>(
     led
 }
 
-/// What counts against a limit in a replica.
+/// The part of a replica that counts against a limit.
 pub(super) fn part_of(replica: &ReplicaUsage, limit: Limit) -> Option<DataUsage> {
     match limit {
         Limit::Database(id) => replica.databases.get(&id).copied(),
@@ -109,7 +109,7 @@ impl MultiRaft {
         }
     }
 
-    /// What this node holds now.
+    /// This node's current report.
     pub(super) fn memory_report(&self, env: &Env) -> MemoryReport {
         // A split's new shard is empty here while its keys are still in its parent.
         let has_own_keys = |group: &GroupId| {

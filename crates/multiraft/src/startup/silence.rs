@@ -8,7 +8,7 @@ use catalog::Feature;
 use catalog::state::databases::is_consistent;
 use env::Env;
 
-/// What this node knows about its own publishing.
+/// The state of this node's own publishing.
 #[derive(Debug, Default)]
 pub(crate) struct Silence {
     /// The record: no incarnation from this one on has published.

@@ -39,7 +39,7 @@ impl Node {
             && !self.frontend.is_loading()
             && !self.raft.is_forwarding(GroupId::META)
         {
-            let command = CatalogCommand::SetZone { node, zone: zone.clone() };
+            let command = catalog.at_this_epoch(CatalogCommand::SetZone { node, zone: zone.clone() });
             if self.raft.zone_shortage(&self.env).is_none() {
                 self.change_catalog(&command);
             }

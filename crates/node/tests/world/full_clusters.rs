@@ -415,3 +415,54 @@ fn a_cache_refuses_nothing_after_a_flush_or_a_time_as_a_store() {
         assert_eq!(cluster.burst(1, 600, "SET k# 1"), 0);
     }
 }
+
+#[test]
+fn a_hash_tag_that_outgrows_a_node_leaves_room_for_the_shards_beside_it() {
+    let mut cluster = Cluster::new(5, 5, "maxmemory-policy allkeys-lru auto-balance no auto-split no");
+    cluster.assert_is_cache(LIMIT);
+    let before = cluster.keys_of_shards().into_iter().min().unwrap();
+    cluster.prefix = "{hot}";
+    cluster.assert_is_cache(LIMIT);
+    let keys = cluster.keys_of_shards();
+    assert!(keys.iter().all(|keys| keys * 5 > before), "{keys:?}, from {before}");
+}
+
+#[test]
+fn short_commands_with_large_results_keep_the_limit() {
+    const LIMIT: u64 = 16 << 20;
+    let script = format!("EVAL return(redis.call('SET',KEYS[1],string.rep('x',{}))) 1 k#", LIMIT / 110);
+    for command in ["COPY source k#", "BF.RESERVE k# 0.01 110000", &script] {
+        // Only the first three nodes have a replica.
+        for (policy, gateway) in
+            [("noeviction", 0), ("noeviction", 3), ("allkeys-lru", 0), ("allkeys-lru", 3)]
+        {
+            let mut cluster = Cluster::new(4, 1, &format!("maxmemory-policy {policy} auto-split no"));
+            cluster.expect_ok(&format!("CONFIG SET maxmemory {LIMIT} auto-balance no"));
+            cluster.call(&format!("SETRANGE source {} x", LIMIT / 110));
+            cluster.world.run_for(SECOND);
+            cluster.clients.swap(0, gateway);
+            let errors = cluster.burst(if gateway == 0 { 3 } else { 1 }, 130, command);
+            let percent = cluster.peak * 100 / LIMIT;
+            let holds = (90..110).contains(&percent) && (errors > 0) == (policy == "noeviction");
+            assert!(holds, "{command}, {policy}, gateway {gateway}: {errors} errors, {percent} %");
+        }
+    }
+}
+
+#[test]
+fn a_cache_keeps_the_record_of_an_unfinished_restore() {
+    let mut cluster = Cluster::new(4, 4, "maxmemory-policy allkeys-lru auto-balance no");
+    cluster.expect_ok("SET sihai:restore-in-progress {}");
+    cluster.assert_is_cache(LIMIT);
+    let details = cluster.assess().details;
+    assert!(details.iter().any(|line| line.starts_with("a restore is running")), "{details:?}");
+    // No leader waits for another to evict it.
+    cluster.call("DATABASE CREATE store INDEX 5");
+    cluster.expect_ok("DATABASE SET 5 MAXMEMORY-POLICY noeviction");
+    cluster.world.run_for(SECOND);
+    cluster.clients.iter().for_each(|it| _ = cluster.world.call(*it, "SELECT 5"));
+    assert!((0..30).filter(|_| !cluster.write()).count() > 0 && cluster.peak <= LIMIT * 11 / 10);
+    cluster.world.run_for(SECOND);
+    let details = cluster.assess().details;
+    assert!(details.iter().any(|line| line.contains("at maxmemory")), "{details:?}");
+}

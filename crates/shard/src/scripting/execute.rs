@@ -77,7 +77,8 @@ impl ScriptRunner {
         let (mut whole_results, mut whole_writes) = (0, 0);
         for (nth, Step { request, kind, continues }) in steps.iter_mut().enumerate() {
             let is_full = self.spent - spent_before > BATCH_INSTRUCTIONS_MAX
-                || reply_bytes + workspace.write_bytes() > BATCH_BYTES_MAX;
+                || reply_bytes + workspace.write_bytes() > BATCH_BYTES_MAX
+                || context.batch_write_bytes_max.is_some_and(|max| workspace.write_bytes() as u64 > max);
             if context.is_batch && is_full && execution.results.len() == whole_results {
                 break;
             }

@@ -50,6 +50,8 @@ pub struct ScriptContext {
     pub script_micros: u64,
     /// Whether the steps are separate requests, so that the execution may end after any of them.
     pub is_batch: bool,
+    /// Under a memory limit, a batch takes no further request once its writes are larger than this.
+    pub batch_write_bytes_max: Option<u64>,
     /// A script's instruction budget on the engine's thread.
     pub inline_instructions_max: u64,
     /// The databases by index, each with whether it has the mode that the execution began in.

@@ -23,7 +23,7 @@ pub enum FieldChecks {
     All,
 }
 
-/// What an execution has read of a hash.
+/// The parts of a hash that an execution has read.
 #[derive(Debug, Default)]
 pub(super) struct ReadFields {
     /// Only the first access to a field counts. A later one may find a TTL that the transaction has set.

@@ -35,7 +35,7 @@ pub(super) struct LoadedKey {
     pub(super) withheld_bytes: Option<u64>,
     /// The cost of the commands that its shard has evaluated on it, in bytes.
     pub(super) evaluation_cost: u64,
-    /// What commands have read of it, if it is a hash with fields that expire.
+    /// The parts that commands have read, if it is a hash with fields that expire.
     pub(super) fields: Option<Box<ReadFields>>,
 }
 

@@ -1,7 +1,7 @@
 //! Notices that a cache evicts keys during a load, which no reply tells.
 
 use crate::endpoint::Endpoint;
-use crate::query::fetch_peer_reports;
+use crate::query::gather_reports;
 use client::connection::Credentials;
 use std::collections::BTreeMap;
 
@@ -12,9 +12,7 @@ pub(crate) struct Evictions(BTreeMap<u32, u64>);
 impl Evictions {
     /// Those of the nodes that answer.
     pub(crate) fn count(endpoint: &Endpoint, credentials: &Credentials) -> Self {
-        let Ok(report) = endpoint.report(credentials) else { return Self::default() };
-        let peers = fetch_peer_reports(&report, credentials).reports;
-        Self(peers.iter().chain([&report]).map(|it| (it.node, it.counters.evicted)).collect())
+        Self(gather_reports(endpoint, credentials).iter().map(|it| (it.node, it.counters.evicted)).collect())
     }
 
     /// The keys that were evicted after an earlier count.

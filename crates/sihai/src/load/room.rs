@@ -18,7 +18,7 @@ const UNEVEN_FACTOR: f64 = 1.1;
 /// Keys take a multiple of their encoded size, so only this part of the free memory is sent unchecked.
 const UNCHECKED_SHARE: u64 = 16;
 
-/// What the connections of one load may still send.
+/// The bytes that the connections of one load may still send.
 #[derive(Debug, Default)]
 pub(super) struct Room {
     unchecked_bytes: u64,

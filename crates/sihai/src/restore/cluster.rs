@@ -201,20 +201,10 @@ impl Cluster {
     pub(super) fn largest_node_bytes(&self) -> u64 {
         let used =
             |report: &Report| report.groups.iter().flat_map(|it| &it.own).map(|it| it.memory_bytes).sum();
-        self.reports().iter().map(used).max().unwrap_or(0)
+        query::gather_reports(self.gateways.current(), &self.credentials).iter().map(used).max().unwrap_or(0)
     }
 
     fn count_evictions(&self) -> Evictions {
         Evictions::count(self.gateways.current(), &self.credentials)
-    }
-
-    /// The reports of the nodes that answer.
-    fn reports(&self) -> Vec<Report> {
-        let Ok(report) = self.gateways.current().report(&self.credentials) else {
-            return Vec::new();
-        };
-        let mut reports = query::fetch_peer_reports(&report, &self.credentials).reports;
-        reports.push(report);
-        reports
     }
 }

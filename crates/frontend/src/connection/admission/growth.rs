@@ -7,6 +7,7 @@ use crate::frontend::Frontend;
 use base::DatabaseId;
 use command::{Flags, Scope, Spec, id};
 use env::request::ConnectionId;
+use multiraft::Growth;
 
 /// The class of the writers that wait.
 pub(super) const CLASS: usize = 2;
@@ -15,7 +16,10 @@ pub(super) const CLASS: usize = 2;
 pub(super) const WINDOW: u64 = 1 << 30;
 
 /// The guess for a script or a copy. It is at most half of the window, so that a slow one stops nobody.
-const UNKNOWN_BYTES: u64 = 16 << 10;
+const GUESSED_BYTES: u64 = 16 << 10;
+
+/// The writes of unknown size that a connection may have in flight.
+const UNKNOWN_WRITES_MAX: u64 = 8;
 
 impl Frontend<'_> {
     /// Whether a command may add data, and it isn't its turn yet.
@@ -28,7 +32,8 @@ impl Frontend<'_> {
         let admission = &self.connections.admission;
         turn.may_grow |=
             admission.classes[CLASS].waiting.is_empty() || admission.admitted == Some(connection);
-        !(turn.may_grow && admission.has_room(CLASS))
+        let unknown = self.connections.at(connection).map_or(0, |client| client.share.unknown_writes);
+        !(turn.may_grow && admission.has_room(CLASS) && unknown < UNKNOWN_WRITES_MAX)
             && command::resolve(args).is_ok_and(may_grow)
             && self.window_of(connection).is_some()
     }
@@ -44,14 +49,20 @@ impl Frontend<'_> {
         let spec = self.connections.at(connection).map(|client| client.current).filter(|it| may_grow(it));
         let Some(spec) = spec else { return };
         let Some((database, window)) = self.window_of(connection) else { return };
-        let guess = UNKNOWN_BYTES.min(window / 2).max(bytes as u64);
-        let bytes = self.raft.estimate_growth(database, spec, args).unwrap_or(guess);
+        let guess = GUESSED_BYTES.min(window / 2).max(bytes as u64);
+        let growth = self.raft.estimate_growth(database, spec, args);
+        let bytes = match growth {
+            Growth::About(bytes) => bytes,
+            Growth::Computed(copied) => guess.max(copied.min(window / 2)),
+            Growth::Unknown => guess,
+        };
         let Connections { clients, admission, .. } = &mut *self.connections;
         let Some(client) = clients[connection.index()].as_deref_mut() else { return };
         let bytes = bytes + std::mem::take(&mut client.share.queued_bytes);
         if is_pending {
             let part = (bytes.saturating_mul(WINDOW) / window).min(WINDOW);
             client.share.growth += part;
+            client.share.unknown_writes += u64::from(growth == Growth::Unknown);
             admission.classes[CLASS].load += part;
         } else if client.transaction.in_multi() {
             client.share.queued_bytes = bytes;

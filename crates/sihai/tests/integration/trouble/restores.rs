@@ -55,7 +55,13 @@ fn a_restore_fails_if_its_keys_are_evicted() {
     fill(&source, 4000);
     expect(0, &format!("backup create {url} {}", addr(&source)));
     ask(&mut target.client(), "CONFIG SET maxmemory 2mb maxmemory-policy allkeys-lru");
-    assert_says(&expect(1, &format!("restore {url} {}", addr(&target))), "doesn't fit into maxmemory");
+    let restore = format!("restore {url} {}", addr(&target));
+    assert_says(&expect(1, &restore), "doesn't fit into maxmemory");
+    assert_says(&expect(3, &format!("status --check {}", addr(&target))), "was interrupted");
+    assert_says(&expect(1, &restore), "% full already");
+    ask(&mut target.client(), "CONFIG SET maxmemory 0");
+    expect(0, &restore);
+    expect(0, &format!("status --check {}", addr(&target)));
 }
 
 #[test]

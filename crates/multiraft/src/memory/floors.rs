@@ -1,0 +1,47 @@
+//! The size below which a shard loses no keys to the other shards of a full node.
+//!
+//! A hash tag can outgrow a node. By age alone it would empty the shards beside it, while other nodes keep
+//! older keys. A node that has all shards needs no floors: its oldest keys are the cluster's.
+
+use super::budgets::Limit;
+use crate::groups::MultiRaft;
+use base::{GroupId, Slot};
+use env::wire::usage::{DataUsage, MemoryReport};
+use std::collections::BTreeMap;
+
+/// A shard keeps one part in this many of the memory that falls to its slots.
+const FLOOR_SHARE: u64 = 4;
+
+/// The floors hold only while a shard above its floor has this many keys to evict.
+const CANDIDATES_MIN: u64 = 16;
+
+/// The floors under one limit of one node.
+#[derive(Debug, Default)]
+pub(super) struct Floors(BTreeMap<GroupId, u64>);
+
+impl Floors {
+    /// Whether a shard of this size keeps its keys.
+    pub(super) fn spares(&self, group: GroupId, bytes: u64) -> bool {
+        self.0.get(&group).is_some_and(|floor| bytes <= *floor)
+    }
+
+    /// Whether this shard can give way for those that are spared.
+    pub(super) fn can_yield(&self, group: GroupId, part: DataUsage) -> bool {
+        part.candidates >= CANDIDATES_MIN && !self.spares(group, part.bytes)
+    }
+}
+
+impl MultiRaft {
+    /// The floors on the node of a report, whose limit has these bytes.
+    pub(super) fn floors(&self, report: &MemoryReport, limit: Limit, bytes: u64) -> Floors {
+        // The order in which databases give way takes precedence.
+        if self.shared.memory.victims_of(limit).len() != 1 {
+            return Floors::default();
+        }
+        let held = self.view.slots.ranges().filter(|(_, group)| report.replicas.contains_key(group));
+        let slots = Vec::from_iter(held.map(|(slots, group)| (group, u64::from(slots.count()))));
+        let total: u64 = slots.iter().map(|(_, count)| count).sum();
+        let floors = slots.into_iter().map(|(group, count)| (group, bytes / total * count / FLOOR_SHARE));
+        Floors(floors.filter(|_| total < Slot::COUNT.into()).collect())
+    }
+}

@@ -1,4 +1,4 @@
-"""LangGraph, RedisVL, langchain-redis, redis-om and the search examples, on three nodes of which one is killed.
+"""The libraries that need search, and the search examples, on three nodes. All but the scenarios kill one.
 
 `.ci/long.d/search` prepares the environment and runs this. Arguments select checks by a part of their name.
 """
@@ -9,6 +9,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import quick_starts
+import scenarios
 import suites
 from cluster import three_nodes, url
 
@@ -60,6 +61,7 @@ CHECKS = [
     quick_starts.quick_start_redisvl,
     quick_starts.quick_start_langchain,
     quick_starts.quick_start_redis_om,
+    *scenarios.CHECKS,
     suites.suite_redis_py_resp2,
     suites.suite_redis_py_resp3,
     suites.suite_redisvl,

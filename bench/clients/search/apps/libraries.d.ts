@@ -1,0 +1,3 @@
+// The type check runs without these packages.
+declare module "@langchain/*";
+declare module "redis-om";

@@ -21,7 +21,7 @@ pub enum Growth {
     About(u64),
     /// Only its execution tells. It copies keys that have this many bytes now, if any.
     Computed(u64),
-    /// It may well be large: the command copies keys that this node lacks, or reserves memory.
+    /// It may well be large: the command copies keys that this node lacks.
     Unknown,
 }
 
@@ -39,7 +39,9 @@ impl MultiRaft {
             _ if copies_keys(spec, args) => {
                 return self.source_bytes(database, spec, args).map_or(Growth::Unknown, Growth::Computed);
             }
-            (_, Group::Bloom) if spec.name == "bf.reserve" => return Growth::Unknown,
+            (_, Group::Bloom) if spec.name == "bf.reserve" => {
+                bytes + filter_bytes(args[2], args[3]).unwrap_or(0)
+            }
             (_, Group::Json) => bytes * TEXT_FACTOR,
             (_, Group::Hash) if self.is_indexed(database, args[1]) => bytes * TEXT_FACTOR,
             _ => bytes,
@@ -66,4 +68,11 @@ impl MultiRaft {
 /// Whether a write makes one key from others, like COPY or SUNIONSTORE.
 fn copies_keys(spec: &Spec, args: &[&[u8]]) -> bool {
     spec.keys.iter().any(|it| it.flags.has(KeyFlags::RO)) && spec.key_refs(args).len() > 1
+}
+
+/// The size of a Bloom filter. Each halving of its error rate takes about 1.5 bits for each item.
+fn filter_bytes(error_rate: &[u8], capacity: &[u8]) -> Option<u64> {
+    let number = |arg| str::from_utf8(arg).ok()?.parse::<f64>().ok();
+    let halvings = ((2.0 / number(error_rate)?) as u64).checked_ilog2()? + 1;
+    Some(u64::from(number(capacity)? as u32) * u64::from(halvings) * 3 / 16)
 }

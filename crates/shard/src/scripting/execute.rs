@@ -77,8 +77,7 @@ impl ScriptRunner {
         let (mut whole_results, mut whole_writes) = (0, 0);
         for (nth, Step { request, kind, continues }) in steps.iter_mut().enumerate() {
             let is_full = self.spent - spent_before > BATCH_INSTRUCTIONS_MAX
-                || reply_bytes + workspace.write_bytes() > BATCH_BYTES_MAX
-                || context.batch_write_bytes_max.is_some_and(|max| workspace.write_bytes() as u64 > max);
+                || is_large(context, reply_bytes, workspace.write_bytes());
             if context.is_batch && is_full && execution.results.len() == whole_results {
                 break;
             }
@@ -177,6 +176,12 @@ impl ScriptRunner {
         };
         (workspace, result)
     }
+}
+
+/// Whether a batch with replies and writes of these sizes takes no further step.
+fn is_large(context: &ScriptContext, reply_bytes: usize, write_bytes: usize) -> bool {
+    reply_bytes + write_bytes > BATCH_BYTES_MAX
+        || context.batch_write_bytes_max.is_some_and(|max| write_bytes as u64 > max)
 }
 
 /// Runs an ordinary command, or an attempt of a blocking one if `has_waited` is given.

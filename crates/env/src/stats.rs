@@ -86,6 +86,27 @@ pub struct Counters {
     pub transactions: TransactionStats,
     /// The state of admission control.
     pub admission: AdmissionStats,
+    /// The state of search.
+    pub search: SearchStats,
+}
+
+/// The state of search on this node.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SearchStats {
+    /// The indexes of all databases.
+    pub indexes: u64,
+    /// Those that a local replica is building.
+    pub building: u64,
+    /// Those of them that were complete before.
+    pub rebuilding: u64,
+    /// The documents in the local replicas' indexes.
+    pub documents: u64,
+    /// The writes that those couldn't index.
+    pub failures: u64,
+    /// Their size.
+    pub memory_bytes: u64,
+    /// The open cursors.
+    pub cursors: u64,
 }
 
 /// The state of admission control.

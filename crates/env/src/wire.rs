@@ -23,6 +23,7 @@ pub mod broadcast;
 mod codec;
 pub mod digests;
 pub mod gather;
+pub mod indexes;
 pub mod load;
 pub mod page;
 pub mod relay;
@@ -213,6 +214,10 @@ pub enum PeerMessage {
     Usage(usage::Usage),
     /// The same from cluster version 26.
     Memory(Box<usage::MemoryReport>),
+    /// Asks for a replica's search indexes.
+    IndexProbe(indexes::IndexProbe),
+    /// The answer.
+    BuiltIndexes(indexes::BuiltIndexes),
     /// The sender's load, for the balancer.
     Load(Box<load::Load>),
     /// The keys of available databases that the sender's clients have read, for eviction.

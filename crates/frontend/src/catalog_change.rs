@@ -118,6 +118,11 @@ impl Frontend<'_> {
         let reply = match outcome {
             Ok(Ok((CatalogOutcome::Rejected(reason), _))) => Bytes::from(match reason {
                 Rejection::IndexExists => format!("-{}\r\n", reason.text()),
+                Rejection::IndexChanged
+                    if let Some(error) = request.and_then(|(_, spec, _)| self.short_drop_error(spec)) =>
+                {
+                    format!("-{error}\r\n")
+                }
                 // The index may well exist. To a drop, though, libraries expect Redis's error.
                 Rejection::IndexChanged
                     if request.is_some_and(|(_, spec, _)| spec.id != id::FT_DROPINDEX) =>

@@ -1,13 +1,16 @@
 //! The `FT` commands at their gateway (`docs/decisions/0053-search.md`).
 //!
 //! `definitions` changes the catalog, and `rounds` runs the commands that ask the shards, for `driver`. This
-//! file finds a command's index, and checks its user. `shared_cut` combines pipelined searches.
+//! file finds a command's index, and checks its user. `shared_cut` combines pipelined searches, and `cursors`
+//! keeps the rows that clients read in pages.
 
 use crate::catalog_sync::INDEX_UNCONFIRMED;
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
 use base::{DatabaseId, DatabaseIndex, GroupId, MappingEpoch};
 use bytes::Bytes;
+use catalog::Feature;
+use catalog::settings::upgrade::has_short_drop_error;
 use catalog::state::indexes::{IndexTable, unknown_index};
 use command::spec::Group;
 use command::{Dialect, Flags, Scope, Spec, id};
@@ -19,6 +22,7 @@ use shard::state_machine::indexes::pin_args;
 use std::borrow::Cow;
 use std::sync::Arc;
 
+mod cursors;
 mod definitions;
 mod driver;
 mod rounds;
@@ -90,10 +94,13 @@ impl Frontend<'_> {
         let Some(index) = self.connections.get(connection).map(|client| client.database()) else {
             return Ok(());
         };
-        if spec.scope == Scope::Node && spec.id != id::FT_INFO {
+        if spec.scope == Scope::Node && !matches!(spec.id, id::FT_INFO | id::FT_CURSOR) {
             return self.definition_command(connection, index, spec, args);
         }
         let prepared = self.prepare_search(connection, index, spec, args)?;
+        if spec.id == id::FT_CURSOR {
+            return self.cursor_command(connection, prepared.definition.id, args);
+        }
         // EXEC has pinned nothing for it, because this node hadn't loaded the index yet.
         if prepared.request.is_some()
             && self.connections.get(connection).is_some_and(|client| client.is_assembling())
@@ -117,7 +124,9 @@ impl Frontend<'_> {
         let (database, written) =
             (self.searchable_database(index, spec, args)?, index_name(spec, args).unwrap_or_default());
         let found = self.index_table()?.find(database, written);
-        let (name, record) = found.ok_or_else(|| unknown_index(&shown(written)))?;
+        let (name, record) = found.ok_or_else(|| {
+            self.short_drop_error(spec).map_or_else(|| unknown_index(&shown(written)), String::from)
+        })?;
         let definition = self.raft.index_definition(record.id).cloned();
         let (name, definition) = (
             name.clone(),
@@ -127,9 +136,18 @@ impl Frontend<'_> {
         self.check_key_permissions(connection, spec, args, &definition.schema)?;
         let request = (spec.scope == Scope::Cluster).then(|| Request::parse(&definition.schema, args));
         let request = request.transpose().map_err(|error| error.to_string())?.map(Arc::new);
+        if request.as_deref().is_some_and(Request::is_extended) {
+            self.env.require(Feature::ExtendedSearch, "that needs")?;
+        }
         let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         let epoch = self.client_epoch(connection, database);
         Ok(Prepared { spec, args, index, epoch, name, definition, request, token: self.env.rng().next_u64() })
+    }
+
+    /// The error for a missing index, if this command must have only its first words.
+    pub(crate) fn short_drop_error(&self, spec: &Spec) -> Option<&'static str> {
+        (spec.id == id::FT_DROPINDEX && self.raft.catalog().is_some_and(has_short_drop_error))
+            .then_some("Unknown index name")
     }
 
     /// Whether the local catalog can answer a command. It can't know that its list of indexes is complete.
@@ -173,7 +191,7 @@ impl Frontend<'_> {
         args: &[&[u8]],
         schema: &search::Schema,
     ) -> bool {
-        let deletes = spec.id == id::FT_DROPINDEX && args.len() > 2;
+        let deletes = deletes_keys(spec, args);
         let client = self.connections.at(connection);
         client.is_some_and(|it| {
             it.unrestricted() || it.user().covers_prefixes(spec, args, schema.prefixes(), deletes)
@@ -211,7 +229,7 @@ impl Frontend<'_> {
 pub(crate) fn check_transaction(commands: &[(&'static Spec, Vec<Bytes>)]) -> Result<(), String> {
     let mut changes: Vec<(&str, &[u8])> = Vec::new();
     for (spec, args) in commands.iter().filter(|(spec, _)| spec.group == Group::Search) {
-        if spec.id == id::FT_DROPINDEX && args.len() > 2 {
+        if deletes_keys(spec, args) {
             return Err(
                 "FT.DROPINDEX DD deletes in steps, and can't be part of a transaction. Send it by itself"
                     .into(),
@@ -234,5 +252,11 @@ pub(crate) fn check_transaction(commands: &[(&'static Spec, Vec<Bytes>)]) -> Res
 
 /// The argument that names an existing index or alias.
 fn index_name<'a>(spec: &Spec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
-    args.get(if matches!(spec.id, id::FT_ALIASADD | id::FT_ALIASUPDATE) { 2 } else { 1 }).copied()
+    args.get(if matches!(spec.id, id::FT_ALIASADD | id::FT_ALIASUPDATE | id::FT_CURSOR) { 2 } else { 1 })
+        .copied()
+}
+
+/// Whether it is `FT.DROPINDEX DD`. redis-py 5 sends an empty argument in the place of a missing `DD`.
+fn deletes_keys(spec: &Spec, args: &[impl AsRef<[u8]>]) -> bool {
+    spec.id == id::FT_DROPINDEX && args.get(2).is_some_and(|option| !option.as_ref().is_empty())
 }

@@ -18,7 +18,7 @@ mod precision;
 
 pub use format::{Layout, TooLong, format, to_text};
 pub use parse::parse;
-pub use precision::Precision;
+pub use precision::{Precision, half_to_f64};
 
 use base::database::documents::{Content, DEPTH_MAX, DOCUMENT_BYTES_MAX, Node, Number};
 use std::fmt;

@@ -34,7 +34,7 @@ impl Precision {
     }
 
     /// The nearest number of this type, with ties to even; `None` if it overflows.
-    fn round(self, number: f64) -> Option<f64> {
+    pub fn round(self, number: f64) -> Option<f64> {
         let (fraction_bits, exponent_max) = match self {
             Precision::Half => (10, 15),
             Precision::Brain => (7, 127),
@@ -62,7 +62,7 @@ impl Precision {
 }
 
 /// The value of an IEEE 754 binary16.
-pub(crate) fn half_to_f64(bits: u16) -> f64 {
+pub fn half_to_f64(bits: u16) -> f64 {
     let (exponent, fraction) = (i32::from(bits >> 10 & 0x1f), f64::from(bits & 0x3ff));
     let magnitude = match exponent {
         0 => libm::scalbn(fraction, -24),

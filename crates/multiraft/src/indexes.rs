@@ -17,13 +17,19 @@ use shard::op::args_of;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+mod rebuilds;
+
+pub(crate) use rebuilds::Established;
+
 /// The bytes of `inline_work_bytes_max` that take about as long as one step of a search.
 const BYTES_PER_STEP: u64 = 20;
 /// A write indexes only this fraction of those bytes at once, since each word takes a lookup.
 const BYTES_PER_INDEXED_BYTE: u64 = 8;
 
-/// The time from one slice, of about a millisecond, to the next, while the node has other work.
-const BUSY_INTERVAL: Duration = Duration::from_millis(3);
+/// The pause after a slice, of about a millisecond, while the node has other work.
+const BUSY_PAUSE: Duration = Duration::from_millis(2);
+/// It has other work for this long after a command, whose client is likely to send another.
+const BUSY_FOR: Duration = Duration::from_millis(20);
 
 /// The definitions, and the progress of the builds.
 #[derive(Debug, Default)]
@@ -35,13 +41,20 @@ pub(crate) struct Indexing {
     /// The groups whose indexes have work.
     unfinished: BTreeSet<GroupId>,
     next_slice_at: Time,
+    /// Whether a slice has just run. Only the next flush knows when it has ended.
+    has_run: bool,
     /// The node's commands at the last slice.
     commands: u64,
+    busy_until: Time,
 }
 
 impl Indexing {
     pub(crate) fn deadline(&self) -> Option<Time> {
         (!self.unfinished.is_empty()).then_some(self.next_slice_at)
+    }
+
+    fn newest_id(&self) -> u64 {
+        self.definitions.last_key_value().map_or(0, |(id, _)| *id)
     }
 }
 
@@ -161,8 +174,15 @@ impl MultiRaft {
             return;
         }
         let commands = std::mem::replace(&mut self.indexing.commands, env.counters().commands);
-        let is_busy = commands != env.counters().commands || !self.shared.dirty.is_empty();
-        self.indexing.next_slice_at = env.now() + if is_busy { BUSY_INTERVAL } else { Duration::ZERO };
+        if commands != env.counters().commands || !self.shared.dirty.is_empty() {
+            self.indexing.busy_until = env.now() + BUSY_FOR;
+        }
+        let pauses = self.indexing.has_run && env.now() < self.indexing.busy_until;
+        self.indexing.has_run = !pauses;
+        self.indexing.next_slice_at = env.now() + if pauses { BUSY_PAUSE } else { Duration::ZERO };
+        if pauses {
+            return;
+        }
         let mut groups: Vec<GroupId> = self.indexing.unfinished.iter().copied().collect();
         groups.sort_by_cached_key(|group| {
             self.replica(*group).map(|it| (!it.machine.indexes().is_building(), !it.is_serving()))

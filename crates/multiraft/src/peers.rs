@@ -39,6 +39,14 @@ impl MultiRaft {
             }
             PeerMessage::Usage(usage) => self.handle_usage(io.env, from, usage.into()),
             PeerMessage::Memory(report) => self.handle_usage(io.env, from, *report),
+            PeerMessage::IndexProbe(probe) if let Some(replica) = self.replica(probe.group) => {
+                replica.handle_index_probe(io.env, from, &probe)
+            }
+            PeerMessage::BuiltIndexes(built) => {
+                if let Some(replica) = self.replica_mut(built.group) {
+                    replica.handle_built_indexes(io.env.now(), from, built);
+                }
+            }
             PeerMessage::MemberRemoved => self.handle_removal_notice(io.env, from),
             PeerMessage::NotServing => {
                 io.env.peers_mut().entry(from).and_modify(|peer| peer.record_not_serving());

@@ -48,6 +48,7 @@ mod backlog;
 mod entry_bounds;
 mod expiring_reads;
 pub mod expiry;
+mod index_probes;
 mod lag;
 mod locks;
 mod long_operations;
@@ -113,6 +114,7 @@ pub struct Replica {
     pub(crate) admission: Admission,
     /// Since when it has put off a new replica whose node must evict first.
     awaits_room_since: Option<Time>,
+    index_probes: index_probes::IndexProbes,
     commit_history: lag::CommitHistory,
     inflight: VecDeque<Inflight>,
     /// Committed entries, the first of which takes several flushes to apply, or waits for its fork.
@@ -194,6 +196,7 @@ impl Replica {
             sync_through: Index::ZERO,
             admission: Admission::default(),
             awaits_room_since: None,
+            index_probes: Default::default(),
             commit_history: Default::default(),
             inflight: VecDeque::new(),
             unapplied: VecDeque::new(),

@@ -94,6 +94,7 @@ pub(crate) struct Shared {
     pub(crate) has_time_ahead: bool,
     /// Whether it is known that no continuous backup needs the applied entries.
     pub(crate) skips_backlog: bool,
+    pub(crate) established_indexes: crate::indexes::Established,
 }
 
 /// A replica's context for one call: the environment, the clients and the shared state.

@@ -43,6 +43,7 @@ impl MultiRaft {
         self.tick_reclaim(io.env.now());
         self.shared.cancel_late_searches(io.env.now());
         self.due_groups().for_each(|group| self.tick_indexes(io.env, group));
+        self.tick_established_indexes();
         self.due_groups().for_each(|group| self.update_timer(io.env, group.0 as usize));
         self.tick_forwarders(io);
         self.detect_outage(io.env);
@@ -86,6 +87,7 @@ impl MultiRaft {
             // The members of a split must stay until a majority of them has the new shard.
             let is_splitting = self.replicas[index].active().is_some_and(|it| self.has_unfinished_split(it));
             let needs_removed = group.is_meta() && self.may_need_removed_node(io.env);
+            let rebuilding = if self.is_serving(group) { self.rebuilding_indexes(group) } else { Vec::new() };
             let Some(replica) = self.replicas[index].active_mut() else { continue };
             replica.tick_install(&mut self.shared.context(io), wanted);
             replica.trim_log_cache(io.env.config());
@@ -99,6 +101,7 @@ impl MultiRaft {
                 }
                 let preferred = self.view.leaders.of(group, wanted);
                 replica.tick_leadership(&mut self.shared.context(io), preferred, LINK_UPTIME_MIN);
+                replica.yield_while_rebuilding(&mut self.shared.context(io), &rebuilding);
             }
         }
     }

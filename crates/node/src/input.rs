@@ -105,10 +105,7 @@ impl Node {
     /// Hands a peer's message to the layer that it concerns. A message that speaks for another node's session
     /// is dropped.
     fn handle_peer_message(&mut self, from: NodeId, message: PeerMessage) {
-        self.env.counters_mut().forwarded_here += u64::from(match &message {
-            PeerMessage::Request(request) => !request.group.is_meta(),
-            message => matches!(message, PeerMessage::RunRequest(_)),
-        });
+        self.env.counters_mut().forwarded_here += u64::from(is_client_request(&message));
         let io = &mut Io::new(&mut self.env, &mut self.connections);
         match message {
             PeerMessage::Waits { group, session, message: WaitMessage::Lost }
@@ -127,6 +124,8 @@ impl Node {
             | PeerMessage::SentinelPort(_)
             | PeerMessage::Usage(_)
             | PeerMessage::Memory(_)
+            | PeerMessage::IndexProbe(_)
+            | PeerMessage::BuiltIndexes(_)
             | PeerMessage::Faults(_)
             | PeerMessage::ReadStarted { .. }
             | PeerMessage::Ping(_)
@@ -233,4 +232,12 @@ fn is_for_handover(message: &PeerMessage) -> bool {
         message,
         PeerMessage::Heartbeat(_) | PeerMessage::Ping(_) | PeerMessage::Pong(_) | PeerMessage::Gossip(_)
     )
+}
+
+/// Whether a gateway has forwarded it for a client.
+fn is_client_request(message: &PeerMessage) -> bool {
+    match message {
+        PeerMessage::Request(request) => !request.group.is_meta(),
+        message => matches!(message, PeerMessage::RunRequest(_)),
+    }
 }

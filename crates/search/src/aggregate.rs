@@ -6,7 +6,7 @@
 
 use crate::budget::{Budget, LOOKUP_STEPS};
 use crate::error::Result;
-use crate::row::{Best, Row, check_bytes};
+use crate::row::{Best, Projection, Row, check_bytes};
 use crate::select::{Matches, Partial};
 use crate::value::Value;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use expression::Expression;
 use group::{Grouping, Groups};
 use std::cmp::Ordering;
 
-mod expression;
+pub(crate) mod expression;
 mod functions;
 pub(crate) mod group;
 mod parse;
@@ -26,6 +26,8 @@ pub(crate) struct Pipeline {
     steps: Vec<Step>,
     /// The columns of the last step, with their names.
     pub(crate) shown: Vec<(Bytes, usize)>,
+    /// The columns for which the reply has all matches of a JSON path, while the steps see the first.
+    pub(crate) arrays: Option<Projection>,
 }
 
 #[derive(Debug)]

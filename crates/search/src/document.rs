@@ -8,7 +8,7 @@ use crate::error::shown;
 use crate::geo::Point;
 use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::schema::{Field, FieldKind, Flag, Locator, Schema};
-use crate::text::{Token, compare, head, lower, pieces};
+use crate::text::{Token, compare, head, pieces};
 use base::database::documents::{Content, Node};
 use base::{Slot, UnixMillis};
 use keyspace::SharedValue;
@@ -128,7 +128,9 @@ impl<'a> Values<'a> {
         };
         values.filter(is_valid).ok_or_else(|| {
             let expected = match field.kind {
-                FieldKind::Vector(options) => format!("a vector of {} FLOAT32 numbers", options.dimensions),
+                FieldKind::Vector(options) => {
+                    format!("a vector of {} {} numbers", options.dimensions, options.element.name())
+                }
                 kind => format!("a valid {} value", kind.name()),
             };
             format!("field `{}` is not {expected}", shown(&field.name))
@@ -137,10 +139,12 @@ impl<'a> Values<'a> {
 
     fn of_bytes(kind: FieldKind, value: &'a [u8]) -> Option<Self> {
         Some(match kind {
-            FieldKind::Text { .. } | FieldKind::Tag { .. } => Values::Texts(vec![value]),
+            FieldKind::Text { .. } | FieldKind::Tag { .. } | FieldKind::Shape { .. } => {
+                Values::Texts(vec![value])
+            }
             FieldKind::Numeric => Values::Numbers(smallvec![number(value)?]),
             FieldKind::Geo => Values::Points(smallvec![Point::parse(value)?]),
-            FieldKind::Vector(_) => Values::Vector(floats(value)?),
+            FieldKind::Vector(options) => Values::Vector(options.element.decode(value)?),
         })
     }
 
@@ -164,16 +168,16 @@ impl<'a> Values<'a> {
         };
         Some(match kind {
             _ if present.clone().next().is_none() => Values::Missing,
-            FieldKind::Text { .. } | FieldKind::Tag { .. } => {
+            FieldKind::Text { .. } | FieldKind::Tag { .. } | FieldKind::Shape { .. } => {
                 Values::Texts(present.map(text).collect::<Option<_>>()?)
             }
             FieldKind::Numeric => Values::Numbers(present.map(number).collect::<Option<_>>()?),
             FieldKind::Geo => {
                 Values::Points(present.map(|it| Point::parse(text(it)?)).collect::<Option<_>>()?)
             }
-            FieldKind::Vector(_) => {
-                Values::Vector(scalars.iter().map(|it| Some(number(it)? as f32)).collect::<Option<_>>()?)
-            }
+            FieldKind::Vector(options) => Values::Vector(
+                scalars.iter().map(|it| options.element.round(number(it)?)).collect::<Option<_>>()?,
+            ),
         })
     }
 
@@ -202,20 +206,14 @@ impl<'a> Values<'a> {
 
     /// Visits the tags of a TAG field.
     pub(crate) fn tags(&self, field: &Field, mut visit: impl FnMut(&[u8])) {
-        let FieldKind::Tag { separator } = field.kind else { return };
+        let FieldKind::Tag { separator, folding } = field.kind else { return };
         for tag in self.texts().iter().flat_map(|text| text.split(|byte| Some(*byte) == separator)) {
             let tag = if separator.is_some() { tag.trim_ascii() } else { tag };
             if !tag.is_empty() || field.has(Flag::IndexEmpty) {
-                visit(&if field.has(Flag::CaseSensitive) { tag.into() } else { lower(tag) });
+                visit(&folding.map_or(tag.into(), |rules| rules.fold(tag)));
             }
         }
     }
-}
-
-/// Decodes little-endian `FLOAT32` numbers.
-pub(crate) fn floats(bytes: &[u8]) -> Option<Vec<f32>> {
-    let (elements, rest) = bytes.as_chunks();
-    rest.is_empty().then(|| elements.iter().map(|element| f32::from_le_bytes(*element)).collect())
 }
 
 /// The terms of those values that are TEXT, in order. Each comes with the position of its field.
@@ -223,16 +221,17 @@ pub(crate) fn terms<'a>(
     schema: &Schema,
     values: impl Iterator<Item = (usize, &'a Values<'a>)>,
 ) -> (Vec<Occurrences<'a>>, TextSize) {
-    let (mut terms, mut words) = (Vec::with_capacity(16), 0u32);
+    let (mut terms, mut words) = (Vec::new(), 0u32);
     for (field, values) in values.map(|(field, values)| (&schema.fields[field], values)) {
         let FieldKind::Text { weight, bit: fields } = field.kind else { continue };
         let frequency = (weight as u32).max(1);
         // Always in pieces, so that a text has the same terms in one step and in several.
         for text in values.texts().iter().flat_map(|text| pieces(text)) {
+            terms.reserve(text.len() / 6);
             if text.is_empty() && field.has(Flag::IndexEmpty) {
                 terms.push(Occurrences { head: 0, term: Cow::Borrowed(&[]), frequency, fields });
             }
-            schema.stop_words.tokenize(text, |token| {
+            schema.tokenizer.tokenize(text, |token| {
                 words = words.saturating_add(if matches!(token, Token::Word(_)) { frequency } else { 0 });
                 let (Token::Word(term) | Token::Pair(term)) = token;
                 terms.push(Occurrences { head: head(&term), term, frequency, fields });

@@ -10,9 +10,10 @@ use crate::text::PIECE_BYTES;
 use array::{Id, Slab};
 use backlog::{Allowance, Backlog};
 use base::UnixMillis;
-use dictionary::{Dictionary, Term};
+use dictionary::{Dictionary, Texts};
 use keyspace::SharedValue;
 use numbers::Numbers;
+use postings::Postings;
 use siphasher::sip::SipHasher13;
 use std::sync::Arc;
 use vectors::Vectors;
@@ -24,6 +25,7 @@ pub(crate) mod distance;
 mod entries;
 mod graph;
 pub(crate) mod numbers;
+pub(crate) mod postings;
 pub(crate) mod vectors;
 
 /// The cost of indexing or removing a document, without its size.
@@ -41,7 +43,7 @@ pub(crate) struct Index {
     words: Dictionary,
     /// For each word that differs from its stem: the stem, a zero byte, and the word. So a word is stemmed
     /// once, and not in every document.
-    stems: Dictionary,
+    stems: Texts,
     /// In the order of the schema's fields.
     fields: Vec<FieldIndex>,
     /// The sum of the documents' words.
@@ -61,22 +63,23 @@ pub(crate) enum FieldIndex {
 
 impl Index {
     pub(crate) fn new(schema: Arc<Schema>, [first, second]: [u64; 2]) -> Self {
+        let hasher = SipHasher13::new_with_keys(first, second);
         let fields = schema.fields.iter().map(|field| match field.kind {
             _ if field.has(Flag::NoIndex) => FieldIndex::None,
-            FieldKind::Text { .. } => FieldIndex::None,
-            FieldKind::Tag { .. } => FieldIndex::Tags(Dictionary::default()),
+            FieldKind::Text { .. } | FieldKind::Shape { .. } => FieldIndex::None,
+            FieldKind::Tag { .. } => FieldIndex::Tags(Dictionary::new(hasher)),
             FieldKind::Numeric | FieldKind::Geo => FieldIndex::Numbers(Numbers::default()),
             FieldKind::Vector(options) => FieldIndex::Vectors(Box::new(Vectors::new(options))),
         });
         Self {
             fields: fields.collect(),
             schema,
-            hasher: SipHasher13::new_with_keys(first, second),
+            hasher,
             documents: Slab::default(),
             by_key_hash: Numbers::default(),
             by_deadline: Numbers::default(),
-            words: Dictionary::default(),
-            stems: Dictionary::default(),
+            words: Dictionary::new(hasher),
+            stems: Texts::default(),
             length: 0,
             document_bytes: 0,
             backlog: Backlog::default(),
@@ -135,12 +138,9 @@ impl Index {
     }
 
     /// The other words with this stem.
-    pub(crate) fn variants(&self, stem: &[u8]) -> Vec<&Term> {
+    pub(crate) fn variants(&self, stem: &[u8]) -> Vec<&Postings> {
         let prefix = [stem, &[0]].concat();
-        self.stems
-            .with_prefix(&prefix)
-            .filter_map(|entry| self.words.get(&entry.text[prefix.len()..]))
-            .collect()
+        self.stems.with_prefix(&prefix).filter_map(|entry| self.words.get(&entry[prefix.len()..])).collect()
     }
 
     pub(crate) fn field(&self, field: usize) -> &FieldIndex {
@@ -193,8 +193,8 @@ impl Index {
         })
     }
 
-    /// Indexes a key's value in place of its old one. Without a value of the schema's type, the key is
-    /// removed; so it is with an invalid one, and the error says why.
+    /// Indexes a key's value in place of its old one. Without a value of the schema's type that passes its
+    /// filter, the key is removed; so it is with an invalid one, and the error says why.
     pub(crate) fn put(
         &mut self,
         key: &[u8],
@@ -202,11 +202,14 @@ impl Index {
         allowance: &mut Allowance,
     ) -> std::result::Result<(), String> {
         let (schema, found) = (Arc::clone(&self.schema), self.find(key));
-        let Some((content, expires_at)) =
-            stored.filter(|(it, _)| it.as_document().is_some() == schema.is_json)
-        else {
+        let stored = stored.filter(|(it, _)| it.as_document().is_some() == schema.is_json);
+        let passes = stored
+            .as_ref()
+            .zip(schema.filter.as_ref())
+            .map_or(Ok(true), |((content, _), filter)| filter.accepts(key, content));
+        let Some((content, expires_at)) = stored.filter(|_| passes == Ok(true)) else {
             found.into_iter().for_each(|id| self.remove(id, allowance));
-            return Ok(());
+            return passes.map(drop);
         };
         let values = Values::all_of(&schema, &content);
         let values = values.inspect_err(|_| found.into_iter().for_each(|id| self.remove(id, allowance)))?;

@@ -1,6 +1,7 @@
-//! `FT.INFO`. A field of Redis that has no true value here is omitted.
+//! `FT.INFO`. A field of Redis that has no true value here is omitted. Some clients read the reply by
+//! position, so fields are only ever appended.
 
-use crate::schema::{Field, FieldKind, Schema};
+use crate::schema::{Field, FieldKind, Flag, Schema};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use bytes::Bytes;
 use resp::{Protocol, Writer};
@@ -18,7 +19,7 @@ pub struct Status {
     pub vector_bytes: u64,
     /// The vectors that aren't in their graph yet.
     pub pending_vectors: u64,
-    /// The keys of the database, and those that the build has passed.
+    /// The keys of the database, and those that the build has passed: none while it lists them.
     pub(crate) keys: u64,
     pub(crate) scanned_keys: u64,
     pub(crate) is_building: bool,
@@ -55,23 +56,33 @@ impl Status {
         self.is_building
     }
 
-    /// The part of the existing keys that is indexed, from 0 to 1.
-    pub fn progress(&self) -> f64 {
-        if self.is_building { self.scanned_keys as f64 / self.keys.max(1) as f64 } else { 1.0 }
+    /// Whether one shard's build is still listing the keys, so that `documents` is too low.
+    pub fn is_listing(&self) -> bool {
+        self.is_building && self.scanned_keys == 0 && self.keys > 0
     }
 
-    /// Writes the reply of `FT.INFO`.
-    pub fn write(&self, name: &[u8], schema: &Schema, to: &mut Writer<'_>) {
+    /// The part of the existing keys that is indexed, from 0 to 1.
+    pub fn progress(&self) -> f64 {
+        if self.is_building {
+            self.scanned_keys as f64 / self.keys.max(self.scanned_keys + 1) as f64
+        } else {
+            1.0
+        }
+    }
+
+    /// Writes the reply of `FT.INFO`, given the open cursors of the gateway, and those of this index.
+    pub fn write(&self, name: &[u8], schema: &Schema, [cursors, own_cursors]: [u64; 2], to: &mut Writer<'_>) {
         let megabytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
-        to.map(13 + usize::from(schema.has_own_stop_words));
+        to.map(24 + usize::from(schema.has_own_stop_words));
         entry(to, "index_name").bulk(name);
         entry(to, "index_options").array(schema.hints.len());
         schema.hints.iter().for_each(|hint| to.simple(hint));
-        entry(to, "index_definition").map(4);
+        entry(to, "index_definition").map(4 + usize::from(schema.filter.is_some()));
         entry(to, "key_type").simple(if schema.is_json { "JSON" } else { "HASH" });
         write_list(schema.prefixes(), entry(to, "prefixes"));
         entry(to, "default_language").text(&schema.language.name);
         entry(to, "default_score").double(schema.score);
+        schema.filter.iter().for_each(|filter| entry(to, "filter").bulk(&filter.text));
         entry(to, "attributes").array(schema.fields.len());
         schema.fields.iter().for_each(|field| write_field(field, to));
         entry(to, "num_docs").count(self.documents);
@@ -83,13 +94,34 @@ impl Status {
         entry(to, "percent_indexed").double(self.progress());
         entry(to, "vectors_not_in_graph").count(self.pending_vectors);
         if schema.has_own_stop_words {
-            write_list(&schema.stop_words.in_order(), entry(to, "stopwords_list"));
+            write_list(&schema.tokenizer.stop_words(), entry(to, "stopwords_list"));
         }
         let Failures { count, error, key } = &self.failures;
         entry(to, "Index Errors").map(3);
         entry(to, "indexing failures").count(*count);
         entry(to, "last indexing error").text(if *count == 0 { "N/A" } else { error });
         entry(to, "last indexing error key").bulk(if *count == 0 { b"N/A" } else { key });
+        entry(to, "tokenizer").simple(schema.tokenizer.rules.name());
+        entry(to, "database_keys").count(self.keys);
+        entry(to, "scanned_keys").count(self.scanned_keys);
+        entry(to, "cleaning").count(0);
+        // An index stores neither positions nor copies of values.
+        for name in [
+            "offset_vectors_sz_mb",
+            "offsets_per_term_avg",
+            "offset_bits_per_record_avg",
+            "sortable_values_size_mb",
+            "geoshapes_sz_mb",
+        ] {
+            entry(to, name).double(0.0);
+        }
+        let unindexed = schema.fields.iter().filter(|it| it.has(Flag::NoIndex)).map(|it| it.name.clone());
+        write_list(&Vec::from_iter(unindexed), entry(to, "fields_not_indexed"));
+        entry(to, "cursor_stats").map(4);
+        entry(to, "global_idle").count(cursors);
+        entry(to, "global_total").count(cursors);
+        entry(to, "index_capacity").count(crate::limits::CURSORS_MAX as u64);
+        entry(to, "index_total").count(own_cursors);
     }
 
     fn counters(&mut self) -> [&mut u64; 8] {
@@ -123,7 +155,7 @@ fn write_list(texts: &[Vec<u8>], to: &mut Writer<'_>) {
 /// In RESP2 the flags follow the pairs, and in RESP3 they are one more entry.
 fn write_field(field: &Field, to: &mut Writer<'_>) {
     let pairs = 3 + match field.kind {
-        FieldKind::Text { .. } | FieldKind::Tag { .. } => 1,
+        FieldKind::Text { .. } | FieldKind::Tag { .. } | FieldKind::Shape { .. } => 1,
         FieldKind::Numeric | FieldKind::Geo => 0,
         FieldKind::Vector(options) => 4 + options.graph.map_or(0, |_| 3),
     };
@@ -138,11 +170,14 @@ fn write_field(field: &Field, to: &mut Writer<'_>) {
     entry(to, "type").simple(field.kind.name());
     match field.kind {
         FieldKind::Text { weight, .. } => entry(to, "WEIGHT").double(weight),
-        FieldKind::Tag { separator } => entry(to, "SEPARATOR").bulk(separator.as_slice()),
+        FieldKind::Tag { separator, .. } => entry(to, "SEPARATOR").bulk(separator.as_slice()),
         FieldKind::Numeric | FieldKind::Geo => {}
+        FieldKind::Shape { is_flat } => {
+            entry(to, "coord_system").simple(if is_flat { "FLAT" } else { "SPHERICAL" })
+        }
         FieldKind::Vector(options) => {
             entry(to, "algorithm").simple(if options.graph.is_some() { "HNSW" } else { "FLAT" });
-            entry(to, "data_type").simple("FLOAT32");
+            entry(to, "data_type").simple(options.element.name());
             entry(to, "dim").count(options.dimensions as u64);
             entry(to, "distance_metric").simple(options.metric.name());
             if let Some(graph) = options.graph {

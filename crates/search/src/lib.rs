@@ -14,17 +14,20 @@
 //!
 //! 1. [`request`]: the command's options. `query` parses its query, and `aggregate` its pipeline.
 //! 2. [`task`]: the work on forks, which [`wire`] carries between nodes.
-//! 3. `plan`: the matching documents, and their scores. `select` makes a `row` of the best.
-//! 4. `reply`: the merged rows as RESP. [`info`] answers `FT.INFO`.
+//! 3. `plan`: the matching documents, and their scores. `select` makes a `row` of the best, and `highlight`
+//!    marks its words.
+//! 4. `reply`: the merged rows as RESP, or in the pages of a [`cursor`]. [`info`] answers `FT.INFO`.
 
 #![deny(unsafe_code)]
 
 mod aggregate;
 mod args;
 mod budget;
+pub mod cursor;
 mod document;
 mod error;
 mod geo;
+mod highlight;
 mod index;
 pub mod info;
 pub mod limits;

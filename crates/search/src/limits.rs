@@ -21,3 +21,7 @@ pub const RESULTS_MAX: usize = 1_000_000;
 pub const RESULTS_BYTES_MAX: usize = 512 << 20;
 /// The work of a search on one thread, in steps of roughly ten nanoseconds (`search-steps-max`).
 pub const STEPS_MAX: u64 = 6_000_000_000;
+/// The work of an index's FILTER on one key (`search-filter-steps-max`).
+pub const FILTER_STEPS_MAX: u64 = 20_000_000;
+/// The open cursors of a node (`search-cursors-max`). Together they have at most [`RESULTS_BYTES_MAX`].
+pub const CURSORS_MAX: usize = 4096;

@@ -9,12 +9,12 @@ use crate::budget::{Budget, LOOKUP_STEPS};
 use crate::document::{Document, Values};
 use crate::error::Result;
 use crate::index::array::Id;
-use crate::index::dictionary::Term;
 use crate::index::numbers::{Numbers, ordered};
+use crate::index::postings::Postings;
 use crate::index::{FieldIndex, Index, distance};
-use crate::query::{Clause, Pattern, Query};
+use crate::query::{Clause, Pattern, PhraseKind, Query};
 use crate::replica::Fork;
-use crate::text::Token;
+use crate::text::{Token, word_ranges};
 use std::borrow::Cow;
 
 pub(crate) mod score;
@@ -45,7 +45,7 @@ enum Operator<'a> {
     Weighted(f64, Box<Node<'a>>),
     /// Any of these terms. Those of TEXT fields have a number, which is the same on every shard.
     Terms {
-        terms: Vec<&'a Term>,
+        terms: Vec<&'a Postings>,
         fields: u64,
         scored: Option<usize>,
     },
@@ -176,9 +176,9 @@ impl<'a> Plan<'a> {
         for id in ids {
             let document = index.document(id);
             let is_match = match clause {
-                Clause::Phrase { words, fields, .. } => {
+                Clause::Phrase { words, fields, kind, .. } => {
                     budget.spend(document.size.words as usize * (LOOKUP_STEPS / 2 + words.len() / 4))?;
-                    self.has_phrase(document, words, *fields)
+                    self.has_phrase(document, words, *fields, *kind)
                 }
                 Clause::Near { field, circle } => match document.values(&index.schema.fields[*field]) {
                     Values::Points(points) => points.into_iter().any(|point| circle.contains(point)),
@@ -202,12 +202,21 @@ impl<'a> Plan<'a> {
         self.fork.index.vectors(query.field)?.distance(id, &query.vector).filter(|it| *it <= query.radius)
     }
 
-    fn has_phrase(&self, document: &Document, phrase: &[Vec<u8>], fields: u64) -> bool {
+    fn has_phrase(&self, document: &Document, phrase: &[Vec<u8>], fields: u64, kind: PhraseKind) -> bool {
         let schema = &self.fork.index.schema;
+        let tokenizer = if kind == PhraseKind::WithStopWords {
+            &schema.tokenizer.without_stop_words()
+        } else {
+            &schema.tokenizer
+        };
         schema.fields.iter().filter(|field| field.text_bit() & fields != 0).any(|field| {
             document.values(field).texts().iter().any(|text| {
+                if kind == PhraseKind::Negative {
+                    let mut ranges = word_ranges(text, tokenizer.rules).into_iter();
+                    return ranges.any(|word| text[..word.start].ends_with(b"-") && text[word] == phrase[0]);
+                }
                 let mut words: Vec<Cow<'_, [u8]>> = Vec::new();
-                schema.stop_words.tokenize(text, |token| {
+                tokenizer.tokenize(text, |token| {
                     if let Token::Word(word) = token {
                         words.push(word);
                     }
@@ -243,6 +252,7 @@ impl<'a> Binder<'a, '_, '_> {
                 Node { estimate: part.estimate, operator: Operator::Weighted(*weight, part) }
             }
             Clause::Text { pattern, fields } => self.text(pattern, *fields)?,
+            Clause::Phrase { terms, .. } if terms.is_empty() => checked(everything(Operator::All), 1),
             Clause::Phrase { terms, fields, .. } => {
                 let terms = terms.iter().map(|term| self.text(&Pattern::Exact(term.clone()), *fields));
                 checked(conjunction(terms.collect::<Result<_>>()?), 0)
@@ -288,7 +298,7 @@ fn conjunction(mut parts: Vec<Node<'_>>) -> Node<'_> {
     Node { estimate: parts[0].estimate, operator: Operator::And(parts) }
 }
 
-fn any_of(terms: Vec<&Term>, fields: u64, scored: Option<usize>) -> Node<'_> {
+fn any_of(terms: Vec<&Postings>, fields: u64, scored: Option<usize>) -> Node<'_> {
     Node {
         estimate: terms.iter().map(|term| term.len()).sum(),
         operator: Operator::Terms { terms, fields, scored },

@@ -36,6 +36,7 @@ pub(crate) enum Clause {
     Phrase {
         words: Vec<Vec<u8>>,
         terms: Vec<Vec<u8>>,
+        kind: PhraseKind,
         fields: u64,
     },
     Tag {
@@ -60,6 +61,15 @@ pub(crate) enum Clause {
         field: usize,
     },
     Keys(Vec<Vec<u8>>),
+}
+
+/// How a phrase is compared with a document's text.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum PhraseKind {
+    WithoutStopWords,
+    WithStopWords,
+    /// Its only word must follow a minus sign.
+    Negative,
 }
 
 #[derive(Debug)]

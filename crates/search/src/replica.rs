@@ -156,7 +156,7 @@ impl Indexes {
             }
         };
         spend(&mut |local| local.scan_step(keyspace));
-        spend(&mut |local| local.index.backlog_step());
+        spend(&mut LocalIndex::backlog_step);
         if !is_building {
             spend(&mut LocalIndex::purge_step);
             spend(&mut |local| local.index.build_graph());
@@ -167,6 +167,24 @@ impl Indexes {
     /// Whether searches must wait for an index.
     pub fn is_building(&self) -> bool {
         !self.locals.iter().all(LocalIndex::is_complete)
+    }
+
+    /// The ids of those that can be searched.
+    pub fn complete(&self) -> impl Iterator<Item = u64> {
+        self.built(false)
+    }
+
+    /// The same, in order. With `allows_backlog`, also those that only a large change holds up.
+    pub fn built(&self, allows_backlog: bool) -> impl Iterator<Item = u64> {
+        self.locals
+            .iter()
+            .filter(move |it| it.is_complete() || allows_backlog && it.is_built())
+            .map(|it| it.id)
+    }
+
+    /// The documents in all of them, and the writes that they couldn't index.
+    pub fn counts(&self) -> (u64, u64) {
+        self.locals.iter().map(LocalIndex::counts).fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1))
     }
 
     /// Gives both halves of a split shard the whole indexes, each filtered by its slots. Returns those of the
@@ -215,7 +233,7 @@ impl Indexes {
         self.follow(keyspace);
         let mut spent = 0;
         if let Some(local) = self.locals.iter_mut().find(|local| local.id == id) {
-            while let Some(cost) = (spent < PIN_BUILD_STEPS).then(|| local.scan_step(keyspace)).flatten() {
+            while let Some(cost) = (spent < PIN_BUILD_STEPS).then(|| local.build_step(keyspace)).flatten() {
                 spent += cost;
             }
         }

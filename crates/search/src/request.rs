@@ -1,23 +1,24 @@
-//! The arguments of `FT.SEARCH` and `FT.AGGREGATE`. Every node that takes part in a search parses them.
+//! The arguments of `FT.SEARCH`, `FT.AGGREGATE` and `FT.TAGVALS`. Every node that takes part parses them.
 
 use crate::aggregate::{Pipeline, PipelineParser};
 use crate::args::{Args, is, unknown_option};
+use crate::cursor::CursorOptions;
 use crate::error::{Result, check_limit, rejected, shown, unsupported};
 use crate::geo::Circle;
+use crate::highlight::{Highlight, HighlightOptions};
 use crate::limits::{FIELDS_MAX, RESULTS_MAX};
 use crate::plan::score::Scorer;
 use crate::query::parse::{Context, parse};
 use crate::query::{Clause, Query};
 use crate::row::{Projection, Source};
-use crate::schema::{Flag, Schema};
-use crate::text::{Language, StopWords};
+use crate::schema::{FieldKind, Schema};
+use crate::text::Language;
 use base::Duration;
 use bytes::Bytes;
 use std::borrow::Cow;
 use std::sync::Arc;
 
 const UNSUPPORTED: &[&str] = &[
-    "HIGHLIGHT",
     "SUMMARIZE",
     "SLOP",
     "INORDER",
@@ -26,7 +27,6 @@ const UNSUPPORTED: &[&str] = &[
     "PAYLOAD",
     "WITHPAYLOADS",
     "WITHSORTKEYS",
-    "WITHCURSOR",
     "FORMAT",
 ];
 
@@ -44,6 +44,7 @@ pub struct Request {
     /// Whether a JSON path returns all its matches, as in dialect 3.
     pub(crate) as_arrays: bool,
     pub(crate) output: Output,
+    cursor: Option<CursorOptions>,
     timeout: Option<Duration>,
 }
 
@@ -51,6 +52,8 @@ pub struct Request {
 pub(crate) enum Output {
     Page(Page),
     Aggregate(Pipeline),
+    /// The tags of this field, each as a row.
+    Tags(usize),
 }
 
 /// The results of `FT.SEARCH`.
@@ -61,6 +64,7 @@ pub(crate) struct Page {
     /// The column to sort by, and whether in descending order.
     pub(crate) sort: Option<(usize, bool)>,
     pub(crate) with_scores: bool,
+    pub(crate) highlight: Option<Highlight>,
     /// The columns that are returned before the content, with their names.
     pub(crate) shown: Vec<(Bytes, usize)>,
 }
@@ -80,6 +84,7 @@ struct SearchOptions<'a> {
     returned: Option<Vec<(&'a [u8], &'a [u8])>>,
     sort: Option<(&'a [u8], bool)>,
     filters: Vec<Clause>,
+    highlight: Option<HighlightOptions<'a>>,
 }
 
 impl Request {
@@ -88,18 +93,12 @@ impl Request {
         let [command, _, query, options @ ..] = args else {
             return Err(rejected("No query string provided"));
         };
-        let context = Context {
-            schema,
-            dialect: 1,
-            parameters: Default::default(),
-            stop_words: Cow::Borrowed(&schema.stop_words),
-            language: Some(Cow::Borrowed(&schema.language)),
-            fields: schema.text_bits(|field| !field.has(Flag::NoIndex)),
-        };
+        let context = Context::new(schema);
         let (common, args) = (Options { context, scorer: Scorer::Bm25, timeout: None }, Args(options));
-        match is(command, "FT.AGGREGATE") {
-            true => Self::aggregate(schema, query, common, args),
-            false => Self::search(schema, query, common, args),
+        match command {
+            _ if is(command, "FT.TAGVALS") => Self::tags(schema, query, common),
+            _ if is(command, "FT.AGGREGATE") => Self::aggregate(schema, query, common, args),
+            _ => Self::search(schema, query, common, args),
         }
     }
 
@@ -111,6 +110,26 @@ impl Request {
     /// The value of TIMEOUT.
     pub fn timeout(&self) -> Option<Duration> {
         self.timeout
+    }
+
+    /// The options of WITHCURSOR. With them, the output is for [`Pages`](crate::cursor::Pages).
+    pub fn cursor(&self) -> Option<CursorOptions> {
+        self.cursor
+    }
+
+    /// Whether the nodes of cluster version 25 can't take part in it.
+    pub fn is_extended(&self) -> bool {
+        self.cursor.is_some()
+            || matches!(self.output, Output::Tags(_) | Output::Page(Page { highlight: Some(_), .. }))
+    }
+
+    fn tags(schema: &Arc<Schema>, name: &[u8], common: Options<'_>) -> Result<Self> {
+        let field =
+            schema.field(name).ok_or_else(|| rejected(format_args!("No such field: `{}`", shown(name))))?;
+        if !matches!(schema.fields[field].kind, FieldKind::Tag { .. }) {
+            return Err(rejected(format_args!("Not a tag field: `{}`", shown(name))));
+        }
+        Ok(Self { output: Output::Tags(field), ..Self::aggregate(schema, b"*", common, Args(&[]))? })
     }
 
     fn search<'a>(
@@ -134,6 +153,12 @@ impl Request {
         }
         let mut columns = Vec::new();
         let projection = options.resolve(schema, &query, &mut page, &mut columns)?;
+        if let Some((highlight, projection)) = options.highlight.as_ref().zip(projection.as_ref()) {
+            if schema.is_json && common.context.dialect > 2 {
+                return Err(unsupported("HIGHLIGHT of JSON beyond DIALECT 2"));
+            }
+            page.highlight = Some(highlight.resolve(schema, &query.clause, projection)?);
+        }
         let is_ranked = page.sort.is_none() && page.count > 0 && query.knn.is_none();
         Ok(Self {
             schema: Arc::clone(schema),
@@ -143,6 +168,7 @@ impl Request {
             projection,
             as_arrays: common.context.dialect > 2,
             output: Output::Page(page),
+            cursor: None,
             timeout: common.timeout,
         })
     }
@@ -153,9 +179,11 @@ impl Request {
         mut common: Options<'a>,
         mut args: Args<'a>,
     ) -> Result<Self> {
-        let mut parser = PipelineParser::default();
+        let (mut parser, mut cursor) = (PipelineParser::default(), None);
         while let Some(option) = args.keyword() {
-            if !parser.parse_step(&option, &mut args)? {
+            if option == "WITHCURSOR" {
+                cursor = Some(CursorOptions::parse(&mut args)?);
+            } else if !parser.parse_step(&option, &mut args)? {
                 common.parse(&option, &mut args)?;
             }
         }
@@ -169,6 +197,7 @@ impl Request {
             projection,
             as_arrays: common.context.dialect > 2,
             output: Output::Aggregate(pipeline),
+            cursor,
             timeout: common.timeout,
         })
     }
@@ -179,7 +208,7 @@ impl<'a> Options<'a> {
         let context = &mut self.context;
         match option {
             "VERBATIM" => context.language = None,
-            "NOSTOPWORDS" => context.stop_words = Cow::Owned(StopWords::new([])),
+            "NOSTOPWORDS" => context.tokenizer = Cow::Owned(context.tokenizer.without_stop_words()),
             "LANGUAGE" => {
                 let language = Language::named(args.value(option)?)?;
                 context.language = context.language.as_ref().map(|_| Cow::Owned(language));
@@ -237,6 +266,7 @@ impl<'a> SearchOptions<'a> {
         };
         match option {
             "NOCONTENT" => self.has_no_content = true,
+            "HIGHLIGHT" => self.highlight = Some(HighlightOptions::parse(args)?),
             "RETURN" => self.returned.get_or_insert_default().extend(named(args.list(option)?)?),
             "SORTBY" => {
                 let name = args.value(option)?;
@@ -253,12 +283,8 @@ impl<'a> SearchOptions<'a> {
             }
             "FILTER" => {
                 let field = field("NUMERIC")?;
-                let min = context.bound(args.value(option)?, f64::next_up)?;
-                self.filters.push(Clause::Range {
-                    field,
-                    min,
-                    max: context.bound(args.value(option)?, f64::next_down)?,
-                });
+                let (min, max) = context.bounds(args.value(option)?, args.value(option)?)?;
+                self.filters.push(Clause::Range { field, min, max });
             }
             "GEOFILTER" => {
                 let field = field("GEO")?;
@@ -283,12 +309,8 @@ impl<'a> SearchOptions<'a> {
     ) -> Result<Option<Projection>> {
         if let Some((name, is_descending)) = self.sort {
             let unknown = || rejected(format_args!("Property `{}` not loaded nor in schema", shown(name)));
-            let folds = |field: usize| {
-                let has = |flag| schema.fields[field].has(flag);
-                has(Flag::Sortable) && !has(Flag::Unnormalized) && !has(Flag::CaseSensitive)
-            };
             columns.push(match Source::named(name, schema, query).ok_or_else(unknown)? {
-                Source::Field(field, _) => Source::Field(field, folds(field)),
+                Source::Field(field, _) => Source::Field(field, schema.fields[field].sorts_folded()),
                 source => source,
             });
             page.sort = Some((0, is_descending));

@@ -15,6 +15,7 @@ use crate::value::Value;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::documents::{Content, Node};
 use bytes::Bytes;
+use keyspace::SharedValue;
 use smallvec::SmallVec;
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -103,10 +104,10 @@ impl Row {
                     (_, Values::Numbers(numbers)) => Value::Number(numbers[0]),
                     (_, Values::Texts(texts)) if *is_folded => Value::text(&lower(texts[0])),
                     (field, _) if matches!(field.kind, FieldKind::Numeric) => Value::Missing,
-                    (field, _) => first_value(&field.locator, document),
+                    (field, _) => first_value(&field.locator, &document.content),
                 }
             }
-            Source::Other(locator) => first_value(locator, document),
+            Source::Other(locator) => first_value(locator, &document.content),
             Source::Computed => Value::Missing,
         }));
     }
@@ -152,14 +153,16 @@ impl Row {
 /// Reads the content of rows, within the limit of a reply.
 pub(crate) fn read_contents(
     rows: &mut [Row],
-    read: impl Fn(&mut Row),
+    read: impl Fn(&mut Row, &mut Budget<'_>) -> Result<()>,
     budget: &mut Budget<'_>,
 ) -> Result<()> {
     let mut bytes = 0;
     for row in rows {
         let stored = row.document.as_ref().map_or(0, |document| document.content.memory_bytes());
         budget.spend(2 * LOOKUP_STEPS + stored as usize / 16)?;
-        read(row);
+        if row.document.is_some() {
+            read(row, budget)?;
+        }
         bytes += row.bytes();
         check_bytes(bytes)?;
     }
@@ -170,9 +173,9 @@ pub(crate) fn check_bytes(bytes: usize) -> Result<()> {
     check_limit(bytes, RESULTS_BYTES_MAX, "bytes of results", "search-results-bytes-max")
 }
 
-fn first_value(locator: &Locator, document: &Document) -> Value {
-    let in_document = || Some(value_of(*locator.in_document(&document.content).ok()?.first()?));
-    locator.in_hash(&document.content).map(Value::text).or_else(in_document).unwrap_or_default()
+pub(crate) fn first_value(locator: &Locator, content: &SharedValue) -> Value {
+    let in_document = || Some(value_of(*locator.in_document(content).ok()?.first()?));
+    locator.in_hash(content).map(Value::text).or_else(in_document).unwrap_or_default()
 }
 
 fn value_of(node: &dyn Node) -> Value {

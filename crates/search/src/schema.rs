@@ -2,9 +2,10 @@
 //!
 //! The catalog stores the arguments of `FT.CREATE`, so every later release must accept what `parse` accepts.
 
-use crate::text::{Language, StopWords};
+use crate::text::{Language, Rules, Tokenizer};
 use json::path::Path;
 
+mod filter;
 mod parse;
 
 /// A parsed definition.
@@ -15,11 +16,13 @@ pub struct Schema {
     pub(crate) language: Language,
     /// The factor of every document's score.
     pub(crate) score: f64,
-    pub(crate) stop_words: StopWords,
+    pub(crate) tokenizer: Tokenizer,
     pub(crate) has_own_stop_words: bool,
     /// The options that only save memory in Redis. `FT.INFO` repeats them.
     pub(crate) hints: Vec<String>,
     pub(crate) fields: Vec<Field>,
+    pub(crate) filter: Option<filter::Filter>,
+    names_tokenizer: bool,
 }
 
 /// An indexed field.
@@ -49,9 +52,15 @@ pub(crate) enum FieldKind {
     },
     Tag {
         separator: Option<u8>,
+        /// `None` with CASESENSITIVE.
+        folding: Option<Rules>,
     },
     Numeric,
     Geo,
+    /// Accepted, but never indexed.
+    Shape {
+        is_flat: bool,
+    },
     Vector(VectorOptions),
 }
 
@@ -70,6 +79,7 @@ pub(crate) enum Flag {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct VectorOptions {
+    pub(crate) element: Element,
     pub(crate) dimensions: usize,
     pub(crate) metric: Metric,
     /// `None` for FLAT.
@@ -81,6 +91,14 @@ pub(crate) enum Metric {
     Cosine,
     L2,
     InnerProduct,
+}
+
+/// The type of a vector's numbers in keys and queries. The index has all in single precision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Element {
+    Float16,
+    Float32,
+    Float64,
 }
 
 /// The parameters of HNSW, with the paper's names.
@@ -95,6 +113,20 @@ impl Schema {
     /// The prefixes of the indexed keys. The empty one covers all.
     pub fn prefixes(&self) -> &[Vec<u8>] {
         &self.prefixes
+    }
+
+    /// Whether it has an option that cluster version 25 lacks.
+    pub fn is_extended(&self) -> bool {
+        let is_new = |field: &Field| match field.kind {
+            FieldKind::Vector(options) => options.element != Element::Float32,
+            kind => matches!(kind, FieldKind::Shape { .. }),
+        };
+        self.names_tokenizer || self.filter.is_some() || self.fields.iter().any(is_new)
+    }
+
+    /// The arguments that go before those of a new index. Their defaults are those of older indexes.
+    pub fn new_defaults(&self) -> &'static [&'static [u8]] {
+        if self.names_tokenizer { &[] } else { &[b"TOKENIZER", b"unicode"] }
     }
 
     /// The number of fields.
@@ -123,6 +155,12 @@ impl Field {
         self.flags.contains(&flag)
     }
 
+    /// Whether it is sorted in lower case.
+    pub(crate) fn sorts_folded(&self) -> bool {
+        let is_text = matches!(self.kind, FieldKind::Text { .. } | FieldKind::Tag { .. });
+        is_text && self.has(Flag::Sortable) && !self.has(Flag::Unnormalized) && !self.has(Flag::CaseSensitive)
+    }
+
     /// Its bit in postings; 0 unless it is a TEXT field.
     pub(crate) fn text_bit(&self) -> u64 {
         if let FieldKind::Text { bit, .. } = self.kind { bit } else { 0 }
@@ -136,6 +174,7 @@ impl FieldKind {
             FieldKind::Tag { .. } => "TAG",
             FieldKind::Numeric => "NUMERIC",
             FieldKind::Geo => "GEO",
+            FieldKind::Shape { .. } => "GEOSHAPE",
             FieldKind::Vector(_) => "VECTOR",
         }
     }
@@ -165,6 +204,34 @@ impl Metric {
             Metric::Cosine => "COSINE",
             Metric::L2 => "L2",
             Metric::InnerProduct => "IP",
+        }
+    }
+}
+
+impl Element {
+    pub(crate) fn name(self) -> &'static str {
+        ["FLOAT16", "FLOAT32", "FLOAT64"][self as usize]
+    }
+
+    pub(crate) fn bytes(self) -> usize {
+        [2, 4, 8][self as usize]
+    }
+
+    /// A document's number as the index has it, so that it equals the same in a query.
+    pub(crate) fn round(self, number: f64) -> Option<f32> {
+        Some(if self == Element::Float16 { json::Precision::Half.round(number)? } else { number } as f32)
+    }
+
+    /// Decodes little-endian numbers.
+    pub(crate) fn decode(self, bytes: &[u8]) -> Option<Vec<f32>> {
+        fn all<const N: usize>(bytes: &[u8], decode: impl Fn([u8; N]) -> f32) -> Option<Vec<f32>> {
+            let (elements, rest) = bytes.as_chunks();
+            rest.is_empty().then(|| elements.iter().copied().map(decode).collect())
+        }
+        match self {
+            Element::Float16 => all(bytes, |it| json::half_to_f64(u16::from_le_bytes(it)) as f32),
+            Element::Float32 => all(bytes, f32::from_le_bytes),
+            Element::Float64 => all(bytes, |it| f64::from_le_bytes(it) as f32),
         }
     }
 }

@@ -6,12 +6,14 @@
 use crate::aggregate::group::Groups;
 use crate::budget::{Budget, LOOKUP_STEPS};
 use crate::error::Result;
+use crate::index::FieldIndex;
 use crate::index::array::Id;
 use crate::plan::Plan;
 use crate::plan::score::{Scorer, Statistics};
 use crate::replica::Fork;
 use crate::request::{Output, Page, Request};
 use crate::row::{Best, Row, read_contents};
+use crate::value::Value;
 use std::cmp::Ordering;
 
 /// The result of one shard, or of the whole search.
@@ -48,13 +50,14 @@ impl Request {
             let total = if plan.matches_all() { fork.index.len() } else { plan.matches(budget)?.len() };
             return Ok(Partial { total: total as u64, ..Partial::default() });
         }
-        let matches = self.matches(fork, plan, statistics, budget)?;
+        let mut matches = || self.matches(fork, plan, statistics, budget);
         match &self.output {
-            _ if self.query.knn.is_some() => matches.best(usize::MAX, Row::natural_order, budget),
+            _ if self.query.knn.is_some() => matches()?.best(usize::MAX, Row::natural_order, budget),
             Output::Page(page) => {
-                matches.best(page.offset + page.count, |one, other| page.order(one, other), budget)
+                matches()?.best(page.offset + page.count, |one, other| page.order(one, other), budget)
             }
-            Output::Aggregate(pipeline) => pipeline.run_on_shard(&matches, budget),
+            Output::Aggregate(pipeline) => pipeline.run_on_shard(&matches()?, budget),
+            Output::Tags(field) => tags_of(fork, *field, budget),
         }
     }
 
@@ -80,6 +83,10 @@ impl Request {
                 all.rows.truncate(page.offset + page.count);
                 all.rows.drain(..page.offset.min(all.rows.len()));
             }
+            Output::Tags(_) => {
+                all.rows.sort_by(|one, other| one.values.cmp(&other.values));
+                all.rows.dedup_by(|one, other| one.values == other.values);
+            }
             Output::Aggregate(pipeline) => {
                 all = pipeline.run_on_gateway(all, self.query.knn.is_some(), budget)?
             }
@@ -90,12 +97,23 @@ impl Request {
 
     /// Reads the content of the rows whose documents are on this node.
     pub(crate) fn read_contents(&self, part: &mut Partial, budget: &mut Budget<'_>) -> Result<()> {
-        let Some(projection) = &self.projection else { return Ok(()) };
-        read_contents(
-            &mut part.rows,
-            |row| row.read_content(projection, &self.schema, self.as_arrays),
-            budget,
-        )
+        let (arrays, highlight) = match &self.output {
+            Output::Page(page) => (None, page.highlight.as_ref()),
+            Output::Aggregate(pipeline) => (pipeline.arrays.as_ref(), None),
+            Output::Tags(_) => (None, None),
+        };
+        let read = |row: &mut Row, budget: &mut Budget<'_>| {
+            self.projection
+                .iter()
+                .chain(arrays)
+                .for_each(|it| row.read_content(it, &self.schema, self.as_arrays));
+            highlight.map_or(Ok(()), |it| it.apply(row, &self.schema, budget))
+        };
+        if self.projection.is_some() || arrays.is_some() {
+            read_contents(&mut part.rows, read, budget)
+        } else {
+            Ok(())
+        }
     }
 
     fn matches<'a>(
@@ -123,6 +141,26 @@ impl Request {
         };
         Ok(Matches { request: self, fork, plan, ids, scores, distances })
     }
+}
+
+/// The tags that a fork's own documents have in a field.
+fn tags_of(fork: &Fork, field: usize, budget: &mut Budget<'_>) -> Result<Partial> {
+    let FieldIndex::Tags(tags) = fork.index.field(field) else { return Ok(Partial::default()) };
+    let mut all = Best::new(usize::MAX, |_: &Row, _: &Row| Ordering::Equal);
+    for text in tags.texts().with_prefix(b"") {
+        budget.spend(LOOKUP_STEPS + text.len() / 16)?;
+        let mut is_own = fork.slots.is_none();
+        if let Some(postings) = fork.slots.and_then(|_| tags.get(text)) {
+            budget.spend(postings.len())?;
+            postings.for_each(|posting| is_own = is_own || fork.owns(posting.id));
+        }
+        if is_own {
+            let mut row = Row::default();
+            row.values.push(Value::text(text));
+            all.offer(row)?;
+        }
+    }
+    Ok(Partial { rows: all.finish(budget)?, ..Partial::default() })
 }
 
 impl Matches<'_> {

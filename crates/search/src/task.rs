@@ -136,7 +136,8 @@ impl Work {
             Work::Free(_) => return Ok(Vec::new()),
         };
         let mut reply = Vec::new();
-        request.write_reply(&request.merge(parts, budget)?, &mut Writer::new(&mut reply, *protocol));
+        let protocol = if request.cursor().is_some() { Protocol::Resp2 } else { *protocol };
+        request.write_reply(&request.merge(parts, budget)?, &mut Writer::new(&mut reply, protocol));
         Ok(reply)
     }
 

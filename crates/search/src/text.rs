@@ -9,13 +9,18 @@ use frostem::Stemmer;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt;
+use std::ops::Range;
+
+mod rules;
+
+pub(crate) use rules::Rules;
 
 /// The default stop words of Redis.
 const STOP_WORDS: &str = "a an and are as at be but by for if in into is it no not of on or such that the their \
     then there these they this to was will with";
 
 /// As in Redis, a shorter word of a document isn't stemmed.
-pub(crate) const STEMMED_BYTES_MIN: usize = 4;
+const STEMMED_BYTES_MIN: usize = 4;
 
 /// The longest word that is stemmed. Some stemmers take quadratic time.
 const STEMMED_BYTES_MAX: usize = 128;
@@ -31,9 +36,13 @@ pub(crate) enum Token<'a> {
     Pair(Cow<'a, [u8]>),
 }
 
-/// Words that are neither indexed nor searched.
+/// Splits the texts of one index.
 #[derive(Clone, Debug)]
-pub(crate) struct StopWords(Vec<Vec<u8>>);
+pub(crate) struct Tokenizer {
+    pub(crate) rules: Rules,
+    /// The words that aren't indexed, in order, each after its head.
+    stop_words: Vec<(u64, Vec<u8>)>,
+}
 
 /// A language, which chooses the stemmer.
 #[derive(Clone)]
@@ -42,34 +51,38 @@ pub(crate) struct Language {
     stemmer: Option<Stemmer>,
 }
 
-impl StopWords {
-    pub(crate) fn new<'a>(words: impl IntoIterator<Item = &'a [u8]>) -> Self {
-        let mut words: Vec<Vec<u8>> = words.into_iter().map(|word| lower(word).into_owned()).collect();
-        words.sort_unstable_by(|one, other| by_length(one, other));
-        words.dedup();
-        Self(words)
+impl Tokenizer {
+    /// With these stop words, or else the standard ones.
+    pub(crate) fn new(rules: Rules, stop_words: Option<&[&[u8]]>) -> Self {
+        let given =
+            stop_words.map_or_else(|| STOP_WORDS.split(' ').map(str::as_bytes).collect(), <[_]>::to_vec);
+        let folded = given.into_iter().map(|word| rules.fold(word));
+        let mut stop_words = Vec::from_iter(folded.map(|word| (head(&word), word.into_owned())));
+        stop_words.sort_unstable();
+        stop_words.dedup();
+        Self { rules, stop_words }
     }
 
-    pub(crate) fn standard() -> Self {
-        Self::new(STOP_WORDS.split(' ').map(str::as_bytes))
+    pub(crate) fn without_stop_words(&self) -> Self {
+        Self { rules: self.rules, stop_words: Vec::new() }
     }
 
-    pub(crate) fn in_order(&self) -> Vec<Vec<u8>> {
-        let mut words = self.0.clone();
-        words.sort_unstable();
-        words
+    pub(crate) fn stop_words(&self) -> Vec<Vec<u8>> {
+        self.stop_words.iter().map(|(_, word)| word.clone()).collect()
     }
 
-    fn contains(&self, word: &[u8]) -> bool {
-        self.0.binary_search_by(|stop| by_length(stop, word)).is_ok()
+    pub(crate) fn is_stop_word(&self, word: &[u8]) -> bool {
+        let head = head(word);
+        let first = self.stop_words.partition_point(|(other, _)| *other < head);
+        self.stop_words[first..].iter().take_while(|(other, _)| *other == head).any(|(_, stop)| stop == word)
     }
 
-    /// Visits the other terms of a text, in order.
+    /// Visits the terms of a text, in order.
     pub(crate) fn tokenize<'a>(&self, text: &'a [u8], mut visit: impl FnMut(Token<'a>)) {
         for word in split_unescaped(text, is_separator).filter(|word| !word.is_empty()) {
             let word = match unescape(word) {
-                Cow::Borrowed(word) => lower(word),
-                Cow::Owned(word) => Cow::Owned(lower(&word).into_owned()),
+                Cow::Borrowed(word) => self.rules.fold(word),
+                Cow::Owned(word) => Cow::Owned(self.rules.fold(&word).into_owned()),
             };
             self.tokenize_word(word, &mut visit);
         }
@@ -77,15 +90,15 @@ impl StopWords {
 
     /// Like `tokenize`, for one word that is unescaped and in lower case.
     pub(crate) fn tokenize_word<'a>(&self, word: Cow<'a, [u8]>, visit: &mut impl FnMut(Token<'a>)) {
-        if !has_any(&word, |it| is_ideograph(it) || is_wide_separator(it)) {
-            if !word.is_empty() && !self.contains(&word) {
+        if !has_any(&word, |it| is_ideograph(it) || self.rules.separates(it)) {
+            if !word.is_empty() && !self.is_stop_word(&word) {
                 visit(Token::Word(word));
             }
             return;
         }
         let (mut letters, mut previous, mut follows_ideograph) = (String::new(), None, false);
         for character in String::from_utf8_lossy(&word).chars().chain(['。']) {
-            if !is_ideograph(character) && !is_wide_separator(character) {
+            if !is_ideograph(character) && !self.rules.separates(character) {
                 letters.push(character);
                 previous = None;
                 continue;
@@ -93,7 +106,7 @@ impl StopWords {
             let current = is_ideograph(character).then_some(character);
             // Beside an ideograph, as in 维生素A, letters are no English word.
             let is_attached = follows_ideograph || current.is_some();
-            if !letters.is_empty() && (is_attached || !self.contains(letters.as_bytes())) {
+            if !letters.is_empty() && (is_attached || !self.is_stop_word(letters.as_bytes())) {
                 visit(Token::Word(letters.as_bytes().to_vec().into()));
             }
             letters.clear();
@@ -123,6 +136,11 @@ impl Language {
 
     pub(crate) fn english() -> Self {
         Self::named(b"english").expect("the English stemmer is built in")
+    }
+
+    /// The stem by which a document's word is found too, if that differs.
+    pub(crate) fn stem_of_indexed(&self, word: &[u8]) -> Option<Vec<u8>> {
+        (word.len() >= STEMMED_BYTES_MIN).then(|| self.stem(word))?.filter(|stem| stem != word)
     }
 
     /// The stem of a word in lower case, if the language has stems.
@@ -156,11 +174,6 @@ pub(crate) fn compare((one_head, one): (u64, &[u8]), (other_head, other): (u64, 
         .then_with(|| if is_short { one.len().cmp(&other.len()) } else { one.cmp(other) })
 }
 
-/// The order of stop words, in which most comparisons read no text.
-fn by_length(one: &[u8], other: &[u8]) -> Ordering {
-    one.len().cmp(&other.len()).then_with(|| one.iter().cmp(other))
-}
-
 /// Whether a byte ends a word, unless it is escaped.
 #[inline]
 pub(crate) fn is_separator(byte: u8) -> bool {
@@ -187,6 +200,25 @@ pub(crate) fn split_unescaped(text: &[u8], is_end: impl Fn(u8) -> bool) -> impl 
     })
 }
 
+/// The places of a text's words, as they are written.
+pub(crate) fn word_ranges(text: &[u8], rules: Rules) -> Vec<Range<usize>> {
+    let (mut all, mut offset) = (Vec::new(), 0);
+    for part in split_unescaped(text, is_separator) {
+        let (mut start, valid) = (offset, str::from_utf8(part).unwrap_or_default());
+        for (at, character) in
+            valid.char_indices().filter(|(_, it)| is_ideograph(*it) || rules.separates(*it))
+        {
+            all.push(start..offset + at);
+            start = offset + at + character.len_utf8();
+            all.extend(is_ideograph(character).then_some(offset + at..start));
+        }
+        all.push(start..offset + part.len());
+        offset += part.len() + 1;
+    }
+    all.retain(|range| !range.is_empty());
+    all
+}
+
 /// Cuts a text between words, into pieces of about `PIECE_BYTES`. Only an empty text has an empty piece.
 ///
 /// A cut between two ideographs leaves the first in both pieces, so that their pair isn't lost.
@@ -199,8 +231,12 @@ pub(crate) fn pieces(text: &[u8]) -> impl Iterator<Item = &[u8]> {
         let cut = |at: usize| {
             let first = character(at).filter(|_| text[at - 1] != b'\\')?;
             let end = Some(at + first.len_utf8()).filter(|end| *end < text.len())?;
-            match is_separator(text[at]) || is_wide_separator(first) {
+            match is_separator(text[at]) || Rules::Basic.separates(first) {
                 true => Some((end, end)),
+                // A kana and its voicing mark may become one character.
+                false if [first, character(end)?].iter().any(|it| matches!(it, '\u{3099}' | '\u{309a}')) => {
+                    None
+                }
                 false => (is_ideograph(first) && is_ideograph(character(end)?)).then_some((end, at)),
             }
         };
@@ -244,12 +280,6 @@ pub(crate) fn has_ideographs(text: &[u8]) -> bool {
 #[inline]
 fn has_any(text: &[u8], is_wanted: impl Fn(char) -> bool) -> bool {
     !text.is_ascii() && str::from_utf8(text).is_ok_and(|text| text.contains(is_wanted))
-}
-
-/// Spaces and punctuation beyond ASCII: those of Latin-1, the general ones, and those of East Asia.
-fn is_wide_separator(character: char) -> bool {
-    let is_in_block = matches!(u32::from(character), 0xa0..=0xbf | 0x2000..=0x200b | 0x2010..=0x205f | 0x3000..=0x303f | 0x30fb | 0xff01..=0xff65);
-    is_in_block && !character.is_alphanumeric() && character != '\u{ad}'
 }
 
 /// Han, kana and Hangul, whose words aren't reliably set apart by spaces.

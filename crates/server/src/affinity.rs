@@ -9,6 +9,7 @@
 
 use base::Duration;
 use rustix::thread::{CpuSet, Pid, sched_getaffinity, sched_getcpu, sched_setaffinity};
+use std::sync::OnceLock;
 use tokio::time::sleep;
 
 /// How long threads stay pinned, and the window over which load is measured.
@@ -16,6 +17,16 @@ const PIN_PERIOD: Duration = Duration::from_millis(100);
 /// How long threads are unpinned between periods, so that the scheduler can move them off a core that another
 /// process needs.
 const UNPIN_PERIOD: Duration = Duration::from_millis(2);
+
+/// The cores that the process may use, once a thread has been pinned.
+static ALLOWED: OnceLock<CpuSet> = OnceLock::new();
+
+/// Lets this thread use all cores again. One that a pinned engine has started would keep its core for ever.
+pub fn release_thread() {
+    if let Some(allowed) = ALLOWED.get() {
+        let _ = sched_setaffinity(None, allowed);
+    }
+}
 
 /// Runs forever on the engine's thread. `is_contended` reports the load since its previous call.
 pub async fn colocate_threads(disk: Pid, mut is_contended: impl FnMut() -> bool) {
@@ -41,6 +52,7 @@ impl Pinning {
     /// alone.
     fn pin(other: Pid) -> Option<Self> {
         let original = sched_getaffinity(None).ok().filter(|cores| cores.count() == 2)?;
+        ALLOWED.get_or_init(|| original);
         let mut core = CpuSet::new();
         core.set(sched_getcpu());
         replace_affinity(other, &original, &core);
@@ -73,6 +85,13 @@ mod tests {
             sched_setaffinity(None, &allowed).expect("it had them before");
             let pinning = Pinning::pin(rustix::thread::gettid());
             assert_eq!(cores().count(), if allowed.count() == 2 { 1 } else { allowed.count() });
+            if pinning.is_some() {
+                let child = std::thread::spawn(move || {
+                    release_thread();
+                    cores()
+                });
+                assert_eq!(child.join().expect("it doesn't panic"), allowed);
+            }
             pinning.into_iter().for_each(Pinning::unpin);
             assert_eq!(cores(), allowed);
         }

@@ -28,6 +28,8 @@ pub async fn run(mut operation: Box<LongOperation>) -> Box<LongOperation> {
         return searcher.run(operation).await;
     }
     let run = move || {
+        #[cfg(target_os = "linux")]
+        crate::affinity::release_thread();
         operation.run();
         operation
     };
@@ -48,6 +50,8 @@ impl Searcher {
     fn start() -> Option<Self> {
         let ((input, given), (done, output)) = (oneshot::channel::<Box<LongOperation>>(), oneshot::channel());
         let search = move || {
+            #[cfg(target_os = "linux")]
+            crate::affinity::release_thread();
             // On Linux, this concerns only the calling thread.
             #[cfg(target_os = "linux")]
             let _ = rustix::process::nice(SEARCH_NICENESS);

@@ -14,7 +14,7 @@ use env::api::Config;
 use std::fmt::{Display, Write};
 
 /// The sections in order: the name by which each is requested, its title, and its writer.
-const SECTIONS: [(&str, &str, Fill); 16] = [
+const SECTIONS: [(&str, &str, Fill); 17] = [
     ("server", "Server", server),
     ("clients", "Clients", clients),
     ("memory", "Memory", memory),
@@ -29,12 +29,13 @@ const SECTIONS: [(&str, &str, Fill); 16] = [
     ("cluster", "Cluster", cluster),
     ("keyspace", "Keyspace", keyspace),
     ("keysizes", "Keysizes", key_sizes),
+    ("search", "Search", search),
     ("transactions", "Transactions", transactions),
     ("sihai", "Sihai", sihai),
 ];
 
 /// Sections shown only when requested by name, or by `all` or `everything`.
-const DETAILS: [&str; 3] = ["commandstats", "latencystats", "keysizes"];
+const DETAILS: [&str; 4] = ["commandstats", "latencystats", "keysizes", "search"];
 
 type Fill = fn(&mut Fields, &Status, &Config);
 
@@ -183,6 +184,17 @@ fn clients(fields: &mut Fields, status: &Status, config: &Config) {
     fields.field("admission_wait_ms", admission.wait_ms);
     fields.field("admission_load", admission.load);
     fields.field("admission_limit", admission.limit);
+}
+
+fn search(fields: &mut Fields, status: &Status, _: &Config) {
+    let search = status.counters.search;
+    fields.field("search_number_of_indexes", search.indexes);
+    fields.field("search_number_of_active_indexes_indexing", search.building);
+    fields.field("search_number_of_indexes_rebuilding", search.rebuilding);
+    fields.field("search_total_num_docs_in_indexes", search.documents);
+    fields.field("search_used_memory_indexes", search.memory_bytes);
+    fields.field("search_errors_indexing_failures", search.failures);
+    fields.field("search_global_total_user", search.cursors);
 }
 
 /// The approximate size of an empty replica. Tools divide by `used_memory`, which is never 0 in Redis.

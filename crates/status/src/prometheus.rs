@@ -354,6 +354,14 @@ fn counter_metrics(page: &mut Page, counters: &Counters) {
     );
     page.gauge("admission_load", "The cost of the admitted commands that are unanswered.", load);
     page.gauge("admission_limit", "The load at which commands wait.", limit);
+    let search = counters.search;
+    page.gauge("search_indexes_building", "Search indexes that this node is building.", search.building);
+    page.gauge(
+        "search_indexes_rebuilding",
+        "Search indexes that were complete, and that this node is building again.",
+        search.rebuilding,
+    );
+    page.gauge("search_index_bytes", "The size of this node's search indexes.", search.memory_bytes);
     for (name, help, value) in transaction_gauges(&counters.transactions) {
         page.gauge(name, help, value);
     }

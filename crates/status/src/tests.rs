@@ -190,7 +190,13 @@ fn info_output_is_stable() {
     assert_eq!(info(&sample_status(), &Config::default(), &["default"]), text);
     let with_details = text
         .replace("# Errorstats", "# Commandstats\r\n\r\n# Errorstats")
-        .replace("# Transactions", "# Keysizes\r\n\r\n# Transactions")
+        .replace(
+            "# Transactions",
+            "# Keysizes\r\n\r\n# Search\r\nsearch_number_of_indexes:0\r\n\
+             search_number_of_active_indexes_indexing:0\r\nsearch_number_of_indexes_rebuilding:0\r\n\
+             search_total_num_docs_in_indexes:0\r\nsearch_used_memory_indexes:0\r\n\
+             search_errors_indexing_failures:0\r\nsearch_global_total_user:0\r\n\r\n# Transactions",
+        )
         .replace("# Cluster", "# Latencystats\r\n\r\n# Cluster");
     for all in ["ALL", "everything"] {
         assert_eq!(info(&sample_status(), &Config::default(), &[all]), with_details);

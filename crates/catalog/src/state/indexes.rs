@@ -52,7 +52,7 @@ pub enum IndexChange {
 
 /// The error for a name that is neither an index nor an alias. Libraries look for either of Redis's wordings.
 pub fn unknown_index(name: &str) -> String {
-    format!("Unknown index name '{name}' (no such index)")
+    format!("Unknown index name '{name}' (no such index): not found")
 }
 
 impl IndexTable {

@@ -31,4 +31,6 @@ pub(crate) const SPECS: &[Spec] = &[
     definition(837, "ft.aliasdel", 2, "Deletes an alias.").flags(&[F::WRITE]),
     query(838, "ft.search", "Returns the documents that match a query."),
     query(839, "ft.aggregate", "Transforms, groups and sorts the documents that match a query."),
+    Spec { arity: 3, ..query(840, "ft.tagvals", "Returns the distinct tags of a field.") },
+    definition(841, "ft.cursor", -4, "Reads or deletes the cursor of an aggregation.").flags(&[F::READONLY]),
 ];

@@ -517,6 +517,8 @@ fn command_ids_never_change() {
         (837, "ft.aliasdel"),
         (838, "ft.search"),
         (839, "ft.aggregate"),
+        (840, "ft.tagvals"),
+        (841, "ft.cursor"),
     ];
     let pinned: BTreeMap<u16, &str> = pinned.into_iter().collect();
     let table: BTreeMap<u16, &str> = all().map(|spec| (spec.id.0, spec.name)).collect();

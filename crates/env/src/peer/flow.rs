@@ -44,6 +44,8 @@ impl Flow {
             | PeerMessage::Faults(_)
             | PeerMessage::Usage(_)
             | PeerMessage::Memory(_)
+            | PeerMessage::IndexProbe(_)
+            | PeerMessage::BuiltIndexes(_)
             | PeerMessage::Ping(_)
             | PeerMessage::Pong(_) => Flow::Heartbeats,
             PeerMessage::Request(request) => Flow::Requests(request.group),

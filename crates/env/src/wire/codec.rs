@@ -177,6 +177,14 @@ impl PeerMessage {
                 to.u8(38);
                 usage.encode(to);
             }
+            PeerMessage::IndexProbe(probe) => {
+                to.u8(51);
+                probe.encode(to);
+            }
+            PeerMessage::BuiltIndexes(built) => {
+                to.u8(52);
+                built.encode(to);
+            }
             PeerMessage::Memory(report) => {
                 to.u8(50);
                 report.encode(to);
@@ -355,6 +363,8 @@ fn decode_background(kind: u8, from: &mut Decoder) -> Result<PeerMessage, Decode
         48 => PeerMessage::SentinelPort(from.u16()?),
         49 => PeerMessage::MemberRemoved,
         50 => PeerMessage::Memory(Box::new(Decode::decode(from)?)),
+        51 => PeerMessage::IndexProbe(Decode::decode(from)?),
+        52 => PeerMessage::BuiltIndexes(Decode::decode(from)?),
         _ => return Err(DecodeError::Invalid("a message between nodes")),
     })
 }

@@ -12,6 +12,7 @@ use crate::wire::backup::{
 };
 use crate::wire::broadcast::{self, BroadcastRequest, BroadcastResponse, BroadcastSerial};
 use crate::wire::gather::{GatherRequest, Topic};
+use crate::wire::indexes::{BuiltIndexes, IndexProbe};
 use crate::wire::page::{PageId, PageRequest, PageResult};
 use crate::wire::snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
 use crate::wire::usage::{DataUsage, MemoryReport, ReplicaUsage, Usage};
@@ -357,6 +358,14 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
         (PeerMessage::Ping(Time::from_nanos(7)), "1e 0700000000000000"),
         (PeerMessage::NotServing, "25"),
         (PeerMessage::MemberRemoved, "31"),
+        (
+            PeerMessage::IndexProbe(IndexProbe { group: GroupId(2), applied_min: Index(7) }),
+            "33 02000000 0700000000000000",
+        ),
+        (
+            PeerMessage::BuiltIndexes(BuiltIndexes { group: GroupId(2), ids: vec![7] }),
+            "34 02000000 01000000 0700000000000000",
+        ),
         (
             PeerMessage::Memory(Box::new(memory_report())),
             "32 0700000000000000 01 00 01000000 02000000 01 0400000000000000 01 05000000 \

@@ -191,6 +191,10 @@ impl<'a> Inspector<'a> {
             access_denied: self.state.acl_log.counts(),
             transactions: self.transaction_counts(),
             admission: self.connections.admission_stats(self.env.now()),
+            search: env::stats::SearchStats {
+                cursors: self.state.searches.open_cursors(),
+                ..self.raft.search_stats()
+            },
             ..self.env.counters().clone()
         }
     }

@@ -159,6 +159,7 @@ pub(super) fn is_pipeline_barrier(spec: &Spec) -> bool {
             | id::FT_ALTER
             | id::FT_DROPINDEX
             | id::FT_INFO
+            | id::FT_CURSOR
             | id::FT__LIST
             | id::FT_ALIASADD
             | id::FT_ALIASUPDATE

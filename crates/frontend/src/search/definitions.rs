@@ -37,7 +37,7 @@ impl Frontend<'_> {
             id::FT_DROPINDEX => {
                 let prepared = self.prepare_search(connection, index, spec, args)?;
                 match args[2..] {
-                    [] => IndexChange::Drop(prepared.definition.id),
+                    [] | [b""] => IndexChange::Drop(prepared.definition.id),
                     [option] if is(option, "DD") => {
                         self.begin_search(connection, prepared);
                         return Ok(());
@@ -79,8 +79,22 @@ impl Frontend<'_> {
     ) -> Result<IndexChange, super::Rejection> {
         let database = self.searchable_database(index, spec, args)?;
         self.env.require(Feature::Search, "search needs")?;
-        self.check_key_permissions(connection, spec, args, &parse(&args[2..])?)?;
-        Ok(IndexChange::Create(database, Bytes::copy_from_slice(args[1]), owned(&args[2..]).collect()))
+        let schema = self.parse_schema(&args[2..])?;
+        self.check_key_permissions(connection, spec, args, &schema)?;
+        let defaults = if self.env.supports(Feature::ExtendedSearch) { schema.new_defaults() } else { &[] };
+        Ok(IndexChange::Create(
+            database,
+            Bytes::copy_from_slice(args[1]),
+            owned(defaults).chain(owned(&args[2..])).collect(),
+        ))
+    }
+
+    fn parse_schema(&self, args: &[&[u8]]) -> Result<Schema, super::Rejection> {
+        let schema = Schema::parse(args).map_err(|error| error.to_string())?;
+        if schema.is_extended() {
+            self.env.require(Feature::ExtendedSearch, "that definition needs")?;
+        }
+        Ok(schema)
     }
 
     fn alteration(
@@ -101,7 +115,8 @@ impl Frontend<'_> {
         let found = self.index_table()?.find(prepared.database(), &prepared.name);
         let before = found.map_or(&[][..], |(_, record)| &record.arguments);
         let arguments: Vec<Bytes> = before.iter().cloned().chain(owned(&args[4..])).collect();
-        if parse(&args_of(&arguments))?.field_count() == prepared.definition.schema.field_count() {
+        if self.parse_schema(&args_of(&arguments))?.field_count() == prepared.definition.schema.field_count()
+        {
             return Err("ERR Fields arguments are missing".into());
         }
         Ok(IndexChange::Alter(prepared.definition.id, arguments))
@@ -158,10 +173,6 @@ impl Frontend<'_> {
             None => self.connections.reply(ticket, reply),
         }
     }
-}
-
-fn parse(args: &[&[u8]]) -> Result<Schema, String> {
-    Schema::parse(args).map_err(|error| error.to_string())
 }
 
 fn owned(args: &[&[u8]]) -> impl Iterator<Item = Bytes> {

@@ -1,6 +1,7 @@
 //! Hands the front end's inputs to the `Searcher`, and does what its searches need from other features.
 
 use super::Prepared;
+use super::cursors::Cursors;
 use super::rounds::{Action, Ready, Search, Searcher, error_reply};
 use super::shared_cut::SharedCuts;
 use crate::connection::Batch;
@@ -20,6 +21,13 @@ use std::collections::BTreeMap;
 pub(crate) struct Searches {
     active: BTreeMap<u64, Search>,
     pub(super) cuts: SharedCuts,
+    pub(super) cursors: Cursors,
+}
+
+impl Searches {
+    pub(crate) fn open_cursors(&self) -> u64 {
+        self.cursors.count(None)
+    }
 }
 
 impl Frontend<'_> {
@@ -73,6 +81,7 @@ impl Frontend<'_> {
     }
 
     pub(crate) fn tick_searches(&mut self) {
+        self.state.searches.cursors.expire(self.env.now());
         for id in Vec::from_iter(self.state.searches.active.keys().copied()) {
             self.with_searcher(|it| it.tick(id));
         }
@@ -80,7 +89,14 @@ impl Frontend<'_> {
 
     pub(super) fn searcher(&mut self) -> Searcher<'_> {
         let Self { state, connections, env, raft, coordinator, .. } = self;
-        Searcher { active: &mut state.searches.active, connections, env, raft, coordinator }
+        Searcher {
+            active: &mut state.searches.active,
+            cursors: &state.searches.cursors,
+            connections,
+            env,
+            raft,
+            coordinator,
+        }
     }
 
     pub(super) fn with_searcher(&mut self, act: impl FnOnce(&mut Searcher<'_>) -> Ready) {
@@ -93,7 +109,9 @@ impl Frontend<'_> {
         let (ticket, Prepared { spec, index, token, args, definition, .. }) =
             (search.ticket, &search.prepared);
         let reply = match action {
-            Action::Reply(reply) => reply,
+            Action::Reply(output) => {
+                self.state.searches.cursors.open(self.env, &search.prepared, search.protocol, output)
+            }
             Action::DropIndex => return self.drop_after_deletion(ticket, IndexChange::Drop(definition.id)),
             Action::Prepare => {
                 match self.prepare_search(ticket.connection(), *index, spec, &args_of(&args.clone())) {

@@ -10,6 +10,7 @@
 //! A round ends when all shards have answered, so no answer can be taken for a later round's. A command that
 //! meets a new leader, a split or an incomplete index starts again, until `request-timeout`.
 
+use super::cursors::Cursors;
 use super::{INDEXES_REMAIN, Prepared};
 use crate::connection::Connections;
 use base::codec::{Decode, Encode};
@@ -40,12 +41,16 @@ use std::sync::Arc;
 const LONG_AFTER: Duration = Duration::from_millis(10);
 /// After this long, a client that has closed its input is taken to be gone, as a blocked one is.
 const ABANDONED_AFTER: Duration = Duration::from_secs(1);
-const CHANGED: &str = "TRYAGAIN not executed: the index or a shard's leader changed meanwhile; retry";
+/// `FT.INFO` waits this long for the number of documents in a new index. Then it gives those so far.
+const COUNT_WAIT_MAX: Duration = Duration::from_secs(1);
+const CHANGED: &str =
+    "TRYAGAIN not executed: the index or a shard's leader changed meanwhile, or it is being rebuilt; retry";
 const TIMED_OUT: &[u8] = b"-ERR Timeout limit was reached\r\n";
 
 /// The searches in progress, with the layers that they use. It sees no other feature's state.
 pub(super) struct Searcher<'a> {
     pub(super) active: &'a mut BTreeMap<u64, Search>,
+    pub(super) cursors: &'a Cursors,
     pub(super) connections: &'a mut Connections,
     pub(super) env: &'a mut Env,
     pub(super) raft: &'a mut MultiRaft,
@@ -56,7 +61,7 @@ pub(super) struct Searcher<'a> {
 pub(super) struct Search {
     pub(super) id: u64,
     pub(super) ticket: ReplyTicket,
-    protocol: Protocol,
+    pub(super) protocol: Protocol,
     pub(super) prepared: Prepared,
     /// When its timeout began.
     since: Time,
@@ -417,8 +422,14 @@ impl Searcher<'_> {
         let is_whole = |status: &Option<(Status, usize)>| {
             status.as_ref().is_some_and(|(_, count)| *count == replies.len())
         };
+        let wait_max = COUNT_WAIT_MAX.min(self.env.config().request_timeout / 2);
+        let awaits_count =
+            search.prepared.spec.id == id::FT_INFO && self.env.now().since(search.since) < wait_max;
         for (group, reply) in &replies {
             match Answer::from_bytes(reply.clone()) {
+                Ok(Answer::Status(more)) if awaits_count && more.is_listing() => {
+                    return self.pause(search, true, error_reply(CHANGED));
+                }
                 Ok(Answer::Status(more)) => {
                     let (sum, count) = status.get_or_insert_with(|| (Status::default(), 0));
                     sum.add(more);
@@ -436,7 +447,13 @@ impl Searcher<'_> {
         match (is_whole(&status), status, request) {
             (true, Some((status, _)), _) if spec.id == id::FT_INFO => {
                 let mut reply = Vec::new();
-                status.write(name, &definition.schema, &mut Writer::new(&mut reply, search.protocol));
+                let cursors = [None, Some(definition.id)].map(|index| self.cursors.count(index));
+                status.write(
+                    name,
+                    &definition.schema,
+                    cursors,
+                    &mut Writer::new(&mut reply, search.protocol),
+                );
                 reply_with(reply.into())
             }
             (_, Some((status, _)), _) if !status.is_building() => self.restart(search),

@@ -46,8 +46,13 @@ impl MultiRaft {
         let health = self.shared.health_of(io.env, io.env.me());
         let disk_is_healthy =
             !health.disk_full && io.env.disk().is_responsive(io.env.now(), io.env.config().election_timeout);
-        let can_lead =
-            !self.is_stopping() && !io.env.clock_skewed() && disk_is_healthy && !io.env.has_disk_fault();
+        // A leader of an earlier release doesn't ask for the indexes.
+        let lacks_indexes = !io.env.supports(Feature::IndexProbes) && self.is_rebuilding_indexes();
+        let can_lead = !lacks_indexes
+            && !self.is_stopping()
+            && !io.env.clock_skewed()
+            && disk_is_healthy
+            && !io.env.has_disk_fault();
         let version = io.env.offered_version();
         let (wall_ms, active_peers) = (io.env.wall().0, io.env.active_peers().collect());
         let removed = self.view.removed;

@@ -23,7 +23,7 @@ use env::request::{Outcome, Waiter};
 use env::wire::PeerMessage;
 use env::wire::digests::Digests;
 use search::task::Task;
-use search::wire::Question;
+use search::wire::{Answer, Question, Subject};
 use shard::StateMachine;
 use shard::errors::RequestError;
 use shard::op::DigestRequest;
@@ -97,10 +97,16 @@ pub(super) fn answer_search(
     {
         return;
     }
-    let answer = match Question::from_bytes(question).map(|question| machine.answer_search(question, time)) {
-        Err(_) => return cx.complete(group, waiter, Outcome::Rejected(RequestError::UnknownReply)),
-        Ok(Ok(answer)) => answer.to_bytes(),
-        Ok(Err(mut work)) => match work.try_within(inline_steps(cx.env)) {
+    let Ok(question) = Question::from_bytes(question) else {
+        return cx.complete(group, waiter, Outcome::Rejected(RequestError::UnknownReply));
+    };
+    let needs_count = matches!(question.subject, Subject::Status(_))
+        && cx.shared.established_indexes.includes(question.index);
+    let answer = match machine.answer_search(question, time) {
+        // Programs name new keys by the number of documents, so it must not fall.
+        Ok(Answer::Status(status)) if needs_count && status.is_listing() => Answer::Retry.to_bytes(),
+        Ok(answer) => answer.to_bytes(),
+        Err(mut work) => match work.try_within(inline_steps(cx.env)) {
             Some(answer) => answer.into(),
             None => {
                 // Before its gateway gives up, so that the client learns the cause.

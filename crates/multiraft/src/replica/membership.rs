@@ -15,7 +15,7 @@ use env::Env;
 use raft::ProgressState;
 
 /// A follower at most this many entries behind has caught up: the next append brings the rest.
-const CAUGHT_UP_ENTRIES: u64 = 256;
+pub(super) const CAUGHT_UP_ENTRIES: u64 = 256;
 
 /// A replica that has been silent for this long counts as gone, as a removed node is once it has exited.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -75,7 +75,10 @@ impl Replica {
             return;
         }
         let Some(change) = self.next_change(cx.env, wanted, needs_removed) else { return };
-        if !self.waits_for_room(cx, &change) && self.raft.propose_config(change).is_ok() {
+        if !self.waits_for_room(cx, &change)
+            && !self.waits_for_indexes(cx.env, &change)
+            && self.raft.propose_config(change).is_ok()
+        {
             self.awaits_room_since = None;
             cx.shared.dirty.push(self.group);
         }
@@ -101,6 +104,31 @@ impl Replica {
         let waits = must_evict || must_compact || self.awaits_room_since.is_some() && self.is_snapshotting();
         self.awaits_room_since = waits.then(|| self.awaits_room_since.unwrap_or(now));
         self.awaits_room_since.is_some_and(|since| now.since(since) < ROOM_WAIT_MAX)
+    }
+
+    /// Whether a change would replace working voters by ones that are still building search indexes. One that
+    /// adds redundancy never waits.
+    fn waits_for_indexes(&mut self, env: &mut Env, change: &ConfigChange) -> bool {
+        let before = self.raft.membership().voters.clone();
+        let mut after = Vec::from_iter(before.iter().copied());
+        for step in &change.steps {
+            match *step {
+                ConfigStep::Update(_) => {}
+                ConfigStep::AddVoter(new) => after.push(new),
+                ConfigStep::AddLearner(old) | ConfigStep::Remove(old) => after.retain(|it| *it != old),
+            }
+        }
+        let is_up = |it: &ReplicaId| *it == self.id() || self.has_recent_contact(env, *it);
+        if after.len() > before.len()
+            || before.iter().all(|it| after.contains(it))
+            || !before.iter().all(is_up)
+        {
+            return false;
+        }
+        // If this replica leaves, any of the others may be elected.
+        let leaves = !after.contains(&self.id());
+        after.retain(|it| (leaves || !before.contains(it)) && self.has_caught_up(env, *it));
+        after.into_iter().filter(|it| self.has_own_indexes(env, *it) != Some(true)).count() > 0
     }
 
     fn next_change(&self, env: &Env, wanted: &Placement, needs_removed: bool) -> Option<ConfigChange> {
@@ -194,7 +222,7 @@ impl Replica {
     }
 
     /// Whether a follower has almost the whole log and has responded recently.
-    fn has_caught_up(&self, env: &Env, replica: ReplicaId) -> bool {
+    pub(super) fn has_caught_up(&self, env: &Env, replica: ReplicaId) -> bool {
         let Some(progress) = self.raft.progress_of(replica) else { return false };
         let behind = self.raft.last_index().0.saturating_sub(progress.matched().0);
         progress.matched() > Index::ZERO
@@ -211,20 +239,19 @@ impl Replica {
         preferred: Option<ReplicaId>,
         uptime_min: Duration,
     ) {
-        let backs_off =
-            cx.env.now().since(self.transfer_at) < TRANSFER_BACKOFF && self.transfer_at > Time::ZERO;
-        if !self.is_serving() || backs_off || self.raft.transferring_to().is_some() {
+        if !self.may_transfer(cx.env) {
             return;
         }
         // An earlier release would hand it back.
         let is_slow = cx.env.is_slow(cx.env.me()) && cx.env.supports(Feature::Faults);
         if is_slow || !cx.env.partitioned().is_empty() {
             let voters = self.raft.membership().voters.iter().copied();
-            let successor = voters
+            let eligible = voters
                 .filter(|voter| cx.env.is_better_connected(voter.node))
                 .filter(|voter| !cx.env.is_slow(voter.node) || !cx.env.partitioned().is_empty())
-                .find(|voter| cx.env.peers()[&voter.node].can_lead() && self.has_caught_up(cx.env, *voter));
-            if let Some(successor) = successor {
+                .filter(|voter| self.is_eligible(cx.env, *voter))
+                .collect();
+            if let Some(&successor) = self.with_most_indexes(cx.env, eligible).first() {
                 base::mark!("leader_yields_to_better_connected_peer");
                 self.transfer_to(cx, successor);
             }
@@ -243,9 +270,52 @@ impl Replica {
         if preferred == self.raft.id() || !steady || !self.raft.membership().voters.contains(&preferred) {
             return;
         }
-        if self.has_caught_up(cx.env, preferred) && cx.env.is_better_connected(preferred.node) {
+        if self.has_caught_up(cx.env, preferred)
+            && cx.env.is_better_connected(preferred.node)
+            && self.has_own_indexes(cx.env, preferred) == Some(true)
+        {
             self.transfer_to(cx, preferred);
         }
+    }
+
+    /// Transfers leadership to a voter that has the indexes which this replica is rebuilding. An election
+    /// doesn't consider them.
+    pub(crate) fn yield_while_rebuilding(&mut self, cx: &mut Context, rebuilding: &[u64]) {
+        if rebuilding.is_empty() || !self.may_transfer(cx.env) || !cx.env.supports(Feature::IndexProbes) {
+            return;
+        }
+        let ids = Vec::from_iter(self.machine.indexes().complete().chain(rebuilding.iter().copied()));
+        let successor = self.raft.membership().voters.clone().into_iter().find(|voter| {
+            self.is_eligible(cx.env, *voter)
+                && !cx.env.is_slow(voter.node)
+                && cx.env.is_better_connected(voter.node)
+                && self.has_indexes(cx.env, *voter, &ids) == Some(true)
+        });
+        successor.into_iter().for_each(|successor| self.transfer_to(cx, successor));
+    }
+
+    fn may_transfer(&self, env: &Env) -> bool {
+        let backs_off = env.now().since(self.transfer_at) < TRANSFER_BACKOFF && self.transfer_at > Time::ZERO;
+        self.is_serving() && !backs_off && self.raft.transferring_to().is_none()
+    }
+
+    fn is_eligible(&self, env: &Env, voter: ReplicaId) -> bool {
+        voter != self.id()
+            && env.peers().get(&voter.node).is_some_and(|peer| peer.can_lead())
+            && self.has_caught_up(env, voter)
+    }
+
+    /// Those voters that have this replica's indexes, or all if none has. It is empty until all have
+    /// answered.
+    fn with_most_indexes(&mut self, env: &mut Env, voters: Vec<ReplicaId>) -> Vec<ReplicaId> {
+        let answers = Vec::from_iter(voters.iter().map(|voter| self.has_own_indexes(env, *voter)));
+        let best = Some(answers.contains(&Some(true)));
+        voters
+            .into_iter()
+            .zip(&answers)
+            .filter(|(_, it)| **it == best && !answers.contains(&None))
+            .map(|(voter, _)| voter)
+            .collect()
     }
 
     fn transfer_to(&mut self, cx: &mut Context, successor: ReplicaId) {
@@ -264,19 +334,16 @@ impl Replica {
         if self.raft.transferring_to().is_some() {
             return true;
         }
-        let me = self.raft.id();
-        let voters = self.raft.membership().voters.clone();
-        let successor = voters
-            .into_iter()
-            .filter(|replica| *replica != me && self.has_caught_up(cx.env, *replica))
-            .filter(|replica| cx.env.peers().get(&replica.node).is_some_and(|peer| peer.can_lead()))
-            .max_by_key(|replica| {
-                (
-                    !cx.env.is_slow(replica.node),
-                    Some(replica.node) == favored,
-                    self.raft.progress_of(*replica).map(|progress| progress.matched()),
-                )
-            });
+        let voters = self.raft.membership().voters.iter().copied();
+        let eligible = Vec::from_iter(voters.filter(|voter| self.is_eligible(cx.env, *voter)));
+        let has_any = !eligible.is_empty();
+        let successor = self.with_most_indexes(cx.env, eligible).into_iter().max_by_key(|replica| {
+            (
+                !cx.env.is_slow(replica.node),
+                Some(replica.node) == favored,
+                self.raft.progress_of(*replica).map(|progress| progress.matched()),
+            )
+        });
         match successor {
             Some(_) if !self.close_read_windows(cx.env.now()) => true,
             Some(successor) => {
@@ -284,7 +351,7 @@ impl Replica {
                 cx.shared.dirty.push(self.group);
                 begun
             }
-            None => false,
+            None => has_any,
         }
     }
 }

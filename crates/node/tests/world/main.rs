@@ -102,6 +102,7 @@ mod script_timeout;
 mod scripts;
 /// Search indexes.
 mod search;
+mod search_rebuilds;
 /// Connection and server commands.
 mod server_commands;
 /// Wrong clocks on all nodes.

@@ -360,3 +360,64 @@ fn a_flush_through_a_node_with_an_old_catalog_leaves_no_index_behind() {
         assert_replies(&mut world, client, &[("FT._LIST", "*0")]);
     }
 }
+
+#[test]
+fn a_cursor_shows_one_moment_and_ends() {
+    let (mut world, client) = indexed(3, config(), 4);
+    let open = |world: &mut World| {
+        let reply =
+            pipeline(world, client, &["FT.AGGREGATE docs * SORTBY 1 @n WITHCURSOR COUNT 1 MAXIDLE 60000"]);
+        reply.strip_prefix("*2 *2 :4 *2 $1 n $1 0 :").expect(&reply).trim().to_string()
+    };
+    let [read, deleted, idle] = [(); 3].map(|()| open(&mut world));
+    let other = world.connect(1);
+    assert_replies(
+        &mut world,
+        other,
+        &[("DEL doc:3", ":1"), (&format!("FT.CURSOR DEL docs {deleted}"), "+OK")],
+    );
+    let reply = pipeline(&mut world, client, &[&format!("FT.CURSOR READ docs {read} COUNT 2")]);
+    assert_eq!(reply, format!("*2 *3 :4 *2 $1 n $1 1 *2 $1 n $1 2 :{read} "));
+    world.call(other, "HELLO 3");
+    let reply = pipeline(&mut world, other, &[&format!("FT.CURSOR READ docs {read}")]);
+    assert!(reply.contains("+extra_attributes %1 $1 n $1 3 ") && reply.ends_with(" :0 "), "{reply}");
+    assert!(world.call(client, "INFO search").contains("search_global_total_user:1\r"));
+    world.run_for(Duration::from_secs(61));
+    for id in [read, deleted, idle] {
+        assert_errors(&mut world, client, &[(&format!("FT.CURSOR READ docs {id}"), "Cursor not found")]);
+    }
+}
+
+#[test]
+fn an_upgraded_cluster_keeps_its_tokenizers_and_its_long_error() {
+    let (mut world, client) = indexed(3, Config { cluster_version_max: 25, ..config() }, 1);
+    let long = ("FT.DROPINDEX none", "(no such index)");
+    assert_errors(
+        &mut world,
+        client,
+        &[long, ("FT.CREATE new SCHEMA s GEOSHAPE", "26"), ("FT.SEARCH docs * HIGHLIGHT", "26")],
+    );
+    for node in 1..=3 {
+        world.member(node).config.cluster_version_max = config().cluster_version_max;
+        world.kill(node);
+        world.restart(node);
+        world.until_ready();
+    }
+    world.run_for(Duration::from_secs(3));
+    let client = world.connect(1);
+    assert_errors(&mut world, client, &[long]);
+    assert_replies(
+        &mut world,
+        client,
+        &[
+            ("HSET doc:greek body ΟΔΟΣ", ":1"),
+            ("FT.CREATE new SCHEMA body TEXT", "+OK"),
+            ("FT.SEARCH docs οδος LIMIT 0 0", "*1\r\n:0"),
+            ("FT.SEARCH new οδος LIMIT 0 0", "*1\r\n:1"),
+            ("CONFIG SET short-dropindex-error yes", "+OK"),
+            ("FT.DROPINDEX none", "-Unknown index name"),
+        ],
+    );
+    assert_eq!(world.call_args(client, &["FT.DROPINDEX", "new", ""]), "+OK\r\n");
+    assert_count(&mut world, client, 1);
+}

@@ -80,7 +80,10 @@ fn any_other_transaction_has_the_effect_of_its_order() {
         ("SWAPDB 2 3; CLUSTER COUNTKEYSINSLOT 7629; SWAPDB 1 2; EXEC; DBSIZE", "*3 +OK :1 +OK :0"),
         ("SWAPDB 0 1; FT.CREATE j SCHEMA t TAG; SWAPDB 1 2; EXEC; FT._LIST", "*3 +OK +OK +OK *0"),
         ("SWAPDB 0 2; EVAL return·select('#',redis.call('copy','k','j')) 0; EXEC", "*2 +OK :1"),
-        ("FLUSHDB; HSET doc1 t a; FT.SEARCH i *; EXEC", ":1 -Unknown index name 'i' (no such index)"),
+        (
+            "FLUSHDB; HSET doc1 t a; FT.SEARCH i *; EXEC",
+            ":1 -Unknown index name 'i' (no such index): not found",
+        ),
         ("EVAL return·redis.call('incr','k') 0; SWAPDB 0 1; EVAL return·1 0; EXEC", "*3 :2 +OK :1"),
         ("PING; EVAL return·redis.call('del','k') 0; CLUSTER COUNTKEYSINSLOT 7629; EXEC", "*3 +PONG :1 :0"),
         ("SWAPDB 0 1; FLUSHALL; EXEC; DBSIZE", "*2 +OK +OK :0"),

@@ -17,7 +17,7 @@ const LEVELS: [&[&str]; 6] =
 const NEGATED_LEVEL: usize = 2;
 
 #[derive(Debug)]
-pub(super) enum Expression {
+pub(crate) enum Expression {
     Literal(Value),
     Column(usize),
     Not(Box<Expression>),
@@ -36,7 +36,7 @@ struct Parser<'a> {
 
 impl Expression {
     /// `column` resolves the name of a property.
-    pub(super) fn parse(
+    pub(crate) fn parse(
         text: &[u8],
         context: &Context<'_>,
         column: &mut dyn FnMut(&[u8]) -> Result<usize>,
@@ -45,6 +45,25 @@ impl Expression {
         let mut parser = Parser { text, rest: text, depth: 0, context, column };
         let expression = parser.binary(0)?;
         if parser.rest.trim_ascii().is_empty() { Ok(expression) } else { Err(parser.syntax_error()) }
+    }
+
+    /// Whether it is true as the FILTER of an index, where every comparison with a missing value is false.
+    pub(crate) fn holds(&self, row: &Row, budget: &mut Budget<'_>) -> Result<bool> {
+        match self {
+            Expression::Not(operand) => Ok(!operand.holds(row, budget)?),
+            Expression::Chain(first, rest) if matches!(rest[0].0, "&&" | "||") => {
+                rest.iter().try_fold(first.holds(row, budget)?, |left, (operator, right)| {
+                    if left == (*operator == "||") { Ok(left) } else { right.holds(row, budget) }
+                })
+            }
+            Expression::Chain(left, rest) if let [(operator, right)] = &rest[..] => {
+                match (left.evaluate(row, budget)?, right.evaluate(row, budget)?) {
+                    (Value::Missing, _) | (_, Value::Missing) => Ok(false),
+                    (left, right) => Ok(apply(&left, operator, &right)?.is_true()),
+                }
+            }
+            _ => Ok(self.evaluate(row, budget)?.is_true()),
+        }
     }
 
     pub(super) fn evaluate(&self, row: &Row, budget: &mut Budget<'_>) -> Result<Value> {

@@ -17,7 +17,7 @@ const CYCLE_S: f64 = 146_097.0 * DAY_S;
 
 /// A function, whose number of arguments is checked.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Function {
+pub(crate) enum Function {
     Numeric(fn(f64) -> f64),
     Other(&'static str),
 }

@@ -69,10 +69,11 @@ impl Grouping {
         budget: &mut Budget<'_>,
     ) -> Result<()> {
         let choices = || self.keys.iter().map(|key| row.value(*key).elements());
-        let count = choices().fold(1usize, |count, elements| count.saturating_mul(elements.len()));
+        let count = choices().fold(1usize, |count, elements| count.saturating_mul(elements.len().max(1)));
         for mut number in 0..count {
             let choose = |elements: &[Value]| {
-                let chosen = &elements[number % elements.len()];
+                let Some(at) = number.checked_rem(elements.len()) else { return Value::Null };
+                let chosen = &elements[at];
                 number /= elements.len();
                 if chosen.is_absent() { Value::Null } else { chosen.clone() }
             };

@@ -3,6 +3,7 @@
 //! That takes two passes, because the query and PARAMS, which may come last, define names too.
 
 use super::expression::Expression;
+use super::functions::Function;
 use super::group::{Grouping, Reducer, ReducerKind};
 use super::{Arrangement, Pipeline, Step};
 use crate::args::{Args, bad_value, is};
@@ -12,6 +13,7 @@ use crate::query::Query;
 use crate::query::parse::Context;
 use crate::request::{limit, named};
 use crate::row::{Projection, Source};
+use crate::schema::Flag;
 use bytes::Bytes;
 
 type List<'a> = &'a [&'a [u8]];
@@ -42,6 +44,10 @@ struct Columns<'a> {
     /// Those of the rows before the first GROUPBY.
     sources: Vec<Source>,
     is_grouped: bool,
+    /// The SORTABLE fields of hashes that no LOAD has named. As in Redis, they are grouped in lower case.
+    folded: Vec<usize>,
+    /// The JSON paths that are returned as arrays.
+    arrays: Vec<(Bytes, Source)>,
     loads_all: bool,
 }
 
@@ -82,8 +88,16 @@ impl<'a> PipelineParser<'a> {
         context: &Context<'_>,
     ) -> Result<(Pipeline, Vec<Source>, Option<Projection>)> {
         let (names, sources, mut steps) = (Vec::new(), Vec::new(), Vec::new());
-        let mut columns =
-            Columns { query, context, names, sources, is_grouped: false, loads_all: self.loads_all };
+        let mut columns = Columns {
+            query,
+            context,
+            names,
+            sources,
+            is_grouped: false,
+            folded: Vec::new(),
+            arrays: Vec::new(),
+            loads_all: self.loads_all,
+        };
         for alias in query.vectors.iter().filter_map(|vector| vector.alias.as_ref()) {
             columns.find(alias)?;
         }
@@ -99,10 +113,25 @@ impl<'a> PipelineParser<'a> {
                     let expression = columns.expression(text)?;
                     let column =
                         columns.position(name).map_or_else(|| columns.add(name, Source::Computed), Ok)?;
+                    columns.folded.retain(|other| *other != column);
+                    columns.arrays.retain(|(other, _)| other != name);
                     steps.push(Step::Apply(column, expression));
                 }
                 Written::Filter(text) => steps.push(Step::Filter(columns.expression(text)?)),
-                Written::Group(keys, reducers) => steps.push(Step::Group(columns.group(keys, reducers)?)),
+                Written::Group(keys, reducers) => {
+                    let grouping = columns.group(keys, reducers)?;
+                    let counted =
+                        grouping.reducers.iter().filter(|it| matches!(it.kind, ReducerKind::CountDistinct));
+                    let is_compared = |column: &usize| {
+                        grouping.keys.contains(column) || counted.clone().any(|it| it.column == *column)
+                    };
+                    let lower =
+                        |column| Expression::Call(Function::Other("lower"), vec![Expression::Column(column)]);
+                    steps.extend(
+                        columns.folded.drain(..).filter(is_compared).map(|it| Step::Apply(it, lower(it))),
+                    );
+                    steps.push(Step::Group(grouping));
+                }
                 Written::Sort(keys, max) => {
                     // A sort must follow the steps that compute its keys, and a LIMIT before it is its own.
                     let earlier =
@@ -121,9 +150,11 @@ impl<'a> PipelineParser<'a> {
                 },
             }
         }
+        let arrays =
+            (!columns.arrays.is_empty() && !columns.is_grouped).then_some(Projection::Named(columns.arrays));
         let projection = (self.loads_all && !columns.is_grouped).then_some(Projection::Whole);
         Ok((
-            Pipeline { steps, shown: columns.names.into_iter().zip(0..).collect() },
+            Pipeline { steps, arrays, shown: columns.names.into_iter().zip(0..).collect() },
             columns.sources,
             projection,
         ))
@@ -155,7 +186,12 @@ impl Columns<'_> {
         let resolve = if self.loads_all { Source::in_content } else { Source::named };
         match (self.position(name), resolve(name, self.context.schema, self.query)) {
             (Some(column), _) => Ok(column),
-            (None, Some(source)) if !self.is_grouped => self.add(name, source),
+            (None, Some(source)) if !self.is_grouped => {
+                let schema = self.context.schema;
+                let folds = matches!(source, Source::Field(at, _) if schema.fields[at].sorts_folded());
+                self.folded.extend((folds && !schema.is_json && !self.loads_all).then_some(self.names.len()));
+                self.add(name, source)
+            }
             _ => Err(rejected(format_args!("Property `{}` not loaded nor in pipeline", shown(name)))),
         }
     }
@@ -165,10 +201,21 @@ impl Columns<'_> {
             return Err(rejected("LOAD cannot be applied after projectors or reducers"));
         }
         if self.position(name).is_none() {
-            self.add(
-                name,
-                Source::in_content(identifier, self.context.schema, self.query).unwrap_or(Source::Computed),
-            )?;
+            let schema = self.context.schema;
+            let source = || Source::in_content(identifier, schema, self.query).unwrap_or(Source::Computed);
+            // Redis returns a single SORTABLE value by itself.
+            let is_array = schema.is_json
+                && self.context.dialect > 2
+                && match source() {
+                    Source::Field(at, _) => {
+                        let field = &schema.fields[at];
+                        !field.has(Flag::Sortable)
+                            || field.locator.path.as_ref().is_some_and(|it| !it.is_singular())
+                    }
+                    source => matches!(source, Source::Other(_)),
+                };
+            self.arrays.extend(is_array.then(|| (Bytes::copy_from_slice(name), source())));
+            self.add(name, source())?;
         }
         Ok(())
     }

@@ -193,8 +193,9 @@ impl Index {
     pub(crate) fn backlog_step(&mut self) -> Option<usize> {
         let mut change = self.backlog.current.take().or_else(|| self.begin_change())?;
         let Some(piece) = change.pieces.get(change.done) else {
-            self.end_change(&change);
-            return Some(DOCUMENT_STEPS);
+            let cost = DOCUMENT_STEPS + change.bytes_left.min(PIECE_BYTES) * STEPS_PER_BYTE;
+            self.end_change(change);
+            return Some(cost);
         };
         let (values, missing) = (piece.content.values(), Values::Missing);
         let (old, new) = if piece.is_new { (&missing, &values) } else { (&values, &missing) };
@@ -217,37 +218,32 @@ impl Index {
         let Waiting { id, indexed, bytes, doomed_bytes } = waiting.remove(rank);
         *next = Id(id.0 + 1);
         let (target, mut pieces) = (self.get(id).cloned(), Vec::new());
-        {
+        let size = {
             let (old, new) = (self.values_of(indexed.as_deref()), self.values_of(target.as_deref()));
-            let (vectors, others): (Vec<_>, Vec<_>) = FieldChange::all(&self.schema, &old, &new)
-                .into_iter()
-                .partition(|change| matches!(self.fields[change.field], FieldIndex::Vectors(_)));
-            self.change_entries(id, &vectors);
+            let (at_once, others): (Vec<_>, Vec<_>) =
+                FieldChange::all(&self.schema, &old, &new).into_iter().partition(|change| {
+                    bytes <= PIECE_BYTES || matches!(self.fields[change.field], FieldIndex::Vectors(_))
+                });
             for is_new in [false, true] {
                 for FieldChange { field, old, new } in others.iter().copied() {
                     let contents = Content::all(&self.schema.fields[field], if is_new { new } else { old });
                     pieces.extend(contents.into_iter().map(|content| Piece { field, is_new, content }));
                 }
             }
-        }
-        Some(Change {
-            id,
-            target,
-            pieces: pieces.into(),
-            done: 0,
-            bytes_left: bytes,
-            doomed_bytes,
-            size: None,
-        })
+            self.change_entries(id, &at_once)
+        };
+        Some(Change { id, target, pieces: pieces.into(), done: 0, bytes_left: bytes, doomed_bytes, size })
     }
 
-    fn end_change(&mut self, Change { id, size, doomed_bytes, .. }: &Change) {
-        if let Some((document, size)) = self.get(*id).zip(*size) {
-            let document = Document { size, ..Document::clone(document) };
-            self.set_document(*id, Some(document));
+    fn end_change(&mut self, Change { id, size, doomed_bytes, target, .. }: Change) {
+        // Or the document would be copied.
+        drop(target);
+        if let Some((document, size)) = self.documents.values.get_mut(id).zip(size) {
+            self.length = self.length - u64::from(document.size.words) + u64::from(size.words);
+            Arc::make_mut(document).size = size;
         }
-        if self.get(*id).is_none() && self.backlog.rank_of(*id).is_none() {
-            self.documents.release(*id);
+        if self.get(id).is_none() && self.backlog.rank_of(id).is_none() {
+            self.documents.release(id);
         }
         // The rest was the error of its estimate, which must not add up.
         self.backlog.doomed_bytes -= doomed_bytes;
@@ -273,7 +269,7 @@ impl Content {
         };
         for text in values.texts() {
             match field.kind {
-                FieldKind::Tag { separator } => {
+                FieldKind::Tag { separator, .. } => {
                     text.split(|byte| Some(*byte) == separator).for_each(&mut push)
                 }
                 _ => pieces(text).for_each(&mut push),

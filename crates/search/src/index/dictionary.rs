@@ -1,55 +1,142 @@
-//! An inverted index: terms in order, each with the documents that have it.
+//! An inverted index: terms, each with the documents that have it.
+//!
+//! A term is found by its hash, in one of many small tables. Those split in turn as terms are added (linear
+//! hashing), so no write rehashes all, and one beside a fork copies little. Only patterns need the terms'
+//! order.
 
-use super::array::Id;
-use crate::text::{compare, head};
+use super::array::{Array, Id};
+use super::postings::{Posting, Postings};
+use crate::text::head;
+use hashbrown::HashTable;
 use keyspace::tree::{Element, Tree, slot_bytes};
+use siphasher::sip::SipHasher13;
 use std::sync::Arc;
 
 /// The overhead of an allocation with reference counts.
 const ALLOCATION_BYTES: u64 = 24;
 
+/// The mean size of a table.
+const TERMS_PER_TABLE: usize = 32;
+
 /// The terms of one TAG field, or of all TEXT fields.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Dictionary(Tree<Term>);
+#[derive(Clone, Debug)]
+pub(crate) struct Dictionary {
+    /// Keyed, so that clients can't make terms collide.
+    hasher: SipHasher13,
+    tables: Array<Arc<HashTable<Term>>>,
+    texts: Texts,
+    posting_bytes: u64,
+}
 
 #[derive(Clone, Debug)]
-pub(crate) struct Term {
-    /// Its first bytes, which decide most comparisons without a cache miss.
-    head: u64,
-    pub(crate) text: Arc<[u8]>,
+struct Term {
+    text: Text,
     postings: Postings,
 }
 
-/// Most terms are in one document, and need no tree.
+/// An ordered set of texts.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Texts(Tree<Text>);
+
 #[derive(Clone, Debug)]
-enum Postings {
-    One(Posting),
-    /// With a bound on their ids, so that a new document is appended without a search.
-    Many(Tree<Posting>, Id),
+struct Text {
+    /// Its first bytes, which decide most comparisons without a cache miss.
+    head: u64,
+    bytes: Arc<[u8]>,
 }
 
-/// A term's occurrences in one document.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Posting {
-    pub(crate) id: Id,
-    pub(crate) frequency: u32,
-    /// The bits of the fields that have it.
-    pub(crate) fields: u64,
-}
-
-impl Element for Posting {
-    type Key = Id;
-
-    fn key(&self) -> Id {
-        self.id
+impl Dictionary {
+    pub(crate) fn new(hasher: SipHasher13) -> Self {
+        Self { hasher, tables: Array::default(), texts: Texts::default(), posting_bytes: 0 }
     }
 
-    fn bytes(&self) -> u64 {
-        slot_bytes::<Self>()
+    pub(crate) fn len(&self) -> usize {
+        self.texts.0.len()
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.texts.memory_bytes() + self.len() as u64 * slot_bytes::<Term>() + self.posting_bytes
+    }
+
+    pub(crate) fn texts(&self) -> &Texts {
+        &self.texts
+    }
+
+    pub(crate) fn get(&self, text: &[u8]) -> Option<&Postings> {
+        let hash = self.hasher.hash(text);
+        Some(&self.tables.get(table_of(hash, self.tables.len()))?.find(hash, has_text(text))?.postings)
+    }
+
+    /// Adds a posting, or adds to the one that its document has. Returns the frequency then, and whether the
+    /// term is new.
+    pub(crate) fn add(&mut self, text: &[u8], posting: Posting) -> (u32, bool) {
+        if self.len() >= self.tables.len() * TERMS_PER_TABLE {
+            self.add_table();
+        }
+        let hash = self.hasher.hash(text);
+        let table =
+            Arc::make_mut(self.tables.get_mut(table_of(hash, self.tables.len())).expect("there is one"));
+        if let Some(Term { postings, .. }) = table.find_mut(hash, has_text(text)) {
+            self.posting_bytes -= postings.memory_bytes();
+            let frequency = postings.add(posting);
+            self.posting_bytes += postings.memory_bytes();
+            return (frequency, false);
+        }
+        let term = Term { text: self.texts.insert_shared(text), postings: Postings::One(posting) };
+        table.insert_unique(hash, term, |it| self.hasher.hash(&it.text.bytes));
+        (posting.frequency, true)
+    }
+
+    /// Removes a document's posting, if it has one. Returns whether the term is gone with it.
+    pub(crate) fn remove(&mut self, text: &[u8], id: Id) -> bool {
+        let hash = self.hasher.hash(text);
+        let Some(table) = self.tables.get_mut(table_of(hash, self.tables.len())) else { return false };
+        let Ok(mut entry) = Arc::make_mut(table).find_entry(hash, has_text(text)) else { return false };
+        let postings = &mut entry.get_mut().postings;
+        self.posting_bytes -= postings.memory_bytes();
+        let is_gone = postings.remove(id);
+        self.posting_bytes += postings.memory_bytes();
+        if is_gone {
+            let table = entry.remove().1.into_table();
+            table.shrink_to(2 * table.len(), |it| self.hasher.hash(&it.text.bytes));
+            self.texts.remove(text);
+        }
+        is_gone
+    }
+
+    /// Splits the table whose turn it is.
+    fn add_table(&mut self) {
+        let (count, mut table) = (self.tables.len(), HashTable::new());
+        let (new, hash) = (Id(count as u32), |term: &Term| self.hasher.hash(&term.text.bytes));
+        if let Some(old) =
+            self.tables.get_mut(table_of(u64::from(new.0) << TABLE_SHIFT, count)).map(Arc::make_mut)
+        {
+            // The order within a table is never seen.
+            for term in old.extract_if(|term| table_of(hash(term), count + 1) == new) {
+                table.insert_unique(hash(&term), term, hash);
+            }
+            old.shrink_to_fit(hash);
+        }
+        self.tables.set(new, Some(Arc::new(table)));
     }
 }
 
-impl Element for Term {
+/// A table uses the lowest and the highest bits of a hash itself.
+const TABLE_SHIFT: u32 = 16;
+
+/// The one of `count` tables that has a hash.
+fn table_of(hash: u64, count: usize) -> Id {
+    let range = count.next_power_of_two();
+    let number = (hash >> TABLE_SHIFT) as usize & (range - 1);
+    Id(if number < count { number } else { number - range / 2 } as u32)
+}
+
+fn has_text(text: &[u8]) -> impl Fn(&Term) -> bool {
+    let head = head(text);
+    move |term| crate::text::compare((term.text.head, &term.text.bytes), (head, text)).is_eq()
+}
+
+impl Element for Text {
     type Key = u64;
 
     fn key(&self) -> u64 {
@@ -57,124 +144,74 @@ impl Element for Term {
     }
 
     fn bytes(&self) -> u64 {
-        let postings =
-            if let Postings::Many(all, _) = &self.postings { 2 * ALLOCATION_BYTES + all.bytes() } else { 0 };
-        slot_bytes::<Self>() + ALLOCATION_BYTES + self.text.len() as u64 + postings
+        slot_bytes::<Self>() + ALLOCATION_BYTES + self.bytes.len() as u64
     }
 }
 
-impl Dictionary {
-    pub(crate) fn len(&self) -> usize {
-        self.0.len()
-    }
-
+impl Texts {
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.0.bytes()
     }
 
-    pub(crate) fn get(&self, text: &[u8]) -> Option<&Term> {
-        self.find(text).ok().map(|(_, term)| term)
+    /// Those that begin with `prefix`, in order.
+    pub(crate) fn with_prefix<'a>(&'a self, prefix: &[u8]) -> impl Iterator<Item = &'a [u8]> {
+        self.0.iter_from(self.rank(prefix)).map(|it| &*it.bytes).take_while(move |it| it.starts_with(prefix))
     }
 
-    /// The terms that begin with `prefix`, in order.
-    pub(crate) fn with_prefix<'a>(&'a self, prefix: &[u8]) -> impl Iterator<Item = &'a Term> {
-        let first = self.0.search(head(prefix), |term| *term.text < *prefix);
-        self.0.iter_from(first).take_while(move |term| term.text.starts_with(prefix))
+    /// Adds a text that it lacks.
+    pub(crate) fn insert(&mut self, text: &[u8]) {
+        self.insert_shared(text);
     }
 
-    /// Adds a posting, or adds to the one that its document has. Returns the frequency then, and whether the
-    /// term is new.
-    pub(crate) fn add(&mut self, text: &[u8], posting: Posting) -> (u32, bool) {
-        match self.find(text) {
-            Ok((rank, _)) => (self.0.update(rank, |term| term.add(posting)), false),
-            Err(rank) => {
-                self.0.insert(
-                    rank,
-                    Term { head: head(text), text: text.into(), postings: Postings::One(posting) },
-                );
-                (posting.frequency, true)
-            }
-        }
+    /// Removes a text that it has.
+    pub(crate) fn remove(&mut self, text: &[u8]) {
+        self.0.remove(self.rank(text));
     }
 
-    /// Removes a document's posting, if it has one. Returns whether the term is gone with it.
-    pub(crate) fn remove(&mut self, text: &[u8], id: Id) -> bool {
-        let Ok((rank, _)) = self.find(text) else { return false };
-        let is_gone = self.0.update(rank, |term| term.remove(id));
-        if is_gone {
-            self.0.remove(rank);
-        }
-        is_gone
+    fn insert_shared(&mut self, text: &[u8]) -> Text {
+        let shared = Text { head: head(text), bytes: text.into() };
+        self.0.insert(self.rank(text), shared.clone());
+        shared
     }
 
-    /// A term with its rank, or else the rank at which it belongs.
-    fn find(&self, text: &[u8]) -> Result<(usize, &Term), usize> {
-        let head = head(text);
-        let order = |term: &Term| compare((term.head, &term.text), (head, text));
-        let (count, last) = self.0.search_last(head, |term| order(term).is_le());
-        last.filter(|term| order(term).is_eq()).map(|term| (count - 1, term)).ok_or(count)
+    fn rank(&self, text: &[u8]) -> usize {
+        self.0.search(head(text), |it| *it.bytes < *text)
     }
 }
 
-impl Term {
-    /// The number of its documents.
-    pub(crate) fn len(&self) -> usize {
-        match &self.postings {
-            Postings::One(_) => 1,
-            Postings::Many(all, _) => all.len(),
-        }
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeMap;
 
-    pub(crate) fn get(&self, id: Id) -> Option<&Posting> {
-        let candidate = match &self.postings {
-            Postings::One(only) => only,
-            Postings::Many(all, _) => all.search_last(id, |_| true).1?,
-        };
-        (candidate.id == id).then_some(candidate)
-    }
-
-    /// Visits its postings in the order of their ids.
-    pub(crate) fn for_each(&self, mut visit: impl FnMut(&Posting)) {
-        match &self.postings {
-            Postings::One(only) => visit(only),
-            Postings::Many(all, _) => all.iter().for_each(visit),
-        }
-    }
-
-    fn add(&mut self, posting: Posting) -> u32 {
-        let merge = |old: &mut Posting| {
-            (old.frequency, old.fields) =
-                (old.frequency.saturating_add(posting.frequency), old.fields | posting.fields);
-            old.frequency
-        };
-        match &mut self.postings {
-            Postings::One(only) if only.id == posting.id => return merge(only),
-            Postings::One(only) => {
-                let both = if only.id < posting.id { [*only, posting] } else { [posting, *only] };
-                self.postings = Postings::Many(Tree::from_ordered(both.into_iter()), both[1].id);
+    #[test]
+    fn a_dictionary_and_its_forks_equal_a_map() {
+        let (rng, mut forks) = (&mut base::Rng::new(1), Vec::new());
+        let (mut dictionary, mut model) = (Dictionary::new(SipHasher13::new()), BTreeMap::new());
+        for step in 0..60_000 {
+            let [terms, ids] = if rng.chance(1, 2) { [3, 1 + step / 40] } else { [2000, 3] };
+            let (text, id) = (format!("a term {}", rng.below(terms)).into_bytes(), Id(rng.below(ids) as u32));
+            if rng.chance(step, 50_000) {
+                dictionary.remove(&text, id);
+                model.remove(&(text, id));
+            } else {
+                let (frequency, _) = dictionary.add(&text, Posting { id, frequency: 1, fields: 1 });
+                assert_eq!(frequency, *model.entry((text, id)).and_modify(|it| *it += 1).or_insert(1));
             }
-            Postings::Many(all, id_max) if *id_max < posting.id => {
-                all.push(posting);
-                *id_max = posting.id;
+            forks.extend((step % 5000 == 0).then(|| (dictionary.clone(), model.clone())));
+        }
+        for (mut dictionary, model) in forks {
+            let mut all = Vec::new();
+            for text in dictionary.texts().with_prefix(b"a ") {
+                let (postings, before) = (dictionary.get(text).unwrap(), all.len());
+                postings.for_each(|it| {
+                    all.push(((text.to_vec(), it.id), postings.get(it.id).unwrap().frequency))
+                });
+                assert_eq!(postings.len(), all.len() - before);
             }
-            Postings::Many(all, _) => match all.search_last(posting.id, |_| true) {
-                (count, Some(last)) if last.id == posting.id => return all.update(count - 1, merge),
-                (count, _) => all.insert(count, posting),
-            },
+            assert_eq!(all, Vec::from_iter(model));
+            all.iter().rev().for_each(|((text, id), _)| _ = dictionary.remove(text, *id));
+            assert_eq!(dictionary.memory_bytes(), 0);
         }
-        posting.frequency
-    }
-
-    /// Returns whether that was its only posting, which then stays.
-    fn remove(&mut self, id: Id) -> bool {
-        let Postings::Many(all, _) = &mut self.postings else { return self.get(id).is_some() };
-        let (count, last) = all.search_last(id, |_| true);
-        if last.is_some_and(|last| last.id == id) {
-            all.remove(count - 1);
-        }
-        if let (1, Some(only)) = (all.len(), all.first()) {
-            self.postings = Postings::One(*only);
-        }
-        false
     }
 }

@@ -1,12 +1,11 @@
 //! A document's entries in the dictionaries, numbers and vectors of its index.
 
 use super::array::Id;
-use super::dictionary::Posting;
 use super::numbers::ordered;
+use super::postings::Posting;
 use super::{FieldIndex, Index};
 use crate::document::{TextSize, Values, terms};
 use crate::schema::{Flag, Schema};
-use crate::text::STEMMED_BYTES_MIN;
 use smallvec::SmallVec;
 
 /// The old and the new values of the field at a position of the schema.
@@ -70,7 +69,7 @@ impl Index {
             if self.words.remove(&gone.term, id)
                 && let Some(entry) = self.stem_entry(&gone.term)
             {
-                self.stems.remove(&entry, Id(0));
+                self.stems.remove(&entry);
             }
         }
         for added in new.iter().filter(|new| old.binary_search(new).is_err()) {
@@ -78,14 +77,13 @@ impl Index {
             let (frequency, is_new_term) = self.words.add(&added.term, posting);
             size.frequency_max = size.frequency_max.max(frequency);
             if is_new_term && let Some(entry) = self.stem_entry(&added.term) {
-                self.stems.add(&entry, Posting { id: Id(0), ..posting });
+                self.stems.insert(&entry);
             }
         }
         size
     }
 
     fn stem_entry(&self, word: &[u8]) -> Option<Vec<u8>> {
-        let stem = (word.len() >= STEMMED_BYTES_MIN).then(|| self.schema.language.stem(word))??;
-        (stem != word).then(|| [&stem[..], &[0], word].concat())
+        self.schema.language.stem_of_indexed(word).map(|stem| [&stem[..], &[0], word].concat())
     }
 }

@@ -6,7 +6,7 @@ use crate::budget::{Budget, LOOKUP_STEPS};
 use crate::document::TextSize;
 use crate::error::Result;
 use crate::index::array::Id;
-use crate::index::dictionary::Term;
+use crate::index::postings::Postings;
 
 /// The usual parameters of BM25 (Robertson and Zaragoza, 2009), which are also Redis's.
 const K1: f64 = 1.2;
@@ -172,7 +172,7 @@ impl Scoring<'_> {
 }
 
 /// How often each of these documents has the terms.
-fn occurrences(terms: &[&Term], fields: u64, ids: &[Id], budget: &mut Budget<'_>) -> Result<Vec<u64>> {
+fn occurrences(terms: &[&Postings], fields: u64, ids: &[Id], budget: &mut Budget<'_>) -> Result<Vec<u64>> {
     budget.spend(ids.len())?;
     let mut counts = vec![0; ids.len()];
     for term in terms {

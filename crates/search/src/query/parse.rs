@@ -9,8 +9,8 @@
 use super::{Clause, Query, VectorQuery};
 use crate::error::{Error, Result, check_limit, rejected, shown};
 use crate::limits::{DEPTH_MAX, QUERY_BYTES_MAX, TERMS_MAX};
-use crate::schema::Schema;
-use crate::text::{Language, StopWords, find_unescaped, is_separator, unescape};
+use crate::schema::{Flag, Schema};
+use crate::text::{Language, Tokenizer, find_unescaped, is_separator, unescape};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ pub(crate) struct Context<'a> {
     pub(crate) schema: &'a Schema,
     pub(crate) dialect: usize,
     pub(crate) parameters: BTreeMap<&'a [u8], &'a [u8]>,
-    pub(crate) stop_words: Cow<'a, StopWords>,
+    pub(crate) tokenizer: Cow<'a, Tokenizer>,
     /// `None` with VERBATIM.
     pub(crate) language: Option<Cow<'a, Language>>,
     /// The TEXT fields that are searched.
@@ -45,6 +45,18 @@ struct Parser<'a> {
 type Operand = Result<Option<Clause>>;
 
 impl<'a> Context<'a> {
+    /// The defaults.
+    pub(crate) fn new(schema: &'a Schema) -> Self {
+        Self {
+            schema,
+            dialect: 1,
+            parameters: BTreeMap::new(),
+            tokenizer: Cow::Borrowed(&schema.tokenizer),
+            language: Some(Cow::Borrowed(&schema.language)),
+            fields: schema.text_bits(|field| !field.has(Flag::NoIndex)),
+        }
+    }
+
     pub(crate) fn parameter(&self, name: &[u8]) -> Result<&'a [u8]> {
         let missing = || rejected(format_args!("No such parameter `{}`", shown(name)));
         self.parameters.get(name).copied().ok_or_else(missing)
@@ -152,8 +164,9 @@ impl<'a> Parser<'a> {
         loop {
             let follows_word = self.at > 0 && !is_separator(self.text[self.at - 1]);
             match self.rest() {
-                // The sign of a number, and an apostrophe, aren't operators.
-                [b'-', b'0'..=b'9', ..] => {}
+                // The sign of a number, a hyphen before a digit, and an apostrophe aren't operators.
+                [b'-', word @ ..]
+                    if is_number(word) || follows_word && word.first().is_some_and(u8::is_ascii_digit) => {}
                 [b'\'', rest @ ..] if follows_word || self.is_first_dialect() || !rest.contains(&b'\'') => {}
                 [first @ (b'@' | b'$'), second, ..] if !is_separator(*second) => return Some(*first),
                 [b'=', b'>', ..] => return Some(b'='),
@@ -221,6 +234,12 @@ impl<'a> Parser<'a> {
             )),
         }
     }
+}
+
+/// Whether the first word of a text has only digits.
+fn is_number(text: &[u8]) -> bool {
+    let digits = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    digits > 0 && text.get(digits).is_none_or(|next| is_separator(*next))
 }
 
 fn join(mut parts: Vec<Clause>, combine: fn(Vec<Clause>) -> Clause) -> Option<Clause> {

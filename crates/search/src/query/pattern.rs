@@ -3,7 +3,8 @@
 use crate::budget::Budget;
 use crate::error::Result;
 use crate::index::Index;
-use crate::index::dictionary::{Dictionary, Term};
+use crate::index::dictionary::Dictionary;
+use crate::index::postings::Postings;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Pattern {
@@ -50,27 +51,36 @@ impl Pattern {
         index: &'a Index,
         dictionary: &'a Dictionary,
         budget: &mut Budget<'_>,
-    ) -> Result<Vec<&'a Term>> {
-        let (prefix, cost): (Vec<u8>, _) = match self {
+    ) -> Result<Vec<&'a Postings>> {
+        let prefix: Vec<u8> = match self {
             Pattern::Exact(text) => return Ok(dictionary.get(text).into_iter().collect()),
             Pattern::Variants(stem) => return Ok(index.variants(stem)),
             Pattern::Wildcard(symbols) => {
                 let literal = symbols
                     .iter()
                     .map_while(|it| if let Symbol::Byte(byte) = it { Some(*byte) } else { None });
-                (literal.collect(), symbols.len())
+                literal.collect()
             }
-            Pattern::Fuzzy(word, _) => (Vec::new(), 4 * word.len()),
+            Pattern::Fuzzy(..) => Vec::new(),
         };
         let mut terms = Vec::new();
-        for term in dictionary.with_prefix(&prefix) {
-            budget.spend(4 + term.text.len() * cost / 16)?;
-            terms.extend(self.matches(&term.text).then_some(term));
+        for text in dictionary.texts().with_prefix(&prefix) {
+            budget.spend(4 + self.steps(text.len()))?;
+            terms.extend(self.matches(text).then(|| dictionary.get(text)).flatten());
         }
         Ok(terms)
     }
 
-    fn matches(&self, text: &[u8]) -> bool {
+    /// The cost of matching it against this many bytes.
+    pub(crate) fn steps(&self, bytes: usize) -> usize {
+        match self {
+            Pattern::Wildcard(symbols) => bytes * symbols.len() / 16,
+            Pattern::Fuzzy(word, _) => bytes * word.len() / 4,
+            Pattern::Exact(_) | Pattern::Variants(_) => bytes / 8,
+        }
+    }
+
+    pub(crate) fn matches(&self, text: &[u8]) -> bool {
         match self {
             Pattern::Wildcard(symbols) => matches_wildcard(symbols, text),
             Pattern::Fuzzy(word, distance_max) => {

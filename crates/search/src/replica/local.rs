@@ -1,4 +1,7 @@
 //! One index of a replica: its build from existing keys, and its share of a split.
+//!
+//! A build first lists all documents, and leaves their entries to the backlog. So their number is soon exact,
+//! and programs name new keys by it.
 
 use super::Definition;
 use crate::budget::LOOKUP_STEPS;
@@ -20,9 +23,6 @@ use std::sync::Arc;
 /// The keys that a build lists at once.
 const SCANNED_KEYS: usize = 32;
 
-/// The bytes of their values that it indexes at once. The rest goes through the backlog.
-const SCANNED_BYTES_MAX: usize = 16 * PIECE_BYTES;
-
 /// A search indexes up to this much of a backlog in its own fork, which takes about a second. For a larger
 /// one it waits, as for a build.
 const FORKED_BACKLOG_BYTES_MAX: usize = 1 << 20;
@@ -33,9 +33,10 @@ pub(super) struct LocalIndex {
     pub(super) id: u64,
     pub(super) database: DatabaseId,
     pub(super) index: Index,
-    /// Where the build continues, until the index is complete.
+    /// Where the listing continues.
     scan: Option<ScanPosition>,
-    scanned: u64,
+    /// The steps of the backlog that are still part of the build, at most.
+    build_steps: usize,
     purge: Option<Purge>,
     failures: Failures,
 }
@@ -54,16 +55,20 @@ impl LocalIndex {
         let Definition { id, database, ref schema } = *definition;
         let index = Index::new(Arc::clone(schema), keyspace.hash_key());
         let scan = (keyspace.len(database) > 0).then(ScanPosition::default);
-        Self { id, database, index, scan, scanned: 0, purge: None, failures: Failures::default() }
+        Self { id, database, index, scan, build_steps: 0, purge: None, failures: Failures::default() }
     }
 
     pub(super) fn has_all_keys(&self) -> bool {
         self.scan.is_none()
     }
 
+    pub(super) fn is_built(&self) -> bool {
+        self.has_all_keys() && self.build_steps == 0
+    }
+
     /// Whether it can be forked for a search.
     pub(super) fn is_complete(&self) -> bool {
-        self.has_all_keys() && self.index.backlog_bytes() <= FORKED_BACKLOG_BYTES_MAX
+        self.is_built() && self.index.backlog_bytes() <= FORKED_BACKLOG_BYTES_MAX
     }
 
     /// For a database that was just emptied: `follow` gets all keys that it has by now.
@@ -78,11 +83,15 @@ impl LocalIndex {
 
     pub(super) fn has_work(&self) -> bool {
         let has_graph_work = self.index.all_vectors().any(Vectors::has_work);
-        self.scan.is_some() || self.purge.is_some() || self.index.backlog_len() > 0 || has_graph_work
+        !self.is_complete() || self.purge.is_some() || self.index.backlog_len() > 0 || has_graph_work
     }
 
     pub(super) fn memory_bytes(&self) -> u64 {
         self.index.memory_bytes().saturating_sub(self.purge.map_or(0, |purge| purge.foreign_bytes))
+    }
+
+    pub(super) fn counts(&self) -> (u64, u64) {
+        (self.index.len() as u64, self.failures.count)
     }
 
     /// This shard's part of `FT.INFO`, at shard time `now`.
@@ -92,8 +101,7 @@ impl LocalIndex {
             Some(purge) => index.documents().filter(|(_, it)| purge.slots.contains(it.slot)).count(),
             None => index.len(),
         };
-        let scanned = if self.has_all_keys() { keys } else { self.scanned.min(keys.saturating_sub(1)) };
-        let waiting = if self.is_complete() { 0 } else { index.backlog_len() as u64 };
+        let waiting = if self.is_complete() { 0 } else { index.backlog_len().max(1) as u64 };
         Status {
             documents: stored.saturating_sub(index.count_expired(now)) as u64,
             terms: index.words().len() as u64,
@@ -101,7 +109,7 @@ impl LocalIndex {
             vector_bytes: index.all_vectors().map(Vectors::memory_bytes).sum(),
             pending_vectors: index.all_vectors().map(Vectors::pending).sum::<usize>() as u64,
             keys,
-            scanned_keys: scanned.saturating_sub(waiting),
+            scanned_keys: if self.has_all_keys() { keys.saturating_sub(waiting).max(keys.min(1)) } else { 0 },
             is_building: !self.is_complete(),
             failures: self.failures.clone(),
         }
@@ -125,10 +133,10 @@ impl LocalIndex {
             self.failures =
                 Failures { count: self.failures.count + 1, error, key: Bytes::copy_from_slice(key) };
         }
-        DOCUMENT_STEPS + bytes as usize
+        DOCUMENT_STEPS + bytes as usize / 8
     }
 
-    /// Indexes a few existing keys, and returns the cost. A key that changes meanwhile is indexed by
+    /// Lists a few existing keys, and returns the cost. A key that changes meanwhile is indexed by
     /// `follow`.
     pub(super) fn scan_step(&mut self, keyspace: &mut Keyspace) -> Option<usize> {
         let (from, mut keys) = (self.scan?, Vec::new());
@@ -137,14 +145,24 @@ impl LocalIndex {
             return None;
         }
         self.scan = keyspace.database(self.database, AS_STORED).scan(from, SCANNED_KEYS, &mut |key, _| {
-            self.scanned += 1;
             keys.extend(self.index.schema.covers(key).then(|| key.to_vec()));
         });
-        let allowance = &mut Allowance::for_slice(SCANNED_BYTES_MAX);
-        Some(
-            SCANNED_KEYS * LOOKUP_STEPS / 2
-                + keys.iter().map(|key| self.read_key(keyspace, key, allowance)).sum::<usize>(),
-        )
+        let allowance = &mut Allowance::for_slice(0);
+        let cost: usize = keys.iter().map(|key| self.read_key(keyspace, key, allowance)).sum();
+        self.build_steps = self.index.backlog_len();
+        Some(SCANNED_KEYS * LOOKUP_STEPS / 2 + cost)
+    }
+
+    /// Takes a step of the backlog, and returns the cost.
+    pub(super) fn backlog_step(&mut self) -> Option<usize> {
+        let cost = self.index.backlog_step();
+        self.build_steps = self.build_steps.saturating_sub(1).min(self.index.backlog_len());
+        cost
+    }
+
+    /// Takes either step, while the build lasts.
+    pub(super) fn build_step(&mut self, keyspace: &mut Keyspace) -> Option<usize> {
+        self.scan_step(keyspace).or_else(|| (self.build_steps > 0).then(|| self.backlog_step())?)
     }
 
     pub(super) fn restrict(&mut self, slots: SlotRange) {

@@ -1,10 +1,11 @@
 //! Parses the arguments of `FT.CREATE`.
 
-use super::{Field, FieldKind, Flag, GraphOptions, Locator, Metric, Schema, VectorOptions};
+use super::filter::Filter;
+use super::{Element, Field, FieldKind, Flag, GraphOptions, Locator, Metric, Schema, VectorOptions};
 use crate::args::{Args, bad_value, is, unknown_option};
 use crate::error::{Result, check_limit, rejected, shown, unsupported};
 use crate::limits::{DIMENSIONS_MAX, FIELDS_MAX, TEXT_FIELDS_MAX};
-use crate::text::{Language, StopWords};
+use crate::text::{Language, Rules, Tokenizer};
 use json::path::Path;
 use std::ops::RangeInclusive;
 
@@ -13,7 +14,7 @@ const M_RANGE: RangeInclusive<usize> = 2..=256;
 const EF_CONSTRUCTION_RANGE: RangeInclusive<usize> = 1..=4096;
 
 const UNSUPPORTED: &[&str] =
-    &["FILTER", "LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD", "TEMPORARY", "SKIPINITIALSCAN", "INDEXALL"];
+    &["LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD", "TEMPORARY", "SKIPINITIALSCAN", "INDEXALL"];
 
 impl Schema {
     /// Parses the arguments that follow the index's name.
@@ -24,16 +25,28 @@ impl Schema {
             prefixes: Vec::new(),
             language: Language::english(),
             score: 1.0,
-            stop_words: StopWords::standard(),
+            tokenizer: Tokenizer::new(Rules::Basic, None),
             has_own_stop_words: false,
             hints: Vec::new(),
             fields: Vec::new(),
+            filter: None,
+            names_tokenizer: false,
         };
+        // These depend on options or fields that may follow them.
+        let (mut stop_words, mut rules, mut filter) = (None, None, None);
         while !args.eat("SCHEMA") {
             let option =
                 args.keyword().ok_or_else(|| rejected("No schema found: the fields follow SCHEMA"))?;
-            schema.parse_option(option, &mut args)?;
+            match &option[..] {
+                "STOPWORDS" => stop_words = Some(args.list(&option)?),
+                "TOKENIZER" => rules = Some(args.value(&option)?),
+                "FILTER" => filter = Some(args.value(&option)?),
+                _ => schema.parse_option(option, &mut args)?,
+            }
         }
+        (schema.has_own_stop_words, schema.names_tokenizer) = (stop_words.is_some(), rules.is_some());
+        schema.tokenizer =
+            Tokenizer::new(Rules::named(rules.unwrap_or(b"basic"), &schema.language.name)?, stop_words);
         while let Some(identifier) = args.next() {
             check_limit(schema.fields.len() + 1, FIELDS_MAX, "fields", "search-fields-max")?;
             let field = schema.parse_field(identifier, &mut args)?;
@@ -42,6 +55,7 @@ impl Schema {
             }
             schema.fields.push(field);
         }
+        schema.filter = filter.map(|text| Filter::parse(text, &schema)).transpose()?;
         if schema.prefixes.is_empty() {
             schema.prefixes.push(Vec::new());
         }
@@ -60,10 +74,6 @@ impl Schema {
                 score @ 0.0..=1.0 => self.score = score,
                 _ => return Err(rejected("Invalid score: it is between 0 and 1")),
             },
-            "STOPWORDS" => {
-                self.stop_words = StopWords::new(args.list("STOPWORDS")?.iter().copied());
-                self.has_own_stop_words = true;
-            }
             "NOFREQS" | "NOFIELDS" | "NOOFFSETS" | "NOHL" | "MAXTEXTFIELDS" => self.hints.push(option),
             _ => return Err(unknown_option(&option, UNSUPPORTED)),
         }
@@ -79,14 +89,14 @@ impl Schema {
                 check_limit(before as usize + 1, TEXT_FIELDS_MAX, "TEXT fields", "search-text-fields-max")?;
                 FieldKind::Text { weight: 1.0, bit: 1 << before }
             }
-            Some("TAG") => FieldKind::Tag { separator: (!self.is_json).then_some(b',') },
+            Some("TAG") => FieldKind::Tag { separator: (!self.is_json).then_some(b','), folding: None },
             Some("NUMERIC") => FieldKind::Numeric,
             Some("GEO") => FieldKind::Geo,
             Some("VECTOR") if locator.path.as_ref().is_some_and(|path| !path.is_singular()) => {
                 return Err(unsupported(format_args!("a path to several vectors, as of field `{field}`,")));
             }
             Some("VECTOR") => FieldKind::Vector(parse_vector(args)?),
-            Some("GEOSHAPE") => return Err(unsupported("GEOSHAPE")),
+            Some("GEOSHAPE") => FieldKind::Shape { is_flat: !args.eat("SPHERICAL") && args.eat("FLAT") },
             Some(other) => {
                 return Err(rejected(format_args!(
                     "Invalid field type for field `{field}`: '{other}' is not TEXT, TAG, NUMERIC, GEO or VECTOR"
@@ -95,6 +105,9 @@ impl Schema {
             None => return Err(rejected(format_args!("Field `{field}` does not have a type"))),
         };
         let flags = parse_field_options(&mut kind, args)?;
+        if let FieldKind::Tag { folding, .. } = &mut kind {
+            *folding = (!flags.contains(&Flag::CaseSensitive)).then(|| self.tokenizer.rules.for_tags());
+        }
         Ok(Field { name, locator, kind, flags })
     }
 
@@ -107,7 +120,7 @@ impl Schema {
 }
 
 fn parse_field_options(kind: &mut FieldKind, args: &mut Args<'_>) -> Result<Vec<Flag>> {
-    let mut flags = Vec::new();
+    let mut flags = Vec::from_iter(matches!(kind, FieldKind::Shape { .. }).then_some(Flag::NoIndex));
     loop {
         if let Some((flag, _)) = Flag::NAMES.into_iter().find(|(_, name)| args.eat(name)) {
             flags.push(flag);
@@ -123,7 +136,7 @@ fn parse_field_options(kind: &mut FieldKind, args: &mut Args<'_>) -> Result<Vec<
                 }
             },
             FieldKind::Text { .. } if args.eat("PHONETIC") => return Err(unsupported("PHONETIC")),
-            FieldKind::Tag { separator } if args.eat("SEPARATOR") => match args.value("SEPARATOR")? {
+            FieldKind::Tag { separator, .. } if args.eat("SEPARATOR") => match args.value("SEPARATOR")? {
                 [byte] => *separator = Some(*byte),
                 other => return Err(bad_value("SEPARATOR", other, "a single ASCII character")),
             },
@@ -141,8 +154,7 @@ fn parse_vector(args: &mut Args<'_>) -> Result<VectorOptions> {
         "HNSW" => Some(GraphOptions { m: 16, ef_construction: 200, ef_runtime: 10 }),
         other => return Err(unsupported(format_args!("the vector algorithm '{other}' (use FLAT or HNSW)"))),
     };
-    let (mut args, mut dimensions, mut metric, mut has_type) =
-        (Args(args.list("VECTOR")?), None, None, false);
+    let (mut args, mut dimensions, mut metric, mut element) = (Args(args.list("VECTOR")?), None, None, None);
     while let Some(option) = args.keyword() {
         let mut count_in = |range: RangeInclusive<usize>, limit: &str| {
             let (count, (first, last)) = (args.count(&option)?, range.clone().into_inner());
@@ -155,12 +167,15 @@ fn parse_vector(args: &mut Args<'_>) -> Result<VectorOptions> {
             ("M", Some(graph)) => graph.m = count_in(M_RANGE, "")?,
             ("EF_CONSTRUCTION", Some(graph)) => graph.ef_construction = count_in(EF_CONSTRUCTION_RANGE, "")?,
             ("EF_RUNTIME", Some(graph)) => graph.ef_runtime = count_in(1..=u32::MAX as usize, "")?,
-            ("TYPE", _) => match args.value("TYPE")? {
-                name if is(name, "FLOAT32") => has_type = true,
-                name => {
-                    return Err(unsupported(format_args!("the vector TYPE '{}' (use FLOAT32)", shown(name))));
-                }
-            },
+            ("TYPE", _) => {
+                let (name, all) =
+                    (args.value("TYPE")?, [Element::Float16, Element::Float32, Element::Float64]);
+                let unknown =
+                    || format!("the vector TYPE '{}' (use FLOAT16, FLOAT32 or FLOAT64)", shown(name));
+                element = Some(
+                    all.into_iter().find(|it| is(name, it.name())).ok_or_else(|| unsupported(unknown()))?,
+                );
+            }
             ("DISTANCE_METRIC", _) => {
                 let name = args.value(&option)?;
                 let known = [Metric::Cosine, Metric::L2, Metric::InnerProduct]
@@ -173,8 +188,10 @@ fn parse_vector(args: &mut Args<'_>) -> Result<VectorOptions> {
             _ => return Err(unknown_option(&option, &[])),
         }
     }
-    match (dimensions, metric, has_type) {
-        (Some(dimensions), Some(metric), true) => Ok(VectorOptions { dimensions, metric, graph }),
+    match (dimensions, metric, element) {
+        (Some(dimensions), Some(metric), Some(element)) => {
+            Ok(VectorOptions { element, dimensions, metric, graph })
+        }
         _ => Err(rejected("Missing mandatory parameter: a VECTOR field needs TYPE, DIM and DISTANCE_METRIC")),
     }
 }

@@ -69,7 +69,7 @@ fn errors_name_their_cause() {
         ("GROUPBY 0 REDUCE RANDOM_SAMPLE 2 @price 1", "RANDOM_SAMPLE is not supported"),
         ("APPLY timefmt(@price) AS x", "'timefmt' is not supported"),
         ("APPLY `1 +` AS x", "Syntax error"),
-        ("WITHCURSOR", "WITHCURSOR is not supported"),
+        ("WITHCURSOR COUNT 0", "a positive whole number"),
     ] {
         let reply = aggregate(steps);
         assert!(reply.starts_with("ERR ") && reply.contains(error), "{steps}: {reply}");
@@ -91,4 +91,36 @@ fn dates_hold_before_1970_and_far_ahead() {
         let steps = format!("FILTER @price==1 APPLY `format('%s/%s/%s/%s', {parts})` AS x");
         assert_eq!(aggregate(&steps), format!("[1 [price 1 x {date}]]"));
     }
+}
+
+#[test]
+fn a_sortable_field_of_hashes_is_grouped_in_lower_case() {
+    let mut cluster = Cluster::new(3, "SCHEMA c TAG SORTABLE c AS u TAG SORTABLE UNF");
+    cluster.run("HSET a c Red; HSET b c red; HSET c c RED");
+    for (steps, reply) in [
+        ("GROUPBY 1 @c REDUCE COUNT 0 AS n", "[1 [c red n 3]]"),
+        ("GROUPBY 0 REDUCE COUNT_DISTINCT 1 @c AS n", "[1 [n 1]]"),
+        ("GROUPBY 1 @u", "[3 [u RED] [u Red] [u red]]"),
+        ("LOAD 1 @c GROUPBY 1 @c", "[3 [c RED] [c Red] [c red]]"),
+    ] {
+        assert_eq!(
+            text(&cluster.call(Protocol::Resp2, &words(&format!("FT.AGGREGATE index * {steps}")))),
+            reply
+        );
+    }
+}
+
+#[test]
+fn dialect_3_loads_all_matches_of_a_path() {
+    let mut cluster = Cluster::new(2, "ON JSON SCHEMA $.t[*] AS t TAG $.n[*] AS n NUMERIC");
+    cluster.run(r#"JSON.SET a $ {"t":["x","y"],"n":[4,5]}"#);
+    for (dialect, reply) in [(2, "[1 [t x n 4 m 5]]"), (3, r#"[1 [t ["x","y"] n [4,5] m 5]]"#)] {
+        let command = format!("FT.AGGREGATE index * LOAD 2 @t @n APPLY @n+1 AS m DIALECT {dialect}");
+        assert_eq!(text(&cluster.call(Protocol::Resp2, &words(&command))), reply);
+    }
+}
+
+#[test]
+fn rows_with_an_empty_list_form_the_group_without_a_key() {
+    assert_eq!(aggregate("APPLY split('') AS s GROUPBY 1 @s REDUCE COUNT 0 AS n"), "[1 [s Null n 6]]");
 }

@@ -79,6 +79,11 @@ fn one_step_indexes_only_some_of_many_texts() {
     assert_eq!(cluster.status().terms, 19_000);
     cluster.restart();
     cluster.work(1);
+    while cluster.status().is_listing() {
+        cluster.work(1);
+    }
+    assert_eq!((cluster.status().documents, cluster.status().terms), (40, 0));
+    cluster.work(1);
     assert!((1..=8000).contains(&cluster.status().terms));
     cluster.finish_work();
     let whole = cluster.status().memory_bytes;

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 mod aggregates;
 mod large_documents;
+mod options;
 mod properties;
 mod queries;
 mod replicas;

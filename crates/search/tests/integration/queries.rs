@@ -182,7 +182,7 @@ fn errors_name_their_cause() {
         ("@year:{1}", "", "`year` is a NUMERIC field"),
         ("@year:[1 x]", "", "Invalid numeric value (x)"),
         ("$word", "DIALECT 2", "No such parameter `word`"),
-        ("man", "HIGHLIGHT", "HIGHLIGHT is not supported"),
+        ("man", "SUMMARIZE", "SUMMARIZE is not supported"),
         ("man", "LIMT 0 1", "Unknown argument `LIMT`"),
         ("man", "SORTBY nothing", "Property `nothing`"),
         ("man", "RETURN 3 title", "its count is 3"),
@@ -199,13 +199,71 @@ fn errors_name_their_cause() {
         ("SCHEMA a TEXT a TAG", "Duplicate field"),
         ("SCHEMA a TXT", "'TXT' is not TEXT"),
         ("SCHEMA a TEXT WEIGHT -1", "WEIGHT"),
-        ("SCHEMA a GEOSHAPE", "GEOSHAPE is not supported"),
-        ("FILTER @a>1 SCHEMA a TEXT", "FILTER is not supported"),
-        ("SCHEMA v VECTOR FLAT 6 TYPE FLOAT64 DIM 2 DISTANCE_METRIC L2", "'FLOAT64'"),
+        ("TOKENIZER x SCHEMA a TEXT", "basic or unicode"),
+        ("FILTER @a> SCHEMA a TEXT", "Syntax error"),
+        ("SCHEMA v VECTOR FLAT 6 TYPE INT8 DIM 2 DISTANCE_METRIC L2", "'INT8'"),
         ("SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 40000 DISTANCE_METRIC L2", "search-dimensions-max"),
         ("SCHEMA v VECTOR HNSW 4 TYPE FLOAT32 DIM 2", "DISTANCE_METRIC"),
     ] {
         let reply = Schema::parse(&words(definition)).expect_err(definition).to_string();
         assert!(reply.contains(error), "{definition}: {reply}");
     }
+}
+
+#[test]
+fn a_parameter_never_widens_a_query() {
+    let mut cluster = Cluster::new(2, "SCHEMA owner TEXT kind TAG");
+    cluster.run(
+        "HSET a owner Will kind note; HSET b owner Smith kind note; HSET c owner `will smith` kind note",
+    );
+    for (query, value, keys) in [
+        ("@owner:$u @kind:{note}", "will", "a c"),
+        ("@owner:$u @kind:{note}", "the", ""),
+        ("-@owner:$u @kind:{note}", "will", "b"),
+        ("@owner:$u @kind:{note}", "will，smith", "c"),
+        ("@owner:$u @kind:{note}", "，", ""),
+        ("@owner:$u*", "``", ""),
+        ("@kind:{$u*}", "``", ""),
+    ] {
+        assert_eq!(cluster.keys(query, &format!("DIALECT 2 PARAMS 2 u {value}")), keys, "{query} {value}");
+    }
+}
+
+#[test]
+fn a_minus_before_a_digit_never_selects_the_word_itself() {
+    let mut cluster = Cluster::new(2, "SCHEMA t TEXT");
+    cluster.run("HSET a t `monitor 4k`; HSET b t `monitor 27`; HSET c t `at -27 degrees`; HSET d t covid-19");
+    let cases =
+        [("monitor -4k", "b"), ("monitor -27", ""), ("-27", "c"), ("monitor -(27)", "a"), ("covid-19", "d")];
+    ["DIALECT 1", "DIALECT 2"].into_iter().for_each(|dialect| assert_keys(&mut cluster, dialect, &cases));
+}
+
+#[test]
+fn only_the_unicode_tokenizer_has_the_rules_of_unicode() {
+    for (language, text, query) in [
+        ("arabic", "كتاب، قلم", "كتاب"),
+        ("english", "ΟΔΟΣ", "οδος"),
+        ("english", "ΟΔΟΣ", "@g:{οδος}"),
+        ("french", "café", "cafe\u{301}"),
+        ("french", "CAFE\u{301}S", "café*"),
+        ("turkish", "IŞIK İzmir", "ışık izmir"),
+        ("english", "किताब। कलम", "किताब"),
+        ("english", "\u{feff}word", "word"),
+        ("english", "か\u{3099}く", "がく"),
+    ] {
+        for (tokenizer, keys) in [("", ""), ("TOKENIZER unicode", "a")] {
+            let mut cluster =
+                Cluster::new(1, &format!("{tokenizer} LANGUAGE {language} SCHEMA t TEXT t AS g TAG"));
+            cluster.run(&format!("HSET a t `{text}`"));
+            assert_eq!(cluster.keys(query, "VERBATIM"), keys, "{query} {tokenizer}");
+        }
+    }
+}
+
+#[test]
+fn infinity_can_be_excluded_and_any_word_of_a_tag_can_be_a_parameter() {
+    let mut cluster = Cluster::new(1, "SCHEMA n NUMERIC g TAG");
+    cluster.run("HSET a n inf g `x y`; HSET b n -inf g `$5 y`");
+    let cases = [("@n>inf", ""), ("@n<-inf", ""), ("@n>=inf", "a"), ("@g:{$p y}", "a"), ("@g:{$5 y}", "b")];
+    assert_keys(&mut cluster, "DIALECT 2 PARAMS 2 p x", &cases);
 }

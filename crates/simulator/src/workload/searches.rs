@@ -12,7 +12,16 @@ pub const KEY_PREFIX: &str = "doc.";
 
 const READERS: usize = 2;
 /// Each matches every document. Only the first has a word.
-const QUERIES: [&str; 4] = ["common", "*", "@version:[0,inf]", "@writer:{0|1|2}"];
+const QUERIES: [&str; 6] = [
+    "common",
+    "*",
+    "@version:[0,inf]",
+    "@writer:{0|1|2}",
+    "*=>[KNN\t100\t@v\t$q]",
+    "@v:[VECTOR_RANGE,inf,$q]",
+];
+/// The number of the aggregation, which makes a group of each document.
+const AGGREGATION: usize = QUERIES.len();
 
 /// The search workload.
 #[derive(Debug, Default)]
@@ -65,7 +74,10 @@ impl Searches {
         for document in 0..DOCUMENTS {
             let key = format!("{KEY_PREFIX}{writer}.{document}");
             let command = match documents.contains(&document) {
-                true => format!("HSET {key} writer {writer} version {version} body common,v{version}"),
+                true => format!(
+                    "HSET {key} writer {writer} version {version} body common,v{version} v {:02}{document}A",
+                    version % 100
+                ),
                 false => format!("DEL {key}"),
             };
             self.put(&command, (writer, Purpose::Other, now), out);
@@ -83,7 +95,10 @@ impl Searches {
         let command = match self.is_defined {
             true => format!("FT.ALTER docs SCHEMA ADD unused{} TAG", self.sent.len()),
             false => {
-                format!("FT.CREATE docs PREFIX 1 {KEY_PREFIX} SCHEMA writer TAG version NUMERIC body TEXT")
+                format!(
+                    "FT.CREATE docs PREFIX 1 {KEY_PREFIX} SCHEMA writer TAG version NUMERIC body TEXT \
+                     v VECTOR HNSW 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2"
+                )
             }
         };
         self.put(&command, (worker, Purpose::Define, now), out);
@@ -180,11 +195,16 @@ impl PoolWorkload for Searches {
 }
 
 fn random_query(out: &mut Submission) -> usize {
-    out.rng.below(QUERIES.len() as u64) as usize
+    out.rng.below(AGGREGATION as u64 + 1) as usize
 }
 
 fn search(query: usize) -> String {
-    format!("FT.SEARCH docs {} WITHSCORES RETURN 1 version LIMIT 0 100", QUERIES[query])
+    match QUERIES.get(query) {
+        Some(query) => {
+            format!("FT.SEARCH docs {query} WITHSCORES RETURN 1 version LIMIT 0 100 PARAMS 2 q 000A")
+        }
+        None => "FT.AGGREGATE docs * GROUPBY 1 @__key REDUCE SUM 1 @version AS version".into(),
+    }
 }
 
 /// The meaning of an error that faults may cause.
@@ -202,14 +222,15 @@ fn record(search: Search, query: usize, reply: Frame, history: &mut History) -> 
         let is_late = reply.error().is_some_and(|error| error.starts_with("ERR Timeout"));
         return if is_late { Ok(false) } else { failure(reply).map(|_| false) };
     };
-    let found = rows.chunks(3).map(|row| {
-        let [key, score, fields] = row else { return None };
+    let found = rows.chunks(if query == AGGREGATION { 1 } else { 3 }).map(|row| {
+        let fields = row.last()?.elements()?;
+        let key = if query == AGGREGATION { fields.get(1)? } else { &row[0] };
         let (writer, document) = text(key)?.strip_prefix(KEY_PREFIX)?.split_once('.')?;
         Some(Found {
             writer: writer.parse().ok()?,
             document: document.parse().ok()?,
-            version: text(fields.elements()?.get(1)?)?.parse().ok()?,
-            score: Some(text(score)?.parse().ok()?).filter(|_| query == 0),
+            version: text(fields.last()?)?.parse().ok()?,
+            score: if query == 0 { Some(text(row.get(1)?)?.parse().ok()?) } else { None },
         })
     });
     let found = found.collect::<Option<_>>().ok_or_else(|| format!("a search was answered {reply:?}"))?;

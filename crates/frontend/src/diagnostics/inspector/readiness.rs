@@ -1,9 +1,9 @@
 //! The verdicts of the probes: whether clients should use this node (`/servez`), and whether a rollout may go
 //! on to the next (`/readyz`).
 //!
-//! A starting node is ready once its own replicas are in place. From then on, only a loss of service or of
-//! redundancy counts. Replicas that are being added or moved are reported as changes: they concern all nodes
-//! at once, for as long as the slowest takes.
+//! A starting node is ready once its own replicas and their search indexes are in place. From then on, only
+//! a loss of service or of redundancy counts. Replicas that are being added or moved are reported as changes:
+//! they concern all nodes at once, for as long as the slowest takes.
 
 use super::Inspector;
 use crate::frontend::Frontend;
@@ -30,9 +30,11 @@ pub(crate) struct Readiness {
 
 impl Frontend<'_> {
     pub(crate) fn tick_readiness(&mut self) {
-        if !self.state.readiness.was_ready && !self.state.startup.is_loading() {
-            self.state.readiness.was_ready =
-                self.raft.catalog().is_some_and(|meta| self.inspector().assess_readiness(meta).0.is_empty());
+        if !self.state.readiness.was_ready
+            && !self.state.startup.is_loading()
+            && self.raft.catalog().is_some_and(|meta| self.inspector().assess_replicas(meta).0.is_empty())
+        {
+            self.state.readiness.was_ready = self.raft.confirm_indexes();
         }
     }
 }
@@ -53,6 +55,16 @@ impl Inspector<'_> {
     /// Why this node isn't ready, and the changes in progress that don't affect that. `sihai status` shows
     /// equal changes once, so one that concerns only this node must name it.
     pub(super) fn assess_readiness(&self, meta: &Catalog) -> (Vec<String>, Vec<String>) {
+        let (mut reasons, mut changes) = self.assess_replicas(meta);
+        if let count @ 1.. = self.raft.search_stats().rebuilding {
+            let indexes = if count == 1 { "index" } else { "indexes" };
+            let findings = if self.state.readiness.was_ready { &mut changes } else { &mut reasons };
+            findings.push(format!("node {} is rebuilding {count} search {indexes}", self.env.me()));
+        }
+        (reasons, changes)
+    }
+
+    fn assess_replicas(&self, meta: &Catalog) -> (Vec<String>, Vec<String>) {
         let (mut reasons, mut changes) = (self.node_reasons(meta), Vec::new());
         for (&group, wanted) in meta.placement() {
             let findings = [

@@ -6,8 +6,8 @@ use crate::args::{is, number};
 use crate::error::{Error, Result, rejected, shown, unsupported};
 use crate::geo::Circle;
 use crate::query::{Clause, Pattern};
-use crate::schema::{Field, Flag};
-use crate::text::{find_unescaped, is_separator, lower, split_unescaped, unescape};
+use crate::schema::{Field, FieldKind, Flag};
+use crate::text::{find_unescaped, is_separator, split_unescaped, unescape};
 use std::borrow::Cow;
 
 impl<'a> Parser<'a> {
@@ -83,8 +83,10 @@ impl<'a> Parser<'a> {
         let (found, mut parts) = (self.field(name, "TAG")?, Vec::new());
         loop {
             self.count_term()?;
-            let keeps_case = found.is_some_and(|(_, field)| field.has(Flag::CaseSensitive));
-            let pattern = self.tag(|text| if keeps_case { text.into() } else { lower(text) })?;
+            let pattern = self.tag(|text| match found.map(|(_, field)| field.kind) {
+                Some(FieldKind::Tag { folding: Some(rules), .. }) => rules.fold(text),
+                _ => text.into(),
+            })?;
             match found {
                 Some((_, field)) if pattern == Pattern::Exact(Vec::new()) && !field.has(Flag::IndexEmpty) => {
                     return Err(empty_not_indexed());
@@ -106,6 +108,7 @@ impl<'a> Parser<'a> {
             return Ok(Pattern::wildcard(&fold(&pattern)));
         }
         let has_start = self.eat_adjacent(b"*");
+        let is_parameter = self.rest().starts_with(b"$");
         let text = match self.rest() {
             [quote @ (b'"' | b'\''), ..] if self.eat_adjacent(&[*quote]) => unescape(self.enclosed(*quote)?),
             _ => {
@@ -113,12 +116,19 @@ impl<'a> Parser<'a> {
                 match words(text)[..] {
                     [] if !has_start => return Err(self.syntax_error()),
                     [word] => self.resolve(word)?,
-                    ref words => unescape(&words.join(&b' ')).into_owned().into(),
+                    // Beside other words, `$5` is a price unless PARAMS has that name.
+                    ref words => Vec::from_iter(
+                        words.iter().map(|word| self.resolve(word).unwrap_or_else(|_| unescape(word))),
+                    )
+                    .join(&b' ')
+                    .into(),
                 }
             }
         };
         Ok(match (has_start, self.eat_adjacent(b"*")) {
             (false, false) => Pattern::Exact(fold(&text).into_owned()),
+            // An empty parameter must not match every tag.
+            _ if is_parameter && text.is_empty() => Pattern::Wildcard(Vec::new()),
             (has_start, has_end) => Pattern::affix(has_start, &fold(&text), has_end),
         })
     }
@@ -137,7 +147,10 @@ impl<'a> Parser<'a> {
             [command, _]
                 if ["WITHIN", "CONTAINS", "INTERSECTS", "DISJOINT"].iter().any(|it| is(command, it)) =>
             {
-                Err(unsupported("GEOSHAPE"))
+                Err(unsupported(format_args!(
+                    "a query on the GEOSHAPE field `{}`, which isn't indexed,",
+                    shown(name)
+                )))
             }
             [only] if !only.starts_with(b"(") => self.range(name, only, only),
             [min, max] => self.range(name, min, max),
@@ -173,7 +186,7 @@ impl<'a> Parser<'a> {
     }
 
     fn range(&self, name: &[u8], min: &[u8], max: &[u8]) -> Result<Clause> {
-        let (min, max) = (self.context.bound(min, f64::next_up)?, self.context.bound(max, f64::next_down)?);
+        let (min, max) = self.context.bounds(min, max)?;
         Ok(self.field(name, "NUMERIC")?.map_or(Clause::NOTHING, |(field, _)| Clause::Range {
             field,
             min,
@@ -183,8 +196,14 @@ impl<'a> Parser<'a> {
 }
 
 impl super::Context<'_> {
-    /// A bound of a range. After `(` it is excluded, and `inward` gives its neighbor.
-    pub(crate) fn bound(&self, text: &[u8], inward: fn(f64) -> f64) -> Result<f64> {
+    /// The least and the greatest number of a range.
+    pub(crate) fn bounds(&self, min: &[u8], max: &[u8]) -> Result<(f64, f64)> {
+        const EMPTY: (f64, f64) = (1.0, 0.0);
+        Ok(self.bound(min, f64::next_up)?.zip(self.bound(max, f64::next_down)?).unwrap_or(EMPTY))
+    }
+
+    /// A bound of a range. After `(` it is excluded, and `inward` gives its neighbor if it has one.
+    fn bound(&self, text: &[u8], inward: fn(f64) -> f64) -> Result<Option<f64>> {
         let (is_excluded, unsigned) = text.strip_prefix(b"(").map_or((false, text), |rest| (true, rest));
         let value = match unsigned {
             [b'$', name @ ..] | [b'+', b'$', name @ ..] => number(self.parameter(name)?),
@@ -193,7 +212,7 @@ impl super::Context<'_> {
         };
         let value = value
             .ok_or_else(|| rejected(format_args!("Syntax error: Invalid numeric value ({})", shown(text))))?;
-        Ok(if is_excluded { inward(value) } else { value })
+        Ok(if is_excluded { Some(inward(value)).filter(|next| *next != value) } else { Some(value) })
     }
 }
 

@@ -3,7 +3,6 @@
 use super::fields::words;
 use super::{Operand, Parser};
 use crate::args::{bad_value, count, is, number};
-use crate::document::floats;
 use crate::error::{Result, check_limit, rejected, shown, unsupported};
 use crate::limits::{FIELDS_MAX, RESULTS_MAX};
 use crate::query::{Clause, Knn, VectorQuery};
@@ -115,8 +114,9 @@ impl<'a> Parser<'a> {
                 "Syntax error: the vector must be a $parameter, and its bytes be given with PARAMS",
             ));
         };
-        let (bytes, expected) = (self.context.parameter(parameter)?, 4 * options.dimensions);
-        let vector = floats(bytes).filter(|_| bytes.len() == expected).ok_or_else(|| {
+        let (bytes, expected) =
+            (self.context.parameter(parameter)?, options.element.bytes() * options.dimensions);
+        let vector = options.element.decode(bytes).filter(|_| bytes.len() == expected).ok_or_else(|| {
             rejected(format_args!(
                 "Error parsing vector similarity query: query vector blob size ({}) does not match index's \
                  expected size ({expected}).",

@@ -2,9 +2,9 @@
 
 use super::{Operand, Parser, join};
 use crate::error::{Error, Result, rejected};
-use crate::query::{Clause, Pattern};
+use crate::query::{Clause, Pattern, PhraseKind};
 use crate::schema::Flag;
-use crate::text::{Token, has_ideographs, is_separator, lower, unescape};
+use crate::text::{Token, has_ideographs, is_separator, unescape};
 use std::borrow::Cow;
 
 /// The most `%` around a fuzzy word.
@@ -19,9 +19,14 @@ impl<'a> Parser<'a> {
         if self.eat_adjacent(b"w'") {
             let pattern = self.enclosed(b'\'')?;
             let pattern = if pattern.starts_with(b"$") { self.resolve(pattern)? } else { pattern.into() };
-            return Ok(Some(self.text(Pattern::wildcard(&lower(&pattern)))));
+            return Ok(Some(self.text(Pattern::wildcard(&self.context.tokenizer.rules.fold(&pattern)))));
         }
         let has_start = self.eat_adjacent(b"*");
+        let is_parameter = self.rest().starts_with(b"$");
+        let is_negative = super::is_number(self.rest())
+            && self.text[..self.at]
+                .strip_suffix(b"-")
+                .is_some_and(|it| it.last().is_none_or(|last| is_separator(*last)));
         let quoted = match self.rest() {
             [quote @ (b'"' | b'\''), ..] => {
                 self.eat_adjacent(&[*quote]).then(|| self.enclosed(*quote)).transpose()?
@@ -37,10 +42,11 @@ impl<'a> Parser<'a> {
             }
             None => self.word()?,
         };
-        let (word, has_end) = (lower(&word), self.eat_adjacent(b"*"));
+        let (word, has_end) = (self.context.tokenizer.rules.fold(&word), self.eat_adjacent(b"*"));
         // Ideographs are found anywhere in a text anyway.
         if (has_start || has_end) && !has_ideographs(&word) {
-            return Ok(Some(self.text(Pattern::affix(has_start, &word, has_end))));
+            let affix = self.text(Pattern::affix(has_start, &word, has_end));
+            return Ok(Some(if is_parameter && word.is_empty() { Clause::NOTHING } else { affix }));
         }
         if word.is_empty() {
             let fields = self.context.schema.text_bits(|field| field.has(Flag::IndexEmpty));
@@ -49,19 +55,26 @@ impl<'a> Parser<'a> {
         }
         let mut tokens = Vec::new();
         match quoted {
-            Some(text) => self.context.stop_words.tokenize(text, |token| tokens.push(token)),
+            Some(text) => self.context.tokenizer.tokenize(text, |token| tokens.push(token)),
             None => {
-                self.context.stop_words.tokenize_word(Cow::Borrowed(&word), &mut |token| tokens.push(token))
+                self.context.tokenizer.tokenize_word(Cow::Borrowed(&word), &mut |token| tokens.push(token))
             }
         }
         tokens.iter().skip(1).try_for_each(|_| self.count_term())?;
+        if is_parameter && let Some(clause) = self.with_stop_words(&word, &tokens)? {
+            return Ok(Some(clause));
+        }
         Ok(match &tokens[..] {
+            [Token::Word(number)] if is_negative => {
+                let escaped = self.text(Pattern::Exact([b"-", &number[..]].concat()));
+                Some(Clause::Or(vec![escaped, self.phrase(&tokens, &tokens, PhraseKind::Negative)]))
+            }
             [] => None,
             [Token::Word(word)] if quoted.is_none() => self.stemmed(word),
             [Token::Word(term)] | [Token::Word(_), Token::Word(_), Token::Pair(term)] => {
                 Some(self.text(Pattern::Exact(term.to_vec())))
             }
-            _ => Some(self.phrase(tokens)),
+            _ => Some(self.phrase(&tokens, &tokens, PhraseKind::WithoutStopWords)),
         })
     }
 
@@ -94,24 +107,35 @@ impl<'a> Parser<'a> {
         join(parts, Clause::Or)
     }
 
-    fn phrase(&self, tokens: Vec<Token<'_>>) -> Clause {
-        let (mut words, mut terms) = (Vec::new(), Vec::new());
-        for token in tokens {
-            match token {
-                Token::Word(word) => words.push(word.into_owned()),
-                Token::Pair(pair) => terms.push(pair.into_owned()),
-            }
-        }
+    /// The clause for a parameter's value, if the index lacks some of its words. Leaving those out would let
+    /// a user's text widen the query, so the documents' texts decide.
+    fn with_stop_words(&mut self, value: &[u8], tokens: &[Token<'_>]) -> Operand {
+        let mut all = Vec::new();
+        self.context.tokenizer.without_stop_words().tokenize_word(value.into(), &mut |token| all.push(token));
+        all.iter().skip(tokens.len()).try_for_each(|_| self.count_term())?;
+        Ok(match all.len() {
+            0 => Some(Clause::NOTHING),
+            count => (count > tokens.len()).then(|| self.phrase(&all, tokens, PhraseKind::WithStopWords)),
+        })
+    }
+
+    /// A phrase of these tokens, whose candidates have the `indexed` ones.
+    fn phrase(&self, tokens: &[Token<'_>], indexed: &[Token<'_>], kind: PhraseKind) -> Clause {
+        let word = |token: &Token<'_>| if let Token::Word(word) = token { Some(word.to_vec()) } else { None };
+        let pair = |token: &Token<'_>| if let Token::Pair(pair) = token { Some(pair.to_vec()) } else { None };
+        let mut terms = Vec::from_iter(indexed.iter().filter_map(pair));
         // Pairs are far rarer than their characters.
         let has_pairs = !terms.is_empty();
-        terms.extend(words.iter().filter(|word| !(has_pairs && has_ideographs(word))).cloned());
-        Clause::Phrase { words, terms, fields: self.fields & self.context.fields }
+        terms.extend(indexed.iter().filter_map(word).filter(|word| !(has_pairs && has_ideographs(word))));
+        let words = tokens.iter().filter_map(word).collect();
+        Clause::Phrase { words, terms, kind, fields: self.fields & self.context.fields }
     }
 
     fn fuzzy(&mut self) -> Operand {
         let distance = (0..DISTANCE_MAX).take_while(|_| self.eat(b'%')).count();
         self.peek();
-        let word = String::from_utf8_lossy(&lower(&self.word()?)).chars().collect();
+        let word =
+            String::from_utf8_lossy(&self.context.tokenizer.rules.fold(&self.word()?)).chars().collect();
         (0..distance).try_for_each(|_| self.expect(b'%'))?;
         Ok(Some(self.text(Pattern::Fuzzy(word, distance))))
     }

@@ -1,0 +1,85 @@
+//! Tells a rebuild, after a restart or a snapshot, from the first build of a new index. Clients rely on the
+//! former's index, so readiness, leadership and `FT.INFO` wait for it.
+
+use crate::groups::MultiRaft;
+use crate::replica::Replica;
+use base::GroupId;
+use env::stats::SearchStats;
+use std::collections::BTreeSet;
+
+/// The indexes that were complete on this node, or existed at its start.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Established {
+    /// The highest of their ids. Ids only rise.
+    newest: Option<u64>,
+    /// Until all are complete after the start, the backlog of a replayed log counts as a build.
+    has_started: bool,
+}
+
+impl Established {
+    /// Until a starting node has caught up, every index counts.
+    pub(crate) fn includes(self, id: u64) -> bool {
+        self.newest.is_none_or(|newest| id <= newest)
+    }
+}
+
+impl MultiRaft {
+    /// Records that a starting node has caught up. The indexes that are created from now on are new. Returns
+    /// whether the others are complete.
+    pub fn confirm_indexes(&mut self) -> bool {
+        self.shared.established_indexes.newest.get_or_insert(self.indexing.newest_id());
+        self.shared.established_indexes.has_started = self.search_stats().rebuilding == 0;
+        self.shared.established_indexes.has_started
+    }
+
+    /// The indexes that a group's local replica is rebuilding.
+    pub fn rebuilding_indexes(&self, group: GroupId) -> Vec<u64> {
+        let mut ids = self.replica(group).map_or(Vec::new(), |replica| self.incomplete_indexes(replica));
+        ids.retain(|id| self.shared.established_indexes.includes(*id));
+        ids
+    }
+
+    /// The state of this node's indexes.
+    pub fn search_stats(&self) -> SearchStats {
+        let building = BTreeSet::from_iter(self.replicas().flat_map(|it| self.incomplete_indexes(it)));
+        let all = || self.replicas().map(|replica| replica.machine.indexes());
+        SearchStats {
+            indexes: self.indexing.definitions.len() as u64,
+            building: building.len() as u64,
+            rebuilding: building.iter().filter(|id| self.shared.established_indexes.includes(**id)).count()
+                as u64,
+            documents: all().map(|it| it.counts().0).sum(),
+            failures: all().map(|it| it.counts().1).sum(),
+            memory_bytes: all().map(|it| it.memory_bytes(None)).sum(),
+            cursors: 0,
+        }
+    }
+
+    pub(crate) fn is_rebuilding_indexes(&self) -> bool {
+        self.indexing.unfinished.iter().any(|group| !self.rebuilding_indexes(*group).is_empty())
+    }
+
+    /// Notices the end of the first builds.
+    pub(crate) fn tick_established_indexes(&mut self) {
+        let newest = self.indexing.newest_id();
+        if let Some(known) = self.shared.established_indexes.newest.filter(|known| *known < newest) {
+            let first =
+                self.replicas().flat_map(|it| self.incomplete_indexes(it)).filter(|id| *id > known).min();
+            self.shared.established_indexes.newest = Some(first.map_or(newest, |first| first - 1));
+        }
+    }
+
+    /// A replica that has just been loaded may not have its definitions yet.
+    fn incomplete_indexes(&self, replica: &Replica) -> Vec<u64> {
+        let indexing = &self.indexing;
+        let defined = if replica.group == self.view.local_group {
+            &indexing.of_local_group
+        } else {
+            &indexing.of_shards
+        };
+        let mut complete =
+            replica.machine.indexes().built(self.shared.established_indexes.has_started).peekable();
+        let ids = defined.iter().filter(|_| replica.machine.keyspace().is_some()).map(|it| it.id);
+        ids.filter(|id| complete.next_if_eq(id).is_none()).collect()
+    }
+}

@@ -1,0 +1,67 @@
+//! `FILTER` of `FT.CREATE`: the expression that a key must satisfy to be indexed.
+
+use super::{FieldKind, Locator, Schema};
+use crate::aggregate::expression::Expression;
+use crate::budget::Budget;
+use crate::error::{Error, Result, check_limit};
+use crate::limits::{FIELDS_MAX, FILTER_STEPS_MAX};
+use crate::query::parse::Context;
+use crate::row::{Row, first_value};
+use crate::value::Value;
+use keyspace::SharedValue;
+
+#[derive(Debug)]
+pub(crate) struct Filter {
+    pub(crate) text: Vec<u8>,
+    expression: Expression,
+    columns: Vec<Column>,
+}
+
+#[derive(Debug)]
+enum Column {
+    Key,
+    Value { locator: Locator, is_numeric: bool },
+}
+
+impl Filter {
+    pub(super) fn parse(text: &[u8], schema: &Schema) -> Result<Self> {
+        let mut columns = Vec::new();
+        let expression = Expression::parse(text, &Context::new(schema), &mut |name| {
+            let field = schema.field(name).map(|at| &schema.fields[at]);
+            columns.push(match name {
+                b"__key" => Column::Key,
+                _ => Column::Value {
+                    locator: schema.locator(field.map_or(name, |it| &it.locator.text))?,
+                    is_numeric: field.is_some_and(|it| matches!(it.kind, FieldKind::Numeric)),
+                },
+            });
+            check_limit(columns.len(), FIELDS_MAX, "properties", "search-fields-max")
+                .map(|()| columns.len() - 1)
+        })?;
+        Ok(Self { text: text.to_vec(), expression, columns })
+    }
+
+    /// Whether a key passes. As in Redis, one on which the expression fails doesn't, and that is no error.
+    pub(crate) fn accepts(&self, key: &[u8], content: &SharedValue) -> std::result::Result<bool, String> {
+        match self.evaluate(key, content, &mut Budget::new(FILTER_STEPS_MAX, None)) {
+            Err(Error::OverBudget) => Err("its FILTER takes too much work (search-filter-steps-max)".into()),
+            result => Ok(result.unwrap_or(false)),
+        }
+    }
+
+    fn evaluate(&self, key: &[u8], content: &SharedValue, budget: &mut Budget<'_>) -> Result<bool> {
+        let mut row = Row::default();
+        for column in &self.columns {
+            let value = match column {
+                Column::Key => Value::text(key),
+                Column::Value { locator, is_numeric } => {
+                    let value = first_value(locator, content);
+                    value.to_number().filter(|_| *is_numeric).map_or(value, Value::Number)
+                }
+            };
+            budget.spend(value.bytes() / 8)?;
+            row.values.push(value);
+        }
+        self.expression.holds(&row, budget)
+    }
+}

@@ -1,0 +1,94 @@
+//! The rules by which an index folds case and finds the ends of words beyond ASCII.
+//!
+//! They are part of its definition, so that all replicas agree. None may ever change: newer data of Unicode
+//! needs a new name.
+
+use super::lower;
+use crate::args::{bad_value, is};
+use crate::error::Result;
+use std::borrow::Cow;
+use unicode_general_category::{GeneralCategory as Category, get_general_category};
+use unicode_normalization::UnicodeNormalization;
+
+/// The value of `TOKENIZER`, for an index's language.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rules {
+    /// Lower case, and the punctuation of a few blocks.
+    Basic,
+    /// Normalization form C, simple case folding, and general categories.
+    Unicode { has_dotless_i: bool },
+}
+
+impl Rules {
+    pub(crate) fn named(name: &[u8], language: &str) -> Result<Self> {
+        let all =
+            [Rules::Basic, Rules::Unicode { has_dotless_i: matches!(language, "turkish" | "tr" | "tur") }];
+        all.into_iter()
+            .find(|it| is(name, it.name()))
+            .ok_or_else(|| bad_value("TOKENIZER", name, "basic or unicode"))
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        if self == Rules::Basic { "basic" } else { "unicode" }
+    }
+
+    /// Tags are identifiers, so ID equals id in every language.
+    pub(crate) fn for_tags(self) -> Self {
+        if self == Rules::Basic { self } else { Rules::Unicode { has_dotless_i: false } }
+    }
+
+    /// The form in which a word or a tag is indexed. Of invalid UTF-8, only ASCII letters change.
+    #[inline]
+    pub(crate) fn fold(self, text: &[u8]) -> Cow<'_, [u8]> {
+        match self {
+            Rules::Unicode { has_dotless_i }
+                if (has_dotless_i || !text.is_ascii())
+                    && let Ok(text) = str::from_utf8(text) =>
+            {
+                let folded = text.nfc().flat_map(|it| fold_character(it, has_dotless_i)).flatten();
+                // Some letters compose only in lower case.
+                String::from_iter(folded.nfc()).into_bytes().into()
+            }
+            _ => lower(text),
+        }
+    }
+
+    /// Whether a character beyond ASCII ends a word.
+    pub(crate) fn separates(self, character: char) -> bool {
+        let is_in_block = matches!(u32::from(character), 0xa0..=0xbf | 0x2000..=0x200b | 0x2010..=0x205f | 0x3000..=0x303f | 0x30fb | 0xff01..=0xff65);
+        is_in_block && !character.is_alphanumeric() && character != '\u{ad}'
+            || self != Rules::Basic && !character.is_ascii() && has_separating_category(character)
+    }
+}
+
+/// Full folding would make Maße equal to Masse.
+fn fold_character(character: char, has_dotless_i: bool) -> [Option<char>; 2] {
+    match (character, has_dotless_i) {
+        ('I', true) => [Some('ı'), None],
+        ('İ', _) => [Some('i'), (!has_dotless_i).then_some('\u{307}')],
+        _ => [
+            unicode_case_mapping::case_folded(character)
+                .map_or(Some(character), |it| char::from_u32(it.get())),
+            None,
+        ],
+    }
+}
+
+/// The categories of ASCII's separators, but not the other symbols: an emoji is a word. Byte order marks and
+/// marks of direction are invisible, and would hide the word beside them.
+fn has_separating_category(character: char) -> bool {
+    matches!(character, '\u{feff}' | '\u{200e}' | '\u{200f}' | '\u{61c}' | '\u{2066}'..='\u{2069}')
+        || matches!(
+            get_general_category(character),
+            Category::SpaceSeparator
+                | Category::Control
+                | Category::DashPunctuation
+                | Category::OpenPunctuation
+                | Category::ClosePunctuation
+                | Category::InitialPunctuation
+                | Category::FinalPunctuation
+                | Category::OtherPunctuation
+                | Category::MathSymbol
+                | Category::CurrencySymbol
+        )
+}

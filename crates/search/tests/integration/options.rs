@@ -1,0 +1,67 @@
+//! Filters, further field types, highlighting and `FT.TAGVALS`.
+
+use super::{Cluster, text, words};
+use resp::Protocol;
+
+#[test]
+fn a_filter_decides_at_every_write() {
+    let mut cluster = Cluster::new(
+        2,
+        "FILTER `@age > @min && @state != 'gone' || startswith(@__key, 'x')` SCHEMA age NUMERIC min NUMERIC",
+    );
+    cluster.run(
+        "HSET a age 10 min 9 state new; HSET b age 8 min 9 state new; HSET c age 10 min 9; HSET x age 1",
+    );
+    assert_eq!(cluster.keys("*", ""), "a x");
+    cluster.run("HSET a state gone; HSET b age 11");
+    assert_eq!(cluster.keys("*", ""), "b x");
+    cluster.restart();
+    cluster.finish_work();
+    assert_eq!((cluster.keys("*", "").as_str(), cluster.status().failures.count), ("b x", 0));
+}
+
+#[test]
+fn vectors_have_their_declared_type() {
+    let doubles = [1.0f64, 3.0].map(|it| it.to_le_bytes().to_vec());
+    for (name, [one, three]) in [("FLOAT16", [vec![0, 0x3c], vec![0, 0x42]]), ("FLOAT64", doubles)] {
+        let mut cluster =
+            Cluster::new(1, &format!("SCHEMA v VECTOR FLAT 6 TYPE {name} DIM 1 DISTANCE_METRIC L2"));
+        cluster.run_args(&[b"HSET", b"a", b"v", &three]);
+        cluster.run("HSET b v four");
+        let args =
+            [&words("FT.SEARCH index `*=>[KNN 2 @v $q AS d]` RETURN 1 d PARAMS 2 q")[..], &[&one]].concat();
+        assert_eq!(text(&cluster.call(Protocol::Resp2, &args)), "[1 a [d 4]]");
+    }
+}
+
+#[test]
+fn a_shape_is_returned_but_not_searched() {
+    let mut cluster = Cluster::new(1, "SCHEMA zone GEOSHAPE FLAT n NUMERIC");
+    cluster.run("HSET a zone `POINT(1 2)` n 1");
+    assert_eq!(cluster.search("@n:[1 1]", "RETURN 1 zone"), "[1 a [zone POINT(1 2)]]");
+    assert!(cluster.search("@zone:[WITHIN $p]", "").contains("GEOSHAPE field `zone`"));
+}
+
+#[test]
+fn highlighting_marks_the_words_as_they_are_written() {
+    let mut cluster = Cluster::new(2, "TOKENIZER unicode SCHEMA t TEXT u TEXT g TAG");
+    cluster.run("HSET a t `Running, he runs—ΟΔΟΣ 三体文明` u run g run");
+    for (query, options, fields) in [
+        ("run", "", "t <b>Running</b>, he <b>runs</b>—ΟΔΟΣ 三体文明 u <b>run</b> g run"),
+        ("οδος h* 三体文", "TAGS ( ) RETURN 3 t AS x", "x Running, (he) runs—(ΟΔΟΣ) (三体文)明"),
+        ("run", "FIELDS 1 t RETURN 1 u", "u run"),
+        ("he|-run", "RETURN 1 u", "u run"),
+    ] {
+        assert_eq!(cluster.search(query, &format!("HIGHLIGHT {options}")), format!("[1 a [{fields}]]"));
+    }
+}
+
+#[test]
+fn the_tags_are_those_of_the_present_documents() {
+    let mut cluster = Cluster::new(1, "SCHEMA g TAG");
+    cluster.run("HSET a g Red,blue; HSET b g red; HSET c g gone; HSET d g expired; PEXPIRE d 1");
+    cluster.split(0);
+    cluster.run("DEL c");
+    cluster.now.0 += 10;
+    assert_eq!(text(&cluster.call(Protocol::Resp2, &words("FT.TAGVALS index g"))), "[blue red]");
+}

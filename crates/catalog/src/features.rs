@@ -132,6 +132,8 @@ features! {
     MemoryReports = 26,
     /// A change of the placement names the epoch at which it was checked.
     ConditionalPlacement = 26,
+    /// A transaction can check that keys were absent when DBSIZE counted.
+    AbsenceChecks = 26,
     /// A leader asks which search indexes its successor has built.
     IndexProbes = 26,
     /// Search has Unicode's rules, filters, cursors, highlighting, `FT.TAGVALS` and further field types.

@@ -237,6 +237,7 @@ impl Coordinator {
             round_trip_bytes: env.config().round_trip_bytes,
             small_bytes_max: env.config().round_trip_bytes,
             can_ask: env.supports(Feature::Receipts),
+            checks_absence: env.supports(Feature::AbsenceChecks),
             records_bits: is_available(database) && env.supports(Feature::Generations),
             locked_hashes: Default::default(),
             field_checks: match env.supports(Feature::FieldDeadlines) && !is_available(database) {

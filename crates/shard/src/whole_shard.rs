@@ -23,7 +23,7 @@ pub struct Part {
 impl Part {
     /// Equal for equal results of one command. KEYS and SCAN don't depend on the number of keys.
     pub(crate) fn digest(&self, spec: &command::Spec) -> u64 {
-        if spec.id == id::DBSIZE {
+        if matches!(spec.id, id::DBSIZE | id::EXISTS) {
             return self.count;
         }
         let next = self.next.map_or(0, |next| scatter::Cursor::of(next).0);
@@ -81,6 +81,7 @@ pub(crate) fn part_of(invocation: &Invocation<'_>, db: &dyn Database, seed: u64)
         id::KEYS => {
             part.keys = scatter::keys_matching(db, args[1]).into_iter().map(Bytes::from).collect();
         }
+        id::EXISTS => part.count = args[1..].iter().filter(|key| db.kind(key).is_some()).count() as u64,
         id::RANDOMKEY => part.keys = db.pick(seed).into_iter().map(Bytes::from).collect(),
         _ => {}
     }

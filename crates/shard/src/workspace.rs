@@ -117,6 +117,8 @@ pub struct Layout {
     pub small_bytes_max: u32,
     /// Whether the cluster version lets shards and nodes answer questions.
     pub can_ask: bool,
+    /// Whether it lets them check that keys were absent at an earlier time.
+    pub checks_absence: bool,
     /// Whether the database merges single bits.
     pub records_bits: bool,
     /// The hash fields that must not expire before the commit.
@@ -475,6 +477,9 @@ impl Workspace {
         }
         for (group, listing) in &self.execution.listings {
             parts.entry(*group).or_default().listings.push(listing.clone());
+        }
+        if self.layout.checks_absence {
+            parts.values_mut().for_each(SubTransaction::check_absence_at_counts);
         }
         for (group, command) in &self.execution.deferred {
             parts.entry(*group).or_default().commands.push(command.clone());

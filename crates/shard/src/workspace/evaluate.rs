@@ -100,6 +100,7 @@ impl StateMachine {
             round_trip_bytes: 0,
             small_bytes_max: 0,
             can_ask: false,
+            checks_absence: false,
             records_bits: false,
             locked_hashes: Default::default(),
             field_checks: if evaluation.wants_deadline { FieldChecks::Named } else { FieldChecks::None },

@@ -5,16 +5,18 @@
 //! shared lock on the database, and compares a digest of the result.
 
 use super::needs::{Needs, Question};
-use super::{Halt, OwnedInvocation, Workspace, needs_whole_shard};
+use super::{Halt, OwnedInvocation, SubTransaction, Workspace, needs_whole_shard};
 use crate::errors::RequestError;
 use crate::op::{Evaluation, Invocation, Op, Transaction, args_of, encode_op};
 use crate::whole_shard::Part;
 use base::codec::Decode;
 use base::database::{Database, Kind, ScanPosition};
-use base::{DatabaseId, GroupId, Slot, UnixMillis};
+use base::{DatabaseId, GroupId, Revision, Slot, UnixMillis};
+use bytes::Bytes;
 use command::id;
 use command::scatter::{self, Cursor, Scan};
 use resp::Writer;
+use std::collections::BTreeMap;
 
 /// After this many SCANs, an execution is taken to walk the whole database, and gets larger pages: each costs
 /// a round trip.
@@ -170,8 +172,34 @@ impl Workspace {
 
     fn deleted_count(&mut self, database: DatabaseId) -> usize {
         let db = self.execution.keyspace.database(database, self.execution.now);
-        let present =
-            self.keys.of(database).map(|loaded| &loaded.fetched).filter(|fetched| fetched.content.is_some());
+        // The commit validates only the keys that were used. Another may have expired before it was counted.
+        let used = self.keys.of(database).filter(|loaded| loaded.is_touched.get());
+        let present = used.map(|loaded| &loaded.fetched).filter(|fetched| fetched.content.is_some());
         present.filter(|fetched| db.kind(&fetched.key).is_none()).count()
+    }
+}
+
+impl SubTransaction {
+    /// Requires that no DBSIZE has counted a key which was read as absent. It may have expired in between.
+    pub(super) fn check_absence_at_counts(&mut self) {
+        let counts = self.listings.iter().filter(|(command, ..)| command.spec.id == id::DBSIZE);
+        let counts = BTreeMap::from_iter(
+            counts.map(|(command, time, _)| ((command.database, *time), command.clone())),
+        );
+        for ((database, time), count) in counts {
+            let absent = self
+                .watched
+                .iter()
+                .filter(|(of, _, version)| *of == database && version.without_watch() == Revision::NONE);
+            let args = Vec::from_iter(
+                [Bytes::from_static(b"exists")].into_iter().chain(absent.map(|(_, key, _)| key.clone())),
+            );
+            let spec = command::by_id(id::EXISTS).expect("it is in the table");
+            self.listings.extend((args.len() > 1).then_some((
+                OwnedInvocation { spec, args, ..count },
+                time,
+                0,
+            )));
+        }
     }
 }

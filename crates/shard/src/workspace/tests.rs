@@ -70,6 +70,7 @@ impl Shards {
             round_trip_bytes: 0,
             small_bytes_max: if self.are_large { 0 } else { u32::MAX },
             can_ask: true,
+            checks_absence: true,
             records_bits: false,
             locked_hashes: Default::default(),
             field_checks: super::FieldChecks::All,
@@ -625,4 +626,27 @@ fn pending_values_are_those_that_apply_produces() {
         }
     }
     assert!(compared > 1000, "{compared}");
+}
+
+#[test]
+fn a_count_fails_its_validation_if_it_has_a_key_that_was_read_as_expired() {
+    for (checks_absence, elapsed_ms, count, is_valid) in
+        [(true, 5, 1, 1), (true, 20, 2, 0), (false, 20, 2, 1)]
+    {
+        let mut shards = Shards::new(1);
+        shards.run(&[request("SET key 0 PX 10", Protocol::Resp2)], 1, false);
+        let mut workspace = Workspace::new(Layout { checks_absence, ..shards.layout() }, 1);
+        let (dbsize, set) = (request("DBSIZE", Protocol::Resp2), request("SET key 1", Protocol::Resp2));
+        for (request, pause_ms) in [(&dbsize, 0), (&set, elapsed_ms)] {
+            shards.now = shards.now.plus(pause_ms);
+            workspace.begin(shards.now).unwrap();
+            let Err(Halt::Missing(needs)) = run(&mut workspace, request) else { panic!("{request:?}") };
+            shards.supply(&mut workspace, needs);
+        }
+        workspace.begin(shards.now).unwrap();
+        run(&mut workspace, &set).unwrap();
+        assert_eq!(run(&mut workspace, &dbsize).unwrap(), format!(":{count}\r\n").as_bytes());
+        let part = &workspace.sub_transactions()[&GroupId(1)];
+        assert_eq!(shards.apply(GroupId(1), &Op::Transaction(part.transaction()), 1), [is_valid]);
+    }
 }

@@ -4,6 +4,7 @@
 use super::operator::{OWN_DATABASE, Request};
 use super::{Event, MILLI, Program, World};
 use crate::checkers::Violation;
+use crate::commands::is_out_of_memory;
 
 /// An overloaded host's CPU time for a client's command and a peer's byte, in nanoseconds. That is far more
 /// than in reality, so that few commands saturate it.
@@ -51,8 +52,9 @@ impl<P: Program> World<P> {
                     continue;
                 };
                 // The errors behind the first only say that the pipeline has stopped.
-                if let Some(error) = replies.iter().find_map(|reply| reply.error()).filter(|_| is_judged)
-                    && !(self.settings.workloads.maxmemory && error.starts_with("OOM"))
+                if let Some((reply, error)) =
+                    replies.iter().find_map(|reply| Some((reply, reply.error()?))).filter(|_| is_judged)
+                    && !(self.settings.workloads.maxmemory && is_out_of_memory(reply))
                 {
                     self.report(Violation::new(
                         "overload",

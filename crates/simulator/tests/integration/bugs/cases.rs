@@ -482,9 +482,9 @@ pub const LOCKS_NOT_RENEWED: Case = Case {
 };
 
 pub const PENDING_WRITE_SKIPPED: Case = Case {
-    faults: Random(Style::FallingLeaders),
+    faults: Scripted(scripts::slow_all_disks),
     bug: |settings| settings.config.bugs.pending_state_skips_writes = true,
-    workloads: WorkloadSet { commands: true, ..BASE_ONLY },
+    workloads: WorkloadSet { long_scripts: true, ..BASE_ONLY },
 };
 
 pub const READ_PASSES_OWN_WRITE: Case = Case {
@@ -611,9 +611,9 @@ pub const SPLIT_BEFORE_DISK: Case = Case {
 };
 
 pub const MARK_DURING_SPLIT: Case = Case {
+    faults: Scripted(scripts::split_before_marks),
     bug: |settings| settings.config.bugs.mark_ignores_split = true,
     workloads: WorkloadSet { backups: true, ..CROSS_SHARD },
-    ..SPLIT_BEFORE_DISK
 };
 
 pub const JOB_RESTARTED_BY_SPLIT: Case = Case {

@@ -141,6 +141,29 @@ pub fn split_on_slow_disks(world: &mut Cluster) {
     }
 }
 
+/// The disks hang between a split and its record in the catalog, until a backup has taken its next mark.
+pub fn split_before_marks(world: &mut Cluster) {
+    (0..3).for_each(|host| _ = world.start_fault(Fault::SlowDisk(host, 10), UNTIL_ENDED));
+    let marks = |world: &Cluster| world.workload.history.backups.marks.len();
+    // Group 3 is the local one.
+    for (parent, child) in [(1, 4), (2, 5), (1, 6)] {
+        let before = marks(world);
+        wait_for(world, |world| (marks(world) > before).then_some(()));
+        run_for(world, 1_750);
+        world.start_fault(Fault::Operation(0, format!("SIHAI SPLIT {parent}")), MILLI);
+        wait_for(world, |world| world.leader_of(GroupId(child)));
+        (0..3).for_each(|host| _ = world.start_fault(Fault::HungDisk(host), 300 * MILLI));
+        run_for(world, 1_000);
+    }
+    run_for(world, 2_000);
+}
+
+/// Commits take long, so that several writes to one key are in flight.
+pub fn slow_all_disks(world: &mut Cluster) {
+    (0..3).for_each(|host| _ = world.start_fault(Fault::SlowDisk(host, 60), UNTIL_ENDED));
+    run_for(world, 10_000);
+}
+
 /// Each host misses some deletions, and then offers the deleted elements in anti-entropy.
 pub fn partition_each_host(world: &mut Cluster) {
     for host in 0..3 {

@@ -80,11 +80,15 @@ def run_pytest(nodes: list[Node], source: Path, arguments: list[str], report: Pa
         tests.wait_until("half of the tests have run", lambda: re.search(r"\[ [5-9]\d%\]", tests.output()), DEADLINE_S)
         nodes[0].kill()
         wait_until("the tests have ended", lambda: not tests.is_running(), DEADLINE_S)
+        broken_off = f"pytest has broken off:\n{tests.output()[-2000:]}"
         # 1 means that tests have failed.
-        require(tests.child.returncode in (0, 1), f"pytest has broken off:\n{tests.output()[-2000:]}")
+        require(tests.child.returncode in (0, 1), broken_off)
     for node in nodes[1:]:
         node.process.require_running()
-    return ElementTree.parse(report).getroot()
+    results = ElementTree.parse(report).getroot()
+    # A test that pytest didn't finish has no name.
+    require(all("name" in case.attrib for case in results.iter("testcase")), broken_off)
+    return results
 
 
 def compare(expected: dict[str, Any], report: ElementTree.Element) -> None:

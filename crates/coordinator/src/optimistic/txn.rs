@@ -412,10 +412,12 @@ impl Coordinator {
     /// Returns whether no step is left.
     pub(super) fn return_settled_runs(&mut self, io: &mut Io, raft: &MultiRaft, id: u64) -> bool {
         let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.is_batch()) else { return false };
+        // A prepared receipt is that of its own aborted attempt. If it left for that, it would come back
+        // without its conflicts, and never take locks.
         txn.return_forwarded(io.env, |_, group, request, _| {
             !raft
                 .replica(group)
-                .is_some_and(|home| home.is_serving() && home.machine().receipts().accepts(request))
+                .is_some_and(|home| home.is_serving() && !home.machine().receipts().is_used(request))
         })
     }
 

@@ -317,3 +317,14 @@ fn a_cross_shard_read_soon_takes_its_turn_among_writers() {
     let all = contend(3, 5, &["MGET a b c", "INCR a; INCR b", "MULTI; INCR a; INCR c; EXEC"]);
     assert!(all.iter().all(|(_, errors, longest)| *errors == 0 && *longest < 1800), "{all:?}");
 }
+
+#[test]
+fn a_forwarded_script_takes_locks_after_a_conflict_on_another_shard() {
+    let mut world = cluster(3, 8, ROUND_TRIP * 2);
+    let [first, second] = [1, 2].map(|node| world.key_led_by(node));
+    let script = format!("EVAL redis.call('INCR',KEYS[1])·redis.call('INCR',KEYS[2]) 2 {first} {second}");
+    let writer = format!("INCR {second}");
+    let (_, errors, longest) =
+        contend_in(world, [(0, 3), (1, 2), (1, 3)].into_iter(), &[&script, &writer])[0];
+    assert!(errors == 0 && longest < 450, "{errors} errors, {longest} ms");
+}

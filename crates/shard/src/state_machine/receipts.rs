@@ -52,13 +52,17 @@ impl Receipts {
 
     /// Whether a transaction may still execute this request.
     pub fn accepts(&self, id: RequestId) -> bool {
+        !self.is_used(id) && !self.prepared.contains_key(&(id.session, id.sequence))
+    }
+
+    /// Whether none ever will again.
+    pub fn is_used(&self, id: RequestId) -> bool {
         let is_used = |gateway: &Gateway| {
             gateway.incarnation > id.session.incarnation
                 || gateway.incarnation == id.session.incarnation
                     && (id.sequence < gateway.watermark || gateway.used.contains_key(&id.sequence))
         };
-        !self.gateways.get(&id.session.node).is_some_and(is_used)
-            && !self.prepared.contains_key(&(id.session, id.sequence))
+        self.gateways.get(&id.session.node).is_some_and(is_used)
     }
 
     /// The highest sequence of a session that is used, or that a prepared transaction has.

@@ -63,6 +63,8 @@ pub(super) struct Share {
     unknown_writes: u64,
     /// The bytes of the commands that it has queued for an EXEC.
     queued_bytes: u64,
+    /// The writes of unknown size among them.
+    queued_unknown: u64,
     changed_at: Time,
     /// Whether the connection is in the queue of its class.
     pub(super) is_waiting: bool,

@@ -19,7 +19,7 @@ const TEXT_FACTOR: u64 = 16;
 pub enum Growth {
     /// About this many bytes.
     About(u64),
-    /// Only its execution tells. It copies keys that have this many bytes now, if any.
+    /// Only its execution tells. It may copy or create values of this many bytes.
     Computed(u64),
     /// It may well be large: the command copies keys that this node lacks.
     Unknown,
@@ -33,9 +33,12 @@ impl MultiRaft {
             _ if !spec.accepts_argc(args.len()) => bytes,
             (id::SETBIT | id::SETRANGE, _) => match self.replica_mut(self.view.group_of(database, args[1])) {
                 Some(replica) => bytes + replica.gap_bytes_of(spec, database, args),
-                None => return Growth::Computed(0),
+                // The value may be new.
+                None => return Growth::Computed(offset_bytes(spec, args[2])),
             },
-            _ if spec.scope == Scope::Script || spec.id == id::BITFIELD => return Growth::Computed(0),
+            _ if spec.scope == Scope::Script || matches!(spec.id, id::BITFIELD | id::RESTORE) => {
+                return Growth::Computed(0);
+            }
             _ if copies_keys(spec, args) => {
                 return self.source_bytes(database, spec, args).map_or(Growth::Unknown, Growth::Computed);
             }
@@ -63,6 +66,12 @@ impl MultiRaft {
             .map(|it| size(args[it.index]))
             .sum()
     }
+}
+
+/// The offset of SETBIT or SETRANGE, in bytes.
+fn offset_bytes(spec: &Spec, offset: &[u8]) -> u64 {
+    let offset = resp::number::parse_integer(offset).unwrap_or(0).unsigned_abs();
+    if spec.id == id::SETBIT { offset / 8 } else { offset }
 }
 
 /// Whether a write makes one key from others, like COPY or SUNIONSTORE.

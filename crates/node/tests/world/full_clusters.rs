@@ -79,7 +79,10 @@ impl Cluster {
             self.written += count;
         }
         let mut replies = String::new();
-        while replies.lines().count() < nodes * count {
+        // A transaction has one command, so it has as many replies as commands.
+        while replies.lines().filter(|it| !it.starts_with('*')).count()
+            < nodes * count * command.split("; ").count()
+        {
             self.world.run_for(Duration::from_millis(5));
             self.clients.iter().for_each(|client| replies += &self.world.take(*client));
             self.peak = self.used().into_iter().fold(self.peak, u64::max);
@@ -431,7 +434,13 @@ fn a_hash_tag_that_outgrows_a_node_leaves_room_for_the_shards_beside_it() {
 fn short_commands_with_large_results_keep_the_limit() {
     const LIMIT: u64 = 16 << 20;
     let script = format!("EVAL return(redis.call('SET',KEYS[1],string.rep('x',{}))) 1 k#", LIMIT / 110);
-    for command in ["COPY source k#", "BF.RESERVE k# 0.01 110000", &script] {
+    for command in [
+        "COPY source k#",
+        "MULTI; COPY source k#; EXEC",
+        "SETBIT k# 1200000 1",
+        "BF.RESERVE k# 0.01 110000",
+        &script,
+    ] {
         // Only the first three nodes have a replica.
         for (policy, gateway) in
             [("noeviction", 0), ("noeviction", 3), ("allkeys-lru", 0), ("allkeys-lru", 3)]

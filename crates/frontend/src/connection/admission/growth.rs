@@ -59,13 +59,14 @@ impl Frontend<'_> {
         let Connections { clients, admission, .. } = &mut *self.connections;
         let Some(client) = clients[connection.index()].as_deref_mut() else { return };
         let bytes = bytes + std::mem::take(&mut client.share.queued_bytes);
+        let unknown = u64::from(growth == Growth::Unknown) + std::mem::take(&mut client.share.queued_unknown);
         if is_pending {
             let part = (bytes.saturating_mul(WINDOW) / window).min(WINDOW);
             client.share.growth += part;
-            client.share.unknown_writes += u64::from(growth == Growth::Unknown);
+            client.share.unknown_writes += unknown;
             admission.classes[CLASS].load += part;
         } else if client.transaction.in_multi() {
-            client.share.queued_bytes = bytes;
+            (client.share.queued_bytes, client.share.queued_unknown) = (bytes, unknown);
         }
     }
 

@@ -63,16 +63,18 @@ pub fn run(arguments: &Arguments) -> Result<Exit, String> {
         destinations.retain(|destination| destination.index.is_none_or(|index| !spared.contains(&index)));
         let mut writer = Writer::new(&restore, &archive, source, &contents);
         writer.check_types(&destinations, &cluster)?;
-        let totals = match arguments.dry_run {
-            true => writer.read(&destinations, &cluster)?,
-            false => {
-                databases::declare(&mut destinations, &mut cluster)?;
-                metadata::fail_jobs(&destinations, &mut cluster)?;
-                writer.write(&destinations, &mut cluster)?
-            }
-        };
+        if !arguments.dry_run {
+            databases::declare(&mut destinations, &mut cluster)?;
+            metadata::fail_jobs(&destinations, &mut cluster)?;
+        }
+        // Before the keys: a later build would take its memory unchecked, and could evict them.
         archive.progress.borrow_mut().end();
         let has_indexes = indexes::restore(&catalog, &destinations, arguments.dry_run, &mut cluster);
+        let totals = match arguments.dry_run {
+            true => writer.read(&destinations, &cluster)?,
+            false => writer.write(&destinations, &mut cluster)?,
+        };
+        archive.progress.borrow_mut().end();
         let remarks = metadata::restore(arguments, &catalog, is_own, &mut cluster)
             .map_err(|why| format!("{}. {}", why.trim_end_matches('.'), writer::RESUME))?;
         if !arguments.dry_run {

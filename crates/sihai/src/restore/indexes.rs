@@ -1,4 +1,4 @@
-//! Restores the definitions of search indexes, and their aliases. The cluster builds them from the keys.
+//! Restores the definitions of search indexes, and their aliases. The cluster fills them as the keys arrive.
 
 use super::cluster::Cluster;
 use super::databases::Destination;
@@ -35,7 +35,15 @@ pub(super) fn restore(
             println!("The {what} would be restored.");
             continue;
         }
-        match cluster.call_in(&destination.gateways, destination.number(), &[&command]) {
+        let mut call =
+            |command: &[&[u8]]| cluster.call_in(&destination.gateways, destination.number(), &[command]);
+        // A cluster before version 26 refuses the option, and has only that tokenizer.
+        let result = match with_basic_tokenizer(&command).map(|it| call(&it)) {
+            Some(Err(why)) if why.message.contains("TOKENIZER") => call(&command),
+            Some(result) => result,
+            None => call(&command),
+        };
+        match result {
             Ok(_) => println!("The {what} is restored."),
             // An application may have created it at its start, or changed it for a reason.
             Err(why) if why.is(ErrorKind::IndexExists) => println!("The {what} exists, and stays as it is."),
@@ -46,4 +54,11 @@ pub(super) fn restore(
         }
     }
     is_complete
+}
+
+/// A stored definition without a tokenizer has the basic one, and must go on finding the same documents. If
+/// it names one further on, that counts.
+fn with_basic_tokenizer<'a>(command: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
+    let needs_it = command[0] == b"FT.CREATE" && command[2] != b"TOKENIZER";
+    needs_it.then(|| [&command[..2], &[b"TOKENIZER", b"basic"], &command[2..]].concat())
 }

@@ -49,6 +49,21 @@ fn the_record_of_an_interrupted_restore_ends_with_its_keys() {
 }
 
 #[test]
+fn a_restore_fails_if_its_index_evicts_its_keys() {
+    let dir = Dir::new("restore-indexed");
+    let (source, target, url) = (single(&dir, "source", 1), single(&dir, "target", 1), dir.at("backups"));
+    let mut client = source.client();
+    ask(&mut client, "FT.CREATE docs SCHEMA body TEXT");
+    for key in 0..300 {
+        let words = String::from_iter((0..150).map(|word| format!("{key}x{word},")));
+        ask(&mut client, &format!("HSET k{key} body {words}"));
+    }
+    expect(0, &format!("backup create {url} {}", addr(&source)));
+    ask(&mut target.client(), "CONFIG SET maxmemory 2mb maxmemory-policy allkeys-lru");
+    assert_says(&expect(1, &format!("restore {url} {}", addr(&target))), "doesn't fit into maxmemory");
+}
+
+#[test]
 fn a_restore_fails_if_its_keys_are_evicted() {
     let dir = Dir::new("restore-evicted");
     let (source, target, url) = (single(&dir, "source", 8), single(&dir, "target", 1), dir.at("backups"));

@@ -136,6 +136,8 @@ features! {
     AbsenceChecks = 26,
     /// A leader asks which search indexes its successor has built.
     IndexProbes = 26,
+    /// A former leader answers the searches that it has pinned.
+    PinQuestions = 26,
     /// Search has Unicode's rules, filters, cursors, highlighting, `FT.TAGVALS` and further field types.
     ExtendedSearch = 26,
     /// A node records that it has published nothing, so that its crash closes no subscriber.

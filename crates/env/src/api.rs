@@ -57,6 +57,8 @@ pub enum LongWork {
     Digests(NodeId, u64, Box<Fork>),
     /// A part of a search. No shard waits for it.
     Search(Waiter, Box<search::task::Task>),
+    /// The same for a question about a pin that a node has asked, under this id.
+    Pin(NodeId, u64, Box<search::task::Task>),
 }
 
 impl LongOperation {
@@ -64,7 +66,7 @@ impl LongOperation {
     pub fn run(&mut self) {
         match &mut self.work {
             LongWork::Read(_, fork) | LongWork::Write(_, fork) | LongWork::Digests(.., fork) => fork.run(),
-            LongWork::Search(_, task) => task.run(),
+            LongWork::Search(_, task) | LongWork::Pin(.., task) => task.run(),
         }
     }
 }

@@ -218,6 +218,10 @@ pub enum PeerMessage {
     IndexProbe(indexes::IndexProbe),
     /// The answer.
     BuiltIndexes(indexes::BuiltIndexes),
+    /// Asks for a part of a search in a transaction.
+    PinQuestion(indexes::PinQuestion),
+    /// The answer.
+    PinAnswer(indexes::PinAnswer),
     /// The sender's load, for the balancer.
     Load(Box<load::Load>),
     /// The keys of available databases that the sender's clients have read, for eviction.

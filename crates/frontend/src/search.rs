@@ -99,7 +99,7 @@ impl Frontend<'_> {
         }
         let prepared = self.prepare_search(connection, index, spec, args)?;
         if spec.id == id::FT_CURSOR {
-            return self.cursor_command(connection, prepared.definition.id, args);
+            return self.cursor_command(connection, &prepared, args);
         }
         // EXEC has pinned nothing for it, because this node hadn't loaded the index yet.
         if prepared.request.is_some()
@@ -137,7 +137,7 @@ impl Frontend<'_> {
         let request = (spec.scope == Scope::Cluster).then(|| Request::parse(&definition.schema, args));
         let request = request.transpose().map_err(|error| error.to_string())?.map(Arc::new);
         if request.as_deref().is_some_and(Request::is_extended) {
-            self.env.require(Feature::ExtendedSearch, "that needs")?;
+            self.env.require(Feature::ExtendedSearch, "WITHCURSOR, HIGHLIGHT and FT.TAGVALS need")?;
         }
         let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         let epoch = self.client_epoch(connection, database);

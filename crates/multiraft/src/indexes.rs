@@ -17,6 +17,7 @@ use shard::op::args_of;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+mod pins;
 mod rebuilds;
 
 pub(crate) use rebuilds::Established;
@@ -46,11 +47,16 @@ pub(crate) struct Indexing {
     /// The node's commands at the last slice.
     commands: u64,
     busy_until: Time,
+    pins: pins::PinQuestions,
 }
 
 impl Indexing {
     pub(crate) fn deadline(&self) -> Option<Time> {
         (!self.unfinished.is_empty()).then_some(self.next_slice_at)
+    }
+
+    fn definitions_of(&self, is_local_group: bool) -> &Arc<[Definition]> {
+        if is_local_group { &self.of_local_group } else { &self.of_shards }
     }
 
     fn newest_id(&self) -> u64 {
@@ -59,11 +65,23 @@ impl Indexing {
 }
 
 /// The steps that a search may take on the engine's thread.
-pub(crate) fn inline_steps(env: &Env) -> u64 {
+fn inline_steps(env: &Env) -> u64 {
     env.config().inline_work_bytes_max / BYTES_PER_STEP
 }
 
 impl Shared {
+    /// Does a shard's part of a search, or else returns it as a task for another thread.
+    pub(crate) fn try_search(&mut self, env: &Env, mut work: Work) -> Result<Bytes, Box<Task>> {
+        work.try_within(inline_steps(env)).map(Bytes::from).ok_or_else(|| {
+            // Before its gateway gives up, so that the client learns the cause.
+            let limit = env.config().request_timeout * 4 / 5;
+            let deadline = env.now() + work.timeout().map_or(limit, |it| it.min(limit));
+            let task = Box::new(Task::new(work));
+            self.search_deadlines.push((deadline, task.cancellation()));
+            task
+        })
+    }
+
     /// Cancels the shards' parts of searches that have run out of time.
     pub(crate) fn cancel_late_searches(&mut self, now: Time) {
         self.search_deadlines
@@ -153,8 +171,7 @@ impl MultiRaft {
             return;
         };
         let indexing = &mut self.indexing;
-        let definitions =
-            if group == self.view.local_group { &indexing.of_local_group } else { &indexing.of_shards };
+        let definitions = indexing.definitions_of(group == self.view.local_group);
         let inline_bytes_max = (env.config().inline_work_bytes_max / BYTES_PER_INDEXED_BYTE) as usize;
         if indexes.define(definitions, keyspace, inline_bytes_max) | indexes.expire_pins(env.now()) {
             self.shared.wake(group);

@@ -47,6 +47,8 @@ impl MultiRaft {
                     replica.handle_built_indexes(io.env.now(), from, built);
                 }
             }
+            PeerMessage::PinQuestion(question) => self.handle_pin_question(io, from, question),
+            PeerMessage::PinAnswer(answer) => self.handle_pin_answer(io, from, answer),
             PeerMessage::MemberRemoved => self.handle_removal_notice(io.env, from),
             PeerMessage::NotServing => {
                 io.env.peers_mut().entry(from).and_modify(|peer| peer.record_not_serving());

@@ -59,6 +59,7 @@ mod pending;
 pub(crate) mod read;
 mod split;
 mod time;
+mod transfer;
 mod upload;
 pub(crate) mod validation;
 mod wait_queue;

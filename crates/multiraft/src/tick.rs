@@ -44,6 +44,7 @@ impl MultiRaft {
         self.shared.cancel_late_searches(io.env.now());
         self.due_groups().for_each(|group| self.tick_indexes(io.env, group));
         self.tick_established_indexes();
+        self.tick_pin_questions(io);
         self.due_groups().for_each(|group| self.update_timer(io.env, group.0 as usize));
         self.tick_forwarders(io);
         self.detect_outage(io.env);

@@ -102,6 +102,14 @@ impl Node {
         }
     }
 
+    /// A backup, an export and a replica may all be fetching a snapshot's chunk.
+    fn handle_chunk(&mut self, from: NodeId, id: env::wire::ChunkId, bytes: Option<Bytes>) {
+        self.backups.handle_chunk(from, id, bytes.as_ref());
+        self.frontend().exporter().handle_remote_export_chunk(from, id, bytes.as_ref());
+        let io = &mut Io::new(&mut self.env, &mut self.connections);
+        self.raft.handle_group_message(io, from, PeerMessage::Chunk { id, bytes });
+    }
+
     /// Hands a peer's message to the layer that it concerns. A message that speaks for another node's session
     /// is dropped.
     fn handle_peer_message(&mut self, from: NodeId, message: PeerMessage) {
@@ -126,6 +134,8 @@ impl Node {
             | PeerMessage::Memory(_)
             | PeerMessage::IndexProbe(_)
             | PeerMessage::BuiltIndexes(_)
+            | PeerMessage::PinQuestion(_)
+            | PeerMessage::PinAnswer(_)
             | PeerMessage::Faults(_)
             | PeerMessage::ReadStarted { .. }
             | PeerMessage::Ping(_)
@@ -140,13 +150,7 @@ impl Node {
             | PeerMessage::CancelWait { .. }
             | PeerMessage::WaitRetried { .. }
             | PeerMessage::WantCommitNotify => self.raft.handle_group_message(io, from, message),
-            // A backup, an export and a replica may all be fetching it.
-            PeerMessage::Chunk { id, ref bytes } => {
-                self.backups.handle_chunk(from, id, bytes.as_ref());
-                self.frontend().exporter().handle_remote_export_chunk(from, id, bytes.as_ref());
-                let io = &mut Io::new(&mut self.env, &mut self.connections);
-                self.raft.handle_group_message(io, from, message);
-            }
+            PeerMessage::Chunk { id, bytes } => self.handle_chunk(from, id, bytes),
 
             PeerMessage::Backup(message) => self.backups.handle_message(from, *message),
             PeerMessage::Digests(digests) => self.handle_digests(from, digests),

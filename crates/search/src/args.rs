@@ -61,7 +61,11 @@ pub(crate) fn is(arg: &[u8], keyword: &str) -> bool {
 
 pub(crate) fn count(arg: &[u8], option: &str) -> Result<usize> {
     let count = str::from_utf8(arg).ok().and_then(|text| text.parse().ok());
-    count.ok_or_else(|| bad_value(option, arg, "a whole number that isn't negative"))
+    // redis-py writes 2000.0 for two seconds.
+    let is_whole = |it: &f64| (0.0..=u32::MAX.into()).contains(it) && it.fract() == 0.0;
+    count
+        .or_else(|| number(arg).filter(is_whole).map(|it| it as usize))
+        .ok_or_else(|| bad_value(option, arg, "a whole number that isn't negative"))
 }
 
 /// Parses a decimal number or an infinity.

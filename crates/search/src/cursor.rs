@@ -1,7 +1,7 @@
 //! The rows of an aggregation `WITHCURSOR`, which its gateway keeps and hands out in pages. They are all
 //! computed at once, so all pages show one moment.
 
-use crate::args::{Args, bad_value, count};
+use crate::args::{Args, bad_value, count, unknown_option};
 use crate::error::Result;
 use crate::info::entry;
 use crate::reply::{write_head, write_tail};
@@ -32,22 +32,27 @@ pub struct Pages {
 
 impl CursorOptions {
     pub(crate) fn parse(args: &mut Args<'_>) -> Result<Self> {
-        let mut options = Self { count: 1000, idle_max: IDLE_MAX };
-        loop {
-            if args.eat("COUNT") {
-                options.set_count(args.value("COUNT")?)?;
-            } else if args.eat("MAXIDLE") {
-                options.idle_max =
-                    Duration::from_millis(positive(args.value("MAXIDLE")?, "MAXIDLE")? as u64).min(IDLE_MAX);
-            } else {
-                return Ok(options);
-            }
-        }
+        Self { count: 1000, idle_max: IDLE_MAX }.change(args)
     }
 
-    /// Takes the value of `COUNT`.
-    pub fn set_count(&mut self, arg: &[u8]) -> Result<()> {
-        positive(arg, "COUNT").map(|count| self.count = count)
+    /// With the options of `FT.CURSOR READ`.
+    pub fn with(self, args: &[&[u8]]) -> Result<Self> {
+        let mut args = Args(args);
+        let options = self.change(&mut args)?;
+        args.keyword().map_or(Ok(options), |other| Err(unknown_option(&other, &[])))
+    }
+
+    fn change(mut self, args: &mut Args<'_>) -> Result<Self> {
+        loop {
+            if args.eat("COUNT") {
+                self.count = positive(args.value("COUNT")?, "COUNT")?;
+            } else if args.eat("MAXIDLE") {
+                self.idle_max =
+                    Duration::from_millis(positive(args.value("MAXIDLE")?, "MAXIDLE")? as u64).min(IDLE_MAX);
+            } else {
+                return Ok(self);
+            }
+        }
     }
 }
 

@@ -168,7 +168,10 @@ impl<'a> Values<'a> {
         };
         Some(match kind {
             _ if present.clone().next().is_none() => Values::Missing,
-            FieldKind::Text { .. } | FieldKind::Tag { .. } | FieldKind::Shape { .. } => {
+            FieldKind::Shape { .. } => {
+                Values::Texts(present.map(|it| text(it).unwrap_or_default()).collect())
+            }
+            FieldKind::Text { .. } | FieldKind::Tag { .. } => {
                 Values::Texts(present.map(text).collect::<Option<_>>()?)
             }
             FieldKind::Numeric => Values::Numbers(present.map(number).collect::<Option<_>>()?),

@@ -19,8 +19,8 @@ pub(crate) struct HighlightOptions<'a> {
 
 #[derive(Debug)]
 pub(crate) struct Highlight {
-    /// The names of the marked fields in the reply.
-    names: Vec<Vec<u8>>,
+    /// The names of the marked fields in the reply, and their positions in the schema.
+    names: Vec<(Vec<u8>, usize)>,
     tags: [Vec<u8>; 2],
     patterns: Vec<Pattern>,
 }
@@ -60,9 +60,10 @@ impl<'a> HighlightOptions<'a> {
                 Projection::Whole if schema.is_json => {
                     return Err(unsupported("HIGHLIGHT of JSON without RETURN"));
                 }
-                Projection::Whole => names.push(field.locator.text.clone()),
-                Projection::Named(all) => names
-                    .extend(all.iter().filter(|(_, source)| is_its(source)).map(|(name, _)| name.to_vec())),
+                Projection::Whole => names.push((field.locator.text.clone(), at)),
+                Projection::Named(all) => names.extend(
+                    all.iter().filter(|(_, source)| is_its(source)).map(|(name, _)| (name.to_vec(), at)),
+                ),
             }
         }
         Ok(Highlight { names, tags: self.tags.map(<[u8]>::to_vec), patterns: patterns_of(clause) })
@@ -73,7 +74,10 @@ impl Highlight {
     /// Marks the content of a row.
     pub(crate) fn apply(&self, row: &mut Row, schema: &Schema, budget: &mut Budget<'_>) -> Result<()> {
         let mut bytes = 0;
-        for (_, value) in row.content.iter_mut().filter(|(name, _)| self.names.iter().any(|it| it == name)) {
+        // Tags could make an array's text invalid JSON.
+        let names =
+            Vec::from_iter(self.names.iter().filter(|(_, at)| !row.has_array(&schema.fields[*at].locator)));
+        for (_, value) in row.content.iter_mut().filter(|(name, _)| names.iter().any(|(it, _)| it == name)) {
             let Value::Text(text) = value else { continue };
             budget.spend(
                 8 * text.len() + self.patterns.iter().map(|it| 1 + it.steps(text.len())).sum::<usize>(),

@@ -24,8 +24,10 @@ pub(crate) mod dictionary;
 pub(crate) mod distance;
 mod entries;
 mod graph;
+mod nearest;
 pub(crate) mod numbers;
 pub(crate) mod postings;
+mod store;
 pub(crate) mod vectors;
 
 /// The cost of indexing or removing a document, without its size.
@@ -240,12 +242,10 @@ impl Index {
         self.by_deadline.count(0, now.0)
     }
 
-    /// The number of documents whose own TTL has ended at `now`.
-    pub(crate) fn count_expired(&self, now: UnixMillis) -> usize {
-        self.by_deadline
-            .range(0, now.0)
-            .filter(|id| self.document(*id).expires_at.is_some_and(|at| at <= now))
-            .count()
+    /// The documents whose own TTL has ended at `now`.
+    pub(crate) fn expired(&self, now: UnixMillis) -> impl Iterator<Item = &Arc<Document>> {
+        let due = self.by_deadline.range(0, now.0).map(|id| self.document(id));
+        due.filter(move |document| document.expires_at.is_some_and(|at| at <= now))
     }
 
     /// Removes what has expired at `now`. Only for a fork: the keyspace keeps it until that is logged.

@@ -25,6 +25,8 @@ mod local;
 const PIN_BUILD_STEPS: usize = 200_000;
 /// A pin is dropped after this long: its gateway has given up.
 const PIN_LIFETIME: Duration = Duration::from_secs(20);
+/// A pin delays the end of its replica or node for this long.
+const PIN_AWAITED_FOR: Duration = Duration::from_secs(1);
 /// A smaller index is freed at once, and a larger one on another thread.
 const FREED_AT_ONCE_BYTES_MAX: u64 = 256 << 10;
 
@@ -100,7 +102,10 @@ impl Indexes {
         let mut old: BTreeMap<u64, _> = self.locals.drain(..).map(|local| (local.id, local)).collect();
         let local = |it: &Definition| old.remove(&it.id).unwrap_or_else(|| LocalIndex::new(it, keyspace));
         self.locals = definitions.iter().map(local).collect();
-        old.into_values().for_each(|local| self.discarded.push(local.index));
+        for old in old.into_values() {
+            self.locals.iter_mut().filter(|new| new.succeeds(&old)).for_each(|new| new.count_by(&old));
+            self.discarded.push(old.index);
+        }
         (self.definitions, self.inline_bytes_max) = (Arc::clone(definitions), inline_bytes_max);
         self.watch(keyspace);
         true
@@ -117,7 +122,7 @@ impl Indexes {
             for (local, definition) in locals.filter(|(local, _)| local.database == database) {
                 match &change {
                     Touched::Key(key) if definition.schema.covers(key) => {
-                        _ = local.read_key(keyspace, key, allowance)
+                        local.follow_key(keyspace, key, allowance)
                     }
                     Touched::Key(_) => {}
                     Touched::Flushed | Touched::Restored => {
@@ -161,6 +166,7 @@ impl Indexes {
             spend(&mut LocalIndex::purge_step);
             spend(&mut |local| local.index.build_graph());
         }
+        self.locals.iter_mut().filter_map(LocalIndex::take_previous).for_each(|it| self.discarded.push(it));
         spent
     }
 
@@ -219,7 +225,7 @@ impl Indexes {
         Some(Fork { index: local.index.clone(), now, slots: local.slots() })
     }
 
-    /// Sets whether pins keep no forks. Only a leader is asked for them.
+    /// Sets whether pins keep no forks. A follower's would never be asked for.
     #[inline]
     pub fn ignore_pins(&mut self, ignores_pins: bool) {
         self.ignores_pins = ignores_pins;
@@ -286,6 +292,11 @@ impl Indexes {
                 Work::Rows(request, fork, statistics)
             }
         }))
+    }
+
+    /// Whether a gateway is likely to ask for one of the pins.
+    pub fn has_recent_pins(&self, now: Time) -> bool {
+        self.pins.values().any(|pinned| pinned.since.is_none_or(|since| now.since(since) < PIN_AWAITED_FOR))
     }
 
     /// Drops the pins that were abandoned. Returns whether any are left.

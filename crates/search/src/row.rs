@@ -90,6 +90,12 @@ impl Row {
         size_of::<Self>() + self.values.iter().map(Value::bytes).chain(content).sum::<usize>()
     }
 
+    /// Whether the first match of a path in its document is an array.
+    pub(crate) fn has_array(&self, locator: &Locator) -> bool {
+        let nodes = self.document.as_ref().and_then(|it| locator.in_document(&it.content).ok());
+        nodes.is_some_and(|nodes| nodes.first().is_some_and(|first| first.content() == Content::Array))
+    }
+
     /// Reads the columns of the document with this id.
     pub(crate) fn read_columns(&mut self, id: Id, columns: &[Source], plan: &Plan<'_>, schema: &Schema) {
         let Some(document) = &self.document else { return };

@@ -129,6 +129,17 @@ impl Schema {
         if self.names_tokenizer { &[] } else { &[b"TOKENIZER", b"unicode"] }
     }
 
+    /// Whether it covers the same keys as an older one, and begins with its fields.
+    pub(crate) fn extends(&self, old: &Self) -> bool {
+        let [keys, old_keys] =
+            [self, old].map(|it| (it.is_json, &it.prefixes, it.filter.as_ref().map(|it| &it.text)));
+        let is_same =
+            |(one, other): (&Field, &Field)| one.name == other.name && one.kind.name() == other.kind.name();
+        keys == old_keys
+            && self.fields.len() > old.fields.len()
+            && self.fields.iter().zip(&old.fields).all(is_same)
+    }
+
     /// The number of fields.
     pub fn field_count(&self) -> usize {
         self.fields.len()

@@ -37,12 +37,13 @@ pub(crate) struct Matches<'a> {
 }
 
 impl Request {
-    /// Evaluates the search on one fork.
+    /// Evaluates the search on one fork. KNN needs nothing farther than `bound`.
     pub(crate) fn select(
         &self,
         fork: &Fork,
         plan: &Plan<'_>,
         statistics: &Statistics,
+        bound: f32,
         budget: &mut Budget<'_>,
     ) -> Result<Partial> {
         let is_count = matches!(self.output, Output::Page(Page { count: 0, .. })) && self.query.knn.is_none();
@@ -50,7 +51,7 @@ impl Request {
             let total = if plan.matches_all() { fork.index.len() } else { plan.matches(budget)?.len() };
             return Ok(Partial { total: total as u64, ..Partial::default() });
         }
-        let mut matches = || self.matches(fork, plan, statistics, budget);
+        let mut matches = || self.matches(fork, plan, statistics, bound, budget);
         match &self.output {
             _ if self.query.knn.is_some() => matches()?.best(usize::MAX, Row::natural_order, budget),
             Output::Page(page) => {
@@ -59,6 +60,12 @@ impl Request {
             Output::Aggregate(pipeline) => pipeline.run_on_shard(&matches()?, budget),
             Output::Tags(field) => tags_of(fork, *field, budget),
         }
+    }
+
+    /// For KNN, the number of neighbors that its search keeps on its way.
+    pub(crate) fn knn_width(&self, fork: &Fork) -> Option<usize> {
+        let knn = self.query.knn?;
+        Some(fork.index.vectors(self.query.vectors[knn.vector].field)?.width(knn.k, knn.ef))
     }
 
     /// Merges the shards' results into the rows of the reply.
@@ -121,6 +128,7 @@ impl Request {
         fork: &'a Fork,
         plan: &'a Plan<'a>,
         statistics: &Statistics,
+        bound: f32,
         budget: &mut Budget<'_>,
     ) -> Result<Matches<'a>> {
         let (ids, distances) = match self.query.knn {
@@ -129,8 +137,13 @@ impl Request {
                 let (query, among) =
                     (&self.query.vectors[knn.vector], (!plan.matches_all()).then(|| plan.matches(budget)));
                 let vectors = fork.index.vectors(query.field).expect("the parser has checked the field");
-                let mut nearest =
-                    vectors.nearest(&query.vector, (knn.k, knn.ef), among.transpose()?.as_deref(), budget)?;
+                let mut nearest = vectors.nearest(
+                    &query.vector,
+                    (knn.k, knn.ef),
+                    among.transpose()?.as_deref(),
+                    bound,
+                    budget,
+                )?;
                 nearest.sort_unstable_by_key(|neighbor| neighbor.id);
                 nearest.into_iter().map(|neighbor| (neighbor.id, neighbor.distance)).unzip()
             }

@@ -37,6 +37,8 @@ pub enum Work {
 pub struct Forks {
     forks: Vec<Fork>,
     results: Vec<Partial>,
+    /// For KNN, the smallest distances in those results, in order.
+    distances: Vec<f32>,
 }
 
 /// Work that runs on another thread.
@@ -54,7 +56,7 @@ pub struct Cancellation(Arc<AtomicBool>);
 
 impl From<Vec<Fork>> for Forks {
     fn from(forks: Vec<Fork>) -> Self {
-        Self { forks, results: Vec::new() }
+        Self { forks, results: Vec::new(), distances: Vec::new() }
     }
 }
 
@@ -128,8 +130,13 @@ impl Work {
             }
             Work::Rows(request, fork, statistics) => {
                 let fork = settled(fork, budget)?;
-                let mut part =
-                    request.select(&fork, &Plan::new(&fork, &request.query, budget)?, statistics, budget)?;
+                let mut part = request.select(
+                    &fork,
+                    &Plan::new(&fork, &request.query, budget)?,
+                    statistics,
+                    f32::INFINITY,
+                    budget,
+                )?;
                 request.read_contents(&mut part, budget)?;
                 return Ok(Answer::Rows(part.to_bytes()).to_bytes().into());
             }
@@ -161,8 +168,17 @@ impl Forks {
             statistics.add(&plan.statistics(budget)?);
         }
         for (fork, plan) in forks.iter().zip(&plans).skip(self.results.len()) {
-            self.results.push(request.select(fork, plan, &statistics, budget)?);
+            let width = request.knn_width(fork).unwrap_or(0);
+            let bound = self.distances.last().filter(|_| self.distances.len() == width);
+            let part =
+                request.select(fork, plan, &statistics, bound.map_or(f32::INFINITY, |it| *it), budget)?;
+            self.distances.extend(part.rows.iter().take(width).map(|row| row.distance));
+            self.distances.sort_by(f32::total_cmp);
+            self.distances.truncate(width);
+            self.results.push(part);
         }
+        // If the merge runs out of steps, all starts again.
+        self.distances.clear();
         Ok(std::mem::take(&mut self.results))
     }
 }

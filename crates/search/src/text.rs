@@ -90,7 +90,7 @@ impl Tokenizer {
 
     /// Like `tokenize`, for one word that is unescaped and in lower case.
     pub(crate) fn tokenize_word<'a>(&self, word: Cow<'a, [u8]>, visit: &mut impl FnMut(Token<'a>)) {
-        if !has_any(&word, |it| is_ideograph(it) || self.rules.separates(it)) {
+        if !has_any(&word, |it| self.rules.stands_alone(it) || self.rules.separates(it)) {
             if !word.is_empty() && !self.is_stop_word(&word) {
                 visit(Token::Word(word));
             }
@@ -98,19 +98,19 @@ impl Tokenizer {
         }
         let (mut letters, mut previous, mut follows_ideograph) = (String::new(), None, false);
         for character in String::from_utf8_lossy(&word).chars().chain(['。']) {
-            if !is_ideograph(character) && !self.rules.separates(character) {
+            if !self.rules.stands_alone(character) && !self.rules.separates(character) {
                 letters.push(character);
                 previous = None;
                 continue;
             }
-            let current = is_ideograph(character).then_some(character);
+            let current = self.rules.stands_alone(character).then_some(character);
             // Beside an ideograph, as in 维生素A, letters are no English word.
-            let is_attached = follows_ideograph || current.is_some();
+            let is_attached = follows_ideograph || is_ideograph(character);
             if !letters.is_empty() && (is_attached || !self.is_stop_word(letters.as_bytes())) {
                 visit(Token::Word(letters.as_bytes().to_vec().into()));
             }
             letters.clear();
-            follows_ideograph = current.is_some();
+            follows_ideograph = is_ideograph(character);
             let bytes = |characters: &[char]| Cow::Owned(String::from_iter(characters).into_bytes());
             current.into_iter().for_each(|current| visit(Token::Word(bytes(&[current]))));
             previous
@@ -205,12 +205,18 @@ pub(crate) fn word_ranges(text: &[u8], rules: Rules) -> Vec<Range<usize>> {
     let (mut all, mut offset) = (Vec::new(), 0);
     for part in split_unescaped(text, is_separator) {
         let (mut start, valid) = (offset, str::from_utf8(part).unwrap_or_default());
-        for (at, character) in
-            valid.char_indices().filter(|(_, it)| is_ideograph(*it) || rules.separates(*it))
-        {
-            all.push(start..offset + at);
-            start = offset + at + character.len_utf8();
-            all.extend(is_ideograph(character).then_some(offset + at..start));
+        let mut characters = valid.char_indices().peekable();
+        while let Some((at, mut character)) = characters.next() {
+            while let Some(composed) = characters.peek().and_then(|(_, next)| rules.compose(character, *next))
+            {
+                character = composed;
+                characters.next();
+            }
+            if rules.stands_alone(character) || rules.separates(character) {
+                all.push(start..offset + at);
+                start = offset + characters.peek().map_or(valid.len(), |(next, _)| *next);
+                all.extend(rules.stands_alone(character).then_some(offset + at..start));
+            }
         }
         all.push(start..offset + part.len());
         offset += part.len() + 1;

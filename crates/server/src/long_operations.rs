@@ -22,7 +22,7 @@ fn per_processor(permits: usize) -> Semaphore {
 
 /// Runs an operation on another thread, and returns the operation.
 pub async fn run(mut operation: Box<LongOperation>) -> Box<LongOperation> {
-    let is_search = matches!(operation.work, LongWork::Search(..));
+    let is_search = matches!(operation.work, LongWork::Search(..) | LongWork::Pin(..));
     let _permit = if is_search { &SEARCH_THREADS } else { &THREADS }.acquire().await;
     if let Some(searcher) = is_search.then(Searcher::start).flatten() {
         return searcher.run(operation).await;

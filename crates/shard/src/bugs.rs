@@ -87,6 +87,10 @@ pub struct Bugs {
     pub search_ignores_prepared: bool,
     /// A search pins each shard by itself, and not all in one cut.
     pub search_skips_cut: bool,
+    /// Leadership is transferred to a replica that is rebuilding its search indexes, and stays there.
+    pub leadership_ignores_indexes: bool,
+    /// A search in a transaction fails if a former leader has its pin.
+    pub only_leader_is_asked_for_pin: bool,
     /// Indexes keep the writes of an aborted transaction.
     pub index_misses_aborts: bool,
     /// After a split, both halves answer with all documents of the old index.

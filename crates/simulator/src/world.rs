@@ -47,6 +47,8 @@ mod queue;
 mod removal;
 /// The restore of a backup.
 mod restore;
+/// A rolling restart under searches.
+mod rollout;
 /// The hash of all node inputs and effects.
 mod trace;
 

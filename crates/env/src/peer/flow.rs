@@ -65,6 +65,8 @@ impl Flow {
             PeerMessage::RunRequest(_)
             | PeerMessage::RunReply(_)
             | PeerMessage::Txn(TxnMessage::Reply { .. })
+            | PeerMessage::PinQuestion(_)
+            | PeerMessage::PinAnswer(_)
             | PeerMessage::PageRequest(_)
             | PeerMessage::PageReply { .. } => Flow::Transactions,
             _ => Flow::Other,

@@ -177,14 +177,6 @@ impl PeerMessage {
                 to.u8(38);
                 usage.encode(to);
             }
-            PeerMessage::IndexProbe(probe) => {
-                to.u8(51);
-                probe.encode(to);
-            }
-            PeerMessage::BuiltIndexes(built) => {
-                to.u8(52);
-                built.encode(to);
-            }
             PeerMessage::Memory(report) => {
                 to.u8(50);
                 report.encode(to);
@@ -197,9 +189,25 @@ impl PeerMessage {
         }
     }
 
-    /// Encodes the messages of work that no client waits for.
+    /// Encodes the messages of search, and of work that no client waits for.
     fn encode_background(&self, to: &mut Encoder<'_>) {
         match self {
+            PeerMessage::IndexProbe(probe) => {
+                to.u8(51);
+                probe.encode(to);
+            }
+            PeerMessage::BuiltIndexes(built) => {
+                to.u8(52);
+                built.encode(to);
+            }
+            PeerMessage::PinQuestion(question) => {
+                to.u8(53);
+                question.encode(to);
+            }
+            PeerMessage::PinAnswer(answer) => {
+                to.u8(54);
+                answer.encode(to);
+            }
             PeerMessage::Accesses(accesses) => {
                 to.u8(46);
                 to.list(accesses.iter());
@@ -365,6 +373,8 @@ fn decode_background(kind: u8, from: &mut Decoder) -> Result<PeerMessage, Decode
         50 => PeerMessage::Memory(Box::new(Decode::decode(from)?)),
         51 => PeerMessage::IndexProbe(Decode::decode(from)?),
         52 => PeerMessage::BuiltIndexes(Decode::decode(from)?),
+        53 => PeerMessage::PinQuestion(Decode::decode(from)?),
+        54 => PeerMessage::PinAnswer(Decode::decode(from)?),
         _ => return Err(DecodeError::Invalid("a message between nodes")),
     })
 }

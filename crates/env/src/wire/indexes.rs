@@ -1,8 +1,9 @@
-//! The messages by which a leader learns which of its followers could answer searches.
+//! The messages about search indexes that go to a node, whether it leads or not.
 
 use base::{GroupId, Index};
+use bytes::Bytes;
 
-/// A leader's question.
+/// A leader's question, whether a follower could answer searches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IndexProbe {
     /// The shard.
@@ -20,4 +21,27 @@ pub struct BuiltIndexes {
     pub ids: Vec<u64>,
 }
 
+/// A gateway's question about a pinned fork.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PinQuestion {
+    /// The shard.
+    pub group: GroupId,
+    /// Chosen at random.
+    pub id: u64,
+    /// An encoded [`search::wire::Question`].
+    pub question: Bytes,
+}
+
+/// The answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PinAnswer {
+    /// That of the question.
+    pub id: u64,
+    /// If not, another node may have it.
+    pub has_pin: bool,
+    /// An encoded [`search::wire::Answer`].
+    pub answer: Bytes,
+}
+
+base::codec!(PinQuestion { group, id, question }, PinAnswer { id, has_pin, answer });
 base::codec!(IndexProbe { group, applied_min }, BuiltIndexes { group, ids });

@@ -12,7 +12,7 @@ use crate::wire::backup::{
 };
 use crate::wire::broadcast::{self, BroadcastRequest, BroadcastResponse, BroadcastSerial};
 use crate::wire::gather::{GatherRequest, Topic};
-use crate::wire::indexes::{BuiltIndexes, IndexProbe};
+use crate::wire::indexes::{BuiltIndexes, IndexProbe, PinAnswer, PinQuestion};
 use crate::wire::page::{PageId, PageRequest, PageResult};
 use crate::wire::snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
 use crate::wire::usage::{DataUsage, MemoryReport, ReplicaUsage, Usage};
@@ -365,6 +365,14 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
         (
             PeerMessage::BuiltIndexes(BuiltIndexes { group: GroupId(2), ids: vec![7] }),
             "34 02000000 01000000 0700000000000000",
+        ),
+        (
+            PeerMessage::PinQuestion(PinQuestion { group: GroupId(2), id: 7, question: "q".into() }),
+            "35 02000000 0700000000000000 01000000 71",
+        ),
+        (
+            PeerMessage::PinAnswer(PinAnswer { id: 7, has_pin: true, answer: "a".into() }),
+            "36 0700000000000000 01 01000000 61",
         ),
         (
             PeerMessage::Memory(Box::new(memory_report())),

@@ -5,12 +5,13 @@ use super::Prepared;
 use super::rounds::error_reply;
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
-use base::Time;
+use base::{DatabaseId, Time};
 use bytes::Bytes;
 use command::args::is;
 use env::Env;
 use env::request::ConnectionId;
 use resp::{Protocol, Writer};
+use search::Definition;
 use search::cursor::{CursorOptions, Pages};
 use search::limits::{CURSORS_MAX, RESULTS_BYTES_MAX};
 use std::collections::BTreeMap;
@@ -24,22 +25,34 @@ pub(super) struct Cursors(BTreeMap<u64, Cursor>);
 
 #[derive(Debug)]
 struct Cursor {
-    index: u64,
+    /// Its index when it was opened. A new field or a moved alias doesn't end it.
+    definition: Definition,
+    name: Bytes,
+    /// The name or alias by which it was opened.
+    written: Bytes,
     options: CursorOptions,
     pages: Pages,
     bytes: usize,
     read_at: Time,
 }
 
+impl Cursor {
+    fn is_of(&self, index: &Prepared) -> bool {
+        self.definition.database == index.database() && self.name == index.name
+    }
+}
+
 impl Cursors {
     /// The number of those of an index, or of all.
-    pub(super) fn count(&self, index: Option<u64>) -> u64 {
-        self.0.values().filter(|it| index.is_none_or(|index| index == it.index)).count() as u64
+    pub(super) fn count(&self, index: Option<&Prepared>) -> u64 {
+        self.0.values().filter(|it| index.is_none_or(|index| it.is_of(index))).count() as u64
     }
 
-    /// Drops those that were idle for too long.
-    pub(super) fn expire(&mut self, now: Time) {
-        self.0.retain(|_, it| now.since(it.read_at) <= it.options.idle_max);
+    /// Drops those that were idle for too long, or whose index is gone.
+    pub(super) fn expire(&mut self, now: Time, is_defined: impl Fn(DatabaseId, &[u8]) -> bool) {
+        self.0.retain(|_, it| {
+            now.since(it.read_at) <= it.options.idle_max && is_defined(it.definition.database, &it.name)
+        });
     }
 
     /// The reply to a search with this output: its first page if it has a cursor.
@@ -61,8 +74,15 @@ impl Cursors {
                  (search-results-bytes-max): read them to their end, or send FT.CURSOR DEL"
             ));
         }
-        let cursor =
-            Cursor { index: search.definition.id, options, pages, bytes: output.len(), read_at: env.now() };
+        let cursor = Cursor {
+            definition: search.definition.clone(),
+            name: search.name.clone(),
+            written: search.args[1].clone(),
+            options,
+            pages,
+            bytes: output.len(),
+            read_at: env.now(),
+        };
         self.read(1 + env.rng().below(ID_MAX), cursor, protocol).into()
     }
 
@@ -76,39 +96,39 @@ impl Cursors {
 }
 
 impl Frontend<'_> {
-    /// `FT.CURSOR`, on the index with this id.
+    /// `FT.CURSOR`, on this index.
     pub(super) fn cursor_command(
         &mut self,
         connection: ConnectionId,
-        index: u64,
+        index: &Prepared,
         args: &[&[u8]],
     ) -> CommandResult {
         let Some(protocol) = self.connections.at(connection).map(|it| it.protocol()) else { return Ok(()) };
-        let count = match args[4..] {
-            [] if is(args[1], "READ") || is(args[1], "DEL") => None,
-            [option, count] if is(args[1], "READ") && is(option, "COUNT") => Some(count),
-            _ => {
-                return Err(
-                    "ERR Unknown argument: FT.CURSOR takes READ index id [COUNT count], or DEL index id"
-                        .into(),
-                );
-            }
-        };
+        let deletes = is(args[1], "DEL") && args.len() == 4;
+        if !deletes && !is(args[1], "READ") {
+            return Err(
+                "ERR Unknown argument: FT.CURSOR takes READ index id [COUNT count], or DEL index id".into()
+            );
+        }
         let id = resp::number::parse_integer(args[3]).ok_or("ERR Bad cursor ID")?;
-        let (cursors, deletes) = (&mut self.state.searches.cursors, is(args[1], "DEL"));
-        let Some(cursor) = cursors.0.get_mut(&(id as u64)).filter(|it| it.index == index) else {
+        let is_named = |it: &&Cursor| {
+            it.is_of(index) || it.definition.database == index.database() && it.written == args[2]
+        };
+        let Some(cursor) = self.state.searches.cursors.0.get(&(id as u64)).filter(is_named) else {
             let error = if deletes { "Cursor does not exist" } else { "Cursor not found" };
             return Err(format!(
-                "ERR {error}, id: {id}. It has ended, its index has changed, or another node has opened it"
+                "ERR {error}, id: {id}. It has ended, its index was dropped, or another node has opened it"
             )
             .into());
         };
-        count.map_or(Ok(()), |count| cursor.options.set_count(count)).map_err(|error| error.to_string())?;
-        cursor.read_at = self.env.now();
+        let options = cursor.options.with(&args[4..]).map_err(|error| error.to_string())?;
+        let schema = cursor.definition.schema.clone();
+        self.check_key_permissions(connection, index.spec, args, &schema)?;
+        let cursors = &mut self.state.searches.cursors;
         let Some(cursor) = cursors.0.remove(&(id as u64)).filter(|_| !deletes) else {
             return self.reply_ok(connection);
         };
-        let page = cursors.read(id as u64, cursor, protocol);
+        let page = cursors.read(id as u64, Cursor { options, read_at: self.env.now(), ..cursor }, protocol);
         self.reply(connection, |reply| reply.raw(&page));
         Ok(())
     }

@@ -92,7 +92,8 @@ impl Frontend<'_> {
     fn parse_schema(&self, args: &[&[u8]]) -> Result<Schema, super::Rejection> {
         let schema = Schema::parse(args).map_err(|error| error.to_string())?;
         if schema.is_extended() {
-            self.env.require(Feature::ExtendedSearch, "that definition needs")?;
+            self.env
+                .require(Feature::ExtendedSearch, "FILTER, TOKENIZER, GEOSHAPE, FLOAT16 and FLOAT64 need")?;
         }
         Ok(schema)
     }

@@ -81,7 +81,9 @@ impl Frontend<'_> {
     }
 
     pub(crate) fn tick_searches(&mut self) {
-        self.state.searches.cursors.expire(self.env.now());
+        self.state.searches.cursors.expire(self.env.now(), |database, name| {
+            self.raft.catalog().is_none_or(|it| it.indexes().find(database, name).is_some())
+        });
         for id in Vec::from_iter(self.state.searches.active.keys().copied()) {
             self.with_searcher(|it| it.tick(id));
         }

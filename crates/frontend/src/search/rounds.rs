@@ -355,12 +355,11 @@ impl Searcher<'_> {
         search.begin_round(Round::Questions, subjects.len());
         for (group, subject) in subjects {
             let question = Question { index: search.prepared.definition.id, subject }.to_bytes();
-            self.raft.read_op(
-                &mut Io::new(self.env, self.connections),
-                group,
-                search.waiter(group, search.since),
-                &Op::Search(&question),
-            );
+            let (io, waiter) = (&mut Io::new(self.env, self.connections), search.waiter(group, search.since));
+            match search.is_in_transaction {
+                true => self.raft.ask_pin(io, group, waiter, question),
+                false => self.raft.read_op(io, group, waiter, &Op::Search(&question)),
+            }
         }
         None
     }
@@ -447,7 +446,7 @@ impl Searcher<'_> {
         match (is_whole(&status), status, request) {
             (true, Some((status, _)), _) if spec.id == id::FT_INFO => {
                 let mut reply = Vec::new();
-                let cursors = [None, Some(definition.id)].map(|index| self.cursors.count(index));
+                let cursors = [None, Some(&search.prepared)].map(|index| self.cursors.count(index));
                 status.write(
                     name,
                     &definition.schema,

@@ -100,6 +100,7 @@ impl MultiRaft {
         if !unwanted
             || replica.id() != id
             || replica.raft.is_leader()
+            || replica.machine.indexes().has_recent_pins(io.env.now())
             || self.shared.children.depend_on(group)
         {
             return;

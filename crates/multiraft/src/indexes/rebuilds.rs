@@ -28,7 +28,7 @@ impl MultiRaft {
     /// whether the others are complete.
     pub fn confirm_indexes(&mut self) -> bool {
         self.shared.established_indexes.newest.get_or_insert(self.indexing.newest_id());
-        self.shared.established_indexes.has_started = self.search_stats().rebuilding == 0;
+        self.shared.established_indexes.has_started = self.count_rebuilds() == 0;
         self.shared.established_indexes.has_started
     }
 
@@ -39,19 +39,27 @@ impl MultiRaft {
         ids
     }
 
+    /// The number of indexes that this node is rebuilding.
+    pub fn count_rebuilds(&self) -> u64 {
+        BTreeSet::from_iter(self.replicas().flat_map(|it| self.rebuilding_indexes(it.group))).len() as u64
+    }
+
     /// The state of this node's indexes.
     pub fn search_stats(&self) -> SearchStats {
-        let building = BTreeSet::from_iter(self.replicas().flat_map(|it| self.incomplete_indexes(it)));
-        let all = || self.replicas().map(|replica| replica.machine.indexes());
+        let (mut stats, mut building) = (SearchStats::default(), BTreeSet::new());
+        for replica in self.replicas() {
+            let (documents, failures) = replica.machine.indexes().counts();
+            stats.documents += documents;
+            stats.failures += failures;
+            stats.memory_bytes += replica.machine.indexes().memory_bytes(None);
+            building.extend(self.incomplete_indexes(replica));
+        }
+        let rebuilding = building.iter().filter(|id| self.shared.established_indexes.includes(**id));
         SearchStats {
             indexes: self.indexing.definitions.len() as u64,
             building: building.len() as u64,
-            rebuilding: building.iter().filter(|id| self.shared.established_indexes.includes(**id)).count()
-                as u64,
-            documents: all().map(|it| it.counts().0).sum(),
-            failures: all().map(|it| it.counts().1).sum(),
-            memory_bytes: all().map(|it| it.memory_bytes(None)).sum(),
-            cursors: 0,
+            rebuilding: rebuilding.count() as u64,
+            ..stats
         }
     }
 
@@ -71,12 +79,7 @@ impl MultiRaft {
 
     /// A replica that has just been loaded may not have its definitions yet.
     fn incomplete_indexes(&self, replica: &Replica) -> Vec<u64> {
-        let indexing = &self.indexing;
-        let defined = if replica.group == self.view.local_group {
-            &indexing.of_local_group
-        } else {
-            &indexing.of_shards
-        };
+        let defined = self.indexing.definitions_of(replica.group == self.view.local_group);
         let mut complete =
             replica.machine.indexes().built(self.shared.established_indexes.has_started).peekable();
         let ids = defined.iter().filter(|_| replica.machine.keyspace().is_some()).map(|it| it.id);

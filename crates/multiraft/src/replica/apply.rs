@@ -35,7 +35,8 @@ impl Replica {
         let mut has_events = leader_term.is_some();
         let is_serving = self.is_serving();
         if let Some((indexes, keyspace)) = self.machine.indexes_mut() {
-            indexes.ignore_pins(leader_term.is_none());
+            // A former leader may be the only one to apply its last proposals with their pins.
+            indexes.ignore_pins(leader_term.is_none() && self.inflight.is_empty());
             keyspace.set_encodings(cx.shared.encodings);
             keyspace.watch_changes(cx.shared.is_tracking || cx.shared.is_streaming);
             keyspace.set_lfu(cx.shared.memory.limits.lfu);

@@ -27,11 +27,15 @@ struct Probe {
     built: Option<BTreeSet<u64>>,
 }
 
+pub(super) fn probes_indexes(env: &Env) -> bool {
+    env.supports(Feature::IndexProbes) && !base::bug!(env.config().bugs.leadership_ignores_indexes)
+}
+
 impl Replica {
     /// Whether a follower can search all indexes that this replica can; `None` until it has answered.
     pub(super) fn has_own_indexes(&mut self, env: &mut Env, follower: ReplicaId) -> Option<bool> {
         let own = Vec::from_iter(self.machine.indexes().complete());
-        let is_moot = own.is_empty() || follower == self.id() || !env.supports(Feature::IndexProbes);
+        let is_moot = own.is_empty() || follower == self.id() || !probes_indexes(env);
         if is_moot { Some(true) } else { self.has_indexes(env, follower, &own) }
     }
 

@@ -10,7 +10,6 @@
 use super::Replica;
 use crate::forward::without_attempt;
 use crate::groups::{MultiRaft, ReplicaState};
-use crate::indexes::inline_steps;
 use crate::shared::Context;
 use base::UnixMillis;
 use base::codec::{Decode, Encode};
@@ -22,7 +21,7 @@ use env::api::{LongOperation, LongWork};
 use env::request::{Outcome, Waiter};
 use env::wire::PeerMessage;
 use env::wire::digests::Digests;
-use search::task::Task;
+use env::wire::indexes::PinAnswer;
 use search::wire::{Answer, Question, Subject};
 use shard::StateMachine;
 use shard::errors::RequestError;
@@ -106,16 +105,9 @@ pub(super) fn answer_search(
         // Programs name new keys by the number of documents, so it must not fall.
         Ok(Answer::Status(status)) if needs_count && status.is_listing() => Answer::Retry.to_bytes(),
         Ok(answer) => answer.to_bytes(),
-        Err(mut work) => match work.try_within(inline_steps(cx.env)) {
-            Some(answer) => answer.into(),
-            None => {
-                // Before its gateway gives up, so that the client learns the cause.
-                let limit = cx.env.config().request_timeout * 4 / 5;
-                let (deadline, task) =
-                    (cx.env.now() + work.timeout().map_or(limit, |it| it.min(limit)), Task::new(*work));
-                cx.shared.search_deadlines.push((deadline, task.cancellation()));
-                return start_long_read(cx, group, waiter, LongWork::Search(waiter, Box::new(task)));
-            }
+        Err(work) => match cx.shared.try_search(cx.env, *work) {
+            Ok(answer) => answer,
+            Err(task) => return start_long_read(cx, group, waiter, LongWork::Search(waiter, task)),
         },
     };
     cx.complete(group, waiter, Outcome::Done(answer));
@@ -128,6 +120,9 @@ impl MultiRaft {
         match work {
             LongWork::Read(waiter, fork) => end_long_read(cx, group, waiter, fork.into_reply()),
             LongWork::Search(waiter, task) => end_long_read(cx, group, waiter, task.into_output()),
+            LongWork::Pin(asker, id, task) => {
+                self.answer_pin(io, asker, PinAnswer { id, has_pin: true, answer: task.into_output() })
+            }
             LongWork::Digests(asker, id, fork) => match (Digests { id, page: fork.into_page() }) {
                 digests if asker == cx.env.me() => cx.shared.own_digests.push(digests),
                 digests => cx.env.send(asker, &PeerMessage::Digests(digests)),

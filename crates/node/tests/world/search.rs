@@ -421,3 +421,23 @@ fn an_upgraded_cluster_keeps_its_tokenizers_and_its_long_error() {
     assert_eq!(world.call_args(client, &["FT.DROPINDEX", "new", ""]), "+OK\r\n");
     assert_count(&mut world, client, 1);
 }
+
+#[test]
+fn a_cursor_outlasts_a_new_field_and_a_moved_alias_but_not_its_index() {
+    let (mut world, client) = indexed(1, config(), 4);
+    assert_replies(&mut world, client, &[("FT.ALIASADD alias docs", "+OK")]);
+    let reply = pipeline(&mut world, client, &["FT.AGGREGATE alias * SORTBY 1 @n WITHCURSOR COUNT 1"]);
+    let id = reply.rsplit(':').next().unwrap().trim();
+    for change in
+        ["FT.ALTER docs SCHEMA ADD z TAG", "FT.CREATE other SCHEMA z TAG", "FT.ALIASUPDATE alias other"]
+    {
+        assert_replies(&mut world, client, &[(change, "+OK")]);
+    }
+    world.run_for(Duration::from_secs(1));
+    assert_errors(&mut world, client, &[(&format!("FT.CURSOR READ other {id}"), "Cursor not found")]);
+    let reply = pipeline(&mut world, client, &[&format!("FT.CURSOR READ alias {id} MAXIDLE 9000.0")]);
+    assert_eq!(reply, format!("*2 *2 :4 *2 $1 n $1 1 :{id} "));
+    assert_replies(&mut world, client, &[("FT.DROPINDEX docs", "+OK")]);
+    world.run_for(Duration::from_secs(1));
+    assert!(world.call(client, "INFO search").contains("search_global_total_user:0\r"));
+}

@@ -15,9 +15,13 @@ struct Cluster {
 
 impl Cluster {
     fn new(nodes: u32) -> Self {
+        Self::with(nodes, config())
+    }
+
+    fn with(nodes: u32, config: Config) -> Self {
         let mut world = World::cluster_with(
             nodes.into(),
-            Config { shards: 1, inline_work_bytes_max: 50, log_bytes_max: 1000, ..config() },
+            Config { shards: 1, inline_work_bytes_max: 50, log_bytes_max: 1000, ..config },
         );
         world.skips_checks = true;
         let clients = Vec::from_iter((1..=nodes).map(|node| world.connect(node)));
@@ -60,7 +64,7 @@ impl Cluster {
         let client = self.world.connect(node);
         for _ in 0..1500 {
             let (reply, steps) = self.call(client, "FT.SEARCH docs * LIMIT 0 0");
-            assert!(reply == format!("*1\r\n:{DOCUMENTS}\r\n") && steps < 60, "{reply} after {steps} steps");
+            assert!(reply == format!("*1\r\n:{DOCUMENTS}\r\n") && steps < 30, "{reply} after {steps} steps");
             if is_done(&self.world) {
                 return;
             }
@@ -75,7 +79,15 @@ fn is_rebuilding(world: &World, node: u32) -> bool {
 
 #[test]
 fn a_rolling_restart_delays_no_search() {
-    let mut cluster = Cluster::new(3);
+    restart_in_turn(Cluster::new(3));
+}
+
+#[test]
+fn a_rolling_restart_delays_no_search_before_the_cluster_version_is_raised() {
+    restart_in_turn(Cluster::with(3, Config { cluster_version_max: 25, ..config() }));
+}
+
+fn restart_in_turn(mut cluster: Cluster) {
     let primary = cluster.world.leader_of("k");
     for node in 1..=3 {
         let other = node % 3 + 1;
@@ -124,4 +136,41 @@ fn a_build_never_lowers_the_number_of_documents_and_a_new_index_leaves_a_node_re
     cluster.call(client, "FT.CREATE new SCHEMA body TEXT");
     assert_counted(&mut cluster, "new");
     assert!(cluster.world.status(1).not_ready.is_empty() && !is_rebuilding(&cluster.world, 1));
+}
+
+#[test]
+fn a_leader_that_is_elected_during_its_rebuild_hands_over() {
+    let mut cluster = Cluster::new(3);
+    // Only node 1 has the last entry, and can win.
+    cluster.world.isolate(3);
+    let client = cluster.world.connect(1);
+    assert_eq!(cluster.call(client, "SET k v").0, "+OK\r\n");
+    cluster.world.kill(2);
+    cluster.clients.remove(1);
+    cluster.restart(1);
+    cluster.world.heal();
+    let is_led_by_3 = (0..300).any(|_| {
+        cluster.step();
+        cluster.world.shard_of("k").1.is_some_and(|it| it.0 == 3)
+    });
+    assert!(is_led_by_3 && is_rebuilding(&cluster.world, 1));
+}
+
+#[test]
+fn slow_nodes_lead_until_the_only_other_one_has_its_index() {
+    let mut cluster = Cluster::new(3);
+    for (is_paused, ms) in [(true, 180), (false, 20)].into_iter().cycle().take(120) {
+        (2..=3).for_each(|node| cluster.world.member(node).paused = is_paused);
+        cluster.world.run_for(Duration::from_millis(ms));
+    }
+    cluster.world.run_for(Duration::from_secs(4));
+    cluster.world.inject(1, Input::Shutdown);
+    cluster.search_until(2, |world| world.is_stopped(1));
+    cluster.restart(1);
+    cluster.search_until(2, |world| is_rebuilding(world, 1));
+    let is_led_by_1 = (0..1000).any(|_| {
+        cluster.step();
+        cluster.world.shard_of("k").1.is_some_and(|it| it.0 == 1)
+    });
+    assert!(is_led_by_1 && !is_rebuilding(&cluster.world, 1));
 }

@@ -5,7 +5,7 @@ use crate::budget::Budget;
 use crate::error::{Result, rejected, shown, unsupported};
 use crate::geo::Point;
 use crate::row::check_bytes;
-use crate::text::lower;
+use crate::text::{Rules, lower};
 use crate::value::Value;
 use bytes::Bytes;
 use chrono::{DateTime, Datelike, NaiveDate};
@@ -18,6 +18,8 @@ const CYCLE_S: f64 = 146_097.0 * DAY_S;
 /// A function, whose number of arguments is checked.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Function {
+    /// The form in which the index compares a text.
+    Fold(Rules),
     Numeric(fn(f64) -> f64),
     Other(&'static str),
 }
@@ -92,6 +94,7 @@ impl Function {
             _ if args.iter().any(Value::is_absent) => Value::Missing,
             Function::Numeric(function) => Value::Number(function(number(&args[0])?)),
             Function::Other("upper") => Value::Text(String::from_utf8_lossy(&text(0)?).to_uppercase().into()),
+            Function::Fold(rules) => Value::text(&rules.fold(&text(0)?)),
             Function::Other("lower") => Value::text(&lower(&text(0)?)),
             Function::Other("strlen") => count(text(0)?.len()),
             Function::Other("to_str") => Value::Text(text(0)?),

@@ -125,8 +125,12 @@ impl<'a> PipelineParser<'a> {
                     let is_compared = |column: &usize| {
                         grouping.keys.contains(column) || counted.clone().any(|it| it.column == *column)
                     };
-                    let lower =
-                        |column| Expression::Call(Function::Other("lower"), vec![Expression::Column(column)]);
+                    let lower = |column| {
+                        Expression::Call(
+                            Function::Fold(context.tokenizer.rules.for_tags()),
+                            vec![Expression::Column(column)],
+                        )
+                    };
                     steps.extend(
                         columns.folded.drain(..).filter(is_compared).map(|it| Step::Apply(it, lower(it))),
                     );

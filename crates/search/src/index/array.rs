@@ -120,10 +120,6 @@ impl<T: Clone> Slab<T> {
     pub(crate) fn release(&mut self, id: Id) {
         self.free.push(id);
     }
-
-    pub(crate) fn remove(&mut self, id: Id) -> Option<T> {
-        self.values.set(id, None).inspect(|_| self.release(id))
-    }
 }
 
 impl IdSet {

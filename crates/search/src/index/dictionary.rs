@@ -8,8 +8,10 @@ use super::array::{Array, Id};
 use super::postings::{Posting, Postings};
 use crate::text::head;
 use hashbrown::HashTable;
+use keyspace::prefetch::prefetch_slice;
 use keyspace::tree::{Element, Tree, slot_bytes};
 use siphasher::sip::SipHasher13;
+use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// The overhead of an allocation with reference counts.
@@ -65,6 +67,22 @@ impl Dictionary {
     pub(crate) fn get(&self, text: &[u8]) -> Option<&Postings> {
         let hash = self.hasher.hash(text);
         Some(&self.tables.get(table_of(hash, self.tables.len()))?.find(hash, has_text(text))?.postings)
+    }
+
+    /// Loads the places of a document's postings into the cache. A change waits for each miss in turn, while
+    /// here those of different terms overlap.
+    pub(crate) fn prefetch<'a>(&self, texts: impl Iterator<Item = &'a [u8]>, id: Id) {
+        let tables = SmallVec::<[_; 32]>::from_iter(texts.filter_map(|text| {
+            let hash = self.hasher.hash(text);
+            let table = &**self.tables.get(table_of(hash, self.tables.len()))?;
+            prefetch_slice(std::slice::from_ref(table));
+            Some((table, hash))
+        }));
+        // The first candidate is nearly always the term, and a comparison would wait for it.
+        let terms = tables.iter().filter_map(|(table, hash)| table.find(*hash, |_| true));
+        let all =
+            terms.inspect(|term| prefetch_slice(std::slice::from_ref(*term))).map(|term| &term.postings);
+        Postings::prefetch(&SmallVec::<[_; 32]>::from_iter(all), id);
     }
 
     /// Adds a posting, or adds to the one that its document has. Returns the frequency then, and whether the

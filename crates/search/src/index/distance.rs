@@ -4,6 +4,7 @@
 //! order, without fused multiplication, and the compiler may only choose how many of them an instruction
 //! holds.
 
+use super::array::Id;
 use crate::schema::Metric;
 use prefetch_index::prefetch_index;
 use std::sync::Arc;
@@ -35,18 +36,18 @@ impl Metric {
     /// Visits each of a few vectors with its distance from `query`. Their first lines are loaded together,
     /// which overlaps the misses of the TLB, and the rest of each while the one before it is compared.
     #[inline]
-    pub(crate) fn for_each_distance<T>(
+    pub(crate) fn for_each_distance(
         self,
         query: &[f32],
-        batch: &[(T, &[f32])],
-        mut visit: impl FnMut(&T, f32),
+        batch: &[(Id, &[f32])],
+        mut visit: impl FnMut(Id, f32),
     ) {
         batch.iter().for_each(|(_, vector)| prefetch_index(vector, 0));
         for (at, (item, vector)) in batch.iter().enumerate() {
             if let Some((_, next)) = batch.get(at + 1) {
                 keyspace::prefetch::prefetch_slice(next);
             }
-            visit(item, self.distance(query, vector));
+            visit(*item, self.distance(query, vector));
         }
     }
 

@@ -4,7 +4,7 @@ use super::array::Id;
 use super::numbers::ordered;
 use super::postings::Posting;
 use super::{FieldIndex, Index};
-use crate::document::{TextSize, Values, terms};
+use crate::document::{Occurrences, TextSize, Values, terms};
 use crate::schema::{Flag, Schema};
 use smallvec::SmallVec;
 
@@ -65,14 +65,16 @@ impl Index {
     fn change_words(&mut self, id: Id, changes: &[FieldChange<'_>]) -> TextSize {
         let (old, _) = terms(&self.schema, changes.iter().map(|change| (change.field, change.old)));
         let (new, mut size) = terms(&self.schema, changes.iter().map(|change| (change.field, change.new)));
-        for gone in old.iter().filter(|old| new.binary_search(old).is_err()) {
+        let (removed, added) = (difference(&old, &new), difference(&new, &old));
+        self.words.prefetch(removed.iter().chain(&added).map(|it| &it.term[..]), id);
+        for gone in removed {
             if self.words.remove(&gone.term, id)
                 && let Some(entry) = self.stem_entry(&gone.term)
             {
                 self.stems.remove(&entry);
             }
         }
-        for added in new.iter().filter(|new| old.binary_search(new).is_err()) {
+        for added in added {
             let posting = Posting { id, frequency: added.frequency, fields: added.fields };
             let (frequency, is_new_term) = self.words.add(&added.term, posting);
             size.frequency_max = size.frequency_max.max(frequency);
@@ -86,4 +88,12 @@ impl Index {
     fn stem_entry(&self, word: &[u8]) -> Option<Vec<u8>> {
         self.schema.language.stem_of_indexed(word).map(|stem| [&stem[..], &[0], word].concat())
     }
+}
+
+/// Those of `some` that `others` lacks. Both are in order.
+fn difference<'a, 'b>(
+    some: &'a [Occurrences<'b>],
+    others: &[Occurrences<'b>],
+) -> SmallVec<[&'a Occurrences<'b>; 32]> {
+    some.iter().filter(|it| others.binary_search(it).is_err()).collect()
 }

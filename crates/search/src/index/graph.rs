@@ -3,12 +3,13 @@
 //! A write only queues its vector, and [`Graph::work`] inserts it later. A removed node stays as a tombstone
 //! that searches pass through, until `sweep` has taken the links to it away.
 //!
-//! Invariants: no link leads to a freed node, and no new link to a tombstone. A document is pending, or has a
-//! node; a node without an incoming link on the base layer is listed as unreachable.
+//! Invariants: no link leads to a freed node, and no new link to a tombstone. A vector is pending, or has a
+//! node with its id; a node without an incoming link on the base layer is listed as unreachable.
 
-use super::array::{Array, BitSet, Id, IdSet, Slab};
+use super::array::{Array, BitSet, Id, IdSet};
 use super::distance::steps;
-use super::vectors::{Nearest, Neighbor};
+use super::nearest::{Beam, Neighbor};
+use super::store::Store;
 use crate::budget::Budget;
 use crate::error::Result;
 use crate::schema::{GraphOptions, Metric};
@@ -25,11 +26,11 @@ mod sweep;
 pub(super) struct Graph {
     options: GraphOptions,
     metric: Metric,
-    nodes: Slab<Node>,
-    node_of_document: Array<Id>,
+    vectors: Store,
+    nodes: Array<Node>,
     /// A node on the highest layer.
     entry: Option<Id>,
-    /// Documents without a node.
+    /// Vectors without a node.
     pending: IdSet,
     unreachable: IdSet,
     /// The tombstones for the next sweep.
@@ -42,8 +43,8 @@ pub(super) struct Graph {
 
 #[derive(Clone, Debug)]
 struct Node {
-    vector: Arc<[f32]>,
-    state: State,
+    /// For a tombstone, the number of sweeps that had begun at its removal.
+    removed_at: Option<u32>,
     /// The links to it on the base layer.
     incoming: u32,
     base: Arc<[Id]>,
@@ -51,35 +52,20 @@ struct Node {
     upper: Arc<[Vec<Id>]>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum State {
-    Live {
-        document: Id,
-    },
-    /// Removed when this many sweeps had begun.
-    Tombstone {
-        sweeps: u32,
-    },
-}
-
 impl Node {
     #[inline]
     fn links(&self, layer: usize) -> &[Id] {
         if layer == 0 { &self.base } else { &self.upper[layer - 1] }
     }
-
-    fn document(&self) -> Option<Id> {
-        if let State::Live { document } = self.state { Some(document) } else { None }
-    }
 }
 
 impl Graph {
-    pub(super) fn new(options: GraphOptions, metric: Metric) -> Self {
+    pub(super) fn new(options: GraphOptions, metric: Metric, vectors: Store) -> Self {
         Self {
             options,
             metric,
-            nodes: Slab::default(),
-            node_of_document: Array::default(),
+            vectors,
+            nodes: Array::default(),
             entry: None,
             pending: IdSet::default(),
             unreachable: IdSet::default(),
@@ -90,24 +76,30 @@ impl Graph {
         }
     }
 
-    /// Its memory. Only tombstones own their vectors.
-    pub(super) fn memory_bytes(&self, vector_bytes: u64) -> u64 {
-        let (nodes, live) = (self.nodes.values.len() as u64, self.node_of_document.len() as u64);
-        let node_bytes = (size_of::<Node>() + 40 + 8 * self.options.m) as u64;
-        (nodes + self.pending.len() as u64) * node_bytes + (nodes - live) * vector_bytes
+    pub(super) fn vectors(&self) -> &Store {
+        &self.vectors
     }
 
-    pub(super) fn enqueue(&mut self, document: Id) {
-        self.pending.insert(document);
+    /// Its memory, without the vectors.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        ((self.nodes.len() + self.pending.len()) * (size_of::<Node>() + 40 + 8 * self.options.m)) as u64
     }
 
-    pub(super) fn remove(&mut self, document: Id) {
-        self.pending.remove(document);
-        if let Some(id) = self.node_of_document.set(document, None) {
-            self.node_mut(id).state = State::Tombstone { sweeps: self.sweeps };
-            self.tombstones.insert(id);
-            self.unreachable.remove(id);
+    /// Sets or removes a document's vector.
+    pub(super) fn set(&mut self, document: Id, vector: Option<&[f32]>) {
+        match self.vectors.detach(document) {
+            Some(id) if self.nodes.get(id).is_some() => {
+                self.node_mut(id).removed_at = Some(self.sweeps);
+                self.tombstones.insert(id);
+                self.unreachable.remove(id);
+            }
+            Some(id) => {
+                self.pending.remove(id);
+                self.vectors.free(id);
+            }
+            None => {}
         }
+        vector.into_iter().for_each(|vector| self.pending.insert(self.vectors.insert(document, vector)));
     }
 
     pub(super) fn pending(&self) -> usize {
@@ -115,11 +107,11 @@ impl Graph {
     }
 
     pub(super) fn pending_documents(&self) -> impl Iterator<Item = Id> {
-        self.pending.iter()
+        self.pending.iter().filter_map(|id| self.vectors.document(id))
     }
 
     pub(super) fn unreachable_documents(&self) -> impl Iterator<Item = Id> {
-        self.unreachable.iter().filter_map(|id| self.node(id).document())
+        self.unreachable.iter().filter_map(|id| self.vectors.document(id))
     }
 
     pub(super) fn has_work(&self) -> bool {
@@ -127,43 +119,41 @@ impl Graph {
     }
 
     /// Takes a step of a sweep, or else inserts one pending vector. Returns the cost.
-    pub(super) fn work(&mut self, vectors: &Array<Arc<[f32]>>) -> usize {
+    pub(super) fn work(&mut self) -> usize {
         if self.needs_sweep() {
             return self.sweep_step();
         }
-        let Some(document) = self.pending.first() else { return 0 };
-        self.pending.remove(document);
-        let vector = vectors.get(document).expect("a pending document has a vector");
-        self.insert(document, vector) * steps(vector)
+        let Some(id) = self.pending.first() else { return 0 };
+        self.pending.remove(id);
+        self.insert(id) * steps(self.vectors.get(id))
     }
 
-    /// Up to `ef` accepted documents near `query`.
+    /// Accepted documents near `query`. `None` if the search was confined to too small a part of the graph.
     pub(super) fn search(
         &self,
         query: &[f32],
-        ef: usize,
+        mut beam: Beam,
         accepts: impl Fn(Id) -> bool,
         budget: &mut Budget<'_>,
-    ) -> Result<Vec<Neighbor>> {
-        let Some(start) = self.descend(query, 0) else { return Ok(Vec::new()) };
-        let found =
-            self.search_layer(query, start, (0, ef), accepts, |count| budget.spend(count * steps(query)))?;
-        let of_document = |found: Neighbor| Some(Neighbor { id: self.node(found.id).document()?, ..found });
-        Ok(found.into_iter().filter_map(of_document).collect())
+    ) -> Result<Option<Vec<Neighbor>>> {
+        let Some(start) = self.descend(query, 0) else { return Ok(None) };
+        self.search_layer(query, (start, 0), &mut beam, accepts, |count| budget.spend(count * steps(query)))?;
+        let of_document = |found: Neighbor| Some(Neighbor { id: self.vectors.document(found.id)?, ..found });
+        Ok(beam.is_saturated().then(|| beam.into_vec().into_iter().filter_map(of_document).collect()))
     }
 
     #[inline]
     fn node(&self, id: Id) -> &Node {
-        self.nodes.values.get(id).expect("no link leads to a freed node")
+        self.nodes.get(id).expect("no link leads to a freed node")
     }
 
     fn node_mut(&mut self, id: Id) -> &mut Node {
-        self.nodes.values.get_mut(id).expect("no link leads to a freed node")
+        self.nodes.get_mut(id).expect("no link leads to a freed node")
     }
 
     #[inline]
     fn neighbor(&self, query: &[f32], id: Id) -> Neighbor {
-        Neighbor { distance: self.metric.distance(query, &self.node(id).vector), id }
+        Neighbor { distance: self.metric.distance(query, self.vectors.get(id)), id }
     }
 
     /// Walks greedily through the layers above `layer`, and returns the nearest node.
@@ -174,12 +164,10 @@ impl Graph {
             let mut from = None;
             while from.replace(best.id) != Some(best.id) {
                 batch.clear();
-                batch.extend(
-                    self.node(best.id).links(layer).iter().map(|id| (*id, &self.node(*id).vector[..])),
-                );
+                batch.extend(self.node(best.id).links(layer).iter().map(|id| (*id, self.vectors.get(*id))));
                 self.metric.for_each_distance(query, &batch, |id, distance| {
                     if distance < best.distance {
-                        best = Neighbor { distance, id: *id };
+                        best = Neighbor { distance, id };
                     }
                 });
             }
@@ -187,58 +175,55 @@ impl Graph {
         Some(best)
     }
 
-    /// The paper's algorithm 2: up to `ef` nodes of accepted documents, the nearest first. `pay` gets the
-    /// number of distances before they are computed.
+    /// The paper's algorithm 2: collects the nodes of accepted documents. `pay` gets the number of distances
+    /// before they are computed.
     fn search_layer<E>(
         &self,
         query: &[f32],
-        start: Neighbor,
-        (layer, ef): (usize, usize),
+        (start, layer): (Neighbor, usize),
+        beam: &mut Beam,
         accepts: impl Fn(Id) -> bool,
         mut pay: impl FnMut(usize) -> std::result::Result<(), E>,
-    ) -> std::result::Result<Vec<Neighbor>, E> {
-        let (mut visited, mut nearest) = (BitSet::below(self.nodes.end()), Nearest::new(ef));
-        let (mut frontier, mut unseen) = (BinaryHeap::from([Reverse(start)]), Vec::new());
+    ) -> std::result::Result<(), E> {
+        let (mut visited, mut frontier) =
+            (BitSet::below(self.vectors.end()), BinaryHeap::from([Reverse(start)]));
+        let mut unseen = Vec::with_capacity(2 * self.options.m);
         visited.insert(start.id);
-        if self.node(start.id).document().is_some_and(&accepts) {
-            nearest.offer(start);
+        if self.vectors.document(start.id).is_some_and(&accepts) {
+            beam.offer(start);
         }
-        while let Some(Reverse(current)) = frontier.pop().filter(|next| !nearest.is_beyond(next.0.distance)) {
+        while let Some(Reverse(current)) = frontier.pop().filter(|next| !beam.is_beyond(next.0.distance)) {
             let links = self.node(current.id).links(layer).iter();
             unseen.clear();
-            let nodes = links.filter(|id| visited.insert(**id)).map(|id| (*id, self.node(*id)));
-            unseen.extend(nodes.map(|(id, node)| ((id, node), &node.vector[..])));
+            unseen.extend(links.filter(|id| visited.insert(**id)).map(|id| (*id, self.vectors.get(*id))));
             pay(unseen.len())?;
-            self.metric.for_each_distance(query, &unseen, |(id, node), distance| {
-                if nearest.admits(distance) {
-                    let found = Neighbor { distance, id: *id };
-                    prefetch_index(&node.base, 0);
+            self.metric.for_each_distance(query, &unseen, |id, distance| {
+                if beam.admits(distance) {
+                    let found = Neighbor { distance, id };
+                    prefetch_index(&self.node(id).base, 0);
                     frontier.push(Reverse(found));
-                    if node.document().is_some_and(&accepts) {
-                        nearest.offer(found);
+                    if self.vectors.document(id).is_some_and(&accepts) {
+                        beam.offer(found);
                     }
                 }
             });
         }
-        Ok(nearest.into_vec())
+        Ok(())
     }
 
     /// The paper's algorithm 1. Returns the number of distances.
-    fn insert(&mut self, document: Id, vector: &Arc<[f32]>) -> usize {
+    fn insert(&mut self, id: Id) -> usize {
+        let vector = self.vectors.get(id);
         let level =
             std::iter::repeat_with(|| self.rng.chance(1, self.options.m as u64)).take_while(|up| *up).count();
         let (layers, mut distances) = self.candidates(vector, level);
         // Copies of one vector would link only to each other, and trap the searches that reach them. So a
         // copy gets no links, and stays among the unreachable nodes.
         let is_copy =
-            layers.last().is_some_and(|base| base.iter().any(|it| self.node(it.id).vector == *vector));
+            layers.last().is_some_and(|base| base.iter().any(|it| self.vectors.get(it.id) == vector));
         let (level, layers) = if is_copy { (0, Vec::new()) } else { (level, layers) };
-        let (id, upper) = (self.nodes.allocate(), vec![Vec::new(); level].into());
-        let state = State::Live { document };
-        self.nodes
-            .values
-            .set(id, Some(Node { vector: vector.clone(), state, incoming: 0, base: Arc::default(), upper }));
-        self.node_of_document.set(document, Some(id));
+        let upper = vec![Vec::new(); level].into();
+        self.nodes.set(id, Some(Node { removed_at: None, incoming: 0, base: Arc::default(), upper }));
         self.unreachable.insert(id);
         for (layer, found) in layers.iter().rev().enumerate() {
             let links = self.select(found, self.options.m, &mut distances);
@@ -263,7 +248,9 @@ impl Graph {
                 distances += count;
                 Ok::<_, Infallible>(())
             };
-            let Ok(found) = self.search_layer(vector, start, (layer, ef), |_| true, count);
+            let mut beam = Beam::new(ef, f32::INFINITY);
+            let Ok(()) = self.search_layer(vector, (start, layer), &mut beam, |_| true, count);
+            let found = beam.into_vec();
             start = found.first().copied().unwrap_or(start);
             layers.push(found);
         }
@@ -274,7 +261,7 @@ impl Graph {
     fn select(&self, candidates: &[Neighbor], count_max: usize, distances: &mut usize) -> Vec<Id> {
         let mut kept: Vec<Id> = Vec::with_capacity(count_max);
         for candidate in candidates {
-            let vector = &self.node(candidate.id).vector;
+            let vector = self.vectors.get(candidate.id);
             let is_covered = |other: &Id| {
                 *distances += 1;
                 self.neighbor(vector, *other).distance < candidate.distance
@@ -292,7 +279,8 @@ impl Graph {
             (self.node(from), if layer == 0 { 2 * self.options.m } else { self.options.m });
         let mut links = [node.links(layer), &[to]].concat();
         if links.len() > count_max {
-            let mut candidates: Vec<_> = links.iter().map(|id| self.neighbor(&node.vector, *id)).collect();
+            let mut candidates: Vec<_> =
+                links.iter().map(|id| self.neighbor(self.vectors.get(from), *id)).collect();
             candidates.sort_unstable();
             *distances += candidates.len();
             links = self.select(&candidates, count_max, distances);
@@ -314,7 +302,7 @@ impl Graph {
         let node = self.node_mut(id);
         node.incoming = node.incoming.strict_add_signed(change);
         match (node.incoming, change) {
-            _ if node.document().is_none() => {}
+            _ if node.removed_at.is_some() => {}
             (0, _) => self.unreachable.insert(id),
             (1, 1) => self.unreachable.remove(id),
             _ => {}

@@ -4,7 +4,9 @@
 //! tree, so a write beside a fork copies little.
 
 use super::array::Id;
+use keyspace::prefetch::prefetch_slice;
 use keyspace::tree::{Element, Tree};
+use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// The most postings in a block or in the tail.
@@ -82,6 +84,21 @@ impl Postings {
                 list.blocks.iter().flat_map(|it| &*it.postings).chain(&list.tail).for_each(visit)
             }
         }
+    }
+
+    /// Loads a document's place in each into the cache, one level at a time.
+    pub(super) fn prefetch(all: &[&Self], id: Id) {
+        let lists =
+            all.iter().filter_map(|it| if let Postings::Many(list) = it { Some(&**list) } else { None });
+        lists.clone().for_each(|list| prefetch_slice(std::slice::from_ref(list)));
+        let mut blocks = SmallVec::<[_; 32]>::new();
+        for list in lists {
+            match list.block_of(id).and_then(|rank| list.blocks.get(rank)) {
+                Some(block) => blocks.push(&*block.postings),
+                None => prefetch_slice(&list.tail[list.tail.len().saturating_sub(8)..]),
+            }
+        }
+        blocks.into_iter().for_each(|block| prefetch_slice(block));
     }
 
     pub(super) fn memory_bytes(&self) -> u64 {

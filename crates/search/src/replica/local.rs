@@ -18,6 +18,7 @@ use base::{DatabaseId, UnixMillis};
 use bytes::Bytes;
 use keyspace::Keyspace;
 use routing::SlotRange;
+use std::cell::Cell;
 use std::sync::Arc;
 
 /// The keys that a build lists at once.
@@ -35,9 +36,13 @@ pub(super) struct LocalIndex {
     pub(super) index: Index,
     /// Where the listing continues.
     scan: Option<ScanPosition>,
-    /// The steps of the backlog that are still part of the build, at most.
-    build_steps: usize,
+    /// The documents of the backlog that are still part of the build.
+    build_documents: usize,
     purge: Option<Purge>,
+    /// The documents that the purge has yet to remove, once somebody has asked.
+    foreign_documents: Cell<Option<usize>>,
+    /// The index before `FT.ALTER`, which tells the number of documents until this one has listed them.
+    previous: Option<Box<Self>>,
     failures: Failures,
 }
 
@@ -55,7 +60,32 @@ impl LocalIndex {
         let Definition { id, database, ref schema } = *definition;
         let index = Index::new(Arc::clone(schema), keyspace.hash_key());
         let scan = (keyspace.len(database) > 0).then(ScanPosition::default);
-        Self { id, database, index, scan, build_steps: 0, purge: None, failures: Failures::default() }
+        Self {
+            id,
+            database,
+            index,
+            scan,
+            build_documents: 0,
+            purge: None,
+            foreign_documents: Cell::default(),
+            previous: None,
+            failures: Failures::default(),
+        }
+    }
+
+    /// Whether it may have replaced that index by `FT.ALTER`, and is still listing its keys.
+    pub(super) fn succeeds(&self, old: &Self) -> bool {
+        !self.has_all_keys() && self.database == old.database && self.index.schema.extends(&old.index.schema)
+    }
+
+    /// Keeps the index that it succeeds.
+    pub(super) fn count_by(&mut self, old: &Self) {
+        self.previous = if old.has_all_keys() { Some(Box::new(old.clone())) } else { old.previous.clone() };
+    }
+
+    /// Gives that index back, once it isn't needed.
+    pub(super) fn take_previous(&mut self) -> Option<Index> {
+        self.previous.take_if(|_| self.scan.is_none()).map(|previous| previous.index)
     }
 
     pub(super) fn has_all_keys(&self) -> bool {
@@ -63,7 +93,7 @@ impl LocalIndex {
     }
 
     pub(super) fn is_built(&self) -> bool {
-        self.has_all_keys() && self.build_steps == 0
+        self.has_all_keys() && self.build_documents == 0
     }
 
     /// Whether it can be forked for a search.
@@ -83,7 +113,11 @@ impl LocalIndex {
 
     pub(super) fn has_work(&self) -> bool {
         let has_graph_work = self.index.all_vectors().any(Vectors::has_work);
-        !self.is_complete() || self.purge.is_some() || self.index.backlog_len() > 0 || has_graph_work
+        !self.is_complete()
+            || self.purge.is_some()
+            || self.index.backlog_len() > 0
+            || has_graph_work
+            || self.previous.is_some()
     }
 
     pub(super) fn memory_bytes(&self) -> u64 {
@@ -91,42 +125,59 @@ impl LocalIndex {
     }
 
     pub(super) fn counts(&self) -> (u64, u64) {
-        (self.index.len() as u64, self.failures.count)
+        (self.own_documents() as u64, self.failures.count)
+    }
+
+    fn owns(&self, document: &Document) -> bool {
+        self.purge.is_none_or(|purge| purge.slots.contains(document.slot))
+    }
+
+    fn own_documents(&self) -> usize {
+        let count = || self.index.documents().filter(|(_, it)| !self.owns(it)).count();
+        self.foreign_documents.set(self.purge.map(|_| self.foreign_documents.get().unwrap_or_else(count)));
+        self.index.len() - self.foreign_documents.get().unwrap_or(0)
     }
 
     /// This shard's part of `FT.INFO`, at shard time `now`.
     pub(super) fn status(&self, keyspace: &Keyspace, now: UnixMillis) -> Status {
         let (index, keys) = (&self.index, keyspace.len(self.database));
-        let stored = match self.purge {
-            Some(purge) => index.documents().filter(|(_, it)| purge.slots.contains(it.slot)).count(),
-            None => index.len(),
-        };
+        let listed = self.previous.as_deref().filter(|_| !self.has_all_keys()).unwrap_or(self);
+        let expired = listed.index.expired(now).filter(|it| listed.owns(it)).count();
         let waiting = if self.is_complete() { 0 } else { index.backlog_len().max(1) as u64 };
+        let scanned = if self.has_all_keys() { keys.saturating_sub(waiting) } else { 0 };
         Status {
-            documents: stored.saturating_sub(index.count_expired(now)) as u64,
+            documents: (listed.own_documents() - expired) as u64,
             terms: index.words().len() as u64,
             memory_bytes: self.memory_bytes(),
             vector_bytes: index.all_vectors().map(Vectors::memory_bytes).sum(),
             pending_vectors: index.all_vectors().map(Vectors::pending).sum::<usize>() as u64,
             keys,
-            scanned_keys: if self.has_all_keys() { keys.saturating_sub(waiting).max(keys.min(1)) } else { 0 },
+            scanned_keys: scanned.max(keys.min(listed.has_all_keys().into())),
             is_building: !self.is_complete(),
             failures: self.failures.clone(),
         }
     }
 
     pub(super) fn some_keys(&self) -> Vec<Bytes> {
-        let is_own = |it: &&Arc<Document>| self.purge.is_none_or(|purge| purge.slots.contains(it.slot));
         self.index
             .any_documents()
-            .filter(is_own)
+            .filter(|it| self.owns(it))
             .take(KEYS_PER_ANSWER)
             .map(|it| Bytes::copy_from_slice(&it.key))
             .collect()
     }
 
+    /// Indexes a key that has changed.
+    pub(super) fn follow_key(&mut self, keyspace: &Keyspace, key: &[u8], allowance: &mut Allowance) {
+        if self.purge.is_some_and(|purge| !purge.slots.contains(base::slot_of(key))) {
+            self.foreign_documents.take();
+        }
+        self.previous.iter_mut().for_each(|it| it.follow_key(keyspace, key, &mut Allowance::for_slice(0)));
+        self.read_key(keyspace, key, allowance);
+    }
+
     /// Indexes a key as it is stored, and returns the cost.
-    pub(super) fn read_key(&mut self, keyspace: &Keyspace, key: &[u8], allowance: &mut Allowance) -> usize {
+    fn read_key(&mut self, keyspace: &Keyspace, key: &[u8], allowance: &mut Allowance) -> usize {
         let stored = keyspace.share_stored(self.database, key);
         let bytes = stored.as_ref().map_or(0, |(content, _)| content.memory_bytes());
         if let Err(error) = self.index.put(key, stored, allowance) {
@@ -149,25 +200,30 @@ impl LocalIndex {
         });
         let allowance = &mut Allowance::for_slice(0);
         let cost: usize = keys.iter().map(|key| self.read_key(keyspace, key, allowance)).sum();
-        self.build_steps = self.index.backlog_len();
+        self.build_documents = self.index.backlog_len();
         Some(SCANNED_KEYS * LOOKUP_STEPS / 2 + cost)
     }
 
     /// Takes a step of the backlog, and returns the cost.
     pub(super) fn backlog_step(&mut self) -> Option<usize> {
-        let cost = self.index.backlog_step();
-        self.build_steps = self.build_steps.saturating_sub(1).min(self.index.backlog_len());
+        let (before, cost) = (self.index.backlog_len(), self.index.backlog_step());
+        let left = self.build_documents.saturating_sub(before - self.index.backlog_len());
+        // Other writes may have taken the turns of the build's documents.
+        let goes_on = self.build_documents > 0 && self.index.backlog_bytes() > FORKED_BACKLOG_BYTES_MAX;
+        self.build_documents = left.min(self.index.backlog_len()).max(goes_on.into());
         cost
     }
 
     /// Takes either step, while the build lasts.
     pub(super) fn build_step(&mut self, keyspace: &mut Keyspace) -> Option<usize> {
-        self.scan_step(keyspace).or_else(|| (self.build_steps > 0).then(|| self.backlog_step())?)
+        self.scan_step(keyspace).or_else(|| (self.build_documents > 0).then(|| self.backlog_step())?)
     }
 
     pub(super) fn restrict(&mut self, slots: SlotRange) {
         let foreign_bytes = self.index.memory_bytes() - self.memory_bytes() / 2;
         self.purge = Some(Purge { slots, next: Id(0), foreign_bytes });
+        self.foreign_documents.take();
+        self.previous.iter_mut().for_each(|previous| previous.restrict(slots));
     }
 
     /// Removes the next document if it is foreign, and returns the cost.
@@ -178,6 +234,7 @@ impl LocalIndex {
         if cost.is_some() {
             let before = self.index.memory_bytes();
             self.index.remove(purge.next, &mut Allowance::for_slice(PIECE_BYTES));
+            self.foreign_documents.get_mut().iter_mut().for_each(|count| *count -= 1);
             purge.foreign_bytes = (purge.foreign_bytes + self.index.memory_bytes()).saturating_sub(before);
         }
         purge.next.0 += 1;

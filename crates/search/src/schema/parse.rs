@@ -99,7 +99,7 @@ impl Schema {
             Some("GEOSHAPE") => FieldKind::Shape { is_flat: !args.eat("SPHERICAL") && args.eat("FLAT") },
             Some(other) => {
                 return Err(rejected(format_args!(
-                    "Invalid field type for field `{field}`: '{other}' is not TEXT, TAG, NUMERIC, GEO or VECTOR"
+                    "Invalid field type for field `{field}`: '{other}' is not TEXT, TAG, NUMERIC, GEO, GEOSHAPE or VECTOR"
                 )));
             }
             None => return Err(rejected(format_args!("Field `{field}` does not have a type"))),

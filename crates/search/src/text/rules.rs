@@ -3,7 +3,7 @@
 //! They are part of its definition, so that all replicas agree. None may ever change: newer data of Unicode
 //! needs a new name.
 
-use super::lower;
+use super::{is_ideograph, lower};
 use crate::args::{bad_value, is};
 use crate::error::Result;
 use std::borrow::Cow;
@@ -16,13 +16,18 @@ pub(crate) enum Rules {
     /// Lower case, and the punctuation of a few blocks.
     Basic,
     /// Normalization form C, simple case folding, and general categories.
-    Unicode { has_dotless_i: bool },
+    Unicode { has_dotless_i: bool, keeps_invisible: bool },
 }
 
 impl Rules {
     pub(crate) fn named(name: &[u8], language: &str) -> Result<Self> {
-        let all =
-            [Rules::Basic, Rules::Unicode { has_dotless_i: matches!(language, "turkish" | "tr" | "tur") }];
+        let all = [
+            Rules::Basic,
+            Rules::Unicode {
+                has_dotless_i: matches!(language, "turkish" | "tr" | "tur"),
+                keeps_invisible: false,
+            },
+        ];
         all.into_iter()
             .find(|it| is(name, it.name()))
             .ok_or_else(|| bad_value("TOKENIZER", name, "basic or unicode"))
@@ -34,23 +39,43 @@ impl Rules {
 
     /// Tags are identifiers, so ID equals id in every language.
     pub(crate) fn for_tags(self) -> Self {
-        if self == Rules::Basic { self } else { Rules::Unicode { has_dotless_i: false } }
+        if self == Rules::Basic {
+            self
+        } else {
+            Rules::Unicode { has_dotless_i: false, keeps_invisible: true }
+        }
     }
 
     /// The form in which a word or a tag is indexed. Of invalid UTF-8, only ASCII letters change.
     #[inline]
     pub(crate) fn fold(self, text: &[u8]) -> Cow<'_, [u8]> {
         match self {
-            Rules::Unicode { has_dotless_i }
+            Rules::Unicode { has_dotless_i, keeps_invisible }
                 if (has_dotless_i || !text.is_ascii())
                     && let Ok(text) = str::from_utf8(text) =>
             {
-                let folded = text.nfc().flat_map(|it| fold_character(it, has_dotless_i)).flatten();
+                let kept = text.chars().filter(|it| keeps_invisible || !is_invisible(*it));
+                let folded = kept.nfc().flat_map(|it| fold_character(it, has_dotless_i)).flatten();
                 // Some letters compose only in lower case.
                 String::from_iter(folded.nfc()).into_bytes().into()
             }
             _ => lower(text),
         }
+    }
+
+    /// Whether a character is a word by itself: an ideograph, an emoji or its skin tone.
+    pub(crate) fn stands_alone(self, character: char) -> bool {
+        let is_symbol = || {
+            get_general_category(character) == Category::OtherSymbol
+                || matches!(character, '\u{1f3fb}'..='\u{1f3ff}')
+        };
+        is_ideograph(character) || self != Rules::Basic && is_symbol() && !self.separates(character)
+    }
+
+    /// The one character that two become in a word, if they do.
+    pub(crate) fn compose(self, first: char, second: char) -> Option<char> {
+        let composed = unicode_normalization::char::compose(first, second);
+        composed.or(is_invisible(second).then_some(first)).filter(|_| self != Rules::Basic)
     }
 
     /// Whether a character beyond ASCII ends a word.
@@ -59,6 +84,11 @@ impl Rules {
         is_in_block && !character.is_alphanumeric() && character != '\u{ad}'
             || self != Rules::Basic && !character.is_ascii() && has_separating_category(character)
     }
+}
+
+/// Soft hyphens, joiners and variation selectors change only how a word is drawn.
+fn is_invisible(character: char) -> bool {
+    matches!(u32::from(character), 0xad | 0x200d | 0x2060 | 0xfe00..=0xfe0f | 0xe0100..=0xe01ef)
 }
 
 /// Full folding would make Maße equal to Masse.

@@ -139,7 +139,11 @@ impl Cluster {
             .expect("the index is complete")
             .into();
         let local = parse(&output(Work::Whole(Arc::clone(&request), protocol, forks)));
-        assert_eq!(self.call_in_rounds(request, protocol, args), local);
+        // Only local forks share their bound.
+        let is_approximate = self.shards.len() > 1 && args[2].windows(10).any(|it| it == b"EF_RUNTIME");
+        if !is_approximate {
+            assert_eq!(self.call_in_rounds(request, protocol, args), local);
+        }
         local
     }
 

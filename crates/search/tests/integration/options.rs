@@ -65,3 +65,44 @@ fn the_tags_are_those_of_the_present_documents() {
     cluster.now.0 += 10;
     assert_eq!(text(&cluster.call(Protocol::Resp2, &words("FT.TAGVALS index g"))), "[blue red]");
 }
+
+#[test]
+fn highlighting_leaves_the_text_of_a_json_array() {
+    let mut cluster = Cluster::new(1, "ON JSON SCHEMA $.t AS t TEXT $.u AS u TEXT");
+    cluster.run(r#"JSON.SET a $ {"t":["run"],"u":"run"}"#);
+    assert_eq!(cluster.search("run", "HIGHLIGHT RETURN 2 t u"), r#"[1 a [t ["run"] u <b>run</b>]]"#);
+}
+
+#[test]
+fn emoji_and_invisible_characters_hide_no_word() {
+    let mut cluster = Cluster::new(1, "TOKENIZER unicode SCHEMA t TEXT");
+    for (query, marked) in [
+        ("pizza", "(pizza)🍕"),
+        ("🍕", "pizza(🍕)"),
+        ("you", "love❤\u{fe0f}(you)"),
+        ("great", "👍🏽(great)"),
+        ("cooperate", "(co\u{ad}operate)"),
+        ("葛城", "(葛\u{e0100}城)市"),
+        ("がき", "(か\u{3099}き)"),
+        ("한", "(\u{1112}\u{1161}\u{11ab})\u{1100}\u{1173}\u{11af}"),
+    ] {
+        cluster.run(&format!("HSET a t {}", marked.replace(['(', ')'], "")));
+        assert_eq!(cluster.search(query, "HIGHLIGHT TAGS ( )"), format!("[1 a [t {marked}]]"));
+    }
+    assert_eq!(cluster.keys("%$p%", "PARAMS 2 p *"), "");
+}
+
+#[test]
+fn equal_sortable_tags_make_one_group() {
+    let mut cluster = Cluster::new(2, "TOKENIZER unicode SCHEMA g TAG SORTABLE");
+    cluster.run("HSET a g ΟΔΟΣ; HSET b g οδος; HSET c g café; HSET d g cafe\u{301}");
+    let command = words("FT.AGGREGATE index * GROUPBY 1 @g REDUCE COUNT 0 AS n SORTBY 1 @g MAX 10.0");
+    assert_eq!(text(&cluster.call(Protocol::Resp2, &command)), "[2 [g café n 2] [g οδοσ n 2]]");
+}
+
+#[test]
+fn a_stop_word_in_a_parameter_also_counts_with_nostopwords() {
+    let mut cluster = Cluster::new(1, "SCHEMA t TEXT");
+    cluster.run("HSET a t will,x; HSET b t bob,x");
+    assert_eq!(["$p", "x -$p"].map(|query| cluster.keys(query, "NOSTOPWORDS PARAMS 2 p will")), ["a", "b"]);
+}

@@ -152,3 +152,43 @@ fn messages_keep_their_bytes() {
     });
     assert_eq!(lines.concat(), include_str!("messages.hex"));
 }
+
+#[test]
+fn a_build_of_large_documents_lasts_until_it_can_be_searched() {
+    let mut cluster = Cluster::new(1, "SCHEMA t TEXT");
+    (0..30).for_each(|n| cluster.run(&format!("HSET k{n} t {}", "word,".repeat(10_000))));
+    cluster.restart();
+    while cluster.shards[0].indexes.built(true).count() == 0 {
+        cluster.work(1);
+    }
+    assert!(!cluster.status().is_building());
+}
+
+#[test]
+fn both_halves_of_a_split_count_only_their_own_documents() {
+    let mut cluster = Cluster::new(1, "SCHEMA t TEXT");
+    (0..40).for_each(|n| cluster.run(&format!("HSET k{n} t word; HSET e{n} t word; PEXPIRE e{n} 1")));
+    cluster.split(0);
+    cluster.now.0 += 10;
+    for _ in 0..100 {
+        let stored: u64 = cluster.shards.iter().map(|shard| shard.indexes.counts().0).sum();
+        assert_eq!((stored, cluster.status().documents), (80, 40));
+        cluster.work(1);
+    }
+}
+
+#[test]
+fn a_new_field_never_lowers_the_number_of_documents() {
+    let mut cluster = Cluster::new(1, "SCHEMA t TEXT");
+    (0..200).for_each(|n| cluster.run(&format!("HSET k{n} t word")));
+    for (id, definition) in [(2, "SCHEMA t TEXT u TAG"), (1, "SCHEMA t TEXT u TAG v TAG")] {
+        cluster.schema = super::schema(definition);
+        cluster.define(id);
+    }
+    for n in 200..300 {
+        assert_eq!((cluster.status().documents, cluster.status().is_listing()), (n, false));
+        cluster.run(&format!("HSET k{n} t word"));
+        cluster.work(1);
+    }
+    cluster.finish_work();
+}

@@ -98,10 +98,14 @@ fn hnsw_keeps_its_recall_under_filters_and_deletions() {
         cluster.finish_work();
         assert!(cluster.recall("*", rng) > 0.95, "after a sweep");
     }
-    assert_eq!(cluster.status().vector_bytes, bytes);
+    // A sweep inserts isolated nodes again, and leaves their tombstones to the next.
+    assert!((bytes..bytes + bytes / 100).contains(&cluster.status().vector_bytes));
     (0..3000).filter(|at| at % 4 > 0).for_each(|at| cluster.run(&format!("DEL k{at}")));
     cluster.finish_work();
     assert!(cluster.recall("*", rng) > 0.95, "after a mass deletion");
+    (0..3000).for_each(|at| cluster.run(&format!("DEL k{at}")));
+    cluster.finish_work();
+    assert_eq!(cluster.status().vector_bytes, 0);
 }
 
 #[test]
@@ -148,4 +152,14 @@ fn wrong_vectors_are_reported() {
     let status = cluster.status();
     assert_eq!((status.documents, status.failures.count), (0, 2));
     assert!(cluster.near("*=>[KNN 1 @v $q]", &[1.0], "").contains("blob size (4) does not match"));
+}
+
+#[test]
+fn shards_that_share_a_bound_keep_their_recall() {
+    let (mut cluster, rng) = (cluster(4, "HNSW", DIMENSIONS, "L2"), &mut Rng::new(5));
+    (0..4400).for_each(|at| cluster.put(at, &random_vector(rng, DIMENSIONS)));
+    cluster.finish_work();
+    for filter in ["*", "@group:[0 79]"] {
+        assert!(cluster.recall(filter, rng) > 0.95, "{filter}");
+    }
 }

@@ -31,7 +31,7 @@ fn unexcused_error(history: &History, sent: u64, reply: &Frame) -> Option<String
         return reply.elements()?.iter().find_map(|part| unexcused_error(history, sent, part));
     };
     // A search in a transaction can't start again, and `docs/search.md` says what makes it fail.
-    let has_met_change = history.elected_at >= sent || history.searches.defined_at + INDEX_CHANGE_MAX >= sent;
+    let has_met_change = history.searches.defined_at + INDEX_CHANGE_MAX >= sent;
     let is_of_faults = ErrorKind::of(&error).is_transient()
         || error.starts_with(SEARCH_TIMEOUT)
         || error.starts_with(SEARCH_IN_TRANSACTION) && !has_met_change;

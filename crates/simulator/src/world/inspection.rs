@@ -1,5 +1,5 @@
 //! Holds the nodes' own verdicts to the truth, once the faults have been the same for the detection time: it
-//! writes through every node whose probe is green, and compares "All is well" with the replicas.
+//! writes and searches through every node whose probe is green, and compares "All is well" with the replicas.
 
 use super::operator::{OWN_DATABASE, Request};
 use super::{Event, Program, SECOND, World};
@@ -18,8 +18,8 @@ const KEYS: u64 = 12;
 /// The state that is kept between inspections.
 #[derive(Debug, Default)]
 pub(super) struct Inspection {
-    /// The writes in flight, each with its host and the time at which it was sent.
-    writes: Vec<(usize, u64, Request)>,
+    /// The commands in flight, each with its host and the time at which it was sent.
+    requests: Vec<(usize, u64, Request)>,
     /// How far each group had committed.
     committed: BTreeMap<GroupId, Index>,
     /// The number of verdicts that were checked.
@@ -34,20 +34,20 @@ impl<P: Program> World<P> {
         let statuses: Vec<Option<Status>> =
             (0..self.hosts.len()).map(|host| steady_since.and_then(|_| self.status_of(host))).collect();
         let is_green = |host: usize| statuses[host].as_ref().is_some_and(|it| it.not_serving.is_none());
-        for (host, sent, request) in std::mem::take(&mut self.inspection.writes) {
+        for (host, sent, request) in std::mem::take(&mut self.inspection.requests) {
             let error = match self.poll_replies(request) {
                 _ if !is_green(host) => None,
                 Some(replies) => replies.iter().find_map(|reply| reply.error().map(String::from)),
                 None if self.now - sent > REPLY_MAX + SECOND => Some("no reply".into()),
                 None => {
-                    self.inspection.writes.push((host, sent, request));
+                    self.inspection.requests.push((host, sent, request));
                     continue;
                 }
             };
             self.hang_up(request);
             self.inspection.checked += u64::from(is_green(host));
             let text =
-                error.map(|error| format!("the probe of host {host} is green, but a write gets: {error}"));
+                error.map(|error| format!("the probe of host {host} is green, but a command gets: {error}"));
             self.violations.extend(text.map(|text| Violation::new("status", text)));
         }
         // Lost frames can fail a write at any time.
@@ -57,7 +57,11 @@ impl<P: Program> World<P> {
             for key in 0..KEYS {
                 let request =
                     self.request(host, &[format!("SELECT {OWN_DATABASE}"), format!("DEL probe{key}")]);
-                self.inspection.writes.push((host, self.now, request));
+                self.inspection.requests.push((host, self.now, request));
+            }
+            if !self.workload.history.searches.reads.is_empty() {
+                let request = self.request(host, &["FT.SEARCH docs common".into()]);
+                self.inspection.requests.push((host, self.now, request));
             }
         }
         self.check_health(&statuses);

@@ -262,6 +262,19 @@ fn search_without_a_cut_is_detected() {
 
 #[test]
 #[ignore = "second tier"]
+fn leader_without_its_index_is_detected() {
+    LEADER_WITHOUT_INDEX.assert_detected_as(|violation| violation.text.contains("leads while it rebuilds"));
+}
+
+#[test]
+#[ignore = "second tier"]
+fn search_that_misses_its_pin_is_detected() {
+    PIN_OF_FORMER_LEADER_IGNORED
+        .assert_detected_as(|violation| violation.text.contains("except for this search"));
+}
+
+#[test]
+#[ignore = "second tier"]
 fn search_of_prepared_writes_is_detected() {
     SEARCH_OF_PREPARED_WRITES.assert_detected_as(|violation| violation.checker == "searches");
 }

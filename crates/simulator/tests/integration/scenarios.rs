@@ -264,6 +264,7 @@ fn acknowledged_writes_survive_power_loss_of_all_replicas() {
 /// index, which overwrote the first. The disk failed in between and the replica was abandoned; in the end two
 /// of three were lost. No disk is corrupted here, so every replica must be intact at every start.
 #[test]
+#[ignore = "second tier"]
 fn disk_failure_with_a_long_uncommitted_log_loses_no_replica() {
     let plan = repeated(|number| {
         let host = number % 5;
@@ -336,6 +337,7 @@ fn locks_stay_exclusive_across_partitions_pauses_and_failovers() {
 
 /// A single node commits cross-shard transactions in one phase, which never happens with five hosts.
 #[test]
+#[ignore = "second tier"]
 fn single_node_transactions_stay_atomic_under_disk_faults() {
     let _mark = base::marks::expect("a_transaction_commits_in_one_phase");
     let plan = repeated(|number| {

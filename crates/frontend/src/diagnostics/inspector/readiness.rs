@@ -56,7 +56,7 @@ impl Inspector<'_> {
     /// equal changes once, so one that concerns only this node must name it.
     pub(super) fn assess_readiness(&self, meta: &Catalog) -> (Vec<String>, Vec<String>) {
         let (mut reasons, mut changes) = self.assess_replicas(meta);
-        if let count @ 1.. = self.raft.search_stats().rebuilding {
+        if let count @ 1.. = self.raft.count_rebuilds() {
             let indexes = if count == 1 { "index" } else { "indexes" };
             let findings = if self.state.readiness.was_ready { &mut changes } else { &mut reasons };
             findings.push(format!("node {} is rebuilding {count} search {indexes}", self.env.me()));

@@ -3,7 +3,7 @@
 //!
 //! A sweep covers the tombstones from before it began. Nothing is inserted until it has ended.
 
-use super::{Graph, Node, State};
+use super::{Graph, Node};
 use crate::budget::LOOKUP_STEPS;
 use crate::index::array::{Id, IdSet};
 use crate::index::distance::steps;
@@ -16,6 +16,8 @@ const NODES_PER_TOMBSTONE: usize = 5;
 pub(super) struct Sweep {
     /// The next node whose links are repaired.
     next: Id,
+    /// A bound above all nodes.
+    end: Id,
     /// The tombstones that are freed after that.
     doomed: IdSet,
     /// The highest node so far that stays.
@@ -24,20 +26,25 @@ pub(super) struct Sweep {
 
 impl Graph {
     pub(super) fn needs_sweep(&self) -> bool {
-        self.sweep.is_some() || self.tombstones.len() * NODES_PER_TOMBSTONE > self.nodes.values.len()
+        self.sweep.is_some() || self.tombstones.len() * NODES_PER_TOMBSTONE > self.nodes.len()
     }
 
     /// Repairs or frees one node, and returns the cost.
     pub(super) fn sweep_step(&mut self) -> usize {
         let mut sweep = self.sweep.take().unwrap_or_else(|| {
             self.sweeps += 1;
-            Sweep { next: Id(0), doomed: std::mem::take(&mut self.tombstones), highest: None }
+            Sweep {
+                next: Id(0),
+                end: self.vectors.end(),
+                doomed: std::mem::take(&mut self.tombstones),
+                highest: None,
+            }
         });
         let mut cost = 10 * LOOKUP_STEPS;
-        if sweep.next < self.nodes.end() {
+        if sweep.next < sweep.end {
             let id = sweep.next;
             sweep.next.0 += 1;
-            if self.nodes.values.get(id).is_some_and(|node| !self.is_doomed(node)) {
+            if self.nodes.get(id).is_some_and(|node| !self.is_doomed(node)) {
                 cost += self.repair(id);
                 let height = |id: Id| (self.node(id).upper.len(), !self.node(id).base.is_empty());
                 sweep.highest = sweep.highest.filter(|it| height(*it) >= height(id)).or(Some(id));
@@ -45,8 +52,9 @@ impl Graph {
         } else if let Some(id) = sweep.doomed.first() {
             self.entry = sweep.highest;
             sweep.doomed.remove(id);
-            for link in self.nodes.remove(id).expect("only a sweep frees nodes").base.iter() {
-                if self.nodes.values.get(*link).is_some() {
+            self.vectors.free(id);
+            for link in self.nodes.set(id, None).expect("only a sweep frees nodes").base.iter() {
+                if self.nodes.get(*link).is_some() {
                     self.count_incoming(*link, -1);
                 }
             }
@@ -56,7 +64,7 @@ impl Graph {
     }
 
     fn is_doomed(&self, node: &Node) -> bool {
-        matches!(node.state, State::Tombstone { sweeps } if sweeps < self.sweeps)
+        node.removed_at.is_some_and(|sweeps| sweeps < self.sweeps)
     }
 
     /// Replaces a node's links to doomed ones, and returns the cost.
@@ -68,22 +76,22 @@ impl Graph {
             let is_isolated = layer == 0 && lost.len() > 3 * links.len();
             for tombstone in &lost {
                 let is_free = |link: &&Id| {
-                    **link != id && !links.contains(link) && self.node(**link).document().is_some()
+                    **link != id && !links.contains(link) && self.vectors.document(**link).is_some()
                 };
                 let candidates =
                     self.node(*tombstone).links(layer).iter().filter(is_free).inspect(|_| distances += 1);
-                let nearest = candidates.map(|link| self.neighbor(&node.vector, *link)).min();
+                let nearest = candidates.map(|link| self.neighbor(self.vectors.get(id), *link)).min();
                 links.extend(nearest.map(|neighbor| neighbor.id));
             }
             if !lost.is_empty() {
                 self.set_links(id, layer, links);
             }
             // After a mass deletion, too little of a neighborhood is left to repair it from.
-            if let Some(document) = node.document().filter(|_| is_isolated) {
-                self.remove(document);
-                self.enqueue(document);
+            if let Some(document) = self.vectors.document(id).filter(|_| is_isolated) {
+                let vector = self.vectors.get(id).to_vec();
+                self.set(document, Some(&vector));
             }
         }
-        distances * steps(&node.vector)
+        distances * steps(self.vectors.get(id))
     }
 }

@@ -57,7 +57,10 @@ impl<'a> Parser<'a> {
         match quoted {
             Some(text) => self.context.tokenizer.tokenize(text, |token| tokens.push(token)),
             None => {
-                self.context.tokenizer.tokenize_word(Cow::Borrowed(&word), &mut |token| tokens.push(token))
+                // NOSTOPWORDS doesn't put them into the index.
+                let tokenizer =
+                    if is_parameter { &self.context.schema.tokenizer } else { &*self.context.tokenizer };
+                tokenizer.tokenize_word(Cow::Borrowed(&word), &mut |token| tokens.push(token))
             }
         }
         tokens.iter().skip(1).try_for_each(|_| self.count_term())?;
@@ -134,10 +137,12 @@ impl<'a> Parser<'a> {
     fn fuzzy(&mut self) -> Operand {
         let distance = (0..DISTANCE_MAX).take_while(|_| self.eat(b'%')).count();
         self.peek();
-        let word =
+        let word: Vec<char> =
             String::from_utf8_lossy(&self.context.tokenizer.rules.fold(&self.word()?)).chars().collect();
         (0..distance).try_for_each(|_| self.expect(b'%'))?;
-        Ok(Some(self.text(Pattern::Fuzzy(word, distance))))
+        // Such a parameter would match every short word.
+        let is_no_word = word.iter().all(|it| u8::try_from(*it).is_ok_and(is_separator));
+        Ok(Some(if is_no_word { Clause::NOTHING } else { self.text(Pattern::Fuzzy(word, distance)) }))
     }
 }
 

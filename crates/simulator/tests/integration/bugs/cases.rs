@@ -541,6 +541,29 @@ pub const SEARCH_WITHOUT_CUT: Case = Case {
     workloads: WorkloadSet { searches: true, ..BASE_ONLY },
 };
 
+pub const LEADER_WITHOUT_INDEX: Case = Case {
+    faults: Scripted(|world| world.check_rollout(&[0], 1)),
+    bug: |settings| {
+        slow_down_builds(settings);
+        settings.config.bugs.leadership_ignores_indexes = true;
+    },
+    workloads: BASE_ONLY,
+};
+
+pub const PIN_OF_FORMER_LEADER_IGNORED: Case = Case {
+    bug: |settings| {
+        slow_down_builds(settings);
+        settings.config.bugs.only_leader_is_asked_for_pin = true;
+    },
+    ..LEADER_WITHOUT_INDEX
+};
+
+fn slow_down_builds(settings: &mut Settings) {
+    (settings.config.inline_work_bytes_max, settings.config.seeds.leader_placement) = (50, None);
+    (settings.distance, settings.clients) = (simulator::world::Distance::ZONES, 2);
+    (settings.config.append_bytes_max, settings.config.log_grows_with_data) = (1 << 20, true);
+}
+
 pub const SEARCH_OF_PREPARED_WRITES: Case =
     Case { bug: |settings| settings.config.bugs.search_ignores_prepared = true, ..SEARCH_WITHOUT_CUT };
 

@@ -1,0 +1,116 @@
+//! The nearest neighbors that a search has found so far.
+
+use super::array::Id;
+use std::cmp::Ordering;
+use std::collections::BinaryHeap;
+
+/// Beyond its bound, a beam is this many times narrower, down to a minimum. With these, many shards find
+/// about as many true neighbors as one does at the full width.
+const NARROWING: usize = 3;
+const NARROW_WIDTH_MIN: usize = 7;
+
+/// A document or a node, ordered by its distance from a query.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Neighbor {
+    pub(crate) distance: f32,
+    pub(crate) id: Id,
+}
+
+/// The nearest neighbors so far.
+#[derive(Debug)]
+pub(super) struct Nearest {
+    heap: BinaryHeap<Neighbor>,
+    count_max: usize,
+}
+
+/// The nodes from which a graph search goes on. Other shards may have as many within a bound. Then a node
+/// beyond it is no result, and only the few nearest of those are followed, since they may lead to one.
+#[derive(Debug)]
+pub(super) struct Beam {
+    wide: Nearest,
+    narrow: Nearest,
+    bound: f32,
+    visited: usize,
+}
+
+impl Beam {
+    pub(super) fn new(width: usize, bound: f32) -> Self {
+        let narrow = Nearest::new(width.div_ceil(NARROWING).max(NARROW_WIDTH_MIN));
+        Self { wide: Nearest::new(width), narrow, bound, visited: 0 }
+    }
+
+    /// Whether a node at this distance is worth following.
+    #[inline]
+    pub(super) fn admits(&mut self, distance: f32) -> bool {
+        self.visited += 1;
+        self.wide.admits(distance) && (distance <= self.bound || self.narrow.admits(distance))
+    }
+
+    /// Whether one that was admitted no longer is.
+    pub(super) fn is_beyond(&self, distance: f32) -> bool {
+        self.wide.is_beyond(distance) || distance > self.bound && self.narrow.is_beyond(distance)
+    }
+
+    #[inline]
+    pub(super) fn offer(&mut self, neighbor: Neighbor) {
+        self.wide.offer(neighbor);
+        self.narrow.offer(neighbor);
+    }
+
+    /// Whether the search had enough nodes to choose from.
+    pub(super) fn is_saturated(&self) -> bool {
+        self.is_beyond(f32::INFINITY) && self.visited + 1 >= self.wide.count_max
+    }
+
+    /// The nearest first.
+    pub(super) fn into_vec(self) -> Vec<Neighbor> {
+        self.wide.into_vec()
+    }
+}
+
+impl Nearest {
+    pub(super) fn new(count_max: usize) -> Self {
+        Self { heap: BinaryHeap::new(), count_max }
+    }
+
+    /// Whether a neighbor at this distance could be kept.
+    #[inline]
+    fn admits(&self, distance: f32) -> bool {
+        self.heap.len() < self.count_max
+            || self.heap.peek().is_some_and(|farthest| distance < farthest.distance)
+    }
+
+    /// Whether all that are kept are nearer, and there is no room for more.
+    fn is_beyond(&self, distance: f32) -> bool {
+        self.heap.len() >= self.count_max
+            && self.heap.peek().is_none_or(|farthest| distance > farthest.distance)
+    }
+
+    #[inline]
+    pub(super) fn offer(&mut self, neighbor: Neighbor) {
+        if self.heap.len() < self.count_max {
+            self.heap.push(neighbor);
+        } else if let Some(mut farthest) = self.heap.peek_mut().filter(|it| neighbor.distance < it.distance) {
+            *farthest = neighbor;
+        }
+    }
+
+    /// The nearest first.
+    pub(super) fn into_vec(self) -> Vec<Neighbor> {
+        self.heap.into_sorted_vec()
+    }
+}
+
+impl Eq for Neighbor {}
+
+impl Ord for Neighbor {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.distance.total_cmp(&other.distance).then(self.id.cmp(&other.id))
+    }
+}
+
+impl PartialOrd for Neighbor {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}

@@ -1,0 +1,110 @@
+//! The vectors of one field, side by side in blocks. A scan reads them in the order of their addresses, a
+//! graph finds one by its node's id alone, and a write beside a fork copies one block.
+
+use super::array::{Array, Id, Slab};
+use std::sync::Arc;
+
+/// A block has at most this many numbers, unless one vector has more.
+const BLOCK_NUMBERS_MAX: usize = 8192;
+const BLOCK_VECTORS_MAX: usize = 64;
+
+/// The memory of a vector, without its numbers.
+const OVERHEAD_BYTES: u64 = 24;
+
+/// Vectors by their own ids. One outlives its document for as long as a graph needs it.
+#[derive(Clone, Debug)]
+pub(super) struct Store {
+    dimensions: usize,
+    /// A block has 2 to this power of vectors.
+    block_bits: u32,
+    blocks: Array<Block>,
+    documents: Slab<Id>,
+    of_document: Array<Id>,
+    /// The number of vectors, with those that have no document.
+    stored: u64,
+}
+
+#[derive(Clone, Debug)]
+struct Block {
+    used: usize,
+    numbers: Arc<[f32]>,
+}
+
+impl Store {
+    pub(super) fn new(dimensions: usize) -> Self {
+        let block_bits = (BLOCK_NUMBERS_MAX / dimensions).clamp(1, BLOCK_VECTORS_MAX).ilog2();
+        let (blocks, documents, of_document) = Default::default();
+        Self { dimensions, block_bits, blocks, documents, of_document, stored: 0 }
+    }
+
+    /// The number of documents.
+    pub(super) fn len(&self) -> usize {
+        self.of_document.len()
+    }
+
+    /// A bound above all ids.
+    pub(super) fn end(&self) -> Id {
+        self.documents.end()
+    }
+
+    /// As for an allocator, free places don't count: the next vectors fill them.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.stored * (OVERHEAD_BYTES + (size_of::<f32>() * self.dimensions) as u64)
+    }
+
+    #[inline]
+    pub(super) fn get(&self, id: Id) -> &[f32] {
+        let (block, start) = self.place(id);
+        &self.blocks.get(block).expect("the vector is stored").numbers[start..][..self.dimensions]
+    }
+
+    #[inline]
+    pub(super) fn document(&self, id: Id) -> Option<Id> {
+        self.documents.values.get(id).copied()
+    }
+
+    pub(super) fn of_document(&self, document: Id) -> Option<&[f32]> {
+        self.of_document.get(document).map(|id| self.get(*id))
+    }
+
+    /// The documents with their vectors.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Id, &[f32])> {
+        self.documents.values.iter().map(|(id, document)| (*document, self.get(id)))
+    }
+
+    /// Gives a vector to a document that has none, and returns its id.
+    pub(super) fn insert(&mut self, document: Id, vector: &[f32]) -> Id {
+        let id = self.documents.allocate();
+        let (number, start) = self.place(id);
+        let mut block = self.blocks.set(number, None).unwrap_or_else(|| Block {
+            used: 0,
+            numbers: std::iter::repeat_n(0.0, self.dimensions << self.block_bits).collect(),
+        });
+        Arc::make_mut(&mut block.numbers)[start..][..self.dimensions].copy_from_slice(vector);
+        self.blocks.set(number, Some(Block { used: block.used + 1, ..block }));
+        self.documents.values.set(id, Some(document));
+        self.of_document.set(document, Some(id));
+        self.stored += 1;
+        id
+    }
+
+    /// Takes a document's vector from it, and returns the id, which stays valid until it is freed.
+    pub(super) fn detach(&mut self, document: Id) -> Option<Id> {
+        self.of_document.set(document, None).inspect(|id| _ = self.documents.values.set(*id, None))
+    }
+
+    /// Frees a detached vector.
+    pub(super) fn free(&mut self, id: Id) {
+        let (number, _) = self.place(id);
+        let block = self.blocks.set(number, None).filter(|block| block.used > 1);
+        self.blocks.set(number, block.map(|block| Block { used: block.used - 1, ..block }));
+        self.documents.release(id);
+        self.stored -= 1;
+    }
+
+    /// A vector's block, and its offset there.
+    #[inline]
+    fn place(&self, Id(id): Id) -> (Id, usize) {
+        (Id(id >> self.block_bits), (id & ((1 << self.block_bits) - 1)) as usize * self.dimensions)
+    }
+}

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use keyspace::Keyspace;
 use routing::SlotRange;
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The keys that a build lists at once.
@@ -44,6 +45,8 @@ pub(super) struct LocalIndex {
     /// The index before `FT.ALTER`, which tells the number of documents until this one has listed them.
     previous: Option<Box<Self>>,
     failures: Failures,
+    /// The keys whose writes have failed during the listing, which mustn't count them again.
+    failed_early: BTreeSet<Vec<u8>>,
 }
 
 /// The removal of the documents that a split has given to the other half.
@@ -70,6 +73,7 @@ impl LocalIndex {
             foreign_documents: Cell::default(),
             previous: None,
             failures: Failures::default(),
+            failed_early: BTreeSet::new(),
         }
     }
 
@@ -173,7 +177,11 @@ impl LocalIndex {
             self.foreign_documents.take();
         }
         self.previous.iter_mut().for_each(|it| it.follow_key(keyspace, key, &mut Allowance::for_slice(0)));
+        let failures = self.failures.count;
         self.read_key(keyspace, key, allowance);
+        if self.failures.count > failures && !self.has_all_keys() {
+            self.failed_early.insert(key.to_vec());
+        }
     }
 
     /// Indexes a key as it is stored, and returns the cost.
@@ -198,6 +206,10 @@ impl LocalIndex {
         self.scan = keyspace.database(self.database, AS_STORED).scan(from, SCANNED_KEYS, &mut |key, _| {
             keys.extend(self.index.schema.covers(key).then(|| key.to_vec()));
         });
+        keys.retain(|key| !self.failed_early.remove(key));
+        if self.has_all_keys() {
+            self.failed_early.clear();
+        }
         let allowance = &mut Allowance::for_slice(0);
         let cost: usize = keys.iter().map(|key| self.read_key(keyspace, key, allowance)).sum();
         self.build_documents = self.index.backlog_len();

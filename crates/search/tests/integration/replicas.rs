@@ -192,3 +192,13 @@ fn a_new_field_never_lowers_the_number_of_documents() {
     }
     cluster.finish_work();
 }
+
+#[test]
+fn an_invalid_write_during_a_build_is_one_failure() {
+    let mut cluster = Cluster::new(1, "SCHEMA n NUMERIC");
+    cluster.run("HSET a n 1");
+    cluster.restart();
+    cluster.run("HSET b n text");
+    cluster.finish_work();
+    assert_eq!((cluster.status().documents, cluster.status().failures.count), (1, 1));
+}

@@ -33,7 +33,7 @@ WRITES_PER_SECOND = {1: 32_000, 16: 160_000}
 class Documents:
     """Random hashes, and the keys that they are written to."""
 
-    def __init__(self, distinct: int) -> None:
+    def __init__(self, distinct: int, length: int = WORDS) -> None:
         self.keys = 0
         self._random = rng = random.Random(0)
         words = ["".join(rng.choices(string.ascii_lowercase, k=rng.randint(3, 9))) for _ in range(VOCABULARY)]
@@ -42,7 +42,7 @@ class Documents:
         # Each lacks the array's header.
         self._fields = []
         for _ in range(distinct):
-            text = " ".join(rng.choices(words, cum_weights=weights, k=WORDS))
+            text = " ".join(rng.choices(words, cum_weights=weights, k=length))
             fields = encode("tag", f"t{rng.randrange(TAGS)}", "number", rng.randrange(10**6), "text", text)
             self._fields.append(fields.partition(b"\n")[2])
 

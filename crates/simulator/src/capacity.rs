@@ -29,6 +29,7 @@ pub fn check<P: Program>(world: &mut World<P>, policy: Option<&str>) {
 
 /// Returns the limit.
 fn prepare<P: Program>(world: &mut World<P>, policy: Option<&str>) -> Result<u64, String> {
+    world.stop_inspecting_searches();
     (0..world.host_count()).try_for_each(|host| world.call(host, &["FLUSHALL".into()]).map(drop))?;
     world.run_until(world.now() + SECOND);
     let limit = ROOM_BYTES + statuses(world).map(|status| used_bytes(&status)).max().unwrap_or(0);

@@ -362,7 +362,11 @@ impl<P: Program> World<P> {
         let inputs = process.inbox.len() as u64;
         self.trace.turn(self.now, host, now);
         let (commands_before, mut peer_bytes) = (process.program.commands(), 0);
-        for input in process.inbox.drain(..) {
+        for mut input in process.inbox.drain(..) {
+            // A real driver reads both clocks together, and a paused one reads neither.
+            if let Input::WallClock(wall) = &mut input {
+                *wall = this.clock.wall(self.now);
+            }
             self.trace.input(&input);
             if let Input::Peer { bytes, .. } = &input {
                 peer_bytes += bytes.len() as u64;

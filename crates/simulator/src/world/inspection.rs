@@ -24,6 +24,8 @@ pub(super) struct Inspection {
     committed: BTreeMap<GroupId, Index>,
     /// The number of verdicts that were checked.
     pub checked: u64,
+    /// Whether the index of the searches is about to be dropped.
+    skips_searches: bool,
 }
 
 impl<P: Program> World<P> {
@@ -59,12 +61,18 @@ impl<P: Program> World<P> {
                     self.request(host, &[format!("SELECT {OWN_DATABASE}"), format!("DEL probe{key}")]);
                 self.inspection.requests.push((host, self.now, request));
             }
-            if !self.workload.history.searches.reads.is_empty() {
+            if !self.inspection.skips_searches && !self.workload.history.searches.reads.is_empty() {
                 let request = self.request(host, &["FT.SEARCH docs common".into()]);
                 self.inspection.requests.push((host, self.now, request));
             }
         }
         self.check_health(&statuses);
+    }
+
+    /// Ends the searches, so that their index can be dropped.
+    pub(crate) fn stop_inspecting_searches(&mut self) {
+        self.inspection.skips_searches = true;
+        self.run_until(self.now + SECOND);
     }
 
     /// The status of a host's node, if that can be asked.

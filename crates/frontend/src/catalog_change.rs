@@ -23,6 +23,8 @@ pub(crate) struct CatalogChanges {
     replies: Vec<(ReplyTicket, Bytes)>,
     /// The commands that have deleted keys, and now drop their indexes.
     deletions: Vec<ReplyTicket>,
+    /// Those whose search index another command has changed first, at this index of the catalog.
+    overtaken: Vec<(ReplyTicket, Index)>,
     committed: Vec<CommittedChange>,
     drop_waiters: Vec<DropWaiter>,
 }
@@ -116,7 +118,7 @@ impl Frontend<'_> {
         let custom = custom.map(|at| self.state.catalog_changes.replies.swap_remove(at).1);
         let request = self.state.catalog_changes.requests.iter().find(|(request, ..)| *request == ticket);
         let reply = match outcome {
-            Ok(Ok((CatalogOutcome::Rejected(reason), _))) => Bytes::from(match reason {
+            Ok(Ok((CatalogOutcome::Rejected(reason), as_of))) => Bytes::from(match reason {
                 Rejection::IndexExists => format!("-{}\r\n", reason.text()),
                 Rejection::IndexChanged
                     if let Some(error) = request.and_then(|(_, spec, _)| self.short_drop_error(spec)) =>
@@ -127,7 +129,7 @@ impl Frontend<'_> {
                 Rejection::IndexChanged
                     if request.is_some_and(|(_, spec, _)| spec.id != id::FT_DROPINDEX) =>
                 {
-                    "-TRYAGAIN not executed: another command has just changed the index; retry\r\n".into()
+                    return self.state.catalog_changes.overtaken.push((ticket, as_of));
                 }
                 _ => format!("-ERR {}\r\n", reason.text()),
             }),
@@ -191,6 +193,9 @@ impl Frontend<'_> {
 
     /// Completes the catalog changes that this node has applied, or that have reached the request timeout.
     pub(crate) fn poll_catalog_changes(&mut self) {
+        for (ticket, as_of) in std::mem::take(&mut self.state.catalog_changes.overtaken) {
+            self.retry_index_change(ticket, as_of);
+        }
         if self.state.catalog_changes.committed.is_empty() {
             return;
         }
@@ -210,6 +215,25 @@ impl Frontend<'_> {
             } else {
                 self.reply_when_catalog_applied(ticket, as_of, reply);
             }
+        }
+    }
+
+    /// Derives an overtaken change from the newer definition, once this node has that.
+    #[cold]
+    fn retry_index_change(&mut self, ticket: ReplyTicket, as_of: Index) {
+        let request = self.state.catalog_changes.requests.iter().find(|(request, ..)| *request == ticket);
+        let is_in_time = self.env.now().since(ticket.since()) < self.env.config().request_timeout;
+        let index = self.connections.of(ticket).filter(|_| is_in_time).map(|client| client.database());
+        let Some(((_, spec, args), index)) = request.cloned().zip(index) else {
+            let error = b"-TRYAGAIN not executed: another command has just changed the index; retry\r\n";
+            return self.reply_to_catalog_change(ticket, error);
+        };
+        if self.raft.view_as_of() < as_of {
+            return self.state.catalog_changes.overtaken.push((ticket, as_of));
+        }
+        match self.change_of_index(ticket.connection(), index, spec, &shard::op::args_of(&args)) {
+            Ok(change) => self.change_catalog_for(ticket, &CatalogCommand::Index(change), None),
+            Err(error) => self.reply_to_catalog_change(ticket, &crate::search::error_reply(error)),
         }
     }
 

@@ -30,6 +30,7 @@ mod shared_cut;
 
 pub(crate) use definitions::INDEXES_REMAIN;
 pub(crate) use driver::Searches;
+pub(crate) use rounds::error_reply;
 
 type Rejection = Cow<'static, str>;
 

@@ -33,7 +33,6 @@ impl Frontend<'_> {
         let change = match spec.id {
             id::FT__LIST => return self.list_indexes(connection, index, spec, args),
             id::FT_CREATE => self.creation(connection, index, spec, args)?,
-            id::FT_ALTER => self.alteration(connection, index, spec, args)?,
             id::FT_DROPINDEX => {
                 let prepared = self.prepare_search(connection, index, spec, args)?;
                 match args[2..] {
@@ -57,17 +56,29 @@ impl Frontend<'_> {
                 let database = self.prepare_search(connection, index, spec, args)?.database();
                 IndexChange::DeleteAlias(database, Bytes::copy_from_slice(args[1]))
             }
-            _ => {
-                // The alias is taken from its present index, which the user must be allowed, too.
-                if spec.id == id::FT_ALIASUPDATE && self.knows_index(index, spec, &[args[0], b"", args[1]]) {
-                    self.prepare_search(connection, index, spec, &[args[0], args[1], args[1]])?;
-                }
-                let id = self.prepare_search(connection, index, spec, args)?.definition.id;
-                IndexChange::SetAlias(id, Bytes::copy_from_slice(args[1]), spec.id == id::FT_ALIASUPDATE)
-            }
+            _ => self.change_of_index(connection, index, spec, args)?,
         };
         self.change_catalog(connection, args, &CatalogCommand::Index(change));
         Ok(())
+    }
+
+    /// The change for `FT.ALTER`, `FT.ALIASADD` or `FT.ALIASUPDATE`. It fails if its index changes first.
+    pub(crate) fn change_of_index(
+        &mut self,
+        connection: ConnectionId,
+        index: DatabaseIndex,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> Result<IndexChange, super::Rejection> {
+        if spec.id == id::FT_ALTER {
+            return self.alteration(connection, index, spec, args);
+        }
+        // The alias is taken from its present index, which the user must be allowed, too.
+        if spec.id == id::FT_ALIASUPDATE && self.knows_index(index, spec, &[args[0], b"", args[1]]) {
+            self.prepare_search(connection, index, spec, &[args[0], args[1], args[1]])?;
+        }
+        let id = self.prepare_search(connection, index, spec, args)?.definition.id;
+        Ok(IndexChange::SetAlias(id, Bytes::copy_from_slice(args[1]), spec.id == id::FT_ALIASUPDATE))
     }
 
     fn creation(

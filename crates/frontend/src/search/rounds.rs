@@ -523,7 +523,7 @@ fn reply_with(reply: Bytes) -> Next {
     Some(Action::Reply(reply))
 }
 
-pub(super) fn error_reply(error: impl std::fmt::Display) -> Bytes {
+pub(crate) fn error_reply(error: impl std::fmt::Display) -> Bytes {
     let mut reply = Vec::new();
     Writer::new(&mut reply, Protocol::Resp2).error(error);
     reply.into()

@@ -304,17 +304,6 @@ fn a_node_that_is_cut_off_calls_no_index_unknown() {
 }
 
 #[test]
-fn the_loser_of_two_alterations_may_try_again() {
-    let (mut world, one) = indexed(3, config(), 2);
-    let other = world.connect(2);
-    world.send(one, &request(&["FT.ALTER", "docs", "SCHEMA", "ADD", "a", "TAG"]));
-    world.send(other, &request(&["FT.ALTER", "docs", "SCHEMA", "ADD", "b", "TAG"]));
-    let mut replies = [one, other].map(|client| receive(&mut world, client));
-    replies.sort();
-    assert!(replies[0] == "+OK\r\n" && replies[1].starts_with("-TRYAGAIN not executed"), "{replies:?}");
-}
-
-#[test]
 fn a_long_text_is_found_at_once_and_indexed_later() {
     for nodes in [1, 3] {
         let _passed = base::marks::expect("search_indexes_a_document_later");
@@ -440,4 +429,16 @@ fn a_cursor_outlasts_a_new_field_and_a_moved_alias_but_not_its_index() {
     assert_replies(&mut world, client, &[("FT.DROPINDEX docs", "+OK")]);
     world.run_for(Duration::from_secs(1));
     assert!(world.call(client, "INFO search").contains("search_global_total_user:0\r"));
+}
+
+#[test]
+fn simultaneous_changes_of_an_index_all_take_effect() {
+    let (mut world, _) = indexed(3, config(), 1);
+    let clients = [1, 2, 3].map(|node| world.connect(node));
+    let changes =
+        ["FT.ALTER docs SCHEMA ADD x TAG", "FT.ALTER docs SCHEMA ADD y TAG", "FT.ALIASADD all docs"];
+    clients.iter().zip(changes).for_each(|(client, it)| world.send(*client, &crate::common::pipeline(it)));
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(clients.map(|client| world.take(client)), ["+OK\r\n"; 3]);
+    assert_eq!(world.call(clients[0], "FT.SEARCH all @x:{a}|@y:{b} DIALECT 2"), "*1\r\n:0\r\n");
 }

@@ -31,7 +31,7 @@ VECTORS, QUERIES = 50_000, 1_000
 QUICK_VECTORS, QUICK_QUERIES = 2_000, 100
 K, M, EF_CONSTRUCTION = 10, 16, 200
 RECALL, EF_MAX = 0.95, 4096
-TARGETS = {"FLAT": 0.8, "HNSW": 0.7}
+TARGETS = {"FLAT": 0.9, "HNSW": 0.7}
 # The percentages of the documents that pass. A document's `bucket` is its number modulo 100.
 FILTERS, ALL = (1, 50), 100
 # Sums of FLOAT32 differ by their order, so a neighbour this close to the tenth is as good.

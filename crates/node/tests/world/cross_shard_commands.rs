@@ -486,13 +486,13 @@ fn single_shard_write_is_not_starved_by_cross_shard_reads() {
 }
 
 /// The reply to a command on two keys, one of which is written in each of 200 rounds of this length.
-fn reply_under_constant_writes(command: &str, round: Duration) -> String {
+fn reply_under_constant_writes(command: &str, round: Duration, writers_node: u32) -> String {
     // In this order, one connection has a write in flight at every moment.
     let mut world =
         World::cluster_with(3, Config { pipeline_order: node::api::PipelineOrder::Shard, ..config() });
     world.run_for(Duration::from_secs(2));
     let (one, other) = (world.key_led_by(2), world.key_led_by(3));
-    let (client, writer) = (world.connect(1), world.connect(1));
+    let (client, writer) = (world.connect(1), world.connect(writers_node));
     assert_eq!(world.call(writer, &format!("MSET {one} v {other} v")), "+OK\r\n");
     world.send(client, format!("{command} {one} {other}\r\n").as_bytes());
     let mut received = String::new();
@@ -511,14 +511,17 @@ fn reply_under_constant_writes(command: &str, round: Duration) -> String {
 fn optimistic_command_is_not_starved_by_constant_writes() {
     let _marks = ["occ_locks_keys", "fetch_bypasses_waiting_session"].map(base::marks::expect);
     for (command, expected) in [("BITOP XOR d", ":1\r\n"), ("LCS", "$1\r\nv\r\n")] {
-        assert_eq!(reply_under_constant_writes(command, Duration::from_micros(200)), expected, "{command}");
+        for node in 1..=3 {
+            let reply = reply_under_constant_writes(command, Duration::from_micros(200), node);
+            assert_eq!(reply, expected, "{command}, writes through node {node}");
+        }
     }
 }
 
 /// Regression: attempts that took over 50 ms never led to locks, however little they computed.
 #[test]
 fn optimistic_command_is_not_starved_in_a_slow_cluster() {
-    assert_eq!(reply_under_constant_writes("BITOP XOR d", Duration::from_millis(20)), ":1\r\n");
+    assert_eq!(reply_under_constant_writes("BITOP XOR d", Duration::from_millis(20), 1), ":1\r\n");
 }
 
 #[test]

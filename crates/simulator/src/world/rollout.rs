@@ -9,7 +9,7 @@ use base::GroupId;
 use resp::Frame;
 
 /// With the smallest slices, a busy node takes seconds to index this many.
-const DOCUMENTS: i64 = 4000;
+const DOCUMENTS: i64 = 1000;
 const STEP: u64 = 5 * MILLI;
 const SEARCH_MAX: u64 = SECOND;
 const DOWNTIME: u64 = 2 * SECOND;

@@ -542,7 +542,10 @@ pub const SEARCH_WITHOUT_CUT: Case = Case {
 };
 
 pub const LEADER_WITHOUT_INDEX: Case = Case {
-    faults: Scripted(|world| world.check_rollout(&[0], 1)),
+    faults: Scripted(|world| {
+        let leader = world.leader_of(base::GroupId(1)).map_or(0, |(host, _)| host);
+        world.check_rollout(&[leader], (leader + 1) % 3);
+    }),
     bug: |settings| {
         slow_down_builds(settings);
         settings.config.bugs.leadership_ignores_indexes = true;
@@ -553,13 +556,14 @@ pub const LEADER_WITHOUT_INDEX: Case = Case {
 pub const PIN_OF_FORMER_LEADER_IGNORED: Case = Case {
     bug: |settings| {
         slow_down_builds(settings);
+        settings.config.seeds.leader_placement = None;
         settings.config.bugs.only_leader_is_asked_for_pin = true;
     },
     ..LEADER_WITHOUT_INDEX
 };
 
 fn slow_down_builds(settings: &mut Settings) {
-    (settings.config.inline_work_bytes_max, settings.config.seeds.leader_placement) = (50, None);
+    settings.config.inline_work_bytes_max = 50;
     (settings.distance, settings.clients) = (simulator::world::Distance::ZONES, 2);
     (settings.config.append_bytes_max, settings.config.log_grows_with_data) = (1 << 20, true);
 }

@@ -84,6 +84,7 @@ fn annotations_change_neither_deltas_nor_replies() {
 
 /// In the mixed workload above, few counters stay plain for long.
 #[test]
+#[ignore = "second tier"]
 fn annotations_change_nothing_for_counter_workloads() {
     let counting =
         "INCR K;INCR K;DECR K;INCRBY K N;DECRBY K N;INCRBY K 0;INCRBY K 4000000000000000000;".repeat(9);

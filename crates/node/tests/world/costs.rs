@@ -226,6 +226,7 @@ fn write_amplification(config: Config) -> f64 {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn snapshots_are_as_rare_as_the_data_is_large_unless_the_log_is_limited() {
     let grown = write_amplification(config());
     let limited = write_amplification(Config { log_grows_with_data: false, ..config() });

@@ -138,6 +138,7 @@ impl Cluster {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn a_cache_keeps_every_node_within_its_limit_and_every_shard_filled() {
     for (nodes, shards, leaders) in [(3, 4, "spread"), (4, 3, "spread"), (5, 4, "primary"), (7, 16, "spread")]
     {
@@ -431,6 +432,7 @@ fn a_hash_tag_that_outgrows_a_node_leaves_room_for_the_shards_beside_it() {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn short_commands_with_large_results_keep_the_limit() {
     const LIMIT: u64 = 16 << 20;
     let script = format!("EVAL return(redis.call('SET',KEYS[1],string.rep('x',{}))) 1 k#", LIMIT / 110);

@@ -134,6 +134,7 @@ fn all_nodes_killed_at_once_lose_nothing_and_serve_again() {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn a_partitioned_node_rejects_while_the_majority_serves_and_recovers() {
     let _exclusive = exclusive();
     let network = Network::default();

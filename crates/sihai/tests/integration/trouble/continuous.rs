@@ -124,6 +124,7 @@ fn assert_whole(node: &Node, moment: UnixMillis, acknowledged: &[Acknowledged]) 
 }
 
 #[test]
+#[ignore = "second tier"]
 fn transfers_are_whole_at_every_moment_although_shards_split_and_a_node_is_killed() {
     let (_exclusive, dir) = (exclusive(), Dir::new("continuous"));
     restore_transfers(&dir, &dir.at("backups"), (2, 5), 1, 3);

@@ -139,6 +139,7 @@ fn a_mistyped_bucket_is_no_directory() {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn the_nodes_key_is_adopted_only_if_all_have_it_and_a_node_without_it_is_named() {
     let (_exclusive, dir) = (exclusive(), Dir::new("location-keys"));
     let (url, keys) = (dir.at("backups"), [0, 1, 2].map(|number| dir.at(&format!("key-{number}"))));

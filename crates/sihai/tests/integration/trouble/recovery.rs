@@ -136,6 +136,7 @@ fn last_of_three_becomes_a_cluster_that_new_nodes_join_and_old_ones_cannot() {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn recovered_node_keeps_its_address_even_if_it_is_empty() {
     let (_exclusive, dir) = (exclusive(), Dir::new("recover-empty"));
     let mut nodes = small_cluster(&dir, 2);
@@ -204,6 +205,7 @@ fn single_node_loses_only_its_corrupt_record() {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn engines_and_mirrors_are_recovered_together() {
     let (_exclusive, dir) = (exclusive(), Dir::new("recover-engines"));
     let (mirrors, ports) = (format!("{},{}", dir.at("one"), dir.at("other")), Ports::for_engines(2));

@@ -111,6 +111,7 @@ fn one_or_two_of_five_are_recovered_with_empty_shards_for_the_lost() {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn damaged_survivor_is_recovered_as_far_as_it_is_readable() {
     for hosts in [1, 3] {
         let all = run_all(12, |seed| {
@@ -175,6 +176,7 @@ fn split_before(mut disaster: Disaster, millis: u64) -> Disaster {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn a_split_is_recovered_at_any_of_its_steps() {
     let all = run_all(12, |seed| split_before(disaster(seed, 3), seed * seed * 3));
     assert!(all.iter().any(|one| one.plan.shards.len() == 6));

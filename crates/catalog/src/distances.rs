@@ -3,10 +3,13 @@
 
 use crate::state::placement::Placement;
 use base::{Duration, NodeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A voter is far if its quorum takes half as long again as that of the best voter, and this much more.
 const MARGIN: Duration = Duration::from_millis(15);
+
+/// Less than this doesn't pay for a detour through another node.
+const DETOUR_GAIN_MIN: Duration = Duration::from_millis(5);
 
 /// Each member's round trips to the others, without queueing.
 #[derive(Clone, Debug, Default)]
@@ -32,6 +35,17 @@ impl Distances {
     pub fn between(&self, one: NodeId, other: NodeId) -> Option<Duration> {
         let reported = |from, to| self.of(from)?.get(&to).copied();
         reported(one, other).into_iter().chain(reported(other, one)).min()
+    }
+
+    /// The one of `nodes` that reaches all others soonest, if `origin` takes over twice as long.
+    pub fn clearly_nearer(&self, origin: NodeId, nodes: &BTreeSet<NodeId>) -> Option<NodeId> {
+        let longest_from = |from: NodeId| {
+            let mut others = nodes.iter().filter(|it| **it != from);
+            others.try_fold(Duration::ZERO, |longest, to| Some(longest.max(self.between(from, *to)?)))
+        };
+        let limit = longest_from(origin)?.checked_sub(DETOUR_GAIN_MIN)? / 2;
+        let (time, best) = nodes.iter().filter_map(|it| Some((longest_from(*it)?, *it))).min()?;
+        (time < limit).then_some(best)
     }
 
     /// The voters of a group that would commit clearly later than another.

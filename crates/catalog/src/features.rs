@@ -144,4 +144,10 @@ features! {
     SilentRestarts = 26,
     /// Nodes report their distances, `leader-zone` is a list, and the election timeout can change.
     Distances = 26,
+    /// Followers serve reads, and far gateways delegate cross-shard reads.
+    FollowerReads = 26,
+    /// The Raft heartbeats of several groups share a message.
+    HeartbeatBatches = 26,
+    /// A former voter tells a candidate what is committed.
+    CommitNotices = 26,
 }

@@ -10,6 +10,7 @@ pub mod failover;
 pub mod ignored;
 pub mod memory;
 pub mod parse;
+pub mod reads;
 pub mod replication;
 pub mod upgrade;
 

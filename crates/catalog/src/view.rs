@@ -2,6 +2,7 @@
 
 use crate::member::PeerAddress;
 use crate::settings::failover::Failover;
+use crate::settings::reads::Reads;
 use crate::state::Catalog;
 use crate::state::databases::{have_same_mode, is_consistent};
 use crate::state::leaders::Leaders;
@@ -55,6 +56,8 @@ pub struct CatalogView {
     pub leaders: Leaders,
     /// The failover settings.
     pub failover: Failover,
+    /// The settings of reads at followers.
+    pub reads: Reads,
 }
 
 impl CatalogView {
@@ -79,6 +82,7 @@ impl CatalogView {
             any_removed: false,
             leaders: Leaders::default(),
             failover: Failover::default(),
+            reads: Reads { at_followers: false, ..Reads::default() },
         }
     }
 

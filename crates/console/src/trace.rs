@@ -87,6 +87,10 @@ impl Trace {
 }
 
 impl Event {
+    fn is_follower_read(&self) -> bool {
+        self.kind == "stale" || self.kind == "read" && self.number > 0
+    }
+
     fn parse(line: &str) -> Option<Self> {
         let mut columns = line.split_whitespace();
         let at_us = columns.next()?.trim_start_matches('+').strip_suffix("us")?.parse().ok()?;

@@ -4,7 +4,7 @@
 //!
 //! Entry points: `commit_parts`, `commit_two_phase` and `commit_under_locks`. `batch` combines transactions
 //! beforehand, `messages` drives the protocol, and `local_apply_wait` may hold back the result. `freeze`
-//! takes locks without a commit, and `upload` sends large parts ahead.
+//! takes locks without a commit, `upload` sends large parts ahead, and `reads` chooses where a read runs.
 
 use crate::coordinator::Coordinator;
 use crate::event::{Committed, Event};
@@ -35,6 +35,7 @@ mod freeze;
 mod local_apply_wait;
 mod messages;
 pub mod pipeline;
+mod reads;
 mod upload;
 
 /// The commits that this node coordinates.
@@ -49,6 +50,8 @@ pub(crate) struct Commits {
     pending: BTreeMap<u64, Commit>,
     /// The pending commits that have uploaded parts.
     large: BTreeMap<u64, upload::LargeCommit>,
+    /// Those that are read at followers, or by another node.
+    reads: BTreeMap<u64, reads::Read>,
     apply_waits: Vec<ApplyWait>,
     last_id: u64,
     /// Shards that haven't yet reported their low watermark.
@@ -92,6 +95,15 @@ pub enum CommitOwner {
     Scatter {
         /// The scatter.
         id: u64,
+        /// Whether it walks over all keys.
+        is_costly: bool,
+    },
+    /// A read that another node has delegated.
+    Peer {
+        /// That node.
+        node: base::NodeId,
+        /// Its request.
+        id: env::wire::reads::RequestId,
         /// Whether it walks over all keys.
         is_costly: bool,
     },
@@ -146,6 +158,7 @@ impl Commits {
             effects: Outbox::new(),
             pending: BTreeMap::new(),
             large: BTreeMap::new(),
+            reads: BTreeMap::new(),
             apply_waits: Vec::new(),
             last_id: 0,
             awaiting_handshake: BTreeSet::new(),
@@ -282,12 +295,12 @@ impl Coordinator {
         // FLUSHALL would have its fresh cache invalidated.
         let is_flush =
             matches!(owner, CommitOwner::Command { spec, .. } if spec.scope == command::Scope::Cluster);
-        let is_costly = matches!(owner, CommitOwner::Scatter { is_costly: true, .. });
         let read_only = matches!(kind, CommitKind::Read | CommitKind::TakeOver { writes: false, .. });
         let persistent = !read_only && self.is_blocking_commit(&owner);
         let ticket = self.begin_commit(io.env, owner, 0);
         let awaits_apply = kind != CommitKind::Read && (raft.is_tracking() || is_flush);
-        if awaits_apply {
+        // A follower that knows of the locks forwards the client's next read at once.
+        if awaits_apply || !read_only && raft.has_follower_reads(io.env) {
             raft.subscribe_to_commits(io.env);
         }
         if let Some(commit) = self.commits.pending.get_mut(&ticket) {
@@ -303,9 +316,7 @@ impl Coordinator {
         match (rejection.or_else(|| self.commit_rejection(io.env, raft, parts.keys().copied(), since)), kind)
         {
             (Some(error), _) => self.finish_commit(io, raft, ticket, Err(error)),
-            (None, CommitKind::Read) => {
-                self.step_coordinator(io.env, Input::Read { ticket, parts, is_costly, deadline })
-            }
+            (None, CommitKind::Read) => self.begin_read(io.env, raft, ticket, parts, deadline),
             (None, CommitKind::Write) => {
                 self.step_coordinator(io.env, Input::Begin { ticket, parts, deadline, persistent })
             }
@@ -341,7 +352,7 @@ impl Coordinator {
     fn trace_keys_of(&self, owner: &CommitOwner) -> Vec<TraceKey> {
         match owner {
             CommitOwner::Occ(txn, _) | CommitOwner::KeyLocks(txn) => vec![TraceKey::Optimistic(*txn)],
-            CommitOwner::Scatter { id, .. } => vec![TraceKey::Scatter(*id)],
+            CommitOwner::Scatter { id, .. } | CommitOwner::Search { id } => vec![TraceKey::Scatter(*id)],
             CommitOwner::Batch { members, .. } => {
                 members.iter().flat_map(|member| self.trace_keys_of(member.owner())).collect()
             }
@@ -351,7 +362,10 @@ impl Coordinator {
 
     fn client_of_owner(&self, owner: &CommitOwner) -> Option<ClientId> {
         match owner {
-            CommitOwner::Batch { .. } | CommitOwner::Scatter { .. } | CommitOwner::Search { .. } => None,
+            CommitOwner::Batch { .. }
+            | CommitOwner::Scatter { .. }
+            | CommitOwner::Search { .. }
+            | CommitOwner::Peer { .. } => None,
             CommitOwner::Exec(ticket) | CommitOwner::Command { ticket, .. } => Some(ticket.client()),
             CommitOwner::Occ(txn, _) | CommitOwner::KeyLocks(txn) => self.occ.client_of(*txn),
             CommitOwner::Export { client, .. } => Some(*client),
@@ -408,6 +422,9 @@ impl Coordinator {
             }
             CommitOwner::Occ(txn, round) => {
                 return self.handle_occ_commit(io, raft, txn, round, result.map(|done| done.is_some()));
+            }
+            CommitOwner::Peer { node, id, .. } => {
+                return reads::reply_to_delegation(io.env, node, id, result);
             }
             CommitOwner::KeyLocks(txn) => return self.handle_occ_locked(io, raft, txn, id),
             CommitOwner::Scatter { id: scatter_id, .. } => Event::ShardsRead {

@@ -64,6 +64,7 @@ impl Coordinator {
         self.tick_shard_handshakes(io.env, raft);
         self.tick_occ(io, raft);
         self.tick_txn_batches(io.env, raft);
+        self.tick_delegations(io.env);
         self.tick_map_reduce(io, raft);
         self.wake_jobs();
     }

@@ -87,6 +87,7 @@ pub struct Env {
     pub(crate) clock_agreement: ClockAgreement,
     /// Whether all peer traffic is dropped, in both directions (DEBUG ISOLATE).
     pub(crate) isolated: bool,
+    pub(crate) delay: crate::peer::delay::LinkDelay,
     /// The peers whose messages are dropped on arrival (DEBUG DROP).
     pub(crate) dropped_peers: BTreeSet<NodeId>,
     /// Notable changes that the front end hasn't taken yet.
@@ -126,6 +127,7 @@ impl Env {
             clock_skewed: false,
             clock_agreement: ClockAgreement::default(),
             isolated: false,
+            delay: Default::default(),
             dropped_peers: BTreeSet::new(),
             events: Vec::new(),
             config,
@@ -178,10 +180,12 @@ impl Env {
     pub fn flush(&mut self, out: &mut Outbox<Effect>) {
         self.flush_disk();
         for (to, peer) in &mut self.peers {
+            peer.encode_heartbeats();
             if !peer.frame.is_empty() {
                 self.effects.push(Effect::Peer { to: *to, bytes: peer.take_frame() });
             }
         }
+        self.delay_outbound();
         for effect in self.effects.drain(..) {
             out.push(effect);
         }

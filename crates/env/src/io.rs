@@ -30,6 +30,9 @@ pub trait ReplySink {
     /// Whether the client's later commands are held back.
     fn is_suspended(&self, ticket: ReplyTicket) -> bool;
 
+    /// Records that a read which has waited at the local follower goes to the leader after all.
+    fn record_forwarded(&mut self, ticket: ReplyTicket, group: base::GroupId);
+
     /// Whether the client is still connected.
     fn is_connected(&self, ticket: ReplyTicket) -> bool;
 }

@@ -5,13 +5,16 @@ use crate::api::{Effect, PEER_FRAME_BYTES_MAX};
 use crate::clock::{CLOCK_SAMPLES, GROSS_SKEW_MS};
 use crate::environment::{Env, should_warn};
 use crate::faults::Fault;
+use crate::wire::heartbeats::{BATCH_MAX, RaftHeartbeats};
 use crate::wire::{PeerMessage, REPLY_BYTES_MAX};
 use base::codec::{Encode, Encoder};
-use base::{Duration, NodeId, Time};
+use base::{Duration, GroupId, NodeId, Time};
 use bytes::Bytes;
+use catalog::Feature;
 use catalog::memory::KEY_OVERHEAD_BYTES;
 use std::collections::{BTreeSet, VecDeque};
 
+pub(crate) mod delay;
 pub mod flow;
 
 /// A peer frame is sent once it reaches this size, so it holds at most one message that is longer.
@@ -68,9 +71,20 @@ pub struct Peer {
     warned_at: Option<Time>,
     /// The encoded messages of the next frame.
     pub(crate) frame: Vec<u8>,
+    /// The Raft heartbeats that follow those.
+    heartbeats: RaftHeartbeats,
 }
 
 impl Peer {
+    /// Adds the waiting Raft heartbeats to the frame.
+    #[inline]
+    pub(crate) fn encode_heartbeats(&mut self) {
+        if !self.heartbeats.0.is_empty() {
+            let batch = PeerMessage::RaftHeartbeats(std::mem::take(&mut self.heartbeats));
+            batch.encode(&mut Encoder::new(&mut self.frame));
+        }
+    }
+
     /// Takes the queued messages. One copy is cheaper than growing a new buffer in every flush.
     pub(crate) fn take_frame(&mut self) -> Bytes {
         if self.frame.capacity() > KEPT_FRAME_BYTES {
@@ -111,6 +125,7 @@ impl Peer {
             second_link_requested: false,
             warned_at: None,
             frame: Vec::new(),
+            heartbeats: RaftHeartbeats::default(),
         }
     }
 
@@ -127,7 +142,7 @@ impl Peer {
         // The peer may come back running another release.
         self.version = 0;
         (self.rtt, self.samples_since_pong) = (None, None);
-        self.frame = Vec::new();
+        (self.frame, self.heartbeats) = Default::default();
     }
 
     /// Counts the link's downtime from `now`, because another address is being tried.
@@ -385,9 +400,30 @@ impl Env {
         if !peer.up || self.isolated {
             return;
         }
+        peer.encode_heartbeats();
         message.encode(&mut Encoder::new(&mut peer.frame));
         if peer.frame.len() >= FRAME_BYTES {
             self.effects.push(Effect::Peer { to, bytes: peer.take_frame() });
+        }
+    }
+
+    /// Like `send`, for a Raft message. Consecutive heartbeats are batched.
+    pub fn send_raft(&mut self, group: GroupId, message: raft::Message) {
+        // A member that runs too old a release learns that from the meta group's log.
+        let version = self.peers.get(&message.to.node).map_or(0, Peer::version);
+        if matches!(message.body, raft::Body::Committed { .. }) && !Feature::CommitNotices.is_in(version) {
+            return;
+        }
+        if !message.body.is_heartbeat() || !Feature::HeartbeatBatches.is_in(version.min(self.cluster_version))
+        {
+            return self.send(message.to.node, &PeerMessage::Raft { group, message });
+        }
+        let Some(peer) = self.peers.get_mut(&message.to.node).filter(|peer| peer.up && !self.isolated) else {
+            return;
+        };
+        peer.heartbeats.0.push((group, message));
+        if peer.heartbeats.0.len() == BATCH_MAX {
+            peer.encode_heartbeats();
         }
     }
 

@@ -214,6 +214,8 @@ pub enum Waiter {
         /// The request's id within the forwarding session.
         id: u64,
     },
+    /// A follower's request for a point.
+    Grant(base::NodeId, crate::wire::reads::RequestId),
     /// A piece of a large write.
     Piece {
         /// The transfer: the uploads of one write.
@@ -262,6 +264,7 @@ impl Waiter {
             | Waiter::StartupBarrier
             | Waiter::Requeue(_)
             | Waiter::Forwarded { .. }
+            | Waiter::Grant(..)
             | Waiter::Participant(_)
             | Waiter::Fence { .. }
             | Waiter::Jobs

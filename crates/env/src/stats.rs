@@ -76,6 +76,12 @@ pub struct Counters {
     pub lease_reads: u64,
     /// Reads that needed a quorum round (ReadIndex).
     pub read_index_reads: u64,
+    /// Linearizable reads served by a follower.
+    pub follower_reads: u64,
+    /// Reads that a follower had to leave to the leader.
+    pub follower_read_fallbacks: u64,
+    /// Reads served with bounded staleness.
+    pub stale_reads: u64,
     /// Elections that this node has won.
     pub elections_won: u64,
     /// Snapshots taken of local replicas.

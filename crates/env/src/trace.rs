@@ -30,7 +30,7 @@ const REMOTE_TRACES_MAX: usize = 100;
 pub enum TraceKey {
     /// The client. A traced client has no other command in flight.
     Client(ClientId),
-    /// A command over all shards.
+    /// A command over all shards, or a search.
     Scatter(u64),
     /// A blocking command.
     Blocked(u64),
@@ -52,7 +52,7 @@ impl TraceKey {
             | Waiter::Catalog(ticket)
             | Waiter::Watch(ticket)
             | Waiter::Exec(ticket) => TraceKey::Client(ticket.client()),
-            Waiter::Scatter { id, .. } => TraceKey::Scatter(*id),
+            Waiter::Scatter { id, .. } | Waiter::Search { id, .. } => TraceKey::Scatter(*id),
             Waiter::Blocked { id, .. } => TraceKey::Blocked(*id),
             Waiter::Commit { id, .. } => TraceKey::Commit(*id),
             Waiter::Fetch { txn, .. } => TraceKey::Optimistic(*txn),
@@ -63,7 +63,7 @@ impl TraceKey {
             Waiter::Join(_)
             | Waiter::Migrate { .. }
             | Waiter::Page { .. }
-            | Waiter::Search { .. }
+            | Waiter::Grant(..)
             | Waiter::Settle { .. }
             | Waiter::CatalogSync(_)
             | Waiter::StartupBarrier

@@ -24,9 +24,11 @@ mod codec;
 pub mod digests;
 pub mod distance;
 pub mod gather;
+pub mod heartbeats;
 pub mod indexes;
 pub mod load;
 pub mod page;
+pub mod reads;
 pub mod relay;
 pub mod run;
 pub mod snapshot_lease;
@@ -49,6 +51,10 @@ pub enum PeerMessage {
         /// The message.
         message: raft::Message,
     },
+    /// The Raft heartbeats of several groups, or their replies.
+    RaftHeartbeats(heartbeats::RaftHeartbeats),
+    /// A step of a read at a follower, or of a delegated one.
+    Read(reads::ReadMessage),
     /// Sent to every member at every heartbeat interval.
     Heartbeat(Heartbeat),
     /// A request that a gateway forwards to a group's leader.
@@ -253,6 +259,12 @@ pub enum PeerMessage {
         /// The report, as JSON.
         report: Bytes,
     },
+}
+
+impl From<reads::ReadMessage> for PeerMessage {
+    fn from(message: reads::ReadMessage) -> Self {
+        Self::Read(message)
+    }
 }
 
 /// A group that a node leads.

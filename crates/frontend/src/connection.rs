@@ -38,7 +38,7 @@ mod prefetch;
 pub(crate) mod reply;
 mod reroute;
 
-pub(crate) use client::{Batch, Client, ClientOption, ReplyMode, ReplyState};
+pub(crate) use client::{Batch, Client, ClientOption, GrantMin, ReplyMode, ReplyState};
 
 /// A larger buffer for queued replies isn't kept for the next one.
 const SPARE_BYTES_MAX: usize = 1 << 20;
@@ -219,7 +219,7 @@ impl Connections {
             client.add_pending(group);
         }
         let muted = client.reply_mode != ReplyMode::On;
-        client.reply_state = ReplyState::Pending;
+        (client.reply_state, client.grant_min) = (ReplyState::Pending, None);
         let spec = client.current;
         client.queue.push_back(QueuedReply::Pending {
             spec,
@@ -466,6 +466,13 @@ impl ReplySink for Connections {
     fn suspend(&mut self, ticket: ReplyTicket) {
         if let Some(client) = self.of(ticket) {
             client.suspend();
+        }
+    }
+
+    fn record_forwarded(&mut self, ticket: ReplyTicket, group: GroupId) {
+        if let Some(client) = self.of(ticket) {
+            client.grant_min = None;
+            client.set_reads_at_follower(group, false);
         }
     }
 

@@ -19,18 +19,16 @@ use coordinator::optimistic::{OccOwner, Plan};
 use coordinator::split::Split;
 use env::Io;
 use env::request::{ConnectionId, Waiter};
-use env::trace::TraceKey;
-use env::trace::record::Kind;
-use multiraft::replica::Replica;
 use shard::errors::NO_REPLICAS;
 use shard::op;
-use shard::op::{Args, Invocation, Op, encode_invocation};
+use shard::op::{Args, Invocation, Op};
 use shard::workspace::OwnedInvocation;
 use std::borrow::Cow;
 use std::sync::Arc;
 
 mod order;
 mod pipeline;
+mod read;
 pub(crate) mod route;
 
 impl Frontend<'_> {
@@ -499,45 +497,9 @@ impl Frontend<'_> {
     }
 
     fn submit_write(&mut self, connection: ConnectionId, group: GroupId, op: &Op<'_>) {
+        self.forward_waiting_reads(connection, group);
         let ticket = self.connections.ticket(connection, Some(group));
         self.write(group, Waiter::Client(ticket), op);
-    }
-
-    fn submit_read(&mut self, connection: ConnectionId, group: GroupId, invocation: &Invocation<'_>) {
-        let ordered = self.connections.get(connection).is_some_and(|client| client.has_pending_at(group));
-        let mut yields = false;
-        if !ordered
-            && let Some(read) =
-                self.raft.lease_read(&mut Io::new(self.env, self.connections), group, invocation, &mut yields)
-        {
-            if self.env.tracer().is_on()
-                && let Some(client) = self.connections.get(connection)
-            {
-                self.env.trace(TraceKey::Client(client.id()), group, Kind::Read, 0);
-            }
-            return self
-                .connections
-                .reply_now(connection, |out| self.raft.run_lease_read(self.env, read, invocation, out));
-        }
-        let mut query = Vec::new();
-        encode_invocation(&mut query, invocation);
-        let ticket = self.connections.ticket(connection, Some(group));
-        if yields {
-            self.connections.suspend(connection);
-        }
-        self.raft.read(
-            &mut Io::new(self.env, self.connections),
-            group,
-            Waiter::Client(ticket),
-            query.into(),
-            ordered,
-        );
-        // Later commands must not overtake a read that waits for a ReadIndex round or yields to a woken
-        // client. Behind a long one, they would pile up.
-        let round = self.raft.replica(group).is_some_and(Replica::has_quorum_reads);
-        if let Some(client) = self.connections.get(connection).filter(|_| round || yields) {
-            client.suspend_while_pending();
-        }
     }
 
     /// The error for a command on an available database that this node can't serve now.

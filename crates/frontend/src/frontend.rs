@@ -228,6 +228,7 @@ impl<'a> Frontend<'a> {
         let sent = self.connections.flush(
             self.env.config().client_output_bytes_max,
             &self.env.config().output_limits,
+            self.raft.next_grant_request(),
             out,
         );
         self.env.counters_mut().bytes_out += sent;

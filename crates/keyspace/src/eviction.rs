@@ -150,9 +150,20 @@ impl Keyspace {
         self.usage.lfu = lfu;
     }
 
-    /// Takes the accesses that were recorded for other replicas, and sets whose are recorded from now on.
-    pub fn take_accesses(&mut self, is_shared: Option<fn(DatabaseId) -> bool>) -> Vec<Access> {
+    /// Sets the databases whose reads are recorded for other replicas.
+    #[inline]
+    pub fn record_accesses(&mut self, is_shared: Option<fn(DatabaseId) -> bool>) {
         self.usage.is_shared = is_shared;
+    }
+
+    /// The number of recorded accesses.
+    #[inline]
+    pub fn access_count(&self) -> usize {
+        self.usage.accesses.len()
+    }
+
+    /// Takes them.
+    pub fn take_accesses(&mut self) -> Vec<Access> {
         std::mem::take(&mut self.usage.accesses)
     }
 

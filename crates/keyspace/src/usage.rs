@@ -13,9 +13,10 @@ use bytes::Bytes;
 /// The LFU counter of a new key. Above zero, so that new keys aren't evicted first.
 pub const FREQUENCY_INITIAL: u8 = 5;
 
-/// The most accesses that wait to be taken, and their longest key. Further ones aren't shared.
-const ACCESSES_MAX: usize = 4096;
-const ACCESS_KEY_BYTES_MAX: usize = 1024;
+/// The most accesses that wait to be taken. Further ones aren't shared.
+pub const ACCESSES_MAX: usize = 4096;
+/// Nor are those of longer keys.
+pub const ACCESS_KEY_BYTES_MAX: usize = 1024;
 
 /// A read of a key, for the other replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -72,6 +72,7 @@ impl MultiRaft {
             && !self.uploads.is_due()
             && self.shared.completions.is_empty()
             && self.shared.wakeups.is_empty()
+            && self.shared.follower_reads.is_idle()
             && self.shared.txn_messages.is_empty()
     }
 
@@ -84,6 +85,7 @@ impl MultiRaft {
             .chain(env.disk().group_commit().deadline())
             .chain(env.disk().quorum_commit.deadline())
             .chain(self.indexing.deadline())
+            .chain(self.shared.follower_reads.deadline())
             .fold(self.next_timer(env), Time::min)
     }
 }

@@ -96,6 +96,8 @@ pub(crate) struct Forwarder {
     /// For clients with resent commands: the value of `rewinds` when the request behind their latest accepted
     /// reply was sent.
     accepted_rewind: BTreeMap<ClientId, u64>,
+    /// After a write with an unknown outcome: the id from which a request's success shows that it is decided.
+    in_doubt_until: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -142,6 +144,7 @@ impl Forwarder {
             held_up_at: Time::ZERO,
             rewinds: 0,
             accepted_rewind: BTreeMap::new(),
+            in_doubt_until: None,
         }
     }
 
@@ -352,7 +355,7 @@ impl Forwarder {
                 _ if leaderless => Outcome::Rejected(RequestError::NoQuorum(self.group)),
                 _ => Outcome::Rejected(RequestError::TimedOut),
             };
-            cx.complete(self.group, pending.waiter, outcome);
+            self.complete(cx, &pending, outcome);
         }
     }
 
@@ -374,6 +377,12 @@ impl Forwarder {
         let pending = self.pending.iter().map(|pending| pending.waiter);
         let retries = self.lock_retries.iter().map(LockRetry::waiter);
         pending.chain(retries).any(|waiter| waiter.client() == Some(client))
+    }
+
+    /// Whether the leader may still execute a write that was given up.
+    #[inline]
+    pub(crate) fn has_write_in_doubt(&self) -> bool {
+        self.in_doubt_until.is_some()
     }
 
     /// The number of pending requests.
@@ -516,7 +525,7 @@ impl Forwarder {
                     let (sent_at, from) = (pending.sent_at.unwrap_or(cx.env.now()), u64::from(from.0));
                     let events = [(sent_at, Kind::Asked, from), (cx.env.now(), Kind::Replied, from)];
                     cx.shared.record_slow(cx.env, self.group, pending.waiter, pending.payload(), &events);
-                    cx.complete(self.group, pending.waiter, outcome);
+                    self.complete(cx, &pending, outcome);
                 }
             }
         }
@@ -549,6 +558,15 @@ impl Forwarder {
         {
             self.accepted_rewind.insert(by.client(), self.rewinds);
         }
+    }
+
+    fn complete(&mut self, cx: &mut Context, request: &PendingRequest, outcome: Outcome) {
+        match outcome {
+            Outcome::Unknown => self.in_doubt_until = Some(self.next_id),
+            Outcome::Done(_) => _ = self.in_doubt_until.take_if(|first| request.id >= *first),
+            _ => {}
+        }
+        cx.complete(self.group, request.waiter, outcome);
     }
 
     fn back_off(&mut self, env: &Env) {

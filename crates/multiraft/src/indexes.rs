@@ -4,7 +4,7 @@
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Shared;
 use crate::submit::local_leader;
-use base::{DatabaseId, Duration, GroupId, MappingEpoch, Time};
+use base::{DatabaseId, Duration, GroupId, MappingEpoch, Slot, Time, UnixMillis};
 use bytes::Bytes;
 use catalog::state::databases::is_consistent;
 use env::api::LongWork;
@@ -61,6 +61,27 @@ impl Indexing {
 
     fn newest_id(&self) -> u64 {
         self.definitions.last_key_value().map_or(0, |(id, _)| *id)
+    }
+}
+
+/// An index of a shard, as its gateway's catalog has them.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ForkRequest {
+    database: DatabaseId,
+    index: u64,
+    last_slot: Slot,
+    epoch: MappingEpoch,
+}
+
+impl ForkRequest {
+    pub(crate) fn is_possible(self, machine: &StateMachine) -> bool {
+        machine.txns().allows(self.database, None, twophase::Mode::Shared)
+            && machine.indexes().complete().any(|id| id == self.index)
+    }
+
+    pub(crate) fn execute(self, machine: &mut StateMachine, time: UnixMillis) -> Option<Fork> {
+        let is_routed = machine.accepts_epoch(self.database, self.epoch);
+        is_routed.then(|| machine.fork_index(self.database, self.index, self.last_slot, time))?
     }
 }
 
@@ -121,14 +142,26 @@ impl MultiRaft {
         definition: &Definition,
         epoch: MappingEpoch,
     ) -> Option<Vec<Fork>> {
-        let ranges: Vec<_> = self.view.slots_of(definition.database).ranges().collect();
-        let fork = |(slots, group): (routing::SlotRange, GroupId)| {
-            let replica = local_leader(&mut self.replicas, &self.forwarders, group)
-                .filter(|replica| replica.machine.accepts_epoch(definition.database, epoch))?;
+        let requests = self.fork_requests(definition, epoch);
+        let fork = |(group, request): (GroupId, ForkRequest)| {
+            let replica = local_leader(&mut self.replicas, &self.forwarders, group)?;
             let time = replica.read_time(&mut self.shared.context(io), || true)?;
-            replica.machine.fork_index(definition.database, definition.id, slots.last, time)
+            request.execute(&mut replica.machine, time)
         };
-        ranges.into_iter().map(fork).collect()
+        requests.into_iter().map(fork).collect()
+    }
+
+    pub(crate) fn fork_requests(
+        &self,
+        definition: &Definition,
+        epoch: MappingEpoch,
+    ) -> Vec<(GroupId, ForkRequest)> {
+        let (database, index) = (definition.database, definition.id);
+        let slots = self.view.slots_of(database);
+        slots
+            .ranges()
+            .map(|(slots, group)| (group, ForkRequest { database, index, last_slot: slots.last, epoch }))
+            .collect()
     }
 
     /// Does a gateway's part of a search. If that takes long, it runs on another thread, its output goes to

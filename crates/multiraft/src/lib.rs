@@ -16,7 +16,7 @@
 //!
 //! - A connection's requests to one group execute in order, and each write at most once, across leader
 //!   changes and broken links.
-//! - Reads are linearizable.
+//! - Reads are linearizable, unless their user has opted for bounded staleness.
 //! - Nothing here calls a layer above. Results wait in queues until that layer takes them.
 //!
 //! # The path of a write
@@ -40,6 +40,7 @@
 //! | [`groups`] | the table of replicas and their life cycle, the catalog view and the local group |
 //! | `election_timeout` | follows a change of the cluster's election timeout |
 //! | `indexes` | defines, builds and forks the replicas' search indexes |
+//! | `follower_reads` | reads at a follower, in a state that its leader names |
 //! | `local_state` | reads of a local replica that need no leader |
 //! | `shared` | the settings and result queues that all replicas share |
 //! | [`bootstrap`], `startup` | a node's first WAL records, and recovery from them |
@@ -57,6 +58,7 @@ pub mod disk;
 mod election_timeout;
 mod faults;
 mod flush;
+mod follower_reads;
 mod forward;
 pub mod groups;
 mod indexes;
@@ -76,6 +78,7 @@ mod startup;
 mod submit;
 mod tick;
 
+pub use follower_reads::cuts::CutResult;
 pub use groups::MultiRaft;
 pub use memory::{Growth, Memory};
 pub use peers::leaders::LeaderHint;

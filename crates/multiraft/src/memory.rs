@@ -19,7 +19,7 @@ use catalog::memory::MemoryLimits;
 use env::Env;
 use quota::Quota;
 
-mod accesses;
+pub(crate) mod accesses;
 pub(crate) mod budgets;
 pub(crate) mod capacity;
 pub(crate) mod eviction;

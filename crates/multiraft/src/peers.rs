@@ -27,6 +27,9 @@ impl MultiRaft {
     pub fn handle_group_message(&mut self, io: &mut Io, from: NodeId, message: PeerMessage) {
         match message {
             PeerMessage::Raft { group, message } => self.handle_raft_message(io, from, group, message),
+            PeerMessage::RaftHeartbeats(batch) => {
+                batch.0.into_iter().for_each(|(group, it)| self.handle_raft_message(io, from, group, it))
+            }
             PeerMessage::Heartbeat(heartbeat) => self.handle_heartbeat(io.env, from, heartbeat),
             PeerMessage::Majority(majority)
                 if self.shared.majorities.insert(from, majority) != Some(majority) =>
@@ -116,6 +119,9 @@ impl MultiRaft {
             base::mark!("vote_precedes_heartbeat");
             return;
         }
+        if group.is_meta() && matches!(message.body, raft::Body::Heartbeat { .. }) {
+            self.align_heartbeat(io.env);
+        }
         self.ensure_group(io.env, group);
         let index = group.0 as usize;
         match &mut self.replicas[index] {
@@ -123,7 +129,7 @@ impl MultiRaft {
             ReplicaState::Loading(_) => {}
             ReplicaState::Active(replica) if replica.id() == message.to => {
                 let sender = message.from;
-                replica.step(&mut self.shared.context(io), RaftInput::Message(message));
+                replica.handle_message(&mut self.shared.context(io), message);
                 if self.excludes(group, sender) {
                     io.env.send(from, &PeerMessage::Removed { group, replica: sender });
                 }

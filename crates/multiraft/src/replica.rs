@@ -30,10 +30,9 @@ use env::api::{Config, Level};
 use env::events::NodeEvent;
 use env::request::{Outcome, Request, Waiter};
 use env::wal::sync_policy;
-use env::wire::PeerMessage;
 use env::wire::relay::MESSAGE_TIMEOUT;
 use participant::TxnState;
-use raft::{Effect, Input, Raft};
+use raft::{Effect, Raft};
 use read::{PlacedRead, Read};
 use shard::StateMachine;
 use shard::op::{BatchReader, BatchWriter, Op, RequestId, encode_op};
@@ -48,10 +47,12 @@ mod backlog;
 mod entry_bounds;
 mod expiring_reads;
 pub mod expiry;
+mod grants;
 mod index_probes;
+mod input;
 mod lag;
 mod locks;
-mod long_operations;
+pub(crate) mod long_operations;
 mod membership;
 mod participant;
 mod pause;
@@ -131,6 +132,8 @@ pub struct Replica {
     /// The ids of those whose round has ended, by the index that must be applied first.
     confirmed_reads: BTreeMap<Index, Vec<u64>>,
     last_read_id: u64,
+    /// The reads that wait for a grant, while it follows.
+    pub(crate) read_queue: crate::follower_reads::queue::ReadQueue,
     /// The epoch of the last `Op::FenceMapping` that this leader has taken.
     proposed_fence: base::MappingEpoch,
     /// The forwarding sessions of gateway nodes, including this node's own.
@@ -207,6 +210,7 @@ impl Replica {
             confirmed_reads: BTreeMap::new(),
             quorum_reads: BTreeMap::new(),
             last_read_id: 0,
+            read_queue: Default::default(),
             proposed_fence: base::MappingEpoch::FIRST,
             sessions: BTreeMap::new(),
             wait_queue: WaitQueue::default(),
@@ -289,17 +293,6 @@ impl Replica {
     /// Whether an expiry or a tick is batched or in flight. Only one may be at a time.
     pub(super) fn has_pending_maintenance(&self) -> bool {
         self.batch_has_maintenance || self.inflight.iter().any(|proposed| proposed.has_maintenance)
-    }
-
-    /// Steps Raft. The effects are executed at the next flush.
-    pub(crate) fn step(&mut self, cx: &mut Context, input: Input) {
-        self.raft.step(cx.env.now(), input, &mut self.effects);
-        cx.shared.dirty.push(self.group);
-        if cx.env.tracer().is_on() {
-            for (id, progress) in self.raft.progress() {
-                cx.env.trace_stored(self.group, id.node, progress.matched());
-            }
-        }
     }
 
     // Writing.
@@ -497,10 +490,7 @@ impl Replica {
 
     fn handle_raft_effect(&mut self, cx: &mut Context, effect: Effect) {
         match effect {
-            Effect::Send(message) => {
-                let to = message.to.node;
-                cx.env.send(to, &PeerMessage::Raft { group: self.group, message });
-            }
+            Effect::Send(message) => cx.env.send_raft(self.group, message),
             Effect::Persist { token, hard_state, entries } => {
                 self.persist(cx.env, token, hard_state, entries)
             }
@@ -552,6 +542,7 @@ impl Replica {
         }
         cx.shared.update_leader_hint(cx.env, self.group, term, leader.map(|replica| replica.node));
         self.split.lose_leadership();
+        self.forward_all_reads(cx);
         self.close_sessions(cx);
         self.stop_participating(cx);
         // Gateways register their blocked commands again with the next leader.
@@ -622,6 +613,7 @@ impl Replica {
             self.requeue_batch(cx, &batch, waiters, reads);
         }
         self.fail_inflight(cx);
+        self.forward_all_reads(cx);
         self.redirect_reads(cx);
     }
 

@@ -95,6 +95,10 @@ pub(crate) struct Shared {
     /// Whether it is known that no continuous backup needs the applied entries.
     pub(crate) skips_backlog: bool,
     pub(crate) established_indexes: crate::indexes::Established,
+    pub(crate) follower_reads: crate::follower_reads::FollowerReads,
+    /// The index of the catalog that this node goes by.
+    pub(crate) catalog_index: base::Index,
+    pub(crate) access_reports: crate::memory::accesses::AccessReports,
 }
 
 /// A replica's context for one call: the environment, the clients and the shared state.
@@ -145,6 +149,7 @@ impl Context<'_> {
     pub(crate) fn complete(&mut self, group: GroupId, waiter: Waiter, outcome: Outcome) {
         match (waiter, outcome) {
             (Waiter::None, _) => {}
+            (Waiter::Grant(node, id), _) => self.shared.send_grant(self.env, node, id, vec![(group, None)]),
             (Waiter::Client(ticket), Outcome::Done(reply)) => self.replies.reply(ticket, &reply),
             // A command can be routed again only once its dispatch has returned.
             (Waiter::Client(ticket), Outcome::Rejected(error)) if error != RequestError::Swapped => {

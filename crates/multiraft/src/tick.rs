@@ -47,6 +47,7 @@ impl MultiRaft {
         self.tick_established_indexes();
         self.tick_pin_questions(io);
         self.due_groups().for_each(|group| self.update_timer(io.env, group.0 as usize));
+        self.tick_follower_reads(io);
         self.tick_forwarders(io);
         self.detect_outage(io.env);
         self.tick_quarantine(io);
@@ -89,7 +90,9 @@ impl MultiRaft {
             // The members of a split must stay until a majority of them has the new shard.
             let is_splitting = self.replicas[index].active().is_some_and(|it| self.has_unfinished_split(it));
             let needs_removed = group.is_meta() && self.may_need_removed_node(io.env);
-            let preferred = wanted.and_then(|wanted| self.preferred_leader(io.env, group, wanted));
+            let preferred = wanted
+                .filter(|_| self.is_serving(group))
+                .and_then(|wanted| self.preferred_leader(io.env, group, wanted));
             let rebuilding = if self.is_serving(group) { self.rebuilding_indexes(group) } else { Vec::new() };
             let Some(replica) = self.replicas[index].active_mut() else { continue };
             replica.tick_install(&mut self.shared.context(io), wanted);

@@ -16,6 +16,15 @@ impl Node {
             self.complete_waiter(group, waiter, outcome);
             self.frontend().handle_coordinator_events();
         }
+        while let Some((waiter, result)) = self.raft.poll_cut() {
+            let io = &mut Io::new(&mut self.env, &mut self.connections);
+            match waiter {
+                Waiter::Commit { id, .. } => self.coordinator.handle_cut(io, &mut self.raft, id, result),
+                Waiter::Search { id, .. } => self.frontend().handle_search_forks(id, result),
+                _ => unreachable!("only commits and searches take cuts"),
+            }
+            self.frontend().handle_coordinator_events();
+        }
     }
 
     fn complete_waiter(&mut self, group: GroupId, waiter: Waiter, outcome: Outcome) {
@@ -68,7 +77,7 @@ impl Node {
             Waiter::JobResult { id } => {
                 self.coordinator.handle_accumulator(io, &mut self.raft, id, group, reply)
             }
-            Waiter::Piece { .. } | Waiter::Upload { .. } => {}
+            Waiter::Piece { .. } | Waiter::Upload { .. } | Waiter::Grant(..) => {}
             Waiter::Forwarded { .. } | Waiter::StartupBarrier | Waiter::Participant(_) | Waiter::None => {}
         }
     }

@@ -10,6 +10,11 @@ use env::Io;
 impl Node {
     /// Work that time has made due. It comes first, so that what it proposes joins this flush's batches.
     pub(crate) fn run_due_work(&mut self) {
+        while let Some((from, frame)) = self.env.poll_delayed_frame() {
+            self.handle_peer_frame(from, frame);
+            self.frontend().handle_coordinator_events();
+        }
+        self.raft.align_leader_heartbeat(&self.env);
         if self.env.now() >= self.next_tick || self.raft.wants_tick() {
             self.tick();
         }
@@ -78,6 +83,7 @@ impl Node {
         self.coordinator.flush_jobs(io, &mut self.raft);
         self.coordinator.flush_occ(io, &mut self.raft);
         self.frontend().handle_coordinator_events();
+        self.raft.flush_follower_reads(&mut Io::new(&mut self.env, &mut self.connections));
     }
 
     /// Lets every layer act on a change of the catalog, if there was one.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use env::Io;
 use env::api::{Input, Level};
 use env::wire::PeerMessage;
+use env::wire::reads::ReadMessage;
 use env::wire::wait::WaitMessage;
 use multiraft::disk::DiskEvent;
 use storage::DiskCompletion;
@@ -28,7 +29,11 @@ impl Node {
                 .handle_long_operation(&mut Io::new(&mut self.env, &mut self.connections), *operation),
             Input::Migrated { id, outcome } => self.frontend().handle_migration_transfer(id, outcome),
 
-            Input::Peer { from, bytes } => self.handle_peer_frame(from, bytes),
+            Input::Peer { from, bytes } => {
+                if let Some(frame) = self.env.delay_inbound(from, bytes) {
+                    self.handle_peer_frame(from, frame);
+                }
+            }
             Input::PeerUp { node } => self.raft.handle_peer_up(&mut self.env, node),
             Input::PeerDown { node } => {
                 self.raft.handle_peer_down(&mut Io::new(&mut self.env, &mut self.connections), node)
@@ -73,7 +78,7 @@ impl Node {
         }
     }
 
-    fn handle_peer_frame(&mut self, from: NodeId, bytes: Bytes) {
+    pub(crate) fn handle_peer_frame(&mut self, from: NodeId, bytes: Bytes) {
         if self.env.isolated() || self.env.dropped_peers().contains(&from) {
             return;
         }
@@ -122,6 +127,7 @@ impl Node {
                 self.frontend().handle_waits_lost(from, group)
             }
             PeerMessage::Raft { .. }
+            | PeerMessage::RaftHeartbeats(_)
             | PeerMessage::Heartbeat(_)
             | PeerMessage::Majority(_)
             | PeerMessage::AddressChanged(_)
@@ -152,7 +158,7 @@ impl Node {
             | PeerMessage::WaitRetried { .. }
             | PeerMessage::WantCommitNotify => self.raft.handle_group_message(io, from, message),
             PeerMessage::Chunk { id, bytes } => self.handle_chunk(from, id, bytes),
-
+            PeerMessage::Read(message) => self.handle_read_message(from, message),
             PeerMessage::Backup(message) => self.backups.handle_message(from, *message),
             PeerMessage::Digests(digests) => self.handle_digests(from, digests),
             PeerMessage::Load(load) => self.handle_load(from, *load),
@@ -172,7 +178,7 @@ impl Node {
             }
             PeerMessage::RunReply(reply) => self.coordinator.queue_run_reply(reply),
 
-            PeerMessage::Accesses(accesses) => self.raft.handle_accesses(&self.env, &accesses),
+            PeerMessage::Accesses(it) => self.raft.handle_accesses(io.env, self.raft.view().local_group, &it),
             PeerMessage::Gossip(message) => {
                 self.available.handle_gossip(&self.env, &mut self.raft, from, message)
             }
@@ -196,6 +202,19 @@ impl Node {
             }
 
             PeerMessage::PageRequest(_) | PeerMessage::RunRequest(_) | PeerMessage::TraceStart { .. } => {}
+        }
+    }
+
+    fn handle_read_message(&mut self, from: NodeId, message: ReadMessage) {
+        let (io, raft) = (&mut Io::new(&mut self.env, &mut self.connections), &mut self.raft);
+        match message {
+            ReadMessage::GrantRequest(id, groups) => raft.handle_grant_request(io, from, id, &groups),
+            ReadMessage::Grant(grant) => raft.handle_grant(io, from, grant),
+            ReadMessage::Accesses(group, accesses) => raft.handle_accesses(io.env, group, &accesses),
+            ReadMessage::Delegation(read) => self.coordinator.handle_delegation(io, raft, from, read),
+            ReadMessage::DelegationReply(id, replies) => {
+                self.coordinator.handle_delegation_reply(io, raft, id, replies)
+            }
         }
     }
 
@@ -243,6 +262,7 @@ fn is_for_handover(message: &PeerMessage) -> bool {
 fn is_client_request(message: &PeerMessage) -> bool {
     match message {
         PeerMessage::Request(request) => !request.group.is_meta(),
+        PeerMessage::Read(read) => matches!(read, ReadMessage::GrantRequest(..) | ReadMessage::Delegation(_)),
         message => matches!(message, PeerMessage::RunRequest(_)),
     }
 }

@@ -237,6 +237,7 @@ impl Core for Node {
         }
         let layers = [
             self.available.deadline(),
+            self.env.delay_deadline(),
             self.coordinator.deadline(),
             self.frontend.deadline(&self.connections, self.env.now()),
         ];

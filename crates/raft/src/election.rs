@@ -230,7 +230,7 @@ impl Raft {
         self.membership.is_voter(self.config.id)
             && !self.is_contradicted
             && !self.snapshots.is_restoring()
-            && !self.disk.is_hung(now, self.config.disk_timeout)
+            && !self.disk.is_hung(now, self.disk_timeout())
             && self.changes.is_empty()
             && !self.log.has_config(self.emitted.next(), self.commit)
     }
@@ -290,6 +290,17 @@ impl Raft {
             self.yield_to_rival(now, from);
         } else {
             self.send(from, Body::PreVoteReply { response: VoteResponse::Rejected });
+            self.send_commit_as_former_voter(from, term);
+        }
+    }
+
+    /// A candidate that doesn't know that this replica's removal is committed may need its vote. If this log
+    /// is the longer one, neither could ever be elected.
+    fn send_commit_as_former_voter(&mut self, candidate: ReplicaId, next_term: Term) {
+        if let Some(term) = self.log.term(self.commit).filter(|_| !self.membership.is_voter(self.config.id)) {
+            let mut message = self.message(candidate, Body::Committed { index: self.commit, term });
+            message.term = message.term.max(Term(next_term.0.saturating_sub(1)));
+            self.outgoing.push(message);
         }
     }
 
@@ -459,6 +470,11 @@ impl Raft {
         }
     }
 
+    /// Stepping down for a slow disk costs an election timeout, so the disk gets at least that long.
+    fn disk_timeout(&self) -> Duration {
+        self.config.disk_timeout.max(self.config.election_timeout)
+    }
+
     fn check_leadership(&mut self, now: Time) {
         if self.election.transfer.is_some_and(|transfer| now >= transfer.until) {
             self.election.transfer = None;
@@ -469,7 +485,7 @@ impl Raft {
             self.become_follower(now, self.term, None);
             return;
         }
-        if self.disk.is_hung(now, self.config.disk_timeout) && !self.is_sole_voter() {
+        if self.disk.is_hung(now, self.disk_timeout()) && !self.is_sole_voter() {
             self.handle_hung_disk(now);
         }
     }
@@ -498,7 +514,7 @@ impl Raft {
                 return;
             }
         }
-        if self.disk.is_hung(now, self.config.disk_timeout * 2) {
+        if self.disk.is_hung(now, self.disk_timeout() * 2) {
             base::mark!("raft: a leader with a hung disk steps down");
             self.become_follower(now, self.term, None);
         }

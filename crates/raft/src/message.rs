@@ -45,6 +45,13 @@ pub enum Body {
         /// Whether the vote would be granted.
         response: VoteResponse,
     },
+    /// Follows the rejection of a pre-vote by a replica that is no voter any more.
+    Committed {
+        /// The sender's commit index.
+        index: Index,
+        /// The term of that entry.
+        term: Term,
+    },
     /// RequestVote.
     Vote {
         /// The index of the candidate's last entry.
@@ -170,6 +177,11 @@ pub enum AppendResult {
 }
 
 impl Body {
+    /// Whether it is a heartbeat or an answer to one.
+    pub const fn is_heartbeat(&self) -> bool {
+        matches!(self, Body::Heartbeat { .. } | Body::HeartbeatReply { .. } | Body::Promise { .. })
+    }
+
     const fn tag(&self) -> u8 {
         match self {
             Body::PreVote { .. } => 1,
@@ -186,6 +198,7 @@ impl Body {
             Body::TailQuery { .. } => 12,
             Body::TailReply { .. } => 13,
             Body::Promise { .. } => 14,
+            Body::Committed { .. } => 15,
         }
     }
 }
@@ -237,6 +250,10 @@ impl Encode for Body {
                 to.u64(index.0);
                 to.bool(*installed);
             }
+            Body::Committed { index, term } => {
+                to.u64(index.0);
+                to.u64(term.0);
+            }
             Body::TimeoutNow => {}
             Body::Promise { sent, duration } => {
                 to.u64(sent.as_nanos());
@@ -279,6 +296,7 @@ impl Decode for Body {
             12 => Body::TailQuery { nonce: from.u64()?, last_index: index(from)? },
             13 => Body::TailReply { nonce: from.u64()?, last_index: index(from)? },
             14 => Body::Promise { sent: time(from)?, duration: Duration::from_nanos(from.u64()?) },
+            15 => Body::Committed { index: index(from)?, term: term(from)? },
             _ => return Err(DecodeError::Invalid("a Raft message")),
         })
     }
@@ -369,6 +387,7 @@ impl Message {
                     result: AppendResult::Rejected { rejected, hint_index, hint_term },
                     ..
                 } => in_range(*rejected, Term(0)) && in_range(*hint_index, *hint_term),
+                Body::Committed { index, term } => in_range(*index, *term),
                 Body::Snapshot { index, term, membership, .. } => {
                     in_range(*index, *term) && *term <= self.term && crate::membership::is_valid(membership)
                 }

@@ -29,7 +29,6 @@ impl Raft {
         base::invariant!("a replica keeps its promises", promises.own <= timeout);
         (self.config.election_timeout, self.config.promises) = (timeout, Some(promises));
         self.config.heartbeat_interval = heartbeat_interval;
-        self.config.disk_timeout = self.config.disk_timeout.max(timeout);
         self.randomize_timeout();
     }
 

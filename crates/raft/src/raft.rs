@@ -252,6 +252,15 @@ impl Raft {
         self.uncommitted_bytes
     }
 
+    /// Whether nothing is under way, so that a heartbeat or its reply leaves no work for a flush.
+    pub fn is_at_rest(&self) -> bool {
+        self.applied == self.log.last_index()
+            && self.reported_role == (self.role, self.term, self.leader)
+            && !self.tail.is_uncertain()
+            && self.reads.is_empty()
+            && self.progress.values().all(|progress| !progress.is_due)
+    }
+
     /// True while the log has an unresolved uncertain tail.
     pub fn is_tail_uncertain(&self) -> bool {
         self.tail.is_uncertain()
@@ -402,6 +411,7 @@ impl Raft {
                     self.handle_snapshot_reply(from, index, installed);
                 }
             }
+            Body::Committed { index, term } => self.handle_committed(now, index, term),
             Body::TimeoutNow => self.handle_timeout_now(now, from),
             Body::TailQuery { nonce, last_index } => {
                 if self.accept_follower_reply(now, from, Time::ZERO) {

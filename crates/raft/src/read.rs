@@ -34,6 +34,10 @@ impl Reads {
         self.lease_until = None;
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.in_flight.is_none() && self.rejected.is_empty()
+    }
+
     pub(crate) fn round(&self) -> u64 {
         self.round
     }

@@ -6,7 +6,7 @@
 use crate::message::{AppendResult, Body};
 use crate::progress::{self, Progress, ProgressState};
 use crate::quorum::joint;
-use crate::raft::{Effect, Raft};
+use crate::raft::{Effect, Raft, Role};
 use alloc::vec::Vec;
 use base::{ConfigChange, Entry, Index, NodeId, Outbox, Payload, ReplicaId, Term, Time};
 
@@ -144,6 +144,19 @@ impl Raft {
             self.log.push(entry);
         }
         true
+    }
+
+    /// Logs that agree on an entry agree on all before it.
+    pub(crate) fn handle_committed(&mut self, now: Time, index: Index, term: Term) {
+        let is_news = index > self.commit && self.log.term(index) == Some(term);
+        if is_news && self.leader.is_none() && !self.snapshots.is_restoring() {
+            base::mark!("raft: a former voter reports a commit");
+            // A campaign must begin with all committed changes of members applied.
+            if self.role != Role::Follower {
+                self.become_follower(now, self.term, None);
+            }
+            self.commit_to(index);
+        }
     }
 
     pub(crate) fn handle_heartbeat(&mut self, from: ReplicaId, commit: Index, sent: Time, round: u64) {

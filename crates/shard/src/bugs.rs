@@ -125,6 +125,8 @@ pub struct Bugs {
     pub export_reuses_snapshot: bool,
     /// An attached Redis misses the changes that were applied while its snapshot was written.
     pub stream_drops_backlog: bool,
+    /// Bugs in reads at followers.
+    pub reads: ReadBugs,
     /// Bugs in two-phase commit.
     pub twophase: twophase::bugs::Bugs,
     /// Bugs in the CRDTs of available databases.
@@ -151,4 +153,31 @@ pub struct Bugs {
     pub backup_skips_audits: bool,
     /// A continuous backup takes a cluster for idle although its keys have changed.
     pub backup_misses_changes: bool,
+}
+
+/// Known bugs of reads at followers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReadBugs {
+    /// A read joins a request that was sent before it arrived.
+    pub joins_sent_request: bool,
+    /// A grant from before a restart answers a new request.
+    pub ignores_incarnation: bool,
+    /// A replica grants without a lease, and before its first entry as leader.
+    pub grants_unconfirmed: bool,
+    /// Keys expire by the follower's clock.
+    pub uses_own_clock: bool,
+    /// A follower reads at any index from the granted one on.
+    pub reads_past_point: bool,
+    /// A follower shows prepared values.
+    pub ignores_locks: bool,
+    /// A read of several shards takes points that were granted at different times.
+    pub cut_mixes_grants: bool,
+    /// A follower answers for slots and databases that its shard has given away.
+    pub ignores_routing: bool,
+    /// The reads behind a forwarded one are still served by the follower.
+    pub successors_stay: bool,
+    /// A grant's age counts from its arrival.
+    pub age_from_arrival: bool,
+    /// A stale read takes a grant from before its connection's last reply.
+    pub stale_ignores_replies: bool,
 }

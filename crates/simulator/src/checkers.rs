@@ -64,6 +64,7 @@ pub mod searches;
 pub mod serializability;
 /// A split leaves each slot with one owner, and with its copies.
 pub mod splits;
+pub mod stale_reads;
 /// Probes and "All is well" tell the truth.
 pub mod status;
 /// String commands are linearizable.
@@ -124,6 +125,7 @@ pub fn check_history(history: &History) -> Vec<Violation> {
         exports::check,
         attached::check,
         users::check,
+        stale_reads::check,
         long_scripts::check,
         progress::check,
     ];

@@ -27,6 +27,7 @@ pub mod patterns;
 pub mod pipelines;
 /// Searches, and the transactions on their documents.
 pub mod searches;
+pub mod stale_reads;
 /// Counters in databases that are swapped.
 pub mod swaps;
 /// ACL users.
@@ -504,6 +505,8 @@ pub struct History {
     pub exports: Vec<exports::Export>,
     /// The ACL users.
     pub users: users::Users,
+    /// The commands of a user with bounded staleness.
+    pub stale_reads: Vec<stale_reads::Operation>,
     /// The long scripts, and the writers beside them.
     pub long_scripts: long_scripts::LongScripts,
     /// The stream of an attached Redis, and the export that it must match.

@@ -48,6 +48,7 @@ impl Clients {
             pipelines: true,
             keyspace_jobs: true,
             searches: true,
+            stale_reads: true,
             ..WorkloadSet::default()
         };
         let (mut workload, mut effects) =

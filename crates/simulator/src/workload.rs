@@ -45,6 +45,7 @@ pub mod queues;
 pub mod searches;
 /// The selection of optional workloads.
 mod set;
+pub mod stale_reads;
 /// Pub/sub and client-side caching.
 pub mod subscribers;
 /// Counters in databases that are swapped.
@@ -560,6 +561,7 @@ impl Workload {
                         + if history.pipelines.sent.is_empty() { 0 } else { pipelines::KEYS.len() }
                         + history.searches.keys_max
                         + history.long_scripts.keys_max
+                        + history.stale_reads.len().min(stale_reads::KEYS.len())
                         + 3 * history.locks
                         + if history.jobs.calls.is_empty() { 0 } else { jobs::QUEUES };
                     let keys_max = (others + FAMILY_KEYS * history.families.len() + 4 + QUEUES) as i64;

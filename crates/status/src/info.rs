@@ -138,9 +138,12 @@ fn human(bytes: u64) -> String {
     format!("{:.2}{}", bytes as f64 / 1024f64.powi(power as i32), UNITS[power - 1])
 }
 
-fn server(fields: &mut Fields, status: &Status, _: &Config) {
+fn server(fields: &mut Fields, status: &Status, config: &Config) {
     let port = status.node(status.me).map(|me| split_address(&me.addresses.client).1);
     process(fields, status, format::redis_mode(status.emulation), port);
+    if let Some(zone) = config.zone.as_ref().or_else(|| status.node(status.me)?.zone.as_ref()) {
+        fields.field("availability_zone", one_line(zone));
+    }
 }
 
 fn sentinel_server(fields: &mut Fields, status: &Status, config: &Config) {
@@ -463,6 +466,9 @@ fn sihai(fields: &mut Fields, status: &Status, config: &Config) {
             fields.field(format_args!("available_copy_{number}"), lag(peer));
         }
     }
+    if status.link_delay_ms > 0 {
+        fields.field("debug_delay_ms", status.link_delay_ms);
+    }
     if !status.dropped_peers.is_empty() {
         let nodes: Vec<String> = status.dropped_peers.iter().map(ToString::to_string).collect();
         fields.field("debug_drop_from", nodes.join(","));
@@ -472,6 +478,9 @@ fn sihai(fields: &mut Fields, status: &Status, config: &Config) {
         fields.field("faults", faults.iter().map(|fault| fault.name()).collect::<Vec<_>>().join(","));
     }
     fields.flag("lease_reads", config.lease_reads);
+    fields.field("follower_reads", status.counters.follower_reads);
+    fields.field("follower_read_fallbacks", status.counters.follower_read_fallbacks);
+    fields.field("stale_reads", status.counters.stale_reads);
     fields.flag("disk_full", is_disk_full(status));
     fields.field("disk_free_bytes", status.system.disk_free_bytes);
     fields.field("mirrors_degraded", status.mirrors_degraded.len());

@@ -405,6 +405,15 @@ pub struct Counters {
     pub lease_reads: u64,
     /// Reads that needed a quorum round (ReadIndex).
     pub round_reads: u64,
+    /// Linearizable reads served by a follower.
+    #[serde(default)]
+    pub follower_reads: u64,
+    /// Reads that a follower had to leave to the leader.
+    #[serde(default)]
+    pub follower_read_fallbacks: u64,
+    /// Reads served with bounded staleness.
+    #[serde(default)]
+    pub stale_reads: u64,
     /// Elections won.
     pub elections_won: u64,
     /// Snapshots taken of local replicas.
@@ -632,6 +641,9 @@ impl Counters {
             proposals: counters.proposals,
             disk_writes: counters.disk_writes,
             lease_reads: counters.lease_reads,
+            follower_reads: counters.follower_reads,
+            follower_read_fallbacks: counters.follower_read_fallbacks,
+            stale_reads: counters.stale_reads,
             round_reads: counters.read_index_reads,
             elections_won: counters.elections_won,
             snapshots_taken: counters.snapshots_taken,

@@ -67,6 +67,8 @@ pub struct Status {
     pub comparison: Option<ComparisonStatus>,
     /// The peers whose messages this node drops (DEBUG DROP).
     pub dropped_peers: Vec<NodeId>,
+    /// What DEBUG DELAY adds to its round trips.
+    pub link_delay_ms: u64,
     /// The cluster version.
     pub cluster_version: u32,
     /// Whether `cluster-version-hold` keeps it from rising.

@@ -29,7 +29,7 @@ pub fn metrics(status: &Status) -> String {
 }
 
 /// The node's counters: name without prefix and suffix, help text, value.
-fn counter_values(counters: &Counters) -> [(&'static str, &'static str, u64); 19] {
+fn counter_values(counters: &Counters) -> [(&'static str, &'static str, u64); 22] {
     [
         ("connections", "Clients accepted.", counters.connections),
         ("connections_refused", "Clients rejected.", counters.connections_refused),
@@ -55,6 +55,13 @@ fn counter_values(counters: &Counters) -> [(&'static str, &'static str, u64); 19
         ("disk_writes", "Write requests given to the disk.", counters.disk_writes),
         ("lease_reads", "Reads answered under a lease.", counters.lease_reads),
         ("round_reads", "Reads that needed a quorum round (ReadIndex).", counters.read_index_reads),
+        ("follower_reads", "Linearizable reads served by a follower.", counters.follower_reads),
+        (
+            "follower_read_fallbacks",
+            "Reads that a follower had to leave to the leader.",
+            counters.follower_read_fallbacks,
+        ),
+        ("stale_reads", "Reads served with bounded staleness.", counters.stale_reads),
         ("elections_won", "Elections won.", counters.elections_won),
         ("snapshots_taken", "Snapshots taken of local replicas.", counters.snapshots_taken),
         ("snapshots_installed", "Snapshots installed from other nodes.", counters.snapshots_installed),

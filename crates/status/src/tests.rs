@@ -108,6 +108,7 @@ fn sample_status() -> Status {
         not_ready: vec!["node 3 can't be \"reached\"".to_string()],
         warnings: Vec::new(),
         dropped_peers: Vec::new(),
+        link_delay_ms: 0,
         cluster_version: 9,
         cluster_version_hold: false,
         memory_limit_bytes: None,
@@ -185,6 +186,7 @@ fn info_output_is_stable() {
         node1:client=10.0.0.1:6379,linked=1,leads=1,copies=3|\
         node2:client=10.0.0.2:6379,linked=1,leads=2,copies=3,clock_ahead_ms=-2|\
         node3:client=10.0.0.3:6379,linked=0,leads=0,copies=3,clock_ahead_ms=-2|lease_reads:1|\
+        follower_reads:0|follower_read_fallbacks:0|stale_reads:0|\
         disk_full:0|disk_free_bytes:77|mirrors_degraded:1|mirror_degraded_0:second|";
     let text = info::<&str>(&sample_status(), &Config::default(), &[]);
     assert_eq!(text.replace("\r\n", "|"), expected);
@@ -390,7 +392,8 @@ fn status_json_is_stable() {
         \"cpu_user_us\":1500000,\"cpu_system_us\":250001},\
         \"counters\":{\"connections\":5,\"connections_refused\":0,\"commands\":70,\"forwarded\":0,\"bytes_in\":0,\
         \"bytes_out\":0,\"keyspace_hits\":6,\"keyspace_misses\":0,\"expired\":0,\"evicted\":0,\"proposals\":0,\"disk_writes\":0,\
-        \"lease_reads\":0,\"round_reads\":0,\"elections_won\":0,\"snapshots_taken\":0,\"snapshots_installed\":0,\
+        \"lease_reads\":0,\"round_reads\":0,\"follower_reads\":0,\"follower_read_fallbacks\":0,\"stale_reads\":0,\
+        \"elections_won\":0,\"snapshots_taken\":0,\"snapshots_installed\":0,\
         \"errors_total\":3,\"clients\":1,\"admission_waiting\":0,\"admission_wait_ms\":0,\"errors\":{\"ERR\":2,\"NOQUORUM\":1}}}";
     assert_eq!(status_json(&status), expected);
 }
@@ -416,7 +419,8 @@ fn the_report_of_release_0_1_0_is_read() {
         \"cpu_user_us\":1500000,\"cpu_system_us\":250001},\
         \"counters\":{\"connections\":5,\"connections_refused\":0,\"commands\":70,\"forwarded\":0,\"bytes_in\":0,\
         \"bytes_out\":0,\"keyspace_hits\":6,\"keyspace_misses\":0,\"expired\":0,\"evicted\":0,\"proposals\":0,\"disk_writes\":0,\
-        \"lease_reads\":0,\"round_reads\":0,\"elections_won\":0,\"snapshots_taken\":0,\"snapshots_installed\":0,\
+        \"lease_reads\":0,\"round_reads\":0,\"follower_reads\":0,\"follower_read_fallbacks\":0,\"stale_reads\":0,\
+        \"elections_won\":0,\"snapshots_taken\":0,\"snapshots_installed\":0,\
         \"errors_total\":3,\"clients\":1,\"errors\":{\"ERR\":2,\"NOQUORUM\":1}}}";
     let report: Report = serde_json::from_str(json).expect("a report");
     assert_eq!((report.node, report.warnings.len(), report.nodes[0].disk_full), (1, 0, false));

@@ -51,7 +51,7 @@ pub(super) fn of(trace: &Trace) -> Vec<Message> {
                     add(other, node, "replicate", at - third, at);
                 }
             }
-            "read" | "runs" => add(node, node, "request", at, at),
+            "read" | "stale" | "runs" => add(node, node, "request", at, at),
             "waits" | "blocks" => add(node, node, "wait", at, at),
             _ => {}
         }

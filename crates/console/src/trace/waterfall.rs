@@ -108,14 +108,17 @@ fn phase(language: Language, trace: &Trace, index: usize, end_us: u64) -> Option
 /// The row over all that one group did in a phase.
 fn shard(viewer: &Viewer, trace: &Trace, group: u32, events: &[usize]) -> Row {
     let events = || events.iter().map(|index| &trace.events[*index]);
-    let leader = events().next_back().map_or(trace.gateway, |last| match last.kind.as_str() {
+    let node = events().next_back().map_or(trace.gateway, |last| match last.kind.as_str() {
         "asked" | "replied" => last.number,
         _ => last.node,
     });
-    let (name, leader) = (format::group(viewer.language, group), viewer.node_name(leader));
+    let (name, node) = (format::group(viewer.language, group), viewer.node_name(node));
     Row {
         depth: 1,
-        label: tr!(viewer.language, "{name}, led by {leader}", "{name}，领导者：{leader}"),
+        label: match events().next_back().is_some_and(Event::is_follower_read) {
+            true => tr!(viewer.language, "{name}, read at follower {node}", "{name}，由跟随者{node}读取"),
+            false => tr!(viewer.language, "{name}, led by {node}", "{name}，领导者：{node}"),
+        },
         kind: "request",
         start_us: events().map(|event| event.at_us).min().unwrap_or(0),
         end_us: events().map(|event| event.at_us).max().unwrap_or(0),
@@ -139,6 +142,7 @@ fn step(viewer: &Viewer, trace: &Trace, index: usize) -> Option<Row> {
         }
         "prepared" => (tr!(language, "Prepared", "准备就绪"), "reply", at_us, at_us),
         "read" => (tr!(language, "Read from memory", "从内存读取"), "reply", at_us, at_us),
+        "stale" => (tr!(language, "Stale read from memory", "从内存读取（可能稍旧）"), "reply", at_us, at_us),
         "waits" => (
             tr!(language, "Waiting for a lock", "等待锁"),
             "wait",

@@ -4,11 +4,11 @@
 //! No protocol's safety depends on the order of messages, and the simulator's lossy links check that. Order
 //! within a flow only avoids retries.
 
+use crate::wire::reads::ReadMessage;
 use crate::wire::{PeerMessage, TxnMessage};
 use base::GroupId;
 use base::codec::{Decode, Decoder};
 use bytes::Bytes;
-use raft::Body;
 
 /// A class of messages that keep their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,13 +31,13 @@ impl Flow {
     fn of(message: &PeerMessage) -> Self {
         match message {
             // A heartbeat's commit index is at most the follower's match index, so it may overtake appends.
-            PeerMessage::Raft { group, message } => match message.body {
-                Body::Heartbeat { .. } | Body::HeartbeatReply { .. } | Body::Promise { .. } => {
-                    Flow::Heartbeats
-                }
-                _ => Flow::Raft(*group),
-            },
+            PeerMessage::Raft { message, .. } if message.body.is_heartbeat() => Flow::Heartbeats,
+            PeerMessage::Raft { group, .. } => Flow::Raft(*group),
+            // No commit index may overtake a grant, or its follower would be past the point.
+            PeerMessage::Read(ReadMessage::GrantRequest(..) | ReadMessage::Grant(_)) => Flow::Heartbeats,
+            PeerMessage::Read(ReadMessage::Accesses(group, _)) => Flow::Requests(*group),
             PeerMessage::Heartbeat(_)
+            | PeerMessage::RaftHeartbeats(_)
             | PeerMessage::Majority(_)
             | PeerMessage::Health(_)
             | PeerMessage::NotServing
@@ -67,6 +67,7 @@ impl Flow {
             // A leader drops a run that a later one has overtaken, whatever their groups.
             PeerMessage::RunRequest(_)
             | PeerMessage::RunReply(_)
+            | PeerMessage::Read(_)
             | PeerMessage::Txn(TxnMessage::Reply { .. })
             | PeerMessage::PinQuestion(_)
             | PeerMessage::PinAnswer(_)

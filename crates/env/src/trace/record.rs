@@ -85,8 +85,11 @@ kinds! {
     Committed = 7, "committed", |index| format!("entry {index} is on the disks of a majority");
     /// The entry was applied here.
     Applied = 8, "applied", |_| "has taken effect".into();
-    /// The read was served from memory.
-    Read = 9, "read", |_| "from the leader's memory".into();
+    /// The read was served from memory. The number is the node, if that is a follower.
+    Read = 9, "read", |node| match node {
+        0 => "from the leader's memory".into(),
+        node => format!("from the memory of follower node{node}, in the state that its leader has named"),
+    };
     /// Lacking a lease, the leader confirms its leadership with a majority (ReadIndex).
     Confirms = 10, "confirms", |_| "asks a majority whether it still leads".into();
     /// A node's reply has arrived. The number is that node.
@@ -117,6 +120,8 @@ kinds! {
     Looks = 23, "looks", |_| "at all its shards atomically".into();
     /// The reply was written to the client's socket.
     Answered = 24, "answered", |_| "to its client".into();
+    /// A follower has served the read without asking. The number bounds its age in milliseconds.
+    Stale = 25, "stale", |ms| format!("read from this follower's memory, at most {ms} ms old");
 }
 
 /// Displays a duration in microseconds, e.g. `120us`.

@@ -122,6 +122,10 @@ impl PeerMessage {
                 name.encode(to);
                 outcome.encode(to);
             }
+            PeerMessage::Read(message) => {
+                to.u8(56);
+                message.encode(to);
+            }
             PeerMessage::WantCommitNotify => to.u8(22),
             PeerMessage::Majority(majority) => {
                 to.u8(24);
@@ -203,6 +207,10 @@ impl PeerMessage {
             PeerMessage::PinQuestion(question) => {
                 to.u8(53);
                 question.encode(to);
+            }
+            PeerMessage::RaftHeartbeats(batch) => {
+                to.u8(57);
+                batch.encode(to);
             }
             PeerMessage::Distances(all) => {
                 to.u8(55);
@@ -380,6 +388,8 @@ fn decode_background(kind: u8, from: &mut Decoder) -> Result<PeerMessage, Decode
         53 => PeerMessage::PinQuestion(Decode::decode(from)?),
         54 => PeerMessage::PinAnswer(Decode::decode(from)?),
         55 => PeerMessage::Distances(from.list()?),
+        56 => PeerMessage::Read(Decode::decode(from)?),
+        57 => PeerMessage::RaftHeartbeats(Decode::decode(from)?),
         _ => return Err(DecodeError::Invalid("a message between nodes")),
     })
 }

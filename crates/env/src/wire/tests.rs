@@ -608,3 +608,57 @@ fn malformed_frames_are_rejected_without_panic() {
         }
     }
 }
+
+#[test]
+fn read_and_heartbeat_encodings_are_stable() {
+    use super::heartbeats::RaftHeartbeats;
+    use super::reads::{Delegation, Grant, Point, ReadMessage, RequestId};
+    let (id, group, part) = (RequestId { incarnation: 1, number: 2 }, GroupId(3), Bytes::from("a"));
+    let point = Point {
+        index: Index(5),
+        term: Term(6),
+        time: base::UnixMillis(7),
+        is_time_current: true,
+        has_woken: false,
+    };
+    let access = keyspace::usage::Access { database: base::DatabaseId(4), key: part.clone(), frequency: 5 };
+    let heartbeat = |group, body| {
+        let [from, to] = [1, 2].map(|node| ReplicaId { node: NodeId(node), generation: 9 });
+        (GroupId(group), raft::Message { from, to, term: Term(6), body })
+    };
+    let sent = base::Time::from_nanos(7);
+    let batch = RaftHeartbeats(vec![
+        heartbeat(0, raft::Body::Heartbeat { commit: Index(5), sent, round: 0 }),
+        heartbeat(1, raft::Body::Heartbeat { commit: Index(5), sent, round: 0 }),
+        heartbeat(3, raft::Body::HeartbeatReply { sent, round: 4 }),
+        heartbeat(3, raft::Body::Promise { sent, duration: base::Duration::from_nanos(8) }),
+    ]);
+    for (message, hex) in [
+        (
+            PeerMessage::RaftHeartbeats(batch),
+            "39 14000000 e607 05 06 09 09 07 01 02  00  1b 03 00 04 01  1b 03 08 00 02",
+        ),
+        (ReadMessage::GrantRequest(id, vec![group]).into(), "38 01 ID 01000000 03000000"),
+        (
+            ReadMessage::Grant(Grant { id, catalog: Index(4), points: vec![(group, Some(point))] }).into(),
+            "38 02 ID 0400000000000000 01000000 03000000 01 0500000000000000 0600000000000000 0700000000000000 01 00",
+        ),
+        (
+            ReadMessage::Accesses(group, vec![access]).into(),
+            "38 03 03000000 01000000 0400000000000000 01000000 61 05",
+        ),
+        (
+            ReadMessage::Delegation(Delegation { id, is_costly: true, parts: vec![(group, part.clone())] })
+                .into(),
+            "38 04 ID 01 01000000 03000000 01000000 61",
+        ),
+        (
+            ReadMessage::DelegationReply(id, Some(vec![(group, part)])).into(),
+            "38 05 ID 01 01000000 03000000 01000000 61",
+        ),
+    ] {
+        let encoded: String = message.to_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(encoded, hex.replace("ID", "0100000000000000 0200000000000000").replace(' ', ""));
+        assert_eq!(PeerMessage::from_bytes(message.to_bytes()), Ok(message));
+    }
+}

@@ -172,8 +172,14 @@ impl Frontend<'_> {
         let index = client.database();
         let (id, cluster_version) = (self.public_id(id), self.env.cluster_version());
         let mode = self.raft.database(index).map(mode_name).filter(|mode| *mode != "consistent");
+        let zone = self
+            .env
+            .config()
+            .zone
+            .clone()
+            .or_else(|| self.raft.catalog()?.zone_of(self.env.me()).map(String::from));
         self.reply(connection, |reply| {
-            reply.map(7 + usize::from(mode.is_some()));
+            reply.map(7 + usize::from(mode.is_some()) + usize::from(zone.is_some()));
             for (field, value) in [("server", "redis"), ("version", redis_version(cluster_version))] {
                 reply.text(field);
                 reply.text(value);
@@ -193,6 +199,10 @@ impl Frontend<'_> {
             if let Some(mode) = mode {
                 reply.text("database_mode");
                 reply.text(mode);
+            }
+            if let Some(zone) = &zone {
+                reply.text("availability_zone");
+                reply.text(zone);
             }
         });
         Ok(())

@@ -11,7 +11,34 @@ use resp::number::parse_integer;
 /// The longest DEBUG SLEEP, in seconds.
 const SLEEP_S_MAX: f64 = 3600.0;
 
+/// The longest DEBUG DELAY, in milliseconds.
+const DELAY_MS_MAX: i64 = 1_000;
+
 const DROP_USAGE: &str = "ERR DEBUG DROP takes a node's id, and 1 to drop its messages or 0 to accept them";
+
+const HELP: [&str; 21] = [
+    "DEBUG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "DELAY <milliseconds>",
+    "    Add this time to every round trip between this node and its peers.",
+    "DROP <node-id> <0|1>",
+    "    Drop (1) or accept again (0) all messages that arrive from this peer.",
+    "ERROR <message>",
+    "    Reply with this error, to test a client's error handling.",
+    "ISOLATE <0|1>",
+    "    Simulate (1) or end (0) a network partition that isolates this node.",
+    "JOURNEY <command> [<arg> ...]",
+    "    Execute a command (or EXEC), and return its reply and its trace.",
+    "JOURNEY",
+    "    Return the traces of the commands in the slow log.",
+    "SET-ACTIVE-EXPIRE <0|1>",
+    "    Turn active expiry off or on for the shards that this node leads.",
+    "SLEEP <seconds>",
+    "    Reply after this delay; only this client waits.",
+    "STRINGMATCH-LEN <length> <pattern>",
+    "    Match a pattern against a string of this length.",
+    "HELP",
+    "    Print this help.",
+];
 
 impl Frontend<'_> {
     pub(super) fn debug_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
@@ -48,6 +75,7 @@ impl Frontend<'_> {
             }
             (b"drop", [node, switch]) => return self.debug_drop(connection, node, switch),
             (b"drop", _) => return Err(DROP_USAGE.into()),
+            (b"delay", args) => return self.debug_delay(connection, args),
             (b"journey", traced) => return self.debug_journey(connection, traced),
             (b"set-active-expire", [switch]) => {
                 let active = parse_integer(switch).ok_or("ERR value is not an integer or out of range")? != 0;
@@ -66,29 +94,8 @@ impl Frontend<'_> {
                 return Err(String::from_utf8_lossy(text).replace(['\r', '\n'], " ").into());
             }
             (b"help", []) => self.reply(connection, |reply| {
-                const LINES: [&str; 19] = [
-                    "DEBUG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-                    "DROP <node-id> <0|1>",
-                    "    Drop (1) or accept again (0) all messages that arrive from this peer.",
-                    "ERROR <message>",
-                    "    Reply with this error, to test a client's error handling.",
-                    "ISOLATE <0|1>",
-                    "    Simulate (1) or end (0) a network partition that isolates this node.",
-                    "JOURNEY <command> [<arg> ...]",
-                    "    Execute a command (or EXEC), and return its reply and its trace.",
-                    "JOURNEY",
-                    "    Return the traces of the commands in the slow log.",
-                    "SET-ACTIVE-EXPIRE <0|1>",
-                    "    Turn active expiry off or on for the shards that this node leads.",
-                    "SLEEP <seconds>",
-                    "    Reply after this delay; only this client waits.",
-                    "STRINGMATCH-LEN <length> <pattern>",
-                    "    Match a pattern against a string of this length.",
-                    "HELP",
-                    "    Print this help.",
-                ];
-                reply.array(LINES.len());
-                LINES.iter().for_each(|line| reply.simple(line));
+                reply.array(HELP.len());
+                HELP.iter().for_each(|line| reply.simple(line));
             }),
             (name, _) => {
                 let name = String::from_utf8_lossy(name).into_owned();
@@ -100,6 +107,20 @@ impl Frontend<'_> {
             }
         }
         Ok(())
+    }
+
+    fn debug_delay(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
+        let millis = if let [millis] = args { parse_integer(millis) } else { None };
+        let millis = millis.filter(|it| (0..=DELAY_MS_MAX).contains(it)).ok_or_else(|| {
+            format!("ERR DEBUG DELAY takes the milliseconds to add to a round trip, from 0 to {DELAY_MS_MAX}")
+        })?;
+        let delay = Duration::from_millis(millis as u64);
+        if delay != self.env.link_delay() {
+            self.env.set_link_delay(delay);
+            self.env
+                .log(Level::Warn, format!("DEBUG DELAY: this node now adds {millis} ms to its round trips"));
+        }
+        self.reply_ok(connection)
     }
 
     fn debug_drop(&mut self, connection: ConnectionId, node: &[u8], switch: &[u8]) -> CommandResult {

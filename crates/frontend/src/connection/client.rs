@@ -19,9 +19,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 mod access;
+mod grants;
 mod order;
 
 pub(crate) use access::ClientOption;
+pub(crate) use grants::GrantMin;
 pub(crate) use order::Batch;
 
 /// One connection. A field that the whole crate sees is a feature's state, with private contents.
@@ -133,9 +135,18 @@ pub(crate) struct Client {
     pub(super) first: u64,
     /// The number of tracked entries in `queue`.
     pub(super) tracked: u32,
-    /// The number of pending commands per group.
-    pub(super) pending_by_group: SmallVec<[(GroupId, u32); 4]>,
+    /// The pending commands per group.
+    pub(super) pending_by_group: SmallVec<[PendingAt; 4]>,
+    pub(super) grant_min: GrantMin,
     pub(super) dirty: bool,
+}
+
+/// A connection's pending commands at one group.
+#[derive(Debug)]
+pub(super) struct PendingAt {
+    group: GroupId,
+    count: u32,
+    are_at_follower: bool,
 }
 
 /// The reply state of the command being dispatched.
@@ -227,6 +238,7 @@ impl Client {
             first: 0,
             tracked: 0,
             pending_by_group: SmallVec::new(),
+            grant_min: Some(0),
             dirty: false,
         }
     }
@@ -256,7 +268,7 @@ impl Client {
     /// True if this client has a command pending at `group`.
     #[inline]
     pub(crate) fn has_pending_at(&self, group: GroupId) -> bool {
-        !self.queue.is_empty() && self.pending_by_group.iter().any(|(at, count)| *at == group && *count > 0)
+        !self.queue.is_empty() && self.pending_by_group.iter().any(|it| it.group == group && it.count > 0)
     }
 
     /// The number of tracked replies that haven't been sent.
@@ -311,15 +323,15 @@ impl Client {
     }
 
     pub(super) fn add_pending(&mut self, group: GroupId) {
-        match self.pending_by_group.iter_mut().find(|(at, _)| *at == group) {
-            Some((_, count)) => *count += 1,
-            None => self.pending_by_group.push((group, 1)),
+        match self.pending_by_group.iter_mut().find(|it| it.group == group) {
+            Some(pending) => (pending.count, pending.are_at_follower) = (pending.count + 1, false),
+            None => self.pending_by_group.push(PendingAt { group, count: 1, are_at_follower: false }),
         }
     }
 
     pub(super) fn remove_pending(&mut self, group: GroupId) {
-        if let Some((_, count)) = self.pending_by_group.iter_mut().find(|(at, _)| *at == group) {
-            *count -= 1;
+        if let Some(pending) = self.pending_by_group.iter_mut().find(|it| it.group == group) {
+            pending.count -= 1;
         }
     }
 }

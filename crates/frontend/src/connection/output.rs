@@ -21,6 +21,7 @@ impl Connections {
         &mut self,
         output_bytes_max: usize,
         limits: &OutputLimits,
+        next_grant_request: u64,
         out: &mut Outbox<Effect>,
     ) -> u64 {
         let now = self.now;
@@ -30,6 +31,7 @@ impl Connections {
             let Some(client) = self.clients[connection.index()].as_deref_mut() else { continue };
             client.dirty = false;
             client.bound_failure();
+            client.grant_min(next_grant_request);
             let limit = match (client.is_replica, client.subscribed) {
                 (true, _) => &limits.replica,
                 (false, true) => &limits.pubsub,

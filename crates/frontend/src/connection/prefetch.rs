@@ -44,8 +44,8 @@ impl Frontend<'_> {
             let key = keys.get(index).filter(|key| !key.is_empty())?;
             let state =
                 self.raft.replica_states().get(self.raft.view().group_of(database, key).0 as usize)?;
-            // If another node leads, the key isn't read here.
-            let replica = state.active().filter(|replica| replica.is_serving())?;
+            let replica =
+                state.active().filter(|it| self.raft.view().reads.at_followers || it.is_serving())?;
             replica.machine().keyspace()?.prefetch(database, key)
         });
         prefetch_batch(&prefetches, false);

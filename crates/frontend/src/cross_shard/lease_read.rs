@@ -9,7 +9,6 @@ use crate::frontend::Frontend;
 use coordinator::split::{Split, merge};
 use env::Io;
 use env::request::ConnectionId;
-use env::trace::TraceKey;
 use env::trace::record::Kind;
 use shard::op::Invocation;
 use smallvec::SmallVec;
@@ -37,11 +36,7 @@ impl Frontend<'_> {
             let start = output.len();
             self.raft.run_lease_read(self.env, read, &part, &mut output);
             ranges.push((group, start..output.len()));
-            if self.env.tracer().is_on()
-                && let Some(client) = self.connections.get(connection)
-            {
-                self.env.trace(TraceKey::Client(client.id()), group, Kind::Read, 0);
-            }
+            self.trace_read(connection, group, Kind::Read, 0);
         }
         let replies: SmallVec<[_; 16]> =
             ranges.into_iter().map(|(group, range)| (group, &output[range])).collect();

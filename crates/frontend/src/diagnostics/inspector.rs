@@ -70,6 +70,7 @@ impl<'a> Inspector<'a> {
             removed: self.raft.view().removed,
             emulation: self.raft.view().failover.emulation,
             counters: self.counters(),
+            link_delay_ms: self.env.link_delay().as_millis() as u64,
             dropped_peers: self.env.dropped_peers().iter().copied().collect(),
             replication: self.state.sync.stream().status(self.connections, self.env.now()),
             memory: *self.raft.memory().limits(),

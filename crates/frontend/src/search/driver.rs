@@ -11,6 +11,7 @@ use bytes::Bytes;
 use catalog::state::indexes::{IndexChange, unknown_index};
 use coordinator::split::next_reply;
 use env::request::ConnectionId;
+use multiraft::CutResult;
 use search::shown;
 use shard::errors::RequestError;
 use shard::op::args_of;
@@ -68,6 +69,19 @@ impl Frontend<'_> {
         for id in self.state.searches.cuts.take_searches(id) {
             let own = cut.as_mut().map(take_replies).map_err(|error| error.clone());
             self.with_searcher(|it| it.handle_cut(id, own));
+        }
+    }
+
+    /// Handles the result of a cut at this node's followers.
+    pub fn handle_search_forks(&mut self, id: u64, result: Option<CutResult>) {
+        let ids = self.state.searches.cuts.take_searches(id);
+        let Some(mut forks) = result.map(|it| it.forks.into_values()) else {
+            let searches = ids.iter().filter_map(|id| self.state.searches.active.remove(id)).collect();
+            return self.begin_cut(searches, false);
+        };
+        let shards = forks.len() / ids.len();
+        for id in ids {
+            self.with_searcher(|it| it.handle_forks(id, forks.by_ref().take(shards).collect()));
         }
     }
 

@@ -3,6 +3,7 @@
 //! | command | rounds |
 //! |---|---|
 //! | a search, at the leader of all shards | none: it forks them in one step |
+//! | a search, at a follower of that leader | a grant, at whose points it forks them |
 //! | any other search | the cut, which pins them; their statistics, if it has scores; their rows |
 //! | `FT.INFO` | their status |
 //! | `FT.DROPINDEX DD` | some keys of each, and their deletion, until none is left |
@@ -12,7 +13,7 @@
 
 use super::cursors::Cursors;
 use super::{INDEXES_REMAIN, Prepared};
-use crate::connection::Connections;
+use crate::connection::{Connections, GrantMin};
 use base::codec::{Decode, Encode};
 use base::{Duration, GroupId, Slot, Time};
 use bytes::Bytes;
@@ -22,6 +23,8 @@ use command::id;
 use coordinator::Coordinator;
 use coordinator::commit::CommitOwner;
 use env::request::{ConnectionId, ReplyTicket, Waiter};
+use env::trace::TraceKey;
+use env::trace::record::Kind;
 use env::{Env, Io, ReplySink};
 use multiraft::MultiRaft;
 use resp::{Protocol, Writer};
@@ -29,7 +32,7 @@ use search::info::Status;
 use search::replica::Pin;
 use search::task::{Cancellation, Work};
 use search::wire::{Answer, KEYS_PER_ANSWER, Question, Statistics, Subject};
-use search::{Request, shown};
+use search::{Fork, Request, shown};
 use shard::errors::RequestError;
 use shard::lock_set::CommitCondition;
 use shard::op::{Invocation, Op, Transaction, expect_ranges};
@@ -68,6 +71,8 @@ pub(super) struct Search {
     /// A search in a transaction can't start again: its moment has passed.
     is_in_transaction: bool,
     has_deleted: bool,
+    /// That of its connection before it, if its user accepts stale reads.
+    grant_min: GrantMin,
     order: Order,
     round: Round,
     pins: BTreeMap<GroupId, Pin>,
@@ -142,10 +147,19 @@ impl Searcher<'_> {
         self.proceed(search, next)
     }
 
-    /// Begins searches with one cut, which has this id.
-    pub(super) fn begin_together(&mut self, id: u64, mut searches: Vec<Search>) {
-        self.take_cut(id, &mut searches);
+    /// Begins searches with one cut, which has this id. Unless it `may_follow`, the leaders take it.
+    pub(super) fn begin_together(&mut self, id: u64, mut searches: Vec<Search>, may_follow: bool) {
+        if !(may_follow && self.fork_at_followers(id, &mut searches)) {
+            self.take_cut(id, &mut searches);
+        }
         self.active.extend(searches.into_iter().map(|search| (search.id, search)));
+    }
+
+    /// Continues a search whose shards this node's followers have forked.
+    pub(super) fn handle_forks(&mut self, id: u64, forks: Vec<Fork>) -> Ready {
+        let mut search = self.active.remove(&id)?;
+        let next = self.search_forks(&mut search, forks);
+        self.proceed(search, next)
     }
 
     /// Lets the search behind one that has ended reply, or start again.
@@ -224,7 +238,15 @@ impl Searcher<'_> {
         connection: ConnectionId,
         prepared: Prepared,
     ) -> Option<Search> {
-        let protocol = self.connections.get(connection)?.protocol();
+        let client = self.connections.get(connection)?;
+        let accepts_stale = self.raft.view().reads.accepts_stale(client.user().name());
+        let is_alone = client.batch().is_none() && client.pending() == 0;
+        let grant_min =
+            client.grant_min(self.raft.next_grant_request()).filter(|_| accepts_stale && is_alone);
+        let protocol = client.protocol();
+        if self.env.tracer().is_on() {
+            self.env.tracer_mut().alias(TraceKey::Client(client.id()), TraceKey::Scatter(id));
+        }
         let ticket = self.connections.ticket(connection, None);
         self.connections.suspend(connection);
         Some(Search {
@@ -235,6 +257,7 @@ impl Searcher<'_> {
             since: ticket.since(),
             is_in_transaction: false,
             has_deleted: false,
+            grant_min,
             order: Order::default(),
             round: Round::Cut,
             pins: BTreeMap::new(),
@@ -269,24 +292,50 @@ impl Searcher<'_> {
     }
 
     fn start(&mut self, search: &mut Search) -> Next {
-        let Some(request) = search.prepared.request.clone() else {
-            let is_info = search.prepared.spec.id == id::FT_INFO;
+        let Prepared { spec, request, definition, epoch, .. } = &search.prepared;
+        if request.is_none() {
+            let is_info = spec.id == id::FT_INFO;
             return self.ask_all(search, if is_info { Subject::Status } else { Subject::Keys });
-        };
-        match self.raft.fork_index(
-            &mut Io::new(self.env, self.connections),
-            &search.prepared.definition,
-            search.prepared.epoch,
-        ) {
-            Some(forks) => {
-                base::mark!("search_forks_under_leases");
-                self.compute(search, Work::Whole(request, search.protocol, forks.into()))
-            }
-            None => {
-                self.take_cut(search.id, std::slice::from_mut(search));
-                None
-            }
         }
+        if let Some(forks) =
+            self.raft.fork_index(&mut Io::new(self.env, self.connections), definition, *epoch)
+        {
+            base::mark!("search_forks_under_leases");
+            self.env.trace(TraceKey::Scatter(search.id), None, Kind::Read, 0);
+            return self.search_forks(search, forks);
+        }
+        if let Some(fork) = self.fork_stale(search) {
+            return self.search_forks(search, vec![fork]);
+        }
+        if !self.fork_at_followers(search.id, std::slice::from_mut(search)) {
+            self.take_cut(search.id, std::slice::from_mut(search));
+        }
+        None
+    }
+
+    fn fork_stale(&mut self, search: &Search) -> Option<Fork> {
+        let (grant_min, Prepared { definition, epoch, .. }) = (search.grant_min?, &search.prepared);
+        let [group] = self.raft.view().groups_of(definition.database)[..] else { return None };
+        let grant = self.raft.stale_grant(self.env, group).filter(|grant| grant.request >= grant_min)?;
+        let fork = self.raft.fork_stale(self.env, &grant, definition, *epoch)?;
+        self.env.trace(TraceKey::Scatter(search.id), group, Kind::Stale, grant.age_ms());
+        Some(fork)
+    }
+
+    fn fork_at_followers(&mut self, id: u64, searches: &mut [Search]) -> bool {
+        searches.iter_mut().for_each(|search| search.begin_round(Round::Cut, 0));
+        let waiter = Waiter::Search { id, group: GroupId::META, since: searches[0].since };
+        let indexes = searches.iter().map(|it| (&it.prepared.definition, it.prepared.epoch));
+        self.raft.fork_at_followers(self.env, waiter, indexes)
+    }
+
+    /// Searches local forks of all shards.
+    fn search_forks(&mut self, search: &mut Search, forks: Vec<Fork>) -> Next {
+        if let Some(client) = self.connections.of(search.ticket) {
+            client.keep_grant_min(search.grant_min);
+        }
+        let request = search.prepared.request.clone().expect("only a query is forked");
+        self.compute(search, Work::Whole(request, search.protocol, forks.into()))
     }
 
     /// Starts again, by the present definition. A drop keeps its own: the name may cover other keys by now.

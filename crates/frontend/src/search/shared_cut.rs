@@ -57,8 +57,7 @@ impl Frontend<'_> {
             return false;
         };
         let has_room = match self.state.searches.cuts.open.len() {
-            // The leader of all shards needs no round.
-            0 => may_open && !self.raft.view().shards.iter().all(|group| self.raft.is_serving(*group)),
+            0 => may_open && !self.searches_at_once(connection),
             count => count < SEARCHES_MAX,
         };
         let joins = has_room
@@ -76,11 +75,35 @@ impl Frontend<'_> {
         let mut searches = std::mem::take(&mut self.state.searches.cuts.open);
         if searches.len() > 1 {
             base::mark!("searches_share_a_cut");
-            let id = self.state.next_operation_id();
-            self.state.searches.cuts.in_flight.insert(id, searches.iter().map(|it| it.id).collect());
-            self.searcher().begin_together(id, searches);
+            self.begin_cut(searches, true);
         } else if let Some(only) = searches.pop() {
             self.with_searcher(|it| it.begin(only));
+        }
+    }
+
+    /// Takes one cut for these searches. Unless it `may_follow`, that happens at the leaders.
+    pub(super) fn begin_cut(&mut self, searches: Vec<Search>, may_follow: bool) {
+        let id = match &searches[..] {
+            [] => return,
+            [only] => only.id,
+            all => {
+                let id = self.state.next_operation_id();
+                self.state.searches.cuts.in_flight.insert(id, all.iter().map(|it| it.id).collect());
+                id
+            }
+        };
+        self.searcher().begin_together(id, searches, may_follow);
+    }
+
+    /// Whether a connection's searches are likely to take no round trip.
+    fn searches_at_once(&mut self, connection: ConnectionId) -> bool {
+        let (view, client) = (self.raft.view(), self.connections.at(connection));
+        match view.shards[..] {
+            _ if view.shards.iter().all(|group| self.raft.is_serving(*group)) => true,
+            [only] if client.is_some_and(|it| view.reads.accepts_stale(it.user().name())) => {
+                self.raft.stale_grant(self.env, only).is_some()
+            }
+            _ => false,
         }
     }
 }

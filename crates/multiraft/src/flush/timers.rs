@@ -109,6 +109,14 @@ impl MultiRaft {
     }
 }
 
+impl Timers {
+    /// Whether a group's protocols have something to do.
+    #[inline]
+    pub(crate) fn is_due(&self, group: GroupId, now: Time) -> bool {
+        self.protocols.of(group) <= now
+    }
+}
+
 impl ReplicaTimer {
     /// No deadline.
     const NONE: Self = Self { protocols: Time::MAX, expiry: Time::MAX };

@@ -45,6 +45,12 @@ impl MultiRaft {
             let leader = self.leader_of(io.env, group);
             let Some(forwarder) = self.forwarders.get_mut(index) else { continue };
             let due = forwarder.poll_requests(&mut self.shared.context(io), leader);
+            // OBJECT IDLETIME must know of the reads before it.
+            if due.iter().any(|request| matches!(request.body, ForwardOp::Read { .. }))
+                && let Some(replica) = self.replicas[index].active_mut()
+            {
+                replica.report_accesses(io.env);
+            }
             for request in due {
                 if leader == Some(io.env.me()) {
                     self.free_memory(io);

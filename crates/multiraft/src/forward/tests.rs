@@ -31,6 +31,8 @@ impl ReplySink for Clients {
 
     fn suspend(&mut self, _: ReplyTicket) {}
 
+    fn record_forwarded(&mut self, _: ReplyTicket, _: GroupId) {}
+
     fn is_suspended(&self, _: ReplyTicket) -> bool {
         false
     }

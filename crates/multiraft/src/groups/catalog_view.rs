@@ -6,7 +6,7 @@ use crate::key_changes::KeyChange;
 use base::database::EventClasses;
 use base::{DatabaseId, DatabaseIndex, GroupId, Index, MappingEpoch, NodeId};
 use catalog::Catalog;
-use catalog::settings::{durability, encodings, failover};
+use catalog::settings::{durability, encodings, failover, reads};
 use catalog::view::{CatalogView, databases_of, quorums_of};
 use env::Env;
 use std::sync::Arc;
@@ -87,7 +87,7 @@ impl MultiRaft {
         let encodings = encodings::from_catalog(catalog);
         let memory =
             catalog::settings::memory::from_catalog(catalog).per_engine(catalog.engines_with(env.me()));
-        let durability = durability::from_catalog(catalog);
+        let (durability, reads) = (durability::from_catalog(catalog), reads::from_catalog(catalog));
         let (failover, leaders) = (failover::from_catalog(catalog), catalog.leaders());
         let removed = self.removal_noticed_at.is_some() || catalog.is_removed(env.me());
         let any_removed =
@@ -111,8 +111,8 @@ impl MultiRaft {
             shards.iter().copied().filter(|group| self.view.shards.binary_search(group).is_err()).collect();
         self.shared.event_classes = event_classes;
         env.set_detailed_events(event_classes.has_any(EventClasses::DETAILED));
-        self.shared.encodings = encodings;
-        self.shared.memory.limits = memory;
+        (self.shared.encodings, self.shared.memory.limits, self.shared.catalog_index) =
+            (encodings, memory, as_of);
         self.replicas_min = durability.replicas_min;
         env.fsync_mut().set_every_second(durability.every_second);
         for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
@@ -122,10 +122,8 @@ impl MultiRaft {
                 keyspace.set_lfu(memory.lfu);
             }
         }
-
         let (addresses, departed) =
             (std::mem::take(&mut self.view.addresses), std::mem::take(&mut self.view.departed));
-
         self.view = CatalogView {
             as_of,
             known: true,
@@ -145,6 +143,7 @@ impl MultiRaft {
             any_removed,
             leaders,
             failover,
+            reads,
         };
         self.ensure_local_group(env);
         self.refresh_indexes(env);

@@ -214,9 +214,6 @@ pub(crate) fn make_raft(env: &mut Env, id: ReplicaId, group: GroupId, recovered:
         heartbeat_interval: config.heartbeat_interval,
         clock_drift_permille: config.clock_drift_permille,
         lease_reads: config.lease_reads,
-        // Stepping down for a slow disk costs an election timeout, so wait at least that long for the
-        // disk.
-        disk_timeout: defaults.disk_timeout.max(config.election_timeout),
         append_bytes_max: config.append_bytes_max,
         inflight_bytes_max: INFLIGHT_BYTES_MAX,
         // A client that changes a setting, user or database may use it through another node right away.

@@ -1,39 +1,115 @@
-//! Shares the reads of available databases. Every node serves them, and an eviction on one deletes the key on
-//! all, so each must know which keys the others use.
+//! Tells the nodes that evict which keys the others have read. Followers report to their leader. Every node
+//! serves the available databases, and an eviction on one deletes the key on all, so those report to all.
 
-use crate::groups::MultiRaft;
+use crate::groups::{MultiRaft, ReplicaState};
+use crate::replica::Replica;
+use crate::shared::Shared;
+use base::GroupId;
 use catalog::Feature;
 use catalog::memory::EvictionStrategy::{Lfu, Lru};
 use catalog::state::databases::is_available;
 use env::Env;
 use env::wire::PeerMessage;
-use keyspace::usage::Access;
+use env::wire::reads::ReadMessage;
+use keyspace::usage::{ACCESS_KEY_BYTES_MAX, ACCESSES_MAX, Access};
+use shard::op::Invocation;
+
+/// Where no eviction depends on them, followers report only about this many reads in a tick. Each costs their
+/// leader a lookup.
+const REPORTED_READS_MAX: u64 = 256;
+
+/// Which of their reads the followers report.
+#[derive(Debug, Default)]
+pub(crate) struct AccessReports {
+    /// All, because a limit evicts by LRU or LFU.
+    are_needed: bool,
+    /// The reads before this tick.
+    reads_before: u64,
+}
+
+fn follower_reads(env: &Env) -> u64 {
+    env.counters().follower_reads + env.counters().stale_reads
+}
 
 impl MultiRaft {
-    /// Sends the reads since the last tick, while a limit and a policy need them.
+    /// Sends the reads of available databases since the last tick, while a limit and a policy need them.
     pub(crate) fn tick_accesses(&mut self, env: &mut Env) {
         let memory = &self.shared.memory;
-        let is_wanted = self.view.gossip_members.len() > 1
-            && env.supports(Feature::Generations)
-            && memory
-                .all_limits()
-                .flat_map(|it| memory.victims_of(it))
-                .any(|it| matches!(it.policy.strategy, Some(Lru | Lfu)));
+        let evicts_by_usage = memory
+            .all_limits()
+            .flat_map(|it| memory.victims_of(it))
+            .any(|it| matches!(it.policy.strategy, Some(Lru | Lfu)));
+        self.shared.access_reports =
+            AccessReports { are_needed: evicts_by_usage, reads_before: follower_reads(env) };
+        let is_wanted =
+            evicts_by_usage && self.view.gossip_members.len() > 1 && env.supports(Feature::Generations);
         let local =
             self.replica_mut(self.view.local_group).and_then(|replica| replica.machine.keyspace_mut());
         let Some(keyspace) = local else { return };
-        let accesses = keyspace.take_accesses(is_wanted.then_some(is_available as _));
+        keyspace.record_accesses(is_wanted.then_some(is_available as _));
+        let accesses = keyspace.take_accesses();
         if !accesses.is_empty() {
             env.send_to_all(&PeerMessage::Accesses(accesses));
         }
     }
 
     /// Records a peer's reads.
-    pub fn handle_accesses(&mut self, env: &Env, accesses: &[Access]) {
-        if let Some(keyspace) =
-            self.replica_mut(self.view.local_group).and_then(|it| it.machine.keyspace_mut())
-        {
+    pub fn handle_accesses(&mut self, env: &Env, group: GroupId, accesses: &[Access]) {
+        let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
+        if let Some(keyspace) = replica.and_then(|it| it.machine.keyspace_mut()) {
             accesses.iter().for_each(|access| keyspace.merge_access(access, env.wall()));
+        }
+    }
+}
+
+impl Shared {
+    /// Whether a follower's read would leave out no access that eviction depends on.
+    #[inline]
+    pub(crate) fn can_report_accesses(&self, read: &Invocation<'_>) -> bool {
+        !self.access_reports.are_needed
+            || read.args.len() <= ACCESSES_MAX / 2
+                && read.args.iter().all(|it| it.len() <= ACCESS_KEY_BYTES_MAX)
+    }
+}
+
+impl Replica {
+    /// Has the following reads counted and recorded. Those in log entries are the leader's to count.
+    #[inline]
+    pub(crate) fn begin_follower_reads(&mut self, env: &Env, shared: &Shared) {
+        let Some(keyspace) = self.machine.keyspace_mut() else { return };
+        keyspace.take_lookups();
+        keyspace.set_clock(env.wall());
+        keyspace.set_lfu(shared.memory.limits.lfu);
+        let AccessReports { are_needed, reads_before } = shared.access_reports;
+        if are_needed || follower_reads(env) < reads_before + REPORTED_READS_MAX {
+            keyspace.record_accesses(Some(|_| true));
+        }
+    }
+
+    #[inline]
+    pub(crate) fn end_follower_reads(&mut self, env: &mut Env, shared: &mut Shared) {
+        self.machine.keyspace_mut().into_iter().for_each(|keyspace| keyspace.record_accesses(None));
+        shared.collect_events(env, &mut self.machine);
+        self.make_room_for_accesses(env, shared);
+    }
+
+    /// Reports before the next tick, if an access that eviction depends on could otherwise be lost.
+    #[inline]
+    pub(crate) fn make_room_for_accesses(&mut self, env: &mut Env, shared: &Shared) {
+        if shared.access_reports.are_needed
+            && self.machine.keyspace().is_some_and(|it| it.access_count() >= ACCESSES_MAX / 2)
+        {
+            self.report_accesses(env);
+        }
+    }
+
+    /// Sends a follower's accesses to its leader.
+    #[inline]
+    pub(crate) fn report_accesses(&mut self, env: &mut Env) {
+        if let Some(leader) = self.raft.leader().filter(|_| self.is_shard())
+            && let Some(keyspace) = self.machine.keyspace_mut().filter(|it| it.access_count() > 0)
+        {
+            env.send(leader.node, &ReadMessage::Accesses(self.group, keyspace.take_accesses()).into());
         }
     }
 }

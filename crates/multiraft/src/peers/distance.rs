@@ -1,7 +1,7 @@
 //! Measures how far the other members are, and exchanges that with them (`docs/decisions/0057-distance.md`).
 //!
 //! Load must not count as distance, or it would drive the leaderships from node to node. So a distance is the
-//! shortest of many round trips, and never rises while the link is congested or this node is busy.
+//! shortest of many round trips, and rises only by more than their load could explain.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use base::{Duration, GroupId, NodeId, ReplicaId, Time};
@@ -20,6 +20,8 @@ const SAMPLES_MAX: usize = 60;
 const SAMPLE_MAX: Duration = Duration::from_secs(3);
 /// A link counts as congested for this long after a keepalive.
 const CONGESTED_TIME: Duration = Duration::from_secs(2);
+/// Admission control keeps the least delay of a busy node far below this.
+const BUSY_DELAY_MAX: Duration = Duration::from_millis(100);
 /// A reported distance stays until it is off by a quarter, and by this.
 const NOISE: Duration = Duration::from_millis(2);
 /// An unchanged report is repeated after this long.
@@ -28,7 +30,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// This node's measurements, and what follows from those of all members.
 #[derive(Debug, Default)]
 pub(crate) struct DistanceMeter {
-    samples: BTreeMap<NodeId, VecDeque<Duration>>,
+    samples: BTreeMap<NodeId, VecDeque<Sample>>,
     /// The time of the last ping, and the processor time until then.
     last_ping: (Time, u64),
     is_busy: bool,
@@ -41,13 +43,24 @@ pub(crate) struct DistanceMeter {
     far_nodes: BTreeSet<NodeId>,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    round_trip: Duration,
+    /// How much of it may be due to load.
+    delay_max: Duration,
+}
+
 impl DistanceMeter {
     pub(super) fn record_round_trip(&mut self, env: &Env, to: NodeId, sample: Duration) {
         let keepalive = env.peers().get(&to).and_then(|peer| peer.long_frame_at());
-        let is_loaded = self.is_busy || keepalive.is_some_and(|at| env.now().since(at) < CONGESTED_TIME);
+        let delay_max = match keepalive {
+            Some(at) if env.now().since(at) < CONGESTED_TIME => SAMPLE_MAX,
+            _ if self.is_busy => BUSY_DELAY_MAX,
+            _ => Duration::ZERO,
+        };
         let samples = self.samples.entry(to).or_default();
         if sample <= SAMPLE_MAX {
-            samples.push_front(samples.iter().copied().filter(|_| is_loaded).fold(sample, Duration::min));
+            samples.push_front(Sample { round_trip: sample, delay_max });
             samples.truncate(SAMPLES_MAX);
         }
     }
@@ -64,10 +77,15 @@ impl DistanceMeter {
     }
 
     fn own_report(&self, me: NodeId) -> Vec<Distance> {
-        let distance = |(&node, samples): (&NodeId, &VecDeque<Duration>)| {
-            let least = *samples.iter().min().filter(|_| samples.len() >= SAMPLES_MIN)?;
+        let distance = |(&node, samples): (&NodeId, &VecDeque<Sample>)| {
+            let least =
+                samples.iter().map(|it| it.round_trip).min().filter(|_| samples.len() >= SAMPLES_MIN)?;
             let reported = self.distances.of(me).and_then(|own| own.get(&node)).copied();
-            let kept = reported.filter(|it| it.abs_diff(least) < NOISE.max(least / 4));
+            let may_be_load = |before: Duration| {
+                let unexplained = samples.iter().filter(|it| least > before + it.delay_max);
+                least > before && unexplained.count() < samples.len() / 4
+            };
+            let kept = reported.filter(|it| it.abs_diff(least) < NOISE.max(least / 4) || may_be_load(*it));
             Some(Distance { node, round_trip_us: kept.unwrap_or(least).as_micros() as u32 })
         };
         self.samples.iter().filter_map(distance).collect()

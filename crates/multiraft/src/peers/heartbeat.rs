@@ -4,7 +4,7 @@
 use super::GROUPS_MAX;
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
-use base::{Duration, NodeId, Time};
+use base::{Duration, GroupId, NodeId, Time};
 use catalog::Feature;
 use env::peer::Peer;
 use env::wire::{Heartbeat, Leadership, PeerMessage};
@@ -29,6 +29,22 @@ impl MultiRaft {
     /// Asks for a tick with a heartbeat at once, because the peers must learn something.
     pub fn request_heartbeat(&mut self, env: &Env) {
         (self.wants_tick, self.next_heartbeat) = (true, env.now());
+    }
+
+    /// Sends a heartbeat that is nearly due together with those of the meta group, or their replies. It then
+    /// keeps that phase, and needs no packets of its own.
+    pub(crate) fn align_heartbeat(&mut self, env: &Env) {
+        if !env.peers().is_empty() && env.now() + env.config().heartbeat_interval / 3 >= self.next_heartbeat {
+            self.request_heartbeat(env);
+        }
+    }
+
+    /// The same at the meta group's leader, before a flush.
+    #[inline]
+    pub fn align_leader_heartbeat(&mut self, env: &Env) {
+        if self.timers.is_due(GroupId::META, env.now()) && self.is_serving(GroupId::META) {
+            self.align_heartbeat(env);
+        }
     }
 
     /// Whether a tick is wanted before the next regular one.

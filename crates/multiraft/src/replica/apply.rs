@@ -58,18 +58,7 @@ impl Replica {
                 break;
             }
             let (waiters, reads, barriers) = self.take_proposal(cx, &entry);
-            // Keyspace events go to all nodes, so one replica emits them: the one that has proposed the
-            // entry, also if it no longer leads.
-            let is_own = !waiters.is_empty();
-            let is_own = is_own && !base::bug!(cx.env.config().bugs.former_leader_drops_events);
-            if let Some(keyspace) = self.machine.keyspace_mut() {
-                let emits_events = is_own || leader_term == Some(entry.term);
-                keyspace.listen(if emits_events { cx.shared.event_classes } else { Default::default() });
-                has_events |= emits_events;
-                // A node that has lost its catalog may still lead a shard.
-                cx.shared.has_lost_events |=
-                    is_own && !cx.shared.is_loaded && cx.shared.event_classes == Default::default();
-            }
+            has_events |= self.listen_for_events(cx, !waiters.is_empty(), leader_term == Some(entry.term));
             if cx.env.tracer().is_on() {
                 cx.env.trace_committed(self.group, entry.index);
             }
@@ -96,6 +85,7 @@ impl Replica {
                 self.handle_barrier_passed(cx, token);
             }
             self.applied_term = entry.term;
+            self.serve_granted_reads(cx);
             self.raft.step(cx.env.now(), Input::Applied { index: entry.index }, &mut self.effects);
             if !cx.shared.skips_backlog {
                 self.backlog.push(entry);
@@ -118,6 +108,19 @@ impl Replica {
         if has_events {
             cx.shared.collect_events(cx.env, &mut self.machine);
         }
+    }
+
+    /// Keyspace events go to all nodes, so one replica emits them: the one that has proposed the entry, also
+    /// if it no longer leads. Returns whether that is this one.
+    fn listen_for_events(&mut self, cx: &mut Context, has_waiters: bool, leads_its_term: bool) -> bool {
+        let Some(keyspace) = self.machine.keyspace_mut() else { return false };
+        let is_own = has_waiters && !base::bug!(cx.env.config().bugs.former_leader_drops_events);
+        let emits_events = is_own || leads_its_term;
+        keyspace.listen(if emits_events { cx.shared.event_classes } else { Default::default() });
+        // A node that has lost its catalog may still lead a shard.
+        cx.shared.has_lost_events |=
+            is_own && !cx.shared.is_loaded && cx.shared.event_classes == Default::default();
+        emits_events
     }
 
     fn apply_batch(

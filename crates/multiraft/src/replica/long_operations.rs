@@ -62,7 +62,7 @@ impl Replica {
 }
 
 /// Starts a long read, unless it is running already: a gateway resends what takes long.
-pub(super) fn start_long_read(cx: &mut Context, group: GroupId, waiter: Waiter, work: LongWork) {
+pub(crate) fn start_long_read(cx: &mut Context, group: GroupId, waiter: Waiter, work: LongWork) {
     if let Waiter::Forwarded { session, id } = waiter {
         if !cx.shared.long_reads.insert((group, session, without_attempt(id))) {
             return;

@@ -264,6 +264,10 @@ impl Replica {
 
     /// Serves a read that is confirmed to be allowed to see the applied state.
     pub(super) fn serve_read(&mut self, cx: &mut Context, read: Read) {
+        if let Waiter::Grant(node, id) = read.waiter {
+            let point = self.take_point(cx, node);
+            return cx.shared.send_grant(cx.env, node, id, vec![(self.group, point)]);
+        }
         if self.blocks_query(&read.query, false) {
             return self.handle_locked_confirmed_read(cx, read);
         }

@@ -597,6 +597,7 @@ fn lease_does_not_expire_in_the_middle_of_a_transaction() {
 #[test]
 fn forwarded_read_waits_for_a_prepare_on_a_slow_disk() {
     let mut world = World::cluster_with(2, Config { lease_reads: false, ..config() });
+    world.forward_reads();
     let (writer, reader) = (world.connect(1), world.connect(2));
     assert_eq!(world.call(writer, "SET a 1 EX 100"), "+OK\r\n");
     world.run_for(Duration::from_secs(1));

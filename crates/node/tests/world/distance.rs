@@ -181,3 +181,16 @@ fn a_leader_whose_heartbeats_wait_behind_data_keeps_leading() {
     world.run_for(SECOND);
     assert_eq!(terms(&world), before);
 }
+
+#[test]
+fn busy_nodes_notice_a_link_that_grows_longer() {
+    let mut world = cluster(1, "leader-placement primary");
+    world.run_for(SECOND * 5);
+    world.far_node = Some((NodeId(1), Duration::from_millis(75)));
+    for step in 0..160 {
+        let stats = node::api::SystemStats { cpu_us: (step * 200_000, 0), ..Default::default() };
+        (1..=3).for_each(|node| world.inject(node, Input::SystemStats(stats.clone())));
+        world.run_for(SECOND / 4);
+    }
+    assert!(leaders(&world, 1).iter().all(|leader| *leader > 1), "{:?}", leaders(&world, 1));
+}

@@ -85,6 +85,8 @@ fn wait_counts_hosts_including_for_remote_shards() {
     world.join_on(Some(1));
     world.join_on(Some(2));
     until_placed(&mut world);
+    // A heartbeat tells of the quorums of remote shards.
+    world.run_for(Duration::from_millis(100));
     let client = world.connect(1);
     assert_eq!(world.call(client, "CONFIG SET min-replicas-to-write 1"), "+OK\r\n");
     fill(&mut world);

@@ -180,6 +180,7 @@ fn read_is_not_retried_against_a_silent_leader() {
     let timeout = Duration::from_secs(60);
     let mut world =
         World::cluster_with(2, Config { election_timeout: timeout, request_timeout: timeout, ..config(1) });
+    world.forward_reads();
     let client = world.connect(2);
     assert_eq!(world.call(client, "SET key v"), "+OK\r\n");
     let hits = world.status(1).counters.keyspace_hits;

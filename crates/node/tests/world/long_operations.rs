@@ -106,6 +106,7 @@ fn later_command_of_a_pipeline_never_shows_without_its_long_write() {
 #[test]
 fn long_read_holds_nothing_up_and_runs_once() {
     let mut world = World::cluster_with(3, small_limit());
+    world.forward_reads();
     let leader = world.leader_of("a");
     let client = world.connect(leader);
     fill(&mut world, client);
@@ -184,6 +185,7 @@ fn forked_commands_have_the_same_replies_and_events() {
 #[test]
 fn a_later_read_may_pass_a_long_one_at_a_follower() {
     let mut world = World::cluster_with(3, small_limit());
+    world.forward_reads();
     let leader = world.leader_of("a");
     let client = world.connect(leader);
     fill(&mut world, client);

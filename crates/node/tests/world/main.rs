@@ -55,6 +55,7 @@ mod error_kinds;
 mod events;
 mod failover;
 mod field_expiry;
+mod follower_reads;
 /// SIHAI GATHER and DEBUG DROP.
 mod full_clusters;
 mod gather;

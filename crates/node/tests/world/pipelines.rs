@@ -258,14 +258,20 @@ fn pipeline_with_large_replies_is_divided() {
 
 #[test]
 fn single_command_is_not_starved_by_pipelines_on_its_key() {
-    let (mut world, client, near, far) = two_leaders(PipelineOrder::Connection);
-    let (writer, reader) = (world.connect(2), world.connect(3));
-    world.send(client, format!("INCR {near}\r\nINCR {far}\r\n").repeat(6_000).as_bytes());
-    (0..2).for_each(|_| _ = world.round());
-    world.send(writer, format!("INCRBY {far} 0\r\n").as_bytes());
-    world.send(reader, format!("GET {far}\r\n").as_bytes());
-    assert_eq!(lines(&mut world, writer, 1), [":2048"]);
-    assert_eq!(lines(&mut world, reader, 2), ["$4", "2048"]);
+    // A read that meets the lock at a follower reaches the leader one transaction later.
+    for (is_forwarded, value) in [(true, "2048"), (false, "4096")] {
+        let (mut world, client, near, far) = two_leaders(PipelineOrder::Connection);
+        if is_forwarded {
+            world.forward_reads();
+        }
+        let (writer, reader) = (world.connect(2), world.connect(3));
+        world.send(client, format!("INCR {near}\r\nINCR {far}\r\n").repeat(6_000).as_bytes());
+        (0..2).for_each(|_| _ = world.round());
+        world.send(writer, format!("INCRBY {far} 0\r\n").as_bytes());
+        world.send(reader, format!("GET {far}\r\n").as_bytes());
+        assert_eq!(lines(&mut world, writer, 1), [":2048"]);
+        assert_eq!(lines(&mut world, reader, 2), ["$4", value]);
+    }
 }
 
 #[test]

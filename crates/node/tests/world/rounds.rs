@@ -200,13 +200,20 @@ fn a_writer_of_one_key_slows_no_script() {
 }
 
 #[test]
-fn searches_through_a_follower_share_three_rounds() {
-    for shards in [1, 4] {
+fn searches_through_a_follower_share_their_rounds() {
+    for (shards, count) in [(1, 1), (4, 1), (1, 3), (4, 3)] {
         let (mut world, [_, client]) = distant(shards);
+        if count == 3 {
+            world.forward_reads();
+        } else {
+            rounds(&mut world, client, 1, "CONFIG SET leader-placement primary");
+            world.run_for(Duration::from_secs(5));
+        }
+        let client = world.connect(world.leader_of("a") % 3 + 1);
         rounds(&mut world, client, 1, "FT.CREATE i SCHEMA t TEXT");
         rounds(&mut world, client, 10, "HSET d# t word#");
         world.run_for(Duration::from_secs(1));
-        assert_eq!(rounds(&mut world, client, 10, "FT.SEARCH i word#"), 3, "{shards} shards");
+        assert_eq!(rounds(&mut world, client, 10, "FT.SEARCH i word#"), count, "{shards} shards");
         let search = |nth| format!("FT.SEARCH i word{nth} NOCONTENT");
         world.send(
             client,
@@ -219,6 +226,7 @@ fn searches_through_a_follower_share_three_rounds() {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn pipelines_on_a_contended_key_are_no_slower_than_their_commands() {
     let (mut world, _) = distant(8);
     let mut mean = |text: &str| {

@@ -60,6 +60,7 @@ fn one_shard_becomes_four_and_survives_a_restart() {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn a_crash_of_all_nodes_at_any_step_loses_nothing() {
     for rounds in 0..40 {
         let (mut world, client) = cluster(3);
@@ -328,7 +329,7 @@ fn a_split_that_waits_for_the_gateways_disk_extends_no_timeout() {
     split(&mut world, client, 1);
     let (reader, sent) = (world.connect(3), world.now);
     world.send(reader, &request(&["GET", LOW]));
-    world.drops_replies = true;
+    world.holds = Some(|_, message| matches!(message, node::wire::PeerMessage::Reply(_)));
     while world.client(reader).bytes.is_empty() {
         assert!(world.now.since(sent) < Duration::from_secs(5), "the reply is late");
         world.run_for(Duration::from_millis(50));

@@ -205,7 +205,12 @@ fn assert_one_of_two_watchers_swaps(shards: u32, fault: GatewayFault, command: &
         world.send(client, &pipeline(&transaction));
         let is_over = (0..rounds).fold(false, |_, _| !world.round());
         let mut replies = String::new();
-        with_fault(&mut world, follower, fault, |world| replies = converse(world, other, &transaction));
+        with_fault(&mut world, follower, fault, |world| {
+            world.send(other, &pipeline(&transaction));
+            // The reply waits for the stalled node to apply the swap, until its link times out.
+            world.run_for(Duration::from_millis(600));
+            replies = receive_line(world, other);
+        });
         if fault != GatewayFault::Crash {
             replies += &receive_line(&mut world, client);
         }

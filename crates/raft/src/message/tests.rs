@@ -156,3 +156,10 @@ fn a_promise_has_the_specified_bytes() {
     let promise = Body::Promise { sent: Time::from_nanos(1), duration: base::Duration::from_nanos(2) };
     assert_eq!(promise.to_bytes()[..], [14, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0]);
 }
+
+#[test]
+fn a_commit_notice_has_the_specified_bytes() {
+    let notice = Body::Committed { index: Index(1), term: Term(2) };
+    assert_eq!(notice.to_bytes()[..], [15, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0]);
+    assert_eq!(Body::from_bytes(notice.to_bytes()), Ok(notice));
+}

@@ -469,3 +469,32 @@ fn unanswered_probes_stop_carrying_entries() {
         |message: &Message| matches!(&message.body, Body::Append { entries, .. } if !entries.is_empty());
     assert!(fixture.sent.iter().any(|message| message.to == replica(3) && is_entry(message)));
 }
+
+/// Two voters have committed the removal of one, and lost power. Only the removed one knows of the commit,
+/// and only it has the next entry.
+#[test]
+fn a_removed_voter_with_the_longer_log_does_not_block_the_election() {
+    let start = |node, commit, length| {
+        let removal = ConfigChange { steps: vec![ConfigStep::Remove(replica(2))], ..ConfigChange::default() };
+        let entries = [Entry { payload: Payload::Config(removal), ..entry(1, 2) }, entry(1, 3)];
+        let recovered = Recovered {
+            entries: entries[..length].into(),
+            hard_state: HardState { term: Term(1), vote: None, commit: Index(commit) },
+            ..Recovered::bootstrap(Membership::of_voters([1, 2].map(replica)))
+        };
+        Fixture::new(recovered, |config| config.id = replica(node))
+    };
+    let (mut both, mut messages) = ([start(1, 1, 1), start(2, 2, 2)], Vec::new());
+    for turn in 0..100 {
+        let it = &mut both[turn % 2];
+        it.now = it.now + ms(50);
+        messages.into_iter().for_each(|message| it.input(Input::Message(message)));
+        it.flush();
+        it.input(Input::Applied { index: it.raft.commit_index() });
+        std::mem::take(&mut it.persisted)
+            .into_iter()
+            .for_each(|(token, ..)| it.input(Input::Persisted { token }));
+        messages = std::mem::take(&mut it.sent);
+    }
+    assert!(both[0].raft.is_leader());
+}

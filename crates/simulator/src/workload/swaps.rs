@@ -87,7 +87,13 @@ impl Swaps {
         let ([a, b], swap) =
             (keys.each_ref().map(String::as_str), vec!["SWAPDB", DATABASES[0], DATABASES[1]]);
         self.put(&["SELECT", DATABASES[db]], Purpose::Other, out);
-        let (commands, in_multi, steps) = match out.rng.below(if may_swap(history) { 30 } else { 24 }) {
+        let kinds = match round % 3 {
+            // Increments and scripts only, since a swap aborts a script that has a watch.
+            2 => 14,
+            _ if may_swap(history) => 30,
+            _ => 24,
+        };
+        let (commands, in_multi, steps) = match out.rng.below(kinds) {
             24.. if watch.is_some_and(|watch| watch.read.is_some()) => {
                 (vec![vec!["GET", a], vec!["INCR", b], swap], true, vec![Get(db, 0), Increment(db, 1), Swap])
             }

@@ -51,6 +51,13 @@ impl<P: Program> World<P> {
         last.error().map_or(Ok(last.clone()), |error| Err(format!("{commands:?}: {error}")))
     }
 
+    /// Sends a command on a connection that stays open, and returns its reply if that comes in time.
+    pub fn open_session(&mut self, host: usize, command: &str, timeout: u64) -> Option<Frame> {
+        let request = self.request(host, &[command.into()]);
+        self.wait(timeout, 20 * MILLI, |world| !world.received(request).is_empty());
+        Some(Frame::parse(self.received(request)).ok()??.0)
+    }
+
     /// Like `request`, with any bytes as arguments.
     pub(super) fn request_args(&mut self, host: usize, commands: Vec<Vec<Vec<u8>>>) -> Request {
         let (connection, mut bytes) = (self.next_id(), Vec::new());

@@ -568,3 +568,27 @@ fn stale_export_is_detected() {
 fn change_that_an_attached_redis_misses_is_detected() {
     BACKLOG_NOT_STREAMED.assert_detected_as(|violation| violation.checker == "attached");
 }
+
+#[test]
+#[ignore = "second tier"]
+fn read_under_an_earlier_request_is_detected() {
+    SENT_REQUEST_JOINED.assert_detected();
+}
+
+#[test]
+#[ignore = "second tier"]
+fn prepared_value_at_a_follower_is_detected() {
+    FOLLOWER_IGNORES_LOCKS.assert_detected();
+}
+
+#[test]
+#[ignore = "second tier"]
+fn read_beyond_its_staleness_is_detected() {
+    GRANT_AGED_FROM_ARRIVAL.assert_detected();
+}
+
+#[test]
+#[ignore = "second tier"]
+fn stale_read_that_misses_its_own_write_is_detected() {
+    OWN_WRITE_MISSED.assert_detected();
+}

@@ -69,6 +69,7 @@ cases! {
     attached with commands: |it| it.rounds.len() - 1,
     users: |it| it.users.exist.iter().flatten().count(),
     long_scripts: |it| it.long_scripts.values.len(),
+    stale_reads: |it| it.stale_reads.len(),
     swaps: |it| it.swaps.len(),
 }
 

@@ -85,7 +85,7 @@ impl Client {
     /// Forgets the batch if all its commands are answered.
     #[inline]
     pub(crate) fn end_answered_batch(&mut self) {
-        let has_read = || self.pending_by_group.iter().any(|(_, count)| *count > 0);
+        let has_read = || self.pending_by_group.iter().any(|it| it.count > 0);
         if self.pending() == 0 || self.batch == Some(Batch::Reads) && !has_read() {
             self.batch = None;
         }

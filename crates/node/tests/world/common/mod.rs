@@ -170,8 +170,10 @@ pub struct World {
     pub second_links: usize,
     /// The bytes that nodes have sent to each other.
     pub peer_bytes: usize,
-    /// Whether the replies to forwarded requests are lost.
-    pub drops_replies: bool,
+    /// Chooses, by their receiver too, the messages that wait in `held`.
+    pub holds: Option<fn(NodeId, &PeerMessage) -> bool>,
+    /// Those messages, with their senders and receivers.
+    pub held: Vec<(NodeId, NodeId, PeerMessage)>,
     /// Whether the nodes' invariants are checked only at their end, because checking allocates.
     pub skips_checks: bool,
     /// The monotonic clock, shared by all nodes.
@@ -290,7 +292,8 @@ impl World {
             relinks: 0,
             second_links: 0,
             peer_bytes: 0,
-            drops_replies: false,
+            holds: None,
+            held: Vec::new(),
             skips_checks: false,
             now: Time::from_millis(1_000),
             members: BTreeMap::new(),
@@ -426,6 +429,12 @@ impl World {
         let config = Config { addresses: addresses(number), ..self.member(1).config.clone() };
         self.add(node, disk, config, peers);
         node.0
+    }
+
+    /// Has followers forward all reads.
+    pub fn forward_reads(&mut self) {
+        let client = self.connect(1);
+        assert_eq!(self.call(client, "CONFIG SET follower-reads no"), "+OK\r\n");
     }
 
     /// Cuts a node's power: unsynced writes may be lost or torn.
@@ -762,6 +771,22 @@ impl World {
         member.inbox.extend(completions.into_iter().map(Input::Disk));
     }
 
+    /// Delivers the messages that were held, and holds no more.
+    pub fn release_held(&mut self) {
+        self.holds = None;
+        for (from, to, message) in std::mem::take(&mut self.held) {
+            self.inject(to.0, Input::Peer { from, bytes: message.to_bytes() });
+        }
+    }
+
+    fn hold_messages(&mut self, from: NodeId, to: NodeId, frame: Bytes) -> Bytes {
+        let Some(holds) = self.holds else { return frame };
+        filter_frame(frame, |message| {
+            self.held.extend(holds(to, message).then(|| (from, to, message.clone())));
+            !holds(to, message)
+        })
+    }
+
     /// Ends a disk hang and completes the queued requests.
     pub fn resume_disk(&mut self, node: u32) {
         self.member(node).disk_hangs = false;
@@ -802,11 +827,11 @@ impl World {
                     }
                     _ => bytes,
                 };
-                let is_reply = |message: &PeerMessage| matches!(message, PeerMessage::Reply(_));
-                let bytes = if self.drops_replies { filter_frame(bytes, |it| !is_reply(it)) } else { bytes };
+                let is_linked = linked(to);
+                let bytes = self.hold_messages(id, to, bytes);
                 // An empty frame would be a keepalive.
-                if linked(to)
-                    && !(self.drops_replies && bytes.is_empty())
+                if is_linked
+                    && !(self.holds.is_some() && bytes.is_empty())
                     && let Some(peer) = self.members.get_mut(&to)
                 {
                     let far =

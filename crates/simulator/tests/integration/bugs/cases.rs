@@ -11,7 +11,8 @@ use simulator::workload::WorkloadSet;
 use simulator::world::{SECOND, Settings, World};
 
 /// The checkers of safety properties. Other violations, such as a late reply, don't prove a bug.
-const SAFETY_CHECKERS: [&str; 42] = [
+const SAFETY_CHECKERS: [&str; 43] = [
+    "stale reads",
     "starvation",
     "attached",
     "past",
@@ -88,6 +89,7 @@ pub const BASE_ONLY: WorkloadSet = WorkloadSet {
     attached: false,
     users: false,
     long_scripts: false,
+    stale_reads: false,
 };
 
 /// With cross-shard account transfers.
@@ -709,6 +711,42 @@ pub const BACKLOG_NOT_STREAMED: Case = Case {
     workloads: WorkloadSet { attached: true, ..BASE_ONLY },
 };
 
+pub const SENT_REQUEST_JOINED: Case = Case {
+    faults: Scripted(scripts::delay_the_followers),
+    bug: |settings| {
+        settings.config.seeds.leader_placement = None;
+        settings.config.bugs.reads.joins_sent_request = true;
+    },
+    workloads: BASE_ONLY,
+};
+
+pub const FOLLOWER_IGNORES_LOCKS: Case = Case {
+    faults: Scripted(scripts::kill_coordinators_amid_prepares),
+    bug: |settings| {
+        settings.config.seeds.leader_placement = None;
+        settings.config.bugs.reads.ignores_locks = true;
+    },
+    workloads: CROSS_SHARD,
+};
+
+pub const GRANT_AGED_FROM_ARRIVAL: Case = Case {
+    faults: Scripted(scripts::delay_the_followers),
+    bug: |settings| {
+        settings.config.seeds.leader_placement = None;
+        settings.config.bugs.reads.age_from_arrival = true;
+    },
+    workloads: WorkloadSet { stale_reads: true, ..BASE_ONLY },
+};
+
+pub const OWN_WRITE_MISSED: Case = Case {
+    faults: Scripted(scripts::no_faults),
+    bug: |settings| {
+        settings.config.seeds.leader_placement = None;
+        settings.config.bugs.reads.stale_ignores_replies = true;
+    },
+    workloads: WorkloadSet { stale_reads: true, ..BASE_ONLY },
+};
+
 /// Every case, by name.
 #[allow(dead_code, reason = "only the benchmark lists the cases")]
 pub const ALL: &[(&str, Case)] = &[
@@ -790,6 +828,10 @@ pub const ALL: &[(&str, Case)] = &[
     ("user-not-deleted", USER_NOT_DELETED),
     ("stale-export", STALE_EXPORT),
     ("backlog-not-streamed", BACKLOG_NOT_STREAMED),
+    ("sent-request-joined", SENT_REQUEST_JOINED),
+    ("follower-ignores-locks", FOLLOWER_IGNORES_LOCKS),
+    ("grant-aged-from-arrival", GRANT_AGED_FROM_ARRIVAL),
+    ("own-write-missed", OWN_WRITE_MISSED),
     ("copy-accepted", COPY_ACCEPTED),
     ("divergence-overlooked", DIVERGENCE_OVERLOOKED),
     ("step-back-without-jump", STEP_BACK_WITHOUT_JUMP),

@@ -37,6 +37,18 @@ pub fn delay_one_host(world: &mut Cluster) {
     run_for(world, 40_000);
 }
 
+/// Each follower in turn gets its grants late and is then cut off, while the other two go on committing.
+pub fn delay_the_followers(world: &mut Cluster) {
+    for round in 0..8 {
+        let Some(follower) = wait_for(world, leader).map(|it| (it + 1 + round % 2) % 3) else { return };
+        world.start_fault(Fault::SlowLinks(follower, 100), 1_500 * MILLI);
+        run_for(world, 1_500);
+        let cut = isolate(world, follower);
+        run_for(world, 300);
+        world.end_fault(cut);
+    }
+}
+
 /// Every connection ends, and the next snapshots take long.
 pub fn restart_all_on_slow_disks(world: &mut Cluster) {
     (0..3).for_each(|host| _ = world.start_fault(Fault::SlowDisk(host, 50), UNTIL_ENDED));
@@ -287,15 +299,18 @@ pub fn lower_the_timeout_behind_a_leaders_back(world: &mut Cluster) {
         let (other, set) = ((meta + 1) % 3, |it| Fault::Operation(meta, format!("CONFIG SET {it}")));
         let Some((_, probe)) = world.replicas_of(SHARD).find(|(host, _)| *host == other) else { return };
         world.start_fault(Fault::Operation(meta, format!("SIHAI LEADER 1 {}", probe.replica.node)), MILLI);
-        // Its clients must get past their writes, and go on reading.
-        world.start_fault(Fault::Operation(other, "CONFIG SET request-timeout 50".into()), MILLI);
         run_for(world, 500);
         world.start_fault(set("election-timeout 4000"), MILLI);
         run_for(world, 1_500);
         world.start_fault(Fault::Partition { side: vec![other], both: true, breaks: true }, 4 * SECOND);
         world.start_fault(set("election-timeout 300"), MILLI);
-        run_for(world, 9_000);
-        world.start_fault(Fault::Operation(other, "CONFIG SET request-timeout 4500".into()), MILLI);
+        for _ in 0..90 {
+            run_for(world, 100);
+            if world.replicas_of(SHARD).filter(|(_, probe)| probe.split.serves_through.is_some()).count() > 1
+            {
+                return world.report(Violation::new("elections", "two replicas hold a lease"));
+            }
+        }
     }
 }
 

@@ -1,0 +1,69 @@
+//! Cluster-wide settings of reads at followers.
+
+use super::ClusterParameter;
+use super::parse::{boolean, integer, names, yes_no};
+use crate::Feature;
+use crate::state::Catalog;
+use base::Duration;
+use base::database::EventClass;
+
+/// Those settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reads {
+    /// `follower-reads`.
+    pub at_followers: bool,
+    /// `stale-read-users`.
+    pub stale_users: Vec<String>,
+    /// `stale-read-ms`.
+    pub staleness_max: Duration,
+}
+
+impl Reads {
+    /// Whether an ACL user has opted for bounded staleness.
+    #[inline]
+    pub fn accepts_stale(&self, user: &[u8]) -> bool {
+        self.stale_users.iter().any(|name| name.as_bytes() == user)
+    }
+}
+
+impl Default for Reads {
+    fn default() -> Self {
+        Self { at_followers: true, stale_users: Vec::new(), staleness_max: Duration::from_millis(200) }
+    }
+}
+
+/// Their parameters.
+pub static PARAMETERS: [ClusterParameter<Reads>; 3] = [
+    ClusterParameter {
+        key: "follower-reads",
+        alias: "",
+        read: |value| boolean(value).map(yes_no),
+        show: |reads| yes_no(reads.at_followers),
+        set: |reads, value| reads.at_followers = boolean(value) == Ok(true),
+    },
+    ClusterParameter {
+        key: "stale-read-users",
+        alias: "",
+        read: |value| Ok(names(value).join(" ")),
+        show: |reads| reads.stale_users.join(" "),
+        set: |reads, value| reads.stale_users = names(value),
+    },
+    ClusterParameter {
+        key: "stale-read-ms",
+        alias: "",
+        read: |value| integer(value, 10, 3_600_000).map(|millis| millis.to_string()),
+        show: |reads| reads.staleness_max.as_millis().to_string(),
+        set: |reads, value| {
+            reads.staleness_max = value.parse().map_or(reads.staleness_max, Duration::from_millis)
+        },
+    },
+];
+
+/// The settings in effect. Only leaders read while misses cause events, or replicas are known to differ.
+pub fn from_catalog(catalog: &Catalog) -> Reads {
+    let mut reads = super::from_catalog(&PARAMETERS, catalog);
+    reads.at_followers &= catalog.supports(Feature::FollowerReads)
+        && !catalog.events().has(EventClass::KeyMiss)
+        && catalog.comparison().is_none_or(|comparison| comparison.differences.is_empty());
+    reads
+}

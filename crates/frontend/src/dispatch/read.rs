@@ -1,0 +1,126 @@
+//! Chooses where a read on one shard is served: by the local leader, by the local follower, or by the leader
+//! on another node.
+//!
+//! Invariant: a connection's pending commands on a shard are all at the follower, or the last of them is on
+//! its way to the leader, and the next must follow it.
+
+use crate::connection::Batch;
+use crate::frontend::Frontend;
+use base::GroupId;
+use env::Io;
+use env::request::{ConnectionId, Waiter};
+use env::trace::TraceKey;
+use env::trace::record::Kind;
+use multiraft::replica::Replica;
+use shard::op::{Invocation, encode_invocation};
+
+impl Frontend<'_> {
+    pub(super) fn submit_read(
+        &mut self,
+        connection: ConnectionId,
+        group: GroupId,
+        invocation: &Invocation<'_>,
+    ) {
+        let ordered = self.connections.get(connection).is_some_and(|client| client.has_pending_at(group));
+        let mut yields = false;
+        if !ordered
+            && let Some(read) =
+                self.raft.lease_read(&mut Io::new(self.env, self.connections), group, invocation, &mut yields)
+        {
+            self.trace_read(connection, group, Kind::Read, 0);
+            return self
+                .connections
+                .reply_now(connection, |out| self.raft.run_lease_read(self.env, read, invocation, out));
+        }
+        if self.raft.is_follower_read(group, invocation.spec) {
+            if self.read_at_follower(connection, group, invocation, ordered) {
+                return;
+            }
+            self.env.counters_mut().follower_read_fallbacks += 1;
+        }
+        self.forward_waiting_reads(connection, group);
+        let mut query = Vec::new();
+        encode_invocation(&mut query, invocation);
+        let ticket = self.connections.ticket(connection, Some(group));
+        if yields {
+            self.connections.suspend(connection);
+        }
+        self.raft.read(
+            &mut Io::new(self.env, self.connections),
+            group,
+            Waiter::Client(ticket),
+            query.into(),
+            ordered,
+        );
+        // Later commands must not overtake a read that waits for a ReadIndex round or yields to a woken
+        // client. Behind a long one, they would pile up.
+        let round = self.raft.replica(group).is_some_and(Replica::has_quorum_reads);
+        if let Some(client) = self.connections.get(connection).filter(|_| round || yields) {
+            client.suspend_while_pending();
+        }
+    }
+
+    /// Sends a connection's reads that wait at the follower to the leader, ahead of its current command.
+    #[inline]
+    pub(super) fn forward_waiting_reads(&mut self, connection: ConnectionId, group: GroupId) {
+        if let Some(client) = self.connections.at(connection).filter(|it| it.reads_at_follower(group)) {
+            let client = client.id();
+            self.raft.forward_waiting_reads(&mut Io::new(self.env, self.connections), group, client);
+        }
+    }
+
+    /// Returns whether the follower has taken the read. `ordered`: its connection has commands pending there.
+    fn read_at_follower(
+        &mut self,
+        connection: ConnectionId,
+        group: GroupId,
+        read: &Invocation<'_>,
+        ordered: bool,
+    ) -> bool {
+        let Some(client) = self.connections.get(connection) else { return false };
+        let grant_min = client.grant_min(self.raft.next_grant_request());
+        let accepts_stale = self.raft.view().reads.accepts_stale(client.user().name());
+        let stale = if accepts_stale { self.raft.stale_grant(self.env, group) } else { None };
+        if let Some(grant) = stale.filter(|_| !ordered)
+            && (grant_min.is_some_and(|min| grant.request >= min)
+                || base::bug!(self.env.config().bugs.reads.stale_ignores_replies))
+            && self.raft.permits_stale_read(self.env, &grant, read)
+        {
+            self.trace_read(connection, group, Kind::Stale, grant.age_ms());
+            self.connections
+                .reply_now(connection, |out| self.raft.run_stale_read(self.env, &grant, read, out));
+            return true;
+        }
+        if !self.raft.should_await_grant(self.env, group, read) {
+            return false;
+        }
+        let follows_forwarded = ordered && !client.reads_at_follower(group);
+        // A connection that always has a read pending would never return to the faster path.
+        if (follows_forwarded || stale.is_some())
+            && !client.has_more()
+            && client.batch() == Some(Batch::Reads)
+        {
+            client.suspend();
+        }
+        if follows_forwarded {
+            return false;
+        }
+        let ticket = self.connections.ticket(connection, Some(group));
+        if let Some(client) = self.connections.get(connection) {
+            client.keep_grant_min(grant_min);
+            client.set_reads_at_follower(group, true);
+        }
+        self.raft.await_grant(self.env, group, ticket, read);
+        true
+    }
+
+    /// Records a read that is answered at once, if its connection is traced.
+    #[inline]
+    pub(crate) fn trace_read(&mut self, connection: ConnectionId, group: GroupId, kind: Kind, number: u64) {
+        if self.env.tracer().is_on()
+            && let Some(client) = self.connections.at(connection)
+        {
+            self.env.trace(TraceKey::Client(client.id()), group, kind, number);
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Reads at followers (`docs/decisions/0058-follower-reads.md`). The leader grants a point: its applied index
+//! and its shard's time. The follower executes its waiting reads at exactly that point, and so gives the
+//! leader's replies. Any obstacle has a read forwarded instead.
+//!
+//! This file takes reads in, `requests` asks for their grants, and `queue` executes them. `cuts` reads
+//! several shards under one grant, and `stale` reads under an earlier one. The leader's side is
+//! `replica::grants`.
+
+use crate::groups::{MultiRaft, ReplicaState};
+use crate::replica::Replica;
+use crate::replica::read::shows_time;
+use base::{Duration, GroupId, NodeId, Time};
+use command::spec::Group;
+use command::{Flags, Scope, Spec, id};
+use env::api::ClientId;
+use env::request::ReplyTicket;
+use env::{Env, Io};
+use shard::StateMachine;
+use shard::op::{Invocation, Op};
+use std::collections::BTreeSet;
+
+pub(crate) mod cuts;
+pub(crate) mod queue;
+mod requests;
+mod stale;
+
+/// A node counts as one that serves reads for this long after the last.
+const ACTIVE_TIME: Duration = Duration::from_secs(60);
+
+/// The state that a node's followers share.
+#[derive(Debug, Default)]
+pub(crate) struct FollowerReads {
+    requests: requests::Requests,
+    cuts: cuts::Cuts,
+    renewals: stale::Renewals,
+    /// A superset of the groups with waiting reads or unreported accesses.
+    busy: BTreeSet<GroupId>,
+    active_until: Time,
+    /// The buffer for a reply.
+    reply: Vec<u8>,
+    /// The size of the replies since the last flush.
+    reply_bytes: usize,
+}
+
+impl FollowerReads {
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.requests.deadline().into_iter().chain(self.renewals.deadline()).min()
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        !self.cuts.has_finished()
+    }
+}
+
+impl MultiRaft {
+    /// Whether a read is one for this node's follower, unless something is in its way.
+    #[inline]
+    pub fn is_follower_read(&self, group: GroupId, spec: &Spec) -> bool {
+        self.follower(group).is_some() && suits_followers(spec)
+    }
+
+    /// Whether such a read should wait for a grant. One that is likely to be forwarded after it shouldn't.
+    #[inline]
+    pub fn should_await_grant(&self, env: &Env, group: GroupId, invocation: &Invocation<'_>) -> bool {
+        self.granting_leader(env, group).is_some_and(|(replica, leader)| {
+            let machine = &replica.machine;
+            let is_locked =
+                !machine.txns().locks().is_empty() && is_locked(machine, &Op::Command(invocation.clone()));
+            // By the time that the leader is asked.
+            let is_past_bound =
+                || env.wall().plus(round_trip(env, leader).as_millis() as u64) > machine.time_bound();
+            !(is_locked || machine.next_expiry().is_some() && shows_time(invocation.spec) && is_past_bound())
+        })
+    }
+
+    /// Queues a read for the next grant. Its client's pending commands on that shard must all be such reads.
+    #[inline]
+    pub fn await_grant(&mut self, env: &Env, group: GroupId, ticket: ReplyTicket, read: &Invocation<'_>) {
+        self.open_batch(env, group).push_read(ticket, read);
+    }
+
+    /// Forwards a client's waiting reads, so that its next command can follow them to the leader.
+    pub fn forward_waiting_reads(&mut self, io: &mut Io, group: GroupId, client: ClientId) {
+        if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut) {
+            replica.forward_reads_of(&mut self.shared.context(io), &[client].into());
+        }
+    }
+
+    /// Whether this node's clients have read at its followers lately.
+    pub fn has_follower_reads(&self, env: &Env) -> bool {
+        env.now() < self.shared.follower_reads.active_until
+    }
+
+    /// Ends the waits that have taken too long, and requests the grants that are due.
+    #[inline]
+    pub fn flush_follower_reads(&mut self, io: &mut Io) {
+        self.shared.follower_reads.reply_bytes = 0;
+        self.renew_grants(io.env);
+        self.flush_grant_requests(io);
+    }
+
+    pub(crate) fn tick_follower_reads(&mut self, io: &mut Io) {
+        self.expire_batches(io);
+        for group in std::mem::take(&mut self.shared.follower_reads.busy) {
+            let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
+            replica.report_accesses(io.env);
+            if !replica.read_queue.is_empty() {
+                self.shared.follower_reads.busy.insert(group);
+            }
+        }
+    }
+
+    /// The local replica of a shard, if it follows and may serve reads.
+    #[inline]
+    fn follower(&self, group: GroupId) -> Option<&Replica> {
+        self.replica(group).filter(|it| self.view.reads.at_followers && it.is_shard() && !it.raft.is_leader())
+    }
+
+    /// That replica and its leader, if a grant is likely to be of use.
+    #[inline]
+    fn granting_leader(&self, env: &Env, group: GroupId) -> Option<(&Replica, NodeId)> {
+        let replica = self.follower(group).filter(|it| it.is_between_entries() && !it.lags(env.now()))?;
+        let leader = replica.raft.leader()?.node;
+        // A client reads to learn the outcome of such a write, and only the leader can order the two.
+        (!self.forwarders[group.0 as usize].has_write_in_doubt()).then_some((replica, leader))
+    }
+
+    /// The reads of a follower for which no request has been sent.
+    #[inline]
+    fn open_batch(&mut self, env: &Env, group: GroupId) -> &mut queue::Batch {
+        let queue = &mut self.replicas[group.0 as usize].active_mut().expect("it follows").read_queue;
+        let (batch, is_new) = queue.open_batch(env);
+        if is_new {
+            let reads = &mut self.shared.follower_reads;
+            reads.requests.add(group);
+            reads.busy.insert(group);
+            reads.active_until = env.now() + ACTIVE_TIME;
+        }
+        batch
+    }
+}
+
+/// Whether every replica gives the same reply to a command, and it has no effect.
+#[inline]
+fn suits_followers(spec: &Spec) -> bool {
+    let reports_usage = spec.container() == id::OBJECT || spec.id == id::TOUCH || spec.group == Group::Server;
+    let is_plain = spec.is_readonly() && spec.execute.is_some() && !spec.flags.has(Flags::BLOCKING);
+    spec.scope == Scope::Keys && is_plain && !reports_usage || spec.id == id::DBSIZE
+}
+
+#[inline]
+fn is_locked(machine: &StateMachine, op: &Op<'_>) -> bool {
+    !machine.txns().locks().is_empty()
+        && machine.is_locked(op)
+        && !base::bug!(machine.bugs().reads.ignores_locks)
+}
+
+fn round_trip(env: &Env, to: NodeId) -> Duration {
+    env.peers().get(&to).and_then(|peer| peer.rtt()).unwrap_or_default()
+}

@@ -1,0 +1,200 @@
+//! Reads and searches over several shards, at followers.
+//!
+//! A node that leads them all takes their points in one step. If nothing is locked at any, the parts show
+//! each transaction whole or not at all, as in a split lease read. If one part fails, the whole cut does.
+
+use super::{is_locked, suits_followers};
+use crate::groups::MultiRaft;
+use crate::indexes::ForkRequest;
+use crate::replica::Replica;
+use crate::shared::Context;
+use base::{GroupId, MappingEpoch};
+use bytes::Bytes;
+use env::Env;
+use env::request::Waiter;
+use env::trace::record::Kind;
+use env::wire::reads::Point;
+use search::{Definition, Fork};
+use shard::op::Op;
+use shard::{StateMachine, lock_set};
+use std::collections::{BTreeMap, VecDeque};
+
+/// What the parts of a cut have read.
+#[derive(Debug, Default)]
+pub struct CutResult {
+    /// The outcome of each shard's operations.
+    pub outcomes: Vec<(GroupId, Bytes)>,
+    /// The forks, by their position among the parts.
+    pub forks: BTreeMap<usize, Fork>,
+}
+
+/// A node's cuts.
+#[derive(Debug, Default)]
+pub(super) struct Cuts {
+    last_id: u64,
+    active: BTreeMap<u64, Cut>,
+    finished: VecDeque<(Waiter, Option<CutResult>)>,
+}
+
+#[derive(Debug)]
+struct Cut {
+    waiter: Waiter,
+    parts: usize,
+    result: CutResult,
+}
+
+/// One shard's part of a cut.
+#[derive(Debug)]
+pub(super) struct Part {
+    pub(super) cut: u64,
+    position: usize,
+    work: Work,
+}
+
+#[derive(Debug)]
+enum Work {
+    Operations(Bytes),
+    Fork(ForkRequest),
+}
+
+impl Work {
+    /// Whether it could be done in the present state, which the granted one is likely to resemble.
+    fn is_possible(&self, machine: &StateMachine) -> bool {
+        match self {
+            Self::Operations(operations) => {
+                machine.txns().locks().is_empty()
+                    || decode(operations).is_some_and(|op| !is_locked(machine, &op))
+            }
+            Self::Fork(request) => request.is_possible(machine),
+        }
+    }
+}
+
+impl Cuts {
+    pub(super) fn has_finished(&self) -> bool {
+        !self.finished.is_empty()
+    }
+
+    pub(super) fn waiter_of(&self, part: &Part) -> Option<Waiter> {
+        self.active.get(&part.cut).map(|cut| cut.waiter)
+    }
+
+    /// Fails the cuts that a grant covers only in part, given the number of parts of each that it covers. A
+    /// search also needs the leader's definitions of the indexes.
+    pub(super) fn check_grant(&mut self, env: &mut Env, covered: BTreeMap<u64, usize>, has_catalog: bool) {
+        for (id, parts) in covered {
+            let Some(cut) = self.active.get(&id) else { continue };
+            let is_whole = parts == cut.parts || base::bug!(env.config().bugs.reads.cut_mixes_grants);
+            if !is_whole || matches!(cut.waiter, Waiter::Search { .. }) && !has_catalog {
+                self.finish(env, id, false);
+            }
+        }
+    }
+
+    fn finish(&mut self, env: &mut Env, id: u64, is_read: bool) {
+        let Some(Cut { waiter, result, .. }) = self.active.remove(&id) else { return };
+        if is_read {
+            base::mark!("cut_read_at_followers");
+            env.counters_mut().follower_reads += 1;
+        } else {
+            env.counters_mut().follower_read_fallbacks += 1;
+        }
+        self.finished.push_back((waiter, is_read.then_some(result)));
+    }
+}
+
+impl MultiRaft {
+    /// Begins a cross-shard read at this node's followers, if that is likely to succeed. Returns whether it
+    /// did. The result comes from `poll_cut`.
+    pub fn read_at_followers(
+        &mut self,
+        env: &mut Env,
+        waiter: Waiter,
+        parts: &BTreeMap<GroupId, twophase::Part>,
+    ) -> bool {
+        let is_plain = |part: &twophase::Part| {
+            lock_set::decode(&part.operations).is_some_and(|(_, it)| {
+                it.watched.is_empty()
+                    && it.listings.is_empty()
+                    && it.commands.iter().all(|it| suits_followers(it.spec))
+            })
+        };
+        let work = parts.iter().map(|(group, part)| (*group, Work::Operations(part.operations.clone())));
+        parts.iter().all(|(group, part)| self.follower(*group).is_some() && is_plain(part))
+            && self.begin_cut(env, waiter, work.collect())
+    }
+
+    /// The same for the forks of some indexes on all their shards.
+    pub fn fork_at_followers<'a>(
+        &mut self,
+        env: &mut Env,
+        waiter: Waiter,
+        indexes: impl Iterator<Item = (&'a Definition, MappingEpoch)>,
+    ) -> bool {
+        let forks = indexes.flat_map(|(definition, epoch)| self.fork_requests(definition, epoch));
+        let work: Option<Vec<_>> =
+            forks.map(|(group, fork)| self.follower(group).map(|_| (group, Work::Fork(fork)))).collect();
+        work.is_some_and(|work| self.begin_cut(env, waiter, work))
+    }
+
+    /// The next cut that has ended. One without a result must be read at the leaders.
+    #[inline]
+    pub fn poll_cut(&mut self) -> Option<(Waiter, Option<CutResult>)> {
+        self.shared.follower_reads.cuts.finished.pop_front()
+    }
+
+    fn begin_cut(&mut self, env: &mut Env, waiter: Waiter, parts: Vec<(GroupId, Work)>) -> bool {
+        let mut leaders = parts.iter().map(|(group, work)| {
+            let (replica, leader) = self.granting_leader(env, *group)?;
+            work.is_possible(&replica.machine).then_some(leader)
+        });
+        let may_differ = base::bug!(env.config().bugs.reads.cut_mixes_grants);
+        let first =
+            leaders.next().flatten().filter(|_| env.config().lease_reads || self.view.shards.len() == 1);
+        if first.is_none() || !leaders.all(|leader| leader == first || may_differ) {
+            env.counters_mut().follower_read_fallbacks += 1;
+            return false;
+        }
+        let cuts = &mut self.shared.follower_reads.cuts;
+        cuts.last_id += 1;
+        let cut = cuts.last_id;
+        cuts.active.insert(cut, Cut { waiter, parts: parts.len(), result: CutResult::default() });
+        for (position, (group, work)) in parts.into_iter().enumerate() {
+            self.open_batch(env, group).parts.push(Part { cut, position, work });
+        }
+        true
+    }
+}
+
+impl Replica {
+    /// Reads a part at the point where this replica is, or fails its cut.
+    pub(super) fn end_part(&mut self, cx: &mut Context, part: Part, point: Option<Point>) {
+        let point = point.filter(|point| match &part.work {
+            Work::Operations(it) => decode(it).is_some_and(|op| self.permits_read(cx.shared, &op, point)),
+            Work::Fork(_) => true,
+        });
+        let cuts = &mut cx.shared.follower_reads.cuts;
+        let Some(Cut { waiter, parts, result }) = cuts.active.get_mut(&part.cut) else { return };
+        let is_read = point.is_some_and(|Point { time, .. }| match &part.work {
+            Work::Operations(operations) => {
+                let outcome = self.machine.read_part(operations, time, cx.env.rng().next_u64());
+                outcome.map(|it| result.outcomes.push((self.group, it))).is_some()
+            }
+            Work::Fork(request) => request
+                .execute(&mut self.machine, time)
+                .map(|it| result.forks.insert(part.position, it))
+                .is_some(),
+        });
+        if is_read && cx.env.tracer().is_on() {
+            cx.env.trace_for(waiter, self.group, Kind::Read, cx.env.me().0.into());
+        }
+        if !is_read || result.outcomes.len() + result.forks.len() == *parts {
+            cuts.finish(cx.env, part.cut, is_read);
+        }
+        self.make_room_for_accesses(cx.env, cx.shared);
+    }
+}
+
+fn decode(operations: &[u8]) -> Option<Op<'_>> {
+    lock_set::decode(operations).map(|(_, transaction)| Op::Transaction(transaction))
+}

@@ -1,0 +1,129 @@
+//! Bounded staleness: a follower answers at once, from any state since a grant that it has requested within
+//! `stale-read-ms`. While such reads arrive, it renews that grant.
+
+use crate::groups::MultiRaft;
+use base::{Duration, GroupId, MappingEpoch, Time};
+use env::Env;
+use env::wire::reads::Point;
+use search::{Definition, Fork};
+use shard::op::{Invocation, Op};
+use std::collections::BTreeMap;
+
+/// Grants are renewed for this long after the last read.
+const RENEWAL_TIME: Duration = Duration::from_secs(10);
+/// They are renewed at a third of the bound, or at this interval, so that keys also expire in good time.
+const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
+/// The followers that renew their grants.
+#[derive(Debug, Default)]
+pub(super) struct Renewals {
+    until: BTreeMap<GroupId, Time>,
+    next_at: Time,
+}
+
+impl Renewals {
+    pub(super) fn deadline(&self) -> Option<Time> {
+        (!self.until.is_empty()).then_some(self.next_at)
+    }
+}
+
+/// Permission to read a follower's state now.
+#[derive(Clone, Copy, Debug)]
+pub struct StaleGrant {
+    /// The number of its request. A connection that has had a reply since needs a later one.
+    pub request: u64,
+    group: GroupId,
+    point: Point,
+    age: Duration,
+}
+
+impl StaleGrant {
+    /// How old the state may be, rounded up.
+    pub fn age_ms(&self) -> u64 {
+        self.age.as_micros().div_ceil(1000) as u64
+    }
+}
+
+impl MultiRaft {
+    /// A follower's grant, if that is valid. Either way, it will be renewed.
+    #[inline]
+    pub fn stale_grant(&mut self, env: &Env, group: GroupId) -> Option<StaleGrant> {
+        self.follower(group)?;
+        self.shared.follower_reads.renewals.until.insert(group, env.now() + RENEWAL_TIME);
+        let replica = self.follower(group).filter(|it| it.is_between_entries())?;
+        let (grant, machine, config) = (replica.read_queue.reached?, &replica.machine, env.config());
+        let since = if base::bug!(config.bugs.reads.age_from_arrival) {
+            grant.arrived_at
+        } else {
+            grant.request.sent_at
+        };
+        let age = env.now().since(since);
+        // After a swap, an earlier state would be that of another database.
+        let is_valid = age
+            < self.view.reads.staleness_max * 1000u32.saturating_sub(config.clock_drift_permille) / 1000
+            && grant.request.epoch == self.view.swaps.epoch()
+            && grant.point.index <= machine.applied()
+            && grant.point.time <= machine.time_bound()
+            && !self.forwarders[group.0 as usize].has_write_in_doubt();
+        let point = Point { time: grant.point.time.max(machine.time()), ..grant.point };
+        is_valid.then_some(StaleGrant { request: grant.request.number, group, point, age })
+    }
+
+    /// Whether a read can be executed under such a grant.
+    #[inline]
+    pub fn permits_stale_read(&mut self, env: &Env, grant: &StaleGrant, read: &Invocation<'_>) -> bool {
+        self.replicas[grant.group.0 as usize].active_mut().is_some_and(|replica| {
+            replica.permits_read(&self.shared, &Op::Command(read.clone()), &grant.point)
+                && !replica.machine.is_long_command(read, env.config().inline_work_bytes_max)
+        })
+    }
+
+    /// Executes a read that has just been permitted, and appends its reply to `out`.
+    #[inline]
+    pub fn run_stale_read(
+        &mut self,
+        env: &mut Env,
+        grant: &StaleGrant,
+        read: &Invocation<'_>,
+        out: &mut Vec<u8>,
+    ) {
+        base::mark!("stale_read");
+        let replica = self.replicas[grant.group.0 as usize].active_mut().expect("it has permitted the read");
+        env.counters_mut().stale_reads += 1;
+        self.shared.follower_reads.busy.insert(grant.group);
+        replica.begin_follower_reads(env, &self.shared);
+        replica.machine.read(read, grant.point.time, env.rng().next_u64(), out);
+        replica.end_follower_reads(env, &mut self.shared);
+    }
+
+    /// Forks an index whose only shard is that of the grant.
+    pub fn fork_stale(
+        &mut self,
+        env: &mut Env,
+        grant: &StaleGrant,
+        index: &Definition,
+        epoch: MappingEpoch,
+    ) -> Option<Fork> {
+        let [(group, request)] = self.fork_requests(index, epoch)[..] else { return None };
+        let replica = self.replica_mut(group).filter(|_| group == grant.group)?;
+        request
+            .execute(&mut replica.machine, grant.point.time)
+            .inspect(|_| env.counters_mut().stale_reads += 1)
+    }
+
+    /// Opens an empty batch at each follower whose grant is due for renewal.
+    #[inline]
+    pub(super) fn renew_grants(&mut self, env: &Env) {
+        let (renewals, now) = (&mut self.shared.follower_reads.renewals, env.now());
+        if renewals.deadline().is_none_or(|at| now < at) {
+            return;
+        }
+        renewals.next_at = now + (self.view.reads.staleness_max / 3).min(RENEWAL_INTERVAL_MAX);
+        renewals.until.retain(|_, until| now < *until);
+        for group in Vec::from_iter(renewals.until.keys().copied()) {
+            if self.granting_leader(env, group).is_some() {
+                self.open_batch(env, group);
+            }
+        }
+    }
+}

@@ -34,6 +34,9 @@ pub const BROTHERS: [(&str, &str); 4] =
 /// The fifth brother, who joins for one scene. He gets a new id each time.
 pub const GUEST: (&str, &str) = ("Sun Qi", "孙七");
 
+/// What a move adds to the round trips of a brother.
+pub const FAR_ROUND_TRIP: std::time::Duration = std::time::Duration::from_millis(150);
+
 const ZHANG: u32 = 1;
 const LI: u32 = 2;
 const WANG: u32 = 3;

@@ -168,6 +168,19 @@ test("the scenes, at the fast pace", async (t) => {
     assert.equal(JSON.parse(await call(1, "SIHAI", "STATUS")).nodes.length, 4);
   });
 
+  await t.test("a far brother's consistent commands take his round trip", async () => {
+    await button(page, "Li Si: Move far away").click();
+    await button(page, "Li Si: Bring back").waitFor();
+    assert.match(await call(2, "INFO", "sihai"), /debug_delay_ms:150/);
+    await play(page, "distance");
+    const times = await texts(page, ".report dd");
+    assert.equal(times.length, 4);
+    for (const [, number, unit] of times[1].split(", ").map((part) => part.match(/([\d.]+)\s*(\S+)$/))) {
+      assert.ok(unit === "s" || (unit === "ms" && Number(number) >= 150), times[1]);
+    }
+    for (const node of [2, 4]) assert.doesNotMatch(await call(node, "INFO", "sihai"), /debug_delay_ms/);
+  });
+
   await t.test("unicast, broadcast and gossip, in the viewer's language", async () => {
     await page.emulateMedia({ reducedMotion: "no-preference" });
     await page.evaluate(() => {

@@ -50,6 +50,8 @@ impl FaultForm {
             "kill" => Some(Action::Kill(node)),
             "pause" => Some(Action::Pause(node)),
             "start" => Some(Action::Start(node)),
+            "away" => Some(Action::MoveAway(node)),
+            "back" => Some(Action::MoveBack(node)),
             "cut" => Some(Action::Cut(node, peer?)),
             "heal" => Some(Action::Heal(node, peer?)),
             _ => None,

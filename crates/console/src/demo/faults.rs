@@ -47,6 +47,8 @@ impl Faults {
         self.apply(heal.collect()).await?;
         let stopped = self.supervisor.nodes().into_iter().filter(|node| node.process != Process::Running);
         self.apply(stopped.map(|node| Action::Start(node.id)).collect()).await?;
+        let far = self.supervisor.nodes().into_iter().filter(|node| node.is_far);
+        self.apply(far.map(|node| Action::MoveBack(node.id)).collect()).await?;
         join_all(NODES.map(|node| accept_all_peers(viewer, node)))
             .await
             .into_iter()
@@ -60,9 +62,12 @@ async fn accept_all_peers(viewer: &Viewer, node: u32) -> Result<(), Error> {
     for peer in NODES.into_iter().filter(|peer| *peer != node) {
         connection.call(&["DEBUG", "DROP", &peer.to_string(), "0"]).await?;
     }
-    match connection.call(&["DEBUG", "ISOLATE", "0"]).await {
-        // A node that has just started isn't isolated.
-        Err(error) if !error.is(ErrorKind::Loading) => Err(error),
-        _ => Ok(()),
+    for fault in ["ISOLATE", "DELAY"] {
+        match connection.call(&["DEBUG", fault, "0"]).await {
+            // A node that has just started has neither.
+            Err(error) if !error.is(ErrorKind::Loading) => return Err(error),
+            _ => {}
+        }
     }
+    Ok(())
 }

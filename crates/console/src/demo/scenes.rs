@@ -1,6 +1,7 @@
 //! The guided scenes. Each sends real commands, draws its conclusions from the replies, and fails if a reply
 //! doesn't bear them out. A scene sets all the keys that it reads, so scenes can be played in any order.
 
+mod distance;
 mod election;
 mod growth;
 mod investment;
@@ -28,12 +29,20 @@ pub(super) enum Scene {
     Investment,
     Sharing,
     Growth,
+    Distance,
 }
 
 impl Scene {
     /// In the order of the story.
-    pub(super) const ALL: [Self; 6] =
-        [Self::Messaging, Self::Partition, Self::Election, Self::Investment, Self::Sharing, Self::Growth];
+    pub(super) const ALL: [Self; 7] = [
+        Self::Messaging,
+        Self::Partition,
+        Self::Election,
+        Self::Investment,
+        Self::Sharing,
+        Self::Growth,
+        Self::Distance,
+    ];
 
     /// Its name in forms.
     pub(super) fn id(self) -> &'static str {
@@ -44,6 +53,7 @@ impl Scene {
             Self::Investment => "investment",
             Self::Sharing => "sharing",
             Self::Growth => "growth",
+            Self::Distance => "distance",
         }
     }
 
@@ -55,6 +65,7 @@ impl Scene {
             Self::Investment => language.pick("All or nothing", "要么全成，要么全不成"),
             Self::Sharing => language.pick("Many hands", "众人拾柴"),
             Self::Growth => language.pick("A fifth brother", "五弟来了"),
+            Self::Distance => language.pick("Far from home", "远在他乡"),
         }
     }
 
@@ -67,6 +78,7 @@ impl Scene {
             Self::Investment => language.pick("Two-phase commit, and a crash", "两阶段提交，协调者中途崩溃"),
             Self::Sharing => language.pick("A job, done exactly once", "分工的任务，恰好做一次"),
             Self::Growth => language.pick("Growing while it serves", "一边营业，一边扩容"),
+            Self::Distance => language.pick("What distance costs", "距离的代价"),
         }
     }
 
@@ -83,6 +95,7 @@ impl Scene {
             Self::Investment => investment::play(stage).await,
             Self::Sharing => sharing::play(stage).await,
             Self::Growth => growth::play(stage).await,
+            Self::Distance => distance::play(stage).await,
         }
     }
 }

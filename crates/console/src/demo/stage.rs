@@ -297,9 +297,9 @@ impl Stage<'_> {
     /// Applies faults or ends them, and records that without a pause.
     pub(super) async fn apply(&self, actions: &[Action], done: Text) -> Result<(), Failure> {
         Demo::of(self.viewer).faults.apply(actions.to_vec()).await?;
-        let ends_faults = actions
-            .iter()
-            .all(|action| !matches!(action, Action::Kill(_) | Action::Pause(_) | Action::Cut(..)));
+        let ends_faults = actions.iter().all(|action| {
+            !matches!(action, Action::Kill(_) | Action::Pause(_) | Action::Cut(..) | Action::MoveAway(_))
+        });
         self.add(Entry::Fault(if ends_faults { Tone::Good } else { Tone::Bad }, done));
         Ok(())
     }

@@ -23,6 +23,8 @@ pub struct DemoNode {
     pub port: u16,
     /// The state of its process.
     pub process: Process,
+    /// Whether it was moved away.
+    pub is_far: bool,
 }
 
 /// The state of a node's process.
@@ -49,6 +51,10 @@ pub enum Action {
     Cut(u32, u32),
     /// Heals the link between two nodes.
     Heal(u32, u32),
+    /// Delays all messages of a running node, until it restarts.
+    MoveAway(u32),
+    /// Ends that delay.
+    MoveBack(u32),
     /// Starts a fifth node with an empty directory, which joins the cluster.
     Join,
     /// Removes that node, and waits until it has handed everything over.

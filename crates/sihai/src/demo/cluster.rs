@@ -5,7 +5,7 @@
 
 use super::process::{NodeProcess, State};
 use super::{NODES, name};
-use console::demo::{Action, DemoNode, Process, Supervisor};
+use console::demo::{Action, DemoNode, FAR_ROUND_TRIP, Process, Supervisor};
 use console::{BoxFuture, Connector, Stream};
 use resp::Frame;
 use resp::push_command;
@@ -36,6 +36,8 @@ pub(super) struct Cluster {
     guests: Mutex<Vec<Arc<Node>>>,
     /// The links that are cut, each with the lower id first.
     cuts: Mutex<BTreeSet<(u32, u32)>>,
+    /// The nodes that were moved away.
+    far: Mutex<BTreeSet<u32>>,
 }
 
 struct Node {
@@ -66,6 +68,7 @@ impl Cluster {
             nodes,
             guests: Mutex::default(),
             cuts: Mutex::default(),
+            far: Mutex::default(),
         }
     }
 
@@ -106,6 +109,7 @@ impl Cluster {
         };
         started.map_err(|error| format!("{} can't be started: {error}.", name(node.id)))?;
         if before == State::Ended {
+            lock(&self.far).remove(&node.id);
             let peers = self.nodes.iter().map(|peer| peer.id);
             node.unsent.lock().await.extend(peers.filter(|peer| self.is_cut(node.id, *peer)));
         }
@@ -148,6 +152,19 @@ impl Cluster {
             sleep(POLL_INTERVAL).await;
         }
         lock(&guest.process).kill();
+        Ok(())
+    }
+
+    async fn set_far(&self, id: u32, is_far: bool) -> Result<(), String> {
+        if self.node(id)?.state() != State::Running {
+            return Err(format!("{} can move only while he runs.", name(id)));
+        }
+        let delay = if is_far { FAR_ROUND_TRIP } else { Duration::ZERO };
+        self.call(id, &["DEBUG", "DELAY", &delay.as_millis().to_string()]).await?;
+        match is_far {
+            true => lock(&self.far).insert(id),
+            false => lock(&self.far).remove(&id),
+        };
         Ok(())
     }
 
@@ -208,7 +225,7 @@ impl Supervisor for Cluster {
                 // The console must not choose a node that would answer LOADING.
                 State::Starting | State::Ended => Process::Killed,
             };
-            DemoNode { id: node.id, port: node.port, process }
+            DemoNode { id: node.id, port: node.port, process, is_far: lock(&self.far).contains(&node.id) }
         };
         self.nodes.iter().map(describe).collect()
     }
@@ -228,6 +245,8 @@ impl Supervisor for Cluster {
                 Action::Start(id) => self.start(self.node(id)?).await,
                 Action::Cut(a, b) => self.set_link(a, b, true).await,
                 Action::Heal(a, b) => self.set_link(a, b, false).await,
+                Action::MoveAway(id) => self.set_far(id, true).await,
+                Action::MoveBack(id) => self.set_far(id, false).await,
                 Action::Join => self.add_guest().await,
                 Action::Leave => self.remove_guest().await,
             }

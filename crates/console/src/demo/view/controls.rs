@@ -81,6 +81,10 @@ fn brother(language: Language, node: &DemoNode, is_locked: bool) -> Markup {
         Process::Killed => ("bad", [("start", language.pick("Restart", "重启")), pause]),
     };
     let name = name(node.id, language);
+    let (movement, label) = match node.is_far {
+        true => ("back", language.pick("Bring back", "搬回来")),
+        false => ("away", language.pick("Move far away", "搬到远方")),
+    };
     html! {
         form class={ "brother " (class) } method="post" action="/demo/fault" data-fragments {
             input type="hidden" name="node" value=(node.id);
@@ -90,6 +94,8 @@ fn brother(language: Language, node: &DemoNode, is_locked: bool) -> Markup {
                     aria-label={ (label) (language.pick(" ", "")) (name) }
                     aria-disabled=(is_locked || (verb == "pause" && node.process == Process::Killed)) { (label) }
             }
+            button.small.movement.primary[node.is_far] name="verb" value=(movement) aria-label={ (name) ": " (label) }
+                aria-disabled=(is_locked || node.process != Process::Running) { (label) }
         }
     }
 }

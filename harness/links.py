@@ -59,7 +59,7 @@ def start_links(stack: ExitStack, directory: Path, hosts: Sequence[Host], link: 
     carrier.wait_until("the carrier has opened the devices", lambda: READY in carrier.output())
     for host in hosts:
         others = [other for other in hosts if other != host and not (host in near and other in near)]
-        routes = [f"route add {other.address} dev {DEVICE} src {host.address}" for other in others]
+        routes = [f"route add {other.address} dev {DEVICE} src {host.address} metric 1" for other in others]
         host.ip(f"link set {DEVICE} up", *routes)
     return carrier
 

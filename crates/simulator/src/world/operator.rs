@@ -51,11 +51,11 @@ impl<P: Program> World<P> {
         last.error().map_or(Ok(last.clone()), |error| Err(format!("{commands:?}: {error}")))
     }
 
-    /// Sends a command on a connection that stays open, and returns its reply if that comes in time.
-    pub fn open_session(&mut self, host: usize, command: &str, timeout: u64) -> Option<Frame> {
-        let request = self.request(host, &[command.into()]);
-        self.wait(timeout, 20 * MILLI, |world| !world.received(request).is_empty());
-        Some(Frame::parse(self.received(request)).ok()??.0)
+    /// Sends commands on a connection that stays open, and returns the last reply if that comes in time.
+    pub fn open_session(&mut self, host: usize, commands: &[String]) -> Option<Frame> {
+        let request = self.request(host, commands);
+        self.wait(CALL_TIMEOUT, 20 * MILLI, |world| world.replies(request).is_some());
+        self.replies(request)?.pop()
     }
 
     /// Like `request`, with any bytes as arguments.
@@ -79,13 +79,18 @@ impl<P: Program> World<P> {
 
     /// The replies, once all have arrived. The connection is then closed.
     pub(crate) fn poll_replies(&mut self, request: Request) -> Option<Vec<Frame>> {
+        let replies = self.replies(request)?;
+        self.hang_up(request);
+        Some(replies)
+    }
+
+    fn replies(&self, request: Request) -> Option<Vec<Frame>> {
         let (mut rest, mut replies) = (&self.connections.operator.get(&request.connection)?[..], Vec::new());
         while replies.len() < request.commands {
             let (reply, length) = Frame::parse(rest).expect("a node sends valid replies")?;
             replies.push(reply);
             rest = &rest[length..];
         }
-        self.hang_up(request);
         Some(replies)
     }
 

@@ -47,15 +47,17 @@ fn ten_seconds_at_most_are_lost_while_leaders_are_killed() {
 
 #[test]
 fn marks_go_on_while_a_split_waits_for_a_backup_that_nobody_reads() {
-    let mut world = world_with(1, Vec::new(), |settings| settings.config.shards = 2);
+    // With larger blocks, the backup's read-ahead would take in both shards and unpin them.
+    let mut world =
+        world_with(1, Vec::new(), |it| (it.config.shards, it.config.snapshot_chunk_bytes) = (2, 64));
     let is_split = |world: &World<Node>| world.leader_of(base::GroupId(4)).is_some();
     assert!(world.wait(30 * SECOND, SECOND, |world| world.is_backed_up_since(0)));
-    let opened = world.open_session(1, "SIHAI BACKUP OPEN", 20 * SECOND);
+    // The first piece shows that it holds the pins, for which the workload's backups compete.
+    let opened = world.open_session(1, &["SIHAI BACKUP OPEN".into(), "SIHAI BACKUP READ".into()]);
     assert!(opened.as_ref().is_some_and(|reply| reply.error().is_none()), "{opened:?}");
     let began = world.now();
     world.run_until(began + 7 * SECOND);
-    // The last shard: the backup reads ahead, and may have finished the first.
-    world.start_fault(Fault::Operation(0, "SIHAI SPLIT 3".into()), SECOND);
+    world.start_fault(Fault::Operation(0, "SIHAI SPLIT 2".into()), SECOND);
     world.run_until(began + 15 * SECOND);
     assert!(!is_split(&world));
     assert!(world.is_backed_up_since(began + 11 * SECOND));

@@ -28,6 +28,7 @@ impl Frontend<'_> {
     ) -> CommandResult {
         match (spec.name, args) {
             ("info", _) => {
+                self.connections.get(connection).into_iter().for_each(|client| client.record_info());
                 self.info_command(connection, &args[1..]);
                 Ok(())
             }

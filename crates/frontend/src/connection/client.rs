@@ -51,6 +51,7 @@ pub(crate) struct Client {
     pub(super) name: Vec<u8>,
     /// CLIENT SETINFO LIB-NAME and LIB-VER.
     pub(super) library: (Vec<u8>, Vec<u8>),
+    pub(super) has_sent_info: bool,
     /// If false, only commands that need no authentication are allowed.
     pub(super) authenticated: bool,
     /// The current ACL user; the default user before authentication.
@@ -194,6 +195,7 @@ impl Client {
             selection: Selection::new(DatabaseIndex(0)),
             name: Vec::new(),
             library: (Vec::new(), Vec::new()),
+            has_sent_info: false,
             authenticated,
             unrestricted: authenticated && user.is_unrestricted(),
             user,

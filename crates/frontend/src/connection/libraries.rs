@@ -28,9 +28,15 @@ impl Client {
     }
 
     /// Whether it can't use a slot map in which one range's master is another's replica: node-redis fails to
-    /// connect to replicas, and glide merges all such ranges.
+    /// connect to replicas, and glide merges all such ranges, so that some writes are forwarded. That is worth
+    /// it if glide routes by zone, which shows in the INFO of its handshake.
     pub(crate) fn needs_one_role_per_node(&self) -> bool {
-        self.is_one_of([NODE_REDIS, GLIDE])
+        self.is_one_of([NODE_REDIS]) || self.is_one_of([GLIDE]) && !self.has_sent_info
+    }
+
+    /// Records that it has sent INFO.
+    pub(crate) fn record_info(&mut self) {
+        self.has_sent_info = true;
     }
 
     /// Whether it fails on the fields that Redis 8.6 has added to XINFO STREAM, as go-redis does before 9.18.

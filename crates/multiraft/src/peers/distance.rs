@@ -76,6 +76,12 @@ impl DistanceMeter {
         self.far_nodes.contains(&node)
     }
 
+    /// The shortest of the last few round trips, whatever their cause.
+    fn recent_round_trip(&self, to: NodeId) -> Option<Duration> {
+        let samples = self.samples.get(&to).filter(|it| it.len() >= SAMPLES_MIN)?;
+        samples.iter().take(SAMPLES_MIN).map(|it| it.round_trip).min()
+    }
+
     fn own_report(&self, me: NodeId) -> Vec<Distance> {
         let distance = |(&node, samples): (&NodeId, &VecDeque<Sample>)| {
             let least =
@@ -152,7 +158,9 @@ impl MultiRaft {
         if std::mem::replace(&mut meter.epoch, epoch) != epoch {
             meter.find_far_voters(&self.view.placement);
         }
-        let longest = env.active_peers().filter_map(|node| meter.distances.between(me, node)).max();
+        // Elections can't wait for a distance to rise: a candidate that gives up too early never wins.
+        let round_trip = |node| meter.distances.between(me, node).max(meter.recent_round_trip(node));
+        let longest = env.active_peers().filter_map(round_trip).max();
         for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
             replica.raft.set_round_trip(longest.unwrap_or_default());
         }

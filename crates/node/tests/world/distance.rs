@@ -122,6 +122,18 @@ fn a_round_trip_above_the_election_timeout_is_survived_and_reported() {
 }
 
 #[test]
+fn leaders_are_elected_soon_after_all_links_have_become_long() {
+    let mut world = cluster(2, "leader-placement primary");
+    world.run_for(SECOND * 5);
+    world.link_delay = Duration::from_millis(350);
+    world.run_for(SECOND * 10);
+    let before = terms(&world);
+    assert!(!leaders(&world, 1).contains(&0));
+    world.run_for(SECOND * 5);
+    assert_eq!(terms(&world), before);
+}
+
+#[test]
 fn the_election_timeout_rises_and_falls() {
     let mut world = cluster(1, "leader-placement primary");
     let client = world.connect(1);

@@ -93,6 +93,16 @@ fn node_redis_cannot_reconnect_to_a_node_that_has_refused_it() {
 }
 
 #[test]
+fn glide_is_told_of_followers_only_if_it_routes_by_zone() {
+    let mut world = cluster("cluster-emulation auto");
+    let client = world.connect(1);
+    assert_eq!(world.call(client, "CLIENT SETINFO LIB-NAME GlidePy"), "+OK\r\n");
+    assert_eq!(world.call(client, "CLUSTER SLOTS").matches("10.0.0.").count(), 4);
+    world.call(client, "INFO server");
+    assert_eq!(world.call(client, "CLUSTER SLOTS").matches("10.0.0.").count(), 12);
+}
+
+#[test]
 fn waiting_clients_are_released_as_the_policy_says() {
     for (policy, expected) in [
         ("auto", [("-NOQUORUM", true), ("-UNKNOWN", true), ("+OK +QUEUED -UNKNOWN", true), ("", false)]),

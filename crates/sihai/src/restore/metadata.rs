@@ -14,6 +14,7 @@ use catalog::Feature;
 use catalog::acl::permissions::Access;
 use catalog::acl::{DEFAULT, User};
 use catalog::backup::BackupChange;
+use catalog::state::setting;
 use client::connection::Credentials;
 use client::human::{self, printable};
 use resp::Frame;
@@ -105,6 +106,7 @@ pub(super) fn restore(
         catalog::backup::PLACEMENT_SETTINGS.into_iter().filter_map(|key| Some((key, catalog.setting(key)?)));
     // Most clusters have `auto-split yes` from their start.
     let chosen: Vec<String> = chosen
+        .chain(catalog.setting(setting::CHANGED_ELECTION_TIMEOUT).map(|it| (setting::ELECTION_TIMEOUT, it)))
         .filter(|(_, value)| !["yes", ""].contains(value))
         .map(|(key, value)| format!("{key} {value}"))
         .collect();

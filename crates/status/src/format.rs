@@ -4,6 +4,7 @@ use crate::model::{GroupStatus, NodeStatus, Status};
 use base::{Index, NodeId};
 use catalog::Feature;
 use catalog::settings::failover::ClusterEmulation;
+use env::faults::Fault;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The Redis version that is reported. Clients choose their commands by it, so it rises only when the cluster
@@ -83,16 +84,18 @@ pub(crate) fn leaderless(status: &Status) -> usize {
     shards(status).filter(|shard| shard.leader.is_none()).count()
 }
 
-/// Each zone, and whether every group would keep a majority of connected voters without it.
+/// Each zone, and whether every group would keep a majority of working voters without it, all of which one of
+/// them reaches.
 pub(crate) fn zones(status: &Status) -> BTreeMap<&str, bool> {
+    let hears = |one: &NodeStatus, other: &NodeStatus| !one.faults.contains(&Fault::Unheard(other.id));
+    let works = |node: &NodeStatus| node.connected && !node.faults.iter().any(|it| it.is_of_disk());
     let may_be_lost = |zone| {
-        let survives = |node: &NodeStatus| node.connected && node.zone.as_deref() != Some(zone);
         status.groups.iter().all(|group| {
-            let left = group
-                .replicas
-                .iter()
-                .filter(|replica| replica.voter && status.node(replica.id.node).is_some_and(survives));
-            left.count() > voters(group) / 2
+            let nodes = group.replicas.iter().filter(|it| it.voter).filter_map(|it| status.node(it.id.node));
+            let left = Vec::from_iter(nodes.filter(|it| works(it) && it.zone.as_deref() != Some(zone)));
+            left.iter().any(|leader| {
+                left.iter().filter(|it| hears(leader, it) && hears(it, leader)).count() > voters(group) / 2
+            })
         })
     };
     let names: BTreeSet<&str> = status.nodes.iter().filter_map(|node| node.zone.as_deref()).collect();

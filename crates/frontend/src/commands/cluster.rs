@@ -43,14 +43,15 @@ impl Frontend<'_> {
                 self.scatter_slot(connection, of, Some(usize::try_from(count).unwrap_or(usize::MAX)));
             }
             command => {
-                let Some(client) = self.connections.get(connection) else { return Ok(()) };
-                let (protocol, needs_one_role) = (client.protocol(), client.needs_one_role_per_node());
                 let mut status = self.inspector().status(self.env.now());
-                if needs_one_role {
+                let Some(client) = self.connections.at(connection) else { return Ok(()) };
+                let mut leaders = self.raft.view().shards.iter().map(|it| self.raft.leader_of(self.env, *it));
+                let first = leaders.next().flatten();
+                if client.needs_leaders_only(leaders.any(|it| it != first)) {
                     status.emulation = ClusterEmulation::Yes;
                 }
                 let mut bytes = Vec::new();
-                command.write_reply(&status, &mut Writer::new(&mut bytes, protocol));
+                command.write_reply(&status, &mut Writer::new(&mut bytes, client.protocol()));
                 self.reply(connection, |reply| reply.raw(&bytes));
             }
         }

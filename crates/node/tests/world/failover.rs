@@ -93,10 +93,13 @@ fn node_redis_cannot_reconnect_to_a_node_that_has_refused_it() {
 }
 
 #[test]
-fn glide_is_told_of_followers_only_if_it_routes_by_zone() {
-    let mut world = cluster("cluster-emulation auto");
+fn glide_is_told_of_followers_if_it_routes_by_zone_or_one_node_leads() {
+    let mut world = cluster("leader-placement primary");
     let client = world.connect(1);
     assert_eq!(world.call(client, "CLIENT SETINFO LIB-NAME GlidePy"), "+OK\r\n");
+    assert_eq!(world.call(client, "CLUSTER SLOTS").matches("10.0.0.").count(), 12);
+    assert_replies(&mut world, client, &[("SIHAI LEADER 1 2", "+OK")]);
+    world.run_for(SECOND * 4);
     assert_eq!(world.call(client, "CLUSTER SLOTS").matches("10.0.0.").count(), 4);
     world.call(client, "INFO server");
     assert_eq!(world.call(client, "CLUSTER SLOTS").matches("10.0.0.").count(), 12);

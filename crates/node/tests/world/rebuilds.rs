@@ -51,6 +51,18 @@ fn replicas_of_a_dead_node_are_rebuilt_and_return_with_it() {
 }
 
 #[test]
+fn a_zone_may_not_be_lost_while_the_others_are_cut_apart() {
+    let mut world = cluster("abcc");
+    world.cut_link(1, 3);
+    world.cut_link(1, 4);
+    world.run_for(SECOND * 4);
+    let report = status::json::status_json(&world.status(2));
+    for zone in [r#""a","may_be_lost":true"#, r#""b","may_be_lost":false"#] {
+        assert!(report.contains(zone), "{zone}");
+    }
+}
+
+#[test]
 fn replicas_are_rebuilt_only_where_their_zone_allows() {
     for (dead, votes_left) in [(3, 0), (2, 4)] {
         let mut world = cluster("abcc");

@@ -87,13 +87,14 @@ impl Swaps {
         let ([a, b], swap) =
             (keys.each_ref().map(String::as_str), vec!["SWAPDB", DATABASES[0], DATABASES[1]]);
         self.put(&["SELECT", DATABASES[db]], Purpose::Other, out);
-        let kinds = match round % 3 {
+        let kind = match round % 6 {
             // Increments and scripts only, since a swap aborts a script that has a watch.
-            2 => 14,
-            _ if may_swap(history) => 30,
-            _ => 24,
+            2 | 5 => out.rng.below(14),
+            // Watches, increments and deletions only, so that watched keys come and go.
+            1 => [0, 1, 14][out.rng.below(3) as usize],
+            _ => out.rng.below(if may_swap(history) { 30 } else { 24 }),
         };
-        let (commands, in_multi, steps) = match out.rng.below(kinds) {
+        let (commands, in_multi, steps) = match kind {
             24.. if watch.is_some_and(|watch| watch.read.is_some()) => {
                 (vec![vec!["GET", a], vec!["INCR", b], swap], true, vec![Get(db, 0), Increment(db, 1), Swap])
             }

@@ -3,7 +3,7 @@
 import json
 import time
 from argparse import Namespace
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -74,7 +74,8 @@ def _rates(leader: Node, follower: Node, name: str, options: Namespace) -> list[
         follower.ask("CONFIG", "SET", *SETTINGS[way])
         return load()
 
-    own, *others = in_turns(options.pairs, [load_at(leader), *(partial(measure, load_at(follower), way) for way in SETTINGS)])
+    turns: list[Callable[[], float]] = [load_at(leader), *(partial(measure, load_at(follower), way) for way in SETTINGS)]
+    own, *others = in_turns(options.pairs, turns)
     return [*(str(Ratio(rates, own)) for rates in others), median_cell(own)]
 
 

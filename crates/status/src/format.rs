@@ -87,14 +87,15 @@ pub(crate) fn leaderless(status: &Status) -> usize {
 /// Each zone, and whether every group would keep a majority of working voters without it, all of which one of
 /// them reaches.
 pub(crate) fn zones(status: &Status) -> BTreeMap<&str, bool> {
-    let hears = |one: &NodeStatus, other: &NodeStatus| !one.faults.contains(&Fault::Unheard(other.id));
+    let receives = |one: &NodeStatus, other: &NodeStatus| !one.faults.contains(&Fault::Unheard(other.id));
     let works = |node: &NodeStatus| node.connected && !node.faults.iter().any(|it| it.is_of_disk());
     let may_be_lost = |zone| {
         status.groups.iter().all(|group| {
             let nodes = group.replicas.iter().filter(|it| it.voter).filter_map(|it| status.node(it.id.node));
             let left = Vec::from_iter(nodes.filter(|it| works(it) && it.zone.as_deref() != Some(zone)));
             left.iter().any(|leader| {
-                left.iter().filter(|it| hears(leader, it) && hears(it, leader)).count() > voters(group) / 2
+                left.iter().filter(|it| receives(leader, it) && receives(it, leader)).count()
+                    > voters(group) / 2
             })
         })
     };

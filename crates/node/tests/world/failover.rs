@@ -93,7 +93,7 @@ fn node_redis_cannot_reconnect_to_a_node_that_has_refused_it() {
 }
 
 #[test]
-fn glide_is_told_of_followers_if_it_routes_by_zone_or_one_node_leads() {
+fn glide_sees_followers_if_it_routes_by_zone_or_one_node_leads() {
     let mut world = cluster("leader-placement primary");
     let client = world.connect(1);
     assert_eq!(world.call(client, "CLIENT SETINFO LIB-NAME GlidePy"), "+OK\r\n");

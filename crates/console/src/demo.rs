@@ -34,7 +34,7 @@ pub const BROTHERS: [(&str, &str); 4] =
 /// The fifth brother, who joins for one scene. He gets a new id each time.
 pub const GUEST: (&str, &str) = ("Sun Qi", "孙七");
 
-/// What a move adds to the round trips of a brother.
+/// The added round-trip time of a brother who is far away.
 pub const FAR_ROUND_TRIP: std::time::Duration = std::time::Duration::from_millis(150);
 
 const ZHANG: u32 = 1;

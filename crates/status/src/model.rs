@@ -67,7 +67,7 @@ pub struct Status {
     pub comparison: Option<ComparisonStatus>,
     /// The peers whose messages this node drops (DEBUG DROP).
     pub dropped_peers: Vec<NodeId>,
-    /// What DEBUG DELAY adds to its round trips.
+    /// The round-trip delay of DEBUG DELAY.
     pub link_delay_ms: u64,
     /// The cluster version.
     pub cluster_version: u32,

@@ -19,7 +19,7 @@ use shard::op::Op;
 use shard::{StateMachine, lock_set};
 use std::collections::{BTreeMap, VecDeque};
 
-/// What the parts of a cut have read.
+/// The results of the parts of a cut.
 #[derive(Debug, Default)]
 pub struct CutResult {
     /// The outcome of each shard's operations.

@@ -225,7 +225,7 @@ impl Coordinator {
 
     /// Adds those of the runs behind a batch whose keys it has locked. They would only queue as long again.
     pub(super) fn share_locks(&mut self, env: &mut Env, key: BatchKey, id: u64) {
-        let queue = self.occ.batch_queues.all.get_mut(&key).filter(|_| !key.is_blocking);
+        let queue = self.occ.batch_queues.all.get_mut(&key);
         let batch = queue.and_then(|queue| queue.overlapped.iter_mut().find(|it| it.id == id));
         let Some((batch, txn)) = batch.zip(self.occ.txns.get(&id)) else { return };
         let is_locked = |step: &Step| {
@@ -239,7 +239,7 @@ impl Coordinator {
             steps += if joins { run.steps.len() } else { 0 };
             joins
         }));
-        self.trace_runs(env, id, &runs);
+        self.assign_runs(env, id, key, &runs);
         self.occ.txns.entry(id).and_modify(|txn| txn.add_runs(runs));
     }
 

@@ -107,9 +107,7 @@ impl Coordinator {
 
     /// Records that the commit `ticket` of a transaction waits for a lock.
     pub(crate) fn record_queued_commit(&mut self, now: Time, id: u64, ticket: u64) {
-        if let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.lock_id.is_none())
-            && matches!(txn.kind, TxnKind::Batch(key) if !key.is_blocking)
-        {
+        if let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.lock_id.is_none() && txn.is_batch()) {
             txn.attempt.queued_commit.get_or_insert((ticket, now));
         }
     }

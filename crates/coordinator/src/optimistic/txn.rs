@@ -347,10 +347,7 @@ impl Coordinator {
         batch_key: BatchKey,
         runs: Vec<Run>,
     ) {
-        runs.iter()
-            .filter(|_| batch_key.is_blocking)
-            .for_each(|run| self.occ.step_queues.set_txn(run.origin, id));
-        self.trace_runs(io.env, id, &runs);
+        self.assign_runs(io.env, id, batch_key, &runs);
         self.occ.txns.insert(id, OccTxn::new(TxnKind::Batch(batch_key), runs, io.env));
         self.begin_occ_attempt(io, raft, id);
     }
@@ -372,6 +369,12 @@ impl Coordinator {
         self.occ.swap_aborts.plan_locks(io.env, owner.client(), &mut txn);
         self.occ.txns.insert(id, OccTxn { conditions, queue_keys, ..txn });
         self.begin_occ_attempt(io, raft, id);
+    }
+
+    /// Records that these runs belong to a batch, in which a blocking command must find its attempt.
+    pub(super) fn assign_runs(&mut self, env: &mut Env, id: u64, key: BatchKey, runs: &[Run]) {
+        runs.iter().filter(|_| key.is_blocking).for_each(|run| self.occ.step_queues.set_txn(run.origin, id));
+        self.trace_runs(env, id, runs);
     }
 
     /// Has the traces of these runs follow their transaction.

@@ -321,6 +321,16 @@ fn transfers_around_a_ring_of_keys_keep_their_place_in_a_long_queue() {
 }
 
 #[test]
+fn cross_shard_pops_queue_for_their_locks_only_once() {
+    let mover = |keys| format!("EVAL redis.call('RPUSH',KEYS[1],1)·redis.call('RPUSH',KEYS[2],1) 2 {keys}");
+    let texts = ["BLPOP a b 0", "RPUSH a 1", &mover("b a"), &mover("c a"), &mover("d a")];
+    let clients = (0..texts.len()).flat_map(|kind| (1..=5).map(move |node| (kind, node)));
+    let all = contend_in(cluster(5, 4, 2 * ROUND_TRIP), clients, &texts);
+    let scripts = all[2..].iter().map(|(_, _, longest)| *longest).max();
+    assert!(all[0].1 == 0 && Some(all[0].2) <= scripts, "{all:?}");
+}
+
+#[test]
 fn a_cross_shard_read_soon_takes_its_turn_among_writers() {
     let all = contend(3, 5, &["MGET a b c", "INCR a; INCR b", "MULTI; INCR a; INCR c; EXEC"]);
     assert!(all.iter().all(|(_, errors, longest)| *errors == 0 && *longest < 1800), "{all:?}");

@@ -481,6 +481,8 @@ pub struct History {
     pub stolen: Vec<(usize, usize)>,
     /// The number of locks.
     pub locks: usize,
+    /// True once no more locks are claimed by a script, which locks its whole database.
+    pub are_claims_over: bool,
     /// Counts that a worker overwrote while it held the lease, as (count, worker).
     pub leased: Vec<(u64, usize)>,
     /// The available database.

@@ -64,6 +64,8 @@ impl Clients {
         let healed = self.now();
         let mut is_live =
             self.run_until(PHASE_MAX, |workload| workload.without_success_since(healed).is_empty());
+        // Wake-ups are about to be timed. Over long links, a pop behind a few claims would look neglected.
+        self.workload.history.are_claims_over = true;
         self.run_until(DRAIN, |_| false);
         self.workload.set_healthy(self.now());
         self.run_until(HEALTHY_LOAD, |_| false);

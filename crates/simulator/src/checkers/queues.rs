@@ -146,7 +146,8 @@ impl Checker<'_> {
                     && call.returned.min(until) > call.called.max(push.returned).max(healthy) + WAKEUP_MAX
             };
             if let Some((number, call)) = long_waits.iter().find(|(_, call)| is_neglected(call)) {
-                return Err(format!("{} wasn't woken for element {element}", describe(*number, call)));
+                let (command, outcome) = (describe(*number, call), &call.outcome);
+                return Err(format!("{command} wasn't woken for element {element}, and got {outcome:?}"));
             }
         }
         Ok(())

@@ -55,7 +55,7 @@ pub enum DiskRead {
     FindChunks(GroupId),
     /// An RDB export reads a snapshot.
     Export(u64),
-    /// A group's leader needs old entries, starting at this index.
+    /// A group's leader or its replay needs old entries, starting at this index.
     Entries(GroupId, Index),
     /// A client has the files set aside, before this group's replica is rebuilt.
     SetAside(GroupId, ReplyTicket),

@@ -14,7 +14,6 @@ use command::{Spec, id};
 use env::Io;
 use env::api::ClientId;
 use env::request::ConnectionId;
-use multiraft::groups::ReplicaState;
 use std::collections::BTreeMap;
 
 /// How long a starting node holds a command that sets up a connection, before it closes that.
@@ -120,7 +119,7 @@ impl Frontend<'_> {
         let is_ready = |group: GroupId| {
             let replica = &self.raft.replica_states()[group.0 as usize];
             let led = self.raft.leader_of(self.env, group).is_some();
-            !matches!(replica, ReplicaState::Loading(_)) && (led || waited)
+            !replica.is_starting() && (led || waited)
         };
         let is_ready =
             self.raft.view().shards.iter().copied().chain([self.raft.view().local_group]).all(is_ready);

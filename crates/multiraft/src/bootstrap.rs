@@ -78,6 +78,7 @@ impl NewGroup {
         let hard_state = HardState { term: snapshot.term, vote: None, commit: snapshot.index };
         ops.push(DiskOp::HardState { group, state: hard_state });
         let recovered = RecoveredGroup {
+            on_disk: Default::default(),
             replica,
             hard_state,
             snapshot: Some(record),

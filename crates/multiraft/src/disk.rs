@@ -148,6 +148,7 @@ impl MultiRaft {
                     self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
                 {
                     let entries = entries.unwrap_or_default();
+                    self.start_progress.add(entries.iter().map(Entry::weight).sum());
                     replica.step(&mut self.shared.context(io), RaftInput::EntriesLoaded { first, entries });
                 }
             }
@@ -159,6 +160,12 @@ impl MultiRaft {
     fn handle_disk_failure(&mut self, io: &mut Io, token: Token, failure: Failure) -> Option<DiskEvent> {
         match failure {
             Failure::Read(error) => {
+                if let Some(&DiskRead::Entries(group, _)) = io.env.disk_reads().get(&token)
+                    && self.fail_replay(io, group, &error)
+                {
+                    io.env.disk_reads_mut().remove(&token);
+                    return None;
+                }
                 let chunk = match io.env.disk_reads().get(&token) {
                     Some(DiskRead::Chunk { id, .. }) => Some(*id),
                     _ => None,

@@ -66,6 +66,7 @@ pub struct MultiRaft {
     /// Best eviction candidates sampled so far (approximate LRU/LFU, as in Redis).
     pub(crate) eviction_pools: EvictionPools,
     pub(crate) startup_barrier: StartupBarrier,
+    pub(crate) start_progress: crate::startup::progress::StartProgress,
     /// Whether CLIENT PAUSE has suspended expiry.
     pub(crate) expiry_paused: bool,
     /// Whether a tick is wanted before the next regular one.
@@ -143,6 +144,7 @@ impl MultiRaft {
             replicas_min: 0,
             eviction_pools: EvictionPools::default(),
             startup_barrier: StartupBarrier::default(),
+            start_progress: Default::default(),
             expiry_paused: false,
             wants_tick: false,
             disk: DiskState::default(),

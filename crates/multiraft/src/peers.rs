@@ -126,7 +126,7 @@ impl MultiRaft {
         let index = group.0 as usize;
         match &mut self.replicas[index] {
             _ if self.quarantined.contains(&group) => {}
-            ReplicaState::Loading(_) => {}
+            state if state.is_starting() => {}
             ReplicaState::Active(replica) if replica.id() == message.to => {
                 let sender = message.from;
                 replica.handle_message(&mut self.shared.context(io), message);

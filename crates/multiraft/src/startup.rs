@@ -13,10 +13,11 @@ use env::{Env, Io};
 use shard::StateMachine;
 use shard::state_machine::State;
 use std::collections::BTreeMap;
-use storage::{Identity, RecoveredGroup, SnapshotRecord};
+use storage::{Identity, ReadError, RecoveredGroup, SnapshotRecord};
 
 pub(crate) mod barrier;
 pub(crate) mod identity;
+pub(crate) mod progress;
 pub(crate) mod silence;
 
 /// A replica whose state is being loaded at startup.
@@ -36,6 +37,13 @@ pub(crate) enum Source {
     Parent(SnapshotRecord),
 }
 
+impl ReplicaState {
+    /// Whether a start has yet to load its snapshot, or to replay its log.
+    pub fn is_starting(&self) -> bool {
+        matches!(self, Self::Loading(_)) || self.active().is_some_and(|replica| replica.raft.is_replaying())
+    }
+}
+
 impl MultiRaft {
     /// Restores the local metadata, and starts loading every recovered group.
     pub(crate) fn begin_loading(
@@ -47,6 +55,7 @@ impl MultiRaft {
         if let Err(error) = self.restore_metadata(io.env, identity.settings.clone()) {
             io.env.fatal(format!("the node's own settings on disk can't be read: {error}"));
         }
+        self.start_progress = progress::StartProgress::new(io.env.now(), groups.values());
         self.shared.children.recover(&mut groups);
         for (group, mut recovered) in groups {
             self.ensure_group(io.env, group);
@@ -117,7 +126,8 @@ impl MultiRaft {
         if id.is_local() {
             machine.init_local_group();
         }
-        let log_bytes = recovered.entries.iter().map(|entry| entry.weight() as u64).sum();
+        let log_bytes =
+            recovered.on_disk.bytes + recovered.entries.iter().map(|it| it.weight() as u64).sum::<u64>();
         let has_snapshot = !record.chunks.is_empty();
         let raft = make_raft(
             env,
@@ -129,6 +139,7 @@ impl MultiRaft {
                 snapshot_index: record.index,
                 snapshot_term: record.term,
                 snapshot_manifest: if has_snapshot { record.to_bytes() } else { Bytes::new() },
+                on_disk: recovered.on_disk.terms,
                 entries: recovered.entries,
                 uncertain_tail: recovered.uncertain_tail.map(|tail| raft::UncertainTail { last: tail.last }),
             },
@@ -149,6 +160,19 @@ impl MultiRaft {
         let is_clean = replica.machine.is_fully_committed();
         replica.set_snapshot(record, is_clean);
         self.activate_replica(env, replica);
+    }
+
+    /// Handles a failed read of a group's log. Returns whether its replay needed that.
+    pub(crate) fn fail_replay(&mut self, io: &mut Io, group: GroupId, error: &ReadError) -> bool {
+        let Some(id) = self.replica(group).filter(|it| it.raft.is_replaying()).map(Replica::id) else {
+            return false;
+        };
+        match error {
+            // An I/O error doesn't prove that the data is lost.
+            ReadError::Failed(why) => io.env.fatal(format!("reading the log of {group} failed: {why}")),
+            error => self.replace_damaged_replica(io, group, id, &error.to_string()),
+        }
+        true
     }
 
     /// Logs the seeds that have no effect; once per process, when its first engine has caught up with the

@@ -36,6 +36,7 @@ impl MultiRaft {
             self.request_lost_replicas(io);
         }
         self.replace_silent_links(io);
+        self.report_start_progress(io.env);
         self.tick_children(io);
         self.tick_snapshots(io);
         self.time_out_requests(io);

@@ -102,6 +102,9 @@ pub struct Recovered {
     pub snapshot_term: Term,
     /// The data that a peer needs to fetch the snapshot. Opaque to Raft.
     pub snapshot_manifest: Bytes,
+    /// The committed entries between the snapshot and `entries`, as the last index of each term. They are
+    /// loaded as they are applied.
+    pub on_disk: Vec<(Index, Term)>,
     /// The contiguous log entries. They may start before the snapshot index; those earlier entries still
     /// serve followers.
     pub entries: Vec<Entry>,

@@ -231,6 +231,7 @@ impl Raft {
             && !self.is_contradicted
             && !self.snapshots.is_restoring()
             && !self.disk.is_hung(now, self.disk_timeout())
+            && !self.is_replaying()
             && self.changes.is_empty()
             && !self.log.has_config(self.emitted.next(), self.commit)
     }

@@ -78,6 +78,8 @@ pub mod quorum;
 pub mod raft;
 /// Linearizable reads: leases and ReadIndex.
 mod read;
+/// Replay of a log that is on disk.
+mod replay;
 /// Log replication and commitment.
 mod replication;
 /// Snapshots for followers that are behind the compacted log.

@@ -95,6 +95,24 @@ impl Log {
         self.entries.push_back(entry);
     }
 
+    /// Appends the entries through `last`, which have `term` and are only on disk.
+    pub(crate) fn extend_on_disk(&mut self, last: Index, term: Term) {
+        base::invariant!(
+            "entries on disk precede those in memory",
+            self.entries.is_empty() && last > self.last
+        );
+        self.runs.push_back((self.last.next(), term));
+        self.last = last;
+    }
+
+    /// Whether these are some of its entries, from `first` on.
+    pub(crate) fn matches(&self, first: Index, entries: &[Entry]) -> bool {
+        let fits = |(entry, index): (&Entry, u64)| {
+            entry.index.0 == index && self.term(entry.index) == Some(entry.term)
+        };
+        !entries.is_empty() && entries.iter().zip(first.0..).all(fits)
+    }
+
     /// Removes the entries from `from` on.
     pub fn truncate(&mut self, from: Index) {
         base::invariant!("compacted entries can't be truncated", from > self.base);

@@ -12,12 +12,13 @@ use crate::membership;
 use crate::message::{AppendResult, Body, Message, VoteResponse};
 use crate::progress::{Progress, Window};
 use crate::read::Reads;
+use crate::replay::{Replay, recovered_log};
 use crate::replication::Loads;
 use crate::snapshot::Snapshots;
 use crate::tail::Tail;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
-use base::{ConfigChange, Core, Entry, HardState, Index, Membership, Outbox, Payload, ReplicaId, Term, Time};
+use base::{ConfigChange, Core, HardState, Index, Membership, Outbox, Payload, ReplicaId, Term, Time};
 use bytes::Bytes;
 
 /// One replica of one group.
@@ -52,6 +53,7 @@ pub struct Raft {
     pub(crate) is_commit_urgent: bool,
     pub(crate) reads: Reads,
     pub(crate) loads: Loads,
+    pub(crate) replay: Replay,
     pub(crate) snapshots: Snapshots,
     pub(crate) tail: Tail,
     /// A leader has contradicted a committed entry, so this replica takes no further part.
@@ -65,7 +67,7 @@ impl Raft {
     /// Starts a replica from its recovered state.
     pub fn new(config: Config, recovered: Recovered, now: Time) -> Self {
         let Recovered { hard_state, membership, snapshot_index, snapshot_term, .. } = recovered;
-        let log = recovered_log(recovered.entries, snapshot_index, snapshot_term);
+        let log = recovered_log((snapshot_index, snapshot_term), &recovered.on_disk, recovered.entries);
         let commit = hard_state.commit.min(log.last_index()).max(snapshot_index);
         let snapshots =
             Snapshots::new(snapshot_index, snapshot_term, &membership, recovered.snapshot_manifest);
@@ -90,6 +92,7 @@ impl Raft {
             is_commit_urgent: false,
             reads: Reads::default(),
             loads: Loads::default(),
+            replay: Replay::Idle,
             snapshots,
             tail: Tail::new(recovered.uncertain_tail, &config, now),
             outgoing: Vec::new(),
@@ -291,7 +294,7 @@ impl Raft {
     }
 
     fn handle_message(&mut self, now: Time, message: Message, out: &mut Outbox<Effect>) {
-        if self.is_contradicted || !self.is_acceptable(&message) {
+        if self.is_contradicted || self.is_replaying() || !self.is_acceptable(&message) {
             base::mark!("raft: a message that can't be for us");
             return;
         }
@@ -509,16 +512,17 @@ impl Raft {
         if self.emitted >= self.commit {
             return;
         }
-        let entries = self.log.slice(self.emitted.next(), self.commit, usize::MAX);
-        base::invariant!("unapplied entries are in memory", {
-            entries.len() as u64 == self.commit.0 - self.emitted.0
-        });
+        let entries = match self.is_replaying() {
+            true => self.poll_replay(out),
+            false => Some(self.log.slice(self.emitted.next(), self.commit, usize::MAX)),
+        };
+        let Some(entries) = entries else { return };
         for entry in &entries {
             if let Payload::Config(change) = &entry.payload {
                 self.changes.push_back((entry.index, change.clone()));
             }
         }
-        self.emitted = self.commit;
+        self.emitted.0 += entries.len() as u64;
         out.push(Effect::Apply { entries });
     }
 
@@ -527,29 +531,6 @@ impl Raft {
             out.push(Effect::Send(message));
         }
     }
-}
-
-/// Builds the usable log from recovered entries: contiguous, and consistent with the snapshot.
-fn recovered_log(entries: Vec<Entry>, snapshot_index: Index, snapshot_term: Term) -> Log {
-    let mut log = Log::new(snapshot_index, snapshot_term);
-    if let Some(first) = entries.first() {
-        let reaches = entries.last().is_some_and(|last| last.index >= snapshot_index);
-        if first.index <= snapshot_index && reaches {
-            // The term before the first entry is unknown, so the first entry becomes the base.
-            log = Log::new(first.index, first.term);
-        }
-    }
-    let from = log.last_index();
-    for entry in entries.into_iter().skip_while(|entry| entry.index <= from) {
-        if entry.index != log.last_index().next() || entry.term < log.last_term() {
-            break;
-        }
-        log.push(entry);
-    }
-    if log.last_index() < snapshot_index || log.term(snapshot_index) != Some(snapshot_term) {
-        return Log::new(snapshot_index, snapshot_term);
-    }
-    log
 }
 
 impl Core for Raft {
@@ -561,6 +542,7 @@ impl Core for Raft {
             Input::Message(message) => self.handle_message(now, message, out),
             Input::Persisted { token } => self.handle_persisted(now, token),
             Input::Applied { index } => self.handle_applied(now, index),
+            Input::EntriesLoaded { entries, .. } if self.is_replaying() => self.handle_replay_loaded(entries),
             Input::EntriesLoaded { first, entries } => self.handle_entries_loaded(first, entries),
             Input::SnapshotInstalled { index } => self.handle_snapshot_installed(now, index),
             Input::SnapshotFailed { index } => self.handle_snapshot_failed(index),

@@ -328,10 +328,7 @@ impl Raft {
         let Some((_, through)) = self.loads.requested.take_if(|(requested, _)| *requested == first) else {
             return;
         };
-        let fits = |(offset, entry): (usize, &Entry)| {
-            entry.index.0 == first.0 + offset as u64 && self.log.term(entry.index) == Some(entry.term)
-        };
-        if !entries.is_empty() && entries.iter().enumerate().all(fits) {
+        if self.log.matches(first, &entries) {
             self.loads.loaded = entries;
             return;
         }

@@ -36,6 +36,8 @@ const FIRST_SEGMENT_BYTES: u64 = 256 << 10;
 const QUICK_JOIN: base::Duration = base::Duration::from_secs(1);
 /// The disk reserve is an eighth of the space that the node can use, within these bounds.
 const RESERVE_BYTES: RangeInclusive<u64> = 256 << 10..=64 << 20;
+/// A start says how far it is each time that it has checked this many segments.
+const SEGMENTS_PER_REPORT: usize = 32;
 
 fn open_store(settings: &Settings, segment_bytes: u64) -> Result<(Store<RealDisk>, Recovery), String> {
     let space = settings.dirs.iter().filter_map(|dir| disk::usable_bytes(dir)).min().unwrap_or(u64::MAX);
@@ -44,6 +46,7 @@ fn open_store(settings: &Settings, segment_bytes: u64) -> Result<(Store<RealDisk
         segment_bytes: segment_bytes.min((space / 16).max(FIRST_SEGMENT_BYTES).next_power_of_two() / 2),
         reserve_bytes: (space / 8).clamp(*RESERVE_BYTES.start(), *RESERVE_BYTES.end()),
         salt: crate::random::u64() as u32,
+        progress: Some(report_log_check),
         ..storage::Options::default()
     };
     let disks = settings.dirs.iter().map(RealDisk::new).collect();
@@ -52,6 +55,12 @@ fn open_store(settings: &Settings, segment_bytes: u64) -> Result<(Store<RealDisk
         tracing::warn!("{note}");
     }
     Ok((store, recovery))
+}
+
+fn report_log_check(done: usize, segments: usize) {
+    if done > 0 && done.is_multiple_of(SEGMENTS_PER_REPORT) {
+        tracing::info!("checking the log: {done} of {segments} segments");
+    }
 }
 
 /// The state of a node once it belongs to a cluster.

@@ -237,6 +237,11 @@ fn memory(fields: &mut Fields, status: &Status, _: &Config) {
 fn persistence(fields: &mut Fields, status: &Status, _: &Config) {
     fields.flag("loading", status.loading);
     fields.field("async_loading", 0);
+    if let (true, (loaded, total @ 1..)) = (status.loading, status.loading_bytes) {
+        fields.field("loading_total_bytes", total);
+        fields.field("loading_loaded_bytes", loaded);
+        fields.field("loading_loaded_perc", format!("{:.2}", loaded as f64 * 100.0 / total as f64));
+    }
     fields.field("rdb_changes_since_last_save", status.counters.changes);
     fields.field("rdb_bgsave_in_progress", 0);
     // Every acknowledged write is on disk, as LASTSAVE says too.

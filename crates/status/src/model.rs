@@ -85,6 +85,8 @@ pub struct Status {
     pub is_balancing: bool,
     /// Whether the node has just started and doesn't yet know whether its shards serve.
     pub loading: bool,
+    /// The bytes of snapshots and log that its start has loaded, and their total.
+    pub loading_bytes: (u64, u64),
     /// Counters of this node since its start.
     pub counters: Counters,
     /// The Redis replicas that follow this node.

@@ -114,6 +114,7 @@ fn sample_status() -> Status {
         memory_limit_bytes: None,
         is_empty: false,
         loading: false,
+        loading_bytes: (0, 0),
         counters: Counters {
             clients: 1,
             connections: 5,

@@ -88,6 +88,19 @@ impl Group {
         self.terms.get(after.checked_sub(1)?).map(|(_, term)| *term)
     }
 
+    /// The last index of each term, among the entries up to `last`.
+    pub fn term_ends(&self, last: Index) -> Vec<(Index, Term)> {
+        let ends = self.terms.iter().skip(1).map(|(first, _)| first.prev()).chain([last]);
+        let terms = self.terms.iter().take_while(|(first, _)| *first <= last);
+        terms.zip(ends).map(|((_, term), end)| (end.min(last), *term)).collect()
+    }
+
+    /// The size of the records that begin with an entry up to `last`.
+    pub fn bytes_through(&self, last: Index) -> u64 {
+        let extents = self.extents.iter().take_while(|extent| extent.first <= last);
+        extents.map(|extent| u64::from(extent.location.payload_bytes)).sum()
+    }
+
     /// The extents, in order.
     pub fn extents(&self) -> &VecDeque<Extent> {
         &self.extents

@@ -71,8 +71,8 @@ pub use disk::{Disk, DiskFile, LockError};
 pub use error::{OpenError, ReadError, WriteError};
 pub use format::FORMAT as FORMAT_FILE;
 pub use op::{
-    ChunkInfo, Identity, Op, Options, RecoveredGroup, Recovery, Report, SnapshotId, SnapshotRecord,
-    UncertainTail, Warning,
+    ChunkInfo, Identity, LogOnDisk, Op, Options, RecoveredGroup, Recovery, Report, SnapshotId,
+    SnapshotRecord, UncertainTail, Warning,
 };
 pub use serve::{DiskCompletion, DiskRequest, Durability, Failure, Token};
 pub use store::Store;

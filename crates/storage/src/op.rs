@@ -19,6 +19,11 @@ pub struct Options {
     pub snapshot_sync_bytes: u64,
     /// How much space is held back in each directory, so that a full disk still takes deletions; 0 for none.
     pub reserve_bytes: u64,
+    /// About how many bytes of committed entries a [`Recovery`] holds. The others stay on disk, except those
+    /// of the meta group.
+    pub recovered_bytes_max: u64,
+    /// Called while the log is checked, with the segments that are done, and their total.
+    pub progress: Option<fn(usize, usize)>,
 }
 
 impl Options {
@@ -28,7 +33,14 @@ impl Options {
 
 impl Default for Options {
     fn default() -> Self {
-        Self { segment_bytes: 64 << 20, salt: 0, snapshot_sync_bytes: 1 << 20, reserve_bytes: 0 }
+        Self {
+            segment_bytes: 64 << 20,
+            salt: 0,
+            snapshot_sync_bytes: 1 << 20,
+            reserve_bytes: 0,
+            recovered_bytes_max: 4 << 20,
+            progress: None,
+        }
     }
 }
 
@@ -195,6 +207,17 @@ pub struct Recovery {
     pub warnings: Vec<Warning>,
 }
 
+/// Committed entries that must be read from the store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogOnDisk {
+    /// The last index of each term.
+    pub terms: Vec<(Index, Term)>,
+    /// About their size.
+    pub bytes: u64,
+    /// Those whose index and term are the id of another group's inherited snapshot.
+    pub origins: Vec<Entry>,
+}
+
 /// One recovered replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveredGroup {
@@ -206,7 +229,9 @@ pub struct RecoveredGroup {
     pub snapshot: Option<SnapshotRecord>,
     /// A newer, partial snapshot. It is deleted when it is abandoned or another one completes.
     pub partial: Option<SnapshotId>,
-    /// The log after the snapshot.
+    /// The entries after the snapshot that weren't read.
+    pub on_disk: LogOnDisk,
+    /// The log after those.
     pub entries: Vec<Entry>,
     /// Set if the last write may be lost.
     pub uncertain_tail: Option<UncertainTail>,

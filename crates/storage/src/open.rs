@@ -6,7 +6,7 @@ use crate::error::{OpenError, ReadError, WriteError};
 use crate::format::{self, Format};
 use crate::index::Contents;
 use crate::mirror::{Mirror, Mirrors, as_sync_failure, recreate, segment_name, segment_of_name};
-use crate::op::{Op, Options, RecoveredGroup, Recovery, Warning};
+use crate::op::{LogOnDisk, Op, Options, RecoveredGroup, Recovery, Warning};
 use crate::record::Seal;
 use crate::recovery_scan::{self, Candidate, RecoveryScan};
 use crate::replay::Replay;
@@ -28,7 +28,8 @@ impl<D: Disk> Store<D> {
         let mut dirs = recovery_scan::scan_directories(disks)?;
         recovery_scan::find_stray_segment(&mut dirs.members).map_or(Ok(()), Err)?;
         let mut warnings = std::mem::take(&mut dirs.warnings);
-        let mut replay = recovery_scan::replay(&mut dirs.members, true, &mut warnings);
+        let replay = Replay::with_progress(options.progress);
+        let mut replay = recovery_scan::replay_into(replay, &mut dirs.members, true, &mut warnings);
         warnings.append(&mut replay.warnings);
         if let Some(failure) = recovery_scan::read_failure(&mut dirs.members) {
             return Err(failure);
@@ -153,19 +154,18 @@ impl<D: Disk> Store<D> {
 
     fn recovery(&mut self) -> Result<Recovery, WriteError> {
         let ids: Vec<GroupId> = self.contents.groups.keys().copied().collect();
-        let mut groups = BTreeMap::new();
+        let (mut groups, mut budget_bytes) = (BTreeMap::new(), self.options.recovered_bytes_max);
         for id in ids {
-            let group = &self.contents.groups[&id];
-            let (first, last) = (group.base().0.next(), group.last().0);
-            let entries = if first > last { Ok(Vec::new()) } else { self.entries(id, first, last, u64::MAX) };
-            if let Err(ReadError::Failed(why)) = entries {
+            let log = self.recover_log(id, &mut budget_bytes);
+            if let Err(ReadError::Failed(why)) = log {
                 return Err(WriteError::Fatal(why));
             }
             let partial = self.partial(id);
             let group = self.contents.groups.get_mut(&id).expect("it was there");
-            if let Err(error) = &entries {
+            if let Err(error) = &log {
                 group.mark_damaged(|| error.to_string());
             }
+            let (on_disk, entries) = log.unwrap_or_default();
             groups.insert(
                 id,
                 RecoveredGroup {
@@ -173,7 +173,8 @@ impl<D: Disk> Store<D> {
                     hard_state: group.hard_state,
                     snapshot: group.snapshot.clone(),
                     partial,
-                    entries: entries.unwrap_or_default(),
+                    on_disk,
+                    entries,
                     uncertain_tail: group.uncertain_tail,
                     damaged: group.damaged.clone(),
                 },
@@ -181,6 +182,36 @@ impl<D: Disk> Store<D> {
         }
         let warnings = std::mem::take(&mut self.mirrors.warnings);
         Ok(Recovery { identity: self.contents.identity.clone(), groups, warnings })
+    }
+
+    /// Reads a group's log, but for its committed entries if those exceed the budget.
+    fn recover_log(
+        &mut self,
+        id: GroupId,
+        budget_bytes: &mut u64,
+    ) -> Result<(LogOnDisk, Vec<base::Entry>), ReadError> {
+        let group = &self.contents.groups[&id];
+        let (mut first, last) = (group.base().0.next(), group.last().0);
+        let commit = group.hard_state.commit.min(last);
+        let mut on_disk = LogOnDisk::default();
+        match group.bytes_through(commit) {
+            _ if id.is_meta() => {}
+            bytes if bytes <= *budget_bytes => *budget_bytes -= bytes,
+            bytes => {
+                (on_disk.terms, on_disk.bytes) = (group.term_ends(commit), bytes);
+                let snapshots = self.contents.groups.values().filter_map(|it| it.snapshot.as_ref());
+                let origins = snapshots.filter(|it| {
+                    it.is_inherited()
+                        && (first..=commit).contains(&it.index)
+                        && group.term(it.index) == Some(it.term)
+                });
+                for index in Vec::from_iter(origins.map(|it| it.index)) {
+                    on_disk.origins.extend(self.entries(id, index, index, 0)?);
+                }
+                first = commit.next();
+            }
+        }
+        Ok((on_disk, if first > last { Vec::new() } else { self.entries(id, first, last, u64::MAX)? }))
     }
 }
 

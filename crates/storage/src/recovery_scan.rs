@@ -401,7 +401,8 @@ pub fn replay_into<D: Disk>(
         heads.insert(*number, head);
     }
     let last = numbers.last().copied();
-    for number in numbers {
+    for (done, number) in numbers.into_iter().enumerate() {
+        replay.progress.into_iter().for_each(|report| report(done, heads.len()));
         let is_last = Some(number) == last;
         let next = heads.range(number + 1..).find_map(|(_, head)| head.as_ref());
         let seal = next.and_then(|head| head.seal()).filter(|seal| seal.segment == number);

@@ -40,6 +40,8 @@ pub struct Replay {
     pub batches: u64,
     /// The readable records of durable batches, if they are wanted.
     pub salvage: Option<Salvage>,
+    /// See `Options::progress`.
+    pub progress: Option<fn(usize, usize)>,
     /// Whether a segment has been replayed.
     has_started: bool,
 }
@@ -154,6 +156,11 @@ impl Replay {
     /// A replay that also collects the records of damaged groups.
     pub fn with_salvage() -> Self {
         Self { salvage: Some(Salvage::default()), ..Self::default() }
+    }
+
+    /// A replay that reports its progress.
+    pub fn with_progress(progress: Option<fn(usize, usize)>) -> Self {
+        Self { progress, ..Self::default() }
     }
 
     fn warn(&mut self, text: String) {

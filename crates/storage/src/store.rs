@@ -225,7 +225,7 @@ impl<D: Disk> Store<D> {
             return Ok(());
         };
         let (first, last) = (here.base().0.next(), here.last().0);
-        let bytes: u64 = here.extents().iter().map(|it| u64::from(it.location.payload_bytes)).sum();
+        let bytes = here.bytes_through(last);
         if first > last || bytes * 3 > self.segments.values().sum() || self.uses_reserve() {
             return Ok(());
         }

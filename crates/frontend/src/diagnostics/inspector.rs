@@ -64,6 +64,7 @@ impl<'a> Inspector<'a> {
         let mut status = Status {
             me: self.env.me(),
             loading: self.state.startup.is_loading(),
+            loading_bytes: self.raft.start_progress(),
             not_serving: self.not_serving(),
             not_serving_available: self.not_serving_available(),
             draining: self.raft.is_draining(),

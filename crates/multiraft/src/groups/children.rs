@@ -64,8 +64,8 @@ impl Children {
             groups.iter().filter_map(|(id, group)| Some((*id, origin_of(group)?))).collect();
         for (child, origin) in children {
             let has_split = |group: &RecoveredGroup| {
-                let entry =
-                    group.entries.iter().find(|it| (it.index, it.term) == (origin.index, origin.term));
+                let mut entries = group.on_disk.origins.iter().chain(&group.entries);
+                let entry = entries.find(|it| (it.index, it.term) == (origin.index, origin.term));
                 entry.and_then(Split::of_entry).is_some_and(|split| split.child == child)
             };
             if let Some((parent, group)) = groups.iter_mut().find(|(_, group)| has_split(group)) {

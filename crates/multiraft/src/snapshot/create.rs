@@ -80,6 +80,7 @@ impl Replica {
         let is_log_needed = is_log_needed && !base::bug!(self.machine.bugs().parent_compacts_early);
         self.snapshots.writer.is_none()
             && !is_log_needed
+            && !self.raft.is_replaying()
             && !self.has_diskless_snapshot()
             && self.snapshots.install.is_none()
             && self.snapshots.postponed_install.is_none()

@@ -165,6 +165,7 @@ impl MultiRaft {
         token: Token,
         bytes: Option<Bytes>,
     ) {
+        self.start_progress.add(bytes.as_ref().map_or(0, Bytes::len));
         self.step_snapshot_loader(io, group, |load, env| load.handle_chunk_read(env, token, bytes));
     }
 

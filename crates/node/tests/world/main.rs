@@ -71,6 +71,7 @@ mod leader_placement;
 /// Compatibility with Java, .NET and Go clients.
 mod libraries;
 /// Operations on forks of their keys.
+mod log_replay;
 mod long_operations;
 /// Long scripts beside writers.
 mod long_scripts;

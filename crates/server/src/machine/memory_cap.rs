@@ -5,7 +5,7 @@ use client::human::bytes;
 use rustix::process::{Resource, getrlimit};
 use std::path::Path;
 
-/// Segments of the log per cap: a start reads all of them into memory, and there are about five.
+/// Segments of the log per cap: a start checks each in memory, with a copy from every mirror.
 const SEGMENTS_PER_CAP: u64 = 32;
 /// The log caches of all groups together take at most this fraction of the cap.
 const CACHES_PER_CAP: u64 = 16;

@@ -190,6 +190,8 @@ impl<P: Program> World<P> {
             salt: this.rng.next_u64() as u32,
             snapshot_sync_bytes: 4 << 10,
             reserve_bytes: self.settings.segment_bytes.min(32 << 10),
+            recovered_bytes_max: self.settings.seed % 3 * (8 << 10),
+            progress: None,
         };
         let opened = Store::open(this.disks.iter().map(SimDisk::handle).collect(), options);
         this.disks.iter().for_each(|device| device.set_fake_sync(fake_sync));

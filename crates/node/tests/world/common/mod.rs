@@ -209,7 +209,14 @@ fn addresses(number: u64) -> Addresses {
 }
 
 fn open(disk: &MemoryDisk, salt: u32, reserve_bytes: u64) -> (Store<MemoryDisk>, storage::Recovery) {
-    let options = Options { segment_bytes: 256 << 10, salt, snapshot_sync_bytes: 256, reserve_bytes };
+    let options = Options {
+        segment_bytes: 256 << 10,
+        salt,
+        snapshot_sync_bytes: 256,
+        reserve_bytes,
+        recovered_bytes_max: 0,
+        progress: None,
+    };
     Store::open(vec![disk.handle()], options).expect("the store opens")
 }
 

@@ -198,6 +198,7 @@ impl World {
             snapshot_index: disk.snapshot.index,
             snapshot_term: disk.snapshot.term,
             snapshot_manifest: manifest(&disk.snapshot),
+            on_disk: Vec::new(),
             entries: disk.entries.clone(),
             uncertain_tail,
         };

@@ -16,7 +16,7 @@ pub fn options() -> Options {
         segment_bytes: Options::SEGMENT_BYTES_MIN,
         salt: 0x5a17,
         snapshot_sync_bytes: 1024,
-        reserve_bytes: 0,
+        ..Options::default()
     }
 }
 

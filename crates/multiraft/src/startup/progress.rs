@@ -1,0 +1,55 @@
+//! How much of its snapshots and its log a starting node has loaded.
+
+use crate::groups::MultiRaft;
+use base::{Duration, Time};
+use env::Env;
+use env::api::Level;
+use storage::RecoveredGroup;
+
+/// The interval between two lines in the log.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The progress of a start.
+#[derive(Debug, Default)]
+pub(crate) struct StartProgress {
+    total_bytes: u64,
+    loaded_bytes: u64,
+    report_at: Time,
+}
+
+impl StartProgress {
+    pub(super) fn new<'a>(now: Time, groups: impl Iterator<Item = &'a RecoveredGroup>) -> Self {
+        let total_bytes = groups.map(|group| snapshot_bytes(group) + group.on_disk.bytes).sum();
+        Self { total_bytes, loaded_bytes: 0, report_at: now + REPORT_INTERVAL }
+    }
+
+    pub(crate) fn add(&mut self, bytes: usize) {
+        self.loaded_bytes = self.total_bytes.min(self.loaded_bytes + bytes as u64);
+    }
+}
+
+pub(super) fn snapshot_bytes(group: &RecoveredGroup) -> u64 {
+    group.snapshot.iter().flat_map(|record| &record.chunks).map(|chunk| chunk.bytes).sum()
+}
+
+impl MultiRaft {
+    /// The bytes that the start has loaded, and those that it must.
+    pub fn start_progress(&self) -> (u64, u64) {
+        (self.start_progress.loaded_bytes, self.start_progress.total_bytes)
+    }
+
+    pub(crate) fn report_start_progress(&mut self, env: &mut Env) {
+        if self.shared.is_loaded || env.now() < self.start_progress.report_at {
+            return;
+        }
+        self.start_progress.report_at = env.now() + REPORT_INTERVAL;
+        let (loaded, total) = self.start_progress();
+        if self.replicas.iter().any(|state| state.is_starting()) {
+            let percent = loaded * 100 / total.max(1);
+            env.log(
+                Level::Info,
+                format!("loading the snapshots and the log: {percent} % of {} MiB", total >> 20),
+            );
+        }
+    }
+}

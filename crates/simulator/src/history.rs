@@ -481,8 +481,6 @@ pub struct History {
     pub stolen: Vec<(usize, usize)>,
     /// The number of locks.
     pub locks: usize,
-    /// True once no more locks are claimed by a script, which locks its whole database.
-    pub are_claims_over: bool,
     /// Counts that a worker overwrote while it held the lease, as (count, worker).
     pub leased: Vec<(u64, usize)>,
     /// The available database.
@@ -523,6 +521,8 @@ pub struct History {
     pub wrong_clocks: Option<WrongClocks>,
     /// The time since which all faults and their after-effects are over.
     pub healthy_since: Option<u64>,
+    /// Wake-ups aren't timed before this, even in a healthy cluster.
+    pub wakeups_timed_since: u64,
     /// The first error since then that only faults would excuse.
     pub unexcused_error: Option<String>,
     /// The number of commands sent.

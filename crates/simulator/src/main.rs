@@ -75,6 +75,9 @@ enum Command {
         /// A file that appears when the faults are over.
         #[arg(long)]
         healed: PathBuf,
+        /// The nodes are far apart, so wake-ups are timed while the queues run alone.
+        #[arg(long)]
+        distant: bool,
     },
     /// Sends the same commands to real nodes and to a Redis, both empty, and compares the replies.
     Compare {
@@ -184,8 +187,8 @@ fn main() -> ExitCode {
     match (&cli.command, cli.seed) {
         (Some(Command::Soak(args)), _) => run_many(&cli, args, false),
         (Some(Command::Ci(args)), _) => run_many(&cli, args, true),
-        (Some(Command::Clients { addresses, healed }), seed) => {
-            run_clients(seed.unwrap_or_else(Seed::from_clock).0, addresses, healed)
+        (Some(Command::Clients { addresses, healed, distant }), seed) => {
+            run_clients(seed.unwrap_or_else(Seed::from_clock).0, addresses, healed, *distant)
         }
         (Some(Command::Compare { addresses, redis, rounds }), seed) => {
             compare(seed.unwrap_or_else(Seed::from_clock).0, *rounds, addresses, redis).unwrap_or_else(
@@ -235,9 +238,9 @@ fn run_scale(cli: &Cli, hosts: usize, shards: u32) -> ExitCode {
     if outcome.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn run_clients(seed: u64, addresses: &[SocketAddr], healed: &Path) -> ExitCode {
+fn run_clients(seed: u64, addresses: &[SocketAddr], healed: &Path, is_distant: bool) -> ExitCode {
     let mut clients = Clients::new(seed, addresses.to_vec());
-    let violations = clients.run(|| healed.exists());
+    let violations = clients.run(|| healed.exists(), is_distant);
     let History { commands, answered, rejected, unknown, .. } = clients.workload.history;
     println!("{commands} commands ({answered} answered, {rejected} rejected, {unknown} unknown)");
     violations.iter().for_each(|violation| eprintln!("found by {violation}"));

@@ -59,16 +59,21 @@ impl Clients {
     }
 
     /// Runs the load until `is_healed`, then the final reads, and checks the history.
-    pub fn run(&mut self, is_healed: impl Fn() -> bool) -> Vec<Violation> {
+    pub fn run(&mut self, is_healed: impl Fn() -> bool, is_distant: bool) -> Vec<Violation> {
         self.run_until(u64::MAX, |_| is_healed());
         let healed = self.now();
         let mut is_live =
             self.run_until(PHASE_MAX, |workload| workload.without_success_since(healed).is_empty());
-        // Wake-ups are about to be timed. Over long links, a pop behind a few claims would look neglected.
-        self.workload.history.are_claims_over = true;
         self.run_until(DRAIN, |_| false);
         self.workload.set_healthy(self.now());
         self.run_until(HEALTHY_LOAD, |_| false);
+        if is_distant {
+            // Over long links, a woken pop can queue for seconds behind locks on its whole database.
+            self.workload.stop_untimed();
+            self.run_until(HEALTHY_LOAD, |_| false);
+            self.workload.history.wakeups_timed_since = self.now();
+            self.run_until(2 * HEALTHY_LOAD, |_| false);
+        }
         self.workload.stop();
         is_live &= self.run_until(PHASE_MAX, Workload::is_idle);
         self.workload.start_final_reads(self.now(), &mut self.effects);

@@ -175,6 +175,12 @@ impl Workload {
         self.pools.iter_mut().for_each(Pool::stop);
     }
 
+    /// Stops all but the workloads whose wake-ups are timed.
+    pub fn stop_untimed(&mut self) {
+        self.stopped = true;
+        self.pools.iter_mut().filter(|pool| !pool.times_wakeups()).for_each(Pool::stop);
+    }
+
     /// True if no command is in flight.
     pub fn is_idle(&self) -> bool {
         self.clients.iter().all(|client| client.pending.is_empty()) && self.pools.iter().all(Pool::is_idle)

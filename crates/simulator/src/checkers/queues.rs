@@ -133,6 +133,7 @@ impl Checker<'_> {
         let Some(healthy) = self.history.healthy_since.filter(|_| is_bounded) else {
             return Ok(());
         };
+        let healthy = healthy.max(self.history.wakeups_timed_since);
         let long_waits = self.calls.iter().enumerate();
         let long_waits = long_waits.filter(|(_, call)| call.returned > call.called.max(healthy) + WAKEUP_MAX);
         let long_waits: Vec<(usize, &Call)> = long_waits.collect();

@@ -87,9 +87,6 @@ impl PoolWorkload for Locks {
             out.timeout = Some(out.rng.below(1_500) * MILLI);
         }
         history.locks = history.locks.max(1);
-        if history.are_claims_over && claim_key(history.locks - 1, "*").is_some() {
-            self.abandon(history.locks - 1, history);
-        }
         if !matches!(self.plans[worker], Plan::Acquire) {
             // The critical section takes a while.
             out.think_time = out.rng.below(20) * MILLI;

@@ -14,6 +14,10 @@ use std::fmt;
 pub trait PoolWorkload: fmt::Debug {
     /// The number of clients that it needs.
     fn workers(&self) -> usize;
+    /// True if a checker bounds the time in which its blocked workers are served.
+    fn times_wakeups(&self) -> bool {
+        false
+    }
 
     /// The number of clients, from the first, that are watchers. Each stays connected to the host with its
     /// index and sends nothing.
@@ -185,6 +189,11 @@ impl Pool {
             let at = self.workers[worker].client.rng.below(1_000) * MILLI;
             self.set_timer(worker, at, effects);
         }
+    }
+
+    /// See [`PoolWorkload::times_wakeups`].
+    pub fn times_wakeups(&self) -> bool {
+        self.workload.times_wakeups()
     }
 
     /// Stops sending new commands.

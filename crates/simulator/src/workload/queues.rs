@@ -117,6 +117,10 @@ impl PoolWorkload for Queues {
         BURST_CONSUMERS.end() + 1
     }
 
+    fn times_wakeups(&self) -> bool {
+        true
+    }
+
     fn next(&mut self, worker: usize, now: u64, history: &mut History, out: &mut Submission) {
         match worker {
             ORDERED_PRODUCER | PRODUCER => {

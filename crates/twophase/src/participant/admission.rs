@@ -246,11 +246,12 @@ impl Participant {
         }
     }
 
-    /// The youngest transaction that a write to one of these keys waits for. No other shares its lock, or
-    /// overlapping transactions would starve the write.
-    fn write_blocker<U>(&self, table: &TxnTable<U>, locks: &Locks) -> Option<TxId> {
+    /// The youngest transaction that a write to one of these keys waits for. No later one shares its lock, or
+    /// overlapping transactions would starve the write. Older ones do: they are few, and can't wait for it,
+    /// so readers would keep rejecting each other.
+    fn write_blocker<U>(&self, table: &TxnTable<U>, id: TxId, locks: &Locks) -> Option<TxId> {
         let blocked = self.queue.blocked_writes.iter().filter(|write| write.conflict_with(locks));
-        blocked.filter_map(|write| self.youngest_holder(table, write)).max()
+        blocked.filter_map(|write| self.youngest_holder(table, write)).filter(|holder| *holder < id).max()
     }
 
     /// Locks whose outcome is already proposed count as free.
@@ -267,7 +268,7 @@ impl Participant {
         }
         let needed = [locks, &locks.implied()];
         let holder = needed.iter().filter_map(|locks| self.youngest_holder(table, locks)).max();
-        let holder = holder.max(self.write_blocker(table, locks));
+        let holder = holder.max(self.write_blocker(table, id, locks));
         if base::bug!(self.config.bugs.older_waits_too) && holder.is_some() {
             return Admission::Wait;
         }
@@ -288,5 +289,32 @@ impl Participant {
             None if self.reads.conflicts_with(locks, arrival) => Admission::Wait,
             None => Admission::Admit,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::ParticipantConfig;
+    use crate::ids::{Participants, Timestamp};
+    use crate::locks::Lock;
+    use base::{GroupId, NodeId, SessionId};
+
+    #[test]
+    fn a_blocked_write_holds_back_later_readers_and_rejects_no_earlier_one() {
+        let (table, session) = (TxnTable::<()>::default(), SessionId { node: NodeId(1), incarnation: 1 });
+        let locks = |mode| Locks::new([Lock { database: DatabaseId(1), key: Some("k".into()), mode }]);
+        let reader = |timestamp| Prepare {
+            id: TxId { timestamp: Timestamp(timestamp), session, sequence: 1 },
+            participants: Participants::new([GroupId(1), GroupId(2)]).unwrap(),
+            locks: locks(Mode::Shared),
+            checks: Vec::new(),
+            operations: "read".into(),
+        };
+        let mut leader = Participant::new(ParticipantConfig::new(GroupId(1)));
+        leader.propose_prepare(Requester::Coordinator(session), reader(5), &mut Outbox::default());
+        leader.add_blocked_write(&table, &locks(Mode::Exclusive));
+        assert!(matches!(leader.admission(&table, &reader(6), 1), Admission::Wait));
+        assert!(matches!(leader.admission(&table, &reader(4), 2), Admission::Admit));
     }
 }

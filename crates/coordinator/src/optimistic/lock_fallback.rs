@@ -123,6 +123,18 @@ impl Coordinator {
         tickets.into_iter().for_each(|ticket| self.step_coordinator(env, Input::Cancel { ticket }));
     }
 
+    /// Releases the locks of short requests that wait to read further keys. The holder of those may be
+    /// waiting for these locks, and only its timeout would end that deadlock.
+    pub(super) fn release_blocked_locks(&mut self, env: &Env) {
+        let blocked = self.occ.txns.iter().filter(|(_, txn)| {
+            matches!(txn.stage, Stage::Fetching(_))
+                && txn.attempt.reads_unlocked_since.is_some_and(|since| is_long_queue(env, since))
+                && !txn.is_request_on_worker()
+                && txn.expiring_hashes.is_empty()
+        });
+        Vec::from_iter(blocked.map(|(id, _)| *id)).into_iter().for_each(|id| self.unlock_occ_keys(env, id));
+    }
+
     /// Renews the locks of requests.
     pub(super) fn renew_occ_locks(&mut self, env: &Env) {
         if !env.supports(Feature::RenewedLocks) || base::bug!(env.config().bugs.locks_are_not_renewed) {

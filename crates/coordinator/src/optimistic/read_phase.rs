@@ -142,6 +142,11 @@ impl Coordinator {
                 });
             });
         }
+        let is_unlocked = |key: &DatabaseKey| {
+            !txn.read_plan.keys.contains_key(key) && !txn.whole_databases.contains(&key.0)
+        };
+        txn.attempt.reads_unlocked_since =
+            (txn.lock_id.is_some() && needs.keys.keys().any(is_unlocked)).then(|| io.env.now());
         self.query_leaders(io, raft, id, needs, supplies);
     }
 

@@ -116,6 +116,7 @@ impl Coordinator {
         self.tick_forwards(io, raft);
         self.renew_occ_locks(io.env);
         self.cancel_queued_commits(io.env);
+        self.release_blocked_locks(io.env);
         self.occ.swap_aborts.expire(io.env);
         self.release_held_step_queues(io.env);
         let (now, timeout) = (io.env.now(), io.env.config().request_timeout);

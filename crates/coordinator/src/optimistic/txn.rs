@@ -160,6 +160,8 @@ pub(super) struct Attempt {
     pub(super) has_read_pending: bool,
     /// The id of its commit if that waits for a lock, and since when.
     pub(super) queued_commit: Option<(u64, Time)>,
+    /// When its last round of queries began, if that asks for keys which its locks don't cover.
+    pub(super) reads_unlocked_since: Option<Time>,
 }
 
 #[derive(Debug)]

@@ -331,6 +331,13 @@ fn cross_shard_pops_queue_for_their_locks_only_once() {
 }
 
 #[test]
+fn a_script_with_an_undeclared_key_does_not_deadlock_with_a_transaction() {
+    let script = "EVAL redis.call('INCR',KEYS[1])·redis.call('INCR','b') 1 a";
+    let all = contend(5, 5, &[script, "MULTI; INCR a; INCR b; EXEC"]);
+    assert!(all.iter().all(|(_, errors, _)| *errors == 0) && all[1].2 < 1000, "{all:?}");
+}
+
+#[test]
 fn a_cross_shard_read_soon_takes_its_turn_among_writers() {
     let all = contend(3, 5, &["MGET a b c", "INCR a; INCR b", "MULTI; INCR a; INCR c; EXEC"]);
     assert!(all.iter().all(|(_, errors, longest)| *errors == 0 && *longest < 1800), "{all:?}");

@@ -3,6 +3,7 @@
 checks     failures, waiting, and the selection of a script's checks
 ports      free ports on loopback
 processes  child processes and temporary directories
+cgroups    memory caps
 network    hosts in network namespaces
 links      delay, bandwidth and loss between those hosts
 carrier    the process that carries the links' packets

@@ -36,11 +36,11 @@ def turn_cells(turns: Sequence[Turn]) -> list[str]:
     return [median_cell(rates(turns)), median_cell((turn.processor_us for turn in turns), 1)]
 
 
-def write_all(port: int, commands: Sequence[bytes], clients: int, pipeline: int) -> float:
-    """The seconds that `commands` take. Each must be answered with one digit."""
+def send_all(port: int, commands: Sequence[bytes], clients: int, pipeline: int, reply_bytes: int = DIGIT_REPLY_BYTES) -> float:
+    """The seconds that `commands` take. Each reply must have that length, and no hyphen."""
     require(len(commands) % pipeline == 0, "the commands don't fill their pipelines")
     batches = iter([b"".join(commands[at : at + pipeline]) for at in range(0, len(commands), pipeline)])
-    batch_bytes = pipeline * DIGIT_REPLY_BYTES
+    batch_bytes = pipeline * reply_bytes
     with ExitStack() as stack:
         poller = stack.enter_context(select.epoll())
         sockets: dict[int, socket.socket] = {}
@@ -57,11 +57,11 @@ def write_all(port: int, commands: Sequence[bytes], clients: int, pipeline: int)
             awaited[number] = batch_bytes
         while awaited:
             ready = poller.poll(DEADLINE_S)
-            require(ready, f"no write was answered within {DEADLINE_S} s")
+            require(ready, f"no command was answered within {DEADLINE_S} s")
             for number, _ in ready:
                 data = sockets[number].recv(READ_BYTES)
                 if not data or b"-" in data:
-                    raise Failure(f"a write failed: {data[:300]!r}")
+                    raise Failure(f"a command failed: {data[:300]!r}")
                 awaited[number] -= len(data)
                 if awaited[number] > 0:
                     continue

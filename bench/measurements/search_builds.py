@@ -12,7 +12,7 @@ from harness.processes import run
 from harness.resp import pairs
 
 from .load import CLIENTS, in_turns
-from .raw import write_all
+from .raw import send_all
 from .search import INDEX, SCHEMA, create_index, say_target, wait_until_indexed
 from .search_writes import Documents
 from .sides import wait_until_idle
@@ -31,7 +31,7 @@ def of_search_builds(binary: Path, folder: Path, options: Namespace) -> list[str
     with ExitStack() as stack:
         nodes = [start_cluster(stack, folder / str(n), 1, binary=path, shards=1)[0] for n, path in enumerate(binaries)]
         for node in nodes:
-            write_all(node.port, writes, CLIENTS, 100)
+            send_all(node.port, writes, CLIENTS, 100)
         seconds = in_turns(options.pairs, [partial(_build_seconds, node, count) for node in nodes])
         rows = [
             [f"`{run(path, '--version')}`", f"{statistics.median(own):.1f}", *_latency_cells(node)]

@@ -16,7 +16,7 @@ from harness.processes import run
 from harness.resp import encode
 
 from .load import CLIENTS, in_turns, titled
-from .raw import Turn, rates, turn_cells, write_all
+from .raw import Turn, rates, send_all, turn_cells
 from .search import INDEX, SCHEMA, create_index, say_target, wait_until_indexed
 from .sides import wait_until_idle
 from .tables import Ratio, say, table
@@ -90,7 +90,7 @@ def of_search_writes(binary: Path, folder: Path, options: Namespace) -> list[str
 
 def _turn(node: Node, side: str, rounds: Iterator[Sequence[bytes]], pipeline: int) -> Turn:
     commands, before = next(rounds), node.process.cpu_seconds()
-    seconds = write_all(node.port, commands, CLIENTS, pipeline)
+    seconds = send_all(node.port, commands, CLIENTS, pipeline)
     if side == INDEXED:
         # A search sees every acknowledged write, so indexing that was deferred counts too.
         begun = time.perf_counter()

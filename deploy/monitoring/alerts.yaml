@@ -93,7 +93,7 @@ groups:
         annotations:
           summary: "A data directory of {{ $labels.instance }} has failed."
       - alert: SihaiMemoryLow
-        expr: sihai_keyspace_bytes / (sihai_memory_limit_bytes > 0) > 0.9
+        expr: (sihai_value_cache_fixed_bytes + sihai_value_cache_bytes or sihai_keyspace_bytes) / (sihai_memory_limit_bytes > 0) > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -134,6 +134,10 @@ tests:
       - {series: 'sihai_memory_limit_bytes{job="sihai",instance="a"}', values: 100x29 100x40}
       - {series: 'sihai_keyspace_bytes{job="sihai",instance="b"}', values: 80x29 95x40}
       - {series: 'sihai_memory_limit_bytes{job="sihai",instance="b"}', values: 0x29 0x40}
+      - {series: 'sihai_keyspace_bytes{job="sihai",instance="c"}', values: 900x70}
+      - {series: 'sihai_value_cache_fixed_bytes{job="sihai",instance="c"}', values: 30x70}
+      - {series: 'sihai_value_cache_bytes{job="sihai",instance="c"}', values: 50x70}
+      - {series: 'sihai_memory_limit_bytes{job="sihai",instance="c"}', values: 100x70}
     alert_rule_test:
       - {alertname: SihaiMemoryLow, eval_time: 30m}
       - alertname: SihaiMemoryLow

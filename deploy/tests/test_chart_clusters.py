@@ -54,12 +54,13 @@ def test_a_single_node_gets_its_settings(engine: Engine) -> None:
     values = {
         "replicas": 1,
         "initialMembers": 1,
+        "valueCache": "16Mi",
         "settings": {"maxmemory": 100_000_000, "lease-reads": False},
         "extraEnv": [{"name": "SIHAI_CLIENTS_MAX", "value": "77"}],
     }
     (node,) = engine.create(manifests.kubernetes(render(values)))
     found([node])
-    wanted = {"maxmemory": "100000000", "lease-reads": "no", "maxclients": "77"}
+    wanted = {"maxmemory": "100000000", "lease-reads": "no", "maxclients": "77", "value-cache-bytes": str(16 << 20)}
     assert node.client().config_get(*wanted) == wanted
 
 

@@ -2,8 +2,8 @@
 //!
 //! The log is read once, checked for gaps, and sorted by group into a [`Spool`]. A shard's log is then
 //! replayed on the keys that it touches. Only those are in memory, and only for one shard at a time, with
-//! those that were split off it since the full backup. The log of the available databases is replayed on all
-//! data of its node's local group.
+//! those that were split off it since the full backup. Values beyond a cache's size go to a temporary file.
+//! The log of the available databases is replayed on all data of its node's local group.
 //!
 //! Every error names the object that is missing or damaged.
 
@@ -18,6 +18,7 @@ use catalog::state::databases::Mode;
 use keyspace::{AssembledKey, Assembler, UndoLog};
 use shard::StateMachine;
 use shard::op::Split;
+use shard::state_machine::cold::offline::OfflineCache;
 use shard::state_machine::crdt::CRDT_CHUNK;
 use shard::state_machine::uploads::UPLOAD_CHUNK;
 use std::cell::Cell;
@@ -171,6 +172,8 @@ pub struct Restore<'a> {
     available_at: Cell<UnixMillis>,
     /// Whether whole shards are loaded, for checkers to compare.
     pub loads_everything: bool,
+    /// Bounds the values in memory.
+    pub cache: OfflineCache,
 }
 
 impl<'a> Restore<'a> {
@@ -204,7 +207,17 @@ impl<'a> Restore<'a> {
         }
         let (full, available, available_at) =
             (point.full.name.clone(), log.available, Cell::new(manifest.mark.time));
-        Ok(Self { archive, spool, full, manifest, mark, available, available_at, loads_everything: false })
+        Ok(Self {
+            archive,
+            spool,
+            full,
+            manifest,
+            mark,
+            available,
+            available_at,
+            loads_everything: false,
+            cache: OfflineCache::default(),
+        })
     }
 
     /// The folder of the full backup that it begins with.
@@ -277,7 +290,11 @@ impl<'a> Restore<'a> {
         while let Some((group, mut machine)) = shards.pop() {
             self.visit_log(group, &mut |entry| {
                 self.replay(&mut machine, entry)?;
-                shards.extend(machine.take_half().map(|half| (half.split.child, half.machine)));
+                if let Some(mut half) = machine.take_half() {
+                    OfflineCache { bytes: self.cache.bytes / read.len() as u64, ..self.cache }
+                        .trim(&mut half.machine);
+                    shards.push((half.split.child, half.machine));
+                }
                 Ok(())
             })?;
             self.emit_replayed(machine, emit)?;
@@ -336,8 +353,8 @@ impl<'a> Restore<'a> {
         let keyspace = machine.keyspace_mut().ok_or_else(|| self.bad("a shard holds a catalog"))?;
         keyspace.begin_snapshot();
         let mut assembler = Assembler::default();
-        while let Some(chunk) = keyspace.next_chunk(CHUNK_BYTES) {
-            self.assemble(&mut assembler, &chunk, &|_, _| true, emit)?;
+        while let Some(chunk) = keyspace.next_open_chunk(CHUNK_BYTES, None) {
+            self.assemble(&mut assembler, &OfflineCache::fill(chunk)?, &|_, _| true, emit)?;
         }
         Ok(())
     }
@@ -359,8 +376,9 @@ impl<'a> Restore<'a> {
         self.archive.read(&part.block_names(&self.full), &mut |name, block| {
             for chunk in chunks_of(block).map_err(|error| unreadable(name, error))? {
                 let Some(machine) = &mut loaded else {
-                    let machine =
+                    let mut machine =
                         StateMachine::from_header(chunk).map_err(|error| unreadable(name, error))?;
+                    self.cache.attach(&mut machine);
                     let undone = machine.txns().undos().flat_map(UndoLog::keys);
                     undone.for_each(|(database, key)| footprint.add(database, Some(key)));
                     loaded = Some(machine);
@@ -376,6 +394,7 @@ impl<'a> Restore<'a> {
                 if let Some(keyspace) = machine.keyspace_mut().filter(|_| !footprint.is_empty()) {
                     let is_touched = |database, key: &[u8]| footprint.contains(database, key);
                     keyspace.load_selected(&chunk, is_touched).map_err(|error| unreadable(name, error))?;
+                    self.cache.trim(machine);
                 }
                 if !footprint.is_everything() {
                     self.assemble(
@@ -428,6 +447,7 @@ impl<'a> Restore<'a> {
         if entry.index != machine.applied().next() {
             return Err(self.bad("a snapshot isn't of the manifest's moment"));
         }
+        self.cache.prepare(machine, entry)?;
         machine.replay(entry).map_err(|bad| self.too_new(bad.0))
     }
 

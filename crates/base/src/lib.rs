@@ -54,6 +54,8 @@ pub mod rng;
 pub mod slot;
 /// Monotonic and wall-clock time, always passed in by the driver.
 pub mod time;
+/// Files that hold cold values.
+pub mod value_file;
 
 pub use crate::causal::{Context, Dot, Dots, Origin, Retirement};
 pub use crate::core::{Core, Outbox};

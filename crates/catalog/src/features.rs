@@ -130,6 +130,8 @@ features! {
     OrderedLockRetries = 26,
     /// Nodes report the sizes of their replicas, so that leaders keep every node within its limits.
     MemoryReports = 26,
+    /// A replica asks its peers for a cold value that it can't read.
+    ColdValues = 26,
     /// A change of the placement names the epoch at which it was checked.
     ConditionalPlacement = 26,
     /// A transaction can check that keys were absent when DBSIZE counted.

@@ -13,6 +13,7 @@ pub(crate) mod model;
 mod nodes;
 pub(crate) mod observer;
 mod shards;
+mod value_caches;
 
 use crate::error::Error;
 use crate::layout::{self, Tab};

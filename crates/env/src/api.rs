@@ -6,6 +6,7 @@
 pub use crate::archive::{ArchiveAction, ArchiveError, ArchiveRequest, Extent, Object};
 pub use crate::fatal::Fatal;
 use crate::request::Waiter;
+pub use crate::value_cache::ValueCache;
 use base::{Duration, GroupId, Index, NodeId, UnixMillis};
 use bytes::Bytes;
 use catalog::CLUSTER_VERSION;
@@ -15,6 +16,7 @@ use catalog::seeds::Seeds;
 use catalog::state::{InitialCluster, Timing};
 pub use shard::bugs::Bugs;
 use shard::scripting::ScriptTask;
+pub use shard::state_machine::cold::task::ValueTask;
 use shard::state_machine::fork::Fork;
 use storage::{DiskCompletion, DiskRequest};
 
@@ -59,6 +61,8 @@ pub enum LongWork {
     Search(Waiter, Box<search::task::Task>),
     /// The same for a question about a pin that a node has asked, under this id.
     Pin(NodeId, u64, Box<search::task::Task>),
+    /// A read or write of cold values, under this id. It mostly waits for the disk.
+    Values(u64, Box<ValueTask>),
 }
 
 impl LongOperation {
@@ -67,6 +71,7 @@ impl LongOperation {
         match &mut self.work {
             LongWork::Read(_, fork) | LongWork::Write(_, fork) | LongWork::Digests(.., fork) => fork.run(),
             LongWork::Search(_, task) | LongWork::Pin(.., task) => task.run(),
+            LongWork::Values(_, task) => task.run(),
         }
     }
 }
@@ -398,6 +403,8 @@ pub struct Config {
     /// This engine's share of the memory that the system allows the process (cgroup, rlimit), if that is
     /// capped.
     pub memory_cap_bytes: Option<u64>,
+    /// Set if values may leave memory.
+    pub value_cache: Option<ValueCache>,
     /// A link that is silent for this long is replaced. Defaults to two election timeouts.
     pub link_timeout: Option<Duration>,
     /// The maximum clock rate difference between nodes, in thousandths. Leases are shortened by it.
@@ -627,6 +634,7 @@ impl Default for Config {
             cluster_version_max: CLUSTER_VERSION,
             hold_cluster_version: false,
             memory_cap_bytes: None,
+            value_cache: None,
             link_timeout: None,
             clock_drift_permille: timing.clock_drift_permille,
             lease_reads: timing.lease_reads,

@@ -7,7 +7,7 @@ use base::{GroupId, NodeId};
 /// A fault of a running node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// A write to its disk doesn't return.
+    /// A write to its disk, or the read of a cold value, doesn't return.
     DiskStalled,
     /// Its data directory was deleted.
     DirectoryGone,
@@ -25,13 +25,17 @@ pub enum Fault {
     ClockSkewed,
     /// Its wall clock differs from the only other one that it knows, so either may be wrong.
     ClocksDiffer,
+    /// Its replica of this shard has a cold value that it can neither read nor get from a peer.
+    UnreadableValue(GroupId),
+    /// That replica can't apply its next entry, which needs the value.
+    ShardStopped(GroupId),
     /// A kind that a later release reports.
     Other,
 }
 
 impl Fault {
     /// The names of all kinds.
-    pub const NAMES: [&str; 9] = [
+    pub const NAMES: [&str; 11] = [
         "disk_stalled",
         "directory_gone",
         "slow",
@@ -41,6 +45,8 @@ impl Fault {
         "shard_time_ahead",
         "clock_skewed",
         "clocks_differ",
+        "unreadable_value",
+        "shard_stopped",
     ];
 
     /// The faults with which a node can't store anything.
@@ -64,13 +70,15 @@ impl Fault {
             | Self::TimeAhead(_)
             | Self::ClockSkewed
             | Self::ClocksDiffer
+            | Self::UnreadableValue(_)
+            | Self::ShardStopped(_)
             | Self::Other => None,
         }
     }
 
     /// Whether the node isn't ready with it.
     pub fn is_grave(self) -> bool {
-        self.refusal().is_some() || matches!(self, Self::Contradicted(_))
+        self.refusal().is_some() || matches!(self, Self::Contradicted(_) | Self::ShardStopped(_))
     }
 
     /// Whether the node can't store anything.
@@ -87,7 +95,7 @@ impl Fault {
     pub fn describe(self, node: NodeId) -> String {
         match self {
             Self::DiskStalled => format!(
-                "the disk of node {node} doesn't complete its writes, so that node stores nothing. Repair the disk, or \
+                "the disk of node {node} doesn't complete its writes or reads, so that node stores nothing. Repair the disk, or \
                  replace the node"
             ),
             Self::DirectoryGone => format!(
@@ -124,6 +132,14 @@ impl Fault {
                 "the clock of node {node} differs from the only other one that is known, so keys may expire early or late. \
                  Synchronize the clocks"
             ),
+            Self::UnreadableValue(group) => format!(
+                "node {node} can't read a value of {group} from its disk, and no other replica has sent it, so that \
+                 shard takes no snapshot there. Its log names the key, and what to do"
+            ),
+            Self::ShardStopped(group) => format!(
+                "node {node} can't apply a write to {group}, which needs a value that is unreadable. It waits for a \
+                 snapshot from another replica; without one, see its log"
+            ),
             Self::Other => format!("node {node} reports a fault that this release doesn't know: see its log"),
         }
     }
@@ -139,6 +155,8 @@ impl Fault {
             Self::TimeAhead(group) => (7, group.0),
             Self::ClockSkewed => (8, 0),
             Self::ClocksDiffer => (9, 0),
+            Self::UnreadableValue(group) => (10, group.0),
+            Self::ShardStopped(group) => (11, group.0),
             Self::Other => (u8::MAX, 0),
         }
     }
@@ -167,7 +185,10 @@ impl Env {
 
     /// Whether its faults may keep a member from forming majorities with the others, once this node is gone.
     pub fn is_impaired(&self, node: NodeId) -> bool {
-        let is_cut = |fault: &Fault| matches!(fault, Fault::Unheard(other) if *other != self.me);
+        let is_cut = |fault: &Fault| {
+            matches!(fault, Fault::Unheard(other) if *other != self.me)
+                || matches!(fault, Fault::ShardStopped(_))
+        };
         self.is_contradicted(node) || self.faults_of(node).iter().any(is_cut)
     }
 
@@ -212,6 +233,8 @@ impl Decode for Fault {
             (7, group) => Self::TimeAhead(GroupId(group)),
             (8, _) => Self::ClockSkewed,
             (9, _) => Self::ClocksDiffer,
+            (10, group) => Self::UnreadableValue(GroupId(group)),
+            (11, group) => Self::ShardStopped(GroupId(group)),
             _ => Self::Other,
         })
     }

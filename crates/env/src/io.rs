@@ -33,6 +33,9 @@ pub trait ReplySink {
     /// Records that a read which has waited at the local follower goes to the leader after all.
     fn record_forwarded(&mut self, ticket: ReplyTicket, group: base::GroupId);
 
+    /// Stops counting the client's commands as load: they wait for something else than this node's engine.
+    fn release_share(&mut self, ticket: ReplyTicket);
+
     /// Whether the client is still connected.
     fn is_connected(&self, ticket: ReplyTicket) -> bool;
 }

@@ -35,8 +35,10 @@ pub mod peer;
 pub mod request;
 pub mod stats;
 pub mod trace;
+pub mod value_cache;
 pub mod wal;
 pub mod wire;
 
 pub use crate::environment::Env;
 pub use crate::io::{Io, ReplySink};
+pub use crate::limits::DATA_PERCENT;

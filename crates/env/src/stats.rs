@@ -40,6 +40,8 @@ pub struct Counters {
     pub command_latency: Histogram,
     /// The latency of WAL writes, with their fsync.
     pub fsync_latency: Histogram,
+    /// Those of the value cache.
+    pub values: crate::value_cache::ValueCounters,
     /// Error replies, by error code.
     pub errors: std::collections::BTreeMap<String, u64>,
     /// ACL denials by reason: authentication, command, key, channel.

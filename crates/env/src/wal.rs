@@ -51,6 +51,10 @@ pub enum DiskRead {
     },
     /// A group loads its snapshot.
     Load(GroupId),
+    /// A group opens the snapshot that it has written, for its cold values.
+    Adoption(GroupId),
+    /// A group creates a spill file.
+    Spill(GroupId),
     /// A group looks for the chunks of a partly fetched snapshot.
     FindChunks(GroupId),
     /// An RDB export reads a snapshot.
@@ -154,6 +158,8 @@ pub struct DiskQueue {
     answered_at: Time,
     /// The store has had to use its reserve.
     uses_reserve: bool,
+    /// A node with a value cache is about to lose the room for its next snapshot.
+    lacks_snapshot_room: bool,
     /// Decides when open batches are proposed.
     pub(crate) group_commit: GroupCommit,
     /// The same, for replicated groups.
@@ -190,7 +196,12 @@ impl DiskQueue {
     /// Whether the disk is full, or only its reserve is left: that is for deletions, not for new data.
     #[inline]
     pub fn lacks_space(&self) -> bool {
-        self.full || self.uses_reserve
+        self.full || self.uses_reserve || self.lacks_snapshot_room
+    }
+
+    /// Records whether the room for the next snapshot is scarce, and returns that if it has changed.
+    pub fn set_lacks_snapshot_room(&mut self, lacks: bool) -> Option<bool> {
+        (std::mem::replace(&mut self.lacks_snapshot_room, lacks) != lacks).then_some(lacks)
     }
 
     /// Records whether the store uses its reserve; true if that has changed.

@@ -36,6 +36,7 @@ pub mod split;
 #[cfg(test)]
 mod tests;
 pub mod usage;
+pub mod values;
 pub mod wait;
 
 /// The longest reply that one node forwards to another: `reply-bytes-max`.
@@ -55,6 +56,8 @@ pub enum PeerMessage {
     RaftHeartbeats(heartbeats::RaftHeartbeats),
     /// A step of a read at a follower, or of a delegated one.
     Read(reads::ReadMessage),
+    /// A step in the repair of a cold value.
+    Value(values::ValueMessage),
     /// Sent to every member at every heartbeat interval.
     Heartbeat(Heartbeat),
     /// A request that a gateway forwards to a group's leader.

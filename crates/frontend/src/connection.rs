@@ -459,6 +459,10 @@ impl Connections {
 }
 
 impl ReplySink for Connections {
+    fn release_share(&mut self, ticket: ReplyTicket) {
+        Connections::release_share(self, ticket);
+    }
+
     fn reply(&mut self, ticket: ReplyTicket, reply: &[u8]) {
         Connections::reply(self, ticket, reply);
     }

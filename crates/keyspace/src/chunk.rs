@@ -3,6 +3,8 @@
 
 use std::ops::Range;
 
+use crate::cold::location::Location;
+use crate::cold::snapshots::Hole;
 use crate::part::Cursor;
 use crate::rdb::{self, STRING_BYTES_MAX, Value};
 use crate::record::{Record, RecordMeta};
@@ -44,6 +46,7 @@ pub(crate) struct Writer {
     bytes: Vec<u8>,
     budget_bytes: usize,
     has_items: bool,
+    holes: Vec<Hole>,
     database: Option<DatabaseId>,
 }
 
@@ -54,7 +57,7 @@ impl Writer {
         bytes.extend_from_slice(&MAGIC);
         bytes.extend_from_slice(&VERSION.to_le_bytes());
         bytes.extend_from_slice(&revision.0.to_le_bytes());
-        Self { bytes, budget_bytes, has_items: false, database: None }
+        Self { bytes, budget_bytes, has_items: false, holes: Vec::new(), database: None }
     }
 
     /// Whether it has reached its budget.
@@ -76,6 +79,14 @@ impl Writer {
             self.bytes.extend_from_slice(annotation);
         }
         rdb::write_string_value(&mut self.bytes, record.value());
+    }
+
+    /// Writes a key, and leaves space for its value.
+    pub(crate) fn hole(&mut self, database: DatabaseId, record: &Record, location: Location) {
+        self.head(TAG_WHOLE, database, record);
+        let offset = self.bytes.len();
+        self.bytes.resize(offset + location.encoded.length as usize, 0);
+        self.holes.push(Hole { database, key: record.key().into(), location, offset });
     }
 
     /// Writes a key with a range of its string.
@@ -139,15 +150,16 @@ impl Writer {
         self.bytes.extend_from_slice(record.key());
     }
 
-    /// The finished chunk; `None` if it has no items.
-    pub(crate) fn finish(mut self) -> Option<Vec<u8>> {
-        if !self.has_items {
-            return None;
-        }
-        let checksum = rdb::crc64(&self.bytes);
-        self.bytes.extend_from_slice(&checksum.to_le_bytes());
-        Some(self.bytes)
+    /// The chunk without its checksum, and its holes; `None` if it has no items.
+    pub(crate) fn finish(self) -> Option<(Vec<u8>, Vec<Hole>)> {
+        self.has_items.then_some((self.bytes, self.holes))
     }
+}
+
+/// Completes a chunk.
+pub(crate) fn append_checksum(chunk: &mut Vec<u8>) {
+    let checksum = rdb::crc64(chunk);
+    chunk.extend_from_slice(&checksum.to_le_bytes());
 }
 
 /// The key and metadata of an item.
@@ -181,6 +193,17 @@ pub(crate) struct Part {
     pub(crate) offset: u64,
 }
 
+impl Body<'_> {
+    /// Whether a string, hash or document is complete with it, if chunks are loaded in their order.
+    pub(crate) fn is_last(&self) -> bool {
+        match self {
+            Body::Whole(_) | Body::Annotated(..) => true,
+            Body::Fragment { length, offset, bytes } => offset + bytes.len() == *length,
+            Body::Part(part, _) => part.total == 1,
+        }
+    }
+}
+
 impl Head<'_> {
     /// The record metadata for a string under this key.
     pub(crate) fn meta(&self) -> RecordMeta {
@@ -203,6 +226,10 @@ impl Head<'_> {
 #[derive(Debug)]
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
+    /// The length of the chunk without its checksum.
+    length: usize,
+    /// Where the last value is in the chunk.
+    pub(crate) value_range: Range<usize>,
     revision: Revision,
     database: Option<DatabaseId>,
 }
@@ -211,7 +238,13 @@ impl<'a> Reader<'a> {
     /// Verifies the magic number, version and checksum.
     pub(crate) fn new(chunk: &'a [u8]) -> Result<Self, BadChunk> {
         let (checked, checksum) = chunk.split_last_chunk::<CHECKSUM_BYTES>().ok_or(SHORT)?;
-        let mut reader = Self { rest: checked, revision: Revision::NONE, database: None };
+        let mut reader = Self {
+            rest: checked,
+            length: checked.len(),
+            value_range: 0..0,
+            revision: Revision::NONE,
+            database: None,
+        };
         if reader.array()? != MAGIC {
             return Err(BadChunk("a wrong magic number"));
         }
@@ -283,7 +316,10 @@ impl<'a> Reader<'a> {
     }
 
     fn value(&mut self) -> Result<Value, BadChunk> {
-        rdb::read_typed(&mut self.rest).map_err(|_| BadChunk("an invalid value"))
+        let start = self.length - self.rest.len();
+        let value = rdb::read_typed(&mut self.rest).map_err(|_| BadChunk("an invalid value"));
+        self.value_range = start..self.length - self.rest.len();
+        value
     }
 
     fn length(&mut self) -> Result<usize, BadChunk> {

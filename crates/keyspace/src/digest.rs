@@ -7,9 +7,9 @@ use crate::keyspace::Keyspace;
 use crate::position::Position;
 use crate::record::Record;
 use crate::table::Table;
-use crate::types::{Collection, digest_bytes};
+use crate::types::digest_bytes;
 use base::DatabaseId;
-use base::database::ScanPosition;
+use base::database::{Kind, ScanPosition};
 use bytes::Bytes;
 use siphasher::sip::SipHasher13;
 use std::hash::Hasher;
@@ -46,15 +46,29 @@ pub struct DigestPage {
 }
 
 impl Keyspace {
-    /// A hash of the whole state. Reads all data.
+    /// A hash of the whole state. Reads all data, and panics if a cold value is unreadable.
     pub fn digest(&self) -> u64 {
+        self.try_digest().expect("all cold values can be read")
+    }
+
+    /// Like `digest`, but fails instead. It holds all values in memory, so only tests use it.
+    pub fn try_digest(&self) -> Result<u64, String> {
+        if self.may_have_cold_values() {
+            let keys =
+                self.stores.iter().flat_map(|it| it.table.iter().map(|entry| (it.id, entry.record.key())));
+            let mut fork = self.fork(keys, self.revision());
+            let mut load = self.new_load(self.cold_values_of(&fork));
+            load.run_or_fail()?;
+            fork.install(&load);
+            return fork.try_digest();
+        }
         let mut hasher = SipHasher13::new_with_keys(0, 0);
         for store in self.stores.iter().filter(|store| store.table.len() > 0) {
             hasher.write(&store.id.0.to_le_bytes());
             hasher.write(&store.table.len().to_le_bytes());
             store.table.iter().for_each(|entry| digest_record(&mut hasher, &store.table, &entry.record));
         }
-        hasher.finish()
+        Ok(hasher.finish())
     }
 
     /// A fork with some keys from `from` on, expired or not, and the place at which the next page begins.
@@ -71,12 +85,8 @@ impl Keyspace {
                     {
                         return (self.fork(keys, self.revision()), at);
                     }
-                    let elements = |collection: &Collection| collection.contents().count() * ELEMENT_BYTES;
-                    bytes += record.key().len()
-                        + match store.table.string(record) {
-                            Some(string) => string.len(),
-                            None => store.table.collection(record).map_or(0, elements),
-                        };
+                    let element_bytes = if record.kind() == Kind::String { 1 } else { ELEMENT_BYTES };
+                    bytes += record.key().len() + store.table.count(record) * element_bytes;
                     keys.push((store.id, record.key()));
                 }
                 next = last.position.next();

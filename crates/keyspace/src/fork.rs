@@ -23,12 +23,24 @@ impl Keyspace {
         (fork.usage.lfu, fork.usage.clock) = (self.usage.lfu, self.usage.clock);
         (fork.encodings, fork.listening) = (self.encodings, EventClasses::EVERY);
         fork.watch_changes(true);
-        for (database, key) in keys {
-            fork.put_stored(database, key, self.clone_stored(database, key));
-            self.fork_watch(&mut fork, database, key);
-        }
+        keys.into_iter().for_each(|(database, key)| _ = self.add_to_fork(&mut fork, database, key));
         fork.dirty = false;
         fork
+    }
+
+    /// A fork without keys, for reads of the keys that they name.
+    pub fn fork_for_reading(&self) -> Self {
+        self.fork([], self.revision())
+    }
+
+    /// Gives it a key as it is stored here. Returns false if it has that already.
+    pub fn add_to_fork(&self, fork: &mut Self, database: DatabaseId, key: &[u8]) -> bool {
+        let is_new = !fork.contains(database, key);
+        if is_new {
+            fork.put_stored(database, key, self.clone_stored(database, key));
+            self.fork_watch(fork, database, key);
+        }
+        is_new
     }
 
     /// Takes over a fork's values of the keys that it may have `written`, and its events and changed keys.

@@ -3,37 +3,32 @@
 
 use crate::absent::AbsentKeys;
 use crate::changed::{ChangedKey, ChangedKeys};
-use crate::chunk::{BadChunk, Body, Head, Part, Reader};
+use crate::cold::ValueCache;
 use crate::encodings::Encodings;
 use crate::lazy_free::LazyFree;
 use crate::mutators::{Change, Store};
 use crate::position::Placement;
-use crate::rdb::Value;
-use crate::record::{REVISION_MAX, Record, RecordMeta};
+use crate::record::REVISION_MAX;
 use crate::shared::SharedValue;
 use crate::snapshot::Snapshot;
 use crate::touched::{Touched, TouchedKeys};
 use crate::types::Typed;
 use crate::types::hashes::HashValue;
-use crate::types::strings::{CONTIGUOUS_BYTES_MAX, LongString};
-use crate::types::{Collection, FieldExpiry};
 use crate::undo::UndoScope;
 use crate::usage::Usage;
 use crate::view::View;
-use base::database::annotations::AnnotatedString;
-use base::database::strings::Pages;
-use base::database::{EventClass, EventClasses, Kind};
+use base::database::{EventClass, EventClasses};
 use base::{DatabaseId, Revision, UnixMillis};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+
+mod loading;
 
 /// How many entries of flushed and dropped databases are freed with every change.
 const FREED_PER_CHANGE: usize = 32;
 
 /// `Keyspace::reclaim` counts a small table or collection as this many entries.
 const RECLAIMED_PER_STEP: usize = 256;
-
-const OTHER_VALUE: BadChunk = BadChunk("inconsistent parts of one key");
 
 /// The state of one shard.
 #[derive(Debug)]
@@ -61,6 +56,8 @@ pub struct Keyspace {
     pub(crate) absent: AbsentKeys,
     /// Whether anything has changed since the last `take_dirty`.
     pub(crate) dirty: bool,
+    /// Set if values may leave memory.
+    pub(crate) cache: Option<Box<ValueCache>>,
     /// Lists of which only some parts are loaded.
     partial_lists: BTreeMap<(DatabaseId, Box<[u8]>), PartLengths>,
 }
@@ -125,6 +122,7 @@ impl Keyspace {
             touched: TouchedKeys::default(),
             absent: AbsentKeys::default(),
             dirty: false,
+            cache: None,
             partial_lists: BTreeMap::new(),
         }
     }
@@ -393,12 +391,9 @@ impl Keyspace {
     }
 
     /// The next chunk, of about `budget_bytes`. `None` ends the snapshot, or means that none is running.
+    /// With a value cache, use [`Keyspace::next_open_chunk`].
     pub fn next_chunk(&mut self, budget_bytes: usize) -> Option<Vec<u8>> {
-        let chunk = self.snapshot.as_mut()?.next_chunk(&self.stores, &mut self.lazy_free, budget_bytes);
-        if chunk.is_none() {
-            self.snapshot = None;
-        }
-        chunk
+        self.next_open_chunk(budget_bytes, None).map(|mut chunk| chunk.finish())
     }
 
     /// Abandons the running snapshot.
@@ -408,156 +403,6 @@ impl Keyspace {
         }
     }
 
-    /// Loads one snapshot chunk. Loading all chunks, in any order, into an empty shard restores the state.
-    /// After an error the shard must be discarded.
-    pub fn load_chunk(&mut self, chunk: &[u8]) -> Result<(), BadChunk> {
-        self.load_selected(chunk, |_, _| true)
-    }
-
-    /// Like `load_chunk`, for the keys that `is_wanted` selects.
-    pub fn load_selected(
-        &mut self,
-        chunk: &[u8],
-        is_wanted: impl Fn(DatabaseId, &[u8]) -> bool,
-    ) -> Result<(), BadChunk> {
-        self.load_items(chunk, is_wanted, |_, _| Err(BadChunk("an unexpected annotation")))
-    }
-
-    /// Like `load_chunk`, but allows annotated strings. Each is passed to `on_annotated`, which may reject
-    /// it.
-    pub fn load_annotated_chunk(
-        &mut self,
-        chunk: &[u8],
-        on_annotated: impl FnMut(DatabaseId, AnnotatedString<'_>) -> Result<(), BadChunk>,
-    ) -> Result<(), BadChunk> {
-        self.load_items(chunk, |_, _| true, on_annotated)
-    }
-
-    fn load_items(
-        &mut self,
-        chunk: &[u8],
-        is_wanted: impl Fn(DatabaseId, &[u8]) -> bool,
-        mut on_annotated: impl FnMut(DatabaseId, AnnotatedString<'_>) -> Result<(), BadChunk>,
-    ) -> Result<(), BadChunk> {
-        let mut reader = Reader::new(chunk)?;
-        self.revision = self.revision.max(reader.revision());
-        while let Some((head, body)) = reader.next_item()? {
-            if head.revision > reader.revision() {
-                // The next snapshot would treat the key as newer than itself, and omit it.
-                return Err(BadChunk("a key with a later revision than the snapshot"));
-            }
-            match body {
-                _ if !is_wanted(head.database, head.key) => {}
-                Body::Whole(Value::String(value)) if value.len() > CONTIGUOUS_BYTES_MAX => {
-                    self.load_fragment(&head, value.len(), 0, &value)?
-                }
-                Body::Whole(Value::String(value)) => {
-                    let meta = RecordMeta { kind: Kind::String, ..head.meta() };
-                    self.load(head.database, Record::new(meta, head.key, &value, &[]))?;
-                }
-                Body::Annotated(value, annotation) => {
-                    let (hash, key) = (self.placement.of(head.key).full_hash(), head.key);
-                    on_annotated(head.database, AnnotatedString { hash, key, value: &value, annotation })?;
-                    self.load(head.database, Record::of_string(head.meta(), key, (&value, annotation)))?;
-                }
-                Body::Whole(value) => self.load_collection(&head, None, value)?,
-                Body::Fragment { length, offset, bytes } => {
-                    self.load_fragment(&head, length, offset, bytes)?
-                }
-                Body::Part(part, value) => self.load_collection(&head, Some(part), value)?,
-            }
-        }
-        Ok(())
-    }
-
-    fn load(&mut self, database: DatabaseId, record: Record) -> Result<(), BadChunk> {
-        let position = self.placement.of(record.key());
-        let index = self.store_or_new(database);
-        let is_new = self.stores[index].insert_new(position, record);
-        if is_new { Ok(()) } else { Err(BadChunk("a duplicate key")) }
-    }
-
-    /// Loads a fragment of a long string.
-    fn load_fragment(
-        &mut self,
-        head: &Head<'_>,
-        length: usize,
-        offset: usize,
-        bytes: &[u8],
-    ) -> Result<(), BadChunk> {
-        let position = self.placement.of(head.key);
-        let index = self.store_or_new(head.database);
-        if self.stores[index].table.get(position, head.key).is_none() {
-            let mut zeros = LongString::default();
-            zeros.splice(length, &[]);
-            let reference = self.stores[index].insert_collection(position, zeros.into_collection());
-            let meta = RecordMeta { kind: Kind::String, ..head.meta() };
-            self.load(
-                head.database,
-                Record::of_reference(meta, head.key, reference, FieldExpiry::default()),
-            )?;
-        }
-        let store = &mut self.stores[index];
-        let record =
-            &store.table.get(position, head.key).expect("it was there or has just been put there").record;
-        if !head.matches(record, Kind::String) || !record.has_reference() {
-            return Err(OTHER_VALUE);
-        }
-        store.change_collection(record.reference(), |collection| {
-            let string = LongString::of_mut(collection).filter(|string| string.length() == length);
-            string.map(|string| _ = string.splice(offset, bytes)).ok_or(OTHER_VALUE)
-        })
-    }
-
-    /// Loads a collection, or a part of one.
-    fn load_collection(&mut self, head: &Head<'_>, part: Option<Part>, value: Value) -> Result<(), BadChunk> {
-        let position = self.placement.of(head.key);
-        let (order, kind) = (self.placement.members(), value.kind());
-        let index = self.store_or_new(head.database);
-        if self.stores[index].table.get(position, head.key).is_none() {
-            let empty = Collection::empty(kind).ok_or(BadChunk("a string in a collection part"))?;
-            let reference = self.stores[index].insert_collection(position, empty);
-            let meta = RecordMeta { kind, ..head.meta() };
-            self.load(
-                head.database,
-                Record::of_reference(meta, head.key, reference, FieldExpiry::default()),
-            )?;
-        } else if part.is_none() {
-            return Err(BadChunk("a duplicate key"));
-        }
-        let store = &mut self.stores[index];
-        let entry = store.table.get(position, head.key);
-        let record = &entry.expect("it was there or has just been put there").record;
-        if !head.matches(record, kind) || !record.has_reference() {
-            return Err(OTHER_VALUE);
-        }
-        let (reference, partial_lists) = (record.reference(), &mut self.partial_lists);
-        store.change_collection(reference, |collection| match (collection, value, part) {
-            (Collection::List(list), Value::List(elements), Some(part)) => {
-                let name = (head.database, Box::from(head.key));
-                let lengths = partial_lists.entry(name.clone()).or_default();
-                if lengths.values().sum::<u64>() != list.count() as u64 {
-                    return Err(OTHER_VALUE);
-                }
-                let before = lengths.range(..part.offset).map(|(_, count)| *count).sum::<u64>();
-                let count = elements.len() as u64;
-                let elements: Vec<&[u8]> = elements.iter().map(|element| &element[..]).collect();
-                list.insert_all(before as usize, &elements, order);
-                let loaded = list.count() as u64;
-                if loaded > part.total || lengths.insert(part.offset, count).is_some() {
-                    return Err(OTHER_VALUE);
-                }
-                if loaded == part.total {
-                    partial_lists.remove(&name);
-                }
-                Ok(())
-            }
-            (collection, value, _) => collection.contents_mut().load_part(value, order),
-        })?;
-        store.sync_field_expiry(position, head.key);
-        Ok(())
-    }
-
     /// Panics, naming the invariant, if order, structure, accounting or indexes don't match the entries.
     /// Reads all data.
     pub fn check(&self) {
@@ -565,6 +410,7 @@ impl Keyspace {
         for store in &self.stores {
             store.check(&self.placement);
         }
+        self.check_value_cache();
     }
 
     /// The index of a database.
@@ -579,7 +425,7 @@ impl Keyspace {
         match self.stores.binary_search_by_key(&id, |store| store.id) {
             Ok(index) => index,
             Err(index) => {
-                self.stores.insert(index, Store::new(id));
+                self.stores.insert(index, Store::new(id, self.cache.is_some()));
                 index
             }
         }
@@ -628,6 +474,7 @@ impl Keyspace {
         self.lazy_free.push_deadlines(std::mem::take(&mut store.deadlines));
         self.lazy_free.push_deadlines(std::mem::take(&mut store.field_deadlines));
         store.memory_bytes = Default::default();
+        store.residency.iter_mut().for_each(|residency| **residency = Default::default());
         let unneeded = match &mut self.snapshot {
             Some(snapshot) => snapshot.preserve_table(store.id, table),
             None => Some(table),

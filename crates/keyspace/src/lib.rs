@@ -14,6 +14,7 @@
 
 /// Watches on missing keys.
 pub mod absent;
+pub mod cold;
 /// Sampling and removal of eviction candidates.
 pub mod eviction;
 /// The `Keyspace` type: a shard's databases, expiry, events and snapshots.

@@ -4,6 +4,7 @@
 
 use crate::absent::AbsentKeys;
 use crate::changed::ChangedKeys;
+use crate::cold::residency::Residency;
 use crate::deadlines::Deadlines;
 use crate::keyspace::Event;
 use crate::lazy_free::LazyFree;
@@ -31,6 +32,8 @@ pub(crate) struct Store {
     /// The earliest field deadline of each hash.
     pub(crate) field_deadlines: Deadlines,
     pub(crate) memory_bytes: PageBytes,
+    /// Only with a value cache.
+    pub(crate) residency: Option<Box<Residency>>,
 }
 
 /// The state of a key before a write.
@@ -75,13 +78,14 @@ pub(crate) struct Change<'a> {
 
 impl Store {
     /// An empty database.
-    pub(crate) fn new(id: DatabaseId) -> Self {
+    pub(crate) fn new(id: DatabaseId, has_value_cache: bool) -> Self {
         Self {
             id,
             table: Table::default(),
             deadlines: Deadlines::default(),
             field_deadlines: Deadlines::default(),
             memory_bytes: PageBytes::default(),
+            residency: has_value_cache.then(Box::default),
         }
     }
 
@@ -115,7 +119,7 @@ impl Store {
     }
 
     /// Removes the collection of a record that was removed.
-    fn take_collection(&mut self, record: &Record) -> Option<Collection> {
+    pub(crate) fn take_collection(&mut self, record: &Record) -> Option<Collection> {
         if !record.has_reference() {
             return None;
         }
@@ -126,7 +130,7 @@ impl Store {
 
     /// Replaces the record of an existing key, and returns the old one. The old record's collection stays
     /// stored.
-    fn replace(&mut self, position: Position, record: Record) -> Record {
+    pub(crate) fn replace(&mut self, position: Position, record: Record) -> Record {
         let entry = self.table.get_mut(position, record.key()).expect("the caller has seen the key");
         let indexes = [&mut self.deadlines, &mut self.field_deadlines];
         swap(entry, record, &mut self.memory_bytes, indexes)
@@ -166,7 +170,7 @@ impl Store {
             (PageBytes::default(), 0, 0, 0);
         for Entry { position, record } in self.table.iter() {
             base::invariant!("an entry's position matches its key", *position == placement.of(record.key()));
-            let is_short = record.value().len() <= ANNOTATED_BYTES_MAX;
+            let is_short = self.table.count(record) <= ANNOTATED_BYTES_MAX;
             base::invariant!("a long string has no annotation", is_short || record.annotation().is_empty());
             memory_bytes.change(page_of(*position), 0, self.table.cost(record));
             volatile += u64::from(record.deadline().is_some());
@@ -251,6 +255,7 @@ impl Change<'_> {
     /// write them.
     fn release(&mut self, position: Position, old: Record) {
         let collection = self.store.take_collection(&old);
+        self.store.record_removed_value(position, &old);
         if self.is_unwritten(position, &old) {
             self.preserve(position, old, collection);
         } else if let Some(collection) = collection {
@@ -282,7 +287,8 @@ impl Change<'_> {
 
     /// Records a changed key, and emits the expiry events if its old value had expired.
     #[inline]
-    fn record_change(&mut self, key: &[u8], before: Prior) {
+    fn record_change(&mut self, position: Position, key: &[u8], before: Prior) {
+        self.store.record_changed_value(position);
         self.touched.record(self.store.id, key);
         match before {
             Prior::Live | Prior::Absent => self.changed.record(key),
@@ -301,7 +307,7 @@ impl Change<'_> {
     /// Like `record_change`, for a write that leaves a value. Emits `new` if the key didn't exist.
     #[inline]
     fn record_put(&mut self, position: Position, key: &[u8], before: Prior) {
-        self.record_change(key, before);
+        self.record_change(position, key, before);
         if before != Prior::Live {
             self.absent.record_creation(self.store.id, position, self.is_undoable);
             self.emit_event(EventClass::New, "new", key);
@@ -367,7 +373,7 @@ impl Change<'_> {
                 let before = entry.record.expires_at();
                 meta.frequency = self.usage.next_frequency(&entry.record, now);
                 meta.expires_at = expires_at(before.filter(|_| prior == Prior::Live));
-                let fits = !entry.record.has_reference()
+                let fits = entry.record.is_plain_string()
                     && entry.record.value().len() == value.len()
                     && entry.record.annotation().len() == annotation.len()
                     && before.is_some() == meta.expires_at.is_some();
@@ -478,9 +484,10 @@ impl Change<'_> {
         if !changed {
             return Some(result);
         }
-        self.record_change(key, Prior::Live);
+        self.record_change(position, key, Prior::Live);
         let record = &mut self.store.table.get_mut(position, key).expect("it is still there").record;
         let unwritten = before.map(|before| (record.clone(), before));
+        record.forget_location();
         record.set_revision(self.revision);
         self.usage.touch(record, self.now);
         if let Some((record, before)) = unwritten {
@@ -534,7 +541,7 @@ impl Change<'_> {
     /// Moves the value and TTL of the existing key `from` to a different key `to`.
     pub(crate) fn rename(&mut self, old: Position, from: &[u8], new: Position, to: &[u8]) {
         let Entry { record, .. } = self.store.table.remove(old, from).expect("the caller has seen the key");
-        self.record_change(from, Prior::Live);
+        self.record_change(old, from, Prior::Live);
         self.store.memory_bytes.change(page_of(old), record.cost(), 0);
         self.store.unindex(&record, old);
         let meta = self.new_meta(record.kind(), record.expires_at());
@@ -558,7 +565,7 @@ impl Change<'_> {
     pub(crate) fn remove(&mut self, position: Position, key: &[u8]) -> bool {
         let Some(Entry { record, .. }) = self.store.table.remove(position, key) else { return false };
         let before = Prior::of(&record, self.now);
-        self.record_change(key, before);
+        self.record_change(position, key, before);
         self.store.memory_bytes.change(page_of(position), record.cost(), 0);
         self.store.unindex(&record, position);
         self.release(position, record);
@@ -573,12 +580,17 @@ impl Change<'_> {
         before: Option<(Record, Option<Collection>)>,
     ) {
         self.touched.record(self.store.id, key);
+        self.store.record_changed_value(position);
         if let Some(Entry { record, .. }) = self.store.table.remove(position, key) {
             self.store.memory_bytes.change(page_of(position), record.cost(), 0);
             self.store.unindex(&record, position);
             self.release(position, record);
         }
-        let Some((record, collection)) = before else { return };
+        let Some((mut record, collection)) = before else { return };
+        if self.store.residency.is_some() {
+            // No snapshot has given this copy its new places.
+            record.forget_location();
+        }
         let record = match collection {
             None => record,
             Some(collection) => {
@@ -611,7 +623,9 @@ impl Change<'_> {
         self.changed.record(key);
         let unwritten = self.is_unwritten(position, &entry.record).then(|| entry.record.clone());
         let store = &mut *self.store;
+        store.record_changed_value(position);
         let record = &mut store.table.get_mut(position, key).expect("it is still there").record;
+        record.forget_location();
         let cost = record.cost();
         if record.value().len() < length {
             record.resize_value(length);

@@ -133,6 +133,12 @@ mod types {
 /// The CRC-64 variant of Redis's dumps and files.
 static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
+/// The string in a typed value, if it is stored as it is.
+pub(crate) fn raw_string_value(typed: &[u8]) -> Option<&[u8]> {
+    let mut rest = typed.strip_prefix(&[types::STRING])?;
+    string::read_length(&mut rest).ok().and_then(|length| rest.get(..length))
+}
+
 /// The CRC-64 that ends Redis's dumps and files.
 pub fn crc64(bytes: &[u8]) -> u64 {
     CRC.checksum(bytes)

@@ -2,7 +2,7 @@
 //!
 //! | bytes | content |
 //! |---|---|
-//! | 1 | type (bits 0–2), has a TTL (3), four-byte key length (4), annotated (5), paged string (6) |
+//! | 1 | type (bits 0–2), has a TTL (3), long key (4), annotated (5), paged string (6), has a location (7) |
 //! | 7 | shard revision of the last write |
 //! | 1 | logarithmic LFU counter; see `usage` |
 //! | 4 | last access in Unix seconds; 0 if unknown |
@@ -14,7 +14,10 @@
 //!
 //! A hash with field TTLs has 16 more bytes after the reference: the times, in milliseconds, at which all
 //! fields have expired and at which the first does.
+//!
+//! A clean value has its `Location` in place of an annotation, and a cold one in place of itself.
 
+use crate::cold::location::{self, Location};
 use crate::types::FieldExpiry;
 use base::database::Kind;
 use base::{Revision, UnixMillis};
@@ -24,6 +27,7 @@ const VOLATILE: u8 = 0b0000_1000;
 const LONG_KEY: u8 = 0b0001_0000;
 const ANNOTATED: u8 = 0b0010_0000;
 const PAGED: u8 = 0b0100_0000;
+const LOCATED: u8 = 0b1000_0000;
 
 const REVISION: usize = 1;
 const REVISION_BYTES: usize = 7;
@@ -104,7 +108,84 @@ impl Record {
     /// Whether its value is stored among the collections.
     #[inline]
     pub(crate) fn has_reference(&self) -> bool {
-        self.0[0] & (KIND | PAGED) != 0
+        self.0[0] & (KIND | PAGED) != 0 && !self.is_cold()
+    }
+
+    /// The record of a value that is only in a file.
+    pub(crate) fn cold(meta: RecordMeta, key: &[u8], location: &Location) -> Self {
+        let mut record = Self::new(meta, key, &location.to_bytes(), &[]);
+        record.0[0] |= LOCATED;
+        record
+    }
+
+    /// The record of a value in memory, which is clean if it has a location.
+    pub(crate) fn located(meta: RecordMeta, key: &[u8], value: &[u8], location: Option<&Location>) -> Self {
+        let Some(location) = location else { return Self::new(meta, key, value, &[]) };
+        let mut record = Self::of_string(meta, key, (value, &location.to_bytes()));
+        record.0[0] |= LOCATED;
+        record
+    }
+
+    /// Whether its value is only in a file.
+    #[inline]
+    pub(crate) fn is_cold(&self) -> bool {
+        self.0[0] & (LOCATED | ANNOTATED) == LOCATED
+    }
+
+    /// Whether it holds a short string, and no location.
+    #[inline]
+    pub(crate) fn is_plain_string(&self) -> bool {
+        self.0[0] & (KIND | PAGED | LOCATED) == 0
+    }
+
+    /// The location of a clean or cold value.
+    #[inline]
+    pub(crate) fn location(&self) -> Option<Location> {
+        self.location_start().map(|at| Location::from_bytes(&self.array(at)))
+    }
+
+    /// The location of a cold value.
+    #[inline]
+    pub(crate) fn cold_location(&self) -> Option<Location> {
+        self.is_cold().then(|| self.location())?
+    }
+
+    /// Replaces the location, or makes a dirty value clean.
+    pub(crate) fn set_location(&mut self, location: &Location) {
+        match self.location_start() {
+            Some(at) => self.0[at..at + location::BYTES].copy_from_slice(&location.to_bytes()),
+            None => *self = self.rebuilt(self.meta(), Some(location)),
+        }
+    }
+
+    /// Makes a clean value dirty. Call it before the value changes.
+    #[inline]
+    pub(crate) fn forget_location(&mut self) {
+        if self.0[0] & LOCATED != 0 {
+            *self = self.rebuilt(self.meta(), None);
+        }
+    }
+
+    /// Counts a read, for the value cache.
+    #[inline]
+    pub(crate) fn count_use(&mut self) {
+        if let Some(at) = self.location_start() {
+            let uses = &mut self.0[at + location::USES_AT];
+            *uses = location::USES_MAX.min(*uses + 1);
+        }
+    }
+
+    #[inline]
+    fn location_start(&self) -> Option<usize> {
+        let start = || if self.is_cold() { self.key_range().1 } else { self.annotation_range().start };
+        (self.0[0] & LOCATED != 0).then(start)
+    }
+
+    /// A record with the same key and resident value.
+    fn rebuilt(&self, meta: RecordMeta, location: Option<&Location>) -> Self {
+        let mut record = Self::located(meta, self.key(), self.value(), location);
+        record.0[0] |= self.0[0] & PAGED;
+        record
     }
 
     /// The record's metadata.
@@ -174,7 +255,7 @@ impl Record {
     /// When the fields of a hash expire.
     #[inline]
     pub(crate) fn field_expiry(&self) -> FieldExpiry {
-        if self.0[0] & KIND != HASH_CODE {
+        if self.0[0] & (KIND | LOCATED) != HASH_CODE {
             return FieldExpiry::default();
         }
         let Some((_, field_expiry)) = self.value().split_first_chunk::<REFERENCE_BYTES>() else {
@@ -209,6 +290,7 @@ impl Record {
     /// The value.
     #[inline]
     pub(crate) fn value(&self) -> &[u8] {
+        base::invariant!("a cold value is loaded before it is used", !self.is_cold());
         &self.0[self.key_range().1..]
     }
 
@@ -222,7 +304,7 @@ impl Record {
     /// The annotation; empty if there is none.
     #[inline]
     pub(crate) fn annotation(&self) -> &[u8] {
-        &self.0[self.annotation_range()]
+        if self.0[0] & LOCATED == 0 { &self.0[self.annotation_range()] } else { &[] }
     }
 
     /// The annotation, to change without changing its length.
@@ -262,9 +344,11 @@ impl Record {
 
     /// The same record with another time to live.
     pub(crate) fn with_expiry(&self, expires_at: Option<UnixMillis>) -> Self {
-        let mut record = Self::new(RecordMeta { expires_at, ..self.meta() }, self.key(), self.value(), &[]);
-        record.0[0] |= self.0[0] & PAGED;
-        record
+        let meta = RecordMeta { expires_at, ..self.meta() };
+        match self.location() {
+            Some(location) if self.is_cold() => Self::cold(meta, self.key(), &location),
+            location => self.rebuilt(meta, location.as_ref()),
+        }
     }
 
     /// Replaces the expiry time in place. Returns false if the record has none.
@@ -277,12 +361,25 @@ impl Record {
         true
     }
 
-    /// The key's total memory, without its collection. Depends only on the record, so that replicas agree.
+    /// The key's total memory, without a collection that is in memory. It counts a cold value and no
+    /// location, so that replicas agree.
     #[inline]
     pub(crate) fn cost(&self) -> u64 {
-        let bytes = (self.0.len() as u64 + ALLOCATION_OVERHEAD).next_multiple_of(ALLOCATION_STEP);
+        let (length, collection_bytes) =
+            if self.0[0] & LOCATED == 0 { (self.0.len(), 0) } else { self.size_if_dirty() };
+        let bytes = (length as u64 + ALLOCATION_OVERHEAD).next_multiple_of(ALLOCATION_STEP);
         let deadlines = u64::from(self.deadline().is_some()) + u64::from(self.field_expiry().first.is_some());
-        bytes.max(2 * ALLOCATION_STEP) + ENTRY_BYTES + deadlines * DEADLINE_BYTES
+        bytes.max(2 * ALLOCATION_STEP) + ENTRY_BYTES + deadlines * DEADLINE_BYTES + collection_bytes
+    }
+
+    /// The length that a record with a location would have without it, and the memory of a cold collection.
+    fn size_if_dirty(&self) -> (usize, u64) {
+        let length = self.0.len() - location::BYTES;
+        match self.cold_location() {
+            None => (length - 1, 0),
+            Some(Location { collection_bytes: 0, count, .. }) => (length + count as usize, 0),
+            Some(location) => (length + REFERENCE_BYTES, location.value_bytes()),
+        }
     }
 
     #[inline]

@@ -41,6 +41,7 @@ pub struct SharedEntry {
 
 impl Keyspace {
     /// A stored hash or JSON document with its expiry time, expired or not. This doesn't count as an access.
+    /// A cold one is left out: see [`Keyspace::awaits_indexed_values`].
     pub fn share_stored(
         &self,
         database: DatabaseId,
@@ -91,11 +92,15 @@ impl SharedValue {
     /// The value as `rdb::write_typed` encodes it.
     pub fn to_rdb(&self) -> Vec<u8> {
         let mut typed = Vec::new();
-        match &self.0 {
-            Repr::String(value) => rdb::write_string_value(&mut typed, value),
-            Repr::Collection(collection) => rdb::write_typed(&mut typed, &collection.value()),
-        }
+        self.write_rdb(&mut typed);
         typed
+    }
+
+    pub(crate) fn write_rdb(&self, to: &mut Vec<u8>) {
+        match &self.0 {
+            Repr::String(value) => rdb::write_string_value(to, value),
+            Repr::Collection(collection) => rdb::write_typed(to, &collection.value()),
+        }
     }
 
     /// Whether it is a collection or a long string, which its shard should take back.

@@ -10,11 +10,7 @@ impl Keyspace {
     pub fn sample_sizes(&self, id: DatabaseId, limit: usize) -> impl Iterator<Item = (Kind, u64)> {
         let table = self.store(id).map(|index| &self.stores[index].table);
         table.into_iter().flat_map(move |table| {
-            table.iter().take(limit).map(|entry| {
-                let elements =
-                    table.collection(&entry.record).map(|collection| collection.contents().count());
-                (entry.record.kind(), elements.unwrap_or(entry.record.value().len()) as u64)
-            })
+            table.iter().take(limit).map(|entry| (entry.record.kind(), table.count(&entry.record) as u64))
         })
     }
 }

@@ -5,9 +5,11 @@
 //! Only short strings that are modified in place are copied. A preserved collection shares all unchanged
 //! nodes with the new version.
 //!
-//! Long values are split, so that every chunk stays near its budget and is quick to write.
+//! Long values are split, so that every chunk stays near its budget and is quick to write. Those in a file
+//! stay whole, since they are copied from there and read back in one piece.
 
 use crate::chunk::Writer;
+use crate::cold::snapshots::Hole;
 use crate::lazy_free::LazyFree;
 use crate::mutators::Store;
 use crate::part::Cursor;
@@ -95,6 +97,11 @@ impl Snapshot {
                 || (!self.long.is_empty() && self.long.contains_key(&long_key(database, position, record))))
     }
 
+    /// Whether it is in the middle of a long value at this position, which must therefore stay dirty.
+    pub(crate) fn is_writing_parts(&self, database: DatabaseId, position: Position) -> bool {
+        self.long.keys().any(|(of, at, _)| (*of, *at) == (database, position))
+    }
+
     /// Call when a rollback restores a record. The snapshot has already preserved that version if it needs
     /// it.
     pub(crate) fn mark_restored(&mut self, database: DatabaseId, position: Position, record: &Record) {
@@ -138,13 +145,13 @@ impl Snapshot {
         None
     }
 
-    /// The next chunk of about this size, or `None` if all is written.
+    /// The next chunk of about this size, without its checksum, or `None` if all is written.
     pub(crate) fn next_chunk(
         &mut self,
         stores: &[Store],
         lazy_free: &mut LazyFree,
         budget_bytes: usize,
-    ) -> Option<Vec<u8>> {
+    ) -> Option<(Vec<u8>, Vec<Hole>)> {
         let mut chunk = Writer::new(self.revision, budget_bytes);
         while !chunk.is_full()
             && (self.write_preserved(lazy_free, &mut chunk) || self.write_long(stores, &mut chunk))
@@ -217,7 +224,7 @@ impl Snapshot {
                 continue;
             }
             let collection = table.collection(&entry.record);
-            if is_long(collection) {
+            if is_long(collection) && entry.record.location().is_none() {
                 self.long.insert(long_key(database, entry.position, &entry.record), Cursor::default());
             } else {
                 write(chunk, database, &entry.record, collection, Cursor::default());
@@ -278,6 +285,10 @@ fn write(
     collection: Option<&Collection>,
     written: Cursor,
 ) -> Option<Cursor> {
+    if let Some(location) = record.location() {
+        chunk.hole(database, record, location);
+        return None;
+    }
     let is_long = is_long(collection);
     let budget_bytes = chunk.remaining().max(WHOLE_BYTES_MAX);
     match collection {

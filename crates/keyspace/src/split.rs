@@ -22,6 +22,7 @@ impl Keyspace {
         let mut upper = Self::new(self.hash_key());
         upper.set_revision(self.revision());
         upper.absent = self.absent.split_off(at.number());
+        upper.cache = self.cache.as_ref().map(|cache| cache.for_half());
         upper.stores = self.stores.iter_mut().map(|store| store.split_off(at.number())).collect();
         upper
     }
@@ -82,7 +83,8 @@ impl Store {
     fn split_off(&mut self, at: u16) -> Self {
         let (table, memory_bytes) = self.table.split_off(at, &mut self.memory_bytes);
         let (deadlines, field_deadlines) = (self.deadlines.split_off(at), self.field_deadlines.split_off(at));
-        Self { id: self.id, table, deadlines, field_deadlines, memory_bytes }
+        let residency = self.residency.as_mut().map(|residency| residency.split_off(at, &table));
+        Self { id: self.id, table, deadlines, field_deadlines, memory_bytes, residency }
     }
 }
 

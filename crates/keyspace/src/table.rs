@@ -5,10 +5,12 @@ use crate::page_bytes::PageBytes;
 use crate::position::Position;
 use crate::prefetch::prefetch_record;
 use crate::record::Record;
+use crate::shared::{Repr, SharedValue};
 use crate::slab::Collections;
 use crate::slot::{Entry, EntryIndex, Slot};
 use crate::types::Collection;
-use base::database::StringRef;
+use base::database::{Kind, StringRef};
+use bytes::Bytes;
 
 pub(crate) const PAGES: usize = 64;
 pub(crate) const SLOTS: usize = base::Slot::COUNT as usize / PAGES;
@@ -180,7 +182,7 @@ impl Table {
         &[]
     }
 
-    /// The collection of a record in this table; `None` for a short string.
+    /// The collection of a record in this table; `None` for a short string or a cold value.
     #[inline]
     pub(crate) fn collection(&self, record: &Record) -> Option<&Collection> {
         record.has_reference().then(|| self.collections.get(record.reference()))
@@ -190,6 +192,7 @@ impl Table {
     #[inline]
     pub(crate) fn string<'a>(&'a self, record: &'a Record) -> Option<StringRef<'a>> {
         match self.collection(record) {
+            None if record.is_cold() && record.kind() != Kind::String => None,
             None => Some(StringRef::Contiguous(record.value())),
             Some(Collection::String(string)) => Some(StringRef::Paged(&**string)),
             Some(_) => None,
@@ -200,6 +203,30 @@ impl Table {
     #[inline]
     pub(crate) fn cost(&self, record: &Record) -> u64 {
         record.cost() + self.collection(record).map_or(0, Collection::cost)
+    }
+
+    /// The length of a string, or the elements of another value, wherever it resides.
+    pub(crate) fn count(&self, record: &Record) -> usize {
+        match self.collection(record) {
+            Some(collection) => collection.contents().count(),
+            None => record.cold_location().map_or_else(|| record.value().len(), |it| it.count as usize),
+        }
+    }
+
+    /// The memory that a value takes when it is resident, without its key.
+    pub(crate) fn value_bytes(&self, record: &Record) -> u64 {
+        match self.collection(record) {
+            Some(collection) => collection.cost(),
+            None => record.cold_location().map_or_else(|| record.value().len() as u64, |it| it.value_bytes()),
+        }
+    }
+
+    /// A resident value as it is stored.
+    pub(crate) fn share(&self, record: &Record) -> SharedValue {
+        SharedValue(match self.collection(record) {
+            Some(collection) => Repr::Collection(collection.clone()),
+            None => Repr::String(Bytes::copy_from_slice(record.value())),
+        })
     }
 
     /// The entries at exactly this position.

@@ -26,14 +26,18 @@ pub(crate) struct TouchedKeys {
 impl TouchedKeys {
     #[inline]
     pub(crate) fn record(&mut self, database: DatabaseId, key: &[u8]) {
-        let count =
-            self.prefixes.partition_point(|(watched, prefix)| (*watched, &prefix[..]) <= (database, key));
-        if self.prefixes[..count]
-            .last()
-            .is_some_and(|(watched, prefix)| *watched == database && key.starts_with(prefix))
-        {
+        if self.covers(database, key) {
             self.changes.push((database, Touched::Key(key.into())));
         }
+    }
+
+    #[inline]
+    pub(crate) fn covers(&self, database: DatabaseId, key: &[u8]) -> bool {
+        let count =
+            self.prefixes.partition_point(|(watched, prefix)| (*watched, &prefix[..]) <= (database, key));
+        self.prefixes[..count]
+            .last()
+            .is_some_and(|(watched, prefix)| *watched == database && key.starts_with(prefix))
     }
 
     pub(crate) fn record_all(&mut self, database: DatabaseId, change: Touched) {
@@ -48,7 +52,15 @@ impl Keyspace {
     pub fn watch_prefixes(&mut self, mut prefixes: Vec<(DatabaseId, Vec<u8>)>) {
         prefixes.sort_unstable();
         prefixes.dedup_by(|later, first| later.0 == first.0 && later.1.starts_with(&first.1));
+        for store in &mut self.stores {
+            let is_own = |(database, _): &&(DatabaseId, _)| *database == store.id;
+            if prefixes.iter().filter(is_own).ne(self.touched.prefixes.iter().filter(is_own)) {
+                store.revisit();
+            }
+        }
         self.touched.prefixes = prefixes;
+        // A small database without cold documents is done at once. A load that is dropped is asked for again.
+        self.visit_indexed();
     }
 
     /// The changes since the last call, in order.

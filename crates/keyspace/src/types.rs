@@ -227,10 +227,13 @@ pub(crate) struct FieldExpiry {
 impl View<'_> {
     /// The collection of `key`, if the key exists. Fails if it has another type.
     pub(crate) fn typed<T: Typed>(&self, key: &[u8]) -> Result<Option<&T>, WrongType> {
-        match self.collection(key)? {
-            None => Ok(None),
-            Some(collection) => T::of(collection).map(Some).ok_or(WrongType),
-        }
+        let Some(record) = self.live(key) else { return Ok(None) };
+        let Some(collection) = self.store().table.collection(record) else {
+            let has_type = || Collection::empty(record.kind()).is_some_and(|empty| T::of(&empty).is_some());
+            base::invariant!("a cold value is loaded before it is used", !has_type());
+            return Err(WrongType);
+        };
+        T::of(collection).map(Some).ok_or(WrongType)
     }
 
     /// Changes the collection of `key`. A missing key starts as an empty collection if `creates`; otherwise

@@ -28,7 +28,7 @@ const SEARCHED_KEYS_MAX: usize = 1024;
 pub struct UndoLog {
     keys: Vec<UndoEntry>,
     /// The old state of flushed databases, in the order of the flushes.
-    flushed: Vec<Store>,
+    pub(crate) flushed: Vec<Store>,
     events: Vec<Event>,
 }
 
@@ -170,6 +170,7 @@ impl Keyspace {
             self.touched.record_all(store.id, Touched::Restored);
             let index = self.store_or_new(store.id);
             let filled = std::mem::replace(&mut self.stores[index], store);
+            self.stores[index].resume_tracking();
             self.free_store(filled);
         }
         for UndoEntry { database, key, value } in undo.keys.into_iter().rev() {
@@ -212,7 +213,7 @@ impl Keyspace {
             self.snapshot_aborted = true;
         }
         let id = self.stores[store].id;
-        let full = std::mem::replace(&mut self.stores[store], Store::new(id));
+        let full = std::mem::replace(&mut self.stores[store], Store::new(id, self.cache.is_some()));
         if let Some(scope) = &mut self.undo_scope {
             scope.undo.flushed.push(full);
         }
@@ -225,6 +226,7 @@ impl Keyspace {
     }
 
     fn undo_entry(&self, database: DatabaseId, key: &[u8]) -> UndoEntry {
+        base::invariant!("an undo log holds no cold value", !self.is_cold(database, key));
         let value = self.clone_stored(database, key);
         let value = value.map(|(record, collection)| OldValue::InMemory(record, collection));
         UndoEntry { database, key: Box::from(key), value }

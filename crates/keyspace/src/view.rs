@@ -47,7 +47,7 @@ impl<'a> View<'a> {
 
     /// The record of `key`, unless it has expired.
     #[inline]
-    fn live(&self, key: &[u8]) -> Option<&Record> {
+    pub(crate) fn live(&self, key: &[u8]) -> Option<&Record> {
         self.live_at(self.keyspace.placement.of(key), key)
     }
 
@@ -169,14 +169,6 @@ impl View<'_> {
     pub(crate) fn any_change(&mut self) -> Change<'_> {
         self.keyspace.change(self.store, self.now)
     }
-
-    /// The collection of `key`, if the key exists. Fails for a short string.
-    pub(crate) fn collection(&self, key: &[u8]) -> Result<Option<&Collection>, WrongType> {
-        match self.live(key) {
-            None => Ok(None),
-            Some(record) => self.store().table.collection(record).map(Some).ok_or(WrongType),
-        }
-    }
 }
 
 impl Database for View<'_> {
@@ -207,10 +199,12 @@ impl Database for View<'_> {
         let usage = &self.keyspace.usage;
         Some(KeyInfo {
             kind: record.kind(),
-            encoding: match (self.store().table.collection(record), record.value()) {
-                (Some(collection), _) => collection.contents().encoding(&self.keyspace.encodings),
-                (None, value) if rdb::integer(value).is_some() => "int",
-                (None, value) if value.len() <= EMBEDDED_BYTES_MAX => "embstr",
+            encoding: match self.store().table.collection(record) {
+                Some(collection) => collection.contents().encoding(&self.keyspace.encodings),
+                // The commands that show it load the value.
+                None if record.is_cold() => "",
+                None if rdb::integer(record.value()).is_some() => "int",
+                None if record.value().len() <= EMBEDDED_BYTES_MAX => "embstr",
                 _ => "raw",
             },
             memory_bytes: self.store().table.cost(record),
@@ -308,6 +302,7 @@ impl Database for View<'_> {
         let (now, database) = (self.now, self.store().id);
         let entry = self.keyspace.stores[self.store].table.get_mut(position, key);
         let Some(entry) = entry.filter(|entry| entry.record.is_live(now)) else { return false };
+        self.keyspace.cache.iter_mut().for_each(|cache| cache.count_read(&mut entry.record));
         self.keyspace.usage.read(database, &mut entry.record, now);
         true
     }

@@ -125,6 +125,10 @@ impl MultiRaft {
                 Some(DiskRead::SetAside(group, ticket)) => Some(DiskEvent::SetAside(group, ticket, path)),
                 _ => None,
             },
+            DiskCompletion::Opened { token, file } => {
+                self.handle_opened(io, token, file);
+                None
+            }
             DiskCompletion::Failed { token, failure } => self.handle_disk_failure(io, token, failure),
         }
     }
@@ -152,7 +156,10 @@ impl MultiRaft {
                     replica.step(&mut self.shared.context(io), RaftInput::EntriesLoaded { first, entries });
                 }
             }
-            Some(DiskRead::FindChunks(_) | DiskRead::SetAside(..)) | None => {}
+            Some(
+                DiskRead::FindChunks(_) | DiskRead::SetAside(..) | DiskRead::Adoption(_) | DiskRead::Spill(_),
+            )
+            | None => {}
         }
         None
     }

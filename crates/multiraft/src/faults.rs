@@ -39,6 +39,16 @@ impl MultiRaft {
             .chain(self.detector.starvation.is_slow(now).then_some(Fault::Slow))
             .chain(env.clock_skewed().then_some(Fault::ClockSkewed))
             .chain(self.quarantined.first().map(|group| Fault::Contradicted(*group)))
+            .chain(
+                self.due_replicas()
+                    .find(|it| it.has_unreadable_value())
+                    .map(|it| Fault::UnreadableValue(it.group)),
+            )
+            .chain(
+                self.due_replicas()
+                    .find(|it| it.is_stopped_by_value())
+                    .map(|it| Fault::ShardStopped(it.group)),
+            )
             .chain(confirmed.map(|(fault, _)| *fault))
             .collect();
         if faults == env.faults_of(me) {
@@ -58,7 +68,8 @@ impl MultiRaft {
     }
 
     fn suspicions(&self, env: &Env) -> impl Iterator<Item = Fault> {
-        let is_stalled = env.disk().stalled_for(env.now()) >= DISK_STALL;
+        let is_stalled =
+            env.disk().stalled_for(env.now()) >= DISK_STALL || self.shared.values.is_stalled(env.now());
         let is_stalled = is_stalled && !base::bug!(env.config().bugs.overlooks_disk_stall);
         let unheard = env.partitioned().iter().filter(|node| !env.is_in_contact(**node));
         let is_unusable = |shard: &&GroupId| {

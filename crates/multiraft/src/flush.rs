@@ -29,6 +29,11 @@ impl MultiRaft {
 
     /// Flushes the replicas that were touched, until none is left.
     pub fn flush_groups(&mut self, io: &mut Io) {
+        self.flush_replicas(io);
+        self.flush_values(io);
+    }
+
+    fn flush_replicas(&mut self, io: &mut Io) {
         while !self.shared.dirty.is_empty() {
             let mut dirty = std::mem::take(&mut self.shared.dirty);
             dirty.sort_unstable();
@@ -39,6 +44,9 @@ impl MultiRaft {
                     if replica.is_busy() {
                         self.shared.wake(*group);
                     }
+                }
+                if io.env.config().value_cache.is_some() {
+                    self.shared.values.touch(*group);
                 }
                 self.adopt_halves(io);
                 self.update_timer(io.env, group.0 as usize);

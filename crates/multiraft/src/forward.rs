@@ -301,13 +301,14 @@ impl Forwarder {
         }
     }
 
-    /// The leader has forked a long read.
-    pub(crate) fn handle_read_started(&mut self, from: NodeId, wire_id: u64) {
+    /// The leader has forked a long or cold read. Returns its waiter, and the number of pending requests.
+    pub(crate) fn handle_read_started(&mut self, from: NodeId, wire_id: u64) -> Option<(Waiter, usize)> {
         // The id of a later attempt matches no request.
-        let Ok(pos) = self.pending.binary_search_by_key(&wire_id, |pending| pending.id) else { return };
+        let pos = self.pending.binary_search_by_key(&wire_id, |pending| pending.id).ok()?;
         let is_in_order = self.target == Some(from) && pos < self.sent;
         let read = &mut self.pending[pos];
         read.is_started |= is_in_order && read.is_read() && read.attempt == 0 && !read.overtaken;
+        Some((read.waiter, self.pending.len()))
     }
 
     /// The link to `node` broke: requests sent to it may be lost.

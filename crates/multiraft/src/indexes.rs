@@ -212,7 +212,7 @@ impl MultiRaft {
         if let Some(discarded) = indexes.take_discarded() {
             start_task(env, Work::Free(discarded), Waiter::None);
         }
-        if indexes.has_work() {
+        if indexes.has_work() && !keyspace.has_unvisited_keys() {
             indexing.unfinished.insert(group);
         }
     }
@@ -243,7 +243,7 @@ impl MultiRaft {
             let has_work = replica.and_then(|replica| replica.machine.indexes_mut()).is_some_and(
                 |(indexes, keyspace)| {
                     steps = steps.saturating_sub(indexes.work(keyspace, steps));
-                    indexes.has_work()
+                    indexes.has_work() && !keyspace.has_unvisited_keys()
                 },
             );
             self.shared.wake(group);

@@ -77,6 +77,7 @@ mod snapshot;
 mod startup;
 mod submit;
 mod tick;
+mod values;
 
 pub use follower_reads::cuts::CutResult;
 pub use groups::MultiRaft;

@@ -45,8 +45,7 @@ impl MultiRaft {
             Some((range_of(replica), cut?))
         }));
         let shards = led.iter().map(|replica| {
-            let (shard, bytes, requests) =
-                (replica.group, replica.machine.resident_bytes(), replica.requests());
+            let (shard, bytes, requests) = (replica.group, replica.machine.data_bytes(), replica.requests());
             let growth = before.requests.get(&shard).map_or(0, |then| requests.saturating_sub(*then));
             let keyspace = replica.machine.keyspace().filter(|it| settings.splits && it.memory_bytes() > 0);
             LedShard {

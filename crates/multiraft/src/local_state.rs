@@ -23,14 +23,16 @@ impl MultiRaft {
         Some(read(&machine.keyspace_mut()?.database(database, now)))
     }
 
-    /// Fetches a key from the local replica, as it is at `now`.
+    /// Fetches a key from the local replica, as it is at `now`, unless its value is cold.
     pub fn fetch_local(
         &mut self,
         group: GroupId,
         wanted: FetchKey<'_>,
         now: UnixMillis,
     ) -> Option<FetchedKey> {
-        self.replica_mut(group)?.machine.fetch(&[wanted], now)?.keys.pop()
+        let machine = &mut self.replica_mut(group)?.machine;
+        let is_cold = machine.keyspace()?.is_cold(wanted.database, wanted.key);
+        (!is_cold).then(|| machine.fetch(&[wanted], now))??.keys.pop()
     }
 
     /// Returns a shared value to the local replica, which frees it lazily if it has dropped it meanwhile.

@@ -45,6 +45,8 @@ pub struct Memory {
     pub(crate) limits: MemoryLimits,
     /// Bytes used by the applied states.
     pub(crate) used: u64,
+    /// The part of those that a value cache may keep on disk.
+    pub(crate) movable: Totals,
     /// Bytes that pending operations may add.
     pub(crate) pending_growth: u64,
     /// Bytes that the next operation adds beyond the size of its arguments.
@@ -158,15 +160,17 @@ impl MultiRaft {
 
     /// Counts the replicas that may have changed.
     pub(crate) fn count_memory(&mut self) {
-        let Memory { counted, uncounted, used, pending_growth, budgets, quotas, .. } =
+        let Memory { counted, uncounted, used, movable, pending_growth, budgets, quotas, .. } =
             &mut self.shared.memory;
         self.shared.dirty.iter().for_each(|group| uncounted.insert(*group));
         uncounted.retain(|group| {
             let replica = self.replicas.get(group.0 as usize).and_then(ReplicaState::active);
             let pending = replica.into_iter().flat_map(Replica::pending_memory);
             let (growth, freed) = pending.fold((0, 0), |sum, it| (sum.0 + it.growth, sum.1 + it.freed));
-            let parts = [replica.map_or(0, |replica| replica.machine.resident_bytes()), growth, freed];
+            let parts = [replica.map_or(0, |replica| replica.machine.data_bytes()), growth, freed];
             counted.iter_mut().zip(parts).for_each(|(totals, part)| totals.set(group, part));
+            let cached = replica.and_then(|it| it.machine.keyspace()).filter(|it| it.has_value_cache());
+            movable.set(group, cached.map_or(0, |it| it.value_sizes().movable_bytes()));
             budgets.count(group, replica);
             quotas.record_role(group, replica.is_some_and(Replica::is_serving));
             // An open batch grows without a flush.
@@ -184,7 +188,7 @@ impl MultiRaft {
     pub(crate) fn check_memory(&self) {
         let Memory { counted: [used, ..], uncounted, .. } = &self.shared.memory;
         for (group, state) in (0..).map(GroupId).zip(&self.replicas) {
-            let bytes = state.active().map_or(0, |replica| replica.machine.resident_bytes());
+            let bytes = state.active().map_or(0, |replica| replica.machine.data_bytes());
             let is_known =
                 uncounted.contains(group) || self.shared.dirty.contains(&group) || used.of(group) == bytes;
             base::invariant!("the memory total follows every replica", is_known, "{group}");

@@ -72,11 +72,12 @@ impl MultiRaft {
         }
         let bytes_at = |key: &[u8]| {
             let machine = &mut self.replica_mut(self.view.group_of(database, key))?.machine;
-            let time = machine.time();
+            let (time, is_cold) = (machine.time(), work::may_walk(spec) && machine.is_cold_command(command));
             // A view would create the database.
             let db = machine.keyspace_mut().filter(|it| it.len(database) > 0)?.database(database, time);
             let bytes = db.key_info(key)?.memory_bytes;
             Some(match work::may_walk(spec) {
+                true if is_cold => bytes,
                 true => work::walked_bytes(spec, args, &db),
                 false if is_whole => bytes,
                 false => bytes.min(RANGE_BYTES),

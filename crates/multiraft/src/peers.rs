@@ -65,9 +65,7 @@ impl MultiRaft {
                 io.env.peers_mut().entry(from).and_modify(|peer| peer.record_faults(faults));
             }
             PeerMessage::ReadStarted { group, session, id } if session == io.env.session() => {
-                if let Some(forwarder) = self.forwarders.get_mut(group.0 as usize) {
-                    forwarder.handle_read_started(from, id);
-                }
+                self.handle_read_started(io, from, group, id)
             }
             PeerMessage::Ping(sent_at) => io.env.send(from, &PeerMessage::Pong(sent_at)),
             PeerMessage::Pong(sent_at) => self.handle_pong(io.env, from, sent_at),
@@ -102,6 +100,7 @@ impl MultiRaft {
             PeerMessage::WaitRetried { group, session, id } if session.node == from => {
                 self.report_wait_retried(io, io.env.me(), group, WaitToken { session, id })
             }
+            PeerMessage::Value(message) => self.handle_value_message(io, from, message),
             PeerMessage::WantCommitNotify => self.handle_commit_subscription(io.env, from),
             _ => {}
         }

@@ -119,12 +119,13 @@ pub struct Replica {
     index_probes: index_probes::IndexProbes,
     commit_history: lag::CommitHistory,
     inflight: VecDeque<Inflight>,
-    /// Committed entries, the first of which takes several flushes to apply, or waits for its fork.
+    /// Committed entries, the first of which takes several flushes to apply, or waits for its fork or values.
     pub(crate) unapplied: VecDeque<Entry>,
     /// Whether a backup's barrier keeps it from applying entries.
     pause: pause::Pause,
     /// The applied entries that a continuous backup may lack.
     backlog: backlog::Backlog,
+    pub(crate) values: crate::values::entries::ReplicaValues,
     /// When the fork of the last long write was started.
     forked_at: Time,
     /// The reads that need a ReadIndex round, by id, until they are served.
@@ -206,6 +207,7 @@ impl Replica {
             unapplied: VecDeque::new(),
             pause: pause::Pause::Off,
             backlog: backlog::Backlog::default(),
+            values: Default::default(),
             forked_at: Time::ZERO,
             confirmed_reads: BTreeMap::new(),
             quorum_reads: BTreeMap::new(),
@@ -357,7 +359,7 @@ impl Replica {
             return;
         }
         let time = self.time(cx.env);
-        self.last_time = time;
+        (self.last_time, self.values.batch_bytes) = (time, 0);
         self.record_time_jump(cx.env, time);
         let batch = Bytes::from(self.batch.finish(time, cx.env.rng().next_u64()));
         let waiters = std::mem::take(&mut self.batch_waiters);
@@ -492,6 +494,7 @@ impl Replica {
         match effect {
             Effect::Send(message) => cx.env.send_raft(self.group, message),
             Effect::Persist { token, hard_state, entries } => {
+                self.prefetch_values(cx, entries.iter());
                 self.persist(cx.env, token, hard_state, entries)
             }
             Effect::Apply { entries } if self.is_applying() => self.unapplied.extend(entries),
@@ -622,7 +625,7 @@ impl Replica {
     /// Times out the waiters of in-flight proposals. The proposals may still be executed.
     pub(crate) fn time_out(&mut self, cx: &mut Context, is_late: impl Fn(Waiter, Time) -> bool) {
         // A long write is committed, and its result will come.
-        if self.is_applying() {
+        if self.is_applying() && !self.values.is_waiting() {
             return;
         }
         // Skip the scan while entries commit promptly.

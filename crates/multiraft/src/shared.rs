@@ -95,6 +95,7 @@ pub(crate) struct Shared {
     /// Whether it is known that no continuous backup needs the applied entries.
     pub(crate) skips_backlog: bool,
     pub(crate) established_indexes: crate::indexes::Established,
+    pub(crate) values: crate::values::Values,
     pub(crate) follower_reads: crate::follower_reads::FollowerReads,
     /// The index of the catalog that this node goes by.
     pub(crate) catalog_index: base::Index,

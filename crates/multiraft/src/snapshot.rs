@@ -13,6 +13,7 @@ use install::{PartialSnapshot, SnapshotInstall};
 use storage::SnapshotRecord;
 
 mod backup;
+mod chunks;
 pub(crate) mod create;
 mod export;
 mod fetch;
@@ -25,6 +26,10 @@ mod repair;
 pub(crate) struct Snapshots {
     /// The snapshot being created.
     writer: Option<SnapshotWriter>,
+    /// Its chunks that aren't written yet, or those of a snapshot in memory.
+    queue: chunks::ChunkQueue,
+    /// The request that opens the newest snapshot for its values, and that file's number.
+    adoption: Option<(storage::Token, keyspace::cold::FileId)>,
     /// The snapshot being installed.
     install: Option<SnapshotInstall>,
     /// The chunks on disk of a snapshot whose fetch was interrupted.
@@ -71,7 +76,7 @@ impl MultiRaft {
             let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
             // An export may have started several.
             if !in_progress {
-                replica.advance_snapshot(io.env);
+                replica.advance_snapshot(&mut self.shared.context(io));
             }
             in_progress |= replica.is_snapshotting();
         }
@@ -83,9 +88,9 @@ impl MultiRaft {
             if in_progress {
                 return;
             }
-            let replica = self.replicas[group.0 as usize]
-                .active_mut()
-                .filter(|replica| may_grow || replica.snapshot_growth() == 0);
+            let replica = self.replicas[group.0 as usize].active_mut().filter(|replica| {
+                may_grow || replica.snapshot_growth() == 0 || replica.frees_spill_files(io.env)
+            });
             let Some(replica) = replica else { continue };
             let pinned = self.disk.pinned.contains(&replica.group);
             in_progress = replica.begin_snapshot_if_due(&mut self.shared.context(io), log_bytes_max, pinned);
@@ -161,6 +166,22 @@ impl Replica {
         self.snapshots.repair = None;
     }
 
+    /// Whether its next snapshot fits, and frees space without waiting for the other groups'.
+    fn frees_spill_files(&self, env: &Env) -> bool {
+        self.spilled_bytes() > 0 && self.machine.memory_bytes() <= env.system_stats().disk_free_bytes
+    }
+
+    pub(crate) fn spilled_bytes(&self) -> u64 {
+        self.machine.keyspace().map_or(0, keyspace::Keyspace::spilled_bytes)
+    }
+
+    /// Asks for a new snapshot, even of the same state. Returns false if that was done before.
+    pub(crate) fn replace_snapshot(&mut self) -> bool {
+        self.snapshots.is_corrupt |=
+            self.machine.applied() == self.snapshots.newest.index && !self.is_inherited();
+        !std::mem::replace(&mut self.snapshots.is_requested, true)
+    }
+
     /// Estimates how much larger the next snapshot will be than the last.
     fn snapshot_growth(&self) -> u64 {
         self.machine.memory_bytes().saturating_sub(self.snapshots.memory_bytes)
@@ -168,12 +189,12 @@ impl Replica {
 
     /// Records the state's size after an entry.
     pub(crate) fn record_peak(&mut self) {
-        self.snapshots.peak_bytes = self.snapshots.peak_bytes.max(self.machine.resident_bytes());
+        self.snapshots.peak_bytes = self.snapshots.peak_bytes.max(self.machine.data_bytes());
     }
 
     /// How much more than this replica a new one would hold for a while, as it replays the log.
     pub(crate) fn replay_excess_bytes(&self) -> u64 {
-        self.snapshots.peak_bytes.saturating_sub(self.machine.resident_bytes())
+        self.snapshots.peak_bytes.saturating_sub(self.machine.data_bytes())
     }
 
     /// Asks for a new snapshot, as soon as there is something new to cover.

@@ -147,6 +147,9 @@ impl MultiRaft {
         if may_be_misrouted && machine.routing_error(&Op::Command(invocation.clone())).is_some() {
             return None;
         }
+        if machine.is_cold_command(invocation) {
+            return None;
+        }
         if replica.machine.is_long_command(invocation, io.env.config().inline_work_bytes_max) {
             *yields = true;
             return None;

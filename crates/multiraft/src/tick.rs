@@ -38,6 +38,7 @@ impl MultiRaft {
         self.replace_silent_links(io);
         self.report_start_progress(io.env);
         self.tick_children(io);
+        self.tick_values(io);
         self.tick_snapshots(io);
         self.time_out_requests(io);
         self.tick_replicas(io);
@@ -100,7 +101,10 @@ impl MultiRaft {
             replica.trim_log_cache(io.env.config());
             replica.tick_wait_queue(&mut self.shared.context(io));
             // A node with a full disk that finds no successor goes on leading.
-            let transfers = (stopping || io.env.disk().lacks_space() || io.env.has_disk_fault())
+            let transfers = (stopping
+                || io.env.disk().lacks_space()
+                || io.env.has_disk_fault()
+                || replica.is_stopped_by_value())
                 && replica.transfer_to_any(&mut self.shared.context(io), primary);
             if let Some(wanted) = wanted.filter(|_| !stopping && !transfers) {
                 if !is_splitting {

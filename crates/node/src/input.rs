@@ -156,6 +156,7 @@ impl Node {
             | PeerMessage::Waits { .. }
             | PeerMessage::CancelWait { .. }
             | PeerMessage::WaitRetried { .. }
+            | PeerMessage::Value(_)
             | PeerMessage::WantCommitNotify => self.raft.handle_group_message(io, from, message),
             PeerMessage::Chunk { id, bytes } => self.handle_chunk(from, id, bytes),
             PeerMessage::Read(message) => self.handle_read_message(from, message),

@@ -12,6 +12,8 @@ use bytes::Bytes;
 pub(crate) struct Snapshots {
     newest: Snapshot,
     restoring: Option<Snapshot>,
+    /// The state machine can't apply the log.
+    is_needed: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -25,7 +27,7 @@ struct Snapshot {
 impl Snapshots {
     pub(crate) fn new(index: Index, term: Term, membership: &Membership, manifest: Bytes) -> Self {
         let newest = Snapshot { index, term, membership: membership.clone(), manifest };
-        Self { newest, restoring: None }
+        Self { newest, restoring: None, is_needed: false }
     }
 
     /// The last index included in the newest snapshot.
@@ -116,6 +118,19 @@ impl Raft {
         self.send(peer, Body::Snapshot { index, term, membership, manifest, sent: now });
     }
 
+    /// Sets whether a snapshot is installed although the log has its entries, because those can't be applied.
+    pub fn set_needs_snapshot(&mut self, is_needed: bool) {
+        self.snapshots.is_needed = is_needed;
+    }
+
+    /// As leader: offers the newest snapshot to such a follower, once. Replication to it goes on as before.
+    pub fn offer_snapshot(&mut self, now: Time, to: base::NodeId) {
+        if let Some(peer) = self.progress.keys().copied().rfind(|peer| peer.node == to) {
+            let Snapshot { index, term, membership, manifest } = self.snapshots.newest.clone();
+            self.send(peer, Body::Snapshot { index, term, membership, manifest, sent: now });
+        }
+    }
+
     /// Resends the snapshot message periodically, since the follower may have restarted.
     pub(crate) fn resend_snapshot(&mut self, now: Time, peer: ReplicaId, progress: &mut Progress) {
         if now.since(progress.snapshot_sent_at) >= self.config.election_timeout {
@@ -159,7 +174,9 @@ impl Raft {
         if self.snapshots.is_restoring() {
             return;
         }
-        if index <= self.commit || self.log.term(index) == Some(term) {
+        // It must cover every entry that this replica has acknowledged, since it replaces the whole log.
+        let is_wanted = self.snapshots.is_needed && index >= self.log.last_index();
+        if !is_wanted && (index <= self.commit || self.log.term(index) == Some(term)) {
             // The log already covers the snapshot.
             self.commit = self.commit.max(index);
             self.tail.matched(self.commit);
@@ -182,7 +199,7 @@ impl Raft {
         self.changes.clear();
         self.history = alloc::vec![(index, restored.membership.clone())];
         self.membership = restored.membership.clone();
-        self.snapshots.newest = restored;
+        (self.snapshots.newest, self.snapshots.is_needed) = (restored, false);
         self.members_changed(now);
         self.tail.matched(index);
         self.maybe_resolve_tail();

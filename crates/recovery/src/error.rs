@@ -30,6 +30,8 @@ pub enum Error {
     Write(WriteError),
     /// The RDB file can't be written.
     Export(String),
+    /// A temporary file is unreadable.
+    Temporary(String),
 }
 
 impl fmt::Display for Error {
@@ -61,6 +63,7 @@ impl fmt::Display for Error {
                  that it ran"
             ),
             Self::Write(error) => error.fmt(f),
+            Self::Temporary(why) => write!(f, "{why}"),
             Self::Export(why) => f.write_str(why),
         }
     }

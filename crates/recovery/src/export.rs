@@ -7,6 +7,7 @@ use catalog::state::databases::is_available;
 use keyspace::rdb::file::{Key, Writer};
 use keyspace::{AssembledKey, Assembler};
 use shard::StateMachine;
+use shard::state_machine::cold::offline::OfflineCache;
 use std::collections::BTreeMap;
 use storage::Disk;
 
@@ -67,7 +68,8 @@ pub(crate) fn visit_keys(
     let Some(keyspace) = machine.keyspace_mut() else { return Ok(()) };
     let (mut assembler, mut keys) = (Assembler::default(), Vec::new());
     keyspace.begin_snapshot();
-    while let Some(chunk) = keyspace.next_chunk(CHUNK_BYTES) {
+    while let Some(chunk) = keyspace.next_open_chunk(CHUNK_BYTES, None) {
+        let chunk = OfflineCache::fill(chunk).map_err(Error::Temporary)?;
         assembler.push_chunk(&chunk, |key| keys.push(key)).expect("the chunk was just written");
         keys.drain(..).try_for_each(&mut visit)?;
     }

@@ -161,6 +161,7 @@ impl<D: Disk> Survivor<D> {
         if !is_exact {
             machine = StateMachine::new(State::Shard(Keyspace::new(hash_key)));
             machine.set_applied(origin.entry.index);
+            self.cache.attach(&mut machine);
         }
         // The parent's log stands for a chunk of the snapshot.
         if !is_exact || !report.gaps.is_empty() {
@@ -184,6 +185,8 @@ impl<D: Disk> Survivor<D> {
         let is_intact = self.has_intact_snapshot(group);
         let mut machine = StateMachine::new(State::Shard(Keyspace::new(load.hash_key)));
         machine.set_applied(index);
+        let cache = Some(self.cache).filter(|_| !is_local);
+        cache.iter().for_each(|cache| cache.attach(&mut machine));
         let (mut damage, mut split) = (SnapshotDamage::default(), SplitValues::default());
         for (number, chunk) in self.reader.chunks(group).enumerate() {
             damage.chunks += 1;
@@ -197,6 +200,7 @@ impl<D: Disk> Survivor<D> {
             progress(group, chunk.len() as u64);
             if number == 0 {
                 machine = StateMachine::from_header(chunk).map_err(|error| undecodable(&error))?;
+                cache.iter().for_each(|cache| cache.attach(&mut machine));
                 if is_local && is_intact {
                     machine.init_local_group();
                 }
@@ -209,6 +213,7 @@ impl<D: Disk> Survivor<D> {
                 let loaded = keyspace.load_annotated_chunk(&chunk, |_, _| Ok(()));
                 loaded.and_then(|()| split.push_chunk(&chunk)).map_err(|error| undecodable(&error))?;
             }
+            self.cache.trim(&mut machine);
         }
         if let Some(keyspace) = machine.keyspace_mut().filter(|_| !is_intact) {
             damage.drop_partial_values(keyspace, split);
@@ -246,6 +251,7 @@ impl<D: Disk> Survivor<D> {
                 if !follows {
                     loaded.skip_to(entry.index, &mut load);
                 }
+                self.cache.prepare(&mut loaded.machine, &entry).map_err(Error::Temporary)?;
                 match loaded.apply(&entry) {
                     Ok(()) => {
                         let first = load.slots.map(|slots| slots.first);

@@ -14,6 +14,7 @@ use keyspace::Keyspace;
 use shard::StateMachine;
 use shard::op::{BatchWriter, Op};
 use shard::state_machine::State;
+use shard::state_machine::cold::offline::OfflineCache;
 use shard::state_machine::crdt::CrdtOp;
 use shard::state_machine::revisions::revision_floor;
 use std::collections::BTreeSet;
@@ -133,7 +134,8 @@ pub(crate) fn write_group(
     let mut chunks = Vec::new();
     machine.begin_snapshot();
     write(&[DiskOp::CreateReplica { group, replica }])?;
-    while let Some(chunk) = machine.next_chunk(CHUNK_BYTES) {
+    while let Some(chunk) = machine.next_open_chunk(CHUNK_BYTES, None) {
+        let chunk = OfflineCache::fill(chunk).map_err(Error::Temporary)?;
         progress(group, chunk.len() as u64);
         let (snapshot, number) = (SnapshotId { index, term }, chunks.len() as u32);
         chunks.push(ChunkInfo::of(&chunk));

@@ -3,6 +3,7 @@
 use crate::Error;
 use crate::splits::{LoggedSplit, logged_splits};
 use base::{GroupId, NodeId};
+use shard::state_machine::cold::offline::OfflineCache;
 use storage::Disk;
 use storage::reader::Reader;
 
@@ -19,6 +20,7 @@ pub(crate) struct Survivor<D> {
     pub id: NodeId,
     pub reader: Reader<D>,
     pub splits: Vec<LoggedSplit>,
+    pub cache: OfflineCache,
 }
 
 impl<D: Disk> Survivors<D> {
@@ -28,7 +30,7 @@ impl<D: Disk> Survivors<D> {
     }
 
     /// Opens each node's mirrors. Every engine counts as a node. The first is the one to be recovered.
-    pub fn open(nodes: Vec<Vec<D>>) -> Result<Self, Error> {
+    pub fn open(nodes: Vec<Vec<D>>, cache: OfflineCache) -> Result<Self, Error> {
         let mut all = Self { nodes: Vec::new(), empty: Vec::new() };
         for mirrors in nodes {
             let reader = Reader::open(mirrors).map_err(Error::Open)?;
@@ -36,7 +38,7 @@ impl<D: Disk> Survivors<D> {
                 all.empty.push(reader);
                 continue;
             };
-            let new = Survivor { id: replica.id.node, splits: logged_splits(&reader), reader };
+            let new = Survivor { id: replica.id.node, splits: logged_splits(&reader), reader, cache };
             for known in &all.nodes {
                 let names = [known.reader.name(), new.reader.name()];
                 match (known.cluster(), new.cluster(), names) {

@@ -72,7 +72,7 @@ fn node_with(database: DatabaseId, change: impl FnOnce(&mut Catalog, &mut StateM
 }
 
 fn plan(disk: &MemoryDisk) -> (Survivors<MemoryDisk>, Plan) {
-    let survivors = Survivors::open(vec![vec![disk.handle()]]).unwrap();
+    let survivors = Survivors::open(vec![vec![disk.handle()]], Default::default()).unwrap();
     let plan = survivors.plan(Options::default(), &mut |_, _| {}).unwrap();
     (survivors, plan)
 }

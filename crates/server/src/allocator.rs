@@ -20,6 +20,12 @@ pub(crate) fn purge() {
     std::hint::black_box(impossible);
 }
 
+/// Keeps the kernel from rounding the allocator's partly used pages up to 2 MiB.
+pub(crate) fn avoid_huge_pages() {
+    #[cfg(target_os = "linux")]
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
+}
+
 /// Starts a thread that purges periodically, until the process ends.
 pub(crate) fn spawn_purger() -> std::io::Result<()> {
     let thread = std::thread::Builder::new().name("purge".into()).spawn(|| {

@@ -163,7 +163,7 @@ impl Options {
             ));
         }
         let segment_bytes = self.tuning.segment_bytes.map(|size| size.0);
-        let membership = self.membership()?;
+        let membership = node::Config { value_cache: self.value_cache(), ..self.membership()? };
         let dirs = if self.dir.is_empty() { vec![PathBuf::from("sihai-data")] } else { self.dir };
         Ok(Settings {
             dirs: dirs.into_iter().map(files::path).collect(),
@@ -268,6 +268,14 @@ impl Options {
             hold_cluster_version: self.cluster_version_hold.is_some_and(|choice| choice.0),
             ..node::Config::default()
         })
+    }
+
+    fn value_cache(&self) -> Option<node::api::ValueCache> {
+        let mut cache = node::api::ValueCache::of(self.value_cache_bytes.filter(|size| size.0 > 0)?.0);
+        if let Some(size) = self.cold_value_bytes_min {
+            cache.value_bytes_min = size.0.try_into().unwrap_or(u32::MAX);
+        }
+        Some(cache)
     }
 
     fn seeds(&self) -> Result<Seeds, ConfigError> {

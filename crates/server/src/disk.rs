@@ -7,6 +7,8 @@
 
 /// File descriptors that are held back for storage.
 mod descriptors;
+/// Files of cold values.
+mod detached;
 
 use descriptors::Descriptors;
 use std::fs::{File, OpenOptions};
@@ -153,6 +155,10 @@ impl Disk for RealDisk {
     fn open(&self, name: &str) -> io::Result<RealFile> {
         let file = self.descriptors.open(&self.at(name), OpenOptions::new().read(true).write(true))?;
         Ok(RealFile { file })
+    }
+
+    fn open_detached(&self, name: &str) -> io::Result<Box<dyn storage::DetachedFile>> {
+        Ok(Box::new(detached::Detached::new(self.open(name)?)))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {

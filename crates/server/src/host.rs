@@ -45,6 +45,7 @@ pub fn run(settings: &Settings) -> Result<(), String> {
     let count = engine_count(settings)?;
     let mut settings = settings.clone();
     machine::fit_to_memory_cap(&mut settings, count.into());
+    machine::fit_value_cache(&mut settings.node, count.into())?;
     let mut engines = Vec::new();
     // Open all ports first: once an engine has joined, the cluster depends on it.
     for number in 1..=count {

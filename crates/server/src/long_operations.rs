@@ -1,7 +1,7 @@
-//! The threads for the shards' long operations, and for long searches. They are apart from the script
+//! The threads for the shards' long operations, long searches and cold values. They are apart from the script
 //! workers, because a shard must not wait behind an endless script.
 
-use node::api::{LongOperation, LongWork};
+use node::api::{LongOperation, LongWork, ValueTask};
 use std::sync::LazyLock;
 use std::thread;
 use tokio::sync::{Semaphore, oneshot};
@@ -16,6 +16,29 @@ const SEARCH_NICENESS: i32 = 5;
 static THREADS: LazyLock<Semaphore> = LazyLock::new(|| per_processor(1));
 static SEARCH_THREADS: LazyLock<Semaphore> = LazyLock::new(|| per_processor(SEARCHES_PER_PROCESSOR));
 
+/// These mostly wait for the disk. Each kind has its own, so that no shard pauses behind clients' reads or a
+/// snapshot.
+static COLD_READ_THREADS: Semaphore = Semaphore::const_new(16);
+static LOAD_THREADS: Semaphore = Semaphore::const_new(8);
+static SPILL_THREADS: Semaphore = Semaphore::const_new(2);
+static BACKGROUND_THREADS: Semaphore = Semaphore::const_new(8);
+
+/// The allocator keeps pages for every size that a thread has used, up to megabytes each, until that ends.
+const POOLED_BYTES_MAX: u64 = 16 << 10;
+
+fn threads_for(work: &LongWork) -> &'static Semaphore {
+    match work {
+        LongWork::Read(..) | LongWork::Write(..) | LongWork::Digests(..) => &THREADS,
+        LongWork::Search(..) | LongWork::Pin(..) => &SEARCH_THREADS,
+        LongWork::Values(_, task) => match **task {
+            ValueTask::Read(_) => &COLD_READ_THREADS,
+            ValueTask::Load(_) => &LOAD_THREADS,
+            ValueTask::Spill(_) => &SPILL_THREADS,
+            ValueTask::Chunk(..) | ValueTask::Digests(..) => &BACKGROUND_THREADS,
+        },
+    }
+}
+
 fn per_processor(permits: usize) -> Semaphore {
     Semaphore::new(permits * thread::available_parallelism().map_or(1, usize::from))
 }
@@ -23,9 +46,13 @@ fn per_processor(permits: usize) -> Semaphore {
 /// Runs an operation on another thread, and returns the operation.
 pub async fn run(mut operation: Box<LongOperation>) -> Box<LongOperation> {
     let is_search = matches!(operation.work, LongWork::Search(..) | LongWork::Pin(..));
-    let _permit = if is_search { &SEARCH_THREADS } else { &THREADS }.acquire().await;
-    if let Some(searcher) = is_search.then(Searcher::start).flatten() {
-        return searcher.run(operation).await;
+    let _permit = threads_for(&operation.work).acquire().await;
+    let is_large = match &mut operation.work {
+        LongWork::Values(_, task) => task.load_mut().is_none_or(|load| load.bytes() > POOLED_BYTES_MAX),
+        _ => false,
+    };
+    if let Some(thread) = (is_search || is_large).then(|| OwnThread::start(is_search)).flatten() {
+        return thread.run(operation).await;
     }
     let run = move || {
         #[cfg(target_os = "linux")]
@@ -40,27 +67,28 @@ pub async fn run(mut operation: Box<LongOperation>) -> Box<LongOperation> {
     }
 }
 
-/// A thread for one search. It isn't from a pool, because its priority can't be raised again.
-struct Searcher {
+/// A thread for one search, whose priority can't be raised again, or for one task with large buffers.
+struct OwnThread {
     input: oneshot::Sender<Box<LongOperation>>,
     output: oneshot::Receiver<Box<LongOperation>>,
 }
 
-impl Searcher {
-    fn start() -> Option<Self> {
+impl OwnThread {
+    fn start(is_search: bool) -> Option<Self> {
         let ((input, given), (done, output)) = (oneshot::channel::<Box<LongOperation>>(), oneshot::channel());
-        let search = move || {
+        let work = move || {
             #[cfg(target_os = "linux")]
             crate::affinity::release_thread();
             // On Linux, this concerns only the calling thread.
             #[cfg(target_os = "linux")]
-            let _ = rustix::process::nice(SEARCH_NICENESS);
+            let _ = is_search.then(|| rustix::process::nice(SEARCH_NICENESS));
             if let Ok(mut operation) = given.blocking_recv() {
                 operation.run();
                 _ = done.send(operation);
             }
         };
-        thread::Builder::new().name("search".into()).spawn(search).ok().map(|_| Self { input, output })
+        let name = if is_search { "search" } else { "values" };
+        thread::Builder::new().name(name.into()).spawn(work).ok().map(|_| Self { input, output })
     }
 
     async fn run(self, operation: Box<LongOperation>) -> Box<LongOperation> {

@@ -5,7 +5,7 @@
 mod memory_cap;
 
 use crate::tls::NodeTls;
-pub use memory_cap::fit_to_memory_cap;
+pub use memory_cap::{fit_to_memory_cap, fit_value_cache, memory_cap};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use node::api::SystemStats;
@@ -52,7 +52,8 @@ fn resident_bytes() -> Option<u64> {
 }
 
 #[cfg(target_os = "linux")]
-pub(crate) fn total_bytes() -> u64 {
+/// The memory of the machine.
+pub fn total_bytes() -> u64 {
     let info = rustix::system::sysinfo();
     // The fields' widths depend on the architecture.
     #[allow(clippy::useless_conversion, clippy::unnecessary_cast)]
@@ -60,7 +61,7 @@ pub(crate) fn total_bytes() -> u64 {
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn total_bytes() -> u64 {
+pub fn total_bytes() -> u64 {
     0
 }
 

@@ -127,6 +127,8 @@ pub struct Bugs {
     pub stream_drops_backlog: bool,
     /// Bugs in reads at followers.
     pub reads: ReadBugs,
+    /// Bugs in the value cache.
+    pub values: keyspace::cold::Bugs,
     /// Bugs in two-phase commit.
     pub twophase: twophase::bugs::Bugs,
     /// Bugs in the CRDTs of available databases.

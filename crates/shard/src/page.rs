@@ -24,12 +24,23 @@ impl StateMachine {
         from: ScanPosition,
         now: UnixMillis,
     ) -> Option<Vec<u8>> {
-        let (mut page, after) = (Vec::new(), self.position_after());
-        let keys = encode_page_keys(&self.keyspace_mut()?.database(database, now), from, after, &mut page);
+        let (mut page, keys) = self.begin_page(database, from, now)?;
         let wanted: Vec<FetchKey<'_>> =
             keys.iter().map(|key| FetchKey { database, key, level: FetchLevel::Value }).collect();
         page.extend(self.fetch(&wanted, now)?.encode()?);
         Some(page)
+    }
+
+    /// A page up to its values, and its keys.
+    pub(crate) fn begin_page(
+        &mut self,
+        database: DatabaseId,
+        from: ScanPosition,
+        now: UnixMillis,
+    ) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
+        let (mut page, after) = (Vec::new(), self.position_after());
+        let keys = encode_page_keys(&self.keyspace_mut()?.database(database, now), from, after, &mut page);
+        Some((page, keys))
     }
 }
 

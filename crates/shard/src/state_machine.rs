@@ -9,7 +9,7 @@
 //! of `participant` (two-phase commit), and then to `execute`. Available databases go through `crdt`. `read`
 //! serves queries, [`fork`] moves long operations to another thread, and `snapshot` writes and loads the
 //! state. [`split`] divides a shard. `replay`, `recovery` and [`revisions`] serve restores and recoveries,
-//! [`indexes`] searches, and [`mapping`] swaps.
+//! [`cold`] values on disk, [`indexes`] searches, and [`mapping`] swaps.
 
 use crate::bugs::Bugs;
 use crate::errors::RequestError;
@@ -30,6 +30,7 @@ use std::collections::BTreeMap;
 use twophase::{TxnStatus, TxnTable};
 
 mod access;
+pub mod cold;
 pub mod crdt;
 mod execute;
 pub mod fences;
@@ -271,6 +272,7 @@ impl StateMachine {
             available.end_batch();
         }
         self.end_uploads();
+        self.keyspace_mut().into_iter().for_each(Keyspace::track_changed_values);
         self.indexes_mut().into_iter().for_each(|(indexes, keyspace)| indexes.follow(keyspace));
         Ok(())
     }

@@ -81,7 +81,7 @@ pub(crate) fn read(dirs: &[PathBuf], sources: &Sources) -> Result<(Survivors<Rea
         }
     }
     nodes.retain(|mirrors| !mirrors.is_empty());
-    let survivors = Survivors::open(nodes).map_err(|error| match error {
+    let survivors = Survivors::open(nodes, crate::temporary::value_cache()).map_err(|error| match error {
         Error::Open(OpenError::Identities { one, other }) => format!(
             "{} belongs to {}, but {} to {}; --dir names the mirrors of one node, and --survivor each other \
              node",

@@ -57,7 +57,8 @@ pub fn run(arguments: &Arguments) -> Result<Exit, String> {
     choice::announce(arguments, point, &contents, &source);
     cluster.warn_if_filled();
     let (archive, mut spool) = (Metered::new(&store, point), FileSpool::create()?);
-    let restored = Restore::open(&archive, &mut spool, point).map_err(explain).and_then(|restore| {
+    let restored = Restore::open(&archive, &mut spool, point).map_err(explain).and_then(|mut restore| {
+        restore.cache = crate::temporary::value_cache();
         let catalog = restore.catalog()?;
         let mut destinations = databases::plan(arguments, &catalog, &cluster)?;
         destinations.retain(|destination| destination.index.is_none_or(|index| !spared.contains(&index)));

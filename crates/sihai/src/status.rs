@@ -71,6 +71,7 @@ fn render(mut report: Report, peers: &PeerReports) -> String {
     }
     let mut seen: Vec<&Report> = peers.reports.iter().chain([report]).collect();
     seen.sort_by_key(|report| report.node);
+    text += &value_caches(&seen);
     for Report { node, disk, machine, .. } in seen {
         let _ = writeln!(
             text,
@@ -89,6 +90,23 @@ fn render(mut report: Report, peers: &PeerReports) -> String {
         duration(Duration::from_millis(report.uptime_ms))
     );
     text
+}
+
+/// A row for each node with a value cache.
+fn value_caches(reports: &[&Report]) -> String {
+    let rows = Vec::from_iter(reports.iter().filter_map(|report| {
+        let cache = report.value_cache?;
+        Some([
+            report.node.to_string(),
+            format!("{} of {}", bytes(cache.resident_bytes), bytes(cache.bytes)),
+            bytes(cache.cold_bytes),
+            bytes(cache.fixed_bytes),
+            cache.hit_percent().map_or("-".into(), |percent| format!("{percent:.1}%")),
+            cache.mean_load_us().map_or("-".into(), |micros| format!("{:.2} ms", micros as f64 / 1000.0)),
+        ])
+    }));
+    let titles = ["NODE", "VALUE CACHE", "ONLY ON DISK", "FIXED IN MEMORY", "HITS", "MEAN LOAD"];
+    if rows.is_empty() { String::new() } else { table(titles, rows.into_iter()) + "\n" }
 }
 
 /// Which zones may be lost.

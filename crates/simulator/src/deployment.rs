@@ -6,7 +6,7 @@ use crate::run::{settings, with_balancer};
 use crate::workload::WorkloadSet;
 use crate::world::{Distance, MILLI, Past, Settings};
 use base::Rng;
-use node::api::{AdmissionLimits, Config, PipelineOrder};
+use node::api::{AdmissionLimits, Config, PipelineOrder, ValueCache};
 
 /// Most users have one node or three.
 const HOSTS: [usize; 16] = [1, 1, 1, 2, 3, 3, 3, 3, 3, 3, 4, 4, 5, 5, 6, 7];
@@ -74,6 +74,11 @@ pub fn draw(seed: u64) -> Settings {
     {
         settings.config.pipeline_order = PipelineOrder::Connection;
     }
+    settings.config.value_cache = rng.chance(1, 2).then(|| ValueCache {
+        bytes: pick(rng, &[0, 0, 300, 4_000]),
+        value_bytes_min: pick(rng, &[1, 1, 12]),
+        queue_bytes: pick(rng, &[16 << 10, 4 << 20]),
+    });
     settings
 }
 

@@ -70,6 +70,7 @@ use queue::Queue;
 use std::collections::{BTreeMap, VecDeque};
 use trace::Trace;
 
+pub(crate) use disk::OFFLINE_CACHE;
 pub use links::Distance;
 pub(crate) use operator::OWN_DATABASE;
 pub use past::Past;
@@ -157,8 +158,8 @@ impl std::fmt::Display for Settings {
         )?;
         write!(
             f,
-            "{distance:?}, lossy {lossy}, pieces of {} bytes, appends of {}, disks x{}",
-            config.piece_bytes, config.append_bytes_max, self.disk_slowness
+            "{distance:?}, lossy {lossy}, pieces of {} bytes, appends of {}, disks x{}, {:?}",
+            config.piece_bytes, config.append_bytes_max, self.disk_slowness, config.value_cache
         )
     }
 }

@@ -9,6 +9,7 @@ use crate::model::{PeerLag, Status};
 use crate::prometheus::{transaction_counters, transaction_gauges};
 use crate::replication::FollowerStatus;
 use crate::sentinel::{Port, other_sentinels, primary_address};
+use crate::value_cache::{self, ValueCacheStatus};
 use catalog::settings::failover::ClusterEmulation;
 use env::api::Config;
 use std::fmt::{Display, Write};
@@ -225,11 +226,20 @@ fn memory(fields: &mut Fields, status: &Status, _: &Config) {
     fields.field("number_of_cached_scripts", scripts.scripts);
     fields.field("number_of_functions", scripts.functions);
     fields.field("number_of_libraries", scripts.libraries);
-    fields.field("mem_fragmentation_ratio", format_args!("{:.2}", ratio(resident, used)));
-    fields.field("mem_fragmentation_bytes", resident.cast_signed() - used.cast_signed());
+    let in_memory = used.saturating_sub(status.value_cache.as_ref().map_or(0, |it| it.sizes.cold_bytes));
+    fields.field("mem_fragmentation_ratio", format_args!("{:.2}", ratio(resident, in_memory)));
+    fields.field("mem_fragmentation_bytes", resident.cast_signed() - in_memory.cast_signed());
     fields.field("mem_not_counted_for_evict", empty);
     fields.field("lazyfree_pending_objects", status.counters.lazy_free_pending);
     fields.field("lazyfreed_objects", status.counters.lazy_freed);
+    let Some(stats) = &status.value_cache else { return };
+    for (name, _, value) in value_cache::gauges(stats).into_iter().chain(value_cache::counters(stats)) {
+        fields.field(format_args!("value_cache_{name}"), value);
+    }
+    let cache = ValueCacheStatus::of(stats);
+    fields.field("value_cache_hit_perc", format_args!("{:.2}%", cache.hit_percent().unwrap_or(0.0)));
+    fields.field("value_cache_loads", cache.loads);
+    fields.field("value_cache_usec_per_load", cache.mean_load_us().unwrap_or(0));
 }
 
 /// The WAL is reported as an always-synced AOF, for tools that check whether data is persisted. No RDB save

@@ -11,6 +11,7 @@ use crate::format::{
     acknowledged_on_disks, keyspace_bytes, replica_lag, replicas_held, replicas_voting, zones,
 };
 use crate::model::{AvailableStatus, DatabaseStatus, GroupStatus, NodeStatus, Status};
+use crate::value_cache::ValueCacheStatus;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -62,6 +63,9 @@ pub struct Report {
     /// The running or the last comparison of replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comparison: Option<ComparisonStatus>,
+    /// The reporting node's value cache, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value_cache: Option<ValueCacheStatus>,
     /// The cluster version.
     #[serde(default)]
     pub cluster_version: u32,
@@ -467,6 +471,7 @@ impl Report {
             backup: status.backup.clone(),
             stopped_backup: status.stopped_backup.clone(),
             comparison: status.comparison.clone(),
+            value_cache: status.value_cache.as_ref().map(ValueCacheStatus::of),
             cluster_version: status.cluster_version,
             cluster_version_hold: status.cluster_version_hold,
             notes: status.notes.clone(),

@@ -27,5 +27,6 @@ pub mod replication;
 pub mod sentinel;
 #[cfg(test)]
 mod tests;
+pub mod value_cache;
 
 pub use crate::model::Status;

@@ -75,6 +75,8 @@ pub struct Status {
     pub cluster_version_hold: bool,
     /// The bytes of data that this node may hold under its process's memory cap, if that applies.
     pub memory_limit_bytes: Option<u64>,
+    /// Its value cache, if it has one.
+    pub value_cache: Option<env::value_cache::ValueStats>,
     /// Whether it is certain that no user has stored anything here: no key, function, user or named database.
     pub is_empty: bool,
     /// The settings of placement that aren't met.

@@ -6,6 +6,7 @@ use crate::format::{
     zones,
 };
 use crate::model::{DatabaseStatus, GroupStatus, LocalReplica, NodeStatus, Status};
+use crate::value_cache;
 use env::faults::Fault;
 use env::histogram::Histogram;
 use env::stats::{AdmissionStats, Counters, TransactionStats};
@@ -25,6 +26,7 @@ pub fn metrics(status: &Status) -> String {
     available_metrics(&mut page, status);
     counter_metrics(&mut page, &status.counters);
     system_metrics(&mut page, status);
+    value_cache_metrics(&mut page, status);
     page.text
 }
 
@@ -423,6 +425,19 @@ fn system_metrics(page: &mut Page, status: &Status) {
         "Processor time of the process.",
         [(label("mode", "user"), seconds(user, 6)), (label("mode", "system"), seconds(system, 6))],
     );
+}
+
+fn value_cache_metrics(page: &mut Page, status: &Status) {
+    let Some(stats) = &status.value_cache else { return };
+    for (name, help, value) in value_cache::gauges(stats) {
+        page.gauge(&format!("value_cache_{name}"), help, value);
+    }
+    for (name, help, value) in value_cache::counters(stats) {
+        page.head(&format!("value_cache_{name}_total"), "counter", help);
+        page.line(format_args!("sihai_value_cache_{name}_total {value}"));
+    }
+    let help = "Time to load cold values for a read or a write.";
+    page.histogram("value_cache_load_duration_seconds", help, &stats.counters.load_latency);
 }
 
 fn backup_metrics(page: &mut Page, status: &Status) {

@@ -71,6 +71,7 @@ fn shard(group: u32, slots: &[(u16, u16)], leader: Option<u32>) -> GroupStatus {
 fn sample_status() -> Status {
     let catalog = GroupStatus { local: None, ..shard(0, &[], Some(2)) };
     Status {
+        value_cache: None,
         key_sizes: Default::default(),
         notes: Vec::new(),
         auto_balance: true,

@@ -26,7 +26,7 @@ impl<D: Disk> Store<D> {
         self.complete(group).is_some_and(|record| record.id() == id)
     }
 
-    fn complete(&self, group: GroupId) -> Option<&SnapshotRecord> {
+    pub(crate) fn complete(&self, group: GroupId) -> Option<&SnapshotRecord> {
         self.contents.groups.get(&group)?.snapshot.as_ref()
     }
 
@@ -216,7 +216,7 @@ impl<D: Disk> Store<D> {
             for name in mirror.disk.list()? {
                 let is_orphan = snapshot::of_file_name(&name)
                     .is_some_and(|(group, _)| !named.contains(&name) && !damaged.contains(&group));
-                if is_orphan {
+                if is_orphan || name == crate::value_files::SPILL_FILE {
                     mirror.disk.remove(&name)?;
                 }
             }

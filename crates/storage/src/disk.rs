@@ -29,6 +29,10 @@ pub trait Disk {
     fn create(&self, name: &str) -> io::Result<Self::File>;
     /// Opens a file for reading and writing.
     fn open(&self, name: &str) -> io::Result<Self::File>;
+    /// Opens a file for other threads. The handle keeps working when the file is deleted.
+    fn open_detached(&self, _name: &str) -> io::Result<Box<dyn DetachedFile>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Deletes a file. Open handles on it may stop working.
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Renames a file, replacing `to`. Open handles stay valid.
@@ -50,6 +54,24 @@ pub trait Disk {
     /// concurrently, so this takes as long as the slowest.
     fn sync_files(files: &[&Self::File]) -> Vec<io::Result<()>> {
         files.iter().map(|file| file.sync_data()).collect()
+    }
+}
+
+/// A file that any thread can use.
+pub trait DetachedFile: std::fmt::Debug + Send + Sync {
+    /// As [`DiskFile::read_at`].
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
+    /// As [`DiskFile::write_at`].
+    fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
+}
+
+impl<F: DiskFile + std::fmt::Debug + Send + Sync> DetachedFile for F {
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        self.read_at(offset, buffer)
+    }
+
+    fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.write_at(offset, bytes)
     }
 }
 

@@ -7,7 +7,7 @@
 //!
 //! - Writing: [`serve`] (group commit), [`store`], `batch`, `record`, `segments`, `unsynced`, `reserve`,
 //!   `mirror`.
-//! - Snapshots: `chunks`, `snapshot`.
+//! - Snapshots: `chunks`, `snapshot`, [`value_files`].
 //! - Recovery: `open`, `recovery_scan`, `scan`, `replay`, `index`.
 //! - Stopped nodes: [`mod@check`], [`reader`], `salvage`.
 //!
@@ -65,9 +65,11 @@ mod snapshot;
 pub mod store;
 /// Writes that are acknowledged before they are synced.
 mod unsynced;
+/// Snapshots and spill files, opened for the readers of cold values.
+pub mod value_files;
 
 pub use check::{CheckReport, GroupReport, check};
-pub use disk::{Disk, DiskFile, LockError};
+pub use disk::{DetachedFile, Disk, DiskFile, LockError};
 pub use error::{OpenError, ReadError, WriteError};
 pub use format::FORMAT as FORMAT_FILE;
 pub use op::{

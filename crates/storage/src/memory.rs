@@ -8,7 +8,7 @@
 //! - Of the creations, removals and renames since the last directory sync, any prefix may persist.
 //! - A synced file whose directory entry isn't durable is lost.
 
-use crate::disk::{Disk, DiskFile, LockError};
+use crate::disk::{DetachedFile, Disk, DiskFile, LockError};
 use base::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -29,6 +29,8 @@ pub struct MemoryDisk {
 pub struct MemoryFile {
     shared: Arc<Mutex<Shared>>,
     id: u64,
+    /// Keeps the file after it is deleted.
+    _detached: Option<Arc<()>>,
 }
 
 /// The disk is locked while this is alive.
@@ -72,6 +74,8 @@ struct Content {
     written_through: usize,
     /// Sectors whose live and durable contents may differ.
     dirty: BTreeSet<usize>,
+    /// Alive while a detached handle is.
+    detached: Weak<()>,
 }
 
 impl Change {
@@ -153,7 +157,13 @@ impl Shared {
     }
 
     fn used_bytes(&self) -> u64 {
-        self.live.values().map(|id| self.files[id].live.len() as u64).sum()
+        self.live.values().copied().chain(self.unnamed()).map(|id| self.files[&id].live.len() as u64).sum()
+    }
+
+    /// The deleted files that detached handles keep.
+    fn unnamed(&self) -> impl Iterator<Item = u64> {
+        let held = self.files.iter().filter(|(_, content)| content.detached.strong_count() > 0);
+        held.map(|(id, _)| *id).filter(|id| !self.live.values().any(|named| named == id))
     }
 
     fn make_room(&self, more: u64) -> io::Result<()> {
@@ -318,6 +328,20 @@ impl MemoryDisk {
         shared.live.get(name).map(|id| shared.files[id].live.clone())
     }
 
+    /// Corrupts every occurrence of `text` in the files that have a detached handle, and returns how many.
+    pub fn corrupt_detached(&self, text: &[u8]) -> usize {
+        let mut count = 0;
+        for content in self.shared().files.values_mut().filter(|content| content.detached.strong_count() > 0)
+        {
+            while let Some(at) = content.live.windows(text.len()).position(|window| window == text) {
+                content.live[at] ^= 1;
+                content.durable.get_mut(at).into_iter().for_each(|byte| *byte ^= 1);
+                count += 1;
+            }
+        }
+        count
+    }
+
     /// Flips the bits of `mask` in one byte, in both the durable and the live data. Returns whether that byte
     /// exists.
     pub fn corrupt(&self, name: &str, offset: u64, mask: u8) -> bool {
@@ -373,14 +397,23 @@ impl Disk for MemoryDisk {
         shared.next_id += 1;
         shared.files.insert(id, Content::default());
         shared.change(Change::Create(name.into(), id));
-        Ok(MemoryFile { shared: Arc::clone(&self.shared), id })
+        Ok(MemoryFile { shared: Arc::clone(&self.shared), id, _detached: None })
     }
 
     fn open(&self, name: &str) -> io::Result<MemoryFile> {
         let mut shared = self.shared();
         shared.operate()?;
         let id = *shared.live.get(name).ok_or_else(|| absent(name))?;
-        Ok(MemoryFile { shared: Arc::clone(&self.shared), id })
+        Ok(MemoryFile { shared: Arc::clone(&self.shared), id, _detached: None })
+    }
+
+    fn open_detached(&self, name: &str) -> io::Result<Box<dyn DetachedFile>> {
+        let file = self.open(name)?;
+        let mut shared = self.shared();
+        let content = shared.files.get_mut(&file.id).expect("every name has its file");
+        let token = content.detached.upgrade().unwrap_or_default();
+        content.detached = Arc::downgrade(&token);
+        Ok(Box::new(MemoryFile { _detached: Some(token), ..file }))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -409,7 +442,7 @@ impl Disk for MemoryDisk {
         shared.durable = shared.live.clone();
         shared.unsynced.clear();
         let named: BTreeSet<u64> = shared.live.values().copied().collect();
-        shared.files.retain(|id, _| named.contains(id));
+        shared.files.retain(|id, content| named.contains(id) || content.detached.strong_count() > 0);
         Ok(())
     }
 }

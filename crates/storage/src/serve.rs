@@ -74,6 +74,13 @@ pub enum DiskRequest {
         /// keeps the disk busy.
         chunks: Vec<(u32, ChunkInfo)>,
     },
+    /// Opens a file for cold values.
+    OpenValues {
+        /// The request id.
+        token: Token,
+        /// A complete snapshot, or `None` for a new spill file.
+        snapshot: Option<(GroupId, SnapshotId)>,
+    },
     /// Keeps a copy of all files in a new subdirectory.
     SetAside {
         /// The request id.
@@ -121,6 +128,13 @@ pub enum DiskCompletion {
         token: Token,
         /// Their numbers, in request order.
         numbers: Vec<u32>,
+    },
+    /// A file for cold values was opened, or that has failed.
+    Opened {
+        /// The request id.
+        token: Token,
+        /// The file, or the cause.
+        file: Result<std::sync::Arc<dyn base::value_file::ValueFile>, ReadError>,
     },
     /// The files were set aside, or that has failed.
     SetAside {
@@ -282,6 +296,13 @@ impl<D: Disk> Store<D> {
             DiskRequest::FindChunks { token, group, snapshot, chunks } => {
                 let numbers = self.find_chunks(group, snapshot, &chunks);
                 (token, Ok(DiskCompletion::Found { token, numbers }))
+            }
+            DiskRequest::OpenValues { token, snapshot } => {
+                let file = match snapshot {
+                    Some((group, id)) => self.open_snapshot_values(group, id),
+                    None => self.create_spill_file(),
+                };
+                (token, Ok(DiskCompletion::Opened { token, file }))
             }
             DiskRequest::SetAside { token, directory } => {
                 let path = self.set_aside(&directory);

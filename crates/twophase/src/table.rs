@@ -195,6 +195,14 @@ impl<U> TxnTable<U> {
         prepared.map(|(id, _)| *id).take(self.prepared)
     }
 
+    /// Like `undos`, but mutable.
+    pub fn undos_mut(&mut self) -> impl Iterator<Item = &mut U> {
+        let states = self.records.values_mut().rev().map(|record| &mut record.state);
+        states
+            .filter_map(|it| if let State::Prepared { undo, .. } = it { Some(undo) } else { None })
+            .take(self.prepared)
+    }
+
     /// The undo records of prepared transactions, youngest first.
     pub fn undos(&self) -> impl Iterator<Item = &U> {
         let undos = self.records.values().rev().filter_map(|record| match &record.state {

@@ -28,6 +28,9 @@ resources:
   requests: {cpu: "1", memory: 2Gi}
   limits: {memory: 2Gi}
 
+# Lets data exceed memory (docs/larger-than-memory.md). A quarter of the memory limit suits most, such as 512Mi.
+valueCache: ""
+
 # Kubernetes refuses to change these in an existing StatefulSet.
 storage:
   size: 10Gi

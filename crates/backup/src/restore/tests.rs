@@ -61,6 +61,7 @@ fn read_after_split(at: u16) -> Result<(), String> {
         available: Vec::new(),
         available_at: Cell::default(),
         loads_everything: false,
+        cache: Default::default(),
     };
     restore.read_keys(&Part { owner: Owner::Group(parent), blocks: 1, bytes: 0 }, &mut |_| Ok(()))
 }

@@ -17,7 +17,8 @@ pub(super) const MISSES_MAX: u32 = 6;
 /// Whether a local follower has a value of at least `bytes_min` bytes under this key.
 pub(super) fn has_large(raft: &MultiRaft, group: GroupId, key: (DatabaseId, &[u8]), bytes_min: u64) -> bool {
     let Some(machine) = follower(raft, group) else { return false };
-    let found = machine.keyspace().and_then(|keyspace| keyspace.candidate(key.0, key.1, machine.time()));
+    let keyspace = machine.keyspace().filter(|keyspace| !keyspace.is_cold(key.0, key.1));
+    let found = keyspace.and_then(|keyspace| keyspace.candidate(key.0, key.1, machine.time()));
     found.is_some_and(|found| found.memory_bytes >= bytes_min)
 }
 

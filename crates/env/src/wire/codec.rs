@@ -126,6 +126,7 @@ impl PeerMessage {
                 to.u8(56);
                 message.encode(to);
             }
+            PeerMessage::Value(message) => (58u8, message.clone()).encode(to),
             PeerMessage::WantCommitNotify => to.u8(22),
             PeerMessage::Majority(majority) => {
                 to.u8(24);
@@ -390,6 +391,7 @@ fn decode_background(kind: u8, from: &mut Decoder) -> Result<PeerMessage, Decode
         55 => PeerMessage::Distances(from.list()?),
         56 => PeerMessage::Read(Decode::decode(from)?),
         57 => PeerMessage::RaftHeartbeats(Decode::decode(from)?),
+        58 => PeerMessage::Value(Decode::decode(from)?),
         _ => return Err(DecodeError::Invalid("a message between nodes")),
     })
 }

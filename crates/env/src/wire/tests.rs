@@ -44,6 +44,7 @@ fn memory_report() -> MemoryReport {
         is_capped: true,
         disk_free_bytes: None,
         replicas: [(GroupId(2), replica)].into(),
+        cache: Some(super::usage::CacheUsage { fixed_bytes: 1, room_bytes: 2 }),
     }
 }
 
@@ -383,7 +384,7 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
             PeerMessage::Memory(Box::new(memory_report())),
             "32 0700000000000000 01 00 01000000 02000000 01 0400000000000000 01 05000000 \
              0900000000000000 0800000000000000 06000000 \
-             01000000 0300000000000000 0900000000000000 0800000000000000 06000000",
+             01000000 0300000000000000 0900000000000000 0800000000000000 06000000 01 0100000000000000 0200000000000000",
         ),
         (
             PeerMessage::Digests(super::digests::Digests {
@@ -610,9 +611,10 @@ fn malformed_frames_are_rejected_without_panic() {
 }
 
 #[test]
-fn read_and_heartbeat_encodings_are_stable() {
+fn read_value_and_heartbeat_encodings_are_stable() {
     use super::heartbeats::RaftHeartbeats;
     use super::reads::{Delegation, Grant, Point, ReadMessage, RequestId};
+    use super::values::{ValueMessage, ValueRequest};
     let (id, group, part) = (RequestId { incarnation: 1, number: 2 }, GroupId(3), Bytes::from("a"));
     let point = Point {
         index: Index(5),
@@ -637,6 +639,24 @@ fn read_and_heartbeat_encodings_are_stable() {
         (
             PeerMessage::RaftHeartbeats(batch),
             "39 14000000 e607 05 06 09 09 07 01 02  00  1b 03 00 04 01  1b 03 08 00 02",
+        ),
+        (
+            PeerMessage::Value(ValueMessage::Request(ValueRequest {
+                id: 1,
+                group,
+                database: access.database,
+                key: part.clone(),
+                checksum: 5,
+            })),
+            "3a 01 0100000000000000 03000000 0400000000000000 01000000 61 0500000000000000",
+        ),
+        (
+            PeerMessage::Value(ValueMessage::Reply(1, Some(part.clone()))),
+            "3a 02 0100000000000000 01 01000000 61",
+        ),
+        (
+            PeerMessage::Value(ValueMessage::SnapshotRequest(group, Index(5))),
+            "3a 03 03000000 0500000000000000",
         ),
         (ReadMessage::GrantRequest(id, vec![group]).into(), "38 01 ID 01000000 03000000"),
         (

@@ -23,6 +23,17 @@ pub struct MemoryReport {
     pub disk_free_bytes: Option<u64>,
     /// Its local group, its shards, and those that are placed on it but haven't arrived.
     pub replicas: BTreeMap<GroupId, ReplicaUsage>,
+    /// Set if it has a value cache. All other sizes then include cold values.
+    pub cache: Option<CacheUsage>,
+}
+
+/// The memory of a node with a value cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CacheUsage {
+    /// The data that can't leave memory.
+    pub fixed_bytes: u64,
+    /// How much more of that fits beside the cache.
+    pub room_bytes: u64,
 }
 
 /// The memory use of one replica.
@@ -72,7 +83,8 @@ impl From<Usage> for MemoryReport {
 
 base::codec!(
     Usage { free_bytes, shard_bytes },
-    MemoryReport { capacity_bytes, is_capped, disk_free_bytes, replicas },
+    MemoryReport { capacity_bytes, is_capped, disk_free_bytes, replicas, cache },
+    CacheUsage { fixed_bytes, room_bytes },
     ReplicaUsage { leads_in, last_child, total, databases },
     DataUsage { bytes, candidates, priority },
 );

@@ -75,6 +75,7 @@ impl<'a> Inspector<'a> {
             dropped_peers: self.env.dropped_peers().iter().copied().collect(),
             replication: self.state.sync.stream().status(self.connections, self.env.now()),
             memory: *self.raft.memory().limits(),
+            value_cache: self.raft.value_stats(self.env),
             memory_limit_bytes: self.raft.memory_limit(self.env),
             scripts: self.coordinator.script_stats(self.raft),
             system: self.env.system_stats().clone(),

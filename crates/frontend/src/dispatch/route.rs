@@ -128,6 +128,10 @@ impl Frontend<'_> {
     /// The group that is certain to have all keys that a `*` pattern can expand to: because of a hash tag
     /// before the `*`, or because there is only one shard.
     fn group_of_pattern(&self, pattern: &[u8]) -> Option<GroupId> {
+        // Only an optimistic transaction finds out which of those keys it must load.
+        if self.raft.has_value_caches() {
+            return None;
+        }
         if let [group] = self.raft.view().shards[..] {
             return Some(group);
         }

@@ -92,6 +92,9 @@ impl Frontend<'_> {
         self.env.require(Feature::Search, "search needs")?;
         let schema = self.parse_schema(&args[2..])?;
         self.check_key_permissions(connection, spec, args, &schema)?;
+        if let Some(shortage) = self.raft.index_shortage(self.env, database, |key| schema.covers(key)) {
+            return Err(shortage.into());
+        }
         let defaults = if self.env.supports(Feature::ExtendedSearch) { schema.new_defaults() } else { &[] };
         Ok(IndexChange::Create(
             database,

@@ -62,8 +62,8 @@ impl Work {
     fn is_possible(&self, machine: &StateMachine) -> bool {
         match self {
             Self::Operations(operations) => {
-                machine.txns().locks().is_empty()
-                    || decode(operations).is_some_and(|op| !is_locked(machine, &op))
+                machine.txns().locks().is_empty() && !machine.may_have_cold_values()
+                    || decode(operations).is_some_and(|op| !is_locked(machine, &op) && !is_cold(machine, &op))
             }
             Self::Fork(request) => request.is_possible(machine),
         }
@@ -170,7 +170,8 @@ impl Replica {
     /// Reads a part at the point where this replica is, or fails its cut.
     pub(super) fn end_part(&mut self, cx: &mut Context, part: Part, point: Option<Point>) {
         let point = point.filter(|point| match &part.work {
-            Work::Operations(it) => decode(it).is_some_and(|op| self.permits_read(cx.shared, &op, point)),
+            Work::Operations(it) => decode(it)
+                .is_some_and(|op| self.permits_read(cx.shared, &op, point) && !is_cold(&self.machine, &op)),
             Work::Fork(_) => true,
         });
         let cuts = &mut cx.shared.follower_reads.cuts;
@@ -193,6 +194,10 @@ impl Replica {
         }
         self.make_room_for_accesses(cx.env, cx.shared);
     }
+}
+
+fn is_cold(machine: &StateMachine, op: &Op<'_>) -> bool {
+    op.commands().iter().any(|command| machine.is_cold_command(command))
 }
 
 fn decode(operations: &[u8]) -> Option<Op<'_>> {

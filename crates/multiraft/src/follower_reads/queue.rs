@@ -9,6 +9,7 @@ use crate::replica::Replica;
 use crate::replica::long_operations::start_long_read;
 use crate::replica::read::shows_time;
 use crate::shared::{Context, Shared};
+use crate::values::reads::{Reader, start_if_cold};
 use base::{Duration, GroupId, Index, MappingEpoch, NodeId, Time};
 use bytes::Bytes;
 use command::Scope;
@@ -273,7 +274,9 @@ impl Replica {
         let time =
             if base::bug!(self.machine.bugs().reads.uses_own_clock) { cx.env.wall() } else { point.time };
         let (seed, bytes_max) = (cx.env.rng().next_u64(), cx.env.config().inline_work_bytes_max);
-        if self.machine.is_long_command(read, bytes_max)
+        if start_if_cold(&mut self.machine, cx, (self.group, Reader::Waiter(waiter)), op, time) {
+            base::mark!("cold_read_at_follower");
+        } else if self.machine.is_long_command(read, bytes_max)
             && let Some(fork) =
                 self.machine.fork_read(op, &Bytes::copy_from_slice(query), time, seed, bytes_max)
         {

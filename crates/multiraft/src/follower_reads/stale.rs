@@ -74,6 +74,7 @@ impl MultiRaft {
     pub fn permits_stale_read(&mut self, env: &Env, grant: &StaleGrant, read: &Invocation<'_>) -> bool {
         self.replicas[grant.group.0 as usize].active_mut().is_some_and(|replica| {
             replica.permits_read(&self.shared, &Op::Command(read.clone()), &grant.point)
+                && !replica.machine.is_cold_command(read)
                 && !replica.machine.is_long_command(read, env.config().inline_work_bytes_max)
         })
     }

@@ -29,6 +29,8 @@ impl ReplySink for Clients {
         self.0[ticket.sequence() as usize].get_or_insert_with(|| String::from_utf8_lossy(reply).into_owned());
     }
 
+    fn release_share(&mut self, _: ReplyTicket) {}
+
     fn suspend(&mut self, _: ReplyTicket) {}
 
     fn record_forwarded(&mut self, _: ReplyTicket, _: GroupId) {}

@@ -67,7 +67,9 @@ impl MultiRaft {
     pub fn digests(&self) -> Vec<(GroupId, Index, u64)> {
         self.replicas()
             .filter(|replica| !replica.id().is_local() && !matches!(replica.machine.state(), State::Blank))
-            .map(|replica| (replica.group, replica.machine.applied(), replica.machine.digest()))
+            .filter_map(|replica| {
+                Some((replica.group, replica.machine.applied(), replica.machine.try_digest().ok()?))
+            })
             .collect()
     }
 

@@ -248,7 +248,12 @@ impl MultiRaft {
                 );
             }
         }
-        let node_bytes = self.shared.memory_limit(env).unwrap_or(self.shared.memory.limits.bytes);
+        let cache_bytes = env.config().value_cache.map_or(0, |cache| cache.bytes);
+        let node_bytes = self
+            .shared
+            .memory_limit(env)
+            .map(|it| it.saturating_sub(cache_bytes))
+            .unwrap_or(self.shared.memory.limits.bytes);
         let local_bytes =
             if databases.values().any(|it| it.is_local) { node_bytes / 100 * LOCAL_PERCENT } else { 0 };
         let has_own = databases.values().any(|budget| budget.bytes > 0);

@@ -14,6 +14,7 @@ use catalog::state::databases::is_available;
 use env::Env;
 use env::api::Level;
 use env::peer::{Health, database_warning, refusal_warning};
+use keyspace::cold::STRING_BYTES_MAX;
 use shard::errors::RequestError;
 use shard::op::Op;
 
@@ -26,13 +27,6 @@ const COMPACTION_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Refused writes are logged again after a pause of this length.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(60);
-
-/// Memory of a process without data, with a margin.
-const BASE_MEMORY_BYTES: u64 = 64 << 20;
-
-/// The percentage of the remaining memory that data may take. The rest is for the log, buffers, scripts and
-/// fragmentation.
-const DATA_PERCENT: u64 = 50;
 
 /// State of `tick_capacity`.
 #[derive(Debug, Default)]
@@ -59,9 +53,19 @@ impl MultiRaft {
     /// memory.
     pub(crate) fn capacity_bytes(&self, env: &Env) -> u64 {
         let engines = self.catalog().map_or(1, |catalog| catalog.engines_with(env.me())) as u64;
-        let of_machine = env.system_stats().memory_total_bytes / 100 * DATA_PERCENT / engines;
-        let fallback = [self.shared.memory.limits.bytes, of_machine].into_iter().find(|bytes| *bytes > 0);
-        self.memory_limit(env).or(fallback).unwrap_or(u64::MAX / engines)
+        let maxmemory = Some(self.shared.memory.limits.bytes).filter(|bytes| *bytes > 0);
+        match (self.cache_usage(env), self.memory_limit(env), maxmemory) {
+            (_, None, Some(bytes)) | (None, Some(bytes), _) => bytes,
+            (Some(cache), ..) => self.capacity_with_cache(env, cache).min(maxmemory.unwrap_or(u64::MAX)),
+            (None, None, None) => self.machine_share_bytes(env).unwrap_or(u64::MAX / engines),
+        }
+    }
+
+    /// This engine's usual share of the machine's memory, if that is known.
+    pub(crate) fn machine_share_bytes(&self, env: &Env) -> Option<u64> {
+        let engines = self.catalog().map_or(1, |catalog| catalog.engines_with(env.me())) as u64;
+        Some(env.system_stats().memory_total_bytes / 100 * env::DATA_PERCENT / engines)
+            .filter(|bytes| *bytes > 0)
     }
 
     /// Logs when the memory limit is reached, and tries to regain disk space while it is short.
@@ -108,14 +112,15 @@ impl Shared {
     pub(crate) fn memory_limit(&self, env: &Env) -> Option<u64> {
         let cap = env.config().memory_cap_bytes?;
         let is_replaced = (1..cap).contains(&self.memory.limits.bytes);
-        (!is_replaced).then(|| (cap - BASE_MEMORY_BYTES.min(cap / 4 * 3)) / 100 * DATA_PERCENT)
+        env.config().data_bytes_max().filter(|_| !is_replaced)
     }
 
     /// The health of this node or a peer. A peer without a link counts as healthy: a dead node must not block
     /// writes.
     pub(crate) fn health_of(&self, env: &Env, node: NodeId) -> Health {
         if node == env.me() {
-            let memory_free = self.memory_limit(env).map(|limit| limit.saturating_sub(self.memory.used));
+            let memory_free =
+                self.memory_limit(env).map(|limit| limit.saturating_sub(self.capped_bytes(env)));
             return Health { disk_full: env.disk().lacks_space(), memory_free };
         }
         env.peers()
@@ -155,9 +160,14 @@ impl Replica {
         let holds = |node: &NodeId| is_on_all_nodes || membership.on_node(*node).is_some();
         let lacks_memory = |node: &NodeId| {
             let health = cx.shared.health_of(cx.env, *node);
-            let is_exceeded = |free: u64| {
-                cx.shared.memory.pending_growth + bytes > free.saturating_add(OVERSHOOT_BYTES_MAX)
+            // Whether a write adds to the fixed bytes is known only afterwards, unless it is too large to be
+            // cold.
+            let growth = match cx.shared.values.cached_nodes.contains(node) {
+                true if bytes <= STRING_BYTES_MAX + OVERSHOOT_BYTES_MAX => 0,
+                true => bytes,
+                false => cx.shared.memory.pending_growth + bytes,
             };
+            let is_exceeded = |free: u64| growth > free.saturating_add(OVERSHOOT_BYTES_MAX);
             health.memory_full() || health.memory_free.is_some_and(is_exceeded)
         };
         match [cx.env.me()].iter().chain(cx.env.peers().keys()).copied().filter(holds).find(lacks_memory) {

@@ -70,10 +70,7 @@ impl MultiRaft {
     /// The bytes of a member's data, and those that it may hold, as far as this node knows.
     pub fn memory_of(&self, env: &Env, node: NodeId) -> Option<(u64, u64)> {
         if node == env.me() {
-            return Some((
-                self.replicas().map(|it| it.machine.resident_bytes()).sum(),
-                self.capacity_bytes(env),
-            ));
+            return Some((self.replicas().map(|it| it.machine.data_bytes()).sum(), self.capacity_bytes(env)));
         }
         let report = self.usage_reports.of(node).filter(|_| env.supports(catalog::Feature::MemoryReports))?;
         Some((report.used_bytes(), report.capacity_bytes))

@@ -31,14 +31,17 @@ impl UsageReports {
         self.reports.get(&node).map(|(_, report)| report)
     }
 
+    pub(crate) fn of_peers(&self, me: NodeId) -> impl Iterator<Item = (NodeId, &MemoryReport)> + Clone {
+        self.reports.iter().filter(move |(node, _)| **node != me).map(|(node, (_, report))| (*node, report))
+    }
+
     /// All reports, with `own` for this node.
     pub(super) fn with<'a>(
         &'a self,
         me: NodeId,
         own: &'a MemoryReport,
     ) -> impl Iterator<Item = (NodeId, &'a MemoryReport)> + Clone {
-        let others = self.reports.iter().filter(move |(node, _)| **node != me);
-        [(me, own)].into_iter().chain(others.map(|(node, (_, report))| (*node, report)))
+        [(me, own)].into_iter().chain(self.of_peers(me))
     }
 }
 
@@ -127,6 +130,7 @@ impl MultiRaft {
             is_capped: self.memory_limit(env).is_some(),
             disk_free_bytes: if env.disk().lacks_space() { Some(0) } else { disk_free_bytes },
             replicas,
+            cache: self.cache_usage(env),
         }
     }
 
@@ -141,7 +145,7 @@ impl MultiRaft {
         ReplicaUsage {
             leads_in: replica.is_serving().then(|| replica.raft.term()),
             last_child: machine.ownership().and_then(|own| own.last_child),
-            total: part(Limit::Node, machine.resident_bytes()),
+            total: part(Limit::Node, machine.data_bytes()),
             databases: limited
                 .map(|id| (id, part(Limit::Database(id), machine.memory_bytes_of(id))))
                 .collect(),

@@ -66,7 +66,11 @@ impl Shared {
     /// Whether [`Replica::admit`] could reject anything. Usually it can't, and callers skip it.
     #[inline]
     pub(crate) fn needs_admission(&self, env: &Env) -> bool {
-        self.memory.is_limited() || env.clock_skewed() || self.has_time_ahead || self.must_check_capacity(env)
+        self.memory.is_limited()
+            || self.values.is_used_anywhere()
+            || env.clock_skewed()
+            || self.has_time_ahead
+            || self.must_check_capacity(env)
     }
 }
 
@@ -78,6 +82,9 @@ impl Replica {
 
     /// Reserves memory for an operation about to be proposed, or returns the error that rejects it.
     pub(crate) fn admit(&mut self, cx: &mut Context, op: &Op<'_>) -> Result<(), RequestError> {
+        if cx.shared.values.is_used_anywhere() {
+            self.check_values(op, false)?;
+        }
         if let Op::Upload(UploadOp::Execute(id)) = op {
             return self.admit_uploaded(cx, *id);
         }

@@ -51,6 +51,7 @@ impl Replica {
             if self.pause != Pause::Off
                 || self.split_awaits_disk(&entry)
                 || !self.machine.prepare_apply(&entry)
+                || self.awaits_values(cx, &entry, &entries)
                 || self.start_long_write(cx, &entry)
             {
                 entries.push_front(entry);

@@ -19,7 +19,7 @@ pub(super) enum BatchEnd {
     /// It does.
     #[default]
     Open,
-    /// It ends with the read of a revision.
+    /// It ends with the read of a revision, or needs many values that may be cold.
     Due,
     /// Raft had no room when it should have ended, so it is returned to its waiters.
     Missed,
@@ -56,7 +56,7 @@ impl Replica {
             base::mark!("long_write_begins_an_entry");
             self.propose(cx);
         }
-        if may_read_revision(op) {
+        if may_read_revision(op) || cx.shared.values.is_used_anywhere() && self.fills_batch_with_values(op) {
             self.batch_end = BatchEnd::Due;
         }
     }

@@ -11,13 +11,14 @@ use super::Replica;
 use crate::forward::without_attempt;
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Context;
+use crate::values::Purpose;
 use base::UnixMillis;
 use base::codec::{Decode, Encode};
-use base::{Duration, Entry, GroupId, Time};
+use base::{Duration, Entry, GroupId, NodeId, Time};
 use bytes::Bytes;
 use catalog::Feature;
 use env::Io;
-use env::api::{LongOperation, LongWork};
+use env::api::{LongOperation, LongWork, ValueTask};
 use env::request::{Outcome, Waiter};
 use env::wire::PeerMessage;
 use env::wire::digests::Digests;
@@ -26,6 +27,7 @@ use search::wire::{Answer, Question, Subject};
 use shard::StateMachine;
 use shard::errors::RequestError;
 use shard::op::DigestRequest;
+use shard::state_machine::fork::Fork;
 
 /// A shorter pause fits into `request-timeout`.
 const HELD_UP_AFTER: Duration = Duration::from_secs(1);
@@ -33,10 +35,10 @@ const HELD_UP_AFTER: Duration = Duration::from_secs(1);
 impl Replica {
     /// Whether a long write has paused this shard for so long that timeouts should allow for it.
     pub(crate) fn is_held_up(&self, now: Time) -> bool {
-        // Entries also wait for a backup's barrier, and a split for the disk. That excuses no late reply.
+        // Entries also wait for a backup's barrier, and for the disk. That excuses no late reply.
         let is_forked =
             self.is_applying() && self.pause != super::pause::Pause::Blocking && !self.split.awaits_disk;
-        is_forked && now.since(self.forked_at) >= HELD_UP_AFTER
+        is_forked && !self.values.is_waiting() && now.since(self.forked_at) >= HELD_UP_AFTER
     }
 
     /// Starts the long write that begins `entry`, if there is one. Returns whether the entry must wait.
@@ -55,31 +57,52 @@ impl Replica {
     pub(super) fn start_digests(&mut self, cx: &mut Context, request: DigestRequest) {
         // Without a leader, the log is being replayed.
         let Some(fork) = self.raft.leader().and_then(|_| self.machine.fork_digests(request)) else { return };
-        cx.env.emit(LongWork::Digests(request.asker, request.id, fork).into_effect(self.group));
+        match self.machine.keyspace().and_then(|keyspace| fork.cold_values(keyspace)) {
+            Some(load) => {
+                let purpose = Purpose::Digests(request.asker, request.id);
+                cx.shared.values.start(cx.env, self.group, purpose, ValueTask::Digests(load, fork));
+            }
+            None => cx.env.emit(LongWork::Digests(request.asker, request.id, fork).into_effect(self.group)),
+        }
         // Followers would otherwise apply the entry only with the next heartbeat.
         cx.env.peers().keys().for_each(|node| self.raft.announce_commit(*node));
     }
 }
 
-/// Starts a long read, unless it is running already: a gateway resends what takes long.
+/// Starts a long read, unless it is running already.
 pub(crate) fn start_long_read(cx: &mut Context, group: GroupId, waiter: Waiter, work: LongWork) {
+    if announce_long_read(cx, group, waiter) {
+        base::mark!("long_read_forked");
+        cx.env.emit(work.into_effect(group));
+    }
+}
+
+/// Tells a gateway that its read has been forked. Returns false if it was before: a gateway resends what
+/// takes long.
+pub(crate) fn announce_long_read(cx: &mut Context, group: GroupId, waiter: Waiter) -> bool {
     if let Waiter::Forwarded { session, id } = waiter {
         if !cx.shared.long_reads.insert((group, session, without_attempt(id))) {
-            return;
+            return false;
         }
         if cx.env.supports(Feature::Faults) {
             cx.env.send(session.node, &PeerMessage::ReadStarted { group, session, id });
         }
     }
-    base::mark!("long_read_forked");
-    cx.env.emit(work.into_effect(group));
+    true
 }
 
-fn end_long_read(cx: &mut Context, group: GroupId, waiter: Waiter, reply: Bytes) {
+pub(crate) fn send_digests(cx: &mut Context, asker: NodeId, id: u64, fork: Fork) {
+    match (Digests { id, page: fork.into_page() }) {
+        digests if asker == cx.env.me() => cx.shared.own_digests.push(digests),
+        digests => cx.env.send(asker, &PeerMessage::Digests(digests)),
+    }
+}
+
+pub(crate) fn end_long_read(cx: &mut Context, group: GroupId, waiter: Waiter, outcome: Outcome) {
     if let Waiter::Forwarded { session, id } = waiter {
         cx.shared.long_reads.remove(&(group, session, without_attempt(id)));
     }
-    cx.complete(group, waiter, Outcome::Done(reply));
+    cx.complete(group, waiter, outcome);
 }
 
 /// Answers a search's question, on another thread if that takes long.
@@ -118,15 +141,17 @@ impl MultiRaft {
     pub fn handle_long_operation(&mut self, io: &mut Io, LongOperation { group, work }: LongOperation) {
         let cx = &mut self.shared.context(io);
         match work {
-            LongWork::Read(waiter, fork) => end_long_read(cx, group, waiter, fork.into_reply()),
-            LongWork::Search(waiter, task) => end_long_read(cx, group, waiter, task.into_output()),
+            LongWork::Read(waiter, fork) => {
+                end_long_read(cx, group, waiter, Outcome::Done(fork.into_reply()))
+            }
+            LongWork::Search(waiter, task) => {
+                end_long_read(cx, group, waiter, Outcome::Done(task.into_output()))
+            }
             LongWork::Pin(asker, id, task) => {
                 self.answer_pin(io, asker, PinAnswer { id, has_pin: true, answer: task.into_output() })
             }
-            LongWork::Digests(asker, id, fork) => match (Digests { id, page: fork.into_page() }) {
-                digests if asker == cx.env.me() => cx.shared.own_digests.push(digests),
-                digests => cx.env.send(asker, &PeerMessage::Digests(digests)),
-            },
+            LongWork::Digests(asker, id, fork) => send_digests(cx, asker, id, *fork),
+            LongWork::Values(id, task) => self.handle_value_task(io, id, task),
             LongWork::Write(index, fork) => {
                 // A snapshot may have replaced the state meanwhile.
                 let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);

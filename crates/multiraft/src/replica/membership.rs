@@ -90,7 +90,7 @@ impl Replica {
             _ => None,
         });
         let must_evict =
-            targets.clone().any(|it| memory.must_evict_for(it, self.group, self.machine.resident_bytes()));
+            targets.clone().any(|it| memory.must_evict_for(it, self.group, self.machine.data_bytes()));
         let must_compact =
             !must_evict && targets.any(|it| memory.is_tight_for(it, self.replay_excess_bytes()));
         if must_compact {

@@ -5,6 +5,7 @@ use super::locks::Parked;
 use super::{Inflight, Replica};
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Context;
+use crate::values::reads::{Reader, start_if_cold};
 use base::codec::Encode;
 use base::{Duration, GroupId, Outbox, SessionId, Time};
 use catalog::Feature;
@@ -188,10 +189,11 @@ impl Replica {
     }
 
     fn admit_part(&mut self, cx: &mut Context, operations: &[u8]) -> Result<(), RequestError> {
-        match lock_set::decode(operations) {
-            Some((_, transaction)) => self.admit(cx, &Op::Transaction(transaction)),
-            None => Ok(()),
+        let Some(op) = lock_set::decode(operations).map(|(_, it)| Op::Transaction(it)) else { return Ok(()) };
+        if cx.shared.values.is_used_anywhere() {
+            self.check_values(&op, true)?;
         }
+        self.admit(cx, &op)
     }
 
     /// Flushes the participant before the batch is closed. Returns whether it had any effects.
@@ -238,7 +240,7 @@ impl Replica {
                     self.barrier(cx, token);
                 }
                 Effect::Serve { to, read, query, hold } => {
-                    if let Some(body) = self.serve_part(cx, read, &query, hold) {
+                    if let Some(body) = self.serve_part(cx, (to, read), &query, hold) {
                         let reply = Reply { from: self.group, body };
                         cx.shared.txn_messages.push_back(TxnMessage::Reply { to, reply });
                     }
@@ -257,11 +259,11 @@ impl Replica {
         true
     }
 
-    /// Executes this shard's part of a cross-shard read. Returns the reply, if there is one.
+    /// Executes this shard's part of a cross-shard read. Returns the reply, if there is one already.
     fn serve_part(
         &mut self,
         cx: &mut Context,
-        read: ReadId,
+        (to, read): (Requester, ReadId),
         query: &[u8],
         hold: Duration,
     ) -> Option<ReplyBody> {
@@ -276,14 +278,21 @@ impl Replica {
         };
         self.machine.set_clock(cx.env.wall());
         cx.shared.wake_if_indexed(self.group, &self.machine);
-        let seed = cx.env.rng().next_u64();
-        let result = self.machine.read_part(query, time, seed)?;
+        let hold = self.window_before_expiry(cx.env, query, time, hold);
+        let part = self.machine.may_have_cold_values().then(|| lock_set::decode(query)).flatten();
+        let is_cold =
+            part.filter(|(_, it)| !it.commands.iter().any(|it| it.spec.is_write())).is_some_and(|(_, it)| {
+                let reader = (self.group, Reader::Coordinator(to, read, hold));
+                start_if_cold(&mut self.machine, cx, reader, &Op::Transaction(it), time)
+            });
+        let result =
+            if is_cold { None } else { self.machine.read_part(query, time, cx.env.rng().next_u64()) };
         cx.shared.collect_events(cx.env, &mut self.machine);
         if cx.env.tracer().is_on() {
             let key = TraceKey::Span(self.group, SpanId::Read(read));
             cx.env.trace(key, self.group, Kind::Holds, 0);
         }
-        Some(ReplyBody::Served { read, hold: self.window_before_expiry(cx.env, query, time, hold), result })
+        Some(ReplyBody::Served { read, hold, result: result? })
     }
 
     /// Notifies the participant once everything proposed so far has been applied.

@@ -6,6 +6,7 @@ use super::entry_bounds::queries_revision;
 use super::long_operations::{answer_search, start_long_read};
 use super::wakeup::ATTEMPT_REPLY;
 use crate::shared::{Context, DeferredRead};
+use crate::values::reads::{Reader, start_if_cold};
 use base::{GroupId, Index, NodeId, UnixMillis};
 use bytes::Bytes;
 use command::{Scope, Spec};
@@ -119,6 +120,9 @@ impl Replica {
             && let Some(reply) = self.answer_probe(cx, &query)
         {
             return cx.complete(self.group, waiter, Outcome::Done(Bytes::from_static(reply)));
+        }
+        if let Some(error) = self.stop_error() {
+            return cx.complete(self.group, waiter, Outcome::Rejected(error));
         }
         self.requests += 1;
         self.submit_read(cx, Read { waiter, query, deferrals_left: DEFERRALS_MAX }, ordered);
@@ -343,6 +347,7 @@ pub(super) fn execute_read(
     machine.set_clock(cx.env.wall());
     cx.shared.wake_if_indexed(group, machine);
     match decode_op(&mut &read.query[..]) {
+        Ok(op) if start_if_cold(machine, cx, (group, Reader::Waiter(read.waiter)), &op, time) => {}
         Ok(op @ (Op::Command(_) | Op::Transaction(_))) => {
             let (mut reply, seed) = (Vec::new(), cx.env.rng().next_u64());
             let bytes_max = cx.env.config().inline_work_bytes_max;

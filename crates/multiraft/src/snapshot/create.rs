@@ -1,21 +1,35 @@
 //! Creates snapshots of the state machine, and serves their chunks to peers. A snapshot is written chunk by
 //! chunk between log entries, so the shard keeps serving.
 
+use super::chunks::{ChunkQueue, Filled};
 use crate::replica::Replica;
 use crate::shared::Context;
+use crate::values::open_file;
 use base::codec::Encode;
+use base::value_file::ValueFile;
 use base::{Duration, Index, Membership, NodeId};
 use bytes::Bytes;
 use env::Env;
 use env::api::Effect;
 use env::wal::DiskRead;
 use env::wire::ChunkId;
+use keyspace::Keyspace;
+use keyspace::cold::FileId;
 use shard::state_machine::State;
+use std::sync::Arc;
 use storage::{ChunkInfo, DiskRequest, Op as DiskOp, SnapshotId, SnapshotRecord, Token};
 
 /// The maximum number of chunk writes in flight. Serializing a chunk blocks the engine, and WAL writes queue
 /// behind it.
 const WRITES_MAX: usize = 1;
+/// The same with a value cache, where chunks first wait for their values: usually, and while the snapshot is
+/// less than twice as fast as the log.
+const COLD_CHUNKS_MAX: [usize; 2] = [4, 24];
+
+/// The log's index takes memory for each write. With a value cache, a snapshot is due after this many
+/// entries, or one for this many bytes of data.
+const ENTRIES_MIN: u64 = 256 << 10;
+const BYTES_PER_ENTRY: u64 = 4 << 10;
 
 /// For this long after contact with a follower that is catching up, the current snapshot isn't replaced,
 /// unless the log grows too large.
@@ -27,6 +41,10 @@ pub(super) struct SnapshotWriter {
     id: SnapshotId,
     membership: Membership,
     chunks: Vec<ChunkInfo>,
+    /// Their size.
+    bytes: u64,
+    /// The number of its file, if values will be read from it.
+    file: Option<FileId>,
     /// Chunk writes in flight.
     writing: Vec<Token>,
     complete: bool,
@@ -50,7 +68,8 @@ impl Replica {
         log_bytes_max: u64,
         pinned: bool,
     ) -> bool {
-        let long = self.log_bytes > log_bytes_max.max(self.snapshots.bytes);
+        let long =
+            self.log_bytes > log_bytes_max.max(self.snapshots.bytes) || self.has_cache_garbage(log_bytes_max);
         // A follower that needs the current snapshot and the log after it must be able to finish, or it would
         // never catch up.
         let feeds_follower = cx.env.now().since(self.snapshots.chunk_served_at) < CATCH_UP_GRACE
@@ -69,9 +88,22 @@ impl Replica {
         if due {
             self.discard_partial(cx.env);
             self.begin_snapshot();
-            self.advance_snapshot(cx.env);
+            self.advance_snapshot(cx);
         }
         due
+    }
+
+    /// Whether its spill files or its log's index are worth a snapshot.
+    fn has_cache_garbage(&self, log_bytes_max: u64) -> bool {
+        let entries = self.machine.applied().0.saturating_sub(self.snapshots.newest.index.0);
+        self.machine.may_have_cold_values()
+            && (self.spilled_bytes() > log_bytes_max.max(self.machine.memory_bytes() / 2)
+                || entries > ENTRIES_MIN.max(self.machine.memory_bytes() / BYTES_PER_ENTRY))
+    }
+
+    /// The size so far of the snapshot being created.
+    pub(crate) fn written_snapshot_bytes(&self) -> u64 {
+        self.snapshots.writer.as_ref().map_or(0, |writer| writer.bytes)
     }
 
     /// Whether a snapshot of the current state could begin now.
@@ -80,6 +112,8 @@ impl Replica {
         let is_log_needed = is_log_needed && !base::bug!(self.machine.bugs().parent_compacts_early);
         self.snapshots.writer.is_none()
             && !is_log_needed
+            && !self.has_unreadable_value()
+            && self.snapshots.adoption.is_none()
             && !self.raft.is_replaying()
             && !self.has_diskless_snapshot()
             && self.snapshots.install.is_none()
@@ -128,11 +162,14 @@ impl Replica {
         } else {
             self.machine.begin_snapshot();
         }
-        (self.log_bytes, self.snapshots.peak_bytes) = (0, self.machine.resident_bytes());
+        (self.log_bytes, self.snapshots.peak_bytes) = (0, self.machine.data_bytes());
+        self.snapshots.queue = ChunkQueue::default();
         self.snapshots.writer = Some(SnapshotWriter {
             id: SnapshotId { index, term },
             membership: self.raft.membership().clone(),
             chunks: Vec::new(),
+            bytes: 0,
+            file: self.machine.keyspace_mut().and_then(Keyspace::begin_snapshot_file),
             writing: Vec::new(),
             complete: false,
             is_clean,
@@ -141,13 +178,29 @@ impl Replica {
     }
 
     /// Writes the next chunk of the snapshot being created, or its manifest after the last.
-    pub(super) fn advance_snapshot(&mut self, env: &mut Env) {
-        let Some(writer) = &mut self.snapshots.writer else { return };
-        while !writer.complete && writer.writing.len() < WRITES_MAX {
-            let Some(chunk) = self.machine.next_chunk(env.config().snapshot_chunk_bytes) else {
-                writer.complete = true;
-                break;
-            };
+    pub(super) fn advance_snapshot(&mut self, cx: &mut Context) {
+        let (Some(writer), queue, env) = (
+            self.snapshots.writer.as_mut().filter(|it| !it.is_sealed()),
+            &mut self.snapshots.queue,
+            &mut *cx.env,
+        ) else {
+            return;
+        };
+        let is_slow = writer.bytes < 2 * self.log_bytes;
+        let chunks_max = writer.file.map_or(WRITES_MAX, |_| COLD_CHUNKS_MAX[usize::from(is_slow)]);
+        // The window opens gradually, so that no step walks over many chunks.
+        for _ in 0..2 {
+            if !writer.complete && writer.writing.len() + queue.len() < chunks_max {
+                let target = writer.file.map(|file| (file, (writer.chunks.len() + queue.len()) as u32));
+                match self.machine.next_open_chunk(env.config().snapshot_chunk_bytes, target) {
+                    Some(chunk) => queue.push(env, &mut cx.shared.values, self.group, chunk),
+                    None => writer.complete = true,
+                }
+            }
+        }
+        while let Some(chunk) = queue.pop() {
+            let Ok(chunk) = chunk else { return self.postpone_snapshot(env) };
+            writer.bytes += chunk.len() as u64;
             let number = writer.chunks.len() as u32;
             writer.chunks.push(ChunkInfo::of(&chunk));
             let op = DiskOp::SnapshotChunk {
@@ -158,7 +211,7 @@ impl Replica {
             };
             writer.writing.push(env.write_snapshot_op(self.group, op));
         }
-        if writer.complete && writer.writing.is_empty() && writer.sealed.is_none() {
+        if writer.complete && writer.writing.len() + queue.len() == 0 {
             let record = SnapshotRecord {
                 index: writer.id.index,
                 term: writer.id.term,
@@ -167,6 +220,22 @@ impl Replica {
             };
             let op = DiskOp::SnapshotDone { group: self.group, snapshot: record.clone(), reset_log: false };
             writer.sealed = Some((env.write_snapshot_op(self.group, op), record));
+        }
+    }
+
+    /// Handles a chunk whose cold values have been read.
+    pub(crate) fn handle_filled_chunk(&mut self, cx: &mut Context, task: u64, chunk: Filled) {
+        self.snapshots.queue.handle_filled(task, chunk);
+        self.advance_snapshot(cx);
+    }
+
+    /// Reads values from the newest snapshot from now on. If it couldn't be opened, the older files stay.
+    pub(crate) fn adopt_snapshot(&mut self, token: Token, handle: Option<Arc<dyn ValueFile>>) {
+        let adoption = self.snapshots.adoption.take_if(|(request, _)| *request == token);
+        if let (Some((_, file)), Some(handle), Some(keyspace)) =
+            (adoption, handle, self.machine.keyspace_mut())
+        {
+            keyspace.adopt_snapshot_file(file, handle);
         }
     }
 
@@ -181,12 +250,15 @@ impl Replica {
         let Some(writer) = &mut self.snapshots.writer else { return };
         if writer.sealed.as_ref().is_none_or(|(sealing, _)| *sealing != token) {
             writer.writing.retain(|chunk| *chunk != token);
-            self.advance_snapshot(cx.env);
+            self.advance_snapshot(cx);
             return;
         }
         let Some(writer) = self.snapshots.writer.take() else { return };
         let (is_clean, Some((_, record))) = (writer.is_clean, writer.sealed) else { return };
         cx.env.counters_mut().snapshots_taken += 1;
+        let snapshot = Some((self.group, writer.id));
+        self.snapshots.adoption =
+            writer.file.map(|file| (open_file(cx.env, DiskRead::Adoption(self.group), snapshot), file));
         // Keep the entries that followers still need cached, as far as memory allows.
         let keep = self.lowest_needed().min(record.index.next());
         self.raft.snapshot_taken(record.index, record.to_bytes(), keep);
@@ -208,6 +280,7 @@ impl Replica {
     pub(crate) fn abort_snapshot(&mut self, env: &mut Env) {
         if let Some(writer) = self.snapshots.writer.take_if(|writer| writer.sealed.is_none()) {
             self.machine.abandon_snapshot();
+            self.snapshots.queue = ChunkQueue::default();
             if writer.chunks.is_empty() {
                 return;
             }

@@ -1,6 +1,7 @@
 //! A replica's side of an export: snapshots for this node, leases on them for other nodes, and snapshots that
 //! stay in memory.
 
+use super::chunks::Filled;
 use super::create::SnapshotWriter;
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
@@ -8,6 +9,7 @@ use base::{Duration, GroupId, NodeId, Time};
 use env::Env;
 use env::wire::snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
 use keyspace::Keyspace;
+use std::task::Poll;
 use storage::SnapshotId;
 
 /// A lease expires if it isn't renewed for this long.
@@ -120,14 +122,23 @@ impl MultiRaft {
     pub fn begin_diskless_snapshot(&mut self, env: &mut Env, group: GroupId) {
         let Some(replica) = self.replica_mut(group) else { return };
         replica.postpone_snapshot(env);
+        replica.snapshots.queue = Default::default();
         if let Some(keyspace) = replica.machine.keyspace_mut() {
             keyspace.begin_snapshot();
         }
     }
 
-    /// The next chunk of a snapshot in memory, or `None` after its last.
-    pub fn next_diskless_chunk(&mut self, env: &Env, group: GroupId) -> Option<Vec<u8>> {
-        self.replica_mut(group)?.machine.keyspace_mut()?.next_chunk(env.config().snapshot_chunk_bytes)
+    /// The next chunk of a snapshot in memory, or `None` after its last. It is pending while its cold values
+    /// are read.
+    pub fn poll_diskless_chunk(&mut self, env: &mut Env, group: GroupId) -> Poll<Option<Filled>> {
+        let Some(replica) = self.replicas[group.0 as usize].active_mut() else { return Poll::Ready(None) };
+        let (queue, bytes) = (&mut replica.snapshots.queue, env.config().snapshot_chunk_bytes);
+        if queue.len() == 0 {
+            let chunk = replica.machine.keyspace_mut().and_then(|it| it.next_open_chunk(bytes, None));
+            let Some(chunk) = chunk else { return Poll::Ready(None) };
+            queue.push(env, &mut self.shared.values, group, chunk);
+        }
+        queue.pop().map_or(Poll::Pending, |chunk| Poll::Ready(Some(chunk)))
     }
 
     /// Abandons a group's snapshot in memory, if it still has one.

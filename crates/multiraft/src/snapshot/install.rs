@@ -221,6 +221,7 @@ impl Replica {
             // Raft still has it, but appends nothing until it learns that the snapshot is installed.
             self.machine = StateMachine::new(State::Blank);
             self.unapplied.clear();
+            (self.values, self.snapshots.adoption) = Default::default();
             let load = SnapshotLoader::begin(env, self.group, self.raft.id(), install.record.clone());
             install.stage = Stage::Loading(Box::new(load));
             return true;
@@ -235,7 +236,7 @@ impl Replica {
     }
 
     /// The loader, while an installed snapshot is being loaded.
-    pub(super) fn loader_mut(&mut self) -> Option<&mut SnapshotLoader> {
+    pub(crate) fn loader_mut(&mut self) -> Option<&mut SnapshotLoader> {
         match &mut self.snapshots.install.as_mut()?.stage {
             Stage::Loading(load) => Some(load),
             Stage::Finding { .. } | Stage::Fetching | Stage::Sealing(_) => None,

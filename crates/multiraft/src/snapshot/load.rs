@@ -5,6 +5,9 @@
 
 use super::fetch::{CHUNKS_IN_FLIGHT_MAX, ChunkFetcher};
 use crate::groups::{MultiRaft, ReplicaState};
+use crate::startup::Source;
+use crate::values::open_file;
+use base::value_file::ValueFile;
 use base::{GroupId, NodeId, ReplicaId};
 use bytes::Bytes;
 use catalog::state::placement::Placement;
@@ -12,7 +15,9 @@ use env::api::{Effect, Level};
 use env::wal::DiskRead;
 use env::wire::ChunkId;
 use env::{Env, Io};
+use keyspace::cold::FileId;
 use shard::StateMachine;
+use std::sync::Arc;
 use storage::{DiskRequest, Op as DiskOp, SnapshotRecord, Token};
 
 /// A snapshot that is being read from the disk.
@@ -24,7 +29,9 @@ pub(crate) struct SnapshotLoader {
     record: SnapshotRecord,
     next: u32,
     machine: Option<Box<StateMachine>>,
-    /// The chunk read in flight.
+    /// The number of its file, if values stay in it.
+    file: Option<FileId>,
+    /// The disk request in flight.
     reading: Option<Token>,
     /// Fetches a chunk that couldn't be read.
     fetch: Option<ChunkFetcher>,
@@ -50,6 +57,7 @@ impl SnapshotLoader {
             record,
             next: 0,
             machine: None,
+            file: None,
             reading: None,
             fetch: None,
         };
@@ -60,6 +68,21 @@ impl SnapshotLoader {
     /// The snapshot.
     pub(crate) fn record(&self) -> &SnapshotRecord {
         &self.record
+    }
+
+    /// The state so far.
+    pub(crate) fn machine_mut(&mut self) -> Option<&mut StateMachine> {
+        self.machine.as_deref_mut()
+    }
+
+    /// Handles the opening of the file for its values. Without it, they are spilled.
+    pub(crate) fn handle_opened(&mut self, token: Token, handle: Option<Arc<dyn ValueFile>>) -> LoadProgress {
+        let machine = self.reading.take_if(|reading| *reading == token).and(self.machine.as_mut());
+        if let Some((keyspace, handle)) = machine.and_then(|it| it.keyspace_mut()).zip(handle) {
+            self.file =
+                keyspace.begin_snapshot_file().inspect(|file| keyspace.adopt_snapshot_file(*file, handle));
+        }
+        LoadProgress::Pending
     }
 
     fn read_next(&mut self, env: &mut Env) {
@@ -85,7 +108,7 @@ impl SnapshotLoader {
             return LoadProgress::Pending;
         }
         if let Some(bytes) = bytes {
-            return self.load_chunk(env, bytes);
+            return self.load_chunk(env, bytes, self.file);
         }
         let mut fetch = ChunkFetcher::new(env, self.group, self.record.id(), None);
         fetch.add_members(env, &self.record.membership);
@@ -117,25 +140,32 @@ impl SnapshotLoader {
         let (snapshot, number) = (self.record.id(), self.next);
         let op = DiskOp::SnapshotChunk { group: self.group, snapshot, number, bytes: bytes.clone() };
         env.append_to_wal(op);
-        self.load_chunk(env, bytes)
+        // The open file has the corrupt version.
+        self.load_chunk(env, bytes, None)
     }
 
-    fn load_chunk(&mut self, env: &mut Env, bytes: Bytes) -> LoadProgress {
+    fn load_chunk(&mut self, env: &mut Env, bytes: Bytes, file: Option<FileId>) -> LoadProgress {
         let result = match &mut self.machine {
             None => StateMachine::from_header(bytes).map(|mut machine| {
                 if self.is_local {
                     machine.init_local_group();
+                } else if let Some((keyspace, cache)) = machine.keyspace_mut().zip(env.config().value_cache) {
+                    keyspace.enable_value_cache(cache.value_bytes_min, env.config().bugs.values);
+                    self.reading = Some(open_file(
+                        env,
+                        DiskRead::Load(self.group),
+                        Some((self.group, self.record.id())),
+                    ));
                 }
                 self.machine = Some(Box::new(machine));
             }),
-            Some(machine) => machine.load_chunk(&bytes),
+            Some(machine) => machine.load_chunk_from(&bytes, file.map(|file| (file, self.next))),
         };
         if let Err(error) = result {
             return LoadProgress::Failed(error.to_string());
         }
         self.next += 1;
         if (self.next as usize) < self.record.chunks.len() {
-            self.read_next(env);
             return LoadProgress::Pending;
         }
         match self.machine.take() {
@@ -156,7 +186,32 @@ impl SnapshotLoader {
     }
 }
 
+impl ReplicaState {
+    /// The loader, at a start or during an installation.
+    pub(crate) fn loader_mut(&mut self) -> Option<&mut SnapshotLoader> {
+        match self {
+            Self::Absent => None,
+            Self::Loading(loading) => match &mut loading.source {
+                Source::Snapshot(load) => Some(load),
+                Source::Parent(_) => None,
+            },
+            Self::Active(replica) => replica.loader_mut(),
+        }
+    }
+}
+
 impl MultiRaft {
+    /// Reads the next chunk, unless the loader waits for something.
+    pub(crate) fn resume_snapshot_loader(&mut self, env: &mut Env, group: GroupId) {
+        let load = self.replicas[group.0 as usize].loader_mut();
+        if let Some(load) = load.filter(|load| load.reading.is_none() && load.fetch.is_none()) {
+            self.shared.values.touch(group);
+            if !self.shared.values.await_spills(env, group) {
+                load.read_next(env);
+            }
+        }
+    }
+
     /// Handles a chunk read; `bytes` is `None` if it failed.
     pub(crate) fn handle_snapshot_read(
         &mut self,
@@ -194,19 +249,14 @@ impl MultiRaft {
         step: impl FnOnce(&mut SnapshotLoader, &mut Env) -> LoadProgress,
     ) {
         let Some(state) = self.replicas.get_mut(group.0 as usize) else { return };
-        let (id, load) = match state {
+        let id = match state {
             ReplicaState::Absent => return,
-            ReplicaState::Loading(loading) => match &mut loading.source {
-                crate::startup::Source::Snapshot(load) => (loading.id, &mut **load),
-                crate::startup::Source::Parent(_) => return,
-            },
-            ReplicaState::Active(replica) => match (replica.id(), replica.loader_mut()) {
-                (id, Some(load)) => (id, load),
-                (_, None) => return,
-            },
+            ReplicaState::Loading(loading) => loading.id,
+            ReplicaState::Active(replica) => replica.id(),
         };
+        let Some(load) = state.loader_mut() else { return };
         match step(load, io.env) {
-            LoadProgress::Pending => {}
+            LoadProgress::Pending => self.resume_snapshot_loader(io.env, group),
             LoadProgress::Done(machine) => match state {
                 ReplicaState::Active(replica) => {
                     replica.finish_install(&mut self.shared.context(io), *machine)

@@ -45,7 +45,7 @@ fn a_node_is_loading_until_its_log_is_replayed_and_says_how_far_it_is() {
 }
 
 #[test]
-fn a_log_that_rots_during_its_replay_is_replaced() {
+fn a_log_that_is_corrupted_during_its_replay_is_replaced() {
     let mut world = with_long_log(3);
     restart_halfway(&mut world, 3);
     let disk = world.member(3).disk.clone();

@@ -26,6 +26,7 @@ mod clocks;
 /// Replication, failover and membership.
 mod cluster;
 /// The test cluster.
+mod cold_values;
 mod common;
 /// The cost of a command follows its change.
 mod costs;

@@ -235,7 +235,8 @@ fn assert_replay_matches(world: &mut World, replica: Connection, databases: &[u3
 fn replaying_the_stream_reproduces_the_data() {
     for seed in 0..6 {
         let mut rng = Rng::new(seed);
-        let mut world = World::cluster(3);
+        let value_cache = (seed % 2 == 1).then_some(crate::cold_values::DROPS_AT_ONCE);
+        let mut world = World::cluster_with(3, node::Config { value_cache, ..crate::common::config() });
         let clients: Vec<Connection> = (1..=3).map(|node| world.connect(node)).collect();
         let replica = attach_replica(&mut world, seed as u32 % 3 + 1);
         for _ in 0..250 {

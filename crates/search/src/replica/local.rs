@@ -202,7 +202,8 @@ impl LocalIndex {
     /// Lists a few existing keys, and returns the cost. A key that changes meanwhile is indexed by
     /// `follow`.
     pub(super) fn scan_step(&mut self, keyspace: &mut Keyspace) -> Option<usize> {
-        let (from, mut keys) = (self.scan?, Vec::new());
+        let (from, mut keys) =
+            (self.scan.filter(|_| !keyspace.awaits_indexed_values(self.database))?, Vec::new());
         if keyspace.len(self.database) == 0 {
             self.scan = None;
             return None;

@@ -65,6 +65,13 @@ pub struct Options {
     /// The memory limit for data on each node of a new cluster. Later, use CONFIG SET maxmemory.
     #[arg(long, value_name = "SIZE", env = "SIHAI_MAXMEMORY")]
     pub maxmemory: Option<Memory>,
+    /// Lets data exceed memory: this much of the larger strings, hashes and JSON documents stays in memory,
+    /// and the rest is read from disk [default: 0, which keeps all in memory].
+    #[arg(long, value_name = "SIZE", env = "SIHAI_VALUE_CACHE_BYTES")]
+    pub value_cache_bytes: Option<Size>,
+    /// With a value cache, smaller values always stay in memory [default: 256].
+    #[arg(long, value_name = "SIZE", env = "SIHAI_COLD_VALUE_BYTES_MIN")]
+    pub cold_value_bytes_min: Option<Size>,
     /// The number of engine threads, each with its own log and the next ports [default: 1, or as many as
     /// before].
     #[arg(long, value_name = "N", env = "SIHAI_ENGINES", value_parser = number::<u16>)]
@@ -244,6 +251,8 @@ impl Options {
             shards: first!(shards),
             requirepass_file: first!(requirepass_file),
             maxmemory: first!(maxmemory),
+            value_cache_bytes: first!(value_cache_bytes),
+            cold_value_bytes_min: first!(cold_value_bytes_min),
             engines: first!(engines),
             io_threads: first!(io_threads),
             advertise: first!(advertise),

@@ -16,6 +16,8 @@ const PER_ENGINE: u64 = 20;
 const PER_DIRECTORY: u64 = 20;
 /// Shorter segments are for tests, which have little data.
 const SEGMENT_BYTES_USUAL: u64 = 64 << 20;
+/// What a value cache is meant for.
+const DATA_PER_MEMORY: u64 = 10;
 /// The runtime of an I/O thread, or of the thread that accepts for them.
 const PER_IO_THREAD: u64 = 4;
 /// Links are reserved for this many machines, each with as many engines as this one.
@@ -49,8 +51,11 @@ fn reserved(settings: &Settings, engines: u64) -> u64 {
     // The shards, the meta group and the local group. `--shards` isn't repeated on later starts, so count the
     // snapshots too.
     let groups = snapshots_on_disk(settings).max(u64::from(settings.node.shards) + 2);
-    // Each group keeps its snapshot open, and a second one while that is being written.
-    let files = 2 * groups + segments_max(settings, engines) + PER_DIRECTORY;
+    // Each group keeps its snapshot open, and a second one while that is being written. A value cache opens
+    // both again, and a spill file for each.
+    let files = if settings.node.value_cache.is_some() { 6 } else { 2 } * groups
+        + segments_max(settings, engines)
+        + PER_DIRECTORY;
     let storage = settings.dirs.len() as u64 * files;
     let listeners = ((2 + usize::from(settings.node.sentinel_port.is_some())) * settings.bind.len()
         + settings.http_addresses().len()) as u64;
@@ -62,9 +67,10 @@ fn reserved(settings: &Settings, engines: u64) -> u64 {
     (PER_PROCESS + engines * engine).max(RESERVED_MIN)
 }
 
-/// The log may grow to half of the data, which fits into memory.
+/// The log may grow to half of the data, which fits into memory, or is a multiple of it with a value cache.
 fn segments_max(settings: &Settings, engines: u64) -> u64 {
     let data_bytes = settings.node.memory_cap_bytes.unwrap_or(crate::machine::total_bytes() / engines);
+    let data_bytes = data_bytes * settings.node.value_cache.map_or(1, |_| DATA_PER_MEMORY);
     let for_data = data_bytes / 2 / settings.segment_bytes.max(SEGMENT_BYTES_USUAL);
     u64::from(settings.node.log_segments_max).max(if settings.node.log_grows_with_data {
         for_data

@@ -2,6 +2,7 @@
 
 use crate::config::Settings;
 use client::human::bytes;
+use node::api::ValueCache;
 use rustix::process::{Resource, getrlimit};
 use std::path::Path;
 
@@ -13,8 +14,14 @@ const CACHES_PER_CAP: u64 = 16;
 /// arenas for threads.
 const RLIMITS: [(Resource, u64); 2] = [(Resource::As, 384 << 20), (Resource::Data, 64 << 20)];
 
-/// Gives each of the `engines` its share of the cap, if there is one, and sizes the log to it.
-pub fn fit_to_memory_cap(settings: &mut Settings, engines: usize) {
+/// A value cache takes at most this percentage of the memory for data. The rest is for the keys.
+const VALUE_CACHE_PERCENT_MAX: u64 = 80;
+
+/// With less memory for data, huge pages would waste too much of it on a value cache's threads.
+const HUGE_PAGES_BYTES_MIN: u64 = 1 << 30;
+
+/// The memory that a process with this many engines may use, if it is limited.
+pub fn memory_cap(engines: usize) -> Option<u64> {
     let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let of_rlimits = RLIMITS.into_iter().filter_map(|(resource, unused_bytes)| {
         let limit = getrlimit(resource).current?;
@@ -23,7 +30,12 @@ pub fn fit_to_memory_cap(settings: &mut Settings, engines: usize) {
     // Version 1 of cgroups writes "no limit" as a huge number.
     let of_cgroups =
         cgroup_limit(Path::new("/sys/fs/cgroup"), &groups).filter(|cap| *cap < super::total_bytes());
-    let Some(cap) = of_rlimits.chain(of_cgroups).min() else { return };
+    of_rlimits.chain(of_cgroups).min()
+}
+
+/// Gives each of the `engines` its share of the cap, if there is one, and sizes the log to it.
+pub fn fit_to_memory_cap(settings: &mut Settings, engines: usize) {
+    let Some(cap) = memory_cap(engines) else { return };
     tracing::info!(
         "this process may use {} of memory: writes get OOM before that, unless maxmemory is lower",
         bytes(cap)
@@ -35,6 +47,33 @@ pub fn fit_to_memory_cap(settings: &mut Settings, engines: usize) {
     let groups = u64::from(node.shards.max(16) + 1);
     node.log_cache_bytes = node.log_cache_bytes.min(share / CACHES_PER_CAP / groups);
     settings.segment_bytes = settings.segment_bytes.min(share / SEGMENTS_PER_CAP);
+}
+
+/// Gives each of the `engines` its share of the value cache. Fails if that leaves no memory for keys.
+pub fn fit_value_cache(node: &mut node::Config, engines: u64) -> Result<(), String> {
+    let Some(cache) = node.value_cache else { return Ok(()) };
+    let data_bytes = node.data_bytes_max().map_or_else(super::total_bytes, |share| share * engines);
+    let bytes_max = data_bytes / 100 * VALUE_CACHE_PERCENT_MAX;
+    if (1..cache.bytes).contains(&bytes_max) {
+        return Err(format!(
+            "--value-cache-bytes is {}, but can be at most {} here: the cache and all keys must fit into {} of memory",
+            bytes(cache.bytes),
+            bytes(bytes_max),
+            bytes(data_bytes)
+        ));
+    }
+    if data_bytes < HUGE_PAGES_BYTES_MIN {
+        crate::allocator::avoid_huge_pages();
+    }
+    tracing::info!(
+        "the value cache keeps {} in memory, and other values are read from disk",
+        bytes(cache.bytes)
+    );
+    node.value_cache = Some(ValueCache {
+        value_bytes_min: cache.value_bytes_min,
+        ..ValueCache::of(cache.bytes.div_ceil(engines))
+    });
+    Ok(())
 }
 
 /// The lowest memory limit of the cgroups in `groups` (the text of `/proc/self/cgroup`) and their ancestors,

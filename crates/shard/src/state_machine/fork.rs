@@ -6,8 +6,8 @@
 //!
 //! Invariant: the state and the replies don't depend on whether an operation was forked.
 
+use super::StateMachine;
 use super::execute::{Attached, run_command, run_transaction};
-use super::{State, StateMachine};
 use crate::keyspace_events::{notify_misses, record_lookups};
 use crate::lock_set::visit_locks;
 use crate::op::upload::UploadOp;
@@ -17,6 +17,7 @@ use base::codec::Decode;
 use base::{DatabaseId, Entry, Payload, Revision, UnixMillis};
 use bytes::Bytes;
 use command::{Flags, work};
+use keyspace::cold::Load;
 use keyspace::{DigestPage, Keyspace};
 use twophase::{Mode, Operation};
 
@@ -62,6 +63,17 @@ impl Fork {
         }
     }
 
+    /// The read of its cold values, if it has any. It must just have been made of `shard`.
+    pub fn cold_values(&self, shard: &Keyspace) -> Option<Load> {
+        Some(shard.cold_values_of(&self.keyspace)).filter(|it| !it.is_empty()).map(|it| shard.new_load(it))
+    }
+
+    /// Like `run`, once those are read.
+    pub(super) fn run_with(&mut self, load: &Load) {
+        self.keyspace.install(load);
+        self.run();
+    }
+
     /// The reply to a read that has run.
     pub fn into_reply(self) -> Bytes {
         self.output.into()
@@ -92,14 +104,17 @@ impl StateMachine {
     #[inline]
     pub fn is_long_command(&mut self, command: &Invocation<'_>, bytes_max: u64) -> bool {
         let Invocation { spec, database, ref args, .. } = *command;
-        let State::Shard(keyspace) = &mut self.state else { return false };
         // A command on many keys gains nothing, since each of them is forked and joined.
         let elements = || (args.len() + 2).saturating_sub(2 * spec.keys(args).len()) as u64;
         if (args.len() as u64 + 2) * ELEMENT_BYTES > bytes_max && elements() * ELEMENT_BYTES > bytes_max {
             return true;
         }
         if work::may_walk(spec) {
-            return work::walked_bytes(spec, args, &keyspace.database(database, self.time)) > bytes_max;
+            // The estimate may look into the values.
+            let (is_cold, time) = (self.is_cold_command(command), self.time);
+            let keyspace = self.keyspace_mut().filter(|_| !is_cold);
+            return keyspace
+                .is_some_and(|it| work::walked_bytes(spec, args, &it.database(database, time)) > bytes_max);
         }
         args.get(3).is_some_and(|dump| dump.len() as u64 > bytes_max && spec.is_restore())
     }

@@ -59,8 +59,8 @@ impl StateMachine {
         if let State::Shard(keyspace) = &mut self.state { Some((&mut self.indexes, keyspace)) } else { None }
     }
 
-    /// The memory of the data and its indexes, which limits apply to.
-    pub fn resident_bytes(&self) -> u64 {
+    /// The full size of the data, cold values included, and of its indexes.
+    pub fn data_bytes(&self) -> u64 {
         self.memory_bytes() + self.indexes.memory_bytes(None)
     }
 

@@ -50,6 +50,9 @@ impl StateMachine {
         let is_certain = self.available.is_none()
             && self.admits_all(ops.iter().filter_map(|it| it.from))
             && keys.iter().all(|(database, key)| self.txns.allows(*database, Some(key), Mode::Exclusive))
+            && !keys
+                .iter()
+                .any(|(database, key)| self.keyspace().is_some_and(|it| it.is_cold(*database, key)))
             && !ops.iter().any(|it| may_interfere(&it.op, &keys))
             && needed
                 .iter()

@@ -5,7 +5,7 @@ use super::indexes::{is_pin, run_pin};
 use super::{State, StateMachine};
 use crate::keyspace_events::notify_misses;
 use crate::limits::FIELD_EXPIRY_MARGIN_MS;
-use crate::op::{FetchKey, Invocation, Op, Transaction};
+use crate::op::{FetchKey, FetchLevel, Invocation, Op, Transaction};
 use crate::state_machine::fences::DATABASE_GONE;
 use crate::whole_shard::{count_slots, run_part};
 use crate::workspace::read_set::{self, FetchedKey, ReadSet, WORKSPACE_BYTES_MAX};
@@ -120,13 +120,16 @@ impl StateMachine {
 
     /// Reads a key without the guarantees of a read: this replica may be behind, and a prepared transaction's
     /// value is returned as if it had committed. Validating the version catches both. Gives `None` where it
-    /// wouldn't, or where `now` may not be the shard's time.
+    /// wouldn't, for a cold value, or where `now` may not be the shard's time.
     pub fn peek(&mut self, wanted: FetchKey<'_>, now: UnixMillis) -> Option<FetchedKey> {
         if self.is_key_moved(wanted.key) {
             return None;
         }
         let State::Shard(keyspace) = &mut self.state else { return None };
-        let FetchKey { database, key, .. } = wanted;
+        let FetchKey { database, key, level } = wanted;
+        if level > FetchLevel::Metadata && keyspace.is_cold(database, key) {
+            return None;
+        }
         let fetched = peek_key(keyspace, self.time, wanted, now)?;
         let is_ambiguous = !self.txns.allows(database, Some(key), Mode::Shared)
             && self.txns.undos().any(|undo| undo.may_restore(database, key, fetched.version));

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use catalog::Catalog;
 use catalog::digest::fnv1a;
 use keyspace::Keyspace;
+use keyspace::cold::{FileId, OpenChunk};
 use std::collections::{BTreeMap, VecDeque};
 use twophase::TxnTable;
 
@@ -126,14 +127,19 @@ impl StateMachine {
     /// The next chunk, of about `bytes` bytes; `None` when the snapshot is complete. The first chunk is the
     /// header.
     pub fn next_chunk(&mut self, bytes: usize) -> Option<Vec<u8>> {
+        self.next_open_chunk(bytes, None).map(|mut chunk| chunk.finish())
+    }
+
+    /// The same for a shard that may have a value cache. See `Keyspace::next_open_chunk`.
+    pub fn next_open_chunk(&mut self, bytes: usize, target: Option<(FileId, u32)>) -> Option<OpenChunk> {
         if let Some(chunk) = self.snapshot_header.take().or_else(|| self.uploads.next_chunk(bytes)) {
-            return Some(chunk);
+            return Some(chunk.into());
         }
         match &mut self.state {
             State::Catalog(_) | State::Blank => None,
-            State::Shard(keyspace) => {
-                keyspace.next_chunk(bytes).or_else(|| self.available.as_mut()?.next_chunk(bytes))
-            }
+            State::Shard(keyspace) => keyspace
+                .next_open_chunk(bytes, target)
+                .or_else(|| Some(self.available.as_mut()?.next_chunk(bytes)?.into())),
         }
     }
 
@@ -227,6 +233,15 @@ impl StateMachine {
 
     /// Loads a further chunk.
     pub fn load_chunk(&mut self, chunk: &[u8]) -> Result<(), DecodeError> {
+        self.load_chunk_from(chunk, None)
+    }
+
+    /// The same for a chunk in whose file values may stay. See `Keyspace::load_chunk_from`.
+    pub fn load_chunk_from(
+        &mut self,
+        chunk: &[u8],
+        source: Option<(FileId, u32)>,
+    ) -> Result<(), DecodeError> {
         let revision = self.revision();
         match &mut self.state {
             State::Catalog(_) | State::Blank => Err(DecodeError::Invalid("a second chunk of the catalog")),
@@ -234,7 +249,7 @@ impl StateMachine {
             State::Shard(keyspace) => {
                 match &mut self.available {
                     Some(available) => available.load(keyspace, chunk)?,
-                    None => keyspace.load_chunk(chunk).map_err(|_| BAD_CHUNK)?,
+                    None => keyspace.load_chunk_from(chunk, source).map_err(|_| BAD_CHUNK)?,
                 }
                 // Otherwise the following entries would find keys with revisions from their future.
                 if keyspace.revision() > revision {
@@ -247,6 +262,11 @@ impl StateMachine {
 
     /// Equal on replicas that have applied the same entries.
     pub fn digest(&self) -> u64 {
+        self.try_digest().expect("all cold values can be read")
+    }
+
+    /// Like `digest`, but fails if a cold value is unreadable.
+    pub fn try_digest(&self) -> Result<u64, String> {
         let mut header = Vec::new();
         let mut to = Encoder::new(&mut header);
         to.u64(self.time.0);
@@ -281,10 +301,10 @@ impl StateMachine {
         }
         let state = match &self.state {
             State::Catalog(catalog) => catalog.digest(),
-            State::Shard(keyspace) => keyspace.digest(),
+            State::Shard(keyspace) => keyspace.try_digest()?,
             State::Blank => 0,
         };
-        self.uploads.digest(fnv1a(state, &header))
+        Ok(self.uploads.digest(fnv1a(state, &header)))
     }
 
     fn has_swaps_or_watches(&self) -> bool {

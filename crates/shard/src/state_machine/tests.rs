@@ -46,6 +46,8 @@ fn put(keyspace: &mut Keyspace) {
 // Cross-shard transactions.
 
 mod prepared {
+    mod cold;
+
     use super::put;
     use crate::errors::RequestError;
     use crate::lock_set::{CommitCondition, write_part};

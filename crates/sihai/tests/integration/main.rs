@@ -11,6 +11,8 @@ mod bad_input;
 mod chaos;
 /// Clusters: members, jobs, TLS and the demo.
 mod cluster;
+/// Data larger than memory.
+mod cold_values;
 /// Processes, ports, clients and loads.
 mod common;
 /// The promises to users of earlier releases.

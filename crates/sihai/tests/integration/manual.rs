@@ -38,7 +38,12 @@ fn metric_rows(metrics: &str) -> BTreeMap<String, String> {
 fn the_monitoring_page_lists_every_metric() {
     let dir = Dir::new("manual-metrics");
     let tls = Certificates::new(&dir, "tls");
-    let flags = [&Timing::SlowElections.flags()[..], &tls.flags(), &["--tls-mode", "optional"]].concat();
+    let flags = [
+        &Timing::SlowElections.flags()[..],
+        &tls.flags(),
+        &["--tls-mode", "optional", "--value-cache-bytes=1mb"],
+    ]
+    .concat();
     let nodes = cluster_with(&dir, 2, &flags, |_| {});
     let mut client = nodes[0].client();
     let created = client.call(&["DATABASE", "CREATE", "carts", "MODE", "available"]);

@@ -52,7 +52,7 @@ fn restore(backups: &Backups, point: Point<'_>) -> Result<Moment, String> {
     let mut restore = Restore::open(backups, &mut spool, point).map_err(|error| error.cause)?;
     let catalog = restore.catalog()?;
     let keys = read_shards(&restore)?;
-    restore.loads_everything = true;
+    (restore.loads_everything, restore.cache) = (true, crate::world::OFFLINE_CACHE);
     if keys != read_shards(&restore)? {
         return Err("replaying the log on the keys that it touches gives another result than on all".into());
     }

@@ -3,6 +3,7 @@
 //! last acknowledged write is at risk. Only the injected `acknowledge_before_fsync` bug enables this.
 
 use base::Rng;
+use shard::state_machine::cold::offline::OfflineCache;
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
@@ -37,6 +38,17 @@ impl Cache {
         self.unsynced.take().map_or(Ok(()), |file| file.sync_data())
     }
 }
+
+/// The value cache of a restore or a recovery, so small that most values leave it.
+pub(crate) const OFFLINE_CACHE: OfflineCache = OfflineCache {
+    bytes: 256,
+    value_bytes_min: 4,
+    create_file: || {
+        let disk = MemoryDisk::new("temporary");
+        let file = disk.create("spill").and_then(|_| disk.open_detached("spill"));
+        Ok(storage::value_files::spill_file(vec![file.map_err(|error| error.to_string())?]))
+    },
+};
 
 impl SimDisk {
     /// An empty disk.
@@ -93,6 +105,10 @@ impl Disk for SimDisk {
 
     fn open(&self, name: &str) -> io::Result<SimFile> {
         Ok(self.file(self.inner.open(name)?))
+    }
+
+    fn open_detached(&self, name: &str) -> io::Result<Box<dyn storage::DetachedFile>> {
+        self.inner.open_detached(name)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {

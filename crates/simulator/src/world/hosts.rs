@@ -11,7 +11,7 @@ use crate::checkers::Violation;
 use crate::workload::long_scripts;
 use base::{GroupId, Index, NodeId, Outbox, ReplicaId, Rng, UnixMillis};
 use node::api::{
-    Addresses, ClientId, Config, Effect, Input, Level, LongOperation, MigrateOutcome, PeerAddress,
+    Addresses, ClientId, Config, Effect, Input, Level, LongOperation, LongWork, MigrateOutcome, PeerAddress,
     SystemStats,
 };
 use shard::scripting::ScriptTask;
@@ -258,6 +258,11 @@ impl<P: Program> World<P> {
             zone: self.settings.zone_of(host),
             seed: this.rng.next_u64(),
             cluster_version_max: this.old_version.unwrap_or(self.settings.config.cluster_version_max),
+            // One host keeps all values in memory, so that the digests compare both ways, and one does at
+            // times.
+            value_cache: self.settings.config.value_cache.filter(|_| {
+                this.old_version.is_none() && host != 2 && (host != 3 || incarnation.is_multiple_of(2))
+            }),
             // One host never forks, so that the replicas' digests compare both ways.
             inline_work_bytes_max: if host == 1 {
                 u64::MAX
@@ -474,7 +479,13 @@ impl<P: Program> World<P> {
     fn start_long_operation(&mut self, host: usize, mut operation: Box<LongOperation>) {
         let Some(process) = &self.hosts[host].process else { return };
         let rng = &mut self.rngs.driver;
-        let takes_max = if rng.chance(1, 2_000) { 400 * MILLI } else { MILLI / 2 };
+        let takes_max = match operation.work {
+            // These are so frequent that longer waits would make a healthy cluster slow.
+            LongWork::Values(..) if rng.chance(1, 100) => 20 * MILLI,
+            LongWork::Values(..) => MILLI / 4,
+            _ if rng.chance(1, 2_000) => 400 * MILLI,
+            _ => MILLI / 2,
+        };
         let (done, incarnation) = (self.now + rng.below(takes_max), process.incarnation);
         operation.run();
         let result = Box::new(Input::LongOperationDone(operation));

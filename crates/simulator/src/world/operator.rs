@@ -127,8 +127,8 @@ impl<P: Program> World<P> {
     /// one. No process may be running.
     pub(crate) fn recover(&mut self, survivors: &[usize], options: Options) -> Result<Plan, String> {
         let disks = |host: &usize| self.hosts[*host].disks.iter().map(SimDisk::handle).collect();
-        let found =
-            Survivors::open(survivors.iter().map(disks).collect()).map_err(|error| error.to_string())?;
+        let found = Survivors::open(survivors.iter().map(disks).collect(), super::OFFLINE_CACHE)
+            .map_err(|error| error.to_string())?;
         let plan = found.plan(options, &mut |_, _| {}).map_err(|error| error.to_string())?;
         let (host, cluster) = (survivors[0], u128::from(self.rngs.driver.next_u64()));
         let new: Vec<SimDisk> =

@@ -93,6 +93,7 @@ impl Trace {
                 self.with(21, token.0, &entries.len().to_le_bytes());
             }
             DiskCompletion::Chunk { token, bytes, .. } => self.with(22, token.0, bytes),
+            DiskCompletion::Opened { token, .. } => self.two(26, token.0),
             DiskCompletion::Failed { token, .. } => self.two(23, token.0),
             DiskCompletion::SetAside { token, .. } => self.two(25, token.0),
             DiskCompletion::Found { token, numbers } => {
@@ -139,6 +140,7 @@ impl Trace {
                 self.with(55, token.0, &group.0.to_le_bytes());
                 self.word(chunks.len() as u64);
             }
+            Effect::Disk(DiskRequest::OpenValues { token, .. }) => self.two(70, token.0),
             Effect::Disk(DiskRequest::SetAside { token, .. }) => self.two(60, token.0),
             Effect::Log(level, text) => {
                 let level = match level {

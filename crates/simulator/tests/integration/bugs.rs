@@ -592,3 +592,15 @@ fn read_beyond_its_staleness_is_detected() {
 fn stale_read_that_misses_its_own_write_is_detected() {
     OWN_WRITE_MISSED.assert_detected();
 }
+
+#[test]
+#[ignore = "second tier"]
+fn stale_load_of_a_cold_value_is_detected() {
+    STALE_LOAD_INSTALLED.assert_detected();
+}
+
+#[test]
+#[ignore = "second tier"]
+fn stale_spill_is_detected() {
+    STALE_SPILL_KEPT.assert_detected();
+}

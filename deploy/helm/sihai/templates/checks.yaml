@@ -14,6 +14,7 @@
 {{- end }}
 
 {{- $sizes := dict "storage.size" .Values.storage.size }}
+{{- with .Values.valueCache }}{{ $_ := set $sizes "valueCache" . }}{{ end }}
 {{- range $kind, $amounts := .Values.resources }}
   {{- with $amounts.memory }}{{ $_ := set $sizes (printf "resources.%s.memory" $kind) . }}{{ end }}
 {{- end }}
@@ -24,7 +25,8 @@
 {{- end }}
 
 {{- $valueOf := dict "initial-members" "initialMembers" "join" "join" "zone" "zones" "cluster-secret-file" "secrets" "requirepass-file" "secrets"
-    "tls-cert-file" "tls.secretName" "tls-key-file" "tls.secretName" "tls-ca-file" "tls.secretName" "tls-mode" "tls.mode" "tls-auth-clients" "tls.authClients" }}
+    "tls-cert-file" "tls.secretName" "tls-key-file" "tls.secretName" "tls-ca-file" "tls.secretName" "tls-mode" "tls.mode" "tls-auth-clients" "tls.authClients"
+    "value-cache-bytes" "valueCache" }}
 {{- range $flag, $_ := .Values.settings }}
   {{- if not (regexMatch "^[a-z][a-z0-9-]*$" $flag) }}
     {{- fail (printf "settings.%s isn't the name of a flag: write it like log-format, without the leading hyphens" $flag) }}

@@ -100,6 +100,9 @@ spec:
             - --tls-mode={{ $tls.mode }}
             - --tls-auth-clients={{ include "sihai.flagValue" $tls.authClients }}
             {{- end }}
+            {{- with .Values.valueCache }}
+            - --value-cache-bytes={{ . }}
+            {{- end }}
             {{- range $flag, $value := .Values.settings }}
             - {{ printf "--%s=%s" $flag (include "sihai.flagValue" $value) | quote }}
             {{- end }}

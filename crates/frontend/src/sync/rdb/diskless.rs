@@ -89,7 +89,8 @@ impl Exporter<'_> {
             if self.raft.replica(group).and_then(|replica| replica.machine().keyspace()).is_none() {
                 return Err(format!("this node has no replica of {group} any more"));
             }
-            match self.raft.next_diskless_chunk(self.env, group) {
+            let std::task::Poll::Ready(chunk) = self.raft.poll_diskless_chunk(self.env, group) else { break };
+            match chunk.transpose()? {
                 Some(chunk) => {
                     read_bytes += chunk.len();
                     export.convert(&chunk, self.env.wall())?;

@@ -31,6 +31,11 @@ pub struct Connection {
 }
 
 impl Connection {
+    /// Its node.
+    pub fn node(&self) -> u32 {
+        self.node.0
+    }
+
     /// The connection's client id on its node.
     pub fn id(&self) -> ClientId {
         self.id

@@ -171,6 +171,25 @@ impl Case {
     }
 }
 
+/// Gives the hosts a value cache that drops every value at once.
+fn value_bugs(settings: &mut Settings) -> &mut keyspace::cold::Bugs {
+    settings.config.value_cache =
+        Some(node::api::ValueCache { value_bytes_min: 1, ..node::api::ValueCache::of(0) });
+    &mut settings.config.bugs.values
+}
+
+pub const STALE_LOAD_INSTALLED: Case = Case {
+    faults: Random(Style::Restarts),
+    bug: |it| value_bugs(it).installs_stale_load = true,
+    workloads: BASE_ONLY,
+};
+
+pub const STALE_SPILL_KEPT: Case = Case {
+    faults: Random(Style::Restarts),
+    bug: |it| value_bugs(it).keeps_stale_spill = true,
+    workloads: BASE_ONLY,
+};
+
 pub const UPLOADS_NOT_IN_SNAPSHOT: Case = Case {
     faults: Random(Style::Restarts),
     bug: |settings| {
@@ -832,6 +851,8 @@ pub const ALL: &[(&str, Case)] = &[
     ("follower-ignores-locks", FOLLOWER_IGNORES_LOCKS),
     ("grant-aged-from-arrival", GRANT_AGED_FROM_ARRIVAL),
     ("own-write-missed", OWN_WRITE_MISSED),
+    ("stale-load-installed", STALE_LOAD_INSTALLED),
+    ("stale-spill-kept", STALE_SPILL_KEPT),
     ("copy-accepted", COPY_ACCEPTED),
     ("divergence-overlooked", DIVERGENCE_OVERLOOKED),
     ("step-back-without-jump", STEP_BACK_WITHOUT_JUMP),

@@ -1,0 +1,25 @@
+//! A file that holds cold values: a snapshot or a spill file.
+
+use alloc::string::String;
+
+/// An open file, on every mirror. It stays readable for as long as a handle exists, even if it is deleted.
+///
+/// Its methods block, so a core only passes handles around, and its driver's threads use them.
+pub trait ValueFile: core::fmt::Debug + Send + Sync {
+    /// The number of mirrors that have it.
+    fn copies(&self) -> usize;
+    /// Fills `buffer` from one copy. The caller verifies the bytes.
+    fn read(&self, copy: usize, address: u64, buffer: &mut [u8]) -> Result<(), String>;
+    /// Writes to a spill file, whose addresses are offsets. Nothing is synced.
+    fn write(&self, address: u64, bytes: &[u8]) -> Result<(), String>;
+}
+
+/// The address of a byte in a snapshot.
+pub fn address_in_chunk(chunk: u32, offset: usize) -> u64 {
+    u64::from(chunk) << 32 | offset as u64
+}
+
+/// The chunk of such an address, and the offset in it.
+pub fn chunk_and_offset(address: u64) -> (usize, u64) {
+    ((address >> 32) as usize, address & u64::from(u32::MAX))
+}

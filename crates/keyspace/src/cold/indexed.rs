@@ -1,0 +1,96 @@
+//! Search indexes share the contents of their hashes and documents, which therefore stay in memory. When the
+//! indexed prefixes of a database change, all its keys are visited: some must be loaded, and others may
+//! leave.
+
+use super::Load;
+use crate::keyspace::Keyspace;
+use crate::mutators::Store;
+use crate::position::Position;
+use crate::record::Record;
+use base::DatabaseId;
+use base::database::Kind;
+
+/// One step visits this many keys, or finds this many bytes to load.
+const STEP_KEYS: usize = 8192;
+const STEP_BYTES: u64 = 1 << 20;
+
+/// The keys from which the size of a prefix is estimated.
+const SAMPLED_KEYS: u64 = 2048;
+
+fn is_indexable(record: &Record) -> bool {
+    matches!(record.kind(), Kind::Hash | Kind::Json)
+}
+
+impl Store {
+    /// Call when a rollback brings it back. The indexes may have changed, and the spill in flight isn't its
+    /// own.
+    pub(crate) fn resume_tracking(&mut self) {
+        let leaving = self.residency.iter_mut().flat_map(|it| it.leaving.all.values_mut());
+        leaving.for_each(|(_, is_in_flight)| *is_in_flight = false);
+        self.revisit();
+    }
+
+    /// Has all its keys visited.
+    pub(crate) fn revisit(&mut self) {
+        if let Some(residency) = self.residency.as_mut().filter(|_| self.table.len() > 0) {
+            residency.unvisited = Some(Position::FIRST);
+        }
+    }
+}
+
+impl Keyspace {
+    /// Whether [`Keyspace::visit_indexed`] has work.
+    pub fn has_unvisited_keys(&self) -> bool {
+        self.stores.iter().filter_map(|store| store.residency.as_ref()).any(|it| it.unvisited.is_some())
+    }
+
+    /// Whether some indexed value of a database may still be cold, so that no index can be built.
+    pub fn awaits_indexed_values(&self, database: DatabaseId) -> bool {
+        let residency = self.store(database).and_then(|index| self.stores[index].residency.as_ref());
+        residency.is_some_and(|it| it.unvisited.is_some() && it.has_cold_values())
+    }
+
+    /// Visits some keys. If it returns a load, it gets no further until that is installed.
+    pub fn visit_indexed(&mut self) -> Option<Load> {
+        let cache = self.cache.as_ref()?;
+        let (from, store) =
+            self.stores.iter_mut().find_map(|it| Some((it.residency.as_ref()?.unvisited?, it)))?;
+        let (mut values, mut bytes, mut resident, mut next) = (Vec::new(), 0, Vec::new(), None);
+        for (count, entry) in store.table.iter_from(from).enumerate() {
+            if count >= STEP_KEYS || bytes >= STEP_BYTES {
+                next.get_or_insert(entry.position);
+                break;
+            }
+            match &entry.record {
+                record if !is_indexable(record) => {}
+                record if !record.is_cold() => resident.push(entry.position),
+                record if self.touched.covers(store.id, record.key()) => {
+                    bytes += store.table.value_bytes(record);
+                    values.extend(cache.cold_value(store.id, record));
+                    next.get_or_insert(entry.position);
+                }
+                _ => {}
+            }
+        }
+        resident
+            .into_iter()
+            .for_each(|position| store.track(position, cache.eligibility(&self.touched), false));
+        store.residency.as_mut()?.unvisited = next;
+        (!values.is_empty()).then(|| self.new_load(values))
+    }
+
+    /// About how many bytes of eligible values an index of the keys that it `covers` would fix in memory.
+    pub fn estimate_indexed_bytes(
+        &self,
+        database: DatabaseId,
+        covers: impl Fn(&[u8]) -> bool,
+        rng: &mut base::Rng,
+    ) -> u64 {
+        let Some(store) = self.store(database).map(|index| &self.stores[index]) else { return 0 };
+        let (keys, sampled) = (store.table.len(), store.table.len().min(SAMPLED_KEYS));
+        let records = (0..sampled).map(|nth| crate::pick::sample_any(store, nth * keys / sampled, rng));
+        let covered = records.filter(|record| is_indexable(record) && covers(record.key()));
+        covered.filter_map(|record| self.eligible_bytes(database, record.key())).sum::<u64>() * keys
+            / sampled.max(1)
+    }
+}

@@ -1,0 +1,213 @@
+//! The value cache of a node (`docs/decisions/0059-cold-values.md`). This file starts the tasks that read and
+//! write cold values, and hands their results to what waits for them.
+//!
+//! `cache` keeps the replicas within the cache's size. `entries` loads values before they are applied, and
+//! `reads` serves queries. `repair` replaces unreadable values, and `limits` says how much fits into memory
+//! and the disk.
+
+use crate::groups::{MultiRaft, ReplicaState};
+use crate::shared::Context;
+use base::value_file::ValueFile;
+use base::{Duration, GroupId, NodeId, Time};
+use env::api::{Effect, LongWork};
+use env::wal::DiskRead;
+use env::{Env, Io};
+use keyspace::Keyspace;
+use shard::state_machine::cold::task::ValueTask;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use storage::{DiskRequest, ReadError, SnapshotId, Token};
+
+mod cache;
+pub(crate) mod entries;
+mod limits;
+pub(crate) mod reads;
+mod repair;
+
+/// The disk is suspected of a stall once a task has taken this long.
+const STALL_AFTER: Duration = Duration::from_secs(1);
+
+/// The state that a node's replicas share.
+#[derive(Debug, Default)]
+pub(crate) struct Values {
+    /// The tasks in flight or under repair, oldest first.
+    tasks: BTreeMap<u64, Task>,
+    last_id: u64,
+    /// When a task has last returned.
+    answered_at: Time,
+    cache: cache::Cache,
+    reads: reads::Reads,
+    repairs: BTreeMap<u64, repair::Repair>,
+    /// The members that have a value cache, or had one before they went down.
+    pub(crate) cached_nodes: BTreeSet<NodeId>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Task {
+    group: GroupId,
+    since: Time,
+    purpose: Purpose,
+}
+
+/// What waits for a task.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Purpose {
+    Spill,
+    /// A query, which loads this many bytes.
+    Read(reads::Reader, u64),
+    /// The replica itself: an entry, an index, or the check of a value that was unreadable.
+    Replica,
+    Chunk,
+    /// A node's request for digests.
+    Digests(NodeId, u64),
+    /// A node's request for a value.
+    Peer(NodeId, u64),
+}
+
+impl Values {
+    #[inline]
+    pub(crate) fn is_used_anywhere(&self) -> bool {
+        !self.cached_nodes.is_empty()
+    }
+
+    /// Hands a task to the driver, and returns its id.
+    pub(crate) fn start(&mut self, env: &mut Env, group: GroupId, purpose: Purpose, task: ValueTask) -> u64 {
+        self.last_id += 1;
+        self.tasks.insert(self.last_id, Task { group, since: env.now(), purpose });
+        env.emit(LongWork::Values(self.last_id, Box::new(task)).into_effect(group));
+        self.last_id
+    }
+
+    /// Whether the disk seems not to answer. Reads may queue for long while it does, but the others don't.
+    pub(crate) fn is_stalled(&self, now: Time) -> bool {
+        let old = self.tasks.iter().take_while(|(_, task)| now.since(task.since) >= STALL_AFTER);
+        old.filter(|(id, _)| !self.repairs.contains_key(id)).any(|(_, task)| {
+            now.since(self.answered_at) >= STALL_AFTER
+                || !matches!(task.purpose, Purpose::Read(..)) && now.since(task.since) >= STALL_AFTER * 5
+        })
+    }
+}
+
+/// Opens a snapshot for its values, or without one a new spill file.
+pub(crate) fn open_file(env: &mut Env, purpose: DiskRead, snapshot: Option<(GroupId, SnapshotId)>) -> Token {
+    let token = env.disk_token();
+    env.disk_reads_mut().insert(token, purpose);
+    env.emit(Effect::Disk(DiskRequest::OpenValues { token, snapshot }));
+    token
+}
+
+impl ReplicaState {
+    /// Its keyspace, or the one that it is loading.
+    fn keyspace_mut(&mut self) -> Option<&mut Keyspace> {
+        match self.loader_mut().is_some() {
+            true => self.loader_mut()?.machine_mut()?.keyspace_mut(),
+            false => self.active_mut()?.machine.keyspace_mut(),
+        }
+    }
+}
+
+impl MultiRaft {
+    /// Whether any member has a value cache, as far as this node knows.
+    #[inline]
+    pub fn has_value_caches(&self) -> bool {
+        self.shared.values.is_used_anywhere()
+    }
+
+    /// Handles the result of `open_file`.
+    pub(crate) fn handle_opened(
+        &mut self,
+        io: &mut Io,
+        token: Token,
+        file: Result<Arc<dyn ValueFile>, ReadError>,
+    ) {
+        match io.env.disk_reads_mut().remove(&token) {
+            Some(DiskRead::Spill(group)) => self.handle_spill_file(io, group, file),
+            Some(DiskRead::Load(group)) => {
+                self.step_snapshot_loader(io, group, |load, _| load.handle_opened(token, file.ok()))
+            }
+            Some(DiskRead::Adoption(group)) => self
+                .replica_mut(group)
+                .into_iter()
+                .zip([file])
+                .for_each(|(it, file)| it.adopt_snapshot(token, file.ok())),
+            _ => {}
+        }
+    }
+
+    /// Handles a task that has run.
+    pub(crate) fn handle_value_task(&mut self, io: &mut Io, id: u64, mut task: Box<ValueTask>) {
+        self.shared.values.answered_at = io.env.now();
+        let Some(&Task { group, purpose, .. }) = self.shared.values.tasks.get(&id) else { return };
+        if let Some(load) = task.load_mut() {
+            io.env.counters_mut().values.disk_reads += std::mem::take(&mut load.reads);
+            if load.missing().next().is_some() && !matches!(purpose, Purpose::Peer(..)) {
+                return self.begin_repair(io, id, group, task);
+            }
+        }
+        self.finish_value_task(io, id, *task);
+    }
+
+    /// Ends a task that has succeeded, or has failed for good.
+    fn finish_value_task(&mut self, io: &mut Io, id: u64, mut task: ValueTask) {
+        let Some(Task { group, since, purpose }) = self.shared.values.tasks.remove(&id) else { return };
+        if matches!(purpose, Purpose::Read(..) | Purpose::Replica) {
+            let took_us = io.env.now().since(since).as_micros() as u64;
+            io.env.counters_mut().values.load_latency.record(took_us);
+        }
+        if let ValueTask::Spill(spill) = task {
+            return self.handle_spilled(io, group, spill);
+        }
+        let cx: &mut Context = &mut self.shared.context(io);
+        let mut replica = self.replicas[group.0 as usize].active_mut();
+        let fills_cache =
+            matches!(purpose, Purpose::Replica) || matches!(&task, ValueTask::Read(it) if it.fills_cache());
+        let failure = task.load_mut().and_then(|load| load.describe_failure());
+        if let Some((replica, load)) = replica.as_mut().zip(task.load_mut()) {
+            replica.record_load(cx, load);
+            // A repaired value must replace its bad copy.
+            if fills_cache || load.has_met_damage {
+                replica.machine.install(load);
+            }
+        }
+        match (purpose, task, replica) {
+            (Purpose::Read(reader, bytes), ValueTask::Read(read), _) => {
+                reads::finish(cx, group, reader, bytes, read)
+            }
+            (Purpose::Replica, _, Some(replica)) => replica.handle_loaded(cx, id, failure),
+            (Purpose::Chunk, ValueTask::Chunk(_, bytes), Some(replica)) => {
+                replica.handle_filled_chunk(cx, id, failure.map_or(Ok(bytes), Err))
+            }
+            (Purpose::Digests(asker, id), ValueTask::Digests(_, fork), _) if failure.is_none() => {
+                crate::replica::long_operations::send_digests(cx, asker, id, *fork)
+            }
+            (Purpose::Peer(to, id), ValueTask::Load(load), _) => {
+                repair::reply(cx.env, to, id, load.values().first().and_then(|it| it.bytes().ok().cloned()))
+            }
+            _ => {}
+        }
+        self.shared.values.touch(group);
+    }
+
+    /// Retries, timeouts, and the loads for new indexes.
+    pub(crate) fn tick_values(&mut self, io: &mut Io) {
+        let (nodes, me) = (&mut self.shared.values.cached_nodes, io.env.me());
+        nodes.retain(|node| io.env.peers().contains_key(node));
+        let peers = self.usage_reports.of_peers(me).map(|(node, report)| (node, report.cache.is_some()));
+        for (node, has_cache) in peers.chain([(me, io.env.config().value_cache.is_some())]) {
+            _ = if has_cache { nodes.insert(node) } else { nodes.remove(&node) };
+        }
+        if io.env.config().value_cache.is_none() {
+            return;
+        }
+        self.tick_repairs(io);
+        reads::time_out(&mut self.shared.context(io));
+        for group in self.due_groups() {
+            if let Some(replica) = self.replicas[group.0 as usize].active_mut() {
+                replica.tick_damage(&mut self.shared.context(io));
+                replica.load_indexed_values(&mut self.shared.context(io));
+            }
+            self.shared.values.touch(group);
+        }
+        self.tick_disk_room(io.env);
+    }
+}

@@ -1,0 +1,172 @@
+//! Keeps the eligible values of all replicas within the cache's size. One search for victims goes round
+//! through all shards, so a busy shard gets the memory of an idle one.
+//!
+//! While too many victims wait for their spill, no replica applies an entry or loads a chunk.
+
+use super::{Purpose, Values, open_file};
+use crate::groups::MultiRaft;
+use crate::per_group::Totals;
+use base::value_file::ValueFile;
+use base::{Duration, GroupId, Time};
+use env::api::Level;
+use env::value_cache::ValueCache;
+use env::wal::DiskRead;
+use env::{Env, Io};
+use keyspace::cold::{ROUNDS_SURVIVED_MAX, Spill, ValueSizes};
+use shard::state_machine::cold::task::ValueTask;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use storage::ReadError;
+
+/// A search frees up to this much more than it must, so that spills are large.
+const HEADROOM_BYTES_MAX: u64 = 256 << 10;
+/// The pause after a spill has failed.
+const RETRY: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Cache {
+    kept: Totals,
+    leaving: Totals,
+    /// The groups whose sizes may have changed since they were counted.
+    touched: BTreeSet<GroupId>,
+    /// The group in which the search continues.
+    hand: usize,
+    /// The groups for which a spill file is being created.
+    opening: BTreeSet<GroupId>,
+    /// Those that wait for spills.
+    waiting: BTreeSet<GroupId>,
+    /// Set while spills fail.
+    retry_at: Option<Time>,
+}
+
+impl Values {
+    /// Has a group's values counted in this flush.
+    pub(crate) fn touch(&mut self, group: GroupId) {
+        self.cache.touched.insert(group);
+    }
+
+    /// Whether a group must add no values for now. If so, it is resumed later.
+    pub(crate) fn await_spills(&mut self, env: &Env, group: GroupId) -> bool {
+        let lags = env.config().value_cache.is_some_and(|settings| self.cache.lags(settings));
+        self.cache.waiting.extend(lags.then_some(group));
+        lags
+    }
+
+    /// The victims that stay in memory because spills fail.
+    pub(super) fn unspillable_bytes(&self) -> u64 {
+        self.cache.retry_at.map_or(0, |_| self.cache.leaving.sum())
+    }
+}
+
+impl Cache {
+    /// Spills that fail hold up nothing: deletions must go on.
+    fn lags(&self, settings: ValueCache) -> bool {
+        self.retry_at.is_none() && self.leaving.sum() > settings.queue_bytes
+    }
+
+    fn record_result(&mut self, env: &mut Env, result: Result<(), String>) {
+        match (result, self.retry_at.take()) {
+            (Ok(()), Some(_)) => env.log(Level::Info, "values are written to spill files again"),
+            (Ok(()), None) => {}
+            (Err(why), earlier) => {
+                self.retry_at = Some(env.now() + RETRY);
+                if earlier.is_none() {
+                    let text = format!(
+                        "a spill file can't be written ({why}), so changed values stay in memory; nothing is lost"
+                    );
+                    env.log(Level::Error, text);
+                }
+            }
+        }
+    }
+}
+
+impl MultiRaft {
+    /// Drops and spills what exceeds the cache, and resumes what has waited for that.
+    #[inline]
+    pub(crate) fn flush_values(&mut self, io: &mut Io) {
+        let Some(settings) = io.env.config().value_cache else { return };
+        self.shared.values.reads.release_shares(io.replies);
+        while let Some(group) = self.shared.values.cache.touched.pop_first() {
+            self.count_and_spill(io.env, group);
+        }
+        if self.shared.values.cache.kept.sum() > settings.bytes {
+            self.choose_victims(io.env, settings.bytes - (settings.bytes / 32).min(HEADROOM_BYTES_MAX));
+        }
+        if !self.shared.values.cache.lags(settings) {
+            for group in std::mem::take(&mut self.shared.values.cache.waiting) {
+                self.resume_snapshot_loader(io.env, group);
+                if let Some(replica) = self.replicas[group.0 as usize].active_mut() {
+                    replica.resume_after_spills(&mut self.shared.context(io));
+                }
+            }
+        }
+    }
+
+    /// The rounds are bounded, since pinned values never leave.
+    fn choose_victims(&mut self, env: &mut Env, target_bytes: u64) {
+        for _ in 0..self.replicas.len() * (ROUNDS_SURVIVED_MAX + 2) {
+            let cache = &mut self.shared.values.cache;
+            let (group, excess) = (GroupId(cache.hand as u32), cache.kept.sum().saturating_sub(target_bytes));
+            if excess == 0 {
+                return;
+            }
+            let has_values = cache.kept.of(group) > 0;
+            if !has_values
+                || !self.replicas[cache.hand].keyspace_mut().is_some_and(|it| it.choose_victims(excess))
+            {
+                cache.hand = (cache.hand + 1) % self.replicas.len();
+            }
+            if has_values {
+                self.count_and_spill(env, group);
+            }
+        }
+    }
+
+    fn count_and_spill(&mut self, env: &mut Env, group: GroupId) {
+        let (values, mut sizes) = (&mut self.shared.values, ValueSizes::default());
+        if let Some(keyspace) = self.replicas[group.0 as usize].keyspace_mut() {
+            keyspace.track_changed_values();
+            if values.cache.retry_at.is_none_or(|at| at <= env.now()) {
+                if let Some(spill) = keyspace.begin_spill() {
+                    values.start(env, group, Purpose::Spill, ValueTask::Spill(spill));
+                } else if keyspace.needs_spill_file() && values.cache.opening.insert(group) {
+                    open_file(env, DiskRead::Spill(group), None);
+                }
+            }
+            let ([hits, misses], counters) = (keyspace.take_value_reads(), &mut env.counters_mut().values);
+            (counters.hits, counters.misses) = (counters.hits + hits, counters.misses + misses);
+            sizes = keyspace.value_sizes();
+        }
+        values.cache.kept.set(group, sizes.kept_bytes);
+        values.cache.leaving.set(group, sizes.leaving_bytes);
+        self.shared.memory.uncounted.insert(group);
+        if sizes.leaving_bytes > 0 {
+            self.shared.wake(group);
+        }
+    }
+
+    pub(super) fn handle_spill_file(
+        &mut self,
+        io: &mut Io,
+        group: GroupId,
+        file: Result<Arc<dyn ValueFile>, ReadError>,
+    ) {
+        self.shared.values.cache.opening.remove(&group);
+        self.shared.values.touch(group);
+        match (file, self.replicas[group.0 as usize].keyspace_mut()) {
+            (Ok(file), Some(keyspace)) => keyspace.add_spill_file(file),
+            (Ok(_), None) => {}
+            (Err(error), _) => self.shared.values.cache.record_result(io.env, Err(error.to_string())),
+        }
+    }
+
+    pub(super) fn handle_spilled(&mut self, io: &mut Io, group: GroupId, spill: Spill) {
+        let result = spill.result().map(|bytes| io.env.counters_mut().values.written_bytes += bytes);
+        self.shared.values.cache.record_result(io.env, result);
+        self.shared.values.touch(group);
+        if let Some(keyspace) = self.replicas[group.0 as usize].keyspace_mut() {
+            keyspace.finish_spill(spill);
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Loads the values that a replica's entries and indexes need. An entry's loads begin when it is appended, so
+//! they overlap its fsync. If a value is still missing when its turn comes, the shard pauses.
+//!
+//! Invariant: the values of the entry that waits are pinned, so it is applied whatever the cache's size.
+
+use super::Purpose;
+use super::repair::{Damage, RETRY};
+use crate::replica::Replica;
+use crate::shared::Context;
+use base::{Entry, Index, Time};
+use env::Env;
+use keyspace::Keyspace;
+use keyspace::cold::{ColdValue, Load};
+use shard::state_machine::cold::EntryUse;
+use shard::state_machine::cold::task::ValueTask;
+use std::collections::{BTreeMap, VecDeque};
+
+/// An entry's values are divided among this many tasks, which read in parallel.
+const TASKS_PER_ENTRY: usize = 8;
+/// Values are loaded for this many entries behind the one that waits.
+const ENTRIES_AHEAD: u64 = 16;
+
+/// One replica's part of the value cache.
+#[derive(Debug, Default)]
+pub(crate) struct ReplicaValues {
+    /// What the next entry waits for.
+    pub(super) wait: Option<Wait>,
+    /// Its loads in flight: for which entry, if for any, and of how many bytes.
+    loads: BTreeMap<u64, (Option<Index>, u64)>,
+    /// The last entry whose loads were begun ahead of its turn.
+    prefetched: Index,
+    /// The eligible values that the open batch needs.
+    pub(crate) batch_bytes: u64,
+    /// After a failed load, the next one for an index waits until then.
+    index_retry_at: Time,
+    pub(super) damage: Damage,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Wait {
+    Spills,
+    Loads,
+    /// A value is unreadable, as this text says.
+    Repair(String),
+}
+
+impl ReplicaValues {
+    /// Whether the next entry waits for the disk.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.wait.is_some()
+    }
+
+    /// Whether a load is in flight for this entry, or without one, for another purpose.
+    pub(super) fn is_loading(&self, entry: Option<Index>) -> bool {
+        self.loads.values().any(|(of, _)| *of == entry)
+    }
+}
+
+fn entry_use(cx: &Context) -> EntryUse {
+    EntryUse {
+        is_streamed: cx.shared.is_streaming,
+        inline_work_bytes_max: cx.env.config().inline_work_bytes_max,
+    }
+}
+
+impl Replica {
+    /// Whether `entry` can't be applied yet. If so, the replica is resumed later.
+    #[inline]
+    pub(crate) fn awaits_values(&mut self, cx: &mut Context, entry: &Entry, later: &VecDeque<Entry>) -> bool {
+        self.machine.keyspace().is_some_and(Keyspace::has_value_cache)
+            && self.prepare_values(cx, entry, later)
+    }
+
+    fn prepare_values(&mut self, cx: &mut Context, entry: &Entry, later: &VecDeque<Entry>) -> bool {
+        let before = self.values.wait.take();
+        if before.is_none() && cx.shared.values.await_spills(cx.env, self.group) {
+            base::mark!("entry_waits_for_spills");
+            self.values.wait = Some(Wait::Spills);
+            return true;
+        }
+        let values = self.machine.cold_values_of(entry, entry_use(cx));
+        if values.is_empty() {
+            self.machine.keyspace_mut().into_iter().for_each(Keyspace::unpin_values);
+            self.raft.set_needs_snapshot(false);
+            return false;
+        }
+        base::mark!("entry_waits_for_values");
+        self.values.wait = before.filter(|it| matches!(it, Wait::Repair(_))).or(Some(Wait::Loads));
+        if !base::bug!(cx.env.config().bugs.values.skips_pins) {
+            self.machine.pin_values_of(entry, entry_use(cx));
+        }
+        if !self.values.is_loading(Some(entry.index)) {
+            self.load_for(cx, entry.index, values);
+        }
+        self.prefetch_values(cx, later.iter());
+        true
+    }
+
+    /// Begins the loads of entries that will soon be applied.
+    #[inline]
+    pub(crate) fn prefetch_values<'a>(&mut self, cx: &mut Context, entries: impl Iterator<Item = &'a Entry>) {
+        let Some(settings) = cx.env.config().value_cache else { return };
+        let last = self.machine.applied().0.saturating_add(ENTRIES_AHEAD);
+        for entry in entries.take_while(|entry| entry.index.0 <= last) {
+            // More would push each other out of the cache.
+            if self.values.loads.values().map(|(_, bytes)| bytes).sum::<u64>()
+                > settings.queue_bytes.min(settings.bytes / 4)
+            {
+                return;
+            }
+            if entry.index > self.values.prefetched.max(self.machine.applied()) {
+                self.values.prefetched = entry.index;
+                let values = self.machine.cold_values_of(entry, entry_use(cx));
+                self.load_for(cx, entry.index, values);
+            }
+        }
+    }
+
+    fn load_for(&mut self, cx: &mut Context, entry: Index, mut values: Vec<ColdValue>) {
+        let count = values.len().div_ceil(TASKS_PER_ENTRY);
+        while let Some(keyspace) = self.machine.keyspace().filter(|_| !values.is_empty()) {
+            let load = keyspace.new_load(values.split_off(values.len().saturating_sub(count)));
+            self.start_load(cx, Some(entry), load);
+        }
+    }
+
+    pub(super) fn start_load(&mut self, cx: &mut Context, entry: Option<Index>, load: Load) {
+        let bytes = load.bytes();
+        let id = cx.shared.values.start(cx.env, self.group, Purpose::Replica, ValueTask::Load(load));
+        self.values.loads.insert(id, (entry, bytes));
+    }
+
+    /// Handles the end of a load, whose values are installed.
+    pub(super) fn handle_loaded(&mut self, cx: &mut Context, id: u64, failure: Option<String>) {
+        let Some((entry, _)) = self.values.loads.remove(&id) else { return };
+        if entry.is_none() {
+            self.values.index_retry_at = failure.map_or(Time::ZERO, |_| cx.env.now() + RETRY / 2);
+            return self.load_indexed_values(cx);
+        }
+        if self.values.wait == Some(Wait::Loads) && self.unapplied.front().map(|next| next.index) == entry {
+            match failure {
+                Some(why) => self.stop_for_repair(cx, why),
+                None if self.values.is_loading(entry) => {}
+                None => self.resume_apply(cx),
+            }
+        }
+    }
+
+    pub(super) fn resume_after_spills(&mut self, cx: &mut Context) {
+        if self.values.wait == Some(Wait::Spills) {
+            self.resume_apply(cx);
+        }
+    }
+
+    /// Loads the next values that a new index covers.
+    pub(super) fn load_indexed_values(&mut self, cx: &mut Context) {
+        let Some(keyspace) = self.machine.keyspace_mut().filter(|it| it.has_unvisited_keys()) else { return };
+        cx.shared.wake(self.group);
+        if !self.values.is_loading(None)
+            && cx.env.now() >= self.values.index_retry_at
+            && let Some(load) = keyspace.visit_indexed()
+        {
+            self.start_load(cx, None, load);
+        }
+    }
+
+    /// Whether a follower drops this message, because it can't apply the entries that it has. Its leader
+    /// sends them again, and if it needs this follower, its writers wait.
+    #[inline]
+    pub(crate) fn refuses_entries(&self, env: &Env, message: &raft::Message) -> bool {
+        let Some((wait, settings)) = self.values.wait.as_ref().zip(env.config().value_cache) else {
+            return false;
+        };
+        let unapplied_bytes =
+            || self.raft.log().weight_between(self.machine.applied(), self.raft.commit_index());
+        matches!(&message.body, raft::Body::Append { entries, .. } if !entries.is_empty())
+            // A new leader must be able to commit its first entry.
+            && self.raft.term_of(self.raft.commit_index()) == Some(message.term)
+            && (matches!(wait, Wait::Repair(_)) || unapplied_bytes() as u64 > settings.queue_bytes)
+    }
+}

@@ -1,0 +1,165 @@
+//! What a value cache changes about limits. A memory cap counts the data that is fixed in memory, and the
+//! cache's size. The disk must have room for the next snapshot, and an entry's values must fit into memory.
+
+use crate::groups::{MultiRaft, ReplicaState};
+use crate::replica::Replica;
+use crate::shared::Shared;
+use base::DatabaseId;
+use env::Env;
+use env::api::Level;
+use env::value_cache::ValueStats;
+use env::wire::usage::CacheUsage;
+use shard::errors::RequestError;
+use shard::op::Op;
+use std::collections::BTreeSet;
+
+/// A leader ends an entry that needs this many bytes of eligible values, resident or not.
+const ENTRY_BYTES: u64 = 64 << 20;
+/// It rejects an operation that needs more (`loaded-bytes-max`).
+const LOADED_BYTES_MAX: u64 = 256 << 20;
+
+const NO_ROOM: &str = "the disk has too little room left for the next snapshot of its largest shard, so it counts as full: writes that add data are refused. Free some space, or delete keys";
+
+impl Shared {
+    /// The data that can't leave memory.
+    fn fixed_bytes(&self) -> u64 {
+        self.memory.used.saturating_sub(self.memory.movable.sum())
+    }
+
+    /// The bytes that count against the limit of a memory cap.
+    pub(crate) fn capped_bytes(&self, env: &Env) -> u64 {
+        let cached =
+            env.config().value_cache.map_or(0, |it| it.bytes.saturating_add(self.values.unspillable_bytes()));
+        self.fixed_bytes().saturating_add(cached)
+    }
+}
+
+impl Replica {
+    /// The size of the eligible values that an operation needs.
+    fn needed_bytes(&self, op: &Op<'_>, is_prepared: bool) -> u64 {
+        let (Some(keyspace), mut bytes, mut seen) = (self.machine.keyspace(), 0, BTreeSet::new()) else {
+            return 0;
+        };
+        self.machine.visit_needed_keys(op, is_prepared, &mut |database, key| {
+            let size = keyspace.eligible_bytes(database, key);
+            bytes += size.filter(|_| seen.insert((database, keyspace.position_of(key)))).unwrap_or(0);
+        });
+        bytes
+    }
+
+    /// Counts an operation of the open batch, and returns whether the batch should end with it.
+    pub(crate) fn fills_batch_with_values(&mut self, op: &Op<'_>) -> bool {
+        self.values.batch_bytes += self.needed_bytes(op, false);
+        self.values.batch_bytes > ENTRY_BYTES
+    }
+
+    /// Rejects an operation whose values are too large to load, or known to be unreadable.
+    pub(crate) fn check_values(&self, op: &Op<'_>, is_prepared: bool) -> Result<(), RequestError> {
+        let mut error = self.stop_error();
+        if self.has_unreadable_value() {
+            self.machine.visit_needed_keys(op, is_prepared, &mut |database, key| {
+                error = error.take().or_else(|| self.damage_error(database, key));
+            });
+        }
+        match self.needed_bytes(op, is_prepared) {
+            bytes if bytes > LOADED_BYTES_MAX && self.is_shard() => Err(RequestError::Other(
+                format!(
+                    "-ERR not executed: it needs {bytes} bytes of one shard's values in memory, and with a value cache the \
+                     limit is {LOADED_BYTES_MAX} (loaded-bytes-max). Use fewer keys at once\r\n"
+                )
+                .into(),
+            )),
+            _ => error.map_or(Ok(()), Err),
+        }
+    }
+}
+
+impl MultiRaft {
+    /// The state of this node's value cache, if it has one.
+    pub fn value_stats(&self, env: &Env) -> Option<ValueStats> {
+        let (cache_bytes, counters) = (env.config().value_cache?.bytes, env.counters().values.clone());
+        let mut stats = ValueStats { cache_bytes, counters, ..ValueStats::default() };
+        for replica in self.replicas() {
+            let Some(keyspace) = replica.machine.keyspace() else { continue };
+            let (sizes, [hits, misses]) = (keyspace.value_sizes(), keyspace.value_reads());
+            stats.sizes += sizes;
+            stats.fixed_bytes += replica.machine.data_bytes().saturating_sub(sizes.movable_bytes());
+            stats.spill_bytes += keyspace.spilled_bytes();
+            (stats.counters.hits, stats.counters.misses) =
+                (stats.counters.hits + hits, stats.counters.misses + misses);
+        }
+        Some(stats)
+    }
+
+    /// What its peers must know of it.
+    pub(crate) fn cache_usage(&self, env: &Env) -> Option<CacheUsage> {
+        // Without a cap, data may take half of the memory that the cache leaves.
+        let cache_bytes = env.config().value_cache?.bytes;
+        let of_machine = self.machine_share_bytes(env).map(|half| half + cache_bytes / 2);
+        let memory_bytes = env.config().data_bytes_max().or(of_machine).unwrap_or(u64::MAX);
+        let room_bytes = memory_bytes.saturating_sub(self.shared.capped_bytes(env));
+        Some(CacheUsage { fixed_bytes: self.shared.fixed_bytes(), room_bytes })
+    }
+
+    /// The full size of the data that a node with a cache may hold, if more of it resembles what the cluster
+    /// has.
+    pub(crate) fn capacity_with_cache(&self, env: &Env, own: CacheUsage) -> u64 {
+        let used = self.shared.memory.used;
+        let peers = self.usage_reports.of_peers(env.me()).map(|(_, it)| (it.used_bytes(), it.cache));
+        let telling = Vec::from_iter(peers.chain([(used, Some(own))]).filter(|it| it.0 > own.room_bytes / 8));
+        let cached = telling.iter().filter_map(|(full, cache)| Some((*full, cache.as_ref()?.fixed_bytes)));
+        let more = match cached.max() {
+            Some((full, fixed)) => (own.room_bytes as f64 * full as f64 / fixed.max(1) as f64) as u64,
+            None if telling.is_empty() => own.room_bytes.max(env.system_stats().disk_free_bytes / 2),
+            None => own.room_bytes,
+        };
+        used.saturating_add(more).min(u64::MAX >> 16)
+    }
+
+    /// Says why an index of the keys that it `covers` wouldn't fit, judging by this node's replicas.
+    pub fn index_shortage(
+        &self,
+        env: &mut Env,
+        database: DatabaseId,
+        covers: impl Fn(&[u8]) -> bool,
+    ) -> Option<String> {
+        let shards = self.replicas().filter(|it| self.has_value_caches() && it.is_shard());
+        let keyspaces = shards.filter_map(|it| it.machine.keyspace());
+        let here: u64 = keyspaces.map(|it| it.estimate_indexed_bytes(database, &covers, env.rng())).sum();
+        let used = self.shared.memory.used.max(1);
+        let peers = self.usage_reports.of_peers(env.me()).map(|(node, it)| (node, it.used_bytes(), it.cache));
+        [(env.me(), used, self.cache_usage(env))].into_iter().chain(peers).find_map(|(node, full, cache)| {
+            let (needed, room) = ((here as f64 * full as f64 / used as f64) as u64, cache?.room_bytes);
+            (needed > room).then(|| format!(
+                "OOM the keys of an index stay in memory: these need about {needed} bytes on node {node}, which has room \
+                 for {room}. Use a narrower PREFIX, a smaller value cache, or more memory"
+            ))
+        })
+    }
+
+    /// Only a snapshot frees the log and the spill files, so the disk counts as full before none fits any
+    /// more.
+    pub(super) fn tick_disk_room(&mut self, env: &mut Env) {
+        let free_bytes = env.system_stats().disk_free_bytes;
+        if free_bytes == 0 || free_bytes / 2 > self.shared.memory.used && !env.disk().lacks_space() {
+            return;
+        }
+        let free_bytes = free_bytes + self.replicas().map(Replica::written_snapshot_bytes).sum::<u64>();
+        let largest = self.replicas().map(|it| it.machine.memory_bytes()).max().unwrap_or(0);
+        for replica in
+            self.replicas.iter_mut().filter_map(ReplicaState::active_mut).filter(|_| free_bytes / 2 < largest)
+        {
+            let garbage = replica.log_bytes + replica.spilled_bytes();
+            if garbage > replica.machine.memory_bytes().max(largest / 8) / 8 && !replica.is_snapshotting() {
+                replica.request_snapshot();
+                self.shared.wake(replica.group);
+            }
+        }
+        // The margin is for the writes until the next measurement.
+        match env.disk_mut().set_lacks_snapshot_room(free_bytes < largest + largest / 4) {
+            Some(true) => env.log(Level::Error, NO_ROOM),
+            Some(false) => env.log(Level::Info, "the disk has room for a snapshot again"),
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Queries that need cold values. They wait for the disk alone, and hold up neither their shard nor other
+//! clients.
+
+use super::Purpose;
+use crate::groups::MultiRaft;
+use crate::replica::long_operations::{announce_long_read, end_long_read};
+use crate::shared::Context;
+use base::{Duration, GroupId, NodeId, UnixMillis};
+use bytes::Bytes;
+use env::request::{Outcome, ReplyTicket, Waiter};
+use env::wire::TxnMessage;
+use env::{Io, ReplySink};
+use shard::StateMachine;
+use shard::errors::RequestError;
+use shard::op::Op;
+use shard::state_machine::cold::read::{ColdRead, ReadContext, ReadResult};
+use shard::state_machine::cold::task::ValueTask;
+use twophase::{ReadId, Reply, ReplyBody, Requester};
+
+/// About the memory of a read, without its values.
+const READ_BYTES: u64 = 4 << 10;
+
+/// Beyond this many requests to one leader, its cold reads count for admission control again.
+const FORWARDED_READS_MAX: usize = 2048;
+
+const DISK_LATE: &[u8] = b"-TRYAGAIN not executed: the disk didn't return a cold value in time\r\n";
+
+/// The reads in flight.
+#[derive(Debug, Default)]
+pub(super) struct Reads {
+    bytes: u64,
+    /// The clients that have begun one in this flush.
+    started: Vec<ReplyTicket>,
+}
+
+/// The recipient of a read's result.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Reader {
+    Waiter(Waiter),
+    /// The coordinator of a cross-shard read, whose window has this length. To it, the load is a slow link.
+    Coordinator(Requester, ReadId, Duration),
+}
+
+impl Reads {
+    /// Admission control must not make other clients wait for these.
+    pub(super) fn release_shares(&mut self, replies: &mut dyn ReplySink) {
+        self.started.drain(..).for_each(|ticket| replies.release_share(ticket));
+    }
+}
+
+impl MultiRaft {
+    /// A leader has begun a forwarded read on a fork. It may wait for a disk there, as a local one does here.
+    pub(crate) fn handle_read_started(&mut self, io: &mut Io, from: NodeId, group: GroupId, id: u64) {
+        let started =
+            self.forwarders.get_mut(group.0 as usize).and_then(|it| it.handle_read_started(from, id));
+        if let Some((Waiter::Client(ticket) | Waiter::Exec(ticket), ..FORWARDED_READS_MAX)) = started
+            && self.shared.values.cached_nodes.contains(&from)
+        {
+            io.replies.release_share(ticket);
+        }
+    }
+}
+
+/// Starts a read on the present state if it needs a cold value, and returns whether it does.
+#[inline]
+pub(crate) fn start_if_cold(
+    machine: &mut StateMachine,
+    cx: &mut Context,
+    (group, reader): (GroupId, Reader),
+    op: &Op<'_>,
+    time: UnixMillis,
+) -> bool {
+    let read = machine.begin_cold_read(op, || ReadContext {
+        time,
+        seed: cx.env.rng().next_u64(),
+        is_part: matches!(reader, Reader::Coordinator(..)),
+        settings: (cx.shared.encodings, cx.shared.event_classes),
+    });
+    read.map(|read| start(cx, group, reader, ValueTask::Read(read))).is_some()
+}
+
+fn start(cx: &mut Context, group: GroupId, reader: Reader, mut task: ValueTask) {
+    if matches!(reader, Reader::Waiter(waiter) if !announce_long_read(cx, group, waiter)) {
+        return;
+    }
+    base::mark!("cold_read");
+    let (reads, bytes) =
+        (&mut cx.shared.values.reads, READ_BYTES + task.load_mut().map_or(0, |it| it.bytes()));
+    reads.bytes += bytes;
+    if let Reader::Waiter(Waiter::Client(ticket) | Waiter::Exec(ticket)) = reader {
+        match cx.env.config().value_cache.is_some_and(|settings| reads.bytes <= 2 * settings.queue_bytes) {
+            true => reads.started.push(ticket),
+            false => cx.replies.suspend(ticket),
+        }
+    }
+    cx.shared.values.start(cx.env, group, Purpose::Read(reader, bytes), task);
+}
+
+pub(super) fn finish(cx: &mut Context, group: GroupId, reader: Reader, bytes: u64, read: ColdRead) {
+    cx.shared.values.reads.bytes -= bytes;
+    let outcome = match read.into_result() {
+        ReadResult::Done(reply) => Outcome::Done(reply),
+        ReadResult::Fetched(values) => Outcome::Fetched(Box::new(values)),
+        ReadResult::Failed(error) => Outcome::Rejected(RequestError::Other(error)),
+    };
+    match (reader, outcome) {
+        (Reader::Waiter(waiter), outcome) => end_long_read(cx, group, waiter, outcome),
+        (Reader::Coordinator(to, read, hold), Outcome::Done(result)) => {
+            let reply = Reply { from: group, body: ReplyBody::Served { read, hold, result } };
+            cx.shared.txn_messages.push_back(TxnMessage::Reply { to, reply });
+        }
+        (Reader::Coordinator(..), _) => unreachable!("a transaction's errors are in its replies"),
+    }
+}
+
+/// Fails the reads whose disk doesn't answer. Coordinators have timeouts of their own.
+pub(super) fn time_out(cx: &mut Context) {
+    let (now, timeout) = (cx.env.now(), cx.env.config().request_timeout);
+    let late = cx.shared.values.tasks.values_mut().take_while(|task| now.since(task.since) >= timeout);
+    let waiters =
+        Vec::from_iter(late.filter(|_| !cx.env.just_resumed()).filter_map(|task| match &mut task.purpose {
+            Purpose::Read(Reader::Waiter(waiter), _) => {
+                Some((task.group, std::mem::replace(waiter, Waiter::None)))
+            }
+            _ => None,
+        }));
+    for (group, waiter) in waiters {
+        end_long_read(
+            cx,
+            group,
+            waiter,
+            Outcome::Rejected(RequestError::Other(Bytes::from_static(DISK_LATE))),
+        );
+    }
+}

@@ -1,0 +1,267 @@
+//! Replaces values that no mirror can read: from this replica's memory, or from a peer, by key and checksum.
+//! A new snapshot then replaces the bad file.
+//!
+//! If no peer has the value that an entry needs, the replica stops applying, and asks its leader for a
+//! snapshot. It keeps its log and its vote meanwhile, so any number of replicas may be in that state.
+
+use super::Purpose;
+use super::entries::Wait;
+use crate::groups::{MultiRaft, ReplicaState};
+use crate::replica::Replica;
+use crate::shared::Context;
+use base::{Duration, GroupId, Index, NodeId, Time};
+use bytes::Bytes;
+use catalog::Feature;
+use env::api::{Level, LongWork};
+use env::request::Waiter;
+use env::wire::PeerMessage;
+use env::wire::values::{ValueMessage, ValueRequest};
+use env::{Env, Io};
+use keyspace::cold::Load;
+use shard::errors::RequestError;
+use shard::lock_set::DatabaseKey;
+use shard::op::Op;
+use shard::state_machine::cold::task::ValueTask;
+use std::collections::BTreeMap;
+
+/// How long peers may take to answer, and how much longer for each MiB.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause before an unreadable value is tried again.
+pub(super) const RETRY: Duration = Duration::from_millis(500);
+/// A replica remembers and logs this many unreadable keys at a time.
+const KNOWN_KEYS_MAX: usize = 64;
+
+/// A task that waits for peers.
+#[derive(Debug)]
+pub(super) struct Repair {
+    group: GroupId,
+    task: Box<ValueTask>,
+    unanswered: usize,
+    has_progress: bool,
+    deadline: Time,
+}
+
+/// The values that a replica has failed to repair.
+#[derive(Debug, Default)]
+pub(super) struct Damage {
+    /// Each with its checksum, and its error.
+    keys: BTreeMap<DatabaseKey, (u64, String)>,
+    retry_at: Time,
+}
+
+pub(super) fn reply(env: &mut Env, to: NodeId, id: u64, value: Option<Bytes>) {
+    env.send(to, &PeerMessage::Value(ValueMessage::Reply(id, value)));
+}
+
+impl MultiRaft {
+    /// Looks for the values that a task is missing.
+    pub(super) fn begin_repair(&mut self, io: &mut Io, id: u64, group: GroupId, mut task: Box<ValueTask>) {
+        let (mut unanswered, mut has_progress, mut bytes) = (0, false, 0);
+        if let Some((replica, load)) = self.replica(group).zip(task.load_mut()) {
+            let own = load.missing().filter_map(|it| {
+                replica.machine.keyspace()?.encode_resident(it.database, &it.key, it.checksum())
+            });
+            Vec::from_iter(own).iter().for_each(|value| has_progress |= load.supply(value));
+            let members = replica.raft.membership().members().into_iter().map(|member| member.node);
+            let peers =
+                Vec::from_iter(members.filter(|node| io.env.is_connected(*node) && *node != io.env.me()));
+            for value in
+                load.missing().take(if io.env.supports(Feature::ColdValues) { usize::MAX } else { 0 })
+            {
+                let request = ValueRequest {
+                    id,
+                    group,
+                    database: value.database,
+                    key: value.key.clone(),
+                    checksum: value.checksum(),
+                };
+                let message = PeerMessage::Value(ValueMessage::Request(request));
+                peers.iter().for_each(|peer| io.env.send(*peer, &message));
+                (unanswered, bytes) = (unanswered + peers.len(), bytes + value.length());
+            }
+        }
+        let deadline = io.env.now() + ANSWER_TIMEOUT * (1 + (bytes >> 20) as u32);
+        self.shared.values.repairs.insert(id, Repair { group, task, unanswered, has_progress, deadline });
+        if unanswered == 0 {
+            self.end_repair(io, id);
+        }
+    }
+
+    fn end_repair(&mut self, io: &mut Io, id: u64) {
+        match self.shared.values.repairs.remove(&id) {
+            Some(Repair { group, task, has_progress: true, .. }) => {
+                base::mark!("value_repaired");
+                io.env.emit(LongWork::Values(id, task).into_effect(group));
+            }
+            Some(Repair { task, .. }) => self.finish_value_task(io, id, *task),
+            None => {}
+        }
+    }
+
+    pub(super) fn tick_repairs(&mut self, io: &mut Io) {
+        let late = self.shared.values.repairs.iter().filter(|(_, repair)| repair.deadline <= io.env.now());
+        Vec::from_iter(late.map(|(id, _)| *id)).into_iter().for_each(|id| self.end_repair(io, id));
+    }
+
+    /// Handles a peer's message.
+    pub(crate) fn handle_value_message(&mut self, io: &mut Io, from: NodeId, message: ValueMessage) {
+        match message {
+            ValueMessage::Request(request) => self.serve_value(io.env, from, &request),
+            ValueMessage::Reply(id, value) => {
+                let Some(repair) = self.shared.values.repairs.get_mut(&id) else { return };
+                let Some(load) = repair.task.load_mut() else { return };
+                repair.has_progress |= value.is_some_and(|value| load.supply(&value));
+                repair.unanswered -= 1;
+                if repair.unanswered == 0 || load.missing().next().is_none() {
+                    self.end_repair(io, id);
+                }
+            }
+            ValueMessage::SnapshotRequest(group, index) => {
+                let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
+                if let Some(leader) = replica.filter(|replica| replica.is_serving()) {
+                    leader.offer_snapshot(&mut self.shared.context(io), from, index);
+                }
+            }
+        }
+    }
+
+    fn serve_value(&mut self, env: &mut Env, to: NodeId, request: &ValueRequest) {
+        let ValueRequest { id, group, database, ref key, checksum } = *request;
+        let replica = self.replicas.get(group.0 as usize).and_then(ReplicaState::active);
+        let Some(keyspace) = replica.and_then(|it| it.machine.keyspace()) else {
+            return reply(env, to, id, None);
+        };
+        match keyspace.cold_value(database, key).filter(|value| value.checksum() == checksum) {
+            Some(value) => {
+                let load = keyspace.new_load(vec![value]).without_decoding();
+                self.shared.values.start(env, group, Purpose::Peer(to, id), ValueTask::Load(load));
+            }
+            None => reply(env, to, id, keyspace.encode_resident(database, key, checksum)),
+        }
+    }
+}
+
+impl Replica {
+    /// Whether some value is unreadable, so that no snapshot could be completed.
+    pub(crate) fn has_unreadable_value(&self) -> bool {
+        !self.values.damage.keys.is_empty() || self.is_stopped_by_value()
+    }
+
+    /// Whether the next entry needs such a value.
+    pub fn is_stopped_by_value(&self) -> bool {
+        matches!(self.values.wait, Some(Wait::Repair(_)))
+    }
+
+    /// The error for all requests, if no other replica can take over from a stopped one.
+    pub(crate) fn stop_error(&self) -> Option<RequestError> {
+        let Some(Wait::Repair(why)) = &self.values.wait else { return None };
+        let text = || format!("-ERR not executed: {} has stopped at a write, because {why}\r\n", self.group);
+        (self.raft.progress().count() == 1).then(|| RequestError::Other(text().into()))
+    }
+
+    /// The error for a write that would stop the shard, since it needs the value of this key.
+    pub(super) fn damage_error(&self, database: base::DatabaseId, key: &[u8]) -> Option<RequestError> {
+        let (_, (checksum, why)) =
+            self.values.damage.keys.iter().find(|(it, _)| (it.0, &it.1[..]) == (database, key))?;
+        let is_current = self.machine.keyspace()?.cold_value(database, key)?.checksum() == *checksum;
+        is_current.then(|| RequestError::Other(format!("-ERR not executed: {why}\r\n").into()))
+    }
+
+    /// Remembers which of a load's values are unreadable.
+    pub(super) fn record_load(&mut self, cx: &mut Context, load: &Load) {
+        if !load.has_met_damage && self.values.damage.keys.is_empty() {
+            return;
+        }
+        let (group, damage) = (self.group, &mut self.values.damage);
+        for value in load.values() {
+            let key = (value.database, value.key.clone());
+            let Some(why) = value.describe_failure() else {
+                damage.keys.remove(&key);
+                continue;
+            };
+            damage.retry_at = cx.env.now() + RETRY;
+            if damage.keys.len() < KNOWN_KEYS_MAX
+                && damage.keys.insert(key, (value.checksum(), why.clone())).is_none()
+            {
+                let advice = match value.is_spilled() {
+                    true => "A restart of this node recovers it",
+                    false => {
+                        "Unless another replica has it, overwrite or delete that key BEFORE this node restarts"
+                    }
+                };
+                cx.env.log(Level::Error, format!("{group}: {why}. {advice}"));
+            }
+        }
+        if load.has_met_damage {
+            cx.env.counters_mut().values.damaged_loads += 1;
+            if self.replace_snapshot() && load.missing().next().is_none() {
+                let text = "a cold value was corrupt, and was read from another copy; a new snapshot follows";
+                cx.env.log(Level::Warn, format!("{group}: {text}"));
+            }
+        }
+        cx.shared.wake(group);
+    }
+
+    pub(super) fn stop_for_repair(&mut self, cx: &mut Context, why: String) {
+        base::mark!("entry_needs_unreadable_value");
+        if self.raft.is_replaying() {
+            return cx
+                .env
+                .fatal(format!("replaying the log of {} failed: {why}; start the node again", self.group));
+        }
+        let text = "applies no more writes until it gets a snapshot from another replica. Without one, restart the node, and run `sihai recover` if it asks for that";
+        cx.env.log(Level::Error, format!("{}: {why}, so this replica {text}", self.group));
+        self.values.wait = Some(Wait::Repair(why));
+        self.raft.set_needs_snapshot(true);
+    }
+
+    /// Tries the unreadable values again: the disk may have recovered, or a peer returned.
+    pub(super) fn tick_damage(&mut self, cx: &mut Context) {
+        if !self.has_unreadable_value() {
+            return;
+        }
+        cx.shared.wake(self.group);
+        let Some(keyspace) = self.machine.keyspace().filter(|_| cx.env.now() >= self.values.damage.retry_at)
+        else {
+            return;
+        };
+        self.values.damage.retry_at = cx.env.now() + RETRY;
+        let mut values = Vec::new();
+        self.values.damage.keys.retain(|(database, key), (checksum, _)| {
+            keyspace
+                .cold_value(*database, key)
+                .filter(|it| it.checksum() == *checksum)
+                .map(|it| values.push(it))
+                .is_some()
+        });
+        let load = keyspace.new_load(values);
+        if load.bytes() > 0 && !self.values.is_loading(None) {
+            self.start_load(cx, None, load);
+        }
+        if self.is_stopped_by_value() {
+            self.resume_apply(cx);
+        }
+        let leader = self.raft.leader().map(|leader| leader.node).filter(|node| *node != cx.env.me());
+        if let Some(leader) =
+            leader.filter(|_| self.is_stopped_by_value() && cx.env.supports(Feature::ColdValues))
+        {
+            cx.env.send(
+                leader,
+                &PeerMessage::Value(ValueMessage::SnapshotRequest(self.group, self.raft.last_index())),
+            );
+        }
+    }
+
+    fn offer_snapshot(&mut self, cx: &mut Context, to: NodeId, index: Index) {
+        // A follower that has all entries could be made the leader.
+        if self.raft.last_index() == index {
+            self.write(cx, Waiter::None, &Op::Tick);
+        }
+        if self.snapshot().index >= index && !self.is_inherited() {
+            self.raft.offer_snapshot(cx.env.now(), to);
+        } else if self.machine.applied() >= index {
+            self.request_snapshot();
+        }
+        cx.shared.dirty.push(self.group);
+    }
+}

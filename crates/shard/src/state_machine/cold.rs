@@ -1,0 +1,200 @@
+//! The values that an operation needs in memory (`docs/decisions/0059-cold-values.md`). An entry is applied
+//! once they are loaded, and a `read` runs on a fork that loads them. A `task` is such work for another
+//! thread, and `offline` does it at once.
+//!
+//! Invariant: an operation uses no value that isn't listed here. So a command needs all of its keys, unless
+//! it is known not to.
+
+use super::{State, StateMachine};
+use crate::lock_set::{self, visit_locks};
+use crate::op::upload::UploadOp;
+use crate::op::{BatchReader, FetchLevel, Invocation, Op, WriteSet, decode_op};
+use crate::workspace::write_set::Action;
+use base::codec::Decode;
+use base::{DatabaseId, Entry, Payload};
+use bytes::Bytes;
+use command::spec::Group;
+use command::{Scope, id};
+use keyspace::cold::{ColdValue, Load};
+use keyspace::{Keyspace, UndoLog};
+use std::collections::BTreeSet;
+use twophase::{Mode, Operation};
+
+pub mod offline;
+pub mod read;
+pub mod task;
+
+type Visit<'v> = &'v mut dyn FnMut(DatabaseId, &[u8]);
+
+/// What a replica does with an entry besides applying it.
+#[derive(Clone, Copy, Debug)]
+pub struct EntryUse {
+    /// Its changes go to an attached Redis, which may be sent any written key by value.
+    pub is_streamed: bool,
+    /// An operation with more work is forked, and its written keys are then replaced by their copies.
+    pub inline_work_bytes_max: u64,
+}
+
+/// Whether a command may use more of a string, hash or document than its type, size and TTL.
+#[inline]
+fn uses_values(Invocation { spec, args, .. }: &Invocation<'_>) -> bool {
+    let compares =
+        |arg: &&[u8]| arg.eq_ignore_ascii_case(b"get") || matches!(arg, [b'i' | b'I', b'f' | b'F', ..]);
+    match spec.id {
+        id::SET => args.iter().skip(3).any(compares),
+        id::SETEX | id::PSETEX | id::SETNX | id::MSET | id::MSETNX | id::MSETEX => false,
+        id::DEL | id::UNLINK | id::EXISTS | id::TYPE | id::TOUCH => false,
+        id::TTL | id::PTTL | id::EXPIRETIME | id::PEXPIRETIME => false,
+        id::EXPIRE | id::PEXPIRE | id::EXPIREAT | id::PEXPIREAT | id::PERSIST => false,
+        id::MEMORY_USAGE | id::OBJECT_REVISION | id::OBJECT_IDLETIME | id::OBJECT_FREQ => false,
+        _ => {
+            let is_of_other_type = matches!(
+                spec.group,
+                Group::List | Group::Set | Group::SortedSet | Group::Geo | Group::Stream
+            );
+            !is_of_other_type && spec.execute.is_some() && spec.scope != Scope::Cluster
+        }
+    }
+}
+
+impl StateMachine {
+    /// If not, no value is cold.
+    #[inline]
+    pub fn may_have_cold_values(&self) -> bool {
+        self.keyspace().is_some_and(Keyspace::may_have_cold_values)
+    }
+
+    /// Whether a command needs a cold value.
+    #[inline]
+    pub fn is_cold_command(&self, command: &Invocation<'_>) -> bool {
+        let Some(keyspace) = self.keyspace().filter(|it| it.may_have_cold_values()) else { return false };
+        let mut is_cold = false;
+        self.visit_command(command, &mut |database, key| {
+            is_cold = is_cold || keyspace.is_cold(database, key)
+        });
+        is_cold
+    }
+
+    /// The cold values that an entry needs in the present state, each once.
+    pub fn cold_values_of(&mut self, entry: &Entry, uses: EntryUse) -> Vec<ColdValue> {
+        let (mut values, mut seen) = (Vec::new(), BTreeSet::new());
+        if !self.may_have_cold_values() {
+            return values;
+        }
+        let is_forked = self.is_forked(entry, uses);
+        let Some(keyspace) = self.keyspace() else { return values };
+        // The entry may abort these before it uses their keys.
+        let flushes = Vec::from_iter(self.txns.undos().filter(|undo| undo.flushed().next().is_some()));
+        self.visit_entry(entry, uses.is_streamed, is_forked, &mut |database, key| {
+            let aside = flushes.iter().flat_map(|undo| keyspace.cold_values_aside(undo, database, key));
+            let all = keyspace.cold_value(database, key).into_iter().chain(aside);
+            values.extend(all.filter(|it| seen.insert((database, it.key.clone(), it.checksum()))));
+        });
+        values
+    }
+
+    /// Keeps the values that an entry needs in memory, until `Keyspace::unpin_values`.
+    pub fn pin_values_of(&mut self, entry: &Entry, uses: EntryUse) {
+        let (is_forked, mut keys) = (self.is_forked(entry, uses), Vec::new());
+        self.visit_entry(entry, uses.is_streamed, is_forked, &mut |database, key| {
+            keys.push((database, key.to_vec()))
+        });
+        if let Some(keyspace) = self.keyspace_mut() {
+            keys.iter().for_each(|(database, key)| keyspace.pin_value(*database, key));
+        }
+    }
+
+    /// Puts loaded values into the records that still have them.
+    pub fn install(&mut self, load: &Load) {
+        let State::Shard(keyspace) = &mut self.state else { return };
+        keyspace.install(load);
+        self.txns.undos_mut().for_each(|undo| undo.install(keyspace, load));
+    }
+
+    fn is_forked(&mut self, entry: &Entry, uses: EntryUse) -> bool {
+        ops_of(entry).next().is_some_and(|op| self.is_long_write(&op, uses.inline_work_bytes_max))
+    }
+
+    fn visit_entry(&self, entry: &Entry, is_streamed: bool, is_forked: bool, visit: Visit<'_>) {
+        let mut has_txn = false;
+        for (position, op) in ops_of(entry).enumerate() {
+            has_txn |= matches!(op, Op::Txn(_));
+            self.visit_needed_keys(&op, is_streamed || is_forked && position == 0, visit);
+        }
+        if has_txn && is_streamed {
+            self.txns.undos().flat_map(UndoLog::keys).for_each(|(database, key)| visit(database, key));
+        }
+    }
+
+    /// Visits the keys whose values an operation uses. `with_written` adds those that it only overwrites.
+    pub fn visit_needed_keys(&self, op: &Op<'_>, with_written: bool, visit: Visit<'_>) {
+        op.commands().iter().for_each(|command| self.visit_command(command, visit));
+        match op {
+            Op::Wakeup { invocation, .. } => self.visit_command(invocation, visit),
+            Op::Transaction(transaction) => {
+                for mutation in transaction.write_set.iter().flat_map(WriteSet::mutations) {
+                    match mutation.action {
+                        Action::Put { .. } | Action::PutString { .. } | Action::Remove => {}
+                        Action::SetExpiry { .. } | Action::SetUsage { .. } | Action::Notify { .. } => {}
+                        _ => visit(mutation.database, mutation.key),
+                    }
+                }
+            }
+            Op::Fetch(keys, _) => keys
+                .iter()
+                .filter(|it| it.level > FetchLevel::Metadata)
+                .for_each(|it| visit(it.database, it.key)),
+            Op::Evaluate(evaluation) => {
+                evaluation.transaction.watched.iter().for_each(|it| visit(it.database, it.key))
+            }
+            Op::Upload(UploadOp::Execute(id)) => {
+                let uploaded =
+                    self.uploads.content(*id).and_then(|content| decode_op(&mut &content[..]).ok());
+                if let Some(op) = uploaded.filter(|op| !matches!(op, Op::Upload(_))) {
+                    self.visit_needed_keys(&op, with_written, visit);
+                }
+            }
+            Op::Txn(operation) if Operation::is_prepare(operation) => {
+                let operation = Operation::from_bytes(Bytes::copy_from_slice(operation));
+                let Ok(Operation::Prepare(mut prepare)) = operation else { return };
+                self.uploads.resolve_prepare(&mut prepare);
+                // Snapshots hold undo logs by value.
+                if let Some((_, transaction)) = lock_set::decode(&prepare.operations) {
+                    self.visit_needed_keys(&Op::Transaction(transaction), true, visit);
+                }
+            }
+            _ => {}
+        }
+        if with_written {
+            visit_locks(op, &mut |database, key, mode| {
+                key.filter(|_| mode == Mode::Exclusive).into_iter().for_each(|key| visit(database, key));
+                true
+            });
+        }
+    }
+
+    #[inline]
+    fn visit_command(&self, command: &Invocation<'_>, visit: Visit<'_>) {
+        let Invocation { spec, database, ref args, .. } = *command;
+        if !uses_values(command) {
+            return;
+        }
+        match spec.only_key(args) {
+            Some(key) => visit(database, key),
+            None => spec.keys(args).into_iter().for_each(|key| visit(database, key)),
+        }
+        // Gateways that know of a value cache send no such command.
+        for pattern in spec.key_patterns(args) {
+            let prefix = pattern.split(|byte| *byte == b'*').next().unwrap_or_default();
+            let keys = self.keyspace().into_iter().flat_map(|it| it.all_keys(database, self.txns.undos()));
+            keys.filter(|key| key.starts_with(prefix)).for_each(|key| visit(database, key));
+        }
+    }
+}
+
+/// The operations of an entry, as far as they can be decoded. `apply` reports the rest.
+fn ops_of(entry: &Entry) -> impl Iterator<Item = Op<'_>> {
+    let mut batch =
+        if let Payload::Command(batch) = &entry.payload { BatchReader::new(batch).ok() } else { None };
+    std::iter::from_fn(move || Some(batch.as_mut()?.next().ok()??.1))
+}

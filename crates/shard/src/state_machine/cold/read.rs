@@ -1,0 +1,201 @@
+//! Reads that need cold values. Their keys are forked at their linearization point, and another thread loads
+//! the values and executes them. So they hold nothing up, and later writes don't affect them.
+
+use crate::keyspace_events::{notify_misses, record_lookups};
+use crate::op::{FetchKey, FetchLevel, Invocation, Op, Transaction, decode_op, encode_op};
+use crate::state_machine::execute::{Attached, run_command, run_transaction};
+use crate::state_machine::{State, StateMachine};
+use crate::workspace::read_set::{ReadSet, too_large};
+use base::UnixMillis;
+use base::database::{Database, EventClasses};
+use bytes::Bytes;
+use keyspace::cold::Load;
+use keyspace::{Encodings, Keyspace};
+
+/// The circumstances of a read.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadContext {
+    /// The shard's time.
+    pub time: UnixMillis,
+    /// The seed of its random choices.
+    pub seed: u64,
+    /// Whether it is one shard's part of a cross-shard read.
+    pub is_part: bool,
+    /// As for `StateMachine::evaluate`.
+    pub settings: (Encodings, EventClasses),
+}
+
+/// The result of a read.
+#[derive(Debug)]
+pub enum ReadResult {
+    /// Its reply.
+    Done(Bytes),
+    /// That of `Op::Fetch`.
+    Fetched(ReadSet),
+    /// An error.
+    Failed(Bytes),
+}
+
+/// A read with a fork of its keys.
+#[derive(Debug)]
+pub struct ColdRead {
+    pub(super) load: Load,
+    query: Vec<u8>,
+    context: ReadContext,
+    in_entry: bool,
+    is_page: bool,
+    /// Until it has run.
+    fork: Option<Keyspace>,
+    /// What was known at once: the head of a page, or the output of a transaction without its cold commands.
+    known: Vec<u8>,
+    /// For each command, whether it is cold.
+    deferred: Vec<bool>,
+    result: Option<ReadResult>,
+}
+
+impl StateMachine {
+    /// Begins a read, if it needs a cold value.
+    #[inline]
+    pub fn begin_cold_read(
+        &mut self,
+        op: &Op<'_>,
+        context: impl FnOnce() -> ReadContext,
+    ) -> Option<ColdRead> {
+        self.may_have_cold_values().then(|| self.fork_cold_read(op, context()))?
+    }
+
+    fn fork_cold_read(&mut self, op: &Op<'_>, context: ReadContext) -> Option<ColdRead> {
+        if let Op::Scan { database, from } = *op {
+            let (known, keys) = self.begin_page(database, from, context.time)?;
+            let wanted = keys.iter().map(|key| FetchKey { database, key, level: FetchLevel::Value });
+            let fetch = self.fork_cold_read(&Op::Fetch(wanted.collect(), Default::default()), context)?;
+            return Some(ColdRead { known, is_page: true, ..fetch });
+        }
+        let (keyspace, mut is_cold) = (self.keyspace()?, false);
+        self.visit_needed_keys(op, false, &mut |database, key| {
+            is_cold = is_cold || keyspace.is_cold(database, key)
+        });
+        if !is_cold {
+            return None;
+        }
+        let mut fork = keyspace.fork_for_reading();
+        let mut values = Vec::new();
+        self.visit_needed_keys(op, false, &mut |database, key| {
+            if keyspace.add_to_fork(&mut fork, database, key) {
+                values.extend(keyspace.cold_value(database, key));
+            }
+        });
+        let (load, mut query) = (keyspace.new_load(values), Vec::new());
+        encode_op(&mut query, op);
+        let deferred = Vec::from_iter(op.commands().iter().map(|command| self.is_cold_command(command)));
+        let known = self.run_resident_commands(op, &deferred, context);
+        if let (Op::Fetch(wanted, _), Some(keyspace)) = (op, self.keyspace_mut()) {
+            for FetchKey { database, key, level } in wanted {
+                keyspace.add_to_fork(&mut fork, *database, key);
+                (*level > FetchLevel::Metadata)
+                    .then(|| keyspace.database(*database, context.time).touch(key));
+            }
+        }
+        let (in_entry, fork) = (self.in_entry, Some(fork));
+        Some(ColdRead { load, query, context, in_entry, is_page: false, fork, known, deferred, result: None })
+    }
+
+    /// Those of a transaction may need more than a fork has, such as all keys or an index.
+    fn run_resident_commands(&mut self, op: &Op<'_>, deferred: &[bool], context: ReadContext) -> Vec<u8> {
+        let (State::Shard(keyspace), mut output) = (&mut self.state, Vec::new()) else { return Vec::new() };
+        let those =
+            |is_cold| op.commands().iter().zip(deferred).filter(move |it| *it.1 == is_cold).map(|it| it.0);
+        let ReadContext { time, seed, is_part, .. } = context;
+        if let Op::Transaction(whole) = op {
+            let resident = Transaction { commands: those(false).cloned().collect(), ..whole.clone() };
+            let attached = Attached { available: None, indexes: Some(&mut self.indexes) };
+            if !run_transaction(keyspace, attached, &resident, !is_part, time, seed, &mut output) {
+                return output;
+            }
+        }
+        those(true)
+            .for_each(|it| record_lookups(&mut keyspace.database(it.database, time), it.spec, &it.args));
+        notify_misses(keyspace, op.commands(), time);
+        output
+    }
+}
+
+impl ColdRead {
+    /// Whether its values are worth keeping in memory. Those of a scan over all keys aren't.
+    pub fn fills_cache(&self) -> bool {
+        !self.is_page
+    }
+
+    /// Executes it. A command whose value wasn't loaded gets an error that names the key.
+    pub(super) fn execute(&mut self) {
+        let Some(mut fork) = self.fork.take() else { return };
+        fork.install(&self.load);
+        let failure = self.load.describe_failure().map(|why| Bytes::from(format!("-ERR {why}\r\n")));
+        let ReadContext { time, seed, settings: (encodings, classes), .. } = self.context;
+        let mut rng = base::Rng::new(seed);
+        let mut run = |command: &Invocation<'_>, to: &mut Vec<u8>| {
+            let Invocation { spec, database, args, .. } = command;
+            let is_affected = || {
+                !spec.key_patterns(args).is_empty()
+                    || self
+                        .load
+                        .missing()
+                        .any(|it| it.database == *database && spec.keys(args).contains(&&it.key[..]))
+            };
+            match failure.as_ref().filter(|_| is_affected()) {
+                Some(error) => to.extend_from_slice(error),
+                None => _ = run_command(&mut fork, None, command, false, time, rng.next_u64(), to),
+            }
+        };
+        let machine =
+            |fork| StateMachine { in_entry: self.in_entry, ..StateMachine::new(State::Shard(fork)) };
+        self.result = Some(match decode_op(&mut &self.query[..]).expect("it was encoded here") {
+            Op::Command(command) | Op::Wakeup { invocation: command, .. } => {
+                let mut reply = Vec::new();
+                run(&command, &mut reply);
+                ReadResult::Done(reply.into())
+            }
+            Op::Transaction(transaction) => ReadResult::Done(self.merge(&transaction.commands, run).into()),
+            _ if let Some(error) = &failure => ReadResult::Failed(error.clone()),
+            Op::Evaluate(it) => {
+                ReadResult::Done(machine(fork).evaluate(&it, time, encodings, classes).into())
+            }
+            Op::Fetch(wanted, _) => match machine(fork).fetch(&wanted, time) {
+                Some(values) if !self.is_page => ReadResult::Fetched(values),
+                Some(values) if let Some(values) = values.encode() => {
+                    ReadResult::Done([&self.known[..], &values].concat().into())
+                }
+                _ => ReadResult::Failed(too_large()),
+            },
+            _ => ReadResult::Failed(crate::errors::RequestError::UnknownReply.to_resp()),
+        });
+    }
+
+    /// The output of a transaction, as `run_transaction` writes it.
+    fn merge(
+        &self,
+        commands: &[Invocation<'_>],
+        mut run: impl FnMut(&Invocation<'_>, &mut Vec<u8>),
+    ) -> Vec<u8> {
+        let (Some((1, mut known)), mut output) = (self.known.split_first(), vec![1]) else { return vec![0] };
+        for (command, is_cold) in commands.iter().zip(&self.deferred) {
+            let start = output.len();
+            if *is_cold {
+                output.extend_from_slice(&[0; 4]);
+                run(command, &mut output);
+                let length = (output.len() - start - 4) as u32;
+                output[start..start + 4].copy_from_slice(&length.to_le_bytes());
+            } else if let Some(length) = known.first_chunk().copied().map(u32::from_le_bytes) {
+                output.extend_from_slice(&known[..4 + length as usize]);
+                known = &known[output.len() - start..];
+            }
+        }
+        output
+    }
+
+    /// Its result. If its load has failed for good, it is executed now.
+    pub fn into_result(mut self) -> ReadResult {
+        self.execute();
+        self.result.expect("it has been executed")
+    }
+}

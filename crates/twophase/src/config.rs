@@ -12,7 +12,8 @@ pub(crate) const WATERMARK_LAG: Duration = Duration::from_secs(10);
 pub struct ParticipantConfig {
     /// The shard.
     pub group: GroupId,
-    /// How long a transaction may wait for one holder of its locks, and a read for earlier proposals.
+    /// How long a transaction may wait for one holder of its locks that is in no queue itself, and a read for
+    /// earlier proposals.
     pub wait_max: Duration,
     /// How long a read may wait for locks. Short, because its window on another shard may be blocking the
     /// transaction that it waits for.

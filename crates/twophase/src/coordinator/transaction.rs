@@ -21,6 +21,9 @@ use bytes::Bytes;
 /// deadline. It still precedes all waiters, which get a new one after three times `wait_max`.
 const AGE_MAX: Duration = Duration::from_secs(4);
 
+/// An abort takes two round trips, and may have to be sent again.
+const ABORT_ROUND_TRIPS: u32 = 4;
+
 /// Options for starting a transaction.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BeginOptions {
@@ -251,6 +254,13 @@ impl Coordinator {
             return;
         }
         match status {
+            // A shard that answers needs no election for an abort, so the queue gets most of that margin.
+            TxnStatus::Waiting if now < transaction.abort_at => {
+                let margin =
+                    (now.since(transaction.began_at) * ABORT_ROUND_TRIPS).max(self.config.abort_margin / 3);
+                transaction.abort_at =
+                    transaction.abort_at.max(now + transaction.deadline.since(now).saturating_sub(margin));
+            }
             TxnStatus::Unknown | TxnStatus::Waiting => {}
             TxnStatus::Prepared(result) => {
                 transaction.results.insert(from, result);

@@ -203,7 +203,7 @@ impl Participant {
             let Some(waiting) = self.queue.take(id) else { continue };
             let holder =
                 self.youngest_holder(table, &waiting.prepare.locks).and_then(|it| self.prepared.get(&it));
-            let until = (holder.map_or(now, |it| it.since) + self.config.wait_max)
+            let until = (holder.map_or(now, |it| it.active_at) + self.config.wait_max)
                 .min(waiting.since + self.config.wait_max * WAITS_MAX);
             if until > now {
                 self.queue.push(Waiting { until, ..waiting });

@@ -23,6 +23,8 @@ const FIRST_RECOVERERS: usize = 4;
 #[derive(Debug)]
 pub(super) struct PreparedTxn {
     pub(super) since: Time,
+    /// When it was prepared, or last known to be in the queue of another shard.
+    pub(super) active_at: Time,
     /// Whether it is a freeze that lasts much longer than a commit.
     pub(super) is_long: bool,
     /// The time of the next query.
@@ -53,6 +55,7 @@ impl Participant {
         let next = now + self.config.query_after + self.config.query_every * rounds;
         let txn = PreparedTxn {
             since: now,
+            active_at: now,
             is_long: false,
             next,
             is_queried: false,
@@ -104,6 +107,9 @@ impl Participant {
         txn.is_queried = true;
         let should_abort = now.since(txn.since) >= abort_after;
         let (prepared, waiting) = (txn.prepared_at.clone(), core::mem::take(&mut txn.waits_at));
+        if !waiting.is_empty() {
+            txn.active_at = now;
+        }
         for other in others.into_iter().filter(|other| !prepared.contains(other)) {
             if should_abort && !waiting.contains(&other) {
                 base::mark!("recovery_tries_abort");

@@ -486,3 +486,42 @@ fn a_coordinator_cannot_abort_by_itself() {
     holds(lost_votes);
     assert!(violation(lost_votes, |_| {}, Bugs { gateway_aborts_alone: true, ..Bugs::default() }).is_some());
 }
+
+/// Transactions that each hold a key of shard 3 until its recovery begins, after 300 ms.
+fn slow_queue(world: &mut World, length: u64) -> Vec<u64> {
+    world.hold(outcomes_of(1));
+    let begin = |nth| {
+        world.run(ms(5));
+        world.begin(
+            1,
+            BTreeMap::from([(shard(2), append(&format!("own{nth}"), nth)), (shard(3), append("hot", nth))]),
+        )
+    };
+    (1..=length).map(begin).collect()
+}
+
+#[test]
+fn a_waiter_keeps_its_place_behind_a_holder_that_is_in_a_queue() {
+    holds(|world| {
+        slow_queue(world, 7);
+        world.run(ms(10));
+        let last =
+            world.begin(2, BTreeMap::from([(shard(1), append("x", 9)), (shard(2), append("own7", 9))]));
+        world.run(ms(2_900));
+        assert!(matches!(world.outcome(last), Some(Outcome::Done(_))));
+        assert_eq!(world.logged(|operation| matches!(operation, Operation::TryAbort { .. })), 0);
+    });
+}
+
+#[test]
+fn a_queue_that_moves_may_take_most_of_the_timeout() {
+    holds(|world| {
+        let all = slow_queue(world, 40);
+        world.run(ms(4_200));
+        assert!(all.iter().all(|it| matches!(world.outcome(*it), None | Some(Outcome::Done(_)))));
+        world.run(ms(900));
+        assert!(
+            all.iter().all(|it| matches!(world.outcome(*it), Some(Outcome::Done(_) | Outcome::TryAgain)))
+        );
+    });
+}

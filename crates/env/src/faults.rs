@@ -64,6 +64,7 @@ impl Fault {
             Self::DirectoryGone => Some("this node's data directory was deleted"),
             Self::Unreachable(_) => Some("this node's links don't reach the leader of a shard"),
             Self::Contradicted(GroupId::META) => Some("this node's catalog no longer follows its cluster's"),
+            Self::ShardStopped(_) => Some("a shard of this node has stopped at an unreadable value"),
             Self::Slow
             | Self::Unheard(_)
             | Self::Contradicted(_)
@@ -71,14 +72,13 @@ impl Fault {
             | Self::ClockSkewed
             | Self::ClocksDiffer
             | Self::UnreadableValue(_)
-            | Self::ShardStopped(_)
             | Self::Other => None,
         }
     }
 
     /// Whether the node isn't ready with it.
     pub fn is_grave(self) -> bool {
-        self.refusal().is_some() || matches!(self, Self::Contradicted(_) | Self::ShardStopped(_))
+        self.refusal().is_some() || matches!(self, Self::Contradicted(_))
     }
 
     /// Whether the node can't store anything.
@@ -133,8 +133,8 @@ impl Fault {
                  Synchronize the clocks"
             ),
             Self::UnreadableValue(group) => format!(
-                "node {node} can't read a value of {group} from its disk, and no other replica has sent it, so that \
-                 shard takes no snapshot there. Its log names the key, and what to do"
+                "node {node} can't read a value of {group} from its disk, and no other replica has sent it. Its log \
+                 names the key, and what to do. The fault ends once a new snapshot has replaced the file"
             ),
             Self::ShardStopped(group) => format!(
                 "node {node} can't apply a write to {group}, which needs a value that is unreadable. It waits for a \

@@ -40,9 +40,7 @@ impl MultiRaft {
             .chain(env.clock_skewed().then_some(Fault::ClockSkewed))
             .chain(self.quarantined.first().map(|group| Fault::Contradicted(*group)))
             .chain(
-                self.due_replicas()
-                    .find(|it| it.has_unreadable_value())
-                    .map(|it| Fault::UnreadableValue(it.group)),
+                self.due_replicas().find(|it| it.has_bad_file()).map(|it| Fault::UnreadableValue(it.group)),
             )
             .chain(
                 self.due_replicas()

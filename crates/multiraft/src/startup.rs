@@ -56,13 +56,8 @@ impl MultiRaft {
             io.env.fatal(format!("the node's own settings on disk can't be read: {error}"));
         }
         self.start_progress = progress::StartProgress::new(io.env.now(), groups.values());
-        let (bytes, config) = (groups.values().map(progress::snapshot_bytes).sum::<u64>(), io.env.config());
-        if let Some(cap) = config.memory_cap_bytes.filter(|cap| bytes > *cap && config.value_cache.is_none())
-        {
-            return io.env.fatal(format!(
-                "this node's snapshots have {bytes} bytes, and it may use {cap} of memory: start it with \
-                 --value-cache-bytes, or with more memory; nothing is lost"
-            ));
+        if let Err(why) = self.start_progress.check_memory(io.env, groups.values()) {
+            return io.env.fatal(why);
         }
         self.shared.children.recover(&mut groups);
         for (group, mut recovered) in groups {

@@ -14,7 +14,7 @@ use env::wal::DiskRead;
 use env::{Env, Io};
 use keyspace::Keyspace;
 use shard::state_machine::cold::task::ValueTask;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage::{DiskRequest, ReadError, SnapshotId, Token};
 
@@ -35,11 +35,14 @@ pub(crate) struct Values {
     last_id: u64,
     /// When a task has last returned.
     answered_at: Time,
+    /// The disk's free bytes, the bytes that had been spilled by then, and when that was.
+    last_measurement: (u64, u64, Time),
     cache: cache::Cache,
     reads: reads::Reads,
     repairs: BTreeMap<u64, repair::Repair>,
-    /// The members that have a value cache, or had one before they went down.
-    pub(crate) cached_nodes: BTreeSet<NodeId>,
+    /// The members that have a value cache, or had one before they went down, each with its
+    /// `loaded-bytes-max`.
+    pub(crate) cached_nodes: BTreeMap<NodeId, u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -55,8 +58,8 @@ pub(crate) enum Purpose {
     Spill,
     /// A query, which loads this many bytes.
     Read(reads::Reader, u64),
-    /// The replica itself: an entry, an index, or the check of a value that was unreadable.
-    Replica,
+    /// The replica itself: an entry, an index, or the check of a value that was unreadable. With its bytes.
+    Replica(u64),
     Chunk,
     /// A node's request for digests.
     Digests(NodeId, u64),
@@ -150,17 +153,20 @@ impl MultiRaft {
     /// Ends a task that has succeeded, or has failed for good.
     fn finish_value_task(&mut self, io: &mut Io, id: u64, mut task: ValueTask) {
         let Some(Task { group, since, purpose }) = self.shared.values.tasks.remove(&id) else { return };
-        if matches!(purpose, Purpose::Read(..) | Purpose::Replica) {
+        if matches!(purpose, Purpose::Read(..) | Purpose::Replica(_)) {
             let took_us = io.env.now().since(since).as_micros() as u64;
             io.env.counters_mut().values.load_latency.record(took_us);
+        }
+        if let Purpose::Replica(bytes) = purpose {
+            self.shared.values.end_load(bytes);
         }
         if let ValueTask::Spill(spill) = task {
             return self.handle_spilled(io, group, spill);
         }
         let cx: &mut Context = &mut self.shared.context(io);
         let mut replica = self.replicas[group.0 as usize].active_mut();
-        let fills_cache =
-            matches!(purpose, Purpose::Replica) || matches!(&task, ValueTask::Read(it) if it.fills_cache());
+        let fills_cache = matches!(purpose, Purpose::Replica(_))
+            || matches!(&task, ValueTask::Read(it) if it.fills_cache());
         let failure = task.load_mut().and_then(|load| load.describe_failure());
         if let Some((replica, load)) = replica.as_mut().zip(task.load_mut()) {
             replica.record_load(cx, load);
@@ -173,7 +179,7 @@ impl MultiRaft {
             (Purpose::Read(reader, bytes), ValueTask::Read(read), _) => {
                 reads::finish(cx, group, reader, bytes, read)
             }
-            (Purpose::Replica, _, Some(replica)) => replica.handle_loaded(cx, id, failure),
+            (Purpose::Replica(_), _, Some(replica)) => replica.handle_loaded(cx, id, failure),
             (Purpose::Chunk, ValueTask::Chunk(_, bytes), Some(replica)) => {
                 replica.handle_filled_chunk(cx, id, failure.map_or(Ok(bytes), Err))
             }
@@ -190,11 +196,15 @@ impl MultiRaft {
 
     /// Retries, timeouts, and the loads for new indexes.
     pub(crate) fn tick_values(&mut self, io: &mut Io) {
+        let own = self.cache_usage(io.env);
         let (nodes, me) = (&mut self.shared.values.cached_nodes, io.env.me());
-        nodes.retain(|node| io.env.peers().contains_key(node));
-        let peers = self.usage_reports.of_peers(me).map(|(node, report)| (node, report.cache.is_some()));
-        for (node, has_cache) in peers.chain([(me, io.env.config().value_cache.is_some())]) {
-            _ = if has_cache { nodes.insert(node) } else { nodes.remove(&node) };
+        nodes.retain(|node, _| io.env.peers().contains_key(node));
+        let peers = self.usage_reports.of_peers(me).map(|(node, report)| (node, report.cache));
+        for (node, cache) in peers.chain([(me, own)]) {
+            match cache {
+                Some(cache) => nodes.insert(node, cache.loaded_bytes_max),
+                None => nodes.remove(&node),
+            };
         }
         if io.env.config().value_cache.is_none() {
             return;

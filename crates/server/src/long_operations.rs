@@ -26,6 +26,10 @@ static BACKGROUND_THREADS: Semaphore = Semaphore::const_new(8);
 /// The allocator keeps pages for every size that a thread has used, up to megabytes each, until that ends.
 const POOLED_BYTES_MAX: u64 = 16 << 10;
 
+/// A large load counts as several, which bounds the memory of those that run.
+const BYTES_PER_PERMIT: u64 = 1 << 20;
+const PERMITS_MAX: u64 = 8;
+
 fn threads_for(work: &LongWork) -> &'static Semaphore {
     match work {
         LongWork::Read(..) | LongWork::Write(..) | LongWork::Digests(..) => &THREADS,
@@ -46,11 +50,14 @@ fn per_processor(permits: usize) -> Semaphore {
 /// Runs an operation on another thread, and returns the operation.
 pub async fn run(mut operation: Box<LongOperation>) -> Box<LongOperation> {
     let is_search = matches!(operation.work, LongWork::Search(..) | LongWork::Pin(..));
-    let _permit = threads_for(&operation.work).acquire().await;
-    let is_large = match &mut operation.work {
-        LongWork::Values(_, task) => task.load_mut().is_none_or(|load| load.bytes() > POOLED_BYTES_MAX),
-        _ => false,
+    let (is_large, bytes) = match &mut operation.work {
+        LongWork::Values(_, task) => {
+            task.load_mut().map_or((true, 0), |it| (it.bytes() > POOLED_BYTES_MAX, it.bytes()))
+        }
+        _ => (false, 0),
     };
+    let permits = (bytes / BYTES_PER_PERMIT).clamp(1, PERMITS_MAX) as u32;
+    let _permit = threads_for(&operation.work).acquire_many(permits).await;
     if let Some(thread) = (is_search || is_large).then(|| OwnThread::start(is_search)).flatten() {
         return thread.run(operation).await;
     }

@@ -14,6 +14,7 @@ use base::database::{Database, SortedSets};
 use base::{DatabaseId, UnixMillis};
 use bytes::Bytes;
 use catalog::state::databases::is_available;
+use command::id;
 use command::spec::{Group, KeyFlags};
 use keyspace::{ChangedKey, Keyspace, View, rdb};
 use resp::Frame;
@@ -244,7 +245,13 @@ fn propagate(
             can_rewrite = false;
             continue;
         }
-        let rewritten = rewrite_command(&keyspace.database(database, now), invocation, reply, fields_expire);
+        // A SET that didn't apply may have left its key cold.
+        let is_void = matches!(invocation.spec.id, id::SET | id::SETEX | id::PSETEX)
+            && keyspace.is_cold(database, invocation.args[1]);
+        let rewritten = match is_void {
+            true => Some(Rewritten { commands: Vec::new(), from_state: false }),
+            false => rewrite_command(&keyspace.database(database, now), invocation, reply, fields_expire),
+        };
         let mut written = Vec::new();
         for place in &invocation.spec.key_refs(&invocation.args) {
             let key = invocation.args[place.index];
@@ -296,6 +303,11 @@ fn by_value<'a>(
 ) -> Propagation {
     let mut commands = Vec::new();
     for (database, key) in keys {
+        // A changed value is in memory, so only this one's TTL can be new.
+        if keyspace.is_cold(database, key) {
+            commands.push((database, expiry_command(&keyspace.database(database, now), key)));
+            continue;
+        }
         let Ok(restored) = restore_commands(&keyspace.database(database, now), key) else {
             return Propagation::Lost("a value can't be serialized");
         };

@@ -105,7 +105,19 @@ const FIXED: [RequestError; 24] = [
     UnknownReply,
 ];
 
+const OF_VALUES: &str = "-ERR not executed, because its values can't be loaded: ";
+
 impl RequestError {
+    /// The error of a request whose cold values are too large, or unreadable.
+    pub fn of_values(why: &str) -> Self {
+        Self::Other(format!("{OF_VALUES}{why}\r\n").into())
+    }
+
+    /// Whether it is that error.
+    pub fn is_of_values(&self) -> bool {
+        matches!(self, Self::Other(reply) if reply.starts_with(OF_VALUES.as_bytes()))
+    }
+
     /// Parses an error reply from a peer, the log or a script.
     pub fn from_resp(reply: Bytes) -> Self {
         FIXED.into_iter().find(|error| error.to_resp() == reply).unwrap_or(Other(reply))

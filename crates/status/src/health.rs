@@ -91,6 +91,8 @@ impl Assessment {
                     "{lost} of {all} shards have no leader that this node knows of: their keys can't be used here."
                 ),
             )
+        } else if let Some(shard) = shards.iter().find(|shard| has_stopped(report, shard)) {
+            (Health::Down, format!("Shard {} has stopped: its keys can't be used.", shard.group))
         } else if !report.nodes.is_empty() && report.nodes.iter().all(stores_nothing) {
             (Health::Down, "No node can store a write:".into())
         } else if !details.is_empty() || is_starting {
@@ -166,6 +168,11 @@ fn problems(report: &Report) -> Vec<String> {
         failed.map(|disk| format!("the mirror {disk} has failed: replace it and start the node again")),
     );
     problems
+}
+
+fn has_stopped(report: &Report, shard: &Group) -> bool {
+    let leader = report.nodes.iter().filter(|node| Some(node.id) == shard.leader);
+    leader.flat_map(|node| &node.faults).any(|fault| fault.stopped_shard == Some(shard.group))
 }
 
 fn stores_nothing(node: &Node) -> bool {

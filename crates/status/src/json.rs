@@ -179,6 +179,9 @@ pub struct Fault {
     /// The other end of a broken link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer: Option<u32>,
+    /// The shard that it has stopped on this node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stopped_shard: Option<u32>,
 }
 
 impl Node {
@@ -534,6 +537,11 @@ impl Node {
                     kind: fault.name().into(),
                     text: fault.describe(node.id),
                     peer: if let env::faults::Fault::Unheard(peer) = fault { Some(peer.0) } else { None },
+                    stopped_shard: if let env::faults::Fault::ShardStopped(shard) = fault {
+                        Some(shard.0)
+                    } else {
+                        None
+                    },
                 })
                 .collect(),
         }

@@ -250,6 +250,15 @@ impl Coordinator {
         else {
             return;
         };
+        if raft.has_value_caches() && group != raft.view().local_group {
+            let (keys, bytes) = &mut txn.attempt.loaded;
+            for size in result.keys.iter().filter_map(|key| key.content.as_ref()?.loaded_bytes()) {
+                (*keys, *bytes) = (*keys + 1, *bytes + size);
+            }
+            if let Err(error) = raft.check_loaded_values(*keys, *bytes) {
+                return self.fail_occ(io, raft, id, error);
+            }
+        }
         txn.attempt.time = txn.attempt.time.max(result.time);
         let watched = txn.conditions.watched.iter().cloned().collect();
         for ((mut fetched, (.., level)), is_local) in

@@ -160,6 +160,8 @@ pub(super) struct Attempt {
     pub(super) has_read_pending: bool,
     /// The id of its commit if that waits for a lock, and since when.
     pub(super) queued_commit: Option<(u64, Time)>,
+    /// The number and size of the fetched values that may have been cold.
+    pub(super) loaded: (usize, u64),
     /// When its last round of queries began, if that asks for keys which its locks don't cover.
     pub(super) reads_unlocked_since: Option<Time>,
 }

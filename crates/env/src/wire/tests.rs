@@ -44,7 +44,7 @@ fn memory_report() -> MemoryReport {
         is_capped: true,
         disk_free_bytes: None,
         replicas: [(GroupId(2), replica)].into(),
-        cache: Some(super::usage::CacheUsage { fixed_bytes: 1, room_bytes: 2 }),
+        cache: Some(super::usage::CacheUsage { fixed_bytes: 1, room_bytes: 2, loaded_bytes_max: 3 }),
     }
 }
 
@@ -384,7 +384,8 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
             PeerMessage::Memory(Box::new(memory_report())),
             "32 0700000000000000 01 00 01000000 02000000 01 0400000000000000 01 05000000 \
              0900000000000000 0800000000000000 06000000 \
-             01000000 0300000000000000 0900000000000000 0800000000000000 06000000 01 0100000000000000 0200000000000000",
+             01000000 0300000000000000 0900000000000000 0800000000000000 06000000 \
+             01 0100000000000000 0200000000000000 0300000000000000",
         ),
         (
             PeerMessage::Digests(super::digests::Digests {

@@ -34,6 +34,8 @@ pub struct CacheUsage {
     pub fixed_bytes: u64,
     /// How much more of that fits beside the cache.
     pub room_bytes: u64,
+    /// The most values that it can load for one operation.
+    pub loaded_bytes_max: u64,
 }
 
 /// The memory use of one replica.
@@ -84,7 +86,7 @@ impl From<Usage> for MemoryReport {
 base::codec!(
     Usage { free_bytes, shard_bytes },
     MemoryReport { capacity_bytes, is_capped, disk_free_bytes, replicas, cache },
-    CacheUsage { fixed_bytes, room_bytes },
+    CacheUsage { fixed_bytes, room_bytes, loaded_bytes_max },
     ReplicaUsage { leads_in, last_child, total, databases },
     DataUsage { bytes, candidates, priority },
 );

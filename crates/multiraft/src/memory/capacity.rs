@@ -162,7 +162,7 @@ impl Replica {
             let health = cx.shared.health_of(cx.env, *node);
             // Whether a write adds to the fixed bytes is known only afterwards, unless it is too large to be
             // cold.
-            let growth = match cx.shared.values.cached_nodes.contains(node) {
+            let growth = match cx.shared.values.cached_nodes.contains_key(node) {
                 true if bytes <= STRING_BYTES_MAX + OVERSHOOT_BYTES_MAX => 0,
                 true => bytes,
                 false => cx.shared.memory.pending_growth + bytes,

@@ -83,7 +83,7 @@ impl Replica {
     /// Reserves memory for an operation about to be proposed, or returns the error that rejects it.
     pub(crate) fn admit(&mut self, cx: &mut Context, op: &Op<'_>) -> Result<(), RequestError> {
         if cx.shared.values.is_used_anywhere() {
-            self.check_values(op, false)?;
+            self.check_values(&cx.shared.values, op, None)?;
         }
         if let Op::Upload(UploadOp::Execute(id)) = op {
             return self.admit_uploaded(cx, *id);

@@ -56,7 +56,9 @@ impl Replica {
             base::mark!("long_write_begins_an_entry");
             self.propose(cx);
         }
-        if may_read_revision(op) || cx.shared.values.is_used_anywhere() && self.fills_batch_with_values(op) {
+        if may_read_revision(op)
+            || cx.shared.values.is_used_anywhere() && self.fills_batch_with_values(&cx.shared.values, op)
+        {
             self.batch_end = BatchEnd::Due;
         }
     }

@@ -153,7 +153,7 @@ impl Replica {
                 return;
             }
             if cx.shared.needs_admission(cx.env)
-                && let Err(rejection) = self.admit_part(cx, &prepare.operations)
+                && let Err(rejection) = self.admit_part(cx, prepare)
             {
                 // The rejection must be logged, or a duplicate of the request could be accepted later.
                 prepare.operations = lock_set::rejection(&rejection.to_resp());
@@ -188,10 +188,12 @@ impl Replica {
         })
     }
 
-    fn admit_part(&mut self, cx: &mut Context, operations: &[u8]) -> Result<(), RequestError> {
-        let Some(op) = lock_set::decode(operations).map(|(_, it)| Op::Transaction(it)) else { return Ok(()) };
+    fn admit_part(&mut self, cx: &mut Context, prepare: &twophase::Prepare) -> Result<(), RequestError> {
+        let Some(op) = lock_set::decode(&prepare.operations).map(|(_, it)| Op::Transaction(it)) else {
+            return Ok(());
+        };
         if cx.shared.values.is_used_anywhere() {
-            self.check_values(&op, true)?;
+            self.check_values(&cx.shared.values, &op, Some(prepare.participants.len()))?;
         }
         self.admit(cx, &op)
     }

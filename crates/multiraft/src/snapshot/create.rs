@@ -256,6 +256,7 @@ impl Replica {
         let Some(writer) = self.snapshots.writer.take() else { return };
         let (is_clean, Some((_, record))) = (writer.is_clean, writer.sealed) else { return };
         cx.env.counters_mut().snapshots_taken += 1;
+        self.forget_bad_file();
         let snapshot = Some((self.group, writer.id));
         self.snapshots.adoption =
             writer.file.map(|file| (open_file(cx.env, DiskRead::Adoption(self.group), snapshot), file));

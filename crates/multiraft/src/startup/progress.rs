@@ -23,12 +23,38 @@ impl StartProgress {
         Self { total_bytes, loaded_bytes: 0, report_at: now + REPORT_INTERVAL }
     }
 
+    /// Fails if the snapshots can't fit under the memory cap. Whether the log adds to them is unknown.
+    pub(super) fn check_memory<'a>(
+        &self,
+        env: &mut Env,
+        groups: impl Iterator<Item = &'a RecoveredGroup>,
+    ) -> Result<(), String> {
+        let config = env.config();
+        let limits = config.memory_cap_bytes.zip(config.data_bytes_max());
+        let Some((cap, usual)) = limits.filter(|_| config.value_cache.is_none()) else { return Ok(()) };
+        // With `maxmemory`, data may take all that the process doesn't need for itself.
+        let (bytes, bytes_max) = (groups.map(snapshot_bytes).sum::<u64>(), (2 * usual).max(cap / 4 * 3));
+        let advice = "start it with --value-cache-bytes, or with more memory; nothing is lost";
+        if bytes > bytes_max {
+            return Err(format!(
+                "this node's snapshots have {bytes} bytes, and it may use {cap} of memory: {advice}"
+            ));
+        }
+        if self.total_bytes > bytes_max {
+            env.log(
+                Level::Info,
+                format!("if this node runs out of memory while it loads its data, {advice}"),
+            );
+        }
+        Ok(())
+    }
+
     pub(crate) fn add(&mut self, bytes: usize) {
         self.loaded_bytes = self.total_bytes.min(self.loaded_bytes + bytes as u64);
     }
 }
 
-pub(super) fn snapshot_bytes(group: &RecoveredGroup) -> u64 {
+fn snapshot_bytes(group: &RecoveredGroup) -> u64 {
     group.snapshot.iter().flat_map(|record| &record.chunks).map(|chunk| chunk.bytes).sum()
 }
 

@@ -35,6 +35,9 @@ pub(super) struct Cache {
     opening: BTreeSet<GroupId>,
     /// Those that wait for spills.
     waiting: BTreeSet<GroupId>,
+    /// The size of the loads for entries, and the groups that wait for one of those to end.
+    loading_bytes: u64,
+    awaiting_loads: BTreeSet<GroupId>,
     /// Set while spills fail.
     retry_at: Option<Time>,
 }
@@ -50,6 +53,26 @@ impl Values {
         let lags = env.config().value_cache.is_some_and(|settings| self.cache.lags(settings));
         self.cache.waiting.extend(lags.then_some(group));
         lags
+    }
+
+    pub(super) fn loading_bytes(&self) -> u64 {
+        self.cache.loading_bytes
+    }
+
+    /// Like `await_spills`, while the other groups are loading too much.
+    pub(super) fn await_loads(&mut self, env: &Env, group: GroupId) -> bool {
+        let is_full = env.config().value_cache.is_some_and(|it| self.cache.loading_bytes > it.queue_bytes);
+        self.cache.awaiting_loads.extend(is_full.then_some(group));
+        is_full
+    }
+
+    pub(super) fn begin_load(&mut self, bytes: u64) {
+        self.cache.loading_bytes += bytes;
+    }
+
+    pub(super) fn end_load(&mut self, bytes: u64) {
+        self.cache.loading_bytes -= bytes;
+        self.cache.waiting.append(&mut self.cache.awaiting_loads);
     }
 
     /// The victims that stay in memory because spills fail.

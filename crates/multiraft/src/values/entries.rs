@@ -25,8 +25,8 @@ const ENTRIES_AHEAD: u64 = 16;
 pub(crate) struct ReplicaValues {
     /// What the next entry waits for.
     pub(super) wait: Option<Wait>,
-    /// Its loads in flight: for which entry, if for any, and of how many bytes.
-    loads: BTreeMap<u64, (Option<Index>, u64)>,
+    /// Its loads in flight: each for an entry, or for another purpose.
+    loads: BTreeMap<u64, Option<Index>>,
     /// The last entry whose loads were begun ahead of its turn.
     prefetched: Index,
     /// The eligible values that the open batch needs.
@@ -38,7 +38,8 @@ pub(crate) struct ReplicaValues {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Wait {
-    Spills,
+    /// For spills, or for the other shards' loads.
+    Room,
     Loads,
     /// A value is unreadable, as this text says.
     Repair(String),
@@ -52,7 +53,7 @@ impl ReplicaValues {
 
     /// Whether a load is in flight for this entry, or without one, for another purpose.
     pub(super) fn is_loading(&self, entry: Option<Index>) -> bool {
-        self.loads.values().any(|(of, _)| *of == entry)
+        self.loads.values().any(|of| *of == entry)
     }
 }
 
@@ -75,7 +76,7 @@ impl Replica {
         let before = self.values.wait.take();
         if before.is_none() && cx.shared.values.await_spills(cx.env, self.group) {
             base::mark!("entry_waits_for_spills");
-            self.values.wait = Some(Wait::Spills);
+            self.values.wait = Some(Wait::Room);
             return true;
         }
         let values = self.machine.cold_values_of(entry, entry_use(cx));
@@ -83,6 +84,13 @@ impl Replica {
             self.machine.keyspace_mut().into_iter().for_each(Keyspace::unpin_values);
             self.raft.set_needs_snapshot(false);
             return false;
+        }
+        if matches!(before, None | Some(Wait::Room))
+            && !self.values.is_loading(Some(entry.index))
+            && cx.shared.values.await_loads(cx.env, self.group)
+        {
+            self.values.wait = Some(Wait::Room);
+            return true;
         }
         base::mark!("entry_waits_for_values");
         self.values.wait = before.filter(|it| matches!(it, Wait::Repair(_))).or(Some(Wait::Loads));
@@ -103,9 +111,7 @@ impl Replica {
         let last = self.machine.applied().0.saturating_add(ENTRIES_AHEAD);
         for entry in entries.take_while(|entry| entry.index.0 <= last) {
             // More would push each other out of the cache.
-            if self.values.loads.values().map(|(_, bytes)| bytes).sum::<u64>()
-                > settings.queue_bytes.min(settings.bytes / 4)
-            {
+            if cx.shared.values.loading_bytes() > settings.queue_bytes.min(settings.bytes / 4) {
                 return;
             }
             if entry.index > self.values.prefetched.max(self.machine.applied()) {
@@ -126,13 +132,14 @@ impl Replica {
 
     pub(super) fn start_load(&mut self, cx: &mut Context, entry: Option<Index>, load: Load) {
         let bytes = load.bytes();
-        let id = cx.shared.values.start(cx.env, self.group, Purpose::Replica, ValueTask::Load(load));
-        self.values.loads.insert(id, (entry, bytes));
+        cx.shared.values.begin_load(bytes);
+        let id = cx.shared.values.start(cx.env, self.group, Purpose::Replica(bytes), ValueTask::Load(load));
+        self.values.loads.insert(id, entry);
     }
 
     /// Handles the end of a load, whose values are installed.
     pub(super) fn handle_loaded(&mut self, cx: &mut Context, id: u64, failure: Option<String>) {
-        let Some((entry, _)) = self.values.loads.remove(&id) else { return };
+        let Some(entry) = self.values.loads.remove(&id) else { return };
         if entry.is_none() {
             self.values.index_retry_at = failure.map_or(Time::ZERO, |_| cx.env.now() + RETRY / 2);
             return self.load_indexed_values(cx);
@@ -147,7 +154,7 @@ impl Replica {
     }
 
     pub(super) fn resume_after_spills(&mut self, cx: &mut Context) {
-        if self.values.wait == Some(Wait::Spills) {
+        if self.values.wait == Some(Wait::Room) {
             self.resume_apply(cx);
         }
     }

@@ -1,10 +1,11 @@
 //! What a value cache changes about limits. A memory cap counts the data that is fixed in memory, and the
 //! cache's size. The disk must have room for the next snapshot, and an entry's values must fit into memory.
 
+use super::Values;
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
 use crate::shared::Shared;
-use base::DatabaseId;
+use base::{DatabaseId, Duration};
 use env::Env;
 use env::api::Level;
 use env::value_cache::ValueStats;
@@ -13,12 +14,39 @@ use shard::errors::RequestError;
 use shard::op::Op;
 use std::collections::BTreeSet;
 
-/// A leader ends an entry that needs this many bytes of eligible values, resident or not.
-const ENTRY_BYTES: u64 = 64 << 20;
-/// It rejects an operation that needs more (`loaded-bytes-max`).
+/// An operation is rejected if it needs more of the eligible values (`loaded-bytes-max`), or more than this
+/// fraction of a memory cap: they are copied a few times on their way.
 const LOADED_BYTES_MAX: u64 = 256 << 20;
+const LOADS_PER_CAP: u64 = 10;
+/// A leader ends an entry that needs this fraction of that limit, resident or not.
+const ENTRIES_PER_LIMIT: u64 = 4;
+/// The shards of a transaction divide the limit into at most this many parts.
+pub(super) const PARTS_MAX: usize = 16;
+
+/// The driver measures the free space at least this often.
+const MEASURED_EVERY: Duration = Duration::from_secs(2);
+/// The log grows by whole segments, so half its size is kept free for that, up to this.
+const LOG_MARGIN_BYTES_MAX: u64 = 128 << 20;
 
 const NO_ROOM: &str = "the disk has too little room left for the next snapshot of its largest shard, so it counts as full: writes that add data are refused. Free some space, or delete keys";
+
+impl Values {
+    fn loaded_bytes_max(&self) -> u64 {
+        self.cached_nodes.values().copied().min().unwrap_or(u64::MAX)
+    }
+
+    /// Rejects one of an operation's `parts`, if it needs too much.
+    pub(super) fn check_size(&self, (keys, bytes): (usize, u64), parts: usize) -> Result<(), RequestError> {
+        let limit = self.loaded_bytes_max() / parts.clamp(1, PARTS_MAX) as u64;
+        if keys <= 1 || bytes <= limit {
+            return Ok(());
+        }
+        let scope = if parts > 1 { " on each of its shards" } else { "" };
+        Err(RequestError::of_values(&format!(
+            "it needs {bytes} bytes in memory, and the limit is {limit}{scope} (loaded-bytes-max). Use fewer keys at once"
+        )))
+    }
+}
 
 impl Shared {
     /// The data that can't leave memory.
@@ -35,46 +63,52 @@ impl Shared {
 }
 
 impl Replica {
-    /// The size of the eligible values that an operation needs.
-    fn needed_bytes(&self, op: &Op<'_>, is_prepared: bool) -> u64 {
+    /// The number and size of the eligible values that an operation needs.
+    fn needed_values(&self, op: &Op<'_>, is_prepared: bool) -> (usize, u64) {
         let (Some(keyspace), mut bytes, mut seen) = (self.machine.keyspace(), 0, BTreeSet::new()) else {
-            return 0;
+            return (0, 0);
         };
         self.machine.visit_needed_keys(op, is_prepared, &mut |database, key| {
             let size = keyspace.eligible_bytes(database, key);
             bytes += size.filter(|_| seen.insert((database, keyspace.position_of(key)))).unwrap_or(0);
         });
-        bytes
+        (seen.len(), bytes)
     }
 
     /// Counts an operation of the open batch, and returns whether the batch should end with it.
-    pub(crate) fn fills_batch_with_values(&mut self, op: &Op<'_>) -> bool {
-        self.values.batch_bytes += self.needed_bytes(op, false);
-        self.values.batch_bytes > ENTRY_BYTES
+    pub(crate) fn fills_batch_with_values(&mut self, values: &Values, op: &Op<'_>) -> bool {
+        self.values.batch_bytes += self.needed_values(op, false).1;
+        self.values.batch_bytes > values.loaded_bytes_max() / ENTRIES_PER_LIMIT
     }
 
-    /// Rejects an operation whose values are too large to load, or known to be unreadable.
-    pub(crate) fn check_values(&self, op: &Op<'_>, is_prepared: bool) -> Result<(), RequestError> {
+    /// Rejects an operation whose values are too large to load, or known to be unreadable. A Prepare has a
+    /// number of `participants`.
+    pub(crate) fn check_values(
+        &self,
+        values: &Values,
+        op: &Op<'_>,
+        participants: Option<usize>,
+    ) -> Result<(), RequestError> {
+        let is_prepared = participants.is_some();
         let mut error = self.stop_error();
         if self.has_unreadable_value() {
             self.machine.visit_needed_keys(op, is_prepared, &mut |database, key| {
                 error = error.take().or_else(|| self.damage_error(database, key));
             });
         }
-        match self.needed_bytes(op, is_prepared) {
-            bytes if bytes > LOADED_BYTES_MAX && self.is_shard() => Err(RequestError::Other(
-                format!(
-                    "-ERR not executed: it needs {bytes} bytes of one shard's values in memory, and with a value cache the \
-                     limit is {LOADED_BYTES_MAX} (loaded-bytes-max). Use fewer keys at once\r\n"
-                )
-                .into(),
-            )),
-            _ => error.map_or(Ok(()), Err),
+        if self.is_shard() {
+            values.check_size(self.needed_values(op, is_prepared), participants.unwrap_or(1))?;
         }
+        error.map_or(Ok(()), Err)
     }
 }
 
 impl MultiRaft {
+    /// Rejects an optimistic transaction that has fetched too many values that may have been cold.
+    pub fn check_loaded_values(&self, keys: usize, bytes: u64) -> Result<(), RequestError> {
+        self.shared.values.check_size((keys, bytes), 1)
+    }
+
     /// The state of this node's value cache, if it has one.
     pub fn value_stats(&self, env: &Env) -> Option<ValueStats> {
         let (cache_bytes, counters) = (env.config().value_cache?.bytes, env.counters().values.clone());
@@ -98,7 +132,9 @@ impl MultiRaft {
         let of_machine = self.machine_share_bytes(env).map(|half| half + cache_bytes / 2);
         let memory_bytes = env.config().data_bytes_max().or(of_machine).unwrap_or(u64::MAX);
         let room_bytes = memory_bytes.saturating_sub(self.shared.capped_bytes(env));
-        Some(CacheUsage { fixed_bytes: self.shared.fixed_bytes(), room_bytes })
+        let loaded_bytes_max =
+            LOADED_BYTES_MAX.min(env.config().memory_cap_bytes.unwrap_or(u64::MAX) / LOADS_PER_CAP);
+        Some(CacheUsage { fixed_bytes: self.shared.fixed_bytes(), room_bytes, loaded_bytes_max })
     }
 
     /// The full size of the data that a node with a cache may hold, if more of it resembles what the cluster
@@ -140,10 +176,20 @@ impl MultiRaft {
     /// Only a snapshot frees the log and the spill files, so the disk counts as full before none fits any
     /// more.
     pub(super) fn tick_disk_room(&mut self, env: &mut Env) {
-        let free_bytes = env.system_stats().disk_free_bytes;
-        if free_bytes == 0 || free_bytes / 2 > self.shared.memory.used && !env.disk().lacks_space() {
+        let (measured, spilled) = (env.system_stats().disk_free_bytes, env.counters().values.written_bytes);
+        let last = &mut self.shared.values.last_measurement;
+        if last.0 != measured || env.now().since(last.2) > MEASURED_EVERY {
+            *last = (measured, spilled, env.now());
+        }
+        // What was spilled since then is in the log, too.
+        let free_bytes = measured.saturating_sub(2 * spilled.saturating_sub(last.1));
+        if measured == 0
+            || free_bytes / 2 > self.shared.memory.used + LOG_MARGIN_BYTES_MAX && !env.disk().lacks_space()
+        {
             return;
         }
+        let log_margin = (self.replicas().map(|it| it.log_bytes).sum::<u64>() / 2).min(LOG_MARGIN_BYTES_MAX);
+        let free_bytes = free_bytes.saturating_sub(log_margin);
         let free_bytes = free_bytes + self.replicas().map(Replica::written_snapshot_bytes).sum::<u64>();
         let largest = self.replicas().map(|it| it.machine.memory_bytes()).max().unwrap_or(0);
         for replica in
@@ -155,7 +201,7 @@ impl MultiRaft {
                 self.shared.wake(replica.group);
             }
         }
-        // The margin is for the writes until the next measurement.
+        // The margin is for the writes in flight, and for deletions.
         match env.disk_mut().set_lacks_snapshot_room(free_bytes < largest + largest / 4) {
             Some(true) => env.log(Level::Error, NO_ROOM),
             Some(false) => env.log(Level::Info, "the disk has room for a snapshot again"),

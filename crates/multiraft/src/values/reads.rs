@@ -2,6 +2,7 @@
 //! clients.
 
 use super::Purpose;
+use super::limits::PARTS_MAX;
 use crate::groups::MultiRaft;
 use crate::replica::long_operations::{announce_long_read, end_long_read};
 use crate::shared::Context;
@@ -15,7 +16,7 @@ use shard::errors::RequestError;
 use shard::op::Op;
 use shard::state_machine::cold::read::{ColdRead, ReadContext, ReadResult};
 use shard::state_machine::cold::task::ValueTask;
-use twophase::{ReadId, Reply, ReplyBody, Requester};
+use twophase::{ReadId, Rejection, Reply, ReplyBody, Requester};
 
 /// About the memory of a read, without its values.
 const READ_BYTES: u64 = 4 << 10;
@@ -54,7 +55,7 @@ impl MultiRaft {
         let started =
             self.forwarders.get_mut(group.0 as usize).and_then(|it| it.handle_read_started(from, id));
         if let Some((Waiter::Client(ticket) | Waiter::Exec(ticket), ..FORWARDED_READS_MAX)) = started
-            && self.shared.values.cached_nodes.contains(&from)
+            && self.shared.values.cached_nodes.contains_key(&from)
         {
             io.replies.release_share(ticket);
         }
@@ -76,7 +77,14 @@ pub(crate) fn start_if_cold(
         is_part: matches!(reader, Reader::Coordinator(..)),
         settings: (cx.shared.encodings, cx.shared.event_classes),
     });
-    read.map(|read| start(cx, group, reader, ValueTask::Read(read))).is_some()
+    let Some(read) = read else { return false };
+    let parts = if matches!(reader, Reader::Coordinator(..)) { PARTS_MAX } else { 1 };
+    match cx.shared.values.check_size(read.size(), parts) {
+        // A page has its own bound.
+        Err(error) if read.fills_cache() => reply(cx, group, reader, Outcome::Rejected(error)),
+        _ => start(cx, group, reader, ValueTask::Read(read)),
+    }
+    true
 }
 
 fn start(cx: &mut Context, group: GroupId, reader: Reader, mut task: ValueTask) {
@@ -103,14 +111,21 @@ pub(super) fn finish(cx: &mut Context, group: GroupId, reader: Reader, bytes: u6
         ReadResult::Fetched(values) => Outcome::Fetched(Box::new(values)),
         ReadResult::Failed(error) => Outcome::Rejected(RequestError::Other(error)),
     };
-    match (reader, outcome) {
-        (Reader::Waiter(waiter), outcome) => end_long_read(cx, group, waiter, outcome),
+    reply(cx, group, reader, outcome);
+}
+
+fn reply(cx: &mut Context, group: GroupId, reader: Reader, outcome: Outcome) {
+    let (to, body) = match (reader, outcome) {
+        (Reader::Waiter(waiter), outcome) => return end_long_read(cx, group, waiter, outcome),
         (Reader::Coordinator(to, read, hold), Outcome::Done(result)) => {
-            let reply = Reply { from: group, body: ReplyBody::Served { read, hold, result } };
-            cx.shared.txn_messages.push_back(TxnMessage::Reply { to, reply });
+            (to, ReplyBody::Served { read, hold, result })
         }
-        (Reader::Coordinator(..), _) => unreachable!("a transaction's errors are in its replies"),
-    }
+        // It returns as a Prepare, which names its shards, and whose error divides a batch.
+        (Reader::Coordinator(to, read, _), _) => {
+            (to, ReplyBody::ReadRejected { read, rejection: Rejection::Busy })
+        }
+    };
+    cx.shared.txn_messages.push_back(TxnMessage::Reply { to, reply: Reply { from: group, body } });
 }
 
 /// Fails the reads whose disk doesn't answer. Coordinators have timeouts of their own.

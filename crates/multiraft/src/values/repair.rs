@@ -28,8 +28,9 @@ use std::collections::BTreeMap;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause before an unreadable value is tried again.
 pub(super) const RETRY: Duration = Duration::from_millis(500);
-/// A replica remembers and logs this many unreadable keys at a time.
-const KNOWN_KEYS_MAX: usize = 64;
+/// A replica remembers and logs this many unreadable keys, and tries so many of them at a time.
+const KNOWN_KEYS_MAX: usize = 16_384;
+const RETRIED_KEYS_MAX: usize = 64;
 
 /// A task that waits for peers.
 #[derive(Debug)]
@@ -47,6 +48,8 @@ pub(super) struct Damage {
     /// Each with its checksum, and its error.
     keys: BTreeMap<DatabaseKey, (u64, String)>,
     retry_at: Time,
+    /// Whether a file with such a value is still in use, so that a restart would meet it.
+    has_bad_file: bool,
 }
 
 pub(super) fn reply(env: &mut Env, to: NodeId, id: u64, value: Option<Bytes>) {
@@ -147,6 +150,16 @@ impl Replica {
         !self.values.damage.keys.is_empty() || self.is_stopped_by_value()
     }
 
+    /// Whether it has such a value, or has had one since its last snapshot.
+    pub(crate) fn has_bad_file(&self) -> bool {
+        self.values.damage.has_bad_file || self.has_unreadable_value()
+    }
+
+    /// Call when a snapshot is complete: that has verified all its values.
+    pub(crate) fn forget_bad_file(&mut self) {
+        self.values.damage.has_bad_file = false;
+    }
+
     /// Whether the next entry needs such a value.
     pub fn is_stopped_by_value(&self) -> bool {
         matches!(self.values.wait, Some(Wait::Repair(_)))
@@ -161,10 +174,9 @@ impl Replica {
 
     /// The error for a write that would stop the shard, since it needs the value of this key.
     pub(super) fn damage_error(&self, database: base::DatabaseId, key: &[u8]) -> Option<RequestError> {
-        let (_, (checksum, why)) =
-            self.values.damage.keys.iter().find(|(it, _)| (it.0, &it.1[..]) == (database, key))?;
+        let (checksum, why) = self.values.damage.keys.get(&(database, Bytes::copy_from_slice(key)))?;
         let is_current = self.machine.keyspace()?.cold_value(database, key)?.checksum() == *checksum;
-        is_current.then(|| RequestError::Other(format!("-ERR not executed: {why}\r\n").into()))
+        is_current.then(|| RequestError::of_values(why))
     }
 
     /// Remembers which of a load's values are unreadable.
@@ -179,14 +191,14 @@ impl Replica {
                 damage.keys.remove(&key);
                 continue;
             };
-            damage.retry_at = cx.env.now() + RETRY;
+            damage.has_bad_file = true;
             if damage.keys.len() < KNOWN_KEYS_MAX
                 && damage.keys.insert(key, (value.checksum(), why.clone())).is_none()
             {
                 let advice = match value.is_spilled() {
                     true => "A restart of this node recovers it",
                     false => {
-                        "Unless another replica has it, overwrite or delete that key BEFORE this node restarts"
+                        "Unless another replica has it, overwrite or delete that key, and let the fault end BEFORE this node restarts"
                     }
                 };
                 cx.env.log(Level::Error, format!("{group}: {why}. {advice}"));
@@ -217,7 +229,7 @@ impl Replica {
 
     /// Tries the unreadable values again: the disk may have recovered, or a peer returned.
     pub(super) fn tick_damage(&mut self, cx: &mut Context) {
-        if !self.has_unreadable_value() {
+        if !self.has_bad_file() {
             return;
         }
         cx.shared.wake(self.group);
@@ -234,6 +246,9 @@ impl Replica {
                 .map(|it| values.push(it))
                 .is_some()
         });
+        let first = cx.env.rng().below(values.len().max(1) as u64) as usize;
+        values.rotate_left(first);
+        values.truncate(RETRIED_KEYS_MAX);
         let load = keyspace.new_load(values);
         if load.bytes() > 0 && !self.values.is_loading(None) {
             self.start_load(cx, None, load);

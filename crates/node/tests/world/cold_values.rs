@@ -274,6 +274,30 @@ fn a_memory_cap_counts_only_what_cannot_leave_memory() {
 }
 
 #[test]
+fn what_one_operation_loads_is_bounded_by_the_memory_cap() {
+    for (nodes, shards) in [(1, 1), (3, 2)] {
+        let mut it = Cluster::new(
+            nodes,
+            Config { memory_cap_bytes: Some(4 << 20), snapshot_chunk_bytes: 64 << 10, ..config(shards) },
+        );
+        let each = |text: &str| String::from_iter((0..40).map(|key| text.replace('#', &key.to_string())));
+        (0..40).for_each(|key| drop(it.ask(&format!("SET k{key} {}", "v".repeat(20_000)))));
+        for command in [
+            format!("MGET{}", each(" k#")),
+            format!("MULTI; {}EXEC", each("STRLEN k#; ")),
+            format!("MULTI; {}EXEC", each("APPEND k# x; ")),
+            "EVAL for·i=0,39·do·redis.call('GET','k'..i)·end 0".into(),
+        ] {
+            let reply = it.ask(&command);
+            assert!(reply.contains("(loaded-bytes-max)"), "{command:.30}: {reply:.500}");
+        }
+        for command in ["APPEND k# x; ", "STRLEN k#; ", "EXISTS k0 k1 k2 k#; STRLEN k#; "] {
+            assert_eq!(it.ask(&(each(command) + "PING")).matches(":20001").count(), 40, "{command}");
+        }
+    }
+}
+
+#[test]
 fn writers_wait_for_a_slow_disk_and_a_replay_does_too() {
     const QUEUE_BYTES: u64 = 20_000;
     let value_cache = Some(ValueCache { queue_bytes: QUEUE_BYTES, ..DROPS_AT_ONCE });

@@ -62,6 +62,9 @@ pub fn fit_value_cache(node: &mut node::Config, engines: u64) -> Result<(), Stri
             bytes(data_bytes)
         ));
     }
+    if cache.bytes < 1 << 20 {
+        tracing::warn!("--value-cache-bytes is only {}: does it lack a unit, as in 2gb?", bytes(cache.bytes));
+    }
     if data_bytes < HUGE_PAGES_BYTES_MIN {
         crate::allocator::avoid_huge_pages();
     }

@@ -29,7 +29,7 @@ type Visit<'v> = &'v mut dyn FnMut(DatabaseId, &[u8]);
 /// What a replica does with an entry besides applying it.
 #[derive(Clone, Copy, Debug)]
 pub struct EntryUse {
-    /// Its changes go to an attached Redis, which may be sent any written key by value.
+    /// Its changes go to an attached Redis, which is sent the keys of a cross-shard commit by value.
     pub is_streamed: bool,
     /// An operation with more work is forked, and its written keys are then replaced by their copies.
     pub inline_work_bytes_max: u64,
@@ -119,7 +119,7 @@ impl StateMachine {
         let mut has_txn = false;
         for (position, op) in ops_of(entry).enumerate() {
             has_txn |= matches!(op, Op::Txn(_));
-            self.visit_needed_keys(&op, is_streamed || is_forked && position == 0, visit);
+            self.visit_needed_keys(&op, is_forked && position == 0, visit);
         }
         if has_txn && is_streamed {
             self.txns.undos().flat_map(UndoLog::keys).for_each(|(database, key)| visit(database, key));

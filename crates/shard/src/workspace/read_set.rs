@@ -10,7 +10,7 @@ use base::database::Kind;
 use base::{DatabaseId, Revision, UnixMillis};
 use bytes::Bytes;
 use keyspace::SharedEntry;
-use keyspace::{SharedValue, View};
+use keyspace::{SharedValue, View, cold};
 
 /// The most bytes that may be copied for one cross-shard command or script (`scratch-bytes-max`). Short
 /// values, and those sent by other nodes, count.
@@ -54,6 +54,20 @@ pub struct Content {
 }
 
 impl Content {
+    /// The size of its value, if a value cache may have loaded that for it.
+    pub fn loaded_bytes(&self) -> Option<u64> {
+        let bytes = match self.value.as_ref()? {
+            Value::Shared(shared) => shared.memory_bytes(),
+            Value::Serialized(bytes) => bytes.len() as u64,
+        };
+        let bytes_max = match self.kind {
+            Kind::String => cold::STRING_BYTES_MAX,
+            Kind::Hash | Kind::Json => cold::COLLECTION_BYTES_MAX,
+            _ => return None,
+        };
+        (cold::VALUE_BYTES_MIN.into()..=bytes_max).contains(&bytes).then_some(bytes)
+    }
+
     /// When its first field expires, unless the key does so before.
     pub(super) fn field_expiry(&self) -> Option<UnixMillis> {
         self.first_expiry.filter(|at| Some(*at) != self.expires_at)

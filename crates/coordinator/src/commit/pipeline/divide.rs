@@ -143,7 +143,7 @@ fn concerns_some_commands(error: &RequestError) -> bool {
         | RequestError::LeaderDiskFull
         | RequestError::MajorityDisksFull
         | RequestError::UnknownTime => true,
-        RequestError::Other(_) => error.is_retryable(),
+        RequestError::Other(_) => error.is_retryable() || error.is_of_values(),
         _ => false,
     }
 }

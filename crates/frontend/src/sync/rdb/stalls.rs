@@ -96,7 +96,9 @@ impl Exporter<'_> {
             Some(replica) if replica.is_snapshotting() || replica.has_snapshot_lease(now) => None,
             Some(_) => Some((
                 timeout,
-                format!("this node's replica of {group} is catching up, or waits for a transaction"),
+                format!(
+                    "this node's replica of {group} is catching up, waits for a transaction, or has an unreadable value"
+                ),
             )),
             None if export.stall.last_failure.is_some() => {
                 export.stall.last_failure.clone().map(|why| (timeout, why))

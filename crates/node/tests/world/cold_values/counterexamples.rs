@@ -30,11 +30,11 @@ fn check(
 
 impl Cluster {
     /// Writes more keys than the chunks in flight have.
-    fn fill(&mut self) {
+    pub(super) fn fill(&mut self) {
         self.each("SET k# value-of-#-that-fills-a-good-part-of-a-chunk");
     }
 
-    fn each(&mut self, command: &str) -> String {
+    pub(super) fn each(&mut self, command: &str) -> String {
         self.ask(&Vec::from_iter((100..400).map(|key| command.replace('#', &key.to_string()))).join("; "))
     }
 

@@ -104,7 +104,10 @@ fn a_logged_write_that_needs_the_only_copy_stops_its_shard() {
         let reply = it.world.call(it.client, command);
         assert!(reply.contains("has stopped") && reply.contains(UNREADABLE), "{command}: {reply}");
     }
-    assert!(!it.world.status(1).ready);
+    let status = it.world.status(1);
+    assert!(!status.ready && status.not_serving.is_some());
+    let verdict = status::health::Assessment::of(&status::json::Report::of(&status), &Default::default());
+    assert_eq!(verdict.headline, "Shard 1 has stopped: its keys can't be used.");
 }
 
 #[test]
@@ -114,4 +117,24 @@ fn a_comparison_finds_the_damage_of_a_single_copy() {
     it.ask("SIHAI VERIFY");
     it.world.run_for(3 * SECOND);
     assert!(it.world.member(1).logs.iter().any(|(_, text)| text.contains(UNREADABLE)));
+}
+
+#[test]
+fn many_corrupt_values_can_be_deleted_beside_an_attached_redis() {
+    let mut it = Cluster::new(1, config(1));
+    it.fill();
+    it.begin("SYNC");
+    it.snapshot();
+    assert_eq!(it.world.member(1).disk.corrupt_detached(b"value-of"), 300);
+    for command in ["GET k#", "APPEND k# x"] {
+        let replies = it.each(command);
+        assert!(
+            replies.matches("can't be read").count() == 300 && !replies.contains("stopped"),
+            "{replies:.300}"
+        );
+    }
+    assert_eq!(it.each("DEL k#").matches(":1").count(), 300);
+    it.world.until("the fault ends", |world| world.status(1).warnings.is_empty());
+    it.restart(1);
+    assert_eq!(it.ask("DBSIZE"), ":0");
 }

@@ -11,6 +11,7 @@ use base::database::{Database, EventClasses};
 use bytes::Bytes;
 use keyspace::cold::Load;
 use keyspace::{Encodings, Keyspace};
+use std::collections::BTreeSet;
 
 /// The circumstances of a read.
 #[derive(Clone, Copy, Debug)]
@@ -126,21 +127,24 @@ impl ColdRead {
         !self.is_page
     }
 
+    /// The number and the size of the values that it loads.
+    pub fn size(&self) -> (usize, u64) {
+        (self.load.values().len(), self.load.bytes())
+    }
+
     /// Executes it. A command whose value wasn't loaded gets an error that names the key.
     pub(super) fn execute(&mut self) {
         let Some(mut fork) = self.fork.take() else { return };
         fork.install(&self.load);
         let failure = self.load.describe_failure().map(|why| Bytes::from(format!("-ERR {why}\r\n")));
+        let missing = BTreeSet::from_iter(self.load.missing().map(|it| (it.database, &it.key[..])));
         let ReadContext { time, seed, settings: (encodings, classes), .. } = self.context;
         let mut rng = base::Rng::new(seed);
         let mut run = |command: &Invocation<'_>, to: &mut Vec<u8>| {
             let Invocation { spec, database, args, .. } = command;
             let is_affected = || {
                 !spec.key_patterns(args).is_empty()
-                    || self
-                        .load
-                        .missing()
-                        .any(|it| it.database == *database && spec.keys(args).contains(&&it.key[..]))
+                    || spec.keys(args).iter().any(|key| missing.contains(&(*database, *key)))
             };
             match failure.as_ref().filter(|_| is_affected()) {
                 Some(error) => to.extend_from_slice(error),

@@ -114,13 +114,13 @@ fn a_place_in_an_abandoned_snapshot_does_not_count() {
         ["300", LOST],
         |it| {
             it.fill();
-            it.ask("SET bad unreadable");
-            it.world.member(1).disk.corrupt_detached(b"unreadable");
-            it.fill_log();
-            it.world.run_for(3 * SECOND);
-            assert!(it.cache(1).spill_bytes > 0);
-            it.ask("DEL bad");
-            it.snapshot();
+            for round in 0..2 {
+                it.world.exchange(it.client, &pipeline(&format!("SET bad unreadable{round}")));
+                it.world.member(1).disk.corrupt_detached(b"unreadable");
+                it.fill_log();
+                it.world.run_for(3 * SECOND);
+                assert!(it.cache(1).spill_bytes > 0);
+            }
             it.count_intact()
         },
     );

@@ -20,7 +20,7 @@ from harness.processes import Process, run
 ALERTS = manifests.DEPLOY / "monitoring/alerts.yaml"
 DASHBOARD = manifests.DEPLOY / "monitoring/dashboard.json"
 METRICS = set(re.findall(r"\bsihai_\w+", ALERTS.read_text() + DASHBOARD.read_text()))
-OPTIONAL_METRICS = {name for name in METRICS if name.startswith(("sihai_tls_", "sihai_backup_"))}
+OPTIONAL_METRICS = {name for name in METRICS if name.startswith(("sihai_tls_", "sihai_backup_", "sihai_value_cache_"))}
 PROMETHEUS = "127.0.0.1:9090"
 
 
@@ -84,11 +84,12 @@ def test_every_metric_exists_and_every_panel_has_data(scraped: Engine) -> None:
     assert [each for each in [*(METRICS - OPTIONAL_METRICS), *expressions] if not query(each)] == []
 
 
-def test_the_metrics_of_tls_and_backups_exist(engine: Engine) -> None:
+def test_the_metrics_of_tls_backups_and_the_value_cache_exist(engine: Engine) -> None:
     sihai, certs = os.environ["SIHAI"], engine.directory / "certs"
     run(sihai, "certs", "--out", certs, "--host", "127.0.0.1")
     flags = [f"--tls-cert-file={certs}/node.crt", f"--tls-key-file={certs}/node.key", f"--tls-ca-file={certs}/ca.crt"]
-    node = Process([sihai, "serve", f"--dir={engine.directory}/data", *flags], engine.directory / "node.log")
+    command = [sihai, "serve", f"--dir={engine.directory}/data", "--value-cache-bytes=16mb", *flags]
+    node = Process(command, engine.directory / "node.log")
     try:
         fetch("https://127.0.0.1:8379/readyz", "--cacert", f"{certs}/ca.crt")
         run(sihai, "backup", "start", engine.directory / "backups", "--addr=rediss://127.0.0.1", flags[-1])

@@ -5,9 +5,14 @@
 //! that an allocation has failed. `.ci/long bulk` checks that it still does.
 
 use base::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// How often the thread of [`spawn_purger`] runs.
 const PURGE_INTERVAL: Duration = Duration::from_secs(2);
+/// The same after [`save_memory`].
+const SHORT_PURGE_INTERVAL: Duration = Duration::from_millis(100);
+
+static SAVES_MEMORY: AtomicBool = AtomicBool::new(false);
 
 /// More than any address space holds.
 const IMPOSSIBLE_BYTES: usize = isize::MAX as usize / 2;
@@ -20,8 +25,9 @@ pub(crate) fn purge() {
     std::hint::black_box(impossible);
 }
 
-/// Keeps the kernel from rounding the allocator's partly used pages up to 2 MiB.
-pub(crate) fn avoid_huge_pages() {
+/// Trades speed for memory: purges often, and keeps the kernel from rounding partly used pages up to 2 MiB.
+pub(crate) fn save_memory() {
+    SAVES_MEMORY.store(true, Ordering::Relaxed);
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
@@ -30,7 +36,8 @@ pub(crate) fn avoid_huge_pages() {
 pub(crate) fn spawn_purger() -> std::io::Result<()> {
     let thread = std::thread::Builder::new().name("purge".into()).spawn(|| {
         loop {
-            std::thread::sleep(PURGE_INTERVAL);
+            let is_short = SAVES_MEMORY.load(Ordering::Relaxed);
+            std::thread::sleep(if is_short { SHORT_PURGE_INTERVAL } else { PURGE_INTERVAL });
             purge();
         }
     });

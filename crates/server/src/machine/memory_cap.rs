@@ -17,8 +17,8 @@ const RLIMITS: [(Resource, u64); 2] = [(Resource::As, 384 << 20), (Resource::Dat
 /// A value cache takes at most this percentage of the memory for data. The rest is for the keys.
 const VALUE_CACHE_PERCENT_MAX: u64 = 80;
 
-/// With less memory for data, huge pages would waste too much of it on a value cache's threads.
-const HUGE_PAGES_BYTES_MIN: u64 = 1 << 30;
+/// With less memory for data, the allocator would keep too much of it for a value cache's threads.
+const AMPLE_BYTES_MIN: u64 = 1 << 30;
 
 /// The memory that a process with this many engines may use, if it is limited.
 pub fn memory_cap(engines: usize) -> Option<u64> {
@@ -65,8 +65,8 @@ pub fn fit_value_cache(node: &mut node::Config, engines: u64) -> Result<(), Stri
     if cache.bytes < 1 << 20 {
         tracing::warn!("--value-cache-bytes is only {}: does it lack a unit, as in 2gb?", bytes(cache.bytes));
     }
-    if data_bytes < HUGE_PAGES_BYTES_MIN {
-        crate::allocator::avoid_huge_pages();
+    if data_bytes < AMPLE_BYTES_MIN {
+        crate::allocator::save_memory();
     }
     tracing::info!(
         "the value cache keeps {} in memory, and other values are read from disk",

@@ -161,22 +161,28 @@ const COMMANDS: [&str; 45] = [
 
 #[test]
 fn replies_do_not_depend_on_where_values_reside() {
+    assert_same_replies(1, 1);
+}
+
+#[test]
+#[ignore = "second tier"]
+fn replies_over_several_shards_do_not_either() {
+    assert_same_replies(3, 3);
+}
+
+fn assert_same_replies(nodes: u64, shards: u32) {
     const ALL: &str = "MGET a b n; HGETALL h; JSON.GET j; STRLEN long; DBSIZE";
-    for (nodes, shards) in [(1, 1), (3, 3)] {
-        let mut both = [None, Some(DROPS_AT_ONCE)]
-            .map(|value_cache| Cluster::new(nodes, Config { value_cache, ..config(shards) }));
-        for command in COMMANDS {
-            for form in
-                ["#", "MULTI; #; EXEC", "SET z 1; #; DEL z", "EVAL return·redis.pcall(unpack(ARGV)) 0 #"]
-            {
-                let form = form.replace('#', command);
-                let [resident, cold] =
-                    both.each_mut().map(|it| [VALUES, &form, ALL].map(|text| it.ask(text)));
-                assert_eq!(cold, resident, "{form} on {shards} shards");
-            }
+    let mut both = [None, Some(DROPS_AT_ONCE)]
+        .map(|value_cache| Cluster::new(nodes, Config { value_cache, ..config(shards) }));
+    for command in COMMANDS {
+        for form in ["#", "MULTI; #; EXEC", "SET z 1; #; DEL z", "EVAL return·redis.pcall(unpack(ARGV)) 0 #"]
+        {
+            let form = form.replace('#', command);
+            let [resident, cold] = both.each_mut().map(|it| [VALUES, &form, ALL].map(|text| it.ask(text)));
+            assert_eq!(cold, resident, "{form} on {shards} shards");
         }
-        assert!(both[1].cache(1).loads > 200 && both[1].cache(1).resident_bytes == 0);
     }
+    assert!(both[1].cache(1).loads > 200 && both[1].cache(1).resident_bytes == 0);
 }
 
 #[test]

@@ -17,7 +17,7 @@ pub struct ValueCache {
 impl ValueCache {
     /// A cache of this size.
     pub fn of(bytes: u64) -> Self {
-        Self { bytes, value_bytes_min: VALUE_BYTES_MIN, queue_bytes: (bytes / 4).clamp(4 << 20, 64 << 20) }
+        Self { bytes, value_bytes_min: VALUE_BYTES_MIN, queue_bytes: (bytes / 16).clamp(4 << 20, 64 << 20) }
     }
 }
 

@@ -230,7 +230,7 @@ fn read_busy_threshold(value: &str) -> Result<ConfigChange, String> {
 }
 
 /// Durations are in milliseconds, sizes in bytes.
-const PARAMETERS: [Parameter; 54] = [
+const PARAMETERS: [Parameter; 55] = [
     fixed("acl-pubsub-default", |_, _| "resetchannels".to_string()),
     settable(
         "acllog-max-len",
@@ -294,6 +294,9 @@ const PARAMETERS: [Parameter; 54] = [
     fixed(setting::LEASE_READS, |_, meta| yes_no(meta.timing().lease_reads)),
     fixed("log-bytes-max", |config, _| config.log_bytes_max.to_string()),
     fixed("value-cache-bytes", |config, _| config.value_cache.map_or(0, |it| it.bytes).to_string()),
+    fixed("cold-value-bytes-min", |config, _| {
+        config.value_cache.unwrap_or(env::api::ValueCache::of(0)).value_bytes_min.to_string()
+    }),
     fixed("io-threads", |config, _| config.io_threads.to_string()),
     fixed("log-segments-max", |config, _| config.log_segments_max.to_string()),
     settable("lua-time-limit", show_busy_threshold, read_busy_threshold),

@@ -3,7 +3,7 @@
 //! before the cursor reaches it, its old version is *preserved*, and takes memory until it is written.
 //!
 //! Only short strings that are modified in place are copied. A preserved collection shares all unchanged
-//! nodes with the new version.
+//! nodes with the new version. Of a value that is in a file, only the location is preserved.
 //!
 //! Long values are split, so that every chunk stays near its budget and is quick to write. Those in a file
 //! stay whole, since they are copied from there and read back in one piece.
@@ -60,7 +60,8 @@ impl Preserved {
     /// An upper bound on the memory that only it retains. How much a collection shares with its newer version
     /// is unknown.
     fn cost(&self) -> u64 {
-        self.record.cost() + self.collection.as_ref().map_or(0, Collection::cost)
+        let cold_bytes = self.record.cold_location().map_or(0, |it| it.value_bytes());
+        self.record.cost().saturating_sub(cold_bytes) + self.collection.as_ref().map_or(0, Collection::cost)
     }
 }
 
@@ -127,6 +128,11 @@ impl Snapshot {
             None
         } else {
             self.long.remove(&long_key(database, position, &record))
+        };
+        // Otherwise small writes could fill the memory with the values that they have loaded.
+        let (record, collection) = match record.location() {
+            Some(location) => (Record::cold(record.meta(), record.key(), &location), None),
+            None => (record, collection),
         };
         let preserved = Preserved { database, record, collection, written: written.unwrap_or_default() };
         self.preserved_bytes += preserved.cost();

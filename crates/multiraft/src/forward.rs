@@ -91,6 +91,9 @@ pub(crate) struct Forwarder {
     /// When the local replica was last seen held up by a long write. So was its leader, and the timeouts of
     /// sent requests count from then.
     held_up_at: Time,
+    /// When the first request was last a started read that was answered. The other started reads queue behind
+    /// it at the leader, and their timeouts count from then.
+    reads_advanced_at: Time,
     /// How often the unanswered requests have been rewound for resending.
     rewinds: u64,
     /// For clients with resent commands: the value of `rewinds` when the request behind their latest accepted
@@ -142,6 +145,7 @@ impl Forwarder {
             resumed_at: None,
             not_before: Time::ZERO,
             held_up_at: Time::ZERO,
+            reads_advanced_at: Time::ZERO,
             rewinds: 0,
             accepted_rewind: BTreeMap::new(),
             in_doubt_until: None,
@@ -339,7 +343,9 @@ impl Forwarder {
                 }
                 let may_be_arriving = is_receiving && pending.sent_at.is_some();
                 let timeout = if may_be_arriving { timeout.max(LONG_REPLY_TIMEOUT) } else { timeout };
-                let since = if pending.sent_at.is_some() {
+                let since = if pending.is_started {
+                    pending.since.max(self.held_up_at).max(self.reads_advanced_at)
+                } else if pending.sent_at.is_some() {
                     pending.since.max(self.held_up_at)
                 } else {
                     pending.since
@@ -479,6 +485,9 @@ impl Forwarder {
         if matches!(outcome, Outcome::Done(_)) && !self.accept_reply(pos, (wire_id >> ID_BITS) as u8) {
             base::mark!("stale_attempt_reply_ignored");
             return;
+        }
+        if pos == 0 && self.pending[pos].is_started {
+            self.reads_advanced_at = cx.env.now();
         }
         // This node's own replica doesn't announce a long read, but gets the requests in order.
         let began_in_order =

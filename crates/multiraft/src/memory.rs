@@ -47,6 +47,9 @@ pub struct Memory {
     pub(crate) used: u64,
     /// The part of those that a value cache may keep on disk.
     pub(crate) movable: Totals,
+    /// The part of the rest that lagging replicas will lose to finished splits. The new shards may be here
+    /// already, and a memory cap's limit leaves room for those duplicates.
+    pub(crate) split_off: Totals,
     /// Bytes that pending operations may add.
     pub(crate) pending_growth: u64,
     /// Bytes that the next operation adds beyond the size of its arguments.
@@ -160,7 +163,7 @@ impl MultiRaft {
 
     /// Counts the replicas that may have changed.
     pub(crate) fn count_memory(&mut self) {
-        let Memory { counted, uncounted, used, movable, pending_growth, budgets, quotas, .. } =
+        let Memory { counted, uncounted, used, movable, split_off, pending_growth, budgets, quotas, .. } =
             &mut self.shared.memory;
         self.shared.dirty.iter().for_each(|group| uncounted.insert(*group));
         uncounted.retain(|group| {
@@ -171,6 +174,11 @@ impl MultiRaft {
             counted.iter_mut().zip(parts).for_each(|(totals, part)| totals.set(group, part));
             let cached = replica.and_then(|it| it.machine.keyspace()).filter(|it| it.has_value_cache());
             movable.set(group, cached.map_or(0, |it| it.value_sizes().movable_bytes()));
+            let fixed_bytes = parts[0].saturating_sub(movable.of(group));
+            split_off.set(
+                group,
+                replica.and_then(|it| it.part_to_split_off(&self.view, fixed_bytes)).unwrap_or(0),
+            );
             budgets.count(group, replica);
             quotas.record_role(group, replica.is_some_and(Replica::is_serving));
             // An open batch grows without a flush.

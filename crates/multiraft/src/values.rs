@@ -169,7 +169,7 @@ impl MultiRaft {
             || matches!(&task, ValueTask::Read(it) if it.fills_cache());
         let failure = task.load_mut().and_then(|load| load.describe_failure());
         if let Some((replica, load)) = replica.as_mut().zip(task.load_mut()) {
-            replica.record_load(cx, load);
+            replica.record_load(cx, load, &self.view);
             // A repaired value must replace its bad copy.
             if fills_cache || load.has_met_damage {
                 replica.machine.install(load);
@@ -177,6 +177,7 @@ impl MultiRaft {
         }
         match (purpose, task, replica) {
             (Purpose::Read(reader, bytes), ValueTask::Read(read), _) => {
+                cx.shared.values.record_read(id, cx.env.now());
                 reads::finish(cx, group, reader, bytes, read)
             }
             (Purpose::Replica(_), _, Some(replica)) => replica.handle_loaded(cx, id, failure),

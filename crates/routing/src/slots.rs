@@ -55,15 +55,20 @@ impl SlotMap {
     /// If `shards` is zero or exceeds the number of slots.
     pub fn even(epoch: u64, shards: u32) -> Self {
         assert!((1..=u32::from(Slot::COUNT)).contains(&shards), "from one shard to one for every slot");
-        let count = SLOTS as u32;
         let mut groups = empty();
-        for shard in 0..shards {
-            let from = (shard * count / shards) as usize;
-            let to = ((shard + 1) * count / shards) as usize;
+        for shard in 1..=shards {
+            let SlotRange { first, last } =
+                Self::even_range(GroupId(shard), shards).expect("it is one of them");
             // There are no more groups than slots, so the id fits.
-            groups[from..to].fill((shard + 1) as u16);
+            groups[first.number().into()..=last.number().into()].fill(shard as u16);
         }
         Self::new(epoch, groups)
+    }
+
+    /// The range of a group in that map, if it has one.
+    pub fn even_range(GroupId(shard): GroupId, shards: u32) -> Option<SlotRange> {
+        let end_of = |shard| (shard * SLOTS as u32 / shards) as u16;
+        (1..=shards).contains(&shard).then(|| SlotRange::new(end_of(shard - 1), end_of(shard) - 1))?
     }
 
     /// A map in which one group owns all slots.

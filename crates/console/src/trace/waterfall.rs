@@ -115,7 +115,7 @@ fn shard(viewer: &Viewer, trace: &Trace, group: u32, events: &[usize]) -> Row {
     let (name, node) = (format::group(viewer.language, group), viewer.node_name(node));
     Row {
         depth: 1,
-        label: match events().next_back().is_some_and(Event::is_follower_read) {
+        label: match events().rfind(|event| event.kind != "loaded").is_some_and(Event::is_follower_read) {
             true => tr!(viewer.language, "{name}, read at follower {node}", "{name}，由跟随者{node}读取"),
             false => tr!(viewer.language, "{name}, led by {node}", "{name}，领导者：{node}"),
         },
@@ -141,6 +141,8 @@ fn step(viewer: &Viewer, trace: &Trace, index: usize) -> Option<Row> {
             (tr!(language, "Committed", "已提交"), "reply", at_us, at_us)
         }
         "prepared" => (tr!(language, "Prepared", "准备就绪"), "reply", at_us, at_us),
+        "read" if trace.next(index, &["loaded"]).is_some() => return None,
+        "loaded" => (tr!(language, "Read from disk", "从磁盘读取"), "wait", since("read"), at_us),
         "read" => (tr!(language, "Read from memory", "从内存读取"), "reply", at_us, at_us),
         "stale" => (tr!(language, "Stale read from memory", "从内存读取（可能稍旧）"), "reply", at_us, at_us),
         "waits" => (

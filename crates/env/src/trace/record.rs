@@ -122,6 +122,8 @@ kinds! {
     Answered = 24, "answered", |_| "to its client".into();
     /// A follower has served the read without asking. The number bounds its age in milliseconds.
     Stale = 25, "stale", |ms| format!("read from this follower's memory, at most {ms} ms old");
+    /// A read has loaded its cold values.
+    Loaded = 26, "loaded", |_| "its cold values from the disk".into();
 }
 
 /// Displays a duration in microseconds, e.g. `120us`.

@@ -28,6 +28,8 @@ const SCRIPT_COST: u64 = 8;
 const COST_MAX: u64 = 64;
 /// With many shards, few writes share a log entry and its messages. Their cost grows with each this many.
 const SHARDS_PER_COST: u64 = 64;
+/// A small write may pause its shard for a large cold value. This cost comes on top of `COST_MAX`.
+const LOADED_BYTES_PER_COST: u64 = 2 << 10;
 /// A connection that has had no reply for this long waits for something else than load, such as a lock.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -248,7 +250,13 @@ impl Frontend<'_> {
         let cost = (base + args.len() as u64 / 4 + bytes as u64 / 1024).min(COST_MAX);
         let is_replicated = !spec.is_readonly() && !spec.is_publish() && !self.env.peers().is_empty();
         let shards = if is_replicated { self.raft.view().shards.len() as u64 } else { 0 };
-        let cost = cost * (shards / SHARDS_PER_COST).max(1);
+        let mut cost = cost * (shards / SHARDS_PER_COST).max(1);
+        if self.raft.has_value_caches()
+            && !spec.is_readonly()
+            && let Some(database) = self.raft.database(client.database())
+        {
+            cost += self.raft.estimate_loaded_bytes(database, spec, args) / LOADED_BYTES_PER_COST;
+        }
         turn.cost_left = turn.cost_left.saturating_sub(cost);
         let has_leader =
             |group| self.raft.leader_state(group).is_none_or(|hint| hint.missing_since.is_none());

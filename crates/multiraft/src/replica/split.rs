@@ -6,10 +6,11 @@ use crate::groups::children::Detached;
 use crate::shared::Context;
 use base::{Entry, GroupId, Index, Time};
 use catalog::state::splits::OpenSplit;
+use catalog::view::CatalogView;
 use env::Env;
 use env::events::NodeEvent;
 use env::request::Waiter;
-use routing::SlotRange;
+use routing::{SlotMap, SlotRange};
 use shard::op::{Op, Split};
 
 /// A replica's state for splits.
@@ -88,6 +89,21 @@ impl Replica {
             (self.split.proposed, self.split.quiet_until) = (self.raft.last_index(), Time::ZERO);
         }
         self.is_split_proposed()
+    }
+
+    /// Estimates by their slots how many of its `bytes` belong to other shards, if it has yet to apply a
+    /// split that the catalog has finished.
+    #[inline]
+    pub(crate) fn part_to_split_off(&self, view: &CatalogView, bytes: u64) -> Option<u64> {
+        if !view.slots.has_splits() {
+            return None;
+        }
+        // The local group has the id after those of the first shards.
+        let initial = || SlotMap::even_range(self.group, view.local_group.0 - 1);
+        let held = self.machine.ownership().map(|own| own.slots).or_else(initial)?;
+        let is_behind = view.slots.group_of(held.last) != self.group;
+        let kept = is_behind.then(|| view.slots.ranges_of(self.group).next())??;
+        Some(bytes / u64::from(held.count()) * u64::from(held.count().saturating_sub(kept.count())))
     }
 
     /// Whether `entry` is a split that must reach the local disk before it is applied. Otherwise a torn write

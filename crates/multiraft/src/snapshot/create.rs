@@ -25,6 +25,8 @@ const WRITES_MAX: usize = 1;
 /// The same with a value cache, where chunks first wait for their values: usually, and while the snapshot is
 /// less than twice as fast as the log.
 const COLD_CHUNKS_MAX: [usize; 2] = [4, 24];
+/// A chunk is large if its cold values have this many times the usual size of a chunk.
+const LARGE_CHUNK_FACTOR: usize = 4;
 
 /// The log's index takes memory for each write. With a value cache, a snapshot is due after this many
 /// entries, or one for this many bytes of data.
@@ -43,6 +45,8 @@ pub(super) struct SnapshotWriter {
     chunks: Vec<ChunkInfo>,
     /// Their size.
     bytes: u64,
+    /// The end of the last chunk with large cold values, in chunks. Until that is written, no other begins.
+    large_chunk_end: usize,
     /// The number of its file, if values will be read from it.
     file: Option<FileId>,
     /// Chunk writes in flight.
@@ -169,6 +173,7 @@ impl Replica {
             membership: self.raft.membership().clone(),
             chunks: Vec::new(),
             bytes: 0,
+            large_chunk_end: 0,
             file: self.machine.keyspace_mut().and_then(Keyspace::begin_snapshot_file),
             writing: Vec::new(),
             complete: false,
@@ -190,13 +195,20 @@ impl Replica {
         let chunks_max = writer.file.map_or(WRITES_MAX, |_| COLD_CHUNKS_MAX[usize::from(is_slow)]);
         // The window opens gradually, so that no step walks over many chunks.
         for _ in 0..2 {
-            if !writer.complete && writer.writing.len() + queue.len() < chunks_max {
-                let target = writer.file.map(|file| (file, (writer.chunks.len() + queue.len()) as u32));
-                match self.machine.next_open_chunk(env.config().snapshot_chunk_bytes, target) {
-                    Some(chunk) => queue.push(env, &mut cx.shared.values, self.group, chunk),
-                    None => writer.complete = true,
-                }
+            let (begun, in_flight) = (writer.chunks.len() + queue.len(), writer.writing.len() + queue.len());
+            if writer.complete || in_flight >= chunks_max || begun - in_flight < writer.large_chunk_end {
+                break;
             }
+            let (bytes, target) =
+                (env.config().snapshot_chunk_bytes, writer.file.map(|file| (file, begun as u32)));
+            let Some(mut chunk) = self.machine.next_open_chunk(bytes, target) else {
+                writer.complete = true;
+                break;
+            };
+            if chunk.load_mut().is_some_and(|load| load.bytes() as usize > LARGE_CHUNK_FACTOR * bytes) {
+                writer.large_chunk_end = begun + 1;
+            }
+            queue.push(env, &mut cx.shared.values, self.group, chunk);
         }
         while let Some(chunk) = queue.pop() {
             let Ok(chunk) = chunk else { return self.postpone_snapshot(env) };

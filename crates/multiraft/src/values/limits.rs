@@ -6,12 +6,14 @@ use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
 use crate::shared::Shared;
 use base::{DatabaseId, Duration};
+use command::Spec;
 use env::Env;
 use env::api::Level;
 use env::value_cache::ValueStats;
 use env::wire::usage::CacheUsage;
 use shard::errors::RequestError;
 use shard::op::Op;
+use shard::state_machine::cold::uses_values;
 use std::collections::BTreeSet;
 
 /// An operation is rejected if it needs more of the eligible values (`loaded-bytes-max`), or more than this
@@ -58,7 +60,7 @@ impl Shared {
     pub(crate) fn capped_bytes(&self, env: &Env) -> u64 {
         let cached =
             env.config().value_cache.map_or(0, |it| it.bytes.saturating_add(self.values.unspillable_bytes()));
-        self.fixed_bytes().saturating_add(cached)
+        self.fixed_bytes().saturating_sub(self.memory.split_off.sum()).saturating_add(cached)
     }
 }
 
@@ -107,6 +109,18 @@ impl MultiRaft {
     /// Rejects an optimistic transaction that has fetched too many values that may have been cold.
     pub fn check_loaded_values(&self, keys: usize, bytes: u64) -> Result<(), RequestError> {
         self.shared.values.check_size((keys, bytes), 1)
+    }
+
+    /// The size of the values that a write may have to load, as far as the local replicas tell.
+    pub fn estimate_loaded_bytes(&self, database: DatabaseId, spec: &Spec, args: &[&[u8]]) -> u64 {
+        if !spec.accepts_argc(args.len()) || !uses_values(spec, args) {
+            return 0;
+        }
+        let size = |key: &[u8]| {
+            let keyspace = self.replica(self.view.group_of(database, key))?.machine.keyspace()?;
+            keyspace.is_cold(database, key).then(|| keyspace.eligible_bytes(database, key))?
+        };
+        spec.keys(args).into_iter().filter_map(size).sum()
     }
 
     /// The state of this node's value cache, if it has one.

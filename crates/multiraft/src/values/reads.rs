@@ -1,14 +1,16 @@
 //! Queries that need cold values. They wait for the disk alone, and hold up neither their shard nor other
 //! clients.
 
-use super::Purpose;
 use super::limits::PARTS_MAX;
+use super::{Purpose, Values};
 use crate::groups::MultiRaft;
 use crate::replica::long_operations::{announce_long_read, end_long_read};
 use crate::shared::Context;
-use base::{Duration, GroupId, NodeId, UnixMillis};
+use base::{Duration, GroupId, NodeId, Time, UnixMillis};
 use bytes::Bytes;
+use catalog::Feature;
 use env::request::{Outcome, ReplyTicket, Waiter};
+use env::trace::record::Kind;
 use env::wire::TxnMessage;
 use env::{Io, ReplySink};
 use shard::StateMachine;
@@ -32,6 +34,8 @@ pub(super) struct Reads {
     bytes: u64,
     /// The clients that have begun one in this flush.
     started: Vec<ReplyTicket>,
+    /// When the oldest one has last returned. The others queue behind it, so their timeouts count from then.
+    advanced_at: Time,
 }
 
 /// The recipient of a read's result.
@@ -46,6 +50,15 @@ impl Reads {
     /// Admission control must not make other clients wait for these.
     pub(super) fn release_shares(&mut self, replies: &mut dyn ReplySink) {
         self.started.drain(..).for_each(|ticket| replies.release_share(ticket));
+    }
+}
+
+impl Values {
+    /// Call when a read has returned.
+    pub(super) fn record_read(&mut self, id: u64, now: Time) {
+        if !self.tasks.range(..id).any(|(_, task)| matches!(task.purpose, Purpose::Read(..))) {
+            self.reads.advanced_at = now;
+        }
     }
 }
 
@@ -106,6 +119,12 @@ fn start(cx: &mut Context, group: GroupId, reader: Reader, mut task: ValueTask) 
 
 pub(super) fn finish(cx: &mut Context, group: GroupId, reader: Reader, bytes: u64, read: ColdRead) {
     cx.shared.values.reads.bytes -= bytes;
+    if let Reader::Waiter(waiter) = reader
+        && cx.env.tracer().is_on()
+        && cx.env.supports(Feature::ColdValues)
+    {
+        cx.env.trace_for(&waiter, group, Kind::Loaded, 0);
+    }
     let outcome = match read.into_result() {
         ReadResult::Done(reply) => Outcome::Done(reply),
         ReadResult::Fetched(values) => Outcome::Fetched(Box::new(values)),
@@ -131,6 +150,9 @@ fn reply(cx: &mut Context, group: GroupId, reader: Reader, outcome: Outcome) {
 /// Fails the reads whose disk doesn't answer. Coordinators have timeouts of their own.
 pub(super) fn time_out(cx: &mut Context) {
     let (now, timeout) = (cx.env.now(), cx.env.config().request_timeout);
+    if now.since(cx.shared.values.reads.advanced_at) < timeout {
+        return;
+    }
     let late = cx.shared.values.tasks.values_mut().take_while(|task| now.since(task.since) >= timeout);
     let waiters =
         Vec::from_iter(late.filter(|_| !cx.env.just_resumed()).filter_map(|task| match &mut task.purpose {

@@ -12,6 +12,7 @@ use crate::shared::Context;
 use base::{Duration, GroupId, Index, NodeId, Time};
 use bytes::Bytes;
 use catalog::Feature;
+use catalog::view::CatalogView;
 use env::api::{Level, LongWork};
 use env::request::Waiter;
 use env::wire::PeerMessage;
@@ -155,6 +156,14 @@ impl Replica {
         self.values.damage.has_bad_file || self.has_unreadable_value()
     }
 
+    /// Whether its next snapshot can replace that file, because no key has an unreadable value any more.
+    pub fn can_replace_bad_file(&self) -> bool {
+        let Damage { keys, has_bad_file, .. } = &self.values.damage;
+        *has_bad_file
+            && !self.is_stopped_by_value()
+            && keys.keys().all(|(database, key)| self.damage_error(*database, key).is_none())
+    }
+
     /// Call when a snapshot is complete: that has verified all its values.
     pub(crate) fn forget_bad_file(&mut self) {
         self.values.damage.has_bad_file = false;
@@ -180,7 +189,7 @@ impl Replica {
     }
 
     /// Remembers which of a load's values are unreadable.
-    pub(super) fn record_load(&mut self, cx: &mut Context, load: &Load) {
+    pub(super) fn record_load(&mut self, cx: &mut Context, load: &Load, view: &CatalogView) {
         if !load.has_met_damage && self.values.damage.keys.is_empty() {
             return;
         }
@@ -201,7 +210,9 @@ impl Replica {
                         "Unless another replica has it, overwrite or delete that key, and let the fault end BEFORE this node restarts"
                     }
                 };
-                cx.env.log(Level::Error, format!("{group}: {why}. {advice}"));
+                let index = view.databases.iter().position(|it| *it == Some(value.database));
+                let database = index.map_or_else(String::new, |index| format!(", database {index}"));
+                cx.env.log(Level::Error, format!("{group}{database}: {why}. {advice}"));
             }
         }
         if load.has_met_damage {

@@ -53,6 +53,7 @@ impl Node {
             || self.frontend.has_pops_in_flight()
             || self.coordinator.has_received_runs()
             || self.raft.has_awaited_pins(&self.env)
+            || self.raft.replicas().any(|replica| replica.can_replace_bad_file())
             || self.raft.replicas().any(|replica| !replica.id().is_local() && !replica.is_idle());
         // The other nodes' updates keep the local group busy until the end, so they restart no wait.
         let is_merging = self.raft.replicas().any(|replica| replica.id().is_local() && !replica.is_idle());

@@ -363,3 +363,71 @@ fn a_leader_whose_loads_hang_is_replaced() {
     it.world.member(leader).held_operations = Some(Vec::new());
     assert_eq!(it.world.call(it.client, "APPEND a x"), ":6\r\n");
 }
+
+#[test]
+fn a_pipeline_of_small_writes_to_large_cold_values_is_slowed_and_does_not_time_out() {
+    let admission = node::api::AdmissionLimits { min: 8, idle: 16, max: 64 };
+    let memory_cap_bytes = Some(4 << 20);
+    let mut it = Cluster::new(1, Config { admission, memory_cap_bytes, log_bytes_max: 1 << 30, ..config(1) });
+    (0..50).for_each(|key| drop(it.ask(&format!("SETRANGE k{key} 109999 x"))));
+    it.hold();
+    let writer = it.begin(&Vec::from_iter((0..50).map(|key| format!("APPEND k{key} y"))).join("; "));
+    for _ in 0..60 {
+        it.world.run_for(SECOND / 5);
+        let held = it.world.member(1).held_operations.replace(Vec::new()).unwrap();
+        it.deliver(held);
+    }
+    assert_eq!(it.world.take(writer), ":110001\r\n".repeat(50));
+}
+
+#[test]
+fn keys_count_once_on_a_node_that_has_the_child_of_a_split_before_it_applies_that() {
+    let mut it = Cluster::new(
+        3,
+        Config { memory_cap_bytes: Some(4 << 20), snapshot_chunk_bytes: 64 << 10, ..config(1) },
+    );
+    let leader = it.world.leader_of("a");
+    let late = leader % 3 + 1;
+    it.client = it.world.connect(leader);
+    it.each(&format!("RPUSH l# {}", "v".repeat(1200)));
+    it.ask("SET a alpha");
+    it.world.run_for(SECOND);
+    let before = it.cache(late).fixed_bytes;
+    it.world.member(late).held_operations = Some(Vec::new());
+    it.ask("APPEND a x; SIHAI SPLIT 1");
+    it.world.run_for(5 * SECOND);
+    assert!(it.cache(late).fixed_bytes > before / 3 * 4);
+    assert_eq!(it.ask("SET b x; SET a y"), "+OK +OK");
+}
+
+#[test]
+fn a_trace_shows_the_load() {
+    let mut it = Cluster::new(3, config(1));
+    it.ask("SET a alpha");
+    for forwards in [false, true] {
+        forwards.then(|| it.world.forward_reads());
+        for node in 1..=3 {
+            it.client = it.world.connect(node);
+            let trace = it.ask("DEBUG JOURNEY GET a");
+            assert!(trace.contains("cold values from the disk"), "{trace}");
+        }
+    }
+}
+
+#[test]
+fn reads_do_not_time_out_in_a_queue_that_moves() {
+    let mut it = Cluster::new(3, config(1));
+    it.world.forward_reads();
+    it.ask("SET a alpha");
+    let leader = it.world.leader_of("a");
+    for gateway in [leader, leader % 3 + 1] {
+        it.client = it.world.connect(gateway);
+        it.world.member(leader).held_operations = Some(Vec::new());
+        let reader = it.begin(&["STRLEN a"; 20].join("; "));
+        for result in it.world.member(leader).held_operations.take().unwrap() {
+            it.world.inject(leader, result);
+            it.world.run_for(SECOND / 2);
+        }
+        assert_eq!(it.world.take(reader), ":5\r\n".repeat(20));
+    }
+}

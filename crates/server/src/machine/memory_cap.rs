@@ -14,8 +14,9 @@ const CACHES_PER_CAP: u64 = 16;
 /// arenas for threads.
 const RLIMITS: [(Resource, u64); 2] = [(Resource::As, 384 << 20), (Resource::Data, 64 << 20)];
 
-/// A value cache takes at most this percentage of the memory for data. The rest is for the keys.
-const VALUE_CACHE_PERCENT_MAX: u64 = 80;
+/// A value cache takes at most this percentage of the memory for data. The rest is for the keys, and for
+/// the values on their way to and from the disk.
+const VALUE_CACHE_PERCENT_MAX: u64 = 70;
 
 /// With less memory for data, the allocator would keep too much of it for a value cache's threads.
 const AMPLE_BYTES_MIN: u64 = 1 << 30;

@@ -14,7 +14,7 @@ use base::codec::Decode;
 use base::{DatabaseId, Entry, Payload};
 use bytes::Bytes;
 use command::spec::Group;
-use command::{Scope, id};
+use command::{Scope, Spec, id};
 use keyspace::cold::{ColdValue, Load};
 use keyspace::{Keyspace, UndoLog};
 use std::collections::BTreeSet;
@@ -37,7 +37,7 @@ pub struct EntryUse {
 
 /// Whether a command may use more of a string, hash or document than its type, size and TTL.
 #[inline]
-fn uses_values(Invocation { spec, args, .. }: &Invocation<'_>) -> bool {
+pub fn uses_values(spec: &Spec, args: &[&[u8]]) -> bool {
     let compares =
         |arg: &&[u8]| arg.eq_ignore_ascii_case(b"get") || matches!(arg, [b'i' | b'I', b'f' | b'F', ..]);
     match spec.id {
@@ -176,7 +176,7 @@ impl StateMachine {
     #[inline]
     fn visit_command(&self, command: &Invocation<'_>, visit: Visit<'_>) {
         let Invocation { spec, database, ref args, .. } = *command;
-        if !uses_values(command) {
+        if !uses_values(spec, args) {
             return;
         }
         match spec.only_key(args) {

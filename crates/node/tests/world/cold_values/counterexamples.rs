@@ -227,3 +227,12 @@ fn replicas_with_and_without_a_cache_compare_equal() {
     let comparison = it.world.status(1).comparison.unwrap();
     assert!(comparison.keys == 312 && comparison.differences.is_empty(), "{comparison:?}");
 }
+
+#[test]
+fn a_snapshot_loads_large_values_one_at_a_time() {
+    let mut it = Cluster::new(1, config(1));
+    it.ask(&Vec::from_iter((0..10).map(|key| format!("SETRANGE k{key} 6000 x"))).join("; "));
+    it.begin_snapshot();
+    it.world.run_for(SECOND / 2);
+    assert_eq!(it.take_held().len(), 1);
+}

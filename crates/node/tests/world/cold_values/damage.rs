@@ -116,7 +116,8 @@ fn a_comparison_finds_the_damage_of_a_single_copy() {
     it.corrupt(1, "alpha");
     it.ask("SIHAI VERIFY");
     it.world.run_for(3 * SECOND);
-    assert!(it.world.member(1).logs.iter().any(|(_, text)| text.contains(UNREADABLE)));
+    let expected = format!("database 0: {UNREADABLE}");
+    assert!(it.world.member(1).logs.iter().any(|(_, text)| text.contains(&expected)));
 }
 
 #[test]
@@ -137,4 +138,21 @@ fn many_corrupt_values_can_be_deleted_beside_an_attached_redis() {
     it.world.until("the fault ends", |world| world.status(1).warnings.is_empty());
     it.restart(1);
     assert_eq!(it.ask("DBSIZE"), ":0");
+}
+
+#[test]
+fn a_shutdown_waits_for_the_snapshot_that_replaces_the_only_copy() {
+    let mut it = Cluster::with_snapshot(1);
+    it.corrupt(1, "alpha");
+    assert!(it.ask("GET a").contains(UNREADABLE));
+    it.world.run_for(SECOND / 10);
+    it.hold();
+    it.ask("DEL a");
+    it.world.inject(1, node::Input::Shutdown);
+    it.world.run_for(SECOND);
+    assert!(!it.world.is_stopped(1));
+    it.release();
+    it.world.until("it has stopped", |world| world.is_stopped(1));
+    it.restart(1);
+    assert_eq!(it.ask("GET b"), "$5 bravo");
 }

@@ -85,3 +85,18 @@ fn an_entry_that_aborts_a_flush_has_the_values_that_return() {
 fn it_would_lack_them_if_flushed_tables_were_skipped() {
     append_after_an_aborted_flush(Bugs { skips_flushed_tables: true, ..Bugs::default() });
 }
+
+#[test]
+fn a_running_snapshot_retains_no_value_that_is_in_a_file() {
+    let (mut machine, large) = (cached_shard(Bugs::default()), vec![b'v'; 100_000]);
+    let writes: [&[&[u8]]; 3] = [
+        &[b"append", b"key", &large[..5000]],
+        &[b"append", b"long", &large],
+        &[b"hset", b"hash", b"f", &large],
+    ];
+    apply_entry(&mut machine, &writes.map(|it| Op::Command(command(it))));
+    machine.begin_snapshot();
+    apply_entry(&mut machine, &writes.map(|it| Op::Command(command(it))));
+    let retained = machine.keyspace().unwrap().retained_bytes();
+    assert!((1..1000).contains(&retained), "{retained}");
+}

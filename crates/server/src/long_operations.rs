@@ -4,7 +4,9 @@
 use node::api::{LongOperation, LongWork, ValueTask};
 use std::sync::LazyLock;
 use std::thread;
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Semaphore, oneshot};
+use tokio::task::JoinHandle;
 
 /// Searches share the processors, so that a few very long ones don't hold up the others.
 const SEARCHES_PER_PROCESSOR: usize = 8;
@@ -16,12 +18,22 @@ const SEARCH_NICENESS: i32 = 5;
 static THREADS: LazyLock<Semaphore> = LazyLock::new(|| per_processor(1));
 static SEARCH_THREADS: LazyLock<Semaphore> = LazyLock::new(|| per_processor(SEARCHES_PER_PROCESSOR));
 
+const COLD_READS_MAX: usize = 16;
+
 /// These mostly wait for the disk. Each kind has its own, so that no shard pauses behind clients' reads or a
 /// snapshot.
-static COLD_READ_THREADS: Semaphore = Semaphore::const_new(16);
+static COLD_READ_THREADS: Semaphore = Semaphore::const_new(COLD_READS_MAX);
 static LOAD_THREADS: Semaphore = Semaphore::const_new(8);
 static SPILL_THREADS: Semaphore = Semaphore::const_new(2);
 static BACKGROUND_THREADS: Semaphore = Semaphore::const_new(8);
+
+/// Small cold reads queue in a pool of their own, whose threads take the next without waiting for the engine.
+static SMALL_READ_POOL: LazyLock<Option<Runtime>> = LazyLock::new(|| {
+    let mut pool = Builder::new_current_thread();
+    #[cfg(target_os = "linux")]
+    pool.on_thread_start(crate::affinity::release_thread);
+    pool.max_blocking_threads(COLD_READS_MAX).thread_name("values").build().ok()
+});
 
 /// The allocator keeps pages for every size that a thread has used, up to megabytes each, until that ends.
 const POOLED_BYTES_MAX: u64 = 16 << 10;
@@ -56,6 +68,18 @@ pub async fn run(mut operation: Box<LongOperation>) -> Box<LongOperation> {
         }
         _ => (false, 0),
     };
+    let is_cold_read =
+        matches!(&operation.work, LongWork::Values(_, task) if matches!(**task, ValueTask::Read(_)));
+    if is_cold_read
+        && !is_large
+        && let Some(pool) = &*SMALL_READ_POOL
+    {
+        let run = move || {
+            operation.run();
+            operation
+        };
+        return join(pool.spawn_blocking(run)).await;
+    }
     let permits = (bytes / BYTES_PER_PERMIT).clamp(1, PERMITS_MAX) as u32;
     let _permit = threads_for(&operation.work).acquire_many(permits).await;
     if let Some(thread) = (is_search || is_large).then(|| OwnThread::start(is_search)).flatten() {
@@ -67,7 +91,11 @@ pub async fn run(mut operation: Box<LongOperation>) -> Box<LongOperation> {
         operation.run();
         operation
     };
-    match tokio::task::spawn_blocking(run).await {
+    join(tokio::task::spawn_blocking(run)).await
+}
+
+async fn join(task: JoinHandle<Box<LongOperation>>) -> Box<LongOperation> {
+    match task.await {
         Ok(operation) => operation,
         // The process is ending: a panic stops it, too.
         Err(_) => std::future::pending().await,

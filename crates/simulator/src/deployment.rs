@@ -60,6 +60,10 @@ pub fn draw(seed: u64) -> Settings {
     if settings.disk_slowness > 1 {
         settings.config.append_bytes_max = settings.config.append_bytes_max.max(4_000);
     }
+    // A gateway's clients share three pieces per round trip. With tiny ones, a write would take a minute.
+    if settings.distance == Distance::REGIONS {
+        settings.config.piece_bytes = settings.config.piece_bytes.max(32);
+    }
     settings.turn_period = pick(rng, &[1, MILLI / 2, MILLI, MILLI]);
     settings.config.log_start_max = pick(rng, &[1, 1 << 10, 1 << 20, 1 << 34]);
     settings.workloads = WorkloadSet::draw(rng);

@@ -50,6 +50,13 @@ struct DropWaiter {
     reply: Bytes,
 }
 
+impl CatalogChanges {
+    /// Whether a client's last command waits for the shards to close a database.
+    pub(crate) fn awaits_drop(&self, client: env::api::ClientId) -> bool {
+        self.drop_waiters.iter().any(|waiter| waiter.ticket.client() == client)
+    }
+}
+
 impl Frontend<'_> {
     /// Proposes a catalog change, and replies when it has taken effect. The connection is suspended
     /// meanwhile, since later commands depend on the change.

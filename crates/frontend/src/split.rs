@@ -61,7 +61,9 @@ impl Frontend<'_> {
     pub fn is_drained_for_split(&mut self) -> bool {
         let is_pending = |&(id, sequence): &(ClientId, u64)| {
             let client = self.connections.find(id).and_then(|connection| self.connections.at(connection));
-            client.is_some_and(|client| !client.has_answered(sequence))
+            // A database is closed only after the split, so the two would wait for each other.
+            let last = sequence.checked_sub(self.state.catalog_changes.awaits_drop(id).into());
+            client.zip(last).is_some_and(|(client, last)| !client.has_answered(last))
         };
         self.state.split_hold.draining.retain(is_pending);
         self.state.split_hold.draining.is_empty()

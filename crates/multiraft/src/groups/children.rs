@@ -87,6 +87,13 @@ impl MultiRaft {
             .is_some_and(|(it, slots)| it.try_split(&mut self.shared.context(io), open, slots, until))
     }
 
+    /// Makes new backups and exports wait for an attempt at the open split, at most `until` then.
+    pub fn prioritize_split(&mut self, open: OpenSplit, until: Time) {
+        if let Some(parent) = self.replicas[open.parent.0 as usize].active_mut() {
+            parent.split.urgent_until = until;
+        }
+    }
+
     /// Gives the detached halves to their replicas, or frees them.
     #[inline]
     pub(crate) fn adopt_halves(&mut self, io: &mut Io) {

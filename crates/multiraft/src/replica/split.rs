@@ -18,6 +18,8 @@ use shard::op::{Op, Split};
 pub(crate) struct SplitState {
     /// Until then, the leader prepares no transaction and opens no read window.
     quiet_until: Time,
+    /// Until then, no backup and no other node's export gets a snapshot, since that would end the attempt.
+    pub(crate) urgent_until: Time,
     /// The entry with the split that this leader has proposed.
     proposed: Index,
     /// The next entry to apply is a split that isn't on the local disk yet.
@@ -132,7 +134,7 @@ impl Replica {
     pub(super) fn detach_half(&mut self, cx: &mut Context, entry: &Entry) {
         let Some(half) = self.machine.take_half() else { return };
         base::mark!("shard_split");
-        self.split.is_log_needed = true;
+        (self.split.is_log_needed, self.split.urgent_until) = (true, Time::ZERO);
         self.request_snapshot();
         if self.raft.is_leader() {
             cx.env.record_event(NodeEvent::Split(self.group));

@@ -20,6 +20,7 @@ impl Replica {
         let (now, served_at) = (env.now(), self.snapshots.chunk_served_at);
         let is_read = served_at != Time::ZERO && now.since(served_at) < CATCH_UP_GRACE;
         !(is_read || self.has_snapshot_lease(now) || env.disk().lacks_space() || self.is_loading())
+            && now >= self.split.urgent_until
     }
 
     fn begin_pinned_snapshot(&mut self, env: &mut Env) -> bool {

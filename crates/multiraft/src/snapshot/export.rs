@@ -70,6 +70,7 @@ impl Replica {
         let snapshot = match (self.snapshots.lease, request.barrier) {
             (Some(lease), _) if (lease.to, lease.request) == (to, request) => lease.snapshot,
             _ if is_exporting || self.has_snapshot_lease(env.now()) => return None,
+            _ if env.now() < self.split.urgent_until => return None,
             (_, None) => return self.can_begin_snapshot().then(SnapshotLeaseGrant::default),
             (_, Some(barrier)) if self.machine.has_prepared(barrier) => self.ensure_current_snapshot(env)?,
             (_, Some(_)) => return None,

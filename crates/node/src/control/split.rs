@@ -138,6 +138,10 @@ impl Node {
             attempt.awaited.clear();
             attempt.until = now + ATTEMPT_TIME * (1 << FAILURES_MAX);
         }
+        if self.raft.view().has_closing_database {
+            // That covers the pause before the next attempt.
+            self.raft.prioritize_split(open, attempt.until + ATTEMPT_TIME);
+        }
         attempt.awaited.retain(|node| *node == self.env.me() || self.env.is_in_contact(*node));
         // The gateways seldom drain before their transactions have ended, which would hide the bug.
         if base::bug!(self.env.config().bugs.split_ignores_prepared) {

@@ -431,3 +431,25 @@ fn reads_do_not_time_out_in_a_queue_that_moves() {
         assert_eq!(it.world.take(reader), ":5\r\n".repeat(20));
     }
 }
+
+#[test]
+fn a_backup_does_not_interrupt_a_split_that_a_database_command_waits_for() {
+    let mut it = Cluster::new(1, config(1));
+    it.ask("MSET a alpha b bravo; DATABASE CREATE old MODE consistent");
+    it.hold();
+    // The split waits for this read.
+    it.begin("GET a");
+    let read = it.take_held();
+    it.begin("SIHAI SPLIT 1");
+    let dropper = it.begin("DATABASE DROP old");
+    it.world.run_for(SECOND / 5);
+    let backup = it.begin("SIHAI BACKUP OPEN");
+    it.world.run_for(SECOND / 5);
+    it.deliver(read);
+    it.world.run_for(SECOND / 2);
+    assert_eq!(receive_line(&mut it.world, dropper), "+OK");
+    assert_eq!(receive_line(&mut it.world, backup), "+OK");
+    it.world.run_for(SECOND);
+    let objects = it.world.call(backup, "SIHAI BACKUP READ");
+    assert!(objects.starts_with('*') && !objects.starts_with("*0"), "{objects}");
+}

@@ -121,9 +121,11 @@ struct PendingRequest {
     overtaken: bool,
     /// That later request was a read, so a reply to this one could show newer state than that one saw.
     overtaken_by_read: bool,
+    /// That reply was to an earlier attempt, so the order of the latest attempts proves nothing.
+    overtaken_by_earlier_attempt: bool,
     /// For a client's read: the number of rewinds since it was first sent.
     attempt: u8,
-    /// It is a long read whose first attempt the target has started, so its late reply is no sign of a loss.
+    /// It is a long read whose latest attempt the target has started, so its late reply is no sign of a loss.
     is_started: bool,
 }
 
@@ -180,6 +182,7 @@ impl Forwarder {
             resent: false,
             overtaken: false,
             overtaken_by_read: false,
+            overtaken_by_earlier_attempt: false,
             attempt: 0,
             is_started: false,
         });
@@ -239,6 +242,10 @@ impl Forwarder {
         if self.pending.is_empty() || cx.env.now() < self.not_before {
             return Vec::new();
         }
+        if self.target != Some(leader) && self.awaits_started_read(cx.env) {
+            self.not_before = cx.env.now() + RETRY_BACKOFF;
+            return Vec::new();
+        }
         let oldest = self.pending.iter().find(|pending| !pending.is_started).and_then(|first| first.sent_at);
         // A large reply may take longer than `RESEND_AFTER` to arrive; a resend would only queue a duplicate
         // behind it.
@@ -288,6 +295,15 @@ impl Forwarder {
         due
     }
 
+    /// Whether the former target will probably answer a long read soon. A resend would have to reject it, if
+    /// a later command has passed it.
+    fn awaits_started_read(&self, env: &Env) -> bool {
+        let (Some(former), 1..) = self.replies_due else { return false };
+        let oldest =
+            self.pending.iter().find(|it| it.is_started || former == env.me() && it.overtaken_by_read);
+        oldest.and_then(|it| it.sent_at).is_some_and(|at| env.now().since(at) < RESEND_AFTER)
+    }
+
     /// Handles a reply. A request that it doesn't complete stays queued.
     pub(crate) fn handle_reply(&mut self, cx: &mut Context, from: NodeId, id: u64, outcome: Outcome) {
         if cx.env.tracer().is_on() && from != cx.env.me() {
@@ -307,11 +323,10 @@ impl Forwarder {
 
     /// The leader has forked a long or cold read. Returns its waiter, and the number of pending requests.
     pub(crate) fn handle_read_started(&mut self, from: NodeId, wire_id: u64) -> Option<(Waiter, usize)> {
-        // The id of a later attempt matches no request.
-        let pos = self.pending.binary_search_by_key(&wire_id, |pending| pending.id).ok()?;
+        let pos = self.pending.binary_search_by_key(&without_attempt(wire_id), |pending| pending.id).ok()?;
         let is_in_order = self.target == Some(from) && pos < self.sent;
         let read = &mut self.pending[pos];
-        read.is_started |= is_in_order && read.is_read() && read.attempt == 0 && !read.overtaken;
+        read.is_started |= is_in_order && read.is_read() && read.wire_id() == wire_id && !read.overtaken;
         Some((read.waiter, self.pending.len()))
     }
 
@@ -489,9 +504,11 @@ impl Forwarder {
         if pos == 0 && self.pending[pos].is_started {
             self.reads_advanced_at = cx.env.now();
         }
+        let is_latest = self.pending[pos].wire_id() == wire_id;
         // This node's own replica doesn't announce a long read, but gets the requests in order.
-        let began_in_order =
-            self.pending[pos].is_started || from == cx.env.me() && self.pending[pos].attempt == 0;
+        let began_in_order = (self.pending[pos].is_started || from == cx.env.me())
+            && is_latest
+            && !self.pending[pos].overtaken_by_earlier_attempt;
         let outcome = match outcome {
             Outcome::Done(_) if self.pending[pos].overtaken_by_read && !began_in_order => {
                 Outcome::Rejected(RequestError::Overtaken)
@@ -530,7 +547,7 @@ impl Forwarder {
             Outcome::Rejected(RequestError::Locked) => self.handle_locked(cx, id),
             outcome => {
                 if let Some(pending) = self.take(id) {
-                    self.mark_overtaken(&pending, matches!(outcome, Outcome::Done(_)));
+                    self.mark_overtaken(&pending, matches!(outcome, Outcome::Done(_)), is_latest);
                     self.mark_written(&pending);
                     let (sent_at, from) = (pending.sent_at.unwrap_or(cx.env.now()), u64::from(from.0));
                     let events = [(sent_at, Kind::Asked, from), (cx.env.now(), Kind::Replied, from)];
@@ -543,7 +560,7 @@ impl Forwarder {
 
     /// Marks the earlier requests of an answered request's client. Earlier reads were either executed before
     /// it or can't be executed any more: they would show state that the later command hadn't seen.
-    fn mark_overtaken(&mut self, answered: &PendingRequest, is_done: bool) {
+    fn mark_overtaken(&mut self, answered: &PendingRequest, is_done: bool, is_latest: bool) {
         let Waiter::Client(by) = answered.waiter else { return };
         self.overtake_retries(answered);
         for earlier in self.pending.iter_mut().take_while(|earlier| earlier.id < answered.id) {
@@ -551,6 +568,7 @@ impl Forwarder {
                 && ticket.client() == by.client()
             {
                 earlier.overtaken = true;
+                earlier.overtaken_by_earlier_attempt |= !is_latest;
                 earlier.overtaken_by_read |= is_done && answered.is_read() && earlier.is_read();
             }
         }

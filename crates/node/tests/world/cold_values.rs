@@ -2,6 +2,7 @@
 
 mod counterexamples;
 mod damage;
+mod leader_changes;
 
 use crate::common::{Connection, World, converse, pipeline, receive, receive_line};
 use base::Duration;

@@ -325,7 +325,14 @@ impl Forwarder {
     pub(crate) fn handle_read_started(&mut self, from: NodeId, wire_id: u64) -> Option<(Waiter, usize)> {
         let pos = self.pending.binary_search_by_key(&without_attempt(wire_id), |pending| pending.id).ok()?;
         let is_in_order = self.target == Some(from) && pos < self.sent;
+        // A leader doesn't check the order of resent reads.
+        let PendingRequest { waiter, attempt, is_started, .. } = self.pending[pos];
+        let is_passed = attempt > 0
+            && !is_started
+            && self.pending.range(pos..).any(|it| it.is_started && it.waiter.client() == waiter.client());
         let read = &mut self.pending[pos];
+        (read.overtaken, read.overtaken_by_read) =
+            (read.overtaken || is_passed, read.overtaken_by_read || is_passed);
         read.is_started |= is_in_order && read.is_read() && read.wire_id() == wire_id && !read.overtaken;
         Some((read.waiter, self.pending.len()))
     }

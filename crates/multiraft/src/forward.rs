@@ -295,13 +295,15 @@ impl Forwarder {
         due
     }
 
-    /// Whether the former target will probably answer a long read soon. A resend would have to reject it, if
-    /// a later command has passed it.
+    /// Whether the former target will probably soon answer a long read that a later command of its client may
+    /// have passed. A resend would have to reject that read.
     fn awaits_started_read(&self, env: &Env) -> bool {
         let (Some(former), 1..) = self.replies_due else { return false };
-        let oldest =
-            self.pending.iter().find(|it| it.is_started || former == env.me() && it.overtaken_by_read);
-        oldest.and_then(|it| it.sent_at).is_some_and(|at| env.now().since(at) < RESEND_AFTER)
+        let mut clients = BTreeSet::new();
+        let sent = self.pending.iter().rev().filter(|it| it.sent_at.is_some());
+        let followed = sent.filter(|it| !clients.insert(it.waiter.client()) || it.overtaken);
+        let started = followed.filter(|it| it.is_started || former == env.me() && it.overtaken_by_read);
+        started.filter_map(|it| it.sent_at).min().is_some_and(|at| env.now().since(at) < RESEND_AFTER)
     }
 
     /// Handles a reply. A request that it doesn't complete stays queued.

@@ -97,6 +97,37 @@ fn read_is_not_resent_after_a_later_read_was_answered() {
     assert_eq!(resent, [2 | 1 << ID_BITS], "only the other client's read makes another attempt");
 }
 
+#[test]
+fn a_new_leader_waits_only_for_a_started_read_that_cannot_be_resent() {
+    for (second_client, resent) in [(1, 0), (2, 1)] {
+        let (mut node, mut forwarder) = (Gateway::new(), Forwarder::new(GROUP));
+        read(&mut node, &mut forwarder, 1);
+        read(&mut node, &mut forwarder, second_client);
+        forwarder.poll_requests(&mut node.context(), Some(LEADER));
+        forwarder.handle_read_started(LEADER, 1);
+        forwarder.handle_reply(&mut node.context(), LEADER, 2, Outcome::Done(Bytes::from_static(b":2\r\n")));
+        assert_eq!(forwarder.poll_requests(&mut node.context(), Some(NodeId(3))).len(), resent);
+    }
+}
+
+#[test]
+fn resent_read_is_rejected_if_it_starts_after_a_later_one() {
+    for (starts, first_reply) in [([1, 2], ":1"), ([2, 1], "-TRYAGAIN")] {
+        let (mut node, mut forwarder) = (Gateway::new(), Forwarder::new(GROUP));
+        read(&mut node, &mut forwarder, 1);
+        read(&mut node, &mut forwarder, 1);
+        forwarder.poll_requests(&mut node.context(), Some(LEADER));
+        forwarder.handle_link_down(LEADER);
+        forwarder.poll_requests(&mut node.context(), Some(LEADER));
+        for id in starts {
+            forwarder.handle_read_started(LEADER, id | 1 << ID_BITS);
+        }
+        let reply = Outcome::Done(Bytes::from_static(b":1\r\n"));
+        forwarder.handle_reply(&mut node.context(), LEADER, 1 | 1 << ID_BITS, reply);
+        assert!(node.output().starts_with(first_reply), "{}", node.output());
+    }
+}
+
 /// Without a window, a pipeline of 600 values of 1 MiB (as in ioredis's tests) fills the links, heartbeats
 /// queue behind it, and a healthy cluster replies NOQUORUM.
 #[test]

@@ -7,6 +7,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from . import web
+from .cgroups import capped
 from .checks import DEADLINE_S, wait_until
 from .network import Host
 from .ports import free_port
@@ -67,8 +68,10 @@ def start_cluster(
     binary: str | Path | None = None,
     password: str | None = None,
     shards: int | None = SHARDS,
+    cap_bytes: int | None = None,
+    timeout_s: float = DEADLINE_S,
 ) -> list[Node]:
-    """Starts nodes in turn, in `directory/node-N`, and waits until all are ready."""
+    """Starts nodes in turn, in `directory/node-N`, and waits until all are ready. Each may have a memory cap."""
     directory.mkdir(parents=True, exist_ok=True)
     founding = []
     if password:
@@ -77,9 +80,10 @@ def start_cluster(
     nodes: list[Node] = []
     for number in range(1, count + 1):
         own = [nodes[0].join_flag] if nodes else founding
-        nodes.append(Node(stack, directory / f"node-{number}", [*flags, *own], binary=binary, shards=shards))
+        prefix = capped(stack, cap_bytes) if cap_bytes else []
+        nodes.append(Node(stack, directory / f"node-{number}", [*flags, *own], binary=binary, prefix=prefix, shards=shards))
         nodes[-1].password = password
-        wait_until_ready(nodes)
+        wait_until_ready(nodes, timeout_s)
     return nodes
 
 

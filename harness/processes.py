@@ -66,6 +66,11 @@ class Process:
     def resident_bytes(self) -> int:
         return resident_bytes(self.child.pid)
 
+    def peak_resident_bytes(self) -> int:
+        """0 if it has just ended."""
+        lines = Path(f"/proc/{self.child.pid}/status").read_text().splitlines()
+        return next((1024 * int(line.split()[1]) for line in lines if line.startswith("VmHWM:")), 0)
+
     def cpu_seconds(self) -> float:
         """The processor time of the process group, with that of the children that have ended."""
         ticks = 0

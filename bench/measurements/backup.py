@@ -1,7 +1,6 @@
 """What a continuous backup costs, and a restore beside `redis-cli --pipe`."""
 
 import json
-import re
 import shutil
 import time
 from argparse import Namespace
@@ -79,8 +78,7 @@ def _subcommand(binary: Path, folder: Path, port: int, *words: str | Path) -> tu
     begun, peak = time.monotonic(), 0
     with Process([binary, *words, f"--addr={HOST}:{port}"], folder / "subcommands.log") as process:
         while process.is_running():
-            found = re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{process.child.pid}/status").read_text())
-            peak = 1024 * int(found[1]) if found else peak
+            peak = process.peak_resident_bytes() or peak
             time.sleep(0.02)
     require(process.child.returncode == 0, f"sihai {words[0]} failed: {process.output()[-500:]}")
     return time.monotonic() - begun, peak

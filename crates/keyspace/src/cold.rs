@@ -206,6 +206,12 @@ impl Keyspace {
         self.may_have_cold_values() && self.record(database, key).is_some_and(Record::is_cold)
     }
 
+    /// The size of a key's value, if that is cold.
+    pub fn cold_bytes(&self, database: DatabaseId, key: &[u8]) -> Option<u64> {
+        let table = &self.stores[self.store(database).filter(|_| self.may_have_cold_values())?].table;
+        self.record(database, key).filter(|it| it.is_cold()).map(|it| table.value_bytes(it))
+    }
+
     /// The size of a key's value, if a replica with a value cache may have to load it.
     pub fn eligible_bytes(&self, database: DatabaseId, key: &[u8]) -> Option<u64> {
         let (record, table) = (self.record(database, key)?, &self.stores[self.store(database)?].table);

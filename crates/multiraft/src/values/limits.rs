@@ -118,9 +118,12 @@ impl MultiRaft {
         }
         let size = |key: &[u8]| {
             let keyspace = self.replica(self.view.group_of(database, key))?.machine.keyspace()?;
-            keyspace.is_cold(database, key).then(|| keyspace.eligible_bytes(database, key))?
+            keyspace.cold_bytes(database, key)
         };
-        spec.keys(args).into_iter().filter_map(size).sum()
+        match spec.only_key(args) {
+            Some(key) => size(key).unwrap_or(0),
+            None => spec.keys(args).into_iter().filter_map(size).sum(),
+        }
     }
 
     /// The state of this node's value cache, if it has one.

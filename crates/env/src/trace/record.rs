@@ -122,8 +122,20 @@ kinds! {
     Answered = 24, "answered", |_| "to its client".into();
     /// A follower has served the read without asking. The number bounds its age in milliseconds.
     Stale = 25, "stale", |ms| format!("read from this follower's memory, at most {ms} ms old");
-    /// A read has loaded its cold values.
-    Loaded = 26, "loaded", |_| "its cold values from the disk".into();
+    /// A read has loaded its cold values. The number is 1 if that has failed.
+    Loaded = 26, "loaded", |has_failed| match has_failed {
+        0 => "its cold values from the disk".into(),
+        _ => "nothing: a cold value is unreadable".into(),
+    };
+}
+
+impl TraceEvent {
+    /// Its description, as one of these events.
+    fn describe(&self, events: &[TraceEvent]) -> String {
+        let is_load = |it: &Self| (it.kind, it.node, it.group) == (Kind::Loaded, self.node, self.group);
+        let object = if self.kind == Kind::Read && events.iter().any(is_load) { "its keys " } else { "" };
+        format!("{object}{}", self.kind.describe(self.number))
+    }
 }
 
 /// Displays a duration in microseconds, e.g. `120us`.
@@ -162,7 +174,7 @@ impl Trace {
         let line = |(cells, event): (&[String; 4], &TraceEvent)| {
             let [time, node, group, word] = cells;
             let [time_width, node_width, group_width, word_width] = widths;
-            let description = event.kind.describe(event.number);
+            let description = event.describe(events);
             format!(
                 "{time:>time_width$}  {node:node_width$}  {group:group_width$}  {word:word_width$}  {description}"
             )

@@ -10,6 +10,8 @@ use base::{Duration, GroupId, NodeId, Time, UnixMillis};
 use bytes::Bytes;
 use catalog::Feature;
 use env::request::{Outcome, ReplyTicket, Waiter};
+use env::trace::TraceKey;
+use env::trace::propagation::SpanId;
 use env::trace::record::Kind;
 use env::wire::TxnMessage;
 use env::{Io, ReplySink};
@@ -119,11 +121,14 @@ fn start(cx: &mut Context, group: GroupId, reader: Reader, mut task: ValueTask) 
 
 pub(super) fn finish(cx: &mut Context, group: GroupId, reader: Reader, bytes: u64, read: ColdRead) {
     cx.shared.values.reads.bytes -= bytes;
-    if let Reader::Waiter(waiter) = reader
-        && cx.env.tracer().is_on()
-        && cx.env.supports(Feature::ColdValues)
-    {
-        cx.env.trace_for(&waiter, group, Kind::Loaded, 0);
+    if cx.env.tracer().is_on() && cx.env.supports(Feature::ColdValues) {
+        let has_failed = read.lacks_value().into();
+        match reader {
+            Reader::Waiter(waiter) => cx.env.trace_for(&waiter, group, Kind::Loaded, has_failed),
+            Reader::Coordinator(_, read, _) => {
+                cx.env.trace(TraceKey::Span(group, SpanId::Read(read)), group, Kind::Loaded, has_failed);
+            }
+        }
     }
     let outcome = match read.into_result() {
         ReadResult::Done(reply) => Outcome::Done(reply),

@@ -55,22 +55,26 @@ impl Cluster {
     }
 
     /// Ends that, and returns them.
-    fn take_held(&mut self) -> Vec<Input> {
-        let held = self.world.member(1).held_operations.take().unwrap();
+    fn take_held(&mut self, node: u32) -> Vec<Input> {
+        let held = self.world.member(node).held_operations.take().unwrap();
         assert!(!held.is_empty(), "no task has run");
         held
     }
 
-    fn deliver(&mut self, held: Vec<Input>) {
+    fn deliver(&mut self, node: u32, held: Vec<Input>) {
         for result in held.into_iter().rev() {
-            self.world.inject(1, result);
+            self.world.inject(node, result);
             self.world.run_until_idle();
         }
     }
 
     fn release(&mut self) {
-        let held = self.take_held();
-        self.deliver(held);
+        self.release_at(1);
+    }
+
+    fn release_at(&mut self, node: u32) {
+        let held = self.take_held(node);
+        self.deliver(node, held);
     }
 
     /// Makes a snapshot of the only shard due.
@@ -376,7 +380,7 @@ fn a_pipeline_of_small_writes_to_large_cold_values_is_slowed_and_does_not_time_o
     for _ in 0..60 {
         it.world.run_for(SECOND / 5);
         let held = it.world.member(1).held_operations.replace(Vec::new()).unwrap();
-        it.deliver(held);
+        it.deliver(1, held);
     }
     assert_eq!(it.world.take(writer), ":110001\r\n".repeat(50));
 }
@@ -410,9 +414,13 @@ fn a_trace_shows_the_load() {
         for node in 1..=3 {
             it.client = it.world.connect(node);
             let trace = it.ask("DEBUG JOURNEY GET a");
-            assert!(trace.contains("cold values from the disk"), "{trace}");
+            assert!(trace.contains("its keys from") && trace.contains("values from the disk"), "{trace}");
         }
     }
+    let mut it = Cluster::new(1, config(4));
+    it.ask("MSET a alpha b bravo c charlie");
+    let trace = it.ask("DEBUG JOURNEY MGET a b c");
+    assert!(trace.contains("values from the disk"), "{trace}");
 }
 
 #[test]
@@ -440,13 +448,13 @@ fn a_backup_does_not_interrupt_a_split_that_a_database_command_waits_for() {
     it.hold();
     // The split waits for this read.
     it.begin("GET a");
-    let read = it.take_held();
+    let read = it.take_held(1);
     it.begin("SIHAI SPLIT 1");
     let dropper = it.begin("DATABASE DROP old");
     it.world.run_for(SECOND / 5);
     let backup = it.begin("SIHAI BACKUP OPEN");
     it.world.run_for(SECOND / 5);
-    it.deliver(read);
+    it.deliver(1, read);
     it.world.run_for(SECOND / 2);
     assert_eq!(receive_line(&mut it.world, dropper), "+OK");
     assert_eq!(receive_line(&mut it.world, backup), "+OK");

@@ -65,7 +65,7 @@ fn a_late_load_does_not_replace_a_newer_value() {
             it.ask("SET a old");
             it.hold();
             it.begin("GET a");
-            let mut load = it.take_held();
+            let mut load = it.take_held(1);
             it.ask("FLUSHALL; SET a new");
             it.world.inject(1, load.remove(0));
             it.ask("GET a")
@@ -138,7 +138,7 @@ fn an_entry_gets_all_its_values_at_once_whatever_the_size_of_the_cache() {
             let writer = it.begin("MULTI; APPEND a x; APPEND b y; EXEC");
             for _ in 0..20 {
                 let held = it.world.member(1).held_operations.replace(Vec::new()).unwrap();
-                it.deliver(held);
+                it.deliver(1, held);
             }
             receive_line(&mut it.world, writer)
         },
@@ -151,7 +151,7 @@ fn a_split_at_any_moment_of_a_snapshot_leaves_both_halves_their_files() {
         let mut it = Cluster::new(1, config(1));
         it.fill();
         it.begin_snapshot();
-        it.take_held().into_iter().for_each(|result| it.world.inject(1, result));
+        it.take_held(1).into_iter().for_each(|result| it.world.inject(1, result));
         (0..rounds).for_each(|_| _ = it.world.round());
         assert_eq!(it.world.call(it.client, "SIHAI SPLIT 1"), ":3\r\n");
         assert_eq!(it.count_intact(), "300");
@@ -168,7 +168,7 @@ fn a_read_keeps_its_file_when_a_snapshot_replaces_that() {
     it.snapshot();
     it.hold();
     let reader = it.begin("GET a");
-    let read = it.take_held();
+    let read = it.take_held(1);
     it.ask("SET a new");
     it.fill_log();
     it.world.run_for(SECOND / 2);
@@ -178,7 +178,7 @@ fn a_read_keeps_its_file_when_a_snapshot_replaces_that() {
             < disk.used_bytes()
     };
     assert!(it.cache(1).spill_bytes == 0 && holds_old());
-    it.deliver(read);
+    it.deliver(1, read);
     assert_eq!(receive_line(&mut it.world, reader), "$3 old");
     assert!(!holds_old());
 }
@@ -234,5 +234,5 @@ fn a_snapshot_loads_large_values_one_at_a_time() {
     it.ask(&Vec::from_iter((0..10).map(|key| format!("SETRANGE k{key} 6000 x"))).join("; "));
     it.begin_snapshot();
     it.world.run_for(SECOND / 2);
-    assert_eq!(it.take_held().len(), 1);
+    assert_eq!(it.take_held(1).len(), 1);
 }

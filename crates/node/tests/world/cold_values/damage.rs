@@ -77,6 +77,7 @@ fn with_a_single_copy_errors_name_the_key_until_it_is_overwritten() {
         assert!(reply.contains(UNREADABLE), "{command}: {reply}");
     }
     assert!(it.world.status(1).warnings.concat().contains("can't read a value"));
+    assert!(it.ask("DEBUG JOURNEY GET a").contains("nothing: a cold value is unreadable"));
     assert_eq!(it.ask("GET b; SET a anew"), "$5 bravo +OK");
     it.assert_healed("*3 $4 anew $5 bravo $7 charlie");
 }

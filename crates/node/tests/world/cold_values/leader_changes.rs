@@ -16,12 +16,6 @@ fn forwarding_cluster() -> (Cluster, [u32; 3]) {
     (it, [leader, leader % 3 + 1, (leader + 1) % 3 + 1])
 }
 
-fn release(it: &mut Cluster, node: u32) {
-    let held = it.world.member(node).held_operations.take().unwrap();
-    held.into_iter().for_each(|result| it.world.inject(node, result));
-    it.world.run_for(SECOND / 10);
-}
-
 #[test]
 fn a_former_leader_completes_the_read_that_it_has_begun() {
     let (mut it, [leader, gateway, next]) = forwarding_cluster();
@@ -31,7 +25,7 @@ fn a_former_leader_completes_the_read_that_it_has_begun() {
     it.begin(&format!("SIHAI LEADER 1 {next}"));
     it.world.run_for(SECOND / 3);
     assert_eq!(it.world.leader_of("a"), next);
-    release(&mut it, leader);
+    it.release_at(leader);
     assert_eq!(receive_line(&mut it.world, reader), REPLIES);
 }
 
@@ -49,6 +43,6 @@ fn a_resent_read_keeps_its_place() {
         world.members.values().flat_map(|member| &member.held_operations).flatten().count() == 2
     });
     it.world.run_for(SECOND / 10);
-    others.into_iter().for_each(|node| release(&mut it, node));
+    others.into_iter().for_each(|node| it.release_at(node));
     assert_eq!(readers.map(|reader| receive_line(&mut it.world, reader)), [REPLIES; 2]);
 }

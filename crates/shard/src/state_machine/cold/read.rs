@@ -132,6 +132,11 @@ impl ColdRead {
         (self.load.values().len(), self.load.bytes())
     }
 
+    /// Whether one of its values isn't loaded.
+    pub fn lacks_value(&self) -> bool {
+        self.load.missing().next().is_some()
+    }
+
     /// Executes it. A command whose value wasn't loaded gets an error that names the key.
     pub(super) fn execute(&mut self) {
         let Some(mut fork) = self.fork.take() else { return };

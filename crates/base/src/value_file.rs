@@ -10,6 +10,8 @@ pub trait ValueFile: core::fmt::Debug + Send + Sync {
     fn copies(&self) -> usize;
     /// Fills `buffer` from one copy. The caller verifies the bytes.
     fn read(&self, copy: usize, address: u64, buffer: &mut [u8]) -> Result<(), String>;
+    /// Asks the disk for a range of the first copy, without waiting for it. This is only a hint.
+    fn prefetch(&self, _address: u64, _length: u64) {}
     /// Writes to a spill file, whose addresses are offsets. Nothing is synced.
     fn write(&self, address: u64, bytes: &[u8]) -> Result<(), String>;
 }

@@ -18,6 +18,7 @@ use crate::clock::{self, ClockJumpDetector};
 use crate::inbound::PeerAcceptor;
 use crate::io_threads::{Endpoint, IoThreads, ToEngine};
 use crate::join::PendingJoins;
+use crate::long_operations::{self, Batch};
 use crate::migrate::send_migration;
 use crate::peers::Links;
 use crate::ports::Listener;
@@ -316,8 +317,12 @@ impl<C: NodeCore> Engine<C> {
         self.links.keepalive.record_flush(now);
         self.core.borrow_mut().flush(now, &mut self.out.borrow_mut());
         let mut effects = self.out.replace(self.spare.take());
+        let mut batches = Vec::new();
         for effect in effects.drain() {
-            self.apply_effect(effect);
+            self.apply_effect(effect, &mut batches);
+        }
+        for batch in batches {
+            tokio::task::spawn_local(self.clone().run_batch(batch));
         }
         self.spare.replace(effects);
         // Peers come first: the next replies wait for their answers.
@@ -336,7 +341,13 @@ impl<C: NodeCore> Engine<C> {
         }
     }
 
-    fn apply_effect(self: &Rc<Self>, effect: Effect) {
+    async fn run_batch(self: Rc<Self>, batch: Batch) {
+        for operation in long_operations::run(batch).await {
+            self.step(clock::now(), Input::LongOperationDone(operation));
+        }
+    }
+
+    fn apply_effect(self: &Rc<Self>, effect: Effect, batches: &mut Vec<Batch>) {
         match effect {
             Effect::Send { client, bytes } => self.output(client, Output::Send(bytes)),
             Effect::Finish { client } => self.output(client, Output::Finish),
@@ -369,13 +380,7 @@ impl<C: NodeCore> Engine<C> {
                 });
             }
             Effect::ScriptTask(work) => (self.workers)(work),
-            Effect::LongOperation(operation) => {
-                let engine = self.clone();
-                tokio::task::spawn_local(async move {
-                    let operation = crate::long_operations::run(operation).await;
-                    engine.step(clock::now(), Input::LongOperationDone(operation));
-                });
-            }
+            Effect::LongOperation(operation) => long_operations::add_to_batches(batches, operation),
             Effect::Archive(request) => {
                 let (engine, id) = (self.clone(), request.id);
                 tokio::task::spawn_local(async move {

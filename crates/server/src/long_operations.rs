@@ -4,9 +4,7 @@
 use node::api::{LongOperation, LongWork, ValueTask};
 use std::sync::LazyLock;
 use std::thread;
-use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Semaphore, oneshot};
-use tokio::task::JoinHandle;
 
 /// Searches share the processors, so that a few very long ones don't hold up the others.
 const SEARCHES_PER_PROCESSOR: usize = 8;
@@ -18,22 +16,16 @@ const SEARCH_NICENESS: i32 = 5;
 static THREADS: LazyLock<Semaphore> = LazyLock::new(|| per_processor(1));
 static SEARCH_THREADS: LazyLock<Semaphore> = LazyLock::new(|| per_processor(SEARCHES_PER_PROCESSOR));
 
-const COLD_READS_MAX: usize = 16;
-
 /// These mostly wait for the disk. Each kind has its own, so that no shard pauses behind clients' reads or a
 /// snapshot.
-static COLD_READ_THREADS: Semaphore = Semaphore::const_new(COLD_READS_MAX);
+static COLD_READ_THREADS: Semaphore = Semaphore::const_new(16);
 static LOAD_THREADS: Semaphore = Semaphore::const_new(8);
 static SPILL_THREADS: Semaphore = Semaphore::const_new(2);
 static BACKGROUND_THREADS: Semaphore = Semaphore::const_new(8);
 
-/// Small cold reads queue in a pool of their own, whose threads take the next without waiting for the engine.
-static SMALL_READ_POOL: LazyLock<Option<Runtime>> = LazyLock::new(|| {
-    let mut pool = Builder::new_current_thread();
-    #[cfg(target_os = "linux")]
-    pool.on_thread_start(crate::affinity::release_thread);
-    pool.max_blocking_threads(COLD_READS_MAX).thread_name("values").build().ok()
-});
+/// Waking a thread costs more than a short read, so this many share one. That needs a kernel that fetches their
+/// values in parallel.
+const BATCH_READS_MAX: usize = if cfg!(target_os = "linux") { 16 } else { 1 };
 
 /// The allocator keeps pages for every size that a thread has used, up to megabytes each, until that ends.
 const POOLED_BYTES_MAX: u64 = 16 << 10;
@@ -59,78 +51,86 @@ fn per_processor(permits: usize) -> Semaphore {
     Semaphore::new(permits * thread::available_parallelism().map_or(1, usize::from))
 }
 
-/// Runs an operation on another thread, and returns the operation.
-pub async fn run(mut operation: Box<LongOperation>) -> Box<LongOperation> {
-    let is_search = matches!(operation.work, LongWork::Search(..) | LongWork::Pin(..));
-    let (is_large, bytes) = match &mut operation.work {
+/// What one thread runs in turn: one operation, or several short cold reads.
+pub type Batch = Vec<Box<LongOperation>>;
+
+/// Adds an operation to the last batch, or begins a new one.
+pub fn add_to_batches(batches: &mut Vec<Batch>, operation: Box<LongOperation>) {
+    match batches.last_mut() {
+        Some(last)
+            if last.len() < BATCH_READS_MAX && is_short_read(&last[0]) && is_short_read(&operation) =>
+        {
+            last.push(operation);
+        }
+        _ => batches.push(vec![operation]),
+    }
+}
+
+fn is_short_read(operation: &LongOperation) -> bool {
+    let LongWork::Values(_, task) = &operation.work else { return false };
+    matches!(&**task, ValueTask::Read(read) if read.is_simple() && read.size().1 <= POOLED_BYTES_MAX)
+}
+
+/// Runs a batch on another thread, and returns it.
+pub async fn run(mut batch: Batch) -> Batch {
+    let work = &mut batch[0].work;
+    let is_search = matches!(work, LongWork::Search(..) | LongWork::Pin(..));
+    let (is_large, bytes) = match work {
         LongWork::Values(_, task) => {
             task.load_mut().map_or((true, 0), |it| (it.bytes() > POOLED_BYTES_MAX, it.bytes()))
         }
         _ => (false, 0),
     };
-    let is_cold_read =
-        matches!(&operation.work, LongWork::Values(_, task) if matches!(**task, ValueTask::Read(_)));
-    if is_cold_read
-        && !is_large
-        && let Some(pool) = &*SMALL_READ_POOL
-    {
-        let run = move || {
-            operation.run();
-            operation
-        };
-        return join(pool.spawn_blocking(run)).await;
-    }
     let permits = (bytes / BYTES_PER_PERMIT).clamp(1, PERMITS_MAX) as u32;
-    let _permit = threads_for(&operation.work).acquire_many(permits).await;
-    if let Some(thread) = (is_search || is_large).then(|| OwnThread::start(is_search)).flatten() {
-        return thread.run(operation).await;
-    }
-    let run = move || {
-        #[cfg(target_os = "linux")]
-        crate::affinity::release_thread();
-        operation.run();
-        operation
+    let _permit = threads_for(work).acquire_many(permits).await;
+    let done = match (is_search || is_large).then(|| OwnThread::start(is_search)).flatten() {
+        Some(thread) => thread.run(batch).await,
+        None => tokio::task::spawn_blocking(|| run_here(batch)).await.ok(),
     };
-    join(tokio::task::spawn_blocking(run)).await
+    match done {
+        Some(batch) => batch,
+        // The process is ending: a panic stops it, too.
+        None => std::future::pending().await,
+    }
 }
 
-async fn join(task: JoinHandle<Box<LongOperation>>) -> Box<LongOperation> {
-    match task.await {
-        Ok(operation) => operation,
-        // The process is ending: a panic stops it, too.
-        Err(_) => std::future::pending().await,
+fn run_here(mut batch: Batch) -> Batch {
+    #[cfg(target_os = "linux")]
+    crate::affinity::release_thread();
+    for operation in &mut batch[1..] {
+        if let LongWork::Values(_, task) = &mut operation.work
+            && let Some(load) = task.load_mut()
+        {
+            load.prefetch();
+        }
     }
+    batch.iter_mut().for_each(|operation| operation.run());
+    batch
 }
 
 /// A thread for one search, whose priority can't be raised again, or for one task with large buffers.
 struct OwnThread {
-    input: oneshot::Sender<Box<LongOperation>>,
-    output: oneshot::Receiver<Box<LongOperation>>,
+    input: oneshot::Sender<Batch>,
+    output: oneshot::Receiver<Batch>,
 }
 
 impl OwnThread {
     fn start(is_search: bool) -> Option<Self> {
-        let ((input, given), (done, output)) = (oneshot::channel::<Box<LongOperation>>(), oneshot::channel());
+        let ((input, given), (done, output)) = (oneshot::channel(), oneshot::channel());
         let work = move || {
-            #[cfg(target_os = "linux")]
-            crate::affinity::release_thread();
             // On Linux, this concerns only the calling thread.
             #[cfg(target_os = "linux")]
             let _ = is_search.then(|| rustix::process::nice(SEARCH_NICENESS));
-            if let Ok(mut operation) = given.blocking_recv() {
-                operation.run();
-                _ = done.send(operation);
+            if let Ok(batch) = given.blocking_recv() {
+                _ = done.send(run_here(batch));
             }
         };
         let name = if is_search { "search" } else { "values" };
         thread::Builder::new().name(name.into()).spawn(work).ok().map(|_| Self { input, output })
     }
 
-    async fn run(self, operation: Box<LongOperation>) -> Box<LongOperation> {
-        _ = self.input.send(operation);
-        match self.output.await {
-            Ok(operation) => operation,
-            Err(_) => std::future::pending().await,
-        }
+    async fn run(self, batch: Batch) -> Option<Batch> {
+        _ = self.input.send(batch);
+        self.output.await.ok()
     }
 }

@@ -61,6 +61,8 @@ pub trait Disk {
 pub trait DetachedFile: std::fmt::Debug + Send + Sync {
     /// As [`DiskFile::read_at`].
     fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
+    /// Hints that this range is about to be read.
+    fn prefetch(&self, _offset: u64, _length: u64) {}
     /// As [`DiskFile::write_at`].
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 }

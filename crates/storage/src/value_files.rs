@@ -27,20 +27,30 @@ pub fn spill_file(copies: Vec<Box<dyn DetachedFile>>) -> Arc<dyn ValueFile> {
     Arc::new(Mirrored { copies, chunks: None })
 }
 
+impl Mirrored {
+    fn offset_of(&self, address: u64) -> Option<u64> {
+        let Some(chunks) = &self.chunks else { return Some(address) };
+        let (chunk, offset) = chunk_and_offset(address);
+        Some((*chunks.get(chunk)?)? + offset)
+    }
+}
+
 impl ValueFile for Mirrored {
     fn copies(&self) -> usize {
         self.copies.len()
     }
 
     fn read(&self, copy: usize, address: u64, buffer: &mut [u8]) -> Result<(), String> {
-        let (chunk, offset) = chunk_and_offset(address);
-        let at = match &self.chunks {
-            Some(chunks) => chunks.get(chunk).copied().flatten().ok_or("its chunk is missing")? + offset,
-            None => address,
-        };
+        let at = self.offset_of(address).ok_or("its chunk is missing")?;
         match self.copies[copy].read(at, buffer).map_err(|error| error.to_string())? {
             count if count == buffer.len() => Ok(()),
             _ => Err("its file ends too early".into()),
+        }
+    }
+
+    fn prefetch(&self, address: u64, length: u64) {
+        if let Some(offset) = self.offset_of(address) {
+            self.copies[0].prefetch(offset, length);
         }
     }
 

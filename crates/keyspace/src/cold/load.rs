@@ -98,6 +98,11 @@ impl Load {
         self.values.iter().filter(|value| value.bytes.is_err())
     }
 
+    /// Has the disk begin to read the missing values.
+    pub fn prefetch(&self) {
+        self.missing().for_each(|value| value.file.handle.prefetch(value.place.address, value.length()));
+    }
+
     /// Reads the missing values, and returns whether it has all. This blocks.
     pub fn run(&mut self) -> bool {
         let mut missing = Vec::from_iter(self.values.iter_mut().filter(|value| value.bytes.is_err()));

@@ -35,6 +35,14 @@ impl DetachedFile for Detached {
         self.file().read_at(offset, buffer)
     }
 
+    #[cfg(target_os = "linux")]
+    fn prefetch(&self, offset: u64, length: u64) {
+        // Without a length, the advice would be for the rest of the file.
+        if let length @ Some(_) = std::num::NonZero::new(length) {
+            let _ = rustix::fs::fadvise(&self.file().file, offset, length, rustix::fs::Advice::WillNeed);
+        }
+    }
+
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.file().write_at(offset, bytes)
     }

@@ -45,6 +45,7 @@ pub struct ColdRead {
     context: ReadContext,
     in_entry: bool,
     is_page: bool,
+    is_simple: bool,
     /// Until it has run.
     fork: Option<Keyspace>,
     /// What was known at once: the head of a page, or the output of a transaction without its cold commands.
@@ -80,8 +81,9 @@ impl StateMachine {
             return None;
         }
         let mut fork = keyspace.fork_for_reading();
-        let mut values = Vec::new();
+        let (mut values, mut keys) = (Vec::new(), 0);
         self.visit_needed_keys(op, false, &mut |database, key| {
+            keys += 1;
             if keyspace.add_to_fork(&mut fork, database, key) {
                 values.extend(keyspace.cold_value(database, key));
             }
@@ -98,7 +100,8 @@ impl StateMachine {
             }
         }
         let (in_entry, fork) = (self.in_entry, Some(fork));
-        Some(ColdRead { load, query, context, in_entry, is_page: false, fork, known, deferred, result: None })
+        let (is_page, is_simple, result) = (false, keys == 1 && matches!(op, Op::Command(_)), None);
+        Some(ColdRead { load, query, context, in_entry, is_page, is_simple, fork, known, deferred, result })
     }
 
     /// Those of a transaction may need more than a fork has, such as all keys or an index.
@@ -125,6 +128,11 @@ impl ColdRead {
     /// Whether its values are worth keeping in memory. Those of a scan over all keys aren't.
     pub fn fills_cache(&self) -> bool {
         !self.is_page
+    }
+
+    /// Whether it is one command on one key, so that the size of that value bounds its work.
+    pub fn is_simple(&self) -> bool {
+        self.is_simple
     }
 
     /// The number and the size of the values that it loads.

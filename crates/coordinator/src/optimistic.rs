@@ -16,6 +16,7 @@
 //! | `txn` | begins and ends a transaction |
 //! | `pending` | runs a batch again on its leader's writes in flight |
 //! | `read_phase`, `local_read` | fetch what the local replicas can't supply |
+//! | `load_queue` | bounds the cold values that they hold together |
 //! | `execute` | runs the commands, on the engine's thread or on a worker |
 //! | `commit_phase` | validates and writes |
 //! | `retry`, `lock_fallback`, `swaps` | handle conflicts and timeouts |
@@ -51,6 +52,7 @@ mod execute;
 mod footprint;
 mod forward;
 mod key_queue;
+mod load_queue;
 mod local_read;
 mod lock_fallback;
 mod page;
@@ -131,6 +133,7 @@ pub(crate) struct OccTable {
     bytes: u64,
     last_id: u64,
     key_queues: KeyQueues,
+    load_queue: load_queue::LoadQueue,
     swap_aborts: swaps::SwapAborts,
     /// The transactions that are ready to execute.
     runnable: VecDeque<u64>,
@@ -208,6 +211,7 @@ impl Coordinator {
     /// Dispatches, batches and executes the requests that have arrived or resumed in this flush iteration.
     pub fn flush_occ(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         while self.has_occ_work() {
+            self.resume_loads(io, raft);
             self.dispatch_step_queues(io, raft);
             self.start_batches(io, raft);
             while self.has_engine_budget()
@@ -222,6 +226,7 @@ impl Coordinator {
     pub(crate) fn has_occ_work(&self) -> bool {
         self.occ.step_queues.has_ready()
             || self.occ.batch_queues.is_due()
+            || self.occ.load_queue.is_due()
             || !self.occ.runnable.is_empty() && self.has_engine_budget()
     }
 

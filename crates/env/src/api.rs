@@ -344,8 +344,8 @@ pub struct SystemStats {
     pub engine_cpu_us: u64,
     /// Its I/O threads.
     pub io_threads: Vec<IoThreadStats>,
-    /// Free space on the data directory's file system.
-    pub disk_free_bytes: u64,
+    /// Free space on the data directory's file system, if that tells it.
+    pub disk_free_bytes: Option<u64>,
     /// Whether all data directories have disappeared.
     pub is_directory_gone: bool,
     /// When the TLS certificate expires, in Unix seconds; `None` without TLS.

@@ -204,6 +204,11 @@ impl DiskQueue {
         (std::mem::replace(&mut self.lacks_snapshot_room, lacks) != lacks).then_some(lacks)
     }
 
+    /// Whether the store has released some of its reserve.
+    pub fn uses_reserve(&self) -> bool {
+        self.uses_reserve
+    }
+
     /// Records whether the store uses its reserve; true if that has changed.
     pub fn set_uses_reserve(&mut self, uses_reserve: bool) -> bool {
         std::mem::replace(&mut self.uses_reserve, uses_reserve) != uses_reserve

@@ -109,7 +109,7 @@ impl MultiRaft {
         }
         let data_bytes: u64 = self.replicas().map(|it| it.snapshots.bytes + it.snapshot_growth()).sum();
         let full_bytes = self.disk.log_bytes / u64::from(segments) * u64::from(segments - 1);
-        let lacks_room = (1..data_bytes).contains(&env.system_stats().disk_free_bytes);
+        let lacks_room = env.system_stats().disk_free_bytes.is_some_and(|free| free < data_bytes);
         !env.config().log_grows_with_data || lacks_room || full_bytes >= data_bytes / 2
     }
 
@@ -119,7 +119,7 @@ impl MultiRaft {
         let replicas = || self.replicas();
         let growth = || replicas().map(Replica::snapshot_growth).sum::<u64>();
         let largest = || replicas().map(|replica| replica.snapshots.bytes).max().unwrap_or(0);
-        !env.disk().lacks_space() || growth() + largest() <= env.system_stats().disk_free_bytes
+        !env.disk().lacks_space() || growth() + largest() <= env.system_stats().disk_free_bytes.unwrap_or(0)
     }
 }
 
@@ -168,7 +168,8 @@ impl Replica {
 
     /// Whether its next snapshot fits, and frees space without waiting for the other groups'.
     fn frees_spill_files(&self, env: &Env) -> bool {
-        self.spilled_bytes() > 0 && self.machine.memory_bytes() <= env.system_stats().disk_free_bytes
+        self.spilled_bytes() > 0
+            && self.machine.memory_bytes() <= env.system_stats().disk_free_bytes.unwrap_or(0)
     }
 
     pub(crate) fn spilled_bytes(&self) -> u64 {

@@ -2,8 +2,8 @@
 //! write cold values, and hands their results to what waits for them.
 //!
 //! `cache` keeps the replicas within the cache's size. `entries` loads values before they are applied, and
-//! `reads` serves queries. `repair` replaces unreadable values, and `limits` says how much fits into memory
-//! and the disk.
+//! `reads` serves queries. `repair` replaces unreadable values, and `limits` and `fixing` say how much fits
+//! into memory and the disk.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Context;
@@ -20,6 +20,7 @@ use storage::{DiskRequest, ReadError, SnapshotId, Token};
 
 mod cache;
 pub(crate) mod entries;
+mod fixing;
 mod limits;
 pub(crate) mod reads;
 mod repair;
@@ -37,6 +38,8 @@ pub(crate) struct Values {
     answered_at: Time,
     /// The disk's free bytes, the bytes that had been spilled by then, and when that was.
     last_measurement: (u64, u64, Time),
+    /// The disk counts as full until then.
+    lacks_room_until: Time,
     cache: cache::Cache,
     reads: reads::Reads,
     repairs: BTreeMap<u64, repair::Repair>,
@@ -166,7 +169,8 @@ impl MultiRaft {
         let cx: &mut Context = &mut self.shared.context(io);
         let mut replica = self.replicas[group.0 as usize].active_mut();
         let fills_cache = matches!(purpose, Purpose::Replica(_))
-            || matches!(&task, ValueTask::Read(it) if it.fills_cache());
+            || matches!(&task, ValueTask::Read(it) if it.fills_cache())
+                && !cx.shared.lacks_index_memory(cx.env);
         let failure = task.load_mut().and_then(|load| load.describe_failure());
         if let Some((replica, load)) = replica.as_mut().zip(task.load_mut()) {
             replica.record_load(cx, load, &self.view);

@@ -30,8 +30,9 @@ pub fn measure(dirs: &[PathBuf], tls: Option<&NodeTls>) -> SystemStats {
         engine_cpu_us: thread_cpu_us(),
         io_threads: Vec::new(),
         disk_free_bytes: rustix::fs::statvfs(&dirs[0])
-            .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
-            .unwrap_or(0),
+            .ok()
+            .filter(|disk| disk.f_blocks > 0)
+            .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)),
         is_directory_gone: dirs.iter().all(is_gone),
         tls_expiry_s: tls.map(NodeTls::expiry_s),
         warnings: tls.map(NodeTls::warnings).unwrap_or_default(),
@@ -87,6 +88,6 @@ mod tests {
         let machine = super::measure(&[".".into()], None);
         assert!(machine.memory_bytes > 100_000, "{machine:?}");
         assert!(machine.memory_total_bytes > machine.memory_bytes, "{machine:?}");
-        assert!(machine.disk_free_bytes > 0, "{machine:?}");
+        assert!(machine.disk_free_bytes > Some(0), "{machine:?}");
     }
 }

@@ -497,7 +497,7 @@ fn sihai(fields: &mut Fields, status: &Status, config: &Config) {
     fields.field("follower_read_fallbacks", status.counters.follower_read_fallbacks);
     fields.field("stale_reads", status.counters.stale_reads);
     fields.flag("disk_full", is_disk_full(status));
-    fields.field("disk_free_bytes", status.system.disk_free_bytes);
+    fields.field("disk_free_bytes", status.system.disk_free_bytes.unwrap_or(0));
     fields.field("mirrors_degraded", status.mirrors_degraded.len());
     for (number, mirror) in status.mirrors_degraded.iter().enumerate() {
         fields.field(format_args!("mirror_degraded_{number}"), one_line(mirror));

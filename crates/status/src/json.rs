@@ -492,7 +492,7 @@ impl Report {
             available: status.available.as_ref().map(Available::of),
             disk: Disk {
                 log_bytes: status.log_bytes,
-                free_bytes: status.system.disk_free_bytes,
+                free_bytes: status.system.disk_free_bytes.unwrap_or(0),
                 degraded: status.mirrors_degraded.clone(),
             },
             machine: Machine {

@@ -410,7 +410,11 @@ fn system_metrics(page: &mut Page, status: &Status) {
         "The memory limit for data under the process's memory cap; 0 if that doesn't apply.",
         status.memory_limit_bytes.unwrap_or(0),
     );
-    page.gauge("disk_free_bytes", "Free space on the data directory's file system.", machine.disk_free_bytes);
+    page.gauge(
+        "disk_free_bytes",
+        "Free space on the data directory's file system.",
+        machine.disk_free_bytes.unwrap_or(0),
+    );
     page.gauge("log_bytes", "Bytes of the log on disk.", status.log_bytes);
     page.gauge("mirrors_degraded", "Directories that failed or differ.", status.mirrors_degraded.len());
     if let Some(expiry_s) = machine.tls_expiry_s {

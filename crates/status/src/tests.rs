@@ -130,7 +130,7 @@ fn sample_status() -> Status {
             memory_bytes: 3_500_000,
             memory_total_bytes: 8 << 30,
             cpu_us: (1_500_000, 250_001),
-            disk_free_bytes: 77,
+            disk_free_bytes: Some(77),
             ..SystemStats::default()
         },
         log_bytes: 4096,

@@ -186,7 +186,7 @@ pub enum Op {
         /// The group.
         group: GroupId,
     },
-    /// Tries to refill a reserve that is in use. Not logged.
+    /// Refills the reserve, or releases it if the disk has no other space. Not logged.
     Reclaim,
     /// Copies the entries of a replica that takes no snapshots to the end of the log, if that frees much of
     /// it. Not logged itself.

@@ -53,9 +53,24 @@ impl<D: Disk> Store<D> {
     /// Refills the reserve if there is space for it and a quarter more: without that margin it would be
     /// released again at once.
     pub(crate) fn refill_reserve(&mut self) -> Result<(), WriteError> {
-        if !self.uses_reserve() {
-            return Ok(());
+        if self.uses_reserve() {
+            self.allocate_reserve()?;
         }
+        Ok(())
+    }
+
+    /// Refills the reserve, or begins to release it if that margin is gone. An owner that refuses writes
+    /// before the log is full would otherwise never get the space for its snapshots.
+    pub(crate) fn adjust_reserve(&mut self) -> Result<(), WriteError> {
+        let was_whole = !self.uses_reserve();
+        if self.options.reserve_bytes > 0 && !self.allocate_reserve()? && was_whole {
+            self.release_reserve()?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether it fits with its margin.
+    fn allocate_reserve(&mut self) -> Result<bool, WriteError> {
         let (wanted, mut fits) = (self.options.reserve_bytes, true);
         self.mirrors.each("allocating the reserve", |mirror| {
             let file = match mirror.disk.open(RESERVE) {
@@ -71,7 +86,8 @@ impl<D: Disk> Store<D> {
             }
         })?;
         // A failed allocation may have kept the blocks that it found.
-        self.shrink_reserve(if fits { wanted } else { self.reserve_bytes })
+        self.shrink_reserve(if fits { wanted } else { self.reserve_bytes })?;
+        Ok(fits)
     }
 
     fn shrink_reserve(&mut self, bytes: u64) -> Result<(), WriteError> {

@@ -183,7 +183,7 @@ impl<D: Disk> Store<D> {
     fn try_write<'o>(&mut self, ops: impl Iterator<Item = &'o Op> + Clone) -> Result<Report, WriteError> {
         self.dropped_snapshots.clear();
         if ops.clone().any(|op| matches!(op, Op::Reclaim)) {
-            self.refill_reserve()?;
+            self.adjust_reserve()?;
             self.end_long_segment()?;
         }
         let mut done = false;

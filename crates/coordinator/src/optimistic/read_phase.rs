@@ -159,6 +159,13 @@ impl Coordinator {
         needs: Needs,
         supplies: Supplies,
     ) {
+        if raft.has_value_caches() {
+            let values = needs.keys.iter().filter(|(_, level)| **level > FetchLevel::Metadata);
+            let bytes = values.filter_map(|((database, key), _)| raft.cold_bytes(*database, key)).sum();
+            if !self.reserve_values(io, raft, id, bytes) {
+                return;
+            }
+        }
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         txn.round += 1;
         txn.attempt.queried_keys += needs.keys.len();
@@ -283,7 +290,10 @@ impl Coordinator {
             }
         }
         reads.outstanding -= 1;
-        self.finish_round(io, raft, id);
+        // Without a local replica, their sizes weren't known before.
+        if self.reserve_values(io, raft, id, 0) {
+            self.finish_round(io, raft, id);
+        }
     }
 
     /// Once all results of the round have arrived, hands them to the execution.

@@ -162,6 +162,8 @@ pub(super) struct Attempt {
     pub(super) queued_commit: Option<(u64, Time)>,
     /// The number and size of the fetched values that may have been cold.
     pub(super) loaded: (usize, u64),
+    /// The memory that it has reserved for such values.
+    pub(super) reserved_bytes: u64,
     /// When its last round of queries began, if that asks for keys which its locks don't cover.
     pub(super) reads_unlocked_since: Option<Time>,
 }
@@ -516,6 +518,7 @@ impl Coordinator {
         self.scripts.abandon(id, matches!(txn.stage, Stage::Running));
         (txn.stage, txn.round) = (Stage::Waiting, txn.round + 1);
         self.occ.bytes -= std::mem::take(&mut txn.bytes);
+        self.occ.load_queue.release(txn.attempt.reserved_bytes);
         if let Some(workspace) = std::mem::take(&mut txn.attempt).workspace {
             release(*workspace, raft);
         }

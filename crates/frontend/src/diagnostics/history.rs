@@ -79,7 +79,7 @@ impl Frontend<'_> {
             let gauges = Gauges {
                 memory_bytes: system.memory_bytes,
                 log_bytes: self.raft.disk().log_bytes,
-                disk_free_bytes: system.disk_free_bytes,
+                disk_free_bytes: system.disk_free_bytes.unwrap_or(0),
             };
             self.state.history.sampler.end_sample(wall, totals, gauges);
         }

@@ -79,18 +79,30 @@ impl Keyspace {
         (!values.is_empty()).then(|| self.new_load(values))
     }
 
-    /// About how many bytes of eligible values an index of the keys that it `covers` would fix in memory.
+    /// Whether a key has the prefix of an index.
+    pub fn is_under_index(&self, database: DatabaseId, key: &[u8]) -> bool {
+        self.touched.covers(database, key)
+    }
+
+    /// Whether a key's value is cold, and stays in memory once it is loaded.
+    pub fn is_awaited_by_index(&self, database: DatabaseId, key: &[u8]) -> bool {
+        self.is_under_index(database, key)
+            && self.record(database, key).is_some_and(|it| it.is_cold() && is_indexable(it))
+    }
+
+    /// About how many bytes of eligible values indexes of the keys that are `covered` would fix in memory.
     pub fn estimate_indexed_bytes(
         &self,
-        database: DatabaseId,
-        covers: impl Fn(&[u8]) -> bool,
+        covered: impl Fn(DatabaseId, &[u8]) -> bool,
         rng: &mut base::Rng,
     ) -> u64 {
-        let Some(store) = self.store(database).map(|index| &self.stores[index]) else { return 0 };
-        let (keys, sampled) = (store.table.len(), store.table.len().min(SAMPLED_KEYS));
-        let records = (0..sampled).map(|nth| crate::pick::sample_any(store, nth * keys / sampled, rng));
-        let covered = records.filter(|record| is_indexable(record) && covers(record.key()));
-        covered.filter_map(|record| self.eligible_bytes(database, record.key())).sum::<u64>() * keys
-            / sampled.max(1)
+        let estimate = |store: &Store| {
+            let (keys, sampled) = (store.table.len(), store.table.len().min(SAMPLED_KEYS));
+            let records = (0..sampled).map(|nth| crate::pick::sample_any(store, nth * keys / sampled, rng));
+            let indexed = records.filter(|record| is_indexable(record) && covered(store.id, record.key()));
+            indexed.filter_map(|record| self.eligible_bytes(store.id, record.key())).sum::<u64>() * keys
+                / sampled.max(1)
+        };
+        self.stores.iter().map(estimate).sum()
     }
 }

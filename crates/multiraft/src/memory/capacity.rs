@@ -172,10 +172,14 @@ impl Replica {
         };
         match [cx.env.me()].iter().chain(cx.env.peers().keys()).copied().filter(holds).find(lacks_memory) {
             None => Ok(()),
-            Some(node) => Err(RequestError::Other(Bytes::from(format!(
-                "-OOM command not allowed: node {node} would exceed its memory limit, which follows from the memory cap of its \
-                 process. Delete keys, raise the cap, or set 'maxmemory'\r\n"
-            )))),
+            Some(node) => Err(memory_limit_error(node)),
         }
     }
+}
+
+pub(crate) fn memory_limit_error(node: NodeId) -> RequestError {
+    RequestError::Other(Bytes::from(format!(
+        "-OOM command not allowed: node {node} would exceed its memory limit, which follows from the memory cap of its \
+         process. Delete keys, raise the cap, or set 'maxmemory'\r\n"
+    )))
 }

@@ -69,11 +69,17 @@ impl MultiRaft {
 
     /// The bytes of a member's data, and those that it may hold, as far as this node knows.
     pub fn memory_of(&self, env: &Env, node: NodeId) -> Option<(u64, u64)> {
-        if node == env.me() {
-            return Some((self.replicas().map(|it| it.machine.data_bytes()).sum(), self.capacity_bytes(env)));
-        }
-        let report = self.usage_reports.of(node).filter(|_| env.supports(catalog::Feature::MemoryReports))?;
-        Some((report.used_bytes(), report.capacity_bytes))
+        let (used, capacity, disk_free) = if node == env.me() {
+            let used = self.replicas().map(|it| it.machine.data_bytes()).sum();
+            let free = if env.disk().lacks_space() { Some(0) } else { env.system_stats().disk_free_bytes };
+            (used, self.capacity_bytes(env), env.config().value_cache.and(free))
+        } else {
+            let report =
+                self.usage_reports.of(node).filter(|_| env.supports(catalog::Feature::MemoryReports))?;
+            (report.used_bytes(), report.capacity_bytes, report.cache.and(report.disk_free_bytes))
+        };
+        // With a value cache, the disk is often the nearer limit. It needs twice the data.
+        Some((used, disk_free.map_or(capacity, |free| capacity.min(used + free / 2))))
     }
 }
 

@@ -124,7 +124,7 @@ impl MultiRaft {
         replicas.retain(|group, _| !group.is_meta() && has_own_keys(group) && !self.is_quarantined(*group));
         let held = self.replicas().filter(|replica| replica.machine.keyspace().is_some());
         replicas.extend(held.map(|replica| (replica.group, self.usage_of(replica))));
-        let disk_free_bytes = Some(env.system_stats().disk_free_bytes).filter(|bytes| *bytes > 0);
+        let disk_free_bytes = env.system_stats().disk_free_bytes;
         MemoryReport {
             capacity_bytes: self.capacity_bytes(env),
             is_capped: self.memory_limit(env).is_some(),

@@ -91,7 +91,7 @@ impl Replica {
         if self.lacks_time_for(cx.env, op) {
             return Err(RequestError::UnknownTime);
         }
-        let Some(bytes) = growth_of(op) else { return Ok(()) };
+        let Some(bytes) = growth_of(op) else { return self.check_fixed_values(cx, op) };
         // Like any other write, a large one is checked against `maxmemory` once, and may then exceed it.
         let is_reserved = matches!(op, Op::Upload(UploadOp::Piece(Piece { offset: 1.., .. })));
         let group = self.group;

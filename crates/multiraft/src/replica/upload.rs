@@ -24,7 +24,7 @@ impl Replica {
             .into_iter()
             .try_for_each(|it| cx.shared.memory.check_budget(self.group, it))?;
         match self.gap_bytes(&op) {
-            0 => Ok(()),
+            0 => self.check_moves(cx, &op),
             gap => self.check_capacity(cx, &op, gap),
         }
     }
@@ -37,12 +37,20 @@ impl Replica {
             prepare.operations = lock_set::rejection(UPLOAD_LOST);
             return;
         };
-        let needs_time = |(_, transaction)| self.lacks_time_for(cx.env, &Op::Transaction(transaction));
-        if cx.shared.needs_admission(cx.env) && lock_set::decode(&part.operations).is_some_and(needs_time) {
-            prepare.operations = lock_set::rejection(&RequestError::UnknownTime.to_resp());
-        } else {
-            prepare.locks = part.locks;
+        let decoded = cx.shared.needs_admission(cx.env).then(|| lock_set::decode(&part.operations)).flatten();
+        let error = decoded.map(|(_, transaction)| Op::Transaction(transaction)).and_then(|op| {
+            let lacks_time = self.lacks_time_for(cx.env, &op).then_some(RequestError::UnknownTime);
+            lacks_time.or_else(|| self.check_moves(cx, &op).err())
+        });
+        match error {
+            Some(error) => prepare.operations = lock_set::rejection(&error.to_resp()),
+            None => prepare.locks = part.locks,
         }
+    }
+
+    /// Checks an operation that adds no data. The first piece of any other was checked.
+    fn check_moves(&self, cx: &Context, op: &Op<'_>) -> Result<(), RequestError> {
+        super::growth_of(op).map_or_else(|| self.check_fixed_values(cx, op), |_| Ok(()))
     }
 
     /// Proposes an entry if that would drop an abandoned upload. An idle shard would keep it forever.

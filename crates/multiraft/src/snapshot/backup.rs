@@ -44,7 +44,7 @@ impl MultiRaft {
     /// Whether snapshots may stay pinned. The WAL grows meanwhile, up to half of the space for it.
     pub fn has_room_for_pins(&self, env: &Env) -> bool {
         let free_bytes = env.system_stats().disk_free_bytes;
-        !env.disk().lacks_space() && (free_bytes == 0 || self.disk.log_bytes < free_bytes)
+        !env.disk().lacks_space() && free_bytes.is_none_or(|free| self.disk.log_bytes < free)
     }
 
     /// Begins a snapshot of a group's current state in place of any routine one, and pins it. Returns false

@@ -97,11 +97,12 @@ impl Replica {
         due
     }
 
-    /// Whether its spill files or its log's index are worth a snapshot.
+    /// Whether its spill files, its deleted values or its log's index are worth a snapshot.
     fn has_cache_garbage(&self, log_bytes_max: u64) -> bool {
         let entries = self.machine.applied().0.saturating_sub(self.snapshots.newest.index.0);
+        let deleted_bytes = || self.snapshots.memory_bytes.saturating_sub(self.machine.memory_bytes());
         self.machine.may_have_cold_values()
-            && (self.spilled_bytes() > log_bytes_max.max(self.machine.memory_bytes() / 2)
+            && (self.spilled_bytes() + deleted_bytes() > log_bytes_max.max(self.machine.memory_bytes() / 2)
                 || entries > ENTRIES_MIN.max(self.machine.memory_bytes() / BYTES_PER_ENTRY))
     }
 

@@ -4,6 +4,7 @@ use crate::groups::MultiRaft;
 use base::{Duration, Time};
 use env::Env;
 use env::api::Level;
+use keyspace::cold::VALUE_BYTES_MIN;
 use storage::RecoveredGroup;
 
 /// The interval between two lines in the log.
@@ -29,6 +30,12 @@ impl StartProgress {
         env: &mut Env,
         groups: impl Iterator<Item = &'a RecoveredGroup>,
     ) -> Result<(), String> {
+        let keeps_more = env.config().value_cache.is_some_and(|it| it.value_bytes_min > VALUE_BYTES_MIN);
+        if keeps_more && env.config().memory_cap_bytes.is_some_and(|cap| self.total_bytes > cap) {
+            let text =
+                "if this node runs out of memory while it loads its data, lower --cold-value-bytes-min";
+            env.log(Level::Info, text);
+        }
         let config = env.config();
         let limits = config.memory_cap_bytes.zip(config.data_bytes_max());
         let Some((cap, usual)) = limits.filter(|_| config.value_cache.is_none()) else { return Ok(()) };
@@ -70,7 +77,9 @@ impl MultiRaft {
         }
         self.start_progress.report_at = env.now() + REPORT_INTERVAL;
         let (loaded, total) = self.start_progress();
-        if self.replicas.iter().any(|state| state.is_starting()) {
+        if self.replicas.iter().any(|state| state.is_starting())
+            || self.replicas().any(|it| it.values.is_waiting())
+        {
             let percent = loaded * 100 / total.max(1);
             env.log(
                 Level::Info,

@@ -151,7 +151,10 @@ impl MultiRaft {
         if let Some(keyspace) = self.replicas[group.0 as usize].keyspace_mut() {
             keyspace.track_changed_values();
             if values.cache.retry_at.is_none_or(|at| at <= env.now()) {
-                if let Some(spill) = keyspace.begin_spill() {
+                // The reserve is for the deletions and snapshots that free the spill files.
+                if env.disk().uses_reserve() && keyspace.value_sizes().leaving_bytes > 0 {
+                    values.cache.record_result(env, Err("the disk is full".into()));
+                } else if let Some(spill) = keyspace.begin_spill() {
                     values.start(env, group, Purpose::Spill, ValueTask::Spill(spill));
                 } else if keyspace.needs_spill_file() && values.cache.opening.insert(group) {
                     open_file(env, DiskRead::Spill(group), None);

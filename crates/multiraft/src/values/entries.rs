@@ -7,8 +7,9 @@ use super::Purpose;
 use super::repair::{Damage, RETRY};
 use crate::replica::Replica;
 use crate::shared::Context;
-use base::{Entry, Index, Time};
+use base::{Duration, Entry, Index, Time};
 use env::Env;
+use env::api::Level;
 use keyspace::Keyspace;
 use keyspace::cold::{ColdValue, Load};
 use shard::state_machine::cold::EntryUse;
@@ -19,6 +20,9 @@ use std::collections::{BTreeMap, VecDeque};
 const TASKS_PER_ENTRY: usize = 8;
 /// Values are loaded for this many entries behind the one that waits.
 const ENTRIES_AHEAD: u64 = 16;
+
+const INDEX_WAITS: &str = "the keys of its search indexes don't fit into memory, so their build waits. Remove the newest with FT.DROPINDEX, delete keys, or raise the memory cap";
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// One replica's part of the value cache.
 #[derive(Debug, Default)]
@@ -33,6 +37,8 @@ pub(crate) struct ReplicaValues {
     pub(crate) batch_bytes: u64,
     /// After a failed load, the next one for an index waits until then.
     index_retry_at: Time,
+    /// When an index that waits for memory is logged again.
+    index_warning_at: Time,
     pub(super) damage: Damage,
 }
 
@@ -167,7 +173,14 @@ impl Replica {
             && cx.env.now() >= self.values.index_retry_at
             && let Some(load) = keyspace.visit_indexed()
         {
-            self.start_load(cx, None, load);
+            if !cx.shared.lacks_index_memory(cx.env) {
+                return self.start_load(cx, None, load);
+            }
+            self.values.index_retry_at = cx.env.now() + RETRY;
+            if cx.env.now() >= self.values.index_warning_at {
+                self.values.index_warning_at = cx.env.now() + WARNING_INTERVAL;
+                cx.env.log(Level::Error, format!("{}: {INDEX_WAITS}", self.group));
+            }
         }
     }
 

@@ -111,15 +111,22 @@ impl MultiRaft {
         self.shared.values.check_size((keys, bytes), 1)
     }
 
+    /// The cluster's `loaded-bytes-max`.
+    pub fn loaded_bytes_max(&self) -> u64 {
+        self.shared.values.loaded_bytes_max()
+    }
+
+    /// The size of a key's value, if that is cold in a local replica.
+    pub fn cold_bytes(&self, database: DatabaseId, key: &[u8]) -> Option<u64> {
+        self.replica(self.view.group_of(database, key))?.machine.keyspace()?.cold_bytes(database, key)
+    }
+
     /// The size of the values that a write may have to load, as far as the local replicas tell.
     pub fn estimate_loaded_bytes(&self, database: DatabaseId, spec: &Spec, args: &[&[u8]]) -> u64 {
         if !spec.accepts_argc(args.len()) || !uses_values(spec, args) {
             return 0;
         }
-        let size = |key: &[u8]| {
-            let keyspace = self.replica(self.view.group_of(database, key))?.machine.keyspace()?;
-            keyspace.cold_bytes(database, key)
-        };
+        let size = |key: &[u8]| self.cold_bytes(database, key);
         match spec.only_key(args) {
             Some(key) => size(key).unwrap_or(0),
             None => spec.keys(args).into_iter().filter_map(size).sum(),
@@ -163,46 +170,26 @@ impl MultiRaft {
         let cached = telling.iter().filter_map(|(full, cache)| Some((*full, cache.as_ref()?.fixed_bytes)));
         let more = match cached.max() {
             Some((full, fixed)) => (own.room_bytes as f64 * full as f64 / fixed.max(1) as f64) as u64,
-            None if telling.is_empty() => own.room_bytes.max(env.system_stats().disk_free_bytes / 2),
+            None if telling.is_empty() => {
+                own.room_bytes.max(env.system_stats().disk_free_bytes.unwrap_or(0) / 2)
+            }
             None => own.room_bytes,
         };
         used.saturating_add(more).min(u64::MAX >> 16)
     }
 
-    /// Says why an index of the keys that it `covers` wouldn't fit, judging by this node's replicas.
-    pub fn index_shortage(
-        &self,
-        env: &mut Env,
-        database: DatabaseId,
-        covers: impl Fn(&[u8]) -> bool,
-    ) -> Option<String> {
-        let shards = self.replicas().filter(|it| self.has_value_caches() && it.is_shard());
-        let keyspaces = shards.filter_map(|it| it.machine.keyspace());
-        let here: u64 = keyspaces.map(|it| it.estimate_indexed_bytes(database, &covers, env.rng())).sum();
-        let used = self.shared.memory.used.max(1);
-        let peers = self.usage_reports.of_peers(env.me()).map(|(node, it)| (node, it.used_bytes(), it.cache));
-        [(env.me(), used, self.cache_usage(env))].into_iter().chain(peers).find_map(|(node, full, cache)| {
-            let (needed, room) = ((here as f64 * full as f64 / used as f64) as u64, cache?.room_bytes);
-            (needed > room).then(|| format!(
-                "OOM the keys of an index stay in memory: these need about {needed} bytes on node {node}, which has room \
-                 for {room}. Use a narrower PREFIX, a smaller value cache, or more memory"
-            ))
-        })
-    }
-
     /// Only a snapshot frees the log and the spill files, so the disk counts as full before none fits any
     /// more.
     pub(super) fn tick_disk_room(&mut self, env: &mut Env) {
-        let (measured, spilled) = (env.system_stats().disk_free_bytes, env.counters().values.written_bytes);
+        let Some(measured) = env.system_stats().disk_free_bytes else { return };
+        let spilled = env.counters().values.written_bytes;
         let last = &mut self.shared.values.last_measurement;
         if last.0 != measured || env.now().since(last.2) > MEASURED_EVERY {
             *last = (measured, spilled, env.now());
         }
         // What was spilled since then is in the log, too.
         let free_bytes = measured.saturating_sub(2 * spilled.saturating_sub(last.1));
-        if measured == 0
-            || free_bytes / 2 > self.shared.memory.used + LOG_MARGIN_BYTES_MAX && !env.disk().lacks_space()
-        {
+        if free_bytes / 2 > self.shared.memory.used + LOG_MARGIN_BYTES_MAX && !env.disk().lacks_space() {
             return;
         }
         let log_margin = (self.replicas().map(|it| it.log_bytes).sum::<u64>() / 2).min(LOG_MARGIN_BYTES_MAX);
@@ -219,7 +206,12 @@ impl MultiRaft {
             }
         }
         // The margin is for the writes in flight, and for deletions.
-        match env.disk_mut().set_lacks_snapshot_room(free_bytes < largest + largest / 4) {
+        if free_bytes < largest + largest / 4 {
+            // The estimate jumps with each measurement, and the state shouldn't.
+            self.shared.values.lacks_room_until = env.now() + MEASURED_EVERY;
+        }
+        let lacks_room = env.now() < self.shared.values.lacks_room_until;
+        match env.disk_mut().set_lacks_snapshot_room(lacks_room) {
             Some(true) => env.log(Level::Error, NO_ROOM),
             Some(false) => env.log(Level::Info, "the disk has room for a snapshot again"),
             None => {}

@@ -152,7 +152,7 @@ impl Replica {
     }
 
     /// Whether it has such a value, or has had one since its last snapshot.
-    pub(crate) fn has_bad_file(&self) -> bool {
+    pub fn has_bad_file(&self) -> bool {
         self.values.damage.has_bad_file || self.has_unreadable_value()
     }
 

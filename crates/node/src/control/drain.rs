@@ -68,6 +68,12 @@ impl Node {
         {
             return;
         }
+        for replica in
+            self.raft.replicas().filter(|it| it.has_bad_file() && it.raft().progress().count() == 1)
+        {
+            let text = "no snapshot has replaced the file with its corrupt value. Unless that is a spill file, the next start will ask for `sihai recover`";
+            self.env.log(Level::Error, format!("{}: {text}", replica.group()));
+        }
         self.drain = Drain::Stopped;
         self.env.emit(Effect::Stopped);
     }

@@ -111,7 +111,10 @@ fn snapshots_that_cannot_free_the_log_leave_the_released_reserve_alone() {
     let client = world.connect(1);
     let (written, _) = fill(&mut world, client);
     // The released half of the reserve, minus one segment.
-    world.inject(1, Input::SystemStats(SystemStats { disk_free_bytes: 200 << 10, ..SystemStats::default() }));
+    world.inject(
+        1,
+        Input::SystemStats(SystemStats { disk_free_bytes: Some(200 << 10), ..SystemStats::default() }),
+    );
     let used = world.member(1).disk.used_bytes();
     world.run_for(Duration::from_secs(6));
     assert!(world.member(1).disk.used_bytes() < used + (32 << 10));

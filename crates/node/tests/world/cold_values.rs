@@ -1,5 +1,6 @@
 //! Values that are read from disk: replies, waiting and limits.
 
+mod capacity;
 mod counterexamples;
 mod damage;
 mod leader_changes;
@@ -335,12 +336,15 @@ fn writers_wait_for_a_slow_disk_and_a_replay_does_too() {
 fn a_disk_is_full_before_no_snapshot_fits_and_still_allows_reads_and_deletions() {
     let mut it = Cluster::new(1, config(1));
     it.ask(&format!("SET a alpha; SET big {}", "v".repeat(50_000)));
-    it.world.inject(1, Input::SystemStats(SystemStats { disk_free_bytes: 40_000, ..SystemStats::default() }));
+    it.world.inject(
+        1,
+        Input::SystemStats(SystemStats { disk_free_bytes: Some(40_000), ..SystemStats::default() }),
+    );
     it.world.run_for(SECOND);
     let refusal = it.ask("SET b beta");
     assert!(refusal.starts_with('-') && refusal.contains("disk"), "{refusal}");
     assert_eq!(it.ask("GET a; DEL big"), "$5 alpha :1");
-    it.world.run_for(SECOND);
+    it.world.run_for(3 * SECOND);
     assert_eq!(it.ask("SET b beta"), "+OK");
 }
 

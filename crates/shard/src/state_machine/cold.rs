@@ -20,6 +20,7 @@ use keyspace::{Keyspace, UndoLog};
 use std::collections::BTreeSet;
 use twophase::{Mode, Operation};
 
+pub mod effects;
 pub mod offline;
 pub mod read;
 pub mod task;

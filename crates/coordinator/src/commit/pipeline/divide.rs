@@ -143,7 +143,7 @@ fn concerns_some_commands(error: &RequestError) -> bool {
         | RequestError::LeaderDiskFull
         | RequestError::MajorityDisksFull
         | RequestError::UnknownTime => true,
-        RequestError::Other(_) => error.is_retryable() || error.is_of_values(),
+        RequestError::Other(_) => error.is_retryable() || error.is_of_values() || error.is_out_of_memory(),
         _ => false,
     }
 }

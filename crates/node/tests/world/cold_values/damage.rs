@@ -157,3 +157,13 @@ fn a_shutdown_waits_for_the_snapshot_that_replaces_the_only_copy() {
     it.restart(1);
     assert_eq!(it.ask("GET b"), "$5 bravo");
 }
+
+#[test]
+fn a_shutdown_says_that_the_only_copy_is_still_corrupt() {
+    let mut it = Cluster::with_snapshot(1);
+    it.corrupt(1, "alpha");
+    assert!(it.ask("GET a").contains(UNREADABLE));
+    it.world.inject(1, node::Input::Shutdown);
+    it.world.until("it has stopped", |world| world.is_stopped(1));
+    assert!(it.world.member(1).logs.iter().any(|(_, text)| text.contains("the next start")));
+}

@@ -43,6 +43,8 @@ fn a_resent_read_keeps_its_place() {
         world.members.values().flat_map(|member| &member.held_operations).flatten().count() == 2
     });
     it.world.run_for(SECOND / 10);
-    others.into_iter().for_each(|node| it.release_at(node));
+    let holds_reads = |node: &u32| it.world.member(*node).held_operations.iter().any(|held| !held.is_empty());
+    let next = others.into_iter().find(holds_reads).unwrap();
+    it.release_at(next);
     assert_eq!(readers.map(|reader| receive_line(&mut it.world, reader)), [REPLIES; 2]);
 }

@@ -1,0 +1,96 @@
+//! Bounds the cold values that a node's transactions hold together. A transaction that would exceed the bound
+//! ends its attempt, and begins the next when others have ended.
+//!
+//! Invariant: one that waits holds neither values nor locks, so those that it waits for can end.
+
+use super::txn::TxnKind;
+use crate::coordinator::Coordinator;
+use env::Io;
+use multiraft::MultiRaft;
+use shard::errors::RequestError;
+use std::collections::VecDeque;
+
+#[derive(Debug, Default)]
+pub(super) struct LoadQueue {
+    /// The sum of the attempts' `reserved_bytes`.
+    reserved_bytes: u64,
+    waiting: VecDeque<Waiting>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Waiting {
+    id: u64,
+    round: u32,
+    bytes: u64,
+    /// It fits once the others have at most this much.
+    others_bytes_max: u64,
+}
+
+impl LoadQueue {
+    pub(super) fn release(&mut self, bytes: u64) {
+        self.reserved_bytes -= bytes;
+    }
+
+    /// Whether the first transaction fits now.
+    pub(super) fn is_due(&self) -> bool {
+        self.waiting.front().is_some_and(|first| self.reserved_bytes <= first.others_bytes_max)
+    }
+}
+
+impl Coordinator {
+    /// Reserves memory for the values that an attempt has fetched, and for `more_bytes`. Returns false if it
+    /// has ended the attempt instead.
+    pub(super) fn reserve_values(
+        &mut self,
+        io: &mut Io,
+        raft: &mut MultiRaft,
+        id: u64,
+        more_bytes: u64,
+    ) -> bool {
+        let (Some(txn), queue) = (self.occ.txns.get_mut(&id), &mut self.occ.load_queue) else { return false };
+        let limit = raft.loaded_bytes_max();
+        let bytes = (txn.attempt.loaded.1 + more_bytes).min(limit);
+        // Jobs bound their own pages.
+        if bytes <= txn.attempt.reserved_bytes || matches!(txn.kind, TxnKind::Page { .. }) {
+            return true;
+        }
+        // The largest transaction leaves room for small ones.
+        let total_max = limit.saturating_add(limit / 2);
+        let others = queue.reserved_bytes - txn.attempt.reserved_bytes;
+        if others + bytes <= total_max {
+            (queue.reserved_bytes, txn.attempt.reserved_bytes) = (others + bytes, bytes);
+            return true;
+        }
+        txn.retry_cause = RequestError::TimedOut;
+        // One that finds its keys one by one would otherwise start again for each.
+        let bytes = bytes.max(2 * txn.attempt.reserved_bytes).min(limit);
+        let others_bytes_max = total_max - bytes;
+        self.end_occ_attempt(io.env, raft, id);
+        let waiting =
+            self.occ.txns.get(&id).map(|txn| Waiting { id, round: txn.round, bytes, others_bytes_max });
+        self.occ.load_queue.waiting.extend(waiting);
+        false
+    }
+
+    /// Begins the attempts that fit now.
+    pub(super) fn resume_loads(&mut self, io: &mut Io, raft: &mut MultiRaft) {
+        if !self.occ.load_queue.is_due() {
+            return;
+        }
+        // Nothing times out in a queue that moves.
+        for Waiting { id, .. } in &self.occ.load_queue.waiting {
+            if let Some(txn) = self.occ.txns.get_mut(id).filter(|txn| !txn.is_batch()) {
+                txn.since = io.env.now();
+            }
+        }
+        while self.occ.load_queue.is_due()
+            && let Some(Waiting { id, round, bytes, .. }) = self.occ.load_queue.waiting.pop_front()
+        {
+            if let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.round == round) {
+                txn.attempt.reserved_bytes += bytes;
+                self.occ.load_queue.reserved_bytes += bytes;
+                self.begin_occ_attempt(io, raft, id);
+            }
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Keeps cold values from filling the memory without adding data. A field TTL or an index fixes a value in
+//! memory, and so does any change while spills fail.
+
+use crate::groups::MultiRaft;
+use crate::memory::capacity::memory_limit_error;
+use crate::replica::Replica;
+use crate::shared::{Context, Shared};
+use base::DatabaseId;
+use env::Env;
+use shard::errors::RequestError;
+use shard::op::Op;
+use shard::state_machine::cold::effects::effects_on_values;
+
+/// Indexes may exceed the memory limit by this fraction, so that a full node rebuilds them after a restart.
+const INDEX_MARGIN: u64 = 4;
+
+impl Shared {
+    /// Whether no more values may be loaded for indexes.
+    pub(super) fn lacks_index_memory(&self, env: &Env) -> bool {
+        self.memory_limit(env).is_some_and(|limit| self.capped_bytes(env) > limit + limit / INDEX_MARGIN)
+    }
+}
+
+impl Replica {
+    /// Rejects a write that would keep values in memory where that is full.
+    pub(crate) fn check_fixed_values(&self, cx: &Context, op: &Op<'_>) -> Result<(), RequestError> {
+        let Some(keyspace) = self.machine.keyspace().filter(|_| self.is_shard()) else { return Ok(()) };
+        let values = &cx.shared.values;
+        let is_unspillable = cx.env.disk().lacks_space()
+            && cx
+                .env
+                .config()
+                .value_cache
+                .is_some_and(|it| values.unspillable_bytes() > it.bytes.max(it.queue_bytes));
+        let mut full = values.cached_nodes.keys().copied().filter(|node| {
+            cx.shared.health_of(cx.env, *node).memory_full()
+                && self.raft.membership().on_node(*node).is_some()
+        });
+        if !is_unspillable && full.clone().next().is_none() {
+            return Ok(());
+        }
+        let (changes, fixes) = effects_on_values(keyspace, op);
+        match full.find(|node| fixes || changes && cx.shared.health_of(cx.env, *node).disk_full) {
+            Some(node) if fixes || node != cx.env.me() => Err(memory_limit_error(node)),
+            Some(_) => Err(RequestError::LeaderDiskFull),
+            None if changes && is_unspillable => Err(RequestError::LeaderDiskFull),
+            None => Ok(()),
+        }
+    }
+}
+
+impl MultiRaft {
+    /// Says why an index of the keys that it `covers` wouldn't fit, judging by this node's replicas.
+    pub fn index_shortage(
+        &self,
+        env: &mut Env,
+        database: DatabaseId,
+        covers: impl Fn(&[u8]) -> bool,
+    ) -> Option<String> {
+        let shards = self.replicas().filter(|it| self.has_value_caches() && it.is_shard());
+        let keyspaces = shards.filter_map(|it| it.machine.keyspace());
+        // The other indexes may not have loaded their values yet.
+        let covers = |of, key: &[u8]| of == database && covers(key) || self.is_indexed(of, key);
+        let here: u64 = keyspaces.map(|it| it.estimate_indexed_bytes(covers, env.rng())).sum();
+        let used = self.shared.memory.used.max(1);
+        let peers = self.usage_reports.of_peers(env.me()).map(|(node, it)| (node, it.used_bytes(), it.cache));
+        [(env.me(), used, self.cache_usage(env))].into_iter().chain(peers).find_map(|(node, full, cache)| {
+            let needed = (here as f64 * full as f64 / used as f64) as u64;
+            // Heartbeats are more recent than reports.
+            let room = self.health_of(env, node).memory_free.unwrap_or(cache?.room_bytes);
+            (needed > room).then(|| format!(
+                "OOM the keys of an index stay in memory: these need about {needed} bytes on node {node}, which has room \
+                 for {room}. Use a narrower PREFIX, a smaller value cache, or more memory"
+            ))
+        })
+    }
+}

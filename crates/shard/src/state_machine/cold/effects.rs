@@ -1,0 +1,50 @@
+//! What a write that adds no data does to the values that can be cold.
+
+use super::uses_values;
+use crate::op::{Invocation, Op, WriteSet};
+use crate::workspace::write_set::{Action, Mutation};
+use base::database::Expiry;
+use command::id;
+use keyspace::Keyspace;
+use keyspace::cold::VALUE_BYTES_MIN;
+
+/// Whether an operation may change or move an eligible value, and whether it may fix one in memory.
+pub fn effects_on_values(keyspace: &Keyspace, op: &Op<'_>) -> (bool, bool) {
+    let (mut changes, mut fixes) = (false, false);
+    let mut visit = |database, key: &[u8], is_fixing: bool| {
+        let is_eligible = keyspace.eligible_bytes(database, key).is_some();
+        changes |= is_eligible;
+        // An earlier command may have renamed an eligible value to this key.
+        fixes |= changes && is_fixing || is_eligible && keyspace.is_awaited_by_index(database, key);
+    };
+    for Invocation { spec, database, target, args, .. } in op.commands() {
+        let is_fixing = match (spec.id, &args[..]) {
+            (id::GETDEL | id::GETEX | id::DELEX, _) => continue,
+            _ if !spec.is_write() || !uses_values(spec, args) => continue,
+            // EX, PX, EXAT or PXAT.
+            (id::HGETEX, [_, _, option, ..]) => matches!(option, [_, b'x' | b'X', ..]),
+            (id::RENAME | id::RENAMENX, [_, _, to]) => keyspace.is_under_index(*database, to),
+            (id::MOVE, [_, key, _]) => target.is_some_and(|into| keyspace.is_under_index(into, key)),
+            _ => false,
+        };
+        args.get(1).into_iter().for_each(|key| visit(*database, key, is_fixing));
+    }
+    let write_set = if let Op::Transaction(transaction) = op { transaction.write_set } else { None };
+    let (mut puts, mut puts_indexed) = (false, false);
+    for Mutation { database, key, action } in write_set.iter().flat_map(WriteSet::mutations) {
+        match action {
+            // A value from another shard.
+            Action::Put { value, .. } if value.len() >= VALUE_BYTES_MIN as usize => {
+                (puts, puts_indexed) = (true, puts_indexed || keyspace.is_under_index(database, key));
+            }
+            Action::Remove | Action::SetExpiry { .. } | Action::SetUsage { .. } | Action::Notify { .. } => {}
+            Action::Rename { to } => visit(database, key, keyspace.is_under_index(database, to)),
+            Action::Copy { into, to } => visit(database, key, keyspace.is_under_index(into, to)),
+            Action::HashSetExpiry { at: Some(_), .. } | Action::HashSet { expiry: Expiry::At(_), .. } => {
+                visit(database, key, true);
+            }
+            _ => visit(database, key, false),
+        }
+    }
+    (changes || puts, fixes || puts_indexed)
+}

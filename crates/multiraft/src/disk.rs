@@ -64,7 +64,7 @@ impl MultiRaft {
                 let has_changed = io.env.disk_mut().set_uses_reserve(report.uses_reserve);
                 if report.uses_reserve && has_changed {
                     io.env.log(Level::Error, DISK_FULL);
-                } else if !report.uses_reserve && (was_full || has_changed) {
+                } else if !io.env.disk().lacks_space() && (was_full || has_changed) {
                     io.env.log(Level::Info, "the disk has room again; writes go on");
                 }
                 self.disk.log_bytes = report.log_bytes;

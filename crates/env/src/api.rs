@@ -447,6 +447,8 @@ pub struct Config {
     /// Scripts and cross-shard commands read values of at least this size from the local replica instead of
     /// having the leader send them. At `u64::MAX`, they read nothing from a follower, as if there were none.
     pub local_read_bytes_min: u64,
+    /// Scripts take turns for cold values as if `loaded-bytes-max` were at most this. For simulations.
+    pub reserved_value_bytes_max: u64,
     /// The cost of a round trip to another node, in bytes. A script's command on a larger value, of which its
     /// node has no replica, travels there.
     pub round_trip_bytes: u32,
@@ -653,6 +655,7 @@ impl Default for Config {
             piece_bytes: 256 << 10,
             snapshot_chunk_bytes: 256 << 10,
             local_read_bytes_min: 2 << 10,
+            reserved_value_bytes_max: u64::MAX,
             round_trip_bytes: 64 << 10,
             // A few milliseconds, or some thousand commands.
             inline_instructions_max: 1_000_000,

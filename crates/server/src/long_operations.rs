@@ -23,8 +23,8 @@ static LOAD_THREADS: Semaphore = Semaphore::const_new(8);
 static SPILL_THREADS: Semaphore = Semaphore::const_new(2);
 static BACKGROUND_THREADS: Semaphore = Semaphore::const_new(8);
 
-/// Waking a thread costs more than a short read, so this many share one. That needs a kernel that fetches their
-/// values in parallel.
+/// Waking a thread costs more than a short read, so this many share one. That needs a kernel that fetches
+/// their values in parallel.
 const BATCH_READS_MAX: usize = if cfg!(target_os = "linux") { 16 } else { 1 };
 
 /// The allocator keeps pages for every size that a thread has used, up to megabytes each, until that ends.

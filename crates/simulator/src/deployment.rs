@@ -83,6 +83,10 @@ pub fn draw(seed: u64) -> Settings {
         value_bytes_min: pick(rng, &[1, 1, 12]),
         queue_bytes: pick(rng, &[16 << 10, 4 << 20]),
     });
+    // The checkers of prompt replies skip lossy runs.
+    if settings.lossy && settings.config.value_cache.is_some() {
+        settings.config.reserved_value_bytes_max = pick(rng, &[4, 100, u64::MAX]);
+    }
     settings
 }
 

@@ -48,7 +48,7 @@ impl Coordinator {
         more_bytes: u64,
     ) -> bool {
         let (Some(txn), queue) = (self.occ.txns.get_mut(&id), &mut self.occ.load_queue) else { return false };
-        let limit = raft.loaded_bytes_max();
+        let limit = raft.loaded_bytes_max().min(io.env.config().reserved_value_bytes_max);
         let bytes = (txn.attempt.loaded.1 + more_bytes).min(limit);
         // Jobs bound their own pages.
         if bytes <= txn.attempt.reserved_bytes || matches!(txn.kind, TxnKind::Page { .. }) {
@@ -61,6 +61,7 @@ impl Coordinator {
             (queue.reserved_bytes, txn.attempt.reserved_bytes) = (others + bytes, bytes);
             return true;
         }
+        base::mark!("occ_waits_to_load_values");
         txn.retry_cause = RequestError::TimedOut;
         // One that finds its keys one by one would otherwise start again for each.
         let bytes = bytes.max(2 * txn.attempt.reserved_bytes).min(limit);

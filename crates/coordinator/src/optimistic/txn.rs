@@ -256,6 +256,7 @@ impl OccTxn {
             _ if self.retry_cause != RequestError::Contention => self.retry_cause.clone(),
             (_, Stage::Locking(_)) => RequestError::KeyHeld,
             (_, Stage::Waiting) if self.retries == 0 => RequestError::KeyHeld,
+            (_, Stage::Runnable) if self.retries == 0 => RequestError::TimedOut,
             _ => RequestError::Contention,
         }
     }

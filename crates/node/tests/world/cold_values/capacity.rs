@@ -86,6 +86,7 @@ fn indexes_that_were_created_at_once_load_only_what_fits() {
 
 #[test]
 fn scripts_take_turns_to_load_their_values() {
+    let _mark = base::marks::expect("occ_waits_to_load_values");
     let mut it = capped_cluster(1, 1);
     let reads_before = it.cache(1).misses;
     it.hold();
@@ -140,4 +141,19 @@ fn the_disk_bounds_the_capacity_in_the_status() {
     measure(&mut it, 8 << 20);
     let (used, capacity) = it.world.status(1).nodes[0].memory.unwrap();
     assert_eq!(capacity - used, 4 << 20);
+}
+
+#[test]
+fn a_script_that_is_late_for_its_loads_blames_no_other_client() {
+    let mut it = capped_cluster(1, 1);
+    it.hold();
+    let script = "for·i=10,99·do·assert(redis.call('HGET','h'..i,'n'))·end";
+    let client = it.begin(&format!("EVAL {script} 0"));
+    for _ in 0..20 {
+        it.world.run_for(SECOND / 2);
+        let held = it.world.member(1).held_operations.replace(Vec::new()).unwrap();
+        it.deliver(1, held);
+    }
+    let reply = receive_line(&mut it.world, client);
+    assert!(reply.starts_with("-TRYAGAIN") && !reply.contains("other clients"), "{reply}");
 }

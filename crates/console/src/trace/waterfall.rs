@@ -141,8 +141,13 @@ fn step(viewer: &Viewer, trace: &Trace, index: usize) -> Option<Row> {
             (tr!(language, "Committed", "已提交"), "reply", at_us, at_us)
         }
         "prepared" => (tr!(language, "Prepared", "准备就绪"), "reply", at_us, at_us),
-        "read" if trace.next(index, &["loaded"]).is_some() => return None,
-        "loaded" => (tr!(language, "Read from disk", "从磁盘读取"), "wait", since("read"), at_us),
+        // A part of a cross-shard read begins with "holds", and ends with "read".
+        "read" if trace.next(index, &["loaded"]).or(trace.previous(index, "loaded")).is_some() => {
+            return None;
+        }
+        "loaded" => {
+            (tr!(language, "Read from disk", "从磁盘读取"), "wait", since("read").min(since("holds")), at_us)
+        }
         "read" => (tr!(language, "Read from memory", "从内存读取"), "reply", at_us, at_us),
         "stale" => (tr!(language, "Stale read from memory", "从内存读取（可能稍旧）"), "reply", at_us, at_us),
         "waits" => (

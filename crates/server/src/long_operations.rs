@@ -51,7 +51,7 @@ fn per_processor(permits: usize) -> Semaphore {
     Semaphore::new(permits * thread::available_parallelism().map_or(1, usize::from))
 }
 
-/// What one thread runs in turn: one operation, or several short cold reads.
+/// The work of one thread: one operation, or several short cold reads.
 pub type Batch = Vec<Box<LongOperation>>;
 
 /// Adds an operation to the last batch, or begins a new one.

@@ -1,4 +1,4 @@
-//! What a write that adds no data does to the values that can be cold.
+//! The effects of a write on eligible values, for admission control.
 
 use super::uses_values;
 use crate::op::{Invocation, Op, WriteSet};

@@ -1,5 +1,5 @@
 //! Bounds the cold values that a node's transactions hold together. A transaction that would exceed the bound
-//! ends its attempt, and begins the next when others have ended.
+//! ends its attempt, and begins the next when others have ended. One without cold values never waits.
 //!
 //! Invariant: one that waits holds neither values nor locks, so those that it waits for can end.
 
@@ -8,7 +8,12 @@ use crate::coordinator::Coordinator;
 use env::Io;
 use multiraft::MultiRaft;
 use shard::errors::RequestError;
+use shard::op::FetchLevel;
+use shard::workspace::needs::Needs;
 use std::collections::VecDeque;
+
+/// A value that is cold at a follower may be resident at its leader. Up to this much is fetched to find out.
+const UNCERTAIN_BYTES_MAX: u64 = 256 << 10;
 
 #[derive(Debug, Default)]
 pub(super) struct LoadQueue {
@@ -38,20 +43,36 @@ impl LoadQueue {
 }
 
 impl Coordinator {
-    /// Reserves memory for the values that an attempt has fetched, and for `more_bytes`. Returns false if it
+    /// Reserves memory for the values that an attempt has fetched, and for its `needs`. Returns false if it
     /// has ended the attempt instead.
     pub(super) fn reserve_values(
         &mut self,
         io: &mut Io,
         raft: &mut MultiRaft,
         id: u64,
-        more_bytes: u64,
+        needs: &Needs,
     ) -> bool {
+        if !raft.has_value_caches() {
+            return true;
+        }
+        for id in raft.take_cold_fetches() {
+            self.occ.txns.get_mut(&id).into_iter().for_each(|txn| txn.attempt.has_cold_values = true);
+        }
         let (Some(txn), queue) = (self.occ.txns.get_mut(&id), &mut self.occ.load_queue) else { return false };
         let limit = raft.loaded_bytes_max().min(io.env.config().reserved_value_bytes_max);
+        let mut more_bytes = 0;
+        for ((database, key), _) in needs.keys.iter().filter(|(_, level)| **level > FetchLevel::Metadata) {
+            let Some(bytes) = raft.cold_bytes(*database, key) else { continue };
+            more_bytes += bytes;
+            txn.attempt.has_cold_values |= more_bytes > UNCERTAIN_BYTES_MAX.min(limit / 16)
+                || raft.is_serving(raft.view().group_of(*database, key));
+        }
         let bytes = (txn.attempt.loaded.1 + more_bytes).min(limit);
         // Jobs bound their own pages.
-        if bytes <= txn.attempt.reserved_bytes || matches!(txn.kind, TxnKind::Page { .. }) {
+        if !txn.attempt.has_cold_values
+            || bytes <= txn.attempt.reserved_bytes
+            || matches!(txn.kind, TxnKind::Page { .. })
+        {
             return true;
         }
         // The largest transaction leaves room for small ones.

@@ -159,12 +159,8 @@ impl Coordinator {
         needs: Needs,
         supplies: Supplies,
     ) {
-        if raft.has_value_caches() {
-            let values = needs.keys.iter().filter(|(_, level)| **level > FetchLevel::Metadata);
-            let bytes = values.filter_map(|((database, key), _)| raft.cold_bytes(*database, key)).sum();
-            if !self.reserve_values(io, raft, id, bytes) {
-                return;
-            }
+        if !self.reserve_values(io, raft, id, &needs) {
+            return;
         }
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         txn.round += 1;
@@ -291,7 +287,7 @@ impl Coordinator {
         }
         reads.outstanding -= 1;
         // Without a local replica, their sizes weren't known before.
-        if self.reserve_values(io, raft, id, 0) {
+        if self.reserve_values(io, raft, id, &Needs::default()) {
             self.finish_round(io, raft, id);
         }
     }

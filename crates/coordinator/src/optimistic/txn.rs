@@ -162,6 +162,8 @@ pub(super) struct Attempt {
     pub(super) queued_commit: Option<(u64, Time)>,
     /// The number and size of the fetched values that may have been cold.
     pub(super) loaded: (usize, u64),
+    /// Whether one of them probably was.
+    pub(super) has_cold_values: bool,
     /// The memory that it has reserved for such values.
     pub(super) reserved_bytes: u64,
     /// When its last round of queries began, if that asks for keys which its locks don't cover.

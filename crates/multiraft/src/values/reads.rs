@@ -20,6 +20,7 @@ use shard::errors::RequestError;
 use shard::op::Op;
 use shard::state_machine::cold::read::{ColdRead, ReadContext, ReadResult};
 use shard::state_machine::cold::task::ValueTask;
+use std::collections::BTreeSet;
 use twophase::{ReadId, Rejection, Reply, ReplyBody, Requester};
 
 /// About the memory of a read, without its values.
@@ -38,6 +39,8 @@ pub(super) struct Reads {
     started: Vec<ReplyTicket>,
     /// When the oldest one has last returned. The others queue behind it, so their timeouts count from then.
     advanced_at: Time,
+    /// The optimistic transactions for which another node has begun one.
+    cold_fetches: BTreeSet<u64>,
 }
 
 /// The recipient of a read's result.
@@ -69,11 +72,18 @@ impl MultiRaft {
     pub(crate) fn handle_read_started(&mut self, io: &mut Io, from: NodeId, group: GroupId, id: u64) {
         let started =
             self.forwarders.get_mut(group.0 as usize).and_then(|it| it.handle_read_started(from, id));
-        if let Some((Waiter::Client(ticket) | Waiter::Exec(ticket), ..FORWARDED_READS_MAX)) = started
-            && self.shared.values.cached_nodes.contains_key(&from)
-        {
-            io.replies.release_share(ticket);
+        match started.filter(|_| self.shared.values.cached_nodes.contains_key(&from)) {
+            Some((Waiter::Client(ticket) | Waiter::Exec(ticket), ..FORWARDED_READS_MAX)) => {
+                io.replies.release_share(ticket);
+            }
+            Some((Waiter::Fetch { txn, .. }, _)) => _ = self.shared.values.reads.cold_fetches.insert(txn),
+            _ => {}
         }
+    }
+
+    /// The optimistic transactions whose fetches have met cold values at other nodes, since the last call.
+    pub fn take_cold_fetches(&mut self) -> BTreeSet<u64> {
+        std::mem::take(&mut self.shared.values.reads.cold_fetches)
     }
 }
 

@@ -146,7 +146,11 @@ fn step(viewer: &Viewer, trace: &Trace, index: usize) -> Option<Row> {
             return None;
         }
         "loaded" => {
-            (tr!(language, "Read from disk", "从磁盘读取"), "wait", since("read").min(since("holds")), at_us)
+            let label = match event.number {
+                0 => tr!(language, "Read from disk", "从磁盘读取"),
+                _ => tr!(language, "Read from disk failed", "从磁盘读取失败"),
+            };
+            (label, "wait", since("read").min(since("holds")), at_us)
         }
         "read" => (tr!(language, "Read from memory", "从内存读取"), "reply", at_us, at_us),
         "stale" => (tr!(language, "Stale read from memory", "从内存读取（可能稍旧）"), "reply", at_us, at_us),

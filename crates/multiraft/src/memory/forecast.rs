@@ -71,7 +71,7 @@ impl MultiRaft {
     pub fn memory_of(&self, env: &Env, node: NodeId) -> Option<(u64, u64)> {
         let (used, capacity, disk_free) = if node == env.me() {
             let used = self.replicas().map(|it| it.machine.data_bytes()).sum();
-            let free = if env.disk().lacks_space() { Some(0) } else { env.system_stats().disk_free_bytes };
+            let free = super::usage::usable_disk_bytes(env);
             (used, self.capacity_bytes(env), env.config().value_cache.and(free))
         } else {
             let report =

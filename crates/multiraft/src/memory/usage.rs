@@ -124,11 +124,10 @@ impl MultiRaft {
         replicas.retain(|group, _| !group.is_meta() && has_own_keys(group) && !self.is_quarantined(*group));
         let held = self.replicas().filter(|replica| replica.machine.keyspace().is_some());
         replicas.extend(held.map(|replica| (replica.group, self.usage_of(replica))));
-        let disk_free_bytes = env.system_stats().disk_free_bytes;
         MemoryReport {
             capacity_bytes: self.capacity_bytes(env),
             is_capped: self.memory_limit(env).is_some(),
-            disk_free_bytes: if env.disk().lacks_space() { Some(0) } else { disk_free_bytes },
+            disk_free_bytes: usable_disk_bytes(env),
             replicas,
             cache: self.cache_usage(env),
         }
@@ -151,4 +150,9 @@ impl MultiRaft {
                 .collect(),
         }
     }
+}
+
+/// The free space of this node's disk, or none while it counts as full.
+pub(super) fn usable_disk_bytes(env: &Env) -> Option<u64> {
+    if env.disk().lacks_space() { Some(0) } else { env.system_stats().disk_free_bytes }
 }

@@ -152,7 +152,7 @@ impl Replica {
     }
 
     /// Whether it has such a value, or has had one since its last snapshot.
-    pub fn has_bad_file(&self) -> bool {
+    pub(crate) fn has_bad_file(&self) -> bool {
         self.values.damage.has_bad_file || self.has_unreadable_value()
     }
 
@@ -178,7 +178,19 @@ impl Replica {
     pub(crate) fn stop_error(&self) -> Option<RequestError> {
         let Some(Wait::Repair(why)) = &self.values.wait else { return None };
         let text = || format!("-ERR not executed: {} has stopped at a write, because {why}\r\n", self.group);
-        (self.raft.progress().count() == 1).then(|| RequestError::Other(text().into()))
+        self.is_only_copy().then(|| RequestError::Other(text().into()))
+    }
+
+    /// Before a stop: warns if the next start may fail.
+    pub fn warn_of_bad_file(&self, env: &mut Env) {
+        if self.has_bad_file() && self.is_only_copy() {
+            let text = "no snapshot has replaced the file with its corrupt value. Unless that is a spill file, the next start will ask for `sihai recover`";
+            env.log(Level::Error, format!("{}: {text}", self.group));
+        }
+    }
+
+    fn is_only_copy(&self) -> bool {
+        self.raft.progress().count() == 1
     }
 
     /// The error for a write that would stop the shard, since it needs the value of this key.

@@ -68,12 +68,7 @@ impl Node {
         {
             return;
         }
-        for replica in
-            self.raft.replicas().filter(|it| it.has_bad_file() && it.raft().progress().count() == 1)
-        {
-            let text = "no snapshot has replaced the file with its corrupt value. Unless that is a spill file, the next start will ask for `sihai recover`";
-            self.env.log(Level::Error, format!("{}: {text}", replica.group()));
-        }
+        self.raft.replicas().for_each(|replica| replica.warn_of_bad_file(&mut self.env));
         self.drain = Drain::Stopped;
         self.env.emit(Effect::Stopped);
     }

@@ -119,7 +119,7 @@ impl Frontend<'_> {
         let is_ready = |group: GroupId| {
             let replica = &self.raft.replica_states()[group.0 as usize];
             let led = self.raft.leader_of(self.env, group).is_some();
-            !replica.is_starting() && (led || waited)
+            !replica.is_starting() && !self.raft.is_taking_over(self.env, group) && (led || waited)
         };
         let is_ready =
             self.raft.view().shards.iter().copied().chain([self.raft.view().local_group]).all(is_ready);

@@ -72,6 +72,11 @@ pub const VERSION_VALKEY: u16 = 80;
 /// The newest version of Valkey that is read.
 pub const VERSION_VALKEY_9_2: u16 = 81;
 
+/// Whether a serialized value, which begins with its type, is a string.
+pub fn is_string(value: &[u8]) -> bool {
+    value.first() == Some(&types::STRING)
+}
+
 /// The type bytes of values.
 mod types {
     pub const STRING: u8 = 0;

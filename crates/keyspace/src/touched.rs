@@ -59,8 +59,8 @@ impl Keyspace {
             }
         }
         self.touched.prefixes = prefixes;
-        // A small database without cold documents is done at once. A load that is dropped is asked for again.
-        self.visit_indexed();
+        // A small database without cold documents is done at once.
+        self.visit_keys();
     }
 
     /// The changes since the last call, in order.

@@ -125,13 +125,14 @@ impl MultiRaft {
         self.indexing.definitions.get(&id)?.as_ref()
     }
 
+    /// All parsed definitions.
+    pub(crate) fn parsed_definitions(&self) -> impl Iterator<Item = &Definition> {
+        self.indexing.definitions.values().flatten()
+    }
+
     /// Whether an index covers a key.
     pub(crate) fn is_indexed(&self, database: DatabaseId, key: &[u8]) -> bool {
-        self.indexing
-            .definitions
-            .values()
-            .flatten()
-            .any(|it| it.database == database && it.schema.covers(key))
+        self.parsed_definitions().any(|it| it.database == database && it.schema.covers(key))
     }
 
     /// Forks an index on all its shards in one step, if this node leads them under leases and none has a

@@ -118,6 +118,8 @@ pub struct Replica {
     awaits_room_since: Option<Time>,
     index_probes: index_probes::IndexProbes,
     commit_history: lag::CommitHistory,
+    /// The commits that it couldn't apply at once, in any role.
+    unapplied_history: lag::CommitHistory,
     inflight: VecDeque<Inflight>,
     /// Committed entries, the first of which takes several flushes to apply, or waits for its fork or values.
     pub(crate) unapplied: VecDeque<Entry>,
@@ -203,6 +205,7 @@ impl Replica {
             awaits_room_since: None,
             index_probes: Default::default(),
             commit_history: Default::default(),
+            unapplied_history: Default::default(),
             inflight: VecDeque::new(),
             unapplied: VecDeque::new(),
             pause: pause::Pause::Off,

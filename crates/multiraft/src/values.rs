@@ -3,7 +3,7 @@
 //!
 //! `cache` keeps the replicas within the cache's size. `entries` loads values before they are applied, and
 //! `reads` serves queries. `repair` replaces unreadable values, and `limits` and `fixing` say how much fits
-//! into memory and the disk.
+//! into memory and the disk. `catching_up` tells which replicas the disk holds back.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Context;
@@ -19,6 +19,7 @@ use std::sync::Arc;
 use storage::{DiskRequest, ReadError, SnapshotId, Token};
 
 mod cache;
+mod catching_up;
 pub(crate) mod entries;
 mod fixing;
 mod limits;

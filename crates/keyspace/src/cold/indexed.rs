@@ -39,44 +39,70 @@ impl Store {
 }
 
 impl Keyspace {
-    /// Whether [`Keyspace::visit_indexed`] has work.
+    /// Whether [`Keyspace::visit_keys`] or [`Keyspace::next_indexed_load`] has work.
     pub fn has_unvisited_keys(&self) -> bool {
-        self.stores.iter().filter_map(|store| store.residency.as_ref()).any(|it| it.unvisited.is_some())
+        self.stores
+            .iter()
+            .filter_map(|store| store.residency.as_ref())
+            .any(|it| it.unvisited.or(it.unloaded).is_some())
     }
 
     /// Whether some indexed value of a database may still be cold, so that no index can be built.
     pub fn awaits_indexed_values(&self, database: DatabaseId) -> bool {
         let residency = self.store(database).and_then(|index| self.stores[index].residency.as_ref());
-        residency.is_some_and(|it| it.unvisited.is_some() && it.has_cold_values())
+        residency.is_some_and(|it| it.unvisited.or(it.unloaded).is_some() && it.has_cold_values())
     }
 
-    /// Visits some keys. If it returns a load, it gets no further until that is installed.
-    pub fn visit_indexed(&mut self) -> Option<Load> {
+    /// Visits some keys. It never waits for a load, which may need the memory that it frees.
+    pub fn visit_keys(&mut self) {
+        let next = self.stores.iter_mut().find_map(|it| Some((it.residency.as_ref()?.unvisited?, it)));
+        let Some((cache, (from, store))) = self.cache.as_ref().zip(next) else { return };
+        let (mut resident, mut unloaded, mut next) = (Vec::new(), None, None);
+        for (count, entry) in store.table.iter_from(from).enumerate().take(STEP_KEYS + 1) {
+            match &entry.record {
+                _ if count == STEP_KEYS => next = Some(entry.position),
+                record if !is_indexable(record) => {}
+                record if !record.is_cold() => resident.push(entry.position),
+                record if self.touched.covers(store.id, record.key()) => {
+                    unloaded.get_or_insert(entry.position);
+                }
+                _ => {}
+            }
+        }
+        for position in resident {
+            store.track(position, cache.eligibility(&self.touched), false);
+        }
+        if let Some(residency) = &mut store.residency {
+            residency.unvisited = next;
+            residency.unloaded = residency.unloaded.into_iter().chain(unloaded).min();
+        }
+    }
+
+    /// Looks for cold values that indexes cover. It gets no further until their load is installed.
+    pub fn next_indexed_load(&mut self) -> Option<Load> {
         let cache = self.cache.as_ref()?;
         let (from, store) =
-            self.stores.iter_mut().find_map(|it| Some((it.residency.as_ref()?.unvisited?, it)))?;
-        let (mut values, mut bytes, mut resident, mut next) = (Vec::new(), 0, Vec::new(), None);
+            self.stores.iter_mut().find_map(|it| Some((it.residency.as_ref()?.unloaded?, it)))?;
+        let (mut values, mut bytes, mut next) = (Vec::new(), 0, None);
         for (count, entry) in store.table.iter_from(from).enumerate() {
             if count >= STEP_KEYS || bytes >= STEP_BYTES {
                 next.get_or_insert(entry.position);
                 break;
             }
-            match &entry.record {
-                record if !is_indexable(record) => {}
-                record if !record.is_cold() => resident.push(entry.position),
-                record if self.touched.covers(store.id, record.key()) => {
-                    bytes += store.table.value_bytes(record);
-                    values.extend(cache.cold_value(store.id, record));
-                    next.get_or_insert(entry.position);
-                }
-                _ => {}
+            let record = &entry.record;
+            if record.is_cold() && is_indexable(record) && self.touched.covers(store.id, record.key()) {
+                bytes += store.table.value_bytes(record);
+                values.extend(cache.cold_value(store.id, record));
+                next.get_or_insert(entry.position);
             }
         }
-        resident
-            .into_iter()
-            .for_each(|position| store.track(position, cache.eligibility(&self.touched), false));
-        store.residency.as_mut()?.unvisited = next;
+        store.residency.as_mut()?.unloaded = next;
         (!values.is_empty()).then(|| self.new_load(values))
+    }
+
+    /// Whether a key has a type that indexes cover.
+    pub fn is_indexable(&self, database: DatabaseId, key: &[u8]) -> bool {
+        self.record(database, key).is_some_and(is_indexable)
     }
 
     /// Whether a key has the prefix of an index.
@@ -93,16 +119,15 @@ impl Keyspace {
     /// About how many bytes of eligible values indexes of the keys that are `covered` would fix in memory.
     pub fn estimate_indexed_bytes(
         &self,
-        covered: impl Fn(DatabaseId, &[u8]) -> bool,
+        database: DatabaseId,
+        covered: impl Fn(&[u8]) -> bool,
         rng: &mut base::Rng,
     ) -> u64 {
-        let estimate = |store: &Store| {
-            let (keys, sampled) = (store.table.len(), store.table.len().min(SAMPLED_KEYS));
-            let records = (0..sampled).map(|nth| crate::pick::sample_any(store, nth * keys / sampled, rng));
-            let indexed = records.filter(|record| is_indexable(record) && covered(store.id, record.key()));
-            indexed.filter_map(|record| self.eligible_bytes(store.id, record.key())).sum::<u64>() * keys
-                / sampled.max(1)
-        };
-        self.stores.iter().map(estimate).sum()
+        let Some(store) = self.store(database).map(|index| &self.stores[index]) else { return 0 };
+        let (keys, sampled) = (store.table.len(), store.table.len().min(SAMPLED_KEYS));
+        let records = (0..sampled).map(|nth| crate::pick::sample_any(store, nth * keys / sampled, rng));
+        let indexed = records.filter(|record| is_indexable(record) && covered(record.key()));
+        indexed.filter_map(|record| self.eligible_bytes(store.id, record.key())).sum::<u64>() * keys
+            / sampled.max(1)
     }
 }

@@ -27,6 +27,8 @@ pub(crate) struct Residency {
     cold_keys: PageBytes,
     /// Where the visit of all keys continues, after the indexes have changed.
     pub(super) unvisited: Option<Position>,
+    /// Where the loads for indexes continue.
+    pub(super) unloaded: Option<Position>,
 }
 
 /// Positions, each with the size of its values and a mark.
@@ -85,6 +87,7 @@ impl Residency {
             cold_bytes: self.cold_bytes.split_off(cut + 1),
             cold_keys: self.cold_keys.split_off(cut + 1),
             unvisited: self.unvisited,
+            unloaded: self.unloaded,
         });
         for entry in table.iter().take_while(|entry| page_of(entry.position) == cut) {
             if let Some(location) = entry.record.cold_location() {

@@ -65,6 +65,7 @@ impl MultiRaft {
         // A leader of an earlier release doesn't ask for the indexes.
         let lacks_indexes = !io.env.supports(Feature::IndexProbes) && self.is_rebuilding_indexes();
         let can_lead = !lacks_indexes
+            && !self.is_too_far_behind_to_lead(io.env)
             && !self.is_stopping()
             && !io.env.clock_skewed()
             && disk_is_healthy
@@ -134,6 +135,7 @@ impl MultiRaft {
             let before = self.shared.leaders[lead.group.0 as usize].node;
             self.shared.update_leader_hint(env, lead.group, lead.term, Some(from));
             let hint = &mut self.shared.leaders[lead.group.0 as usize];
+            hint.serving_term = hint.serving_term.max(lead.term);
             if hint.node == Some(from) {
                 hint.majority = self.shared.majorities.get(&from).copied().or(hint.majority);
             }

@@ -11,6 +11,8 @@ use env::Env;
 pub struct LeaderHint {
     /// The leader's term.
     pub term: Term,
+    /// The last term whose leader has said that it serves.
+    pub serving_term: Term,
     /// The leader.
     pub node: Option<NodeId>,
     /// When the hint was last confirmed.

@@ -19,7 +19,7 @@ impl Replica {
 
     /// Like `step`. An idle group's heartbeat needs no flush.
     pub(crate) fn handle_message(&mut self, cx: &mut Context, message: raft::Message) {
-        if self.refuses_entries(cx.env, &message) {
+        if self.refuses_message(cx.env, &message) {
             return base::mark!("follower_refuses_entries");
         }
         if !message.body.is_heartbeat() || self.is_busy() || !self.effects.is_empty() {

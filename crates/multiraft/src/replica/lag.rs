@@ -1,5 +1,5 @@
 //! Tells which replicas are behind, by time: a count of entries says little, since rates differ. Only the
-//! leader knows, because a follower hears of commits as late as of the entries.
+//! leader knows of missing entries, because a follower hears of commits as late as of the entries.
 
 use super::Replica;
 use base::{Duration, Index, ReplicaId, Time};
@@ -12,7 +12,7 @@ const LAG_MAX: Duration = Duration::from_millis(950);
 /// The resolution of the history.
 const PERIOD: Duration = Duration::from_millis(50);
 
-/// A leader's recent commits: the start of each period that had any, and its last commit index.
+/// A replica's recent commits: the start of each period that had any, and its last commit index.
 #[derive(Debug, Default)]
 pub(super) struct CommitHistory(VecDeque<(Time, Index)>);
 
@@ -43,6 +43,14 @@ impl Replica {
         } else {
             self.commit_history.0.clear();
         }
+        if self.is_applying() {
+            self.unapplied_history.record(now, self.raft.commit_index());
+        }
+    }
+
+    /// Whether it has known for a second that an entry is committed, and hasn't applied it.
+    pub(crate) fn applies_late(&self, now: Time) -> bool {
+        self.applied() < self.unapplied_history.due(now)
     }
 
     /// As leader: the replicas that lack entries which were committed a second ago.

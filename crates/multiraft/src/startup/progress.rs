@@ -72,19 +72,26 @@ impl MultiRaft {
     }
 
     pub(crate) fn report_start_progress(&mut self, env: &mut Env) {
-        if self.shared.is_loaded || env.now() < self.start_progress.report_at {
+        if env.now() < self.start_progress.report_at {
             return;
         }
         self.start_progress.report_at = env.now() + REPORT_INTERVAL;
         let (loaded, total) = self.start_progress();
-        if self.replicas.iter().any(|state| state.is_starting())
-            || self.replicas().any(|it| it.values.is_waiting())
-        {
+        if !self.shared.is_loaded && self.replicas.iter().any(|state| state.is_starting()) {
             let percent = loaded * 100 / total.max(1);
             env.log(
                 Level::Info,
                 format!("loading the snapshots and the log: {percent} % of {} MiB", total >> 20),
             );
+        } else if env.config().value_cache.is_some() {
+            let late = self.replicas().filter(|it| it.values.is_waiting() && it.applies_late(env.now()));
+            let late = late.filter(|it| !it.is_serving() && !it.is_stopped_by_value());
+            if let count @ 1.. = late.map(|it| it.unapplied_entries()).sum::<u64>() {
+                env.log(
+                    Level::Info,
+                    format!("catching up with writes to cold values: {count} log entries to apply"),
+                );
+            }
         }
     }
 }

@@ -19,9 +19,9 @@ use std::collections::{BTreeMap, VecDeque};
 /// An entry's values are divided among this many tasks, which read in parallel.
 const TASKS_PER_ENTRY: usize = 8;
 /// Values are loaded for this many entries behind the one that waits.
-const ENTRIES_AHEAD: u64 = 16;
+pub(super) const ENTRIES_AHEAD: u64 = 16;
 
-const INDEX_WAITS: &str = "the keys of its search indexes don't fit into memory, so their build waits. Remove the newest with FT.DROPINDEX, delete keys, or raise the memory cap";
+const INDEX_WAITS: &str = "the keys of its search indexes don't fit into memory, so their build waits. Remove one with FT.DROPINDEX, delete keys, or raise the memory cap";
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// One replica's part of the value cache.
@@ -169,9 +169,10 @@ impl Replica {
     pub(super) fn load_indexed_values(&mut self, cx: &mut Context) {
         let Some(keyspace) = self.machine.keyspace_mut().filter(|it| it.has_unvisited_keys()) else { return };
         cx.shared.wake(self.group);
+        keyspace.visit_keys();
         if !self.values.is_loading(None)
             && cx.env.now() >= self.values.index_retry_at
-            && let Some(load) = keyspace.visit_indexed()
+            && let Some(load) = keyspace.next_indexed_load()
         {
             if !cx.shared.lacks_index_memory(cx.env) {
                 return self.start_load(cx, None, load);
@@ -185,12 +186,15 @@ impl Replica {
     }
 
     /// Whether a follower drops this message, because it can't apply the entries that it has. Its leader
-    /// sends them again, and if it needs this follower, its writers wait.
+    /// sends them again, and if it needs this follower, its writers wait. A transfer of leadership fails.
     #[inline]
-    pub(crate) fn refuses_entries(&self, env: &Env, message: &raft::Message) -> bool {
+    pub(crate) fn refuses_message(&self, env: &Env, message: &raft::Message) -> bool {
         let Some((wait, settings)) = self.values.wait.as_ref().zip(env.config().value_cache) else {
             return false;
         };
+        if matches!(message.body, raft::Body::TimeoutNow) {
+            return self.has_apply_backlog(env.now());
+        }
         let unapplied_bytes =
             || self.raft.log().weight_between(self.machine.applied(), self.raft.commit_index());
         matches!(&message.body, raft::Body::Append { entries, .. } if !entries.is_empty())

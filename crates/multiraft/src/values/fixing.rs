@@ -10,6 +10,7 @@ use env::Env;
 use shard::errors::RequestError;
 use shard::op::Op;
 use shard::state_machine::cold::effects::effects_on_values;
+use std::collections::BTreeSet;
 
 /// Indexes may exceed the memory limit by this fraction, so that a full node rebuilds them after a restart.
 const INDEX_MARGIN: u64 = 4;
@@ -57,17 +58,25 @@ impl MultiRaft {
         database: DatabaseId,
         covers: impl Fn(&[u8]) -> bool,
     ) -> Option<String> {
-        let shards = self.replicas().filter(|it| self.has_value_caches() && it.is_shard());
-        let keyspaces = shards.filter_map(|it| it.machine.keyspace());
+        let mut here = 0;
         // The other indexes may not have loaded their values yet.
-        let covers = |of, key: &[u8]| of == database && covers(key) || self.is_indexed(of, key);
-        let here: u64 = keyspaces.map(|it| it.estimate_indexed_bytes(covers, env.rng())).sum();
+        for of in BTreeSet::from_iter(self.parsed_definitions().map(|it| it.database).chain([database])) {
+            let others = Vec::from_iter(self.parsed_definitions().filter(|it| it.database == of));
+            let covers =
+                |key: &[u8]| of == database && covers(key) || others.iter().any(|it| it.schema.covers(key));
+            let shards = self.replicas().filter(|it| self.has_value_caches() && it.is_shard());
+            for keyspace in shards.filter_map(|it| it.machine.keyspace()) {
+                here += keyspace.estimate_indexed_bytes(of, covers, env.rng());
+            }
+        }
         let used = self.shared.memory.used.max(1);
         let peers = self.usage_reports.of_peers(env.me()).map(|(node, it)| (node, it.used_bytes(), it.cache));
         [(env.me(), used, self.cache_usage(env))].into_iter().chain(peers).find_map(|(node, full, cache)| {
+            // Without a cache, the values are in memory already.
+            let cache = cache?;
             let needed = (here as f64 * full as f64 / used as f64) as u64;
             // Heartbeats are more recent than reports.
-            let room = self.health_of(env, node).memory_free.unwrap_or(cache?.room_bytes);
+            let room = self.health_of(env, node).memory_free.unwrap_or(cache.room_bytes);
             (needed > room).then(|| format!(
                 "OOM the keys of an index stay in memory: these need about {needed} bytes on node {node}, which has room \
                  for {room}. Use a narrower PREFIX, a smaller value cache, or more memory"

@@ -1,6 +1,7 @@
 //! Values that are read from disk: replies, waiting and limits.
 
 mod capacity;
+mod catching_up;
 mod counterexamples;
 mod damage;
 mod leader_changes;

@@ -71,6 +71,7 @@ impl Inspector<'_> {
                 self.check_leader(group),
                 self.check_replica(meta, group, wanted),
                 self.check_split(meta, group),
+                self.raft.describe_backlog(self.env, group).map(|it| (it, !self.state.readiness.was_ready)),
             ];
             for (finding, is_reason) in findings.into_iter().flatten() {
                 if is_reason { reasons.push(finding) } else { changes.push(finding) }

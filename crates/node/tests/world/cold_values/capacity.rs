@@ -1,8 +1,8 @@
 //! Writes that add no data, but move values into memory or spill files.
 
-use super::{Cluster, SECOND, config};
+use super::{Cluster, DROPS_AT_ONCE, SECOND, config};
 use crate::common::receive_line;
-use node::api::SystemStats;
+use node::api::{SystemStats, ValueCache};
 use node::{Config, Input};
 
 const CAP_BYTES: u64 = 4 << 20;
@@ -44,12 +44,13 @@ fn writes_that_fix_values_in_memory_stop_at_the_limit() {
         ] {
             let mut it = capped_cluster(nodes, shards);
             it.ask("SELECT 1; FT.CREATE j SCHEMA n NUMERIC; SELECT 0; FT.CREATE i PREFIX 1 live: SCHEMA n NUMERIC");
+            it.ask(&format!("SET text {}", "t".repeat(2000)));
             it.world.run_for(SECOND);
             let refusals = count_refusals(&mut it, command, "OOM");
             assert!((KEYS / 2..KEYS).contains(&refusals), "{command}: {refusals}");
             let replies = it.ask("DEL h97; HGETEX h98 EX 9 FIELDS 1 n; HGETEX h99 FIELDS 1 n; HDEL h96 n");
             assert!(replies.starts_with(":1 -OOM") && replies.ends_with("*1 $1 0 :1"), "{replies}");
-            assert_eq!(it.ask("RENAME h99 other"), "+OK");
+            assert_eq!(it.ask("RENAME h99 other; RENAME text live:text"), "+OK +OK");
         }
     }
 }
@@ -156,4 +157,48 @@ fn a_script_that_is_late_for_its_loads_blames_no_other_client() {
     }
     let reply = receive_line(&mut it.world, client);
     assert!(reply.starts_with("-TRYAGAIN") && !reply.contains("other clients"), "{reply}");
+}
+
+#[test]
+fn a_script_on_resident_values_passes_those_that_load() {
+    let _mark = base::marks::expect("occ_waits_to_load_values");
+    let value_cache = Some(ValueCache { value_bytes_min: 1500, ..DROPS_AT_ONCE });
+    let mut it = Cluster::new(4, Config { value_cache, memory_cap_bytes: Some(CAP_BYTES), ..config(1) });
+    let leader = it.world.leader_of("a");
+    let gateway = (1..=4).find(|node| it.world.status(*node).groups[1].local.is_none()).unwrap();
+    it.client = it.world.connect(gateway);
+    let sum = "local·n=0·for·_,v·in·ipairs(redis.call('MGET',unpack(ARGV)))·do·n=n+#v·end·\
+        return·n+#redis.call('GET',ARGV[1]..'x')";
+    let mut script = |prefix: &str, keys: usize, bytes: usize| {
+        (0..keys).for_each(|key| drop(it.ask(&format!("SET {prefix}{key} {}", "v".repeat(bytes)))));
+        it.ask(&format!("SET {prefix}0x {}", "v".repeat(bytes)));
+        let names = String::from_iter((0..keys).map(|key| format!(" {prefix}{key}")));
+        format!("MULTI; EVAL {sum} 0{names}; PING; EXEC")
+    };
+    let (cold, resident) = (script("cold", 40, 2000), script("resident", 100, 1000));
+    it.world.run_for(SECOND);
+    it.world.member(leader).held_operations = Some(Vec::new());
+    for _ in 0..10 {
+        it.begin(&cold);
+    }
+    // They keep these values while they wait for their last.
+    let held = it.world.member(leader).held_operations.replace(Vec::new()).unwrap();
+    it.deliver(leader, held);
+    let client = it.begin(&resident);
+    assert_eq!(receive_line(&mut it.world, client), "+OK *2 :101000 +PONG");
+}
+
+#[test]
+fn a_dropped_index_frees_its_values_while_another_waits() {
+    let mut it = capped_cluster(1, 1);
+    assert_eq!(it.ask("SELECT 1; FT.CREATE old SCHEMA n NUMERIC"), "+OK +OK");
+    (0..10).for_each(|key| drop(it.ask(&format!("HSET h{key} v {}", "v".repeat(20_000)))));
+    it.world.run_for(SECOND);
+    let before = it.cache(1).fixed_bytes;
+    it.hold();
+    assert_eq!(it.ask("SELECT 0; FT.CREATE new PREFIX 1 h00 SCHEMA n NUMERIC"), "+OK +OK");
+    it.world.run_for(SECOND / 4);
+    assert_eq!(it.ask("SELECT 1; FT.DROPINDEX old"), "+OK +OK");
+    it.world.run_for(SECOND);
+    assert!(it.cache(1).fixed_bytes + 150_000 < before);
 }

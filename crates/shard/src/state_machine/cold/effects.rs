@@ -10,12 +10,13 @@ use keyspace::cold::VALUE_BYTES_MIN;
 
 /// Whether an operation may change or move an eligible value, and whether it may fix one in memory.
 pub fn effects_on_values(keyspace: &Keyspace, op: &Op<'_>) -> (bool, bool) {
-    let (mut changes, mut fixes) = (false, false);
+    let (mut changes, mut changes_document, mut fixes) = (false, false, false);
     let mut visit = |database, key: &[u8], is_fixing: bool| {
         let is_eligible = keyspace.eligible_bytes(database, key).is_some();
         changes |= is_eligible;
+        changes_document |= is_eligible && keyspace.is_indexable(database, key);
         // An earlier command may have renamed an eligible value to this key.
-        fixes |= changes && is_fixing || is_eligible && keyspace.is_awaited_by_index(database, key);
+        fixes |= changes_document && is_fixing || is_eligible && keyspace.is_awaited_by_index(database, key);
     };
     for Invocation { spec, database, target, args, .. } in op.commands() {
         let is_fixing = match (spec.id, &args[..]) {
@@ -35,7 +36,8 @@ pub fn effects_on_values(keyspace: &Keyspace, op: &Op<'_>) -> (bool, bool) {
         match action {
             // A value from another shard.
             Action::Put { value, .. } if value.len() >= VALUE_BYTES_MIN as usize => {
-                (puts, puts_indexed) = (true, puts_indexed || keyspace.is_under_index(database, key));
+                puts = true;
+                puts_indexed |= !keyspace::rdb::is_string(value) && keyspace.is_under_index(database, key);
             }
             Action::Remove | Action::SetExpiry { .. } | Action::SetUsage { .. } | Action::Notify { .. } => {}
             Action::Rename { to } => visit(database, key, keyspace.is_under_index(database, to)),

@@ -4,7 +4,7 @@
 //! outlives an execution, even a stopped one, unless the execution left it modified or large.
 
 use crate::convert::ReplyEncoder;
-use crate::error::{OUT_OF_MEMORY, ScriptError, error_reply, is_memory, stop};
+use crate::error::{ScriptError, error_reply, is_memory, stop, to_script_value};
 use crate::handler::error_of;
 use crate::header::Header;
 use crate::host::Host;
@@ -334,9 +334,9 @@ impl<H: Host + 'static> Interpreter<H> {
         } else if ok {
             let encoder = ReplyEncoder { meter: &self.meter, script_protocol: self.execution.protocol.get() };
             encoder.write(&value, &mut reply, protocol)?;
-        } else if matches!(&value, Value::String(text) if text.as_bytes().ends_with(OUT_OF_MEMORY)) {
-            // Lua doesn't call the error handler for a memory error.
-            return Err(Failure::Stopped(self.meter.stop(StopReason::Memory)));
+        } else if let Err(reason) = to_script_value(lua, &mut None, value.clone()) {
+            // The meter doesn't know of an allocation that has failed, in Lua or in a callback.
+            return Err(Failure::Stopped(self.meter.stop(reason)));
         } else {
             let message = error_of(&value, name)?;
             Writer::new(&mut reply, protocol).error(String::from_utf8_lossy(&message));

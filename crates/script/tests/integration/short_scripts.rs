@@ -88,6 +88,17 @@ fn the_budget_stops_a_script_at_the_same_point_whatever_ran_before() {
 }
 
 #[test]
+fn a_large_conversion_beyond_the_memory_limit_stops_the_script() {
+    let script =
+        "local s = string.rep('a', 100000) local t = {} for i = 1, 99 do t[i] = cjson.encode({s, i}) end";
+    let request = Call { limits: Limits { memory_bytes: 1 << 20, ..Limits::default() }, ..call() };
+    for mut interpreter in [Interpreter::new(), Interpreter::for_short_scripts()] {
+        let outcome = interpreter.eval(&source(script), &request, StringHost::default()).0;
+        assert_eq!(outcome, Outcome::Stopped(StopReason::Memory));
+    }
+}
+
+#[test]
 fn small_conversions_count_against_the_memory_limit() {
     // The array is filled in advance, so that only the conversions allocate.
     for convert in

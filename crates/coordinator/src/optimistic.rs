@@ -12,6 +12,7 @@
 //! | `pipeline` | makes steps of the requests that a connection has sent together |
 //! | `forward`, `receive` | send them to the leader of their first key's shard, exactly once |
 //! | `batch`, `footprint` | combine the short requests that meet at a node into one transaction |
+//! | `cold_runs` | keeps those that need cold values in batches of their own |
 //! | `key_queue` | orders the transactions that run alone |
 //! | `txn` | begins and ends a transaction |
 //! | `pending` | runs a batch again on its leader's writes in flight |
@@ -47,6 +48,7 @@ use txn::OccTxn;
 
 mod batch;
 mod blocking;
+mod cold_runs;
 mod commit_phase;
 mod execute;
 mod footprint;

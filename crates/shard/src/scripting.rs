@@ -175,9 +175,10 @@ impl ExecutionStage {
     pub fn into_execution(self) -> Execution {
         match self {
             ExecutionStage::Ended(_, execution) => execution,
-            _ => {
-                Execution { results: Vec::new(), halt: Some(Halt::Failed(RequestError::TimedOut.to_resp())) }
-            }
+            _ => Execution {
+                halt: Some(Halt::Failed(RequestError::TimedOut.to_resp())),
+                ..Execution::default()
+            },
         }
     }
 }

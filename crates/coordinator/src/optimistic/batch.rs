@@ -8,6 +8,7 @@
 //! Invariant: no request fails because of another. One that can't finish in a batch ends it, and runs alone.
 //! If a batch fails before it has taken effect, each of its requests runs alone.
 
+use super::cold_runs::names_cold_key;
 use super::footprint::Footprint;
 use super::txn::Run;
 use crate::coordinator::Coordinator;
@@ -47,6 +48,8 @@ pub(super) struct BatchKey {
     pub(super) is_blocking: bool,
     /// The slot of those attempts' queue. A batch for several busy queues would hardly ever pass validation.
     queue: Option<Slot>,
+    /// Whether its requests wait for the disk.
+    has_cold_values: bool,
 }
 
 /// The batch queues that are in use.
@@ -123,7 +126,13 @@ impl BatchKey {
         let is_blocking = matches!(first.kind, StepKind::Attempt { .. });
         let home = home.filter(has_others);
         let queue = home.and_then(|_| queue_of(first)).map(slot_of);
-        Self { database: first.request.database, home, is_blocking, queue }
+        let key = Self { database: first.request.database, home, is_blocking, queue, has_cold_values: false };
+        if names_cold_key(raft, run) { key.with_cold_values() } else { key }
+    }
+
+    /// Its counterpart for runs that need cold values. Attempts of blocking commands keep their order.
+    pub(super) fn with_cold_values(self) -> Self {
+        Self { has_cold_values: !self.is_blocking, ..self }
     }
 }
 

@@ -165,7 +165,10 @@ impl Coordinator {
     }
 
     fn handle_execution(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, execution: Execution) {
-        let Execution { results, halt } = execution;
+        if raft.has_value_caches() && self.separate_cold_runs(io, raft, id, &execution) {
+            return;
+        }
+        let Execution { results, halt, .. } = execution;
         if let Some(halt) = halt {
             return self.handle_occ_halt(io, raft, id, results, halt);
         }

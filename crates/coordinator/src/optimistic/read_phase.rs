@@ -6,7 +6,7 @@
 
 use super::QuestionId;
 use super::local_read::{self, MISSES_MAX};
-use super::txn::{OccTxn, Remainder, Stage, Thread};
+use super::txn::{OccTxn, Remainder, Stage, Thread, TxnKind};
 use crate::coordinator::Coordinator;
 use crate::event::Event;
 use base::{DatabaseId, GroupId};
@@ -297,6 +297,14 @@ impl Coordinator {
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         let Stage::Fetching(PendingReads { outstanding: 0, supplies, .. }) = &mut txn.stage else { return };
         let supplies = std::mem::take(supplies);
+        // A script may need many loads in a row. `script-timeout` bounds them.
+        if txn.attempt.has_cold_values
+            && txn.retries == 0
+            && matches!(txn.kind, TxnKind::Alone(_))
+            && txn.has_script()
+        {
+            txn.since = io.env.now();
+        }
         if let Some(paused) = txn.attempt.paused.take() {
             return self.resume_occ(io.env, id, paused, supplies);
         }

@@ -43,7 +43,12 @@ impl Coordinator {
             RequestError::NoQuorum(_) | RequestError::TimedOut | RequestError::LeaderChanged => {
                 RequestError::TimedOut
             }
-            RequestError::KeyHeld | RequestError::ShardsBusy => error.clone(),
+            RequestError::KeyHeld
+            | RequestError::ShardsBusy
+            | RequestError::LeaderDiskFull
+            | RequestError::MajorityDisksFull
+            | RequestError::LeaderDirectoryGone
+            | RequestError::UnknownTime => error.clone(),
             _ => RequestError::Contention,
         };
         self.occ.txns.entry(id).and_modify(|txn| txn.retry_cause = cause);

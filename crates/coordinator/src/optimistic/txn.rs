@@ -312,7 +312,7 @@ impl OccTxn {
     }
 
     /// Takes all runs out.
-    fn take_runs(&mut self) -> impl Iterator<Item = Run> + use<> {
+    pub(super) fn take_runs(&mut self) -> impl Iterator<Item = Run> + use<> {
         let mut steps = std::mem::take(&mut self.steps).into_iter();
         std::mem::take(&mut self.members).into_iter().map(move |Member { origin, since, count }| Run {
             origin,

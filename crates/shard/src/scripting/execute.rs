@@ -16,6 +16,7 @@ use bytes::Bytes;
 use coroutine::Yielder;
 use script::{Limits, Outcome, StopReason};
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -50,6 +51,8 @@ pub struct Execution {
     pub results: Vec<StepResult>,
     /// The reason why the next step has none. Without one, all steps have run, or a batch is full.
     pub halt: Option<Halt>,
+    /// The positions of the steps that were the first to lack some key.
+    pub lacking_steps: BTreeSet<usize>,
 }
 
 impl ScriptRunner {
@@ -63,15 +66,11 @@ impl ScriptRunner {
         place: &Place,
         killed: &Arc<AtomicBool>,
     ) -> (Box<Workspace>, Execution) {
-        let mut execution = Execution { results: Vec::with_capacity(steps.len()), halt: None };
+        let mut execution = Execution { results: Vec::with_capacity(steps.len()), ..Execution::default() };
         if let Err(halt) = workspace.begin(context.time) {
             return (workspace, Execution { halt: Some(halt), ..execution });
         }
-        let mut limits = Limits { killed: Arc::clone(killed), ..Limits::default() };
-        if matches!(place, Place::Engine(_)) {
-            (limits.instructions, limits.memory_bytes) =
-                (context.inline_instructions_max, INLINE_MEMORY_BYTES_MAX);
-        }
+        let limits = place.limits(context, killed);
         let (mut missing, mut writes, mut reply_bytes, spent_before) = (Needs::default(), 0, 0, self.spent);
         // The results and mutations of the requests that have ended.
         let (mut whole_results, mut whole_writes) = (0, 0);
@@ -81,6 +80,7 @@ impl ScriptRunner {
             if context.is_batch && is_full && execution.results.len() == whole_results {
                 break;
             }
+            let missed = missing.keys.len();
             let result = match kind {
                 // Ordinary commands don't check the flag themselves.
                 _ if killed.load(Ordering::Relaxed) => Err(failed(StopReason::Killed)),
@@ -110,6 +110,7 @@ impl ScriptRunner {
                     result
                 }
             };
+            execution.lacking_steps.extend((missing.keys.len() > missed).then_some(nth));
             match result {
                 Ok(_) if workspace.is_spoiled() => execution.halt = Some(Halt::Missing(Needs::default())),
                 Ok(mut result) => {
@@ -215,6 +216,15 @@ fn finish_attempt(workspace: &mut Workspace, invocation: &Invocation<'_>, result
 }
 
 impl Place {
+    fn limits(&self, context: &ScriptContext, killed: &Arc<AtomicBool>) -> Limits {
+        let mut limits = Limits { killed: Arc::clone(killed), ..Limits::default() };
+        if matches!(self, Place::Engine(_)) {
+            (limits.instructions, limits.memory_bytes) =
+                (context.inline_instructions_max, INLINE_MEMORY_BYTES_MAX);
+        }
+        limits
+    }
+
     /// The local replicas, on the engine's thread.
     pub(super) fn replicas(&self) -> Option<&dyn Replicas> {
         match self {

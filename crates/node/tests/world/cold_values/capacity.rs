@@ -118,6 +118,10 @@ fn a_disk_without_a_free_byte_is_full_until_a_flush() {
     assert!(it.ask("SET a 1").contains("disk"));
     let refusals = count_refusals(&mut it, "HDEL h# n", "disk");
     assert!((KEYS / 2..KEYS).contains(&refusals), "{refusals}");
+    let client = it.begin("EVAL return·redis.call('HDEL','h99','n') 0");
+    (0..2).for_each(|_| measure(&mut it, 0));
+    let reply = receive_line(&mut it.world, client);
+    assert!(reply.contains("disk"), "{reply}");
     assert_eq!(it.ask("HLEN h99; DEL h99; FLUSHALL"), ":2 :1 +OK");
     (0..10).for_each(|_| measure(&mut it, capacity - disk.used_bytes()));
     assert_eq!(it.ask("SET a 1"), "+OK");
@@ -145,18 +149,17 @@ fn the_disk_bounds_the_capacity_in_the_status() {
 }
 
 #[test]
-fn a_script_that_is_late_for_its_loads_blames_no_other_client() {
+fn a_script_whose_loads_advance_outlasts_the_request_timeout() {
     let mut it = capped_cluster(1, 1);
     it.hold();
-    let script = "for·i=10,99·do·assert(redis.call('HGET','h'..i,'n'))·end";
+    let script = "for·i=10,21·do·assert(redis.call('HGET','h'..i,'n'))·end·return·1";
     let client = it.begin(&format!("EVAL {script} 0"));
-    for _ in 0..20 {
+    for _ in 0..40 {
         it.world.run_for(SECOND / 2);
         let held = it.world.member(1).held_operations.replace(Vec::new()).unwrap();
         it.deliver(1, held);
     }
-    let reply = receive_line(&mut it.world, client);
-    assert!(reply.starts_with("-TRYAGAIN") && !reply.contains("other clients"), "{reply}");
+    assert_eq!(receive_line(&mut it.world, client), ":1");
 }
 
 #[test]
@@ -201,4 +204,25 @@ fn a_dropped_index_frees_its_values_while_another_waits() {
     assert_eq!(it.ask("SELECT 1; FT.DROPINDEX old"), "+OK +OK");
     it.world.run_for(SECOND);
     assert!(it.cache(1).fixed_bytes + 150_000 < before);
+}
+
+#[test]
+fn a_batch_of_scripts_does_not_wait_for_the_loads_of_others() {
+    for cold in ["(KEYS[1])) 1 h00", "(ARGV[1])) 1 other h00"] {
+        let mut it = capped_cluster(3, 1);
+        let leader = it.world.leader_of("a");
+        it.world.member(leader).held_operations = Some(Vec::new());
+        let resident = "EVAL return·redis.call('RPUSH',KEYS[1],1) 1 l";
+        let cold = format!("EVAL return·redis.call('HLEN',{cold}");
+        let [first, waiting, last] = [resident, &cold, resident].map(|script| {
+            let client = it.world.connect(leader % 3 + 1);
+            it.world.send(client, &crate::common::pipeline(script));
+            client
+        });
+        it.world.run_for(SECOND / 50);
+        let clients = [first, waiting, last, it.begin(resident)];
+        assert_eq!(clients.map(|client| it.world.take(client)), [":1\r\n", "", ":2\r\n", ":3\r\n"]);
+        it.release_at(leader);
+        assert_eq!(receive_line(&mut it.world, waiting), ":2");
+    }
 }

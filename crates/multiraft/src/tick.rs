@@ -104,6 +104,7 @@ impl MultiRaft {
             let transfers = (stopping
                 || io.env.disk().lacks_space()
                 || io.env.has_disk_fault()
+                || replica.is_slow_to_take_over(io.env.now())
                 || replica.is_stopped_by_value())
                 && replica.transfer_to_any(&mut self.shared.context(io), primary);
             if let Some(wanted) = wanted.filter(|_| !stopping && !transfers) {

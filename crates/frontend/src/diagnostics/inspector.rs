@@ -243,7 +243,9 @@ impl<'a> Inspector<'a> {
 
     fn group_status(&self, meta: &Catalog, group: GroupId) -> GroupStatus {
         let splits_into = meta.open_split().filter(|open| open.parent == group).map(|open| open.child);
-        let leader = self.raft.leader_of(self.env, group);
+        // A leader that doesn't serve reports no leader either.
+        let is_outage = matches!(self.raft.find_backlog(self.env, group), Some((_, true)));
+        let leader = self.raft.leader_of(self.env, group).filter(|_| !is_outage);
         let mut status = GroupStatus { group, leader, splits_into, ..Default::default() };
         let hint = self.raft.leader_state(group);
         status.term = hint.map_or(Term(0), |hint| hint.term);

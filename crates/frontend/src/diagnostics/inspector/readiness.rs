@@ -71,7 +71,7 @@ impl Inspector<'_> {
                 self.check_leader(group),
                 self.check_replica(meta, group, wanted),
                 self.check_split(meta, group),
-                self.raft.describe_backlog(self.env, group).map(|it| (it, !self.state.readiness.was_ready)),
+                self.check_backlog(group).or_else(|| self.check_missed_writes(group, wanted)),
             ];
             for (finding, is_reason) in findings.into_iter().flatten() {
                 if is_reason { reasons.push(finding) } else { changes.push(finding) }
@@ -141,6 +141,20 @@ impl Inspector<'_> {
                 is_long || !self.state.readiness.was_ready,
             )
         })
+    }
+
+    /// A replica that its disk holds back, and whether that is a reason not to be ready.
+    fn check_backlog(&self, group: GroupId) -> Option<(String, bool)> {
+        let (node, is_outage) = self.raft.find_backlog(self.env, group)?;
+        let finding = format!("the replica of {group} on node {node} is still applying its log");
+        Some((finding, is_outage || !self.state.readiness.was_ready))
+    }
+
+    fn check_missed_writes(&self, group: GroupId, wanted: &Placement) -> Option<(String, bool)> {
+        let me = self.env.me();
+        let counts = !self.state.readiness.was_ready && !group.is_meta() && wanted.on_node(me).is_some();
+        (counts && self.raft.replica(group)?.may_lack_missed_writes(self.env))
+            .then(|| (format!("the replica of {group} on node {me} hasn't caught up yet"), true))
     }
 
     /// The open split, at its shard's leader.

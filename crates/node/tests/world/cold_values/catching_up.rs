@@ -14,6 +14,18 @@ fn restart_with_held_loads(it: &mut Cluster, node: u32) {
     it.world.member(node).held_operations = Some(Vec::new());
 }
 
+/// The disk is slow, but doesn't stall.
+fn load_slowly(it: &mut Cluster, node: u32) {
+    it.world.run_for(SECOND / 4);
+    let held = it.world.member(node).held_operations.replace(Vec::new()).unwrap();
+    it.deliver(node, held);
+}
+
+/// Enough writes for over six seconds of that.
+fn write_all(it: &mut Cluster, command: &str) {
+    (0..600).for_each(|key| assert!(!it.ask(&command.replace('#', &key.to_string())).starts_with('-')));
+}
+
 #[test]
 fn a_start_lasts_until_the_end_of_the_log_is_applied() {
     let mut it = cluster(1);
@@ -53,27 +65,80 @@ fn readiness_after_a_full_restart_needs_the_leader_and_the_own_replica() {
 
 #[test]
 fn leadership_returns_only_when_the_missed_writes_are_applied() {
-    const KEYS: usize = 600;
     let mut it = cluster(3);
-    (0..KEYS).for_each(|key| assert_eq!(it.ask(&format!("SET {key} alpha")), "+OK"));
+    write_all(&mut it, "SET # alpha");
     it.snapshot();
     let preferred = it.world.leader_of("a");
     it.client = it.world.connect(preferred % 3 + 1);
     it.world.kill(preferred);
     it.world.run_for(3 * SECOND);
-    (0..KEYS).for_each(|key| assert_eq!(it.ask(&format!("APPEND {key} x")), ":6"));
+    write_all(&mut it, "APPEND # x");
     restart_with_held_loads(&mut it, preferred);
-    // The disk is slow, but hasn't stalled.
     let mut was_ready = false;
     for _ in 0..24 {
-        it.world.run_for(SECOND / 4);
+        load_slowly(&mut it, preferred);
         was_ready |= it.world.status(preferred).ready;
-        let held = it.world.member(preferred).held_operations.replace(Vec::new()).unwrap();
-        it.deliver(preferred, held);
     }
     let client = it.begin("APPEND a x");
     assert_eq!((it.world.take(client).as_str(), was_ready), (":6\r\n", false));
     it.release_at(preferred);
     it.world.run_for(6 * SECOND);
     assert_eq!(it.world.leader_of("a"), preferred);
+}
+
+#[test]
+fn an_elected_replica_with_a_backlog_yields() {
+    let mut it = cluster(3);
+    write_all(&mut it, "SET # alpha");
+    it.snapshot();
+    let leader = it.world.leader_of("a");
+    let (slow, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    it.client = it.world.connect(leader);
+    it.world.kill(slow);
+    write_all(&mut it, "APPEND # x");
+    restart_with_held_loads(&mut it, slow);
+    (0..8).for_each(|_| load_slowly(&mut it, slow));
+    // Only the longer log can win.
+    it.world.cut_link(leader, other);
+    assert_eq!(it.ask("SET b 1"), "+OK");
+    it.world.kill(leader);
+    (0..16).for_each(|_| load_slowly(&mut it, slow));
+    it.client = it.world.connect(other);
+    let client = it.begin("APPEND a x");
+    assert_eq!(it.world.take(client), ":6\r\n");
+}
+
+#[test]
+fn a_follower_is_not_ready_before_a_single_missed_write_is_applied() {
+    let mut it = cluster(3);
+    let leader = it.world.leader_of("a");
+    let follower = leader % 3 + 1;
+    it.client = it.world.connect(leader);
+    it.world.kill(follower);
+    assert_eq!(it.ask("APPEND a x"), ":6");
+    restart_with_held_loads(&mut it, follower);
+    for _ in 0..30 {
+        it.world.run_for(SECOND / 10);
+        assert!(!it.world.status(follower).ready);
+    }
+    it.release_at(follower);
+    it.world.until_ready();
+}
+
+#[test]
+fn a_leader_that_cannot_serve_yet_is_reported_as_an_outage() {
+    let mut it = cluster(3);
+    write_all(&mut it, "SET # alpha");
+    it.snapshot();
+    let leader = it.world.leader_of("a");
+    let others = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    it.client = it.world.connect(leader);
+    others.iter().for_each(|node| it.world.member(*node).held_operations = Some(Vec::new()));
+    write_all(&mut it, "APPEND # x");
+    it.world.kill(leader);
+    (0..16).for_each(|turn| load_slowly(&mut it, others[turn % 2]));
+    for status in others.map(|node| it.world.status(node)) {
+        assert_eq!((status.ready, status.groups[1].leader), (false, None));
+        assert!(status.not_ready.iter().any(|it| it.contains("applying") || it.contains("no leader")));
+    }
 }

@@ -44,7 +44,7 @@ impl StartProgress {
         let advice = "start it with --value-cache-bytes, or with more memory; nothing is lost";
         if bytes > bytes_max {
             return Err(format!(
-                "this node's snapshots have {bytes} bytes, and it may use {cap} of memory: {advice}"
+                "this node's snapshots have {bytes} bytes, and its {cap} bytes of memory have room for {bytes_max}: {advice}"
             ));
         }
         if self.total_bytes > bytes_max {

@@ -252,7 +252,9 @@ impl Inspector<'_> {
             ));
         }
         let Some(awaited) = own.missing_voters(wanted).next() else {
-            return self.check_lag(group, own, wanted).map(|finding| (finding, false));
+            return self
+                .check_lag(group, own, wanted)
+                .map(|finding| (finding, is_starting && own.awaits_snapshot()));
         };
         Some((format!("a replica of {group} is being built on node {}", awaited.node), is_joining))
     }

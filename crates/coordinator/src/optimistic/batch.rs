@@ -8,7 +8,7 @@
 //! Invariant: no request fails because of another. One that can't finish in a batch ends it, and runs alone.
 //! If a batch fails before it has taken effect, each of its requests runs alone.
 
-use super::cold_runs::names_cold_key;
+use super::cold_runs::{BATCH_COLD_BYTES_MAX, cold_bytes};
 use super::footprint::Footprint;
 use super::txn::Run;
 use crate::coordinator::Coordinator;
@@ -91,14 +91,16 @@ impl BatchQueue {
     }
 
     /// Takes the runs for the next batch.
-    fn take_runs(&mut self) -> Vec<Run> {
-        let (mut runs, mut steps) = (Vec::new(), 0);
-        while let Some(run) = self.waiting.pop_front_if(|_| steps < STEPS_MAX) {
+    fn take_runs(&mut self, raft: &MultiRaft, key: BatchKey) -> Vec<Run> {
+        let (mut runs, mut steps, mut bytes) = (Vec::new(), 0, 0);
+        while let Some(run) = self.waiting.pop_front_if(|_| steps < STEPS_MAX && bytes < BATCH_COLD_BYTES_MAX)
+        {
             if let Some(batch) = self.overlapped.iter_mut().find(|it| it.footprint.overlaps(&run.steps)) {
                 batch.footprint.add(&run.steps);
                 batch.held.push(run);
             } else {
                 steps += run.steps.len();
+                bytes += if key.has_cold_values { cold_bytes(raft, &run) } else { 0 };
                 runs.push(run);
             }
         }
@@ -127,7 +129,7 @@ impl BatchKey {
         let home = home.filter(has_others);
         let queue = home.and_then(|_| queue_of(first)).map(slot_of);
         let key = Self { database: first.request.database, home, is_blocking, queue, has_cold_values: false };
-        if names_cold_key(raft, run) { key.with_cold_values() } else { key }
+        if cold_bytes(raft, run) > 0 { key.with_cold_values() } else { key }
     }
 
     /// Its counterpart for runs that need cold values. Attempts of blocking commands keep their order.
@@ -259,7 +261,7 @@ impl Coordinator {
         }
         let mut batches = Vec::new();
         self.occ.batch_queues.all.retain(|key, queue| {
-            let runs = if queue.in_flight.is_none() { queue.take_runs() } else { Vec::new() };
+            let runs = if queue.in_flight.is_none() { queue.take_runs(raft, *key) } else { Vec::new() };
             if !runs.is_empty() {
                 self.occ.last_id += 1;
                 queue.in_flight = Some((self.occ.last_id, io.env.now()));

@@ -127,6 +127,9 @@ impl Coordinator {
     /// Gets what an execution has lacked.
     pub(super) fn fetch_needs(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, mut needs: Needs) {
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
+        if raft.has_value_caches() && txn.has_script() {
+            txn.add_cold_keys(io.env, raft, &mut needs);
+        }
         let mut supplies = Supplies::default();
         // On the engine's thread, the execution has tried the local replicas itself.
         if txn.thread != Thread::Engine {

@@ -21,6 +21,8 @@ mod limit;
 
 /// A connection with at most this much input is in the class of small requests.
 const SMALL_INPUT_BYTES: usize = 512;
+/// Writes and scripts that name cold values queue apart, since they go at the pace of the disk.
+const COLD_CLASS: usize = 3;
 /// Each class may fill one part in this many of the limit, whatever the other does.
 const RESERVED_SHARE: u64 = 4;
 /// The cost of a script or an EXEC, and the most of any command. A small command costs 1.
@@ -37,8 +39,8 @@ const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Admission {
     limit: Limit,
-    /// For small requests, for the others, and for `growth`.
-    classes: [Class; 3],
+    /// For small requests, for the others, for `growth`, and for `COLD_CLASS`.
+    classes: [Class; 4],
     /// The connection whose turn it is, while it is being resumed.
     admitted: Option<ConnectionId>,
     /// The time of the last flush, and the load that has counted since.
@@ -139,7 +141,7 @@ impl Admission {
 
     #[inline]
     fn load(&self) -> u64 {
-        self.classes[0].load + self.classes[1].load
+        self.classes[0].load + self.classes[1].load + self.classes[COLD_CLASS].load
     }
 
     #[inline]
@@ -214,8 +216,9 @@ impl Frontend<'_> {
         if turn.cost_left > 0 {
             return true;
         }
-        let (admission, class) =
-            (&mut self.connections.admission, usize::from(input_bytes > SMALL_INPUT_BYTES));
+        let is_cold = self.raft.has_value_caches() && self.is_of_cold_class(connection, args);
+        let class = if is_cold { COLD_CLASS } else { usize::from(input_bytes > SMALL_INPUT_BYTES) };
+        let admission = &mut self.connections.admission;
         let is_open = admission.classes[class].waiting.is_empty() && admission.has_room(class);
         if admission.admitted.take() == Some(connection) || is_open {
             // A long pipeline stays one transaction on a node that has nothing else to do.
@@ -224,6 +227,16 @@ impl Frontend<'_> {
             return true;
         }
         !command::resolve(args).is_ok_and(needs_admission) || self.await_admission(connection, class)
+    }
+
+    fn is_of_cold_class(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
+        let database = self.connections.get(connection).and_then(|it| self.raft.database(it.database()));
+        let Some((database, spec)) = database.zip(command::resolve(args).ok()) else { return false };
+        match spec.scope {
+            Scope::Script => spec.keys(args).iter().any(|key| self.raft.cold_bytes(database, key).is_some()),
+            // A cold read gives its share back.
+            _ => !spec.is_readonly() && self.raft.estimate_loaded_bytes(database, spec, args) > 0,
+        }
     }
 
     #[cold]

@@ -226,3 +226,28 @@ fn a_batch_of_scripts_does_not_wait_for_the_loads_of_others() {
         assert_eq!(receive_line(&mut it.world, waiting), ":2");
     }
 }
+
+#[test]
+fn a_script_loads_its_declared_values_together() {
+    let mut it = capped_cluster(1, 1);
+    it.hold();
+    let script = "for·_,key·in·ipairs(KEYS)·do·assert(redis.call('HGET',key,'n'))·end·return·1";
+    let client = it.begin(&format!("EVAL {script} 3 h01 h02 h03"));
+    let held = it.world.member(1).held_operations.replace(Vec::new()).unwrap();
+    it.deliver(1, held);
+    assert_eq!(receive_line(&mut it.world, client), ":1");
+}
+
+#[test]
+fn scripts_that_wait_for_the_disk_leave_admission_open_to_others() {
+    let mut it = capped_cluster(1, 1);
+    it.hold();
+    let _mark = base::marks::expect("command_waits_for_admission");
+    for _ in 0..1000 {
+        let client = it.world.connect(1);
+        it.world.send(client, &crate::common::pipeline("EVAL_RO return·redis.call('HLEN',KEYS[1]) 1 h01"));
+    }
+    it.world.run_until_idle();
+    let client = it.begin("LLEN l");
+    assert_eq!(it.world.take(client), ":0\r\n");
+}

@@ -419,6 +419,8 @@ impl Replay {
             // it.
             Some(Body::Drop) if tail.identity_lost || tail.all_blocked => {}
             Some(Body::Settled) if tail.blocks(header.group) => {}
+            // The creation of its replica is lost, so nothing is there to be damaged.
+            Some(Body::Snapshot { .. }) if !self.contents.groups.contains_key(&header.group) => {}
             Some(Body::Snapshot { reset_log: false, .. }) if tail.blocks(header.group) => {
                 tail.block(header.group, last);
             }

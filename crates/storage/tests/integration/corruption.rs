@@ -357,3 +357,18 @@ fn entries_after_an_atomic_marker_are_recovered_all_or_none() {
     }
     assert_eq!(Vec::from_iter(seen), [[0, 0, 0], [1, 0, 0], [1, 1, 1]]);
 }
+
+#[test]
+fn a_snapshot_whose_replica_was_torn_off_damages_nothing() {
+    let (disk, _) = history();
+    let (group, replica) = (GroupId(9), base::ReplicaId::new(u32::from_le_bytes(*b"torn"), 1));
+    let ops = [vec![Op::CreateReplica { group, replica }], snapshot(group, 10, 3, &[], true)].concat();
+    open(&disk).0.write(&ops).unwrap();
+    for _copy in 0..2 {
+        let (name, at) = find(&disk, "torn");
+        disk.corrupt(&name, at, 1);
+    }
+    for _start in 0..2 {
+        assert_eq!(open(&disk).1.groups.get(&group), None);
+    }
+}

@@ -8,12 +8,13 @@
 
 use super::{Client, Connections, QueuedReply};
 use crate::frontend::Frontend;
-use base::{Duration, Time};
+use base::{DatabaseId, Duration, Time};
 use command::{Flags, Scope, Spec, id};
 use env::api::{AdmissionLimits, ClientId};
 use env::request::ConnectionId;
 use env::stats::AdmissionStats;
 use limit::Limit;
+use multiraft::MultiRaft;
 use std::collections::VecDeque;
 
 mod growth;
@@ -139,6 +140,10 @@ impl Admission {
         self.classes.iter().any(|class| !class.waiting.is_empty())
     }
 
+    fn is_contended(&self) -> bool {
+        self.has_waiting() || self.load() >= self.limit.value()
+    }
+
     #[inline]
     fn load(&self) -> u64 {
         self.classes[0].load + self.classes[1].load + self.classes[COLD_CLASS].load
@@ -216,7 +221,10 @@ impl Frontend<'_> {
         if turn.cost_left > 0 {
             return true;
         }
-        let is_cold = self.raft.has_value_caches() && self.is_of_cold_class(connection, args);
+        // With room for all classes, `charge` finds that out, without resolving the command again.
+        let is_cold = self.raft.has_value_caches()
+            && self.connections.admission.is_contended()
+            && self.is_of_cold_class(connection, args);
         let class = if is_cold { COLD_CLASS } else { usize::from(input_bytes > SMALL_INPUT_BYTES) };
         let admission = &mut self.connections.admission;
         let is_open = admission.classes[class].waiting.is_empty() && admission.has_room(class);
@@ -232,11 +240,7 @@ impl Frontend<'_> {
     fn is_of_cold_class(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
         let database = self.connections.get(connection).and_then(|it| self.raft.database(it.database()));
         let Some((database, spec)) = database.zip(command::resolve(args).ok()) else { return false };
-        match spec.scope {
-            Scope::Script => spec.keys(args).iter().any(|key| self.raft.cold_bytes(database, key).is_some()),
-            // A cold read gives its share back.
-            _ => !spec.is_readonly() && self.raft.estimate_loaded_bytes(database, spec, args) > 0,
-        }
+        load_cost(self.raft, database, spec, args).is_some()
     }
 
     #[cold]
@@ -265,10 +269,10 @@ impl Frontend<'_> {
         let shards = if is_replicated { self.raft.view().shards.len() as u64 } else { 0 };
         let mut cost = cost * (shards / SHARDS_PER_COST).max(1);
         if self.raft.has_value_caches()
-            && !spec.is_readonly()
             && let Some(database) = self.raft.database(client.database())
+            && let Some(load_cost) = load_cost(self.raft, database, spec, args)
         {
-            cost += self.raft.estimate_loaded_bytes(database, spec, args) / LOADED_BYTES_PER_COST;
+            (cost, turn.class) = (cost + load_cost, COLD_CLASS);
         }
         turn.cost_left = turn.cost_left.saturating_sub(cost);
         let has_leader =
@@ -304,6 +308,18 @@ impl Frontend<'_> {
             self.connections.admission.admitted = None;
         }
     }
+}
+
+/// The additional cost of a command, if it is of `COLD_CLASS`. A cold read isn't: it gives its share back.
+#[inline]
+fn load_cost(raft: &MultiRaft, database: DatabaseId, spec: &Spec, args: &[&[u8]]) -> Option<u64> {
+    let bytes = if spec.is_readonly() { 0 } else { raft.estimate_loaded_bytes(database, spec, args) };
+    let is_cold_script = || {
+        spec.scope == Scope::Script
+            && spec.accepts_argc(args.len())
+            && spec.keys(args).iter().any(|key| raft.cold_bytes(database, key).is_some())
+    };
+    (bytes > 0 || is_cold_script()).then_some(bytes / LOADED_BYTES_PER_COST)
 }
 
 /// Whether a command reads or changes data. The others are cheap, and some must get through an overload.

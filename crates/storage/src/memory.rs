@@ -17,6 +17,9 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 /// The unit of atomic writes.
 pub const SECTOR_BYTES: usize = 512;
 
+/// The error of an operation that was made to fail.
+pub const INJECTED_FAULT: &str = "injected: the disk doesn't answer";
+
 /// A handle on a disk.
 #[derive(Clone, Debug)]
 pub struct MemoryDisk {
@@ -150,7 +153,7 @@ impl Shared {
         self.operations += 1;
         match self.fault {
             Some((at, permanent)) if self.operations == at || (permanent && self.operations > at) => {
-                Err(io::Error::other("injected: the disk doesn't answer"))
+                Err(io::Error::other(INJECTED_FAULT))
             }
             _ => Ok(()),
         }

@@ -5,6 +5,7 @@ use crate::workload::ClientEffect;
 use bytes::Bytes;
 use node::api::{ClientId, Input};
 use std::collections::{BTreeMap, VecDeque};
+use storage::memory::INJECTED_FAULT;
 
 /// The longest that the driver may take to report a half-closed connection as closed.
 const HALF_CLOSE_MAX: u64 = 6_000 * MILLI;
@@ -214,6 +215,9 @@ impl<P: Program> World<P> {
         if let Some(replies) = self.connections.operator.get_mut(&client.0) {
             replies.extend_from_slice(&bytes);
         } else if self.live_host(client.0) == Some(host) {
+            if self.reports_unreadable_only_copy(host, &bytes) {
+                return self.abandon_connection(client.0, &bytes);
+            }
             let mut at = self.arrival(client.0, 1);
             if self.hosts[host].grey.has_slow_readers {
                 at = self.read_slowly(host, client, at);
@@ -223,6 +227,24 @@ impl<P: Program> World<P> {
         } else {
             self.record_undelivered(client.0, &bytes);
         }
+    }
+
+    /// Whether these replies have the error for a cold value, on the only disk, which was made to fail. With
+    /// another copy or another cause, that error is left to the checkers, which reject it.
+    fn reports_unreadable_only_copy(&self, host: usize, replies: &[u8]) -> bool {
+        (self.hosts.len(), self.hosts[host].disks.len()) == (1, 1)
+            && self.hosts[host].disk_state.failing
+            && String::from_utf8_lossy(replies)
+                .contains(&format!("can't be read from the disk ({INJECTED_FAULT})"))
+    }
+
+    /// Has a client disconnect instead of reading these replies, so that their outcomes are unknown to it.
+    fn abandon_connection(&mut self, connection: u64, replies: &[u8]) {
+        base::mark!("only_copy_is_unreadable");
+        let client = self.connections.open[&connection].client;
+        self.disconnect(client);
+        self.record_undelivered(connection, replies);
+        self.workload.handle_closed(client, self.now, &mut self.client_effects);
     }
 
     /// Records a reply to a client that had disconnected. The node considers it delivered.

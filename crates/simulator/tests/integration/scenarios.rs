@@ -366,6 +366,22 @@ fn single_node_transactions_stay_atomic_under_disk_faults() {
     assert_safe([1, 2].map(alone), &plan);
 }
 
+#[test]
+#[ignore = "second tier"]
+fn a_single_node_loses_nothing_if_its_disk_fails_under_cold_reads() {
+    let _mark = base::marks::expect("only_copy_is_unreadable");
+    let failure = |number, nth: u64| fault(700 * nth, 200, Fault::FailedDisk(0, 1 + nth + 4 * number as u64));
+    let plan = repeated(|number| (0..4).map(|nth| failure(number, nth)).collect());
+    let alone = |seed| {
+        let workloads = WorkloadSet { accounts: true, locks: true, ..WorkloadSet::default() };
+        let mut settings = Settings { hosts: 1, engines: [].into(), ..two_shards(seed, workloads) };
+        settings.config.value_cache =
+            Some(node::api::ValueCache { value_bytes_min: 1, ..node::api::ValueCache::of(0) });
+        settings
+    };
+    assert_safe([1, 2].map(alone), &plan);
+}
+
 /// Slow links delay pops so much that workers queue for seconds, in an otherwise healthy cluster.
 #[test]
 fn workers_that_contend_for_jobs_get_no_error() {

@@ -36,6 +36,11 @@ impl Files {
         Self { open: self.open.clone(), last_id: self.last_id, ..Self::default() }
     }
 
+    /// Ids don't tell: a keyspace that replaces another counts them from the start.
+    pub(super) fn contains(&self, file: &OpenFile) -> bool {
+        self.open.values().any(|open| Arc::ptr_eq(&open.handle, &file.handle))
+    }
+
     fn next_id(&mut self) -> FileId {
         self.last_id.0 += 1;
         self.last_id

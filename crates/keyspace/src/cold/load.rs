@@ -256,6 +256,11 @@ impl Keyspace {
         Load { hash_key, order, values, decodes: true, reads: 0, has_met_damage: false }
     }
 
+    /// Whether the file from which a value was to be read is still in use.
+    pub fn uses_file_of(&self, value: &ColdValue) -> bool {
+        self.cache.as_ref().is_some_and(|cache| cache.files.contains(&value.file))
+    }
+
     /// A key's value, if it is cold.
     pub fn cold_value(&self, database: DatabaseId, key: &[u8]) -> Option<ColdValue> {
         self.cache.as_ref()?.cold_value(database, self.record(database, key)?)

@@ -205,8 +205,15 @@ impl Replica {
         if !load.has_met_damage && self.values.damage.keys.is_empty() {
             return;
         }
+        cx.env.counters_mut().values.damaged_loads += u64::from(load.has_met_damage);
+        // A snapshot may have replaced their files meanwhile.
+        let Some(keyspace) = self.machine.keyspace() else { return };
+        let values = Vec::from_iter(load.values().iter().filter(|value| keyspace.uses_file_of(value)));
+        if values.is_empty() {
+            return;
+        }
         let (group, damage) = (self.group, &mut self.values.damage);
-        for value in load.values() {
+        for value in values {
             let key = (value.database, value.key.clone());
             let Some(why) = value.describe_failure() else {
                 damage.keys.remove(&key);
@@ -227,12 +234,9 @@ impl Replica {
                 cx.env.log(Level::Error, format!("{group}{database}: {why}. {advice}"));
             }
         }
-        if load.has_met_damage {
-            cx.env.counters_mut().values.damaged_loads += 1;
-            if self.replace_snapshot() && load.missing().next().is_none() {
-                let text = "a cold value was corrupt, and was read from another copy; a new snapshot follows";
-                cx.env.log(Level::Warn, format!("{group}: {text}"));
-            }
+        if load.has_met_damage && self.replace_snapshot() && load.missing().next().is_none() {
+            let text = "a cold value was corrupt, and was read from another copy; a new snapshot follows";
+            cx.env.log(Level::Warn, format!("{group}: {text}"));
         }
         cx.shared.wake(group);
     }

@@ -5,14 +5,14 @@ use super::{Cluster, SECOND, config};
 const UNREADABLE: &str = "the value of key 'a' can't be read from the disk";
 
 impl Cluster {
-    fn with_snapshot(nodes: u64) -> Self {
+    pub(super) fn with_snapshot(nodes: u64) -> Self {
         let mut it = Self::new(nodes, config(1));
         it.ask("MSET a alpha b bravo c charlie");
         it.snapshot();
         it
     }
 
-    fn corrupt(&mut self, node: u32, value: &str) {
+    pub(super) fn corrupt(&mut self, node: u32, value: &str) {
         assert_eq!(self.world.member(node).disk.corrupt_detached(value.as_bytes()), 1);
     }
 
@@ -64,6 +64,29 @@ fn a_replica_gets_a_snapshot_if_its_peers_have_changed_the_value() {
     it.world.member(follower).paused = false;
     it.assert_healed("*3 $6 alpha1 $5 bravo $7 charlie");
     assert!(it.world.member(follower).logs.iter().any(|(_, text)| text.contains("applies no more writes")));
+}
+
+#[test]
+fn a_late_load_from_a_replaced_file_is_no_fault() {
+    let mut it = Cluster::with_snapshot(3);
+    let leader = it.world.leader_of("a");
+    let follower = leader % 3 + 1;
+    it.corrupt(follower, "alpha");
+    it.client = it.world.connect(follower);
+    it.world.member(follower).held_operations = Some(Vec::new());
+    it.begin("GET a");
+    let late = it.take_held(follower);
+    it.world.member(follower).paused = true;
+    it.client = it.world.connect(leader);
+    assert_eq!(it.ask("APPEND a 1"), ":6");
+    it.world.member(follower).paused = false;
+    it.world.run_for(4 * SECOND);
+    it.world.member(follower).logs.clear();
+    it.deliver(follower, late);
+    it.world.run_for(SECOND);
+    let logs = &it.world.member(follower).logs;
+    assert!(!logs.iter().any(|(_, text)| text.contains(UNREADABLE)), "{logs:?}");
+    it.assert_healed("*3 $6 alpha1 $5 bravo $7 charlie");
 }
 
 #[test]

@@ -48,6 +48,7 @@ use txn::OccTxn;
 
 mod batch;
 mod blocking;
+mod cold_needs;
 mod cold_runs;
 mod commit_phase;
 mod execute;
@@ -243,6 +244,7 @@ impl Coordinator {
             write_bytes_max: env.write_bytes_max(),
             round_trip_bytes: env.config().round_trip_bytes,
             small_bytes_max: env.config().round_trip_bytes,
+            reads_ahead: true,
             can_ask: env.supports(Feature::Receipts),
             checks_absence: env.supports(Feature::AbsenceChecks),
             records_bits: is_available(database) && env.supports(Feature::Generations),

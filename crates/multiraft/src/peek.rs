@@ -3,11 +3,14 @@
 
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
+use crate::values::reads::{Reader, start_if_cold};
 use base::database::Database;
 use base::{DatabaseId, GroupId, UnixMillis};
 use command::{Flags, id, work};
-use env::Env;
-use shard::op::{FetchKey, Invocation};
+use env::request::Waiter;
+use env::{Env, Io};
+use shard::lock_set::DatabaseKey;
+use shard::op::{FetchKey, FetchLevel, Invocation, Op};
 use shard::prefetch::{TRANSACTION_KEYS_MAX, prefetch_all};
 use shard::workspace::needs::Replicas;
 use shard::workspace::read_set::FetchedKey;
@@ -60,6 +63,39 @@ impl MultiRaft {
     /// Whether the local replica of a shard can be read.
     pub fn can_peek(&self, env: &Env, group: GroupId) -> bool {
         self.replica(group).is_some_and(|replica| Policy::of(env).allows(replica))
+    }
+
+    /// Whether a local follower has a key, and could be peeked for it if its value weren't cold.
+    pub fn can_peek_cold(&mut self, env: &Env, (database, key): &DatabaseKey, now: UnixMillis) -> bool {
+        let group = self.view.group_of(*database, key);
+        let wanted = FetchKey { database: *database, key, level: FetchLevel::Metadata };
+        self.cold_bytes(*database, key).is_some()
+            && self.can_peek(env, group)
+            && !self.is_serving(group)
+            && !self.shared.values.is_stalled(env.now())
+            && self.replica_mut(group).and_then(|it| it.machine.peek(wanted, now)?.content).is_some()
+    }
+
+    /// Loads keys for which that has just held. The waiter gets them as they are now.
+    pub fn peek_cold(
+        &mut self,
+        io: &mut Io,
+        group: GroupId,
+        waiter: Waiter,
+        keys: &[DatabaseKey],
+        now: UnixMillis,
+    ) {
+        let wanted = keys.iter().map(|(database, key)| FetchKey {
+            database: *database,
+            key,
+            level: FetchLevel::Value,
+        });
+        let op = Op::Fetch(wanted.collect(), Default::default());
+        let (cx, reader) = (&mut self.shared.context(io), (group, Reader::Waiter(waiter)));
+        let replica = self.replicas[group.0 as usize].active_mut();
+        let has_started = replica.is_some_and(|it| start_if_cold(&mut it.machine, cx, reader, &op, now));
+        base::invariant!("the values that are peeked from the disk are cold", has_started);
+        self.shared.subscribe_to_commits(io.env);
     }
 
     /// About the size of a read's reply, by the values that this node has.

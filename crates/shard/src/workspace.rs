@@ -115,6 +115,8 @@ pub struct Layout {
     pub round_trip_bytes: u32,
     /// The largest value that is fetched from another node at once.
     pub small_bytes_max: u32,
+    /// Whether it asks for values that only later commands may need.
+    pub reads_ahead: bool,
     /// Whether the cluster version lets shards and nodes answer questions.
     pub can_ask: bool,
     /// Whether it lets them check that keys were absent at an earlier time.
@@ -238,6 +240,10 @@ impl Workspace {
         self.execution.listings.iter().map(|(_, (command, ..))| command.database)
     }
 
+    pub(crate) fn reads_ahead(&self) -> bool {
+        self.layout.reads_ahead
+    }
+
     /// The approximate number of bytes copied for it.
     pub fn bytes(&self) -> u64 {
         self.bytes
@@ -276,7 +282,8 @@ impl Workspace {
         }
         let mut named = named_keys(invocation, self.layout.small_bytes_max);
         // Loading a value counts as a use of its key, and EXISTS or TTL is none.
-        if !self.in_script && spec.is_readonly() && !spec.touches_on_read() && spec.id != id::TOUCH {
+        let is_use = self.in_script || !spec.is_readonly() || spec.touches_on_read() || spec.id == id::TOUCH;
+        if !is_use || !self.layout.reads_ahead {
             named.iter_mut().filter(|key| !key.needs_value).for_each(|key| key.level = FetchLevel::Metadata);
         }
         let has_values = self.load_named(&named, replicas)?;

@@ -42,6 +42,10 @@ impl Coordinator {
         self.scripts.runner.spent() - self.occ.flush_began.1 < BATCH_INSTRUCTIONS_MAX
     }
 
+    pub(super) fn has_room_for_coroutine(&self) -> bool {
+        self.occ.txns.values().filter(|txn| txn.thread == Thread::Coroutine).count() < COROUTINES_MAX
+    }
+
     /// Runs a transaction's steps from the first.
     pub(super) fn execute_occ(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
         if self.occ.must_wait_for_worker(id) {
@@ -115,6 +119,7 @@ impl Coordinator {
         }
         let mut context = self.scripts.context(env, raft, database, attempt.time);
         (context.script_micros, context.is_batch) = (script_micros, txn.is_batch());
+        context.reports_step_needs = txn.is_batch() && raft.has_value_caches();
         context.observers.is_tracking = txn.conditions.is_tracking;
         Some(Arc::new(context))
     }
@@ -165,7 +170,7 @@ impl Coordinator {
     }
 
     fn handle_execution(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, execution: Execution) {
-        if raft.has_value_caches() && self.separate_cold_runs(io, raft, id, &execution) {
+        if self.separate_cold_runs(io, raft, id, &execution) {
             return;
         }
         let Execution { results, halt, .. } = execution;
@@ -194,8 +199,6 @@ impl Coordinator {
         results: Vec<StepResult>,
         halt: Halt,
     ) {
-        let coroutines =
-            |this: &Self| this.occ.txns.values().filter(|txn| txn.thread == Thread::Coroutine).count();
         let Some(txn) = self.occ.txns.get(&id) else { return };
         let keys = txn.attempt.workspace.as_ref().map_or(0, |workspace| workspace.key_count());
         let converges = |needs: &Needs| {
@@ -214,7 +217,7 @@ impl Coordinator {
                 base::mark!("step_leaves_its_batch");
                 return self.commit_occ(io, raft, id, results, Remainder::Alone);
             }
-            Halt::Missing(needs) if coroutines(self) < COROUTINES_MAX => (Thread::Coroutine, needs),
+            Halt::Missing(needs) if self.has_room_for_coroutine() => (Thread::Coroutine, needs),
             Halt::Missing(needs) => (txn.thread, needs),
             Halt::TooLong => {
                 let lacks = |database, key: &[u8]| {

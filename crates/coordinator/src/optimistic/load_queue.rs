@@ -8,7 +8,6 @@ use crate::coordinator::Coordinator;
 use env::Io;
 use multiraft::MultiRaft;
 use shard::errors::RequestError;
-use shard::op::FetchLevel;
 use shard::workspace::needs::Needs;
 use std::collections::VecDeque;
 
@@ -61,7 +60,7 @@ impl Coordinator {
         let (Some(txn), queue) = (self.occ.txns.get_mut(&id), &mut self.occ.load_queue) else { return false };
         let limit = raft.loaded_bytes_max().min(io.env.config().reserved_value_bytes_max);
         let mut more_bytes = 0;
-        for ((database, key), _) in needs.keys.iter().filter(|(_, level)| **level > FetchLevel::Metadata) {
+        for (database, key) in needs.values() {
             let Some(bytes) = raft.cold_bytes(*database, key) else { continue };
             more_bytes += bytes;
             txn.attempt.has_cold_values |= more_bytes > UNCERTAIN_BYTES_MAX.min(limit / 16)

@@ -53,6 +53,8 @@ pub(super) struct PendingReads {
 #[derive(Debug)]
 enum Query {
     Keys(GroupId, KeysQuery),
+    /// Cold values at the local follower, which may be stale.
+    Peek(GroupId, Vec<DatabaseKey>),
     Question(Question),
 }
 
@@ -64,6 +66,12 @@ struct KeysQuery {
     bytes: usize,
 }
 
+impl PendingReads {
+    fn is_peek(&self, part: u32) -> bool {
+        matches!(self.queries.get(part as usize), Some(Some(Query::Peek(..))))
+    }
+}
+
 impl OccTxn {
     /// Those of the keys that its steps name which are wanted.
     pub(super) fn declared_keys(
@@ -72,7 +80,8 @@ impl OccTxn {
         is_wanted: impl Fn(DatabaseId, &[u8]) -> bool,
     ) -> Needs {
         let mut needs = Needs::default();
-        for step in self.steps.iter().filter(|step| !step.keys().is_empty()) {
+        let steps = self.steps.iter().filter(|step| self.reads_ahead || step.as_script().is_none());
+        for step in steps.filter(|step| !step.keys().is_empty()) {
             for named in named_keys(&step.request.invocation(), small_bytes_max) {
                 if is_wanted(named.database, named.key) {
                     needs.add_key((named.database, Bytes::copy_from_slice(named.key)), named.level);
@@ -95,7 +104,7 @@ impl Coordinator {
         // Each step would take a round trip for a value that isn't fetched.
         let small_bytes_max =
             layout.round_trip_bytes.saturating_mul(txn.steps.len().min(FETCH_SHARES_MAX) as u32);
-        layout.small_bytes_max = small_bytes_max;
+        (layout.small_bytes_max, layout.reads_ahead) = (small_bytes_max, txn.reads_ahead);
         if !has_locks {
             txn.expiring_hashes.clear();
         }
@@ -159,7 +168,7 @@ impl Coordinator {
         io: &mut Io,
         raft: &mut MultiRaft,
         id: u64,
-        needs: Needs,
+        mut needs: Needs,
         supplies: Supplies,
     ) {
         if !self.reserve_values(io, raft, id, &needs) {
@@ -167,11 +176,14 @@ impl Coordinator {
         }
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         txn.round += 1;
+        let peeks = txn.take_cold_peeks(io.env, raft, &mut needs);
         txn.attempt.queried_keys += needs.keys.len();
         if io.env.tracer().is_on() && !needs.keys.is_empty() {
             io.env.trace(TraceKey::Optimistic(id), None, Kind::Fetches, needs.keys.len() as u64);
         }
-        let queries = queries_for(io.env, raft, needs, txn.misses < MISSES_MAX, &txn.expiring_hashes);
+        let mut queries = queries_for(io.env, raft, needs, txn.misses < MISSES_MAX, &txn.expiring_hashes);
+        // They go first, while the replicas are as they were checked.
+        queries.splice(..0, peeks.into_iter().map(|(group, keys)| Query::Peek(group, keys)));
         txn.attempt.queries += queries.len();
         let (round, since) = (txn.round, txn.since);
         for (part, query) in (0..).zip(&queries) {
@@ -185,6 +197,7 @@ impl Coordinator {
                     });
                     raft.read_op(io, *group, waiter, &Op::Fetch(wanted.collect(), txn.epoch()));
                 }
+                Query::Peek(group, keys) => raft.peek_cold(io, *group, waiter, keys, txn.attempt.time),
                 Query::Question(Question::Shard(group, query)) => {
                     base::mark!("command_evaluated_at_its_shard");
                     raft.read(io, *group, waiter, query.clone(), false);
@@ -217,11 +230,16 @@ impl Coordinator {
     ) {
         let QuestionId { txn: id, round, part } = question;
         let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.round == round) else { return };
+        let is_peek = matches!(&txn.stage, Stage::Fetching(reads) if reads.is_peek(part));
         let reply = match reply {
             Ok(reply) => reply,
+            // The next attempt asks the leader, whose copy may be readable.
+            Err(error) if is_peek && !error.is_of_values() => {
+                return self.retry_occ_after(io, raft, id, &error);
+            }
             // Nothing was executed, so the attempt can be repeated.
             Err(error) if error.is_retryable() => return self.retry_occ_after(io, raft, id, &error),
-            Err(error) => return self.fail_occ(io, raft, id, error),
+            Err(error) => return self.fail_fetch(io, raft, id, error),
         };
         let Stage::Fetching(reads) = &mut txn.stage else { return };
         let Some(query) = reads.queries.get_mut(part as usize) else { return };
@@ -252,9 +270,10 @@ impl Coordinator {
         let QuestionId { txn: id, round, part } = question;
         let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.round == round) else { return };
         let Stage::Fetching(reads) = &mut txn.stage else { return };
-        let Some(Query::Keys(group, query)) = reads.queries.get_mut(part as usize).and_then(Option::take)
-        else {
-            return;
+        let (group, query) = match reads.queries.get_mut(part as usize).and_then(Option::take) {
+            Some(Query::Keys(group, query)) => (group, Some(query)),
+            Some(Query::Peek(group, _)) => (group, None),
+            _ => return,
         };
         if raft.has_value_caches() && group != raft.view().local_group {
             let (keys, bytes) = &mut txn.attempt.loaded;
@@ -262,9 +281,14 @@ impl Coordinator {
                 (*keys, *bytes) = (*keys + 1, *bytes + size);
             }
             if let Err(error) = raft.check_loaded_values(*keys, *bytes) {
-                return self.fail_occ(io, raft, id, error);
+                return self.fail_fetch(io, raft, id, error);
             }
         }
+        let Some(query) = query else {
+            reads.supplies.keys.extend(result.keys);
+            reads.outstanding -= 1;
+            return self.finish_round(io, raft, id);
+        };
         txn.attempt.time = txn.attempt.time.max(result.time);
         let watched = txn.conditions.watched.iter().cloned().collect();
         for ((mut fetched, (.., level)), is_local) in
@@ -295,13 +319,34 @@ impl Coordinator {
         }
     }
 
+    /// Fails a transaction for what it couldn't fetch. If that may be cold values which its script doesn't
+    /// use, the script runs again first, and pauses for each key.
+    fn fail_fetch(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, error: RequestError) {
+        let may_pause = self.has_room_for_coroutine();
+        let Some(txn) = self.occ.txns.get_mut(&id) else { return };
+        let may_be_of_values =
+            raft.has_value_caches() && matches!(error, RequestError::Other(_)) && !error.is_transient();
+        if !(may_be_of_values && txn.reads_ahead && matches!(txn.kind, TxnKind::Alone(_)) && txn.has_script())
+        {
+            return self.fail_occ(io, raft, id, error);
+        }
+        base::mark!("script_runs_without_read_ahead");
+        (txn.reads_ahead, txn.since) = (false, io.env.now());
+        txn.read_plan = txn.declared_keys(io.env.config().round_trip_bytes, |_, _| true);
+        if may_pause {
+            txn.thread = Thread::Coroutine;
+        }
+        self.end_occ_attempt(io.env, raft, id);
+        self.begin_occ_attempt(io, raft, id);
+    }
+
     /// Once all results of the round have arrived, hands them to the execution.
     fn finish_round(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         let Stage::Fetching(PendingReads { outstanding: 0, supplies, .. }) = &mut txn.stage else { return };
         let supplies = std::mem::take(supplies);
         // A script may need many loads in a row. `script-timeout` bounds them.
-        if txn.attempt.has_cold_values
+        if (txn.attempt.has_cold_values || !txn.reads_ahead)
             && txn.retries == 0
             && matches!(txn.kind, TxnKind::Alone(_))
             && txn.has_script()

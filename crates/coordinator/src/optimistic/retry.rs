@@ -43,13 +43,8 @@ impl Coordinator {
             RequestError::NoQuorum(_) | RequestError::TimedOut | RequestError::LeaderChanged => {
                 RequestError::TimedOut
             }
-            RequestError::KeyHeld
-            | RequestError::ShardsBusy
-            | RequestError::LeaderDiskFull
-            | RequestError::MajorityDisksFull
-            | RequestError::LeaderDirectoryGone
-            | RequestError::UnknownTime => error.clone(),
-            _ => RequestError::Contention,
+            RequestError::Locked | RequestError::Moved => RequestError::Contention,
+            _ => error.clone(),
         };
         self.occ.txns.entry(id).and_modify(|txn| txn.retry_cause = cause);
         self.retry_occ(io, raft, id);

@@ -103,6 +103,8 @@ pub(super) struct OccTxn {
     /// The databases in which any key may matter to it.
     pub(super) whole_databases: BTreeSet<DatabaseId>,
     pub(super) thread: Thread,
+    /// Whether it fetches the values that its scripts will probably use, before they do.
+    pub(super) reads_ahead: bool,
     /// Results of earlier rounds are ignored.
     pub(super) round: u32,
     /// The keys in whose queues it waits, if it runs alone.
@@ -213,6 +215,7 @@ impl OccTxn {
             read_plan: Needs::default(),
             whole_databases: BTreeSet::new(),
             thread: Thread::Engine,
+            reads_ahead: true,
             round: 0,
             queue_keys: Vec::new(),
             bytes: 0,

@@ -174,6 +174,7 @@ impl Scripts {
             time,
             script_micros: time.0 * 1000,
             is_batch: false,
+            reports_step_needs: false,
             batch_write_bytes_max: raft.memory().write_window_left(database, env.peers().len() + 1),
             inline_instructions_max: env.config().inline_instructions_max,
             databases: databases

@@ -5,6 +5,7 @@ mod catching_up;
 mod counterexamples;
 mod damage;
 mod leader_changes;
+mod scripts;
 
 use crate::common::{Connection, World, converse, pipeline, receive, receive_line};
 use base::Duration;
@@ -76,6 +77,12 @@ impl Cluster {
 
     fn release_at(&mut self, node: u32) {
         let held = self.take_held(node);
+        self.deliver(node, held);
+    }
+
+    /// Delivers the results so far, and holds the next.
+    fn release_round(&mut self, node: u32) {
+        let held = self.world.member(node).held_operations.replace(Vec::new()).unwrap();
         self.deliver(node, held);
     }
 
@@ -384,8 +391,7 @@ fn a_pipeline_of_small_writes_to_large_cold_values_is_slowed_and_does_not_time_o
     let writer = it.begin(&Vec::from_iter((0..50).map(|key| format!("APPEND k{key} y"))).join("; "));
     for _ in 0..60 {
         it.world.run_for(SECOND / 5);
-        let held = it.world.member(1).held_operations.replace(Vec::new()).unwrap();
-        it.deliver(1, held);
+        it.release_round(1);
     }
     assert_eq!(it.world.take(writer), ":110001\r\n".repeat(50));
 }

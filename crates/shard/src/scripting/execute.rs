@@ -16,7 +16,7 @@ use bytes::Bytes;
 use coroutine::Yielder;
 use script::{Limits, Outcome, StopReason};
 use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -51,8 +51,8 @@ pub struct Execution {
     pub results: Vec<StepResult>,
     /// The reason why the next step has none. Without one, all steps have run, or a batch is full.
     pub halt: Option<Halt>,
-    /// The positions of the steps that were the first to lack some key.
-    pub lacking_steps: BTreeSet<usize>,
+    /// What each step was the first to lack, by its position.
+    pub step_needs: BTreeMap<usize, Needs>,
 }
 
 impl ScriptRunner {
@@ -80,37 +80,40 @@ impl ScriptRunner {
             if context.is_batch && is_full && execution.results.len() == whole_results {
                 break;
             }
-            let missed = missing.keys.len();
+            let mut needs = Needs::default();
             let result = match kind {
                 // Ordinary commands don't check the flag themselves.
                 _ if killed.load(Ordering::Relaxed) => Err(failed(StopReason::Killed)),
                 StepKind::Rejected(reply) => {
                     Ok(StepResult { reply: reply.to_vec(), ..StepResult::default() })
                 }
-                StepKind::Command => match run_step(&mut workspace, request, None, place, &mut missing) {
+                StepKind::Command => match run_step(&mut workspace, request, None, place, &mut needs) {
                     Ok(it) if context.is_batch && !fits_batch(&workspace, request, reply_bytes, &it) => {
                         Err(Halt::TooLong)
                     }
                     result => result,
                 },
                 StepKind::Attempt { has_waited } => {
-                    run_step(&mut workspace, request, Some(*has_waited), place, &mut missing)
+                    run_step(&mut workspace, request, Some(*has_waited), place, &mut needs)
                 }
                 StepKind::Script(script) => {
                     script.call.limits = limits.clone();
                     let host = ScriptHost::new(workspace, request, script, context, place, nth);
                     let result;
-                    (workspace, result) = self.run_script(script, host, place, &mut missing);
+                    (workspace, result) = self.run_script(script, host, place, &mut needs);
                     result
                 }
                 StepKind::Page(page) => {
                     let result;
                     (workspace, result) =
-                        self.run_page(workspace, (page, request), (context, &limits), place, &mut missing);
+                        self.run_page(workspace, (page, request), (context, &limits), place, &mut needs);
                     result
                 }
             };
-            execution.lacking_steps.extend((missing.keys.len() > missed).then_some(nth));
+            if !needs.is_empty() {
+                execution.step_needs.extend(context.reports_step_needs.then(|| (nth, needs.clone())));
+                missing.merge(needs);
+            }
             match result {
                 Ok(_) if workspace.is_spoiled() => execution.halt = Some(Halt::Missing(Needs::default())),
                 Ok(mut result) => {

@@ -50,6 +50,8 @@ pub struct ScriptContext {
     pub script_micros: u64,
     /// Whether the steps are separate requests, so that the execution may end after any of them.
     pub is_batch: bool,
+    /// Whether to fill `Execution::step_needs`.
+    pub reports_step_needs: bool,
     /// Under a memory limit, a batch takes no further request once its writes are larger than this.
     pub batch_write_bytes_max: Option<u64>,
     /// A script's instruction budget on the engine's thread.
@@ -331,8 +333,12 @@ impl ScriptHost {
         };
         self.check_order(&invocation)?;
         let (grew, reply_at) = (self.workspace.grows(), reply.len());
-        let widen =
-            |needs: &mut Needs| self.read_ahead.iter_mut().for_each(|read_ahead| read_ahead.widen(needs));
+        let reads_ahead = self.workspace.reads_ahead();
+        let widen = |needs: &mut Needs| {
+            if reads_ahead || needs.values().next().is_none() {
+                self.read_ahead.iter_mut().for_each(|read_ahead| read_ahead.widen(needs));
+            }
+        };
         let run = |workspace: &mut Workspace| workspace.run(&invocation, false, self.place.replicas(), reply);
         match self.place.satisfy(&mut self.workspace, &mut self.missing, widen, run) {
             Err(Halt::Failed(error)) if spec.scope == Scope::Cluster => reply.extend_from_slice(&error),

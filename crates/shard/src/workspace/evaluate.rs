@@ -99,6 +99,7 @@ impl StateMachine {
             write_bytes_max: usize::MAX / 2,
             round_trip_bytes: 0,
             small_bytes_max: 0,
+            reads_ahead: true,
             can_ask: false,
             checks_absence: false,
             records_bits: false,

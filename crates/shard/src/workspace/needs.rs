@@ -65,6 +65,11 @@ impl Needs {
         self.keys.iter().any(|(key, level)| known.keys.get(key).is_none_or(|known| known < level))
     }
 
+    /// The keys whose values are needed.
+    pub fn values(&self) -> impl Iterator<Item = &DatabaseKey> {
+        self.keys.iter().filter(|(_, level)| **level > FetchLevel::Metadata).map(|(key, _)| key)
+    }
+
     /// Adds a key, or raises its level.
     pub fn add_key(&mut self, key: DatabaseKey, level: FetchLevel) {
         let known = self.keys.entry(key).or_insert(level);

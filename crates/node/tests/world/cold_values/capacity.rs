@@ -1,17 +1,17 @@
 //! Writes that add no data, but move values into memory or spill files.
 
-use super::{Cluster, DROPS_AT_ONCE, SECOND, config};
+use super::{Cluster, SECOND, config};
 use crate::common::receive_line;
-use node::api::{SystemStats, ValueCache};
+use node::api::SystemStats;
 use node::{Config, Input};
 
-const CAP_BYTES: u64 = 4 << 20;
+pub(super) const CAP_BYTES: u64 = 4 << 20;
 /// The limit that follows from it.
 const LIMIT_BYTES: u64 = CAP_BYTES / 8;
 const KEYS: usize = 100;
 
 /// With hashes from `h00` on, of four times that limit.
-fn capped_cluster(nodes: u64, shards: u32) -> Cluster {
+pub(super) fn capped_cluster(nodes: u64, shards: u32) -> Cluster {
     let config =
         Config { memory_cap_bytes: Some(CAP_BYTES), snapshot_chunk_bytes: 64 << 10, ..config(shards) };
     let mut it = Cluster::new(nodes, config);
@@ -86,26 +86,6 @@ fn indexes_that_were_created_at_once_load_only_what_fits() {
 }
 
 #[test]
-fn scripts_take_turns_to_load_their_values() {
-    let _mark = base::marks::expect("occ_waits_to_load_values");
-    let mut it = capped_cluster(1, 1);
-    let reads_before = it.cache(1).misses;
-    it.hold();
-    let script = "for·i=0,9·do·redis.call('HINCRBY',ARGV[1]..i,'n',1)·end·return·1";
-    let clients =
-        Vec::from_iter((0..10).map(|n| it.begin(&format!("MULTI; EVAL {script} 0 h{n}; PING; EXEC"))));
-    let reads = it.cache(1).misses - reads_before;
-    assert!((10..=30).contains(&reads), "{reads}");
-    assert_eq!(it.ask("EVAL return·redis.call('LLEN','l') 0"), ":0");
-    it.release();
-    it.world.run_for(SECOND);
-    for client in clients {
-        assert_eq!(receive_line(&mut it.world, client), "+OK *2 :1 +PONG");
-    }
-    assert_eq!(it.ask("HGET h00 n; HGET h99 n"), "$1 1 $1 1");
-}
-
-#[test]
 fn a_disk_without_a_free_byte_is_full_until_a_flush() {
     let mut it = capped_cluster(1, 1);
     it.world.member(1).reserve_bytes = 512 << 10;
@@ -149,49 +129,6 @@ fn the_disk_bounds_the_capacity_in_the_status() {
 }
 
 #[test]
-fn a_script_whose_loads_advance_outlasts_the_request_timeout() {
-    let mut it = capped_cluster(1, 1);
-    it.hold();
-    let script = "for·i=10,21·do·assert(redis.call('HGET','h'..i,'n'))·end·return·1";
-    let client = it.begin(&format!("EVAL {script} 0"));
-    for _ in 0..40 {
-        it.world.run_for(SECOND / 2);
-        let held = it.world.member(1).held_operations.replace(Vec::new()).unwrap();
-        it.deliver(1, held);
-    }
-    assert_eq!(receive_line(&mut it.world, client), ":1");
-}
-
-#[test]
-fn a_script_on_resident_values_passes_those_that_load() {
-    let _mark = base::marks::expect("occ_waits_to_load_values");
-    let value_cache = Some(ValueCache { value_bytes_min: 1500, ..DROPS_AT_ONCE });
-    let mut it = Cluster::new(4, Config { value_cache, memory_cap_bytes: Some(CAP_BYTES), ..config(1) });
-    let leader = it.world.leader_of("a");
-    let gateway = (1..=4).find(|node| it.world.status(*node).groups[1].local.is_none()).unwrap();
-    it.client = it.world.connect(gateway);
-    let sum = "local·n=0·for·_,v·in·ipairs(redis.call('MGET',unpack(ARGV)))·do·n=n+#v·end·\
-        return·n+#redis.call('GET',ARGV[1]..'x')";
-    let mut script = |prefix: &str, keys: usize, bytes: usize| {
-        (0..keys).for_each(|key| drop(it.ask(&format!("SET {prefix}{key} {}", "v".repeat(bytes)))));
-        it.ask(&format!("SET {prefix}0x {}", "v".repeat(bytes)));
-        let names = String::from_iter((0..keys).map(|key| format!(" {prefix}{key}")));
-        format!("MULTI; EVAL {sum} 0{names}; PING; EXEC")
-    };
-    let (cold, resident) = (script("cold", 40, 2000), script("resident", 100, 1000));
-    it.world.run_for(SECOND);
-    it.world.member(leader).held_operations = Some(Vec::new());
-    for _ in 0..10 {
-        it.begin(&cold);
-    }
-    // They keep these values while they wait for their last.
-    let held = it.world.member(leader).held_operations.replace(Vec::new()).unwrap();
-    it.deliver(leader, held);
-    let client = it.begin(&resident);
-    assert_eq!(receive_line(&mut it.world, client), "+OK *2 :101000 +PONG");
-}
-
-#[test]
 fn a_dropped_index_frees_its_values_while_another_waits() {
     let mut it = capped_cluster(1, 1);
     assert_eq!(it.ask("SELECT 1; FT.CREATE old SCHEMA n NUMERIC"), "+OK +OK");
@@ -204,50 +141,4 @@ fn a_dropped_index_frees_its_values_while_another_waits() {
     assert_eq!(it.ask("SELECT 1; FT.DROPINDEX old"), "+OK +OK");
     it.world.run_for(SECOND);
     assert!(it.cache(1).fixed_bytes + 150_000 < before);
-}
-
-#[test]
-fn a_batch_of_scripts_does_not_wait_for_the_loads_of_others() {
-    for cold in ["(KEYS[1])) 1 h00", "(ARGV[1])) 1 other h00"] {
-        let mut it = capped_cluster(3, 1);
-        let leader = it.world.leader_of("a");
-        it.world.member(leader).held_operations = Some(Vec::new());
-        let resident = "EVAL return·redis.call('RPUSH',KEYS[1],1) 1 l";
-        let cold = format!("EVAL return·redis.call('HLEN',{cold}");
-        let [first, waiting, last] = [resident, &cold, resident].map(|script| {
-            let client = it.world.connect(leader % 3 + 1);
-            it.world.send(client, &crate::common::pipeline(script));
-            client
-        });
-        it.world.run_for(SECOND / 50);
-        let clients = [first, waiting, last, it.begin(resident)];
-        assert_eq!(clients.map(|client| it.world.take(client)), [":1\r\n", "", ":2\r\n", ":3\r\n"]);
-        it.release_at(leader);
-        assert_eq!(receive_line(&mut it.world, waiting), ":2");
-    }
-}
-
-#[test]
-fn a_script_loads_its_declared_values_together() {
-    let mut it = capped_cluster(1, 1);
-    it.hold();
-    let script = "for·_,key·in·ipairs(KEYS)·do·assert(redis.call('HGET',key,'n'))·end·return·1";
-    let client = it.begin(&format!("EVAL {script} 3 h01 h02 h03"));
-    let held = it.world.member(1).held_operations.replace(Vec::new()).unwrap();
-    it.deliver(1, held);
-    assert_eq!(receive_line(&mut it.world, client), ":1");
-}
-
-#[test]
-fn scripts_that_wait_for_the_disk_leave_admission_open_to_others() {
-    let mut it = capped_cluster(1, 1);
-    it.hold();
-    let _mark = base::marks::expect("command_waits_for_admission");
-    for _ in 0..1000 {
-        let client = it.world.connect(1);
-        it.world.send(client, &crate::common::pipeline("EVAL_RO return·redis.call('HLEN',KEYS[1]) 1 h01"));
-    }
-    it.world.run_until_idle();
-    let client = it.begin("LLEN l");
-    assert_eq!(it.world.take(client), ":0\r\n");
 }

@@ -137,8 +137,7 @@ fn an_entry_gets_all_its_values_at_once_whatever_the_size_of_the_cache() {
             it.hold();
             let writer = it.begin("MULTI; APPEND a x; APPEND b y; EXEC");
             for _ in 0..20 {
-                let held = it.world.member(1).held_operations.replace(Vec::new()).unwrap();
-                it.deliver(1, held);
+                it.release_round(1);
             }
             receive_line(&mut it.world, writer)
         },

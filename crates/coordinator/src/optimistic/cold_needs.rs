@@ -1,0 +1,55 @@
+//! Spares a script that finds its cold values one by one a wait or a round trip for each.
+
+use super::txn::OccTxn;
+use base::GroupId;
+use env::Env;
+use multiraft::MultiRaft;
+use shard::lock_set::DatabaseKey;
+use shard::op::FetchLevel;
+use shard::workspace::needs::Needs;
+use std::collections::BTreeMap;
+
+pub(super) fn has_cold_value(raft: &MultiRaft, needs: &Needs) -> bool {
+    needs.values().any(|(database, key)| raft.cold_bytes(*database, key).is_some())
+}
+
+impl OccTxn {
+    /// Adds its other declared cold values to the first that it lacks. A script that fails on a guess would
+    /// find them one by one. It may not need them all, so they take only a part of `loaded-bytes-max`.
+    pub(super) fn add_cold_keys(&self, env: &Env, raft: &MultiRaft, needs: &mut Needs) {
+        if self.attempt.queries > 0 || !has_cold_value(raft, needs) {
+            return;
+        }
+        let mut cold = self.declared_keys(env.config().round_trip_bytes, |database, key| {
+            raft.cold_bytes(database, key).is_some()
+        });
+        let mut bytes = 0;
+        cold.keys.retain(|(database, key), _| {
+            bytes += raft.cold_bytes(*database, key).unwrap_or(0);
+            bytes <= raft.loaded_bytes_max() / 4
+        });
+        needs.merge(cold);
+    }
+
+    /// Takes the keys out of `needs` that local followers should load. The first round goes to the leaders,
+    /// which may need neither their disks nor a validation.
+    pub(super) fn take_cold_peeks(
+        &mut self,
+        env: &Env,
+        raft: &mut MultiRaft,
+        needs: &mut Needs,
+    ) -> BTreeMap<GroupId, Vec<DatabaseKey>> {
+        let mut peeks = BTreeMap::<_, Vec<_>>::new();
+        if !raft.has_value_caches() || self.attempt.queries == 0 || self.retries > 0 || !self.has_script() {
+            return peeks;
+        }
+        for (key, _) in Vec::from_iter(needs.keys.extract_if(.., |key, level| {
+            *level > FetchLevel::Metadata && raft.can_peek_cold(env, key, self.attempt.time)
+        })) {
+            base::mark!("script_loads_at_a_follower");
+            self.attempt.has_cold_values = true;
+            peeks.entry(raft.view().group_of(key.0, &key.1)).or_default().push(key);
+        }
+        peeks
+    }
+}

@@ -1,0 +1,206 @@
+//! Scripts on cold values: what they load, and who waits for that.
+
+use super::capacity::{CAP_BYTES, capped_cluster};
+use super::{Cluster, DROPS_AT_ONCE, SECOND, config};
+use crate::common::{Connection, receive_line};
+use base::NodeId;
+use node::Config;
+use node::api::ValueCache;
+use node::wire::PeerMessage;
+
+#[test]
+fn scripts_take_turns_to_load_their_values() {
+    let _mark = base::marks::expect("occ_waits_to_load_values");
+    let mut it = capped_cluster(1, 1);
+    let reads_before = it.cache(1).misses;
+    it.hold();
+    let script = "for·i=0,9·do·redis.call('HINCRBY',ARGV[1]..i,'n',1)·end·return·1";
+    let clients =
+        Vec::from_iter((0..10).map(|n| it.begin(&format!("MULTI; EVAL {script} 0 h{n}; PING; EXEC"))));
+    let reads = it.cache(1).misses - reads_before;
+    assert!((10..=30).contains(&reads), "{reads}");
+    assert_eq!(it.ask("EVAL return·redis.call('LLEN','l') 0"), ":0");
+    it.release();
+    it.world.run_for(SECOND);
+    for client in clients {
+        assert_eq!(receive_line(&mut it.world, client), "+OK *2 :1 +PONG");
+    }
+    assert_eq!(it.ask("HGET h00 n; HGET h99 n"), "$1 1 $1 1");
+}
+
+#[test]
+fn a_script_whose_loads_advance_outlasts_the_request_timeout() {
+    let mut it = capped_cluster(1, 1);
+    it.hold();
+    let script = "for·i=10,21·do·assert(redis.call('HGET','h'..i,'n'))·end·return·1";
+    let client = it.begin(&format!("EVAL {script} 0"));
+    for _ in 0..40 {
+        it.world.run_for(SECOND / 2);
+        it.release_round(1);
+    }
+    assert_eq!(receive_line(&mut it.world, client), ":1");
+}
+
+#[test]
+fn a_script_on_resident_values_passes_those_that_load() {
+    let _mark = base::marks::expect("occ_waits_to_load_values");
+    let value_cache = Some(ValueCache { value_bytes_min: 1500, ..DROPS_AT_ONCE });
+    let mut it = Cluster::new(4, Config { value_cache, memory_cap_bytes: Some(CAP_BYTES), ..config(1) });
+    let leader = it.world.leader_of("a");
+    let gateway = (1..=4).find(|node| it.world.status(*node).groups[1].local.is_none()).unwrap();
+    it.client = it.world.connect(gateway);
+    let sum = "local·n=0·for·_,v·in·ipairs(redis.call('MGET',unpack(ARGV)))·do·n=n+#v·end·\
+        return·n+#redis.call('GET',ARGV[1]..'x')";
+    let mut script = |prefix: &str, keys: usize, bytes: usize| {
+        (0..keys).for_each(|key| drop(it.ask(&format!("SET {prefix}{key} {}", "v".repeat(bytes)))));
+        it.ask(&format!("SET {prefix}0x {}", "v".repeat(bytes)));
+        let names = String::from_iter((0..keys).map(|key| format!(" {prefix}{key}")));
+        format!("MULTI; EVAL {sum} 0{names}; PING; EXEC")
+    };
+    let (cold, resident) = (script("cold", 40, 2000), script("resident", 100, 1000));
+    it.world.run_for(SECOND);
+    it.world.member(leader).held_operations = Some(Vec::new());
+    for _ in 0..10 {
+        it.begin(&cold);
+    }
+    // They keep these values while they wait for their last.
+    it.release_round(leader);
+    let client = it.begin(&resident);
+    assert_eq!(receive_line(&mut it.world, client), "+OK *2 :101000 +PONG");
+}
+
+#[test]
+fn a_batch_of_scripts_does_not_wait_for_the_loads_of_others() {
+    for cold in ["(KEYS[1])) 1 h00", "(ARGV[1])) 1 other h00"] {
+        let mut it = capped_cluster(3, 1);
+        let leader = it.world.leader_of("a");
+        it.world.member(leader).held_operations = Some(Vec::new());
+        let resident = "EVAL return·redis.call('RPUSH',KEYS[1],1) 1 l";
+        let cold = format!("EVAL return·redis.call('HLEN',{cold}");
+        let [first, waiting, last] = [resident, &cold, resident].map(|script| {
+            let client = it.world.connect(leader % 3 + 1);
+            it.world.send(client, &crate::common::pipeline(script));
+            client
+        });
+        it.world.run_for(SECOND / 50);
+        let clients = [first, waiting, last, it.begin(resident)];
+        assert_eq!(clients.map(|client| it.world.take(client)), [":1\r\n", "", ":2\r\n", ":3\r\n"]);
+        it.release_at(leader);
+        assert_eq!(receive_line(&mut it.world, waiting), ":2");
+    }
+}
+
+#[test]
+fn a_script_loads_its_declared_values_together() {
+    let mut it = capped_cluster(1, 1);
+    it.hold();
+    let script = "for·_,key·in·ipairs(KEYS)·do·assert(redis.call('HGET',key,'n'))·end·return·1";
+    let client = it.begin(&format!("EVAL {script} 3 h01 h02 h03"));
+    it.release_round(1);
+    assert_eq!(receive_line(&mut it.world, client), ":1");
+}
+
+#[test]
+fn scripts_that_wait_for_the_disk_leave_admission_open_to_others() {
+    let mut it = capped_cluster(1, 1);
+    it.hold();
+    let _mark = base::marks::expect("command_waits_for_admission");
+    for _ in 0..1000 {
+        let client = it.world.connect(1);
+        it.world.send(client, &crate::common::pipeline("EVAL_RO return·redis.call('HLEN',KEYS[1]) 1 h01"));
+    }
+    it.world.run_until_idle();
+    let client = it.begin("LLEN l");
+    assert_eq!(it.world.take(client), ":0\r\n");
+}
+
+#[test]
+fn only_the_values_that_a_script_uses_count_against_the_limit() {
+    let names = |keys: std::ops::Range<usize>| String::from_iter(keys.map(|key| format!(" h{key:02}")));
+    let count =
+        |keys| format!("local·n=0·for·i=1,{keys}·do·n=n+#redis.call('HGET',ARGV[i],'n')·end·return·n");
+    let fallback = "if·redis.call('HGET','h99','n')·then·return·1·end·\
+        for·_,key·in·ipairs(ARGV)·do·redis.call('HGET',key,'n')·end";
+    let each = "local·n=0·for·_,key·in·ipairs(ARGV)·do·\
+        n=n+redis.call('EXISTS',key)+redis.call('EXPIRE',key,9999)·end·return·n";
+    let cases = [
+        ("metadata", format!("EVAL {each} 0{}", names(0..90)), ":180"),
+        ("declared", format!("EVAL {} 40{}{}", count(18), names(50..90), names(0..18)), ":18"),
+        ("read ahead", format!("EVAL {} 0{}", count(18), names(0..90)), ":18"),
+        ("after a guess", format!("EVAL {fallback} 0{}", names(0..90)), ":1"),
+        ("used", format!("EVAL {} 0{}", count(30), names(0..30)), "loaded-bytes-max"),
+    ];
+    // One of the nodes has no replica.
+    let (mut it, mut wrong) = (capped_cluster(4, 1), Vec::new());
+    for node in 1..=4 {
+        it.client = it.world.connect(node);
+        for (name, script, expected) in &cases {
+            for command in [script.clone(), format!("MULTI; {script}; PING; EXEC")] {
+                let reply = it.ask(&command);
+                wrong.extend((!reply.contains(expected)).then(|| format!("{name} at {node}: {reply}")));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn a_script_may_declare_a_corrupt_value_that_it_does_not_use() {
+    let mut it = Cluster::with_snapshot(1);
+    it.corrupt(1, "alpha");
+    assert_eq!(it.ask("EVAL return·redis.call('APPEND',KEYS[2],'x') 2 a b; GET b"), ":6 $6 bravox");
+    assert_eq!(it.ask("EVAL return·redis.call('TTL',KEYS[1]) 1 a"), ":-1");
+}
+
+#[test]
+fn a_script_whose_load_is_late_names_the_disk() {
+    let mut it = Cluster::with_snapshot(1);
+    it.hold();
+    let client = it.begin("MULTI; EVAL return·redis.call('GET','a') 0; PING; EXEC");
+    it.world.run_for(7 * SECOND);
+    let reply = receive_line(&mut it.world, client);
+    assert!(reply.contains("-TRYAGAIN") && reply.contains("disk"), "{reply}");
+}
+
+/// Follows the keys from `link-0` on, and returns the first value that names none.
+const FOLLOW_CHAIN: &str =
+    "EVAL_RO local·key='link-0'·while·key:sub(1,4)=='link'·do·key=redis.call('GET',key)·end·return·key 0";
+
+/// With a client at a follower, and one at the leader.
+fn cluster_with_chain() -> (Cluster, Connection) {
+    let mut it = Cluster::new(3, config(1));
+    (0..40).for_each(|key| drop(it.ask(&format!("SET link-{key} link-{}", key + 1))));
+    it.ask("SET link-40 alpha");
+    it.snapshot();
+    let leader = it.world.leader_of("a");
+    it.client = it.world.connect(leader % 3 + 1);
+    let writer = it.world.connect(leader);
+    (it, writer)
+}
+
+#[test]
+fn a_script_loads_dependent_values_at_its_own_follower() {
+    let (mut it, _) = cluster_with_chain();
+    it.world.link_delay = SECOND / 50;
+    let client = it.begin(FOLLOW_CHAIN);
+    it.world.run_for(10 * 2 * it.world.link_delay);
+    assert_eq!(it.world.take(client), "$5\r\nalpha\r\n");
+}
+
+#[test]
+fn a_stale_or_corrupt_value_at_that_follower_changes_no_reply() {
+    for is_corrupt in [false, true] {
+        let _mark = base::marks::expect("script_loads_at_a_follower");
+        let (mut it, writer) = cluster_with_chain();
+        let follower = it.client.node();
+        if is_corrupt {
+            it.corrupt(follower, "alpha");
+        }
+        fn is_raft_to<const NODE: u32>(to: NodeId, message: &PeerMessage) -> bool {
+            to == NodeId(NODE) && matches!(message, PeerMessage::Raft { .. })
+        }
+        it.world.holds = Some([is_raft_to::<1>, is_raft_to::<2>, is_raft_to::<3>][follower as usize - 1]);
+        assert_eq!(it.world.call(writer, "SET link-40 bravo"), "+OK\r\n");
+        assert_eq!(it.ask(FOLLOW_CHAIN), "$5 bravo");
+    }
+}

@@ -84,8 +84,8 @@ impl MultiRaft {
                 format!("loading the snapshots and the log: {percent} % of {} MiB", total >> 20),
             );
         } else if env.config().value_cache.is_some() {
-            let late = self.replicas().filter(|it| it.values.is_waiting() && it.applies_late(env.now()));
-            let late = late.filter(|it| !it.is_serving() && !it.is_stopped_by_value());
+            let late =
+                self.replicas().filter(|it| it.is_slow_to_take_over(env.now()) && !it.is_stopped_by_value());
             if let count @ 1.. = late.map(|it| it.unapplied_entries()).sum::<u64>() {
                 env.log(
                     Level::Info,

@@ -61,9 +61,7 @@ impl MultiRaft {
         let mut here = 0;
         // The other indexes may not have loaded their values yet.
         for of in BTreeSet::from_iter(self.parsed_definitions().map(|it| it.database).chain([database])) {
-            let others = Vec::from_iter(self.parsed_definitions().filter(|it| it.database == of));
-            let covers =
-                |key: &[u8]| of == database && covers(key) || others.iter().any(|it| it.schema.covers(key));
+            let covers = |key: &[u8]| of == database && covers(key) || self.is_indexed(of, key);
             let shards = self.replicas().filter(|it| self.has_value_caches() && it.is_shard());
             for keyspace in shards.filter_map(|it| it.machine.keyspace()) {
                 here += keyspace.estimate_indexed_bytes(of, covers, env.rng());

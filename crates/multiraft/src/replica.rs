@@ -44,6 +44,7 @@ use wait_queue::WaitQueue;
 pub(crate) mod admission;
 mod apply;
 mod backlog;
+mod catch_up_index;
 mod entry_bounds;
 mod expiring_reads;
 pub mod expiry;
@@ -137,6 +138,8 @@ pub struct Replica {
     last_read_id: u64,
     /// The reads that wait for a grant, while it follows.
     pub(crate) read_queue: crate::follower_reads::queue::ReadQueue,
+    /// The first commit index that a leader has told it.
+    catch_up_index: Option<Index>,
     /// The epoch of the last `Op::FenceMapping` that this leader has taken.
     proposed_fence: base::MappingEpoch,
     /// The forwarding sessions of gateway nodes, including this node's own.
@@ -216,6 +219,7 @@ impl Replica {
             quorum_reads: BTreeMap::new(),
             last_read_id: 0,
             read_queue: Default::default(),
+            catch_up_index: None,
             proposed_fence: base::MappingEpoch::FIRST,
             sessions: BTreeMap::new(),
             wait_queue: WaitQueue::default(),

@@ -19,7 +19,9 @@ impl Replica {
 
     /// Like `step`. An idle group's heartbeat needs no flush.
     pub(crate) fn handle_message(&mut self, cx: &mut Context, message: raft::Message) {
-        self.record_missed(cx.env, &message.body);
+        if let raft::Body::Append { commit, .. } = message.body {
+            self.record_catch_up_index(commit);
+        }
         if self.refuses_message(cx.env, &message) {
             return base::mark!("follower_refuses_entries");
         }

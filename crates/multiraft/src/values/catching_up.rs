@@ -4,45 +4,13 @@
 use super::entries::{ENTRIES_AHEAD, Wait};
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
-use base::{Duration, GroupId, Index, NodeId, Time};
+use base::{GroupId, NodeId, Time};
 use env::Env;
 
 /// This many unapplied entries count as a backlog at once, before any of them is late.
 const BACKLOG_ENTRIES: u64 = 4 * ENTRIES_AHEAD;
 
-/// A heartbeat doesn't tell a follower what it has missed. An append does, and is expected within this time.
-const FIRST_APPEND_WAIT: Duration = Duration::from_secs(1);
-
-/// What a follower has missed before its start.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Missed {
-    /// Until then, it may learn of more.
-    known_at: Time,
-    through: Index,
-}
-
 impl Replica {
-    /// Notes the commit index in the first messages from a leader.
-    #[inline]
-    pub(crate) fn record_missed(&mut self, env: &Env, body: &raft::Body) {
-        if env.config().value_cache.is_some()
-            && let raft::Body::Append { commit, .. } | raft::Body::Heartbeat { commit, .. } = *body
-        {
-            let first = Missed { known_at: env.now() + FIRST_APPEND_WAIT, through: commit };
-            let missed = self.values.missed.get_or_insert(first);
-            if env.now() < missed.known_at {
-                missed.through = missed.through.max(commit);
-            }
-        }
-    }
-
-    /// With a value cache: whether it may have yet to apply what it has missed before its start.
-    pub fn may_lack_missed_writes(&self, env: &Env) -> bool {
-        let is_due =
-            |it: Missed| env.now() < it.known_at || self.applied() < it.through || self.awaits_snapshot();
-        env.config().value_cache.is_some() && !self.is_serving() && self.values.missed.is_none_or(is_due)
-    }
-
     /// The number of committed entries that aren't applied.
     pub(crate) fn unapplied_entries(&self) -> u64 {
         self.raft.commit_index().0.saturating_sub(self.applied().0)

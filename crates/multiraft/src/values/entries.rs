@@ -4,7 +4,6 @@
 //! Invariant: the values of the entry that waits are pinned, so it is applied whatever the cache's size.
 
 use super::Purpose;
-use super::catching_up::Missed;
 use super::repair::{Damage, RETRY};
 use crate::replica::Replica;
 use crate::shared::Context;
@@ -41,7 +40,6 @@ pub(crate) struct ReplicaValues {
     /// When an index that waits for memory is logged again.
     index_warning_at: Time,
     pub(super) damage: Damage,
-    pub(super) missed: Option<Missed>,
 }
 
 #[derive(Debug, PartialEq, Eq)]

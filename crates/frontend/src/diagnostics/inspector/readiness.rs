@@ -30,8 +30,11 @@ pub(crate) struct Readiness {
 
 impl Frontend<'_> {
     pub(crate) fn tick_readiness(&mut self) {
-        if !self.state.readiness.was_ready
-            && !self.state.startup.is_loading()
+        if self.state.readiness.was_ready {
+            return;
+        }
+        self.raft.request_catch_up_indexes(self.env);
+        if !self.state.startup.is_loading()
             && self.raft.catalog().is_some_and(|meta| self.inspector().assess_replicas(meta).0.is_empty())
         {
             self.state.readiness.was_ready = self.raft.confirm_indexes();

@@ -1,6 +1,7 @@
 //! Replicas that have their entries, but need the disk to apply them.
 
 use super::{Cluster, SECOND, config};
+use crate::common::World;
 
 fn cluster(nodes: u64) -> Cluster {
     let mut it = Cluster::new(nodes, config(1));
@@ -17,8 +18,7 @@ fn restart_with_held_loads(it: &mut Cluster, node: u32) {
 /// The disk is slow, but doesn't stall.
 fn load_slowly(it: &mut Cluster, node: u32) {
     it.world.run_for(SECOND / 4);
-    let held = it.world.member(node).held_operations.replace(Vec::new()).unwrap();
-    it.deliver(node, held);
+    it.release_round(node);
 }
 
 /// Enough writes for over six seconds of that.
@@ -140,5 +140,24 @@ fn a_leader_that_cannot_serve_yet_is_reported_as_an_outage() {
     for status in others.map(|node| it.world.status(node)) {
         assert_eq!((status.ready, status.groups[1].leader), (false, None));
         assert!(status.not_ready.iter().any(|it| it.contains("applying") || it.contains("no leader")));
+    }
+}
+
+#[test]
+fn a_ready_follower_has_what_it_has_missed_without_a_cache_too() {
+    for missed_bytes in [10_000, 400_000] {
+        let mut it = Cluster::new(3, node::Config { value_cache: None, ..config(1) });
+        let leader = it.world.leader_of("a");
+        let follower = leader % 3 + 1;
+        it.client = it.world.connect(leader);
+        it.world.kill(follower);
+        write_all(&mut it, &format!("SET # {}", "v".repeat(missed_bytes / 600)));
+        it.world.run_for(3 * SECOND);
+        let applied = |world: &World, node| world.status(node).groups[1].local.as_ref().unwrap().applied;
+        let missed = applied(&it.world, leader);
+        it.world.link_delay = SECOND / 20;
+        it.world.restart(follower);
+        it.world.until("it is ready", |world| world.status(follower).ready);
+        assert!(applied(&it.world, follower) >= missed, "{missed_bytes}");
     }
 }

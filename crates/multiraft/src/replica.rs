@@ -51,6 +51,7 @@ pub mod expiry;
 mod grants;
 mod index_probes;
 mod input;
+mod invariants;
 mod lag;
 mod locks;
 pub(crate) mod long_operations;
@@ -138,8 +139,7 @@ pub struct Replica {
     last_read_id: u64,
     /// The reads that wait for a grant, while it follows.
     pub(crate) read_queue: crate::follower_reads::queue::ReadQueue,
-    /// The first commit index that a leader has told it.
-    catch_up_index: Option<Index>,
+    catch_up: catch_up_index::CatchUp,
     /// The epoch of the last `Op::FenceMapping` that this leader has taken.
     proposed_fence: base::MappingEpoch,
     /// The forwarding sessions of gateway nodes, including this node's own.
@@ -219,7 +219,7 @@ impl Replica {
             quorum_reads: BTreeMap::new(),
             last_read_id: 0,
             read_queue: Default::default(),
-            catch_up_index: None,
+            catch_up: Default::default(),
             proposed_fence: base::MappingEpoch::FIRST,
             sessions: BTreeMap::new(),
             wait_queue: WaitQueue::default(),
@@ -661,34 +661,6 @@ impl Replica {
                 cx.complete(self.group, read.waiter, Outcome::NotLeader(None));
             }
         }
-    }
-
-    /// Checks the invariants of the keyspace, which reads all of it.
-    pub(crate) fn check_keys(&self) {
-        if let Some(keyspace) = self.machine.keyspace() {
-            keyspace.check();
-        }
-        if let Some((keyspace, own)) = self.machine.keyspace().zip(self.machine.ownership()) {
-            base::invariant!(
-                "a shard holds no foreign key",
-                keyspace.is_within(own.slots.first, own.slots.last),
-                "{}",
-                self.group
-            );
-        }
-    }
-
-    /// Panics if an invariant is broken, naming it.
-    pub(crate) fn check(&self) {
-        self.txns.participant.check(self.machine.txns());
-        base::invariant!(
-            "the state machine and Raft agree on the applied index",
-            self.machine.applied() == self.raft.applied_index() || self.is_loading(),
-            "{}: {:?} {:?}",
-            self.group,
-            self.machine.applied(),
-            self.raft.applied_index()
-        );
     }
 
     /// Releases applied log entries from memory once the cache exceeds its limit.

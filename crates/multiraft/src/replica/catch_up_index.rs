@@ -5,28 +5,55 @@
 
 use super::Replica;
 use crate::groups::MultiRaft;
-use base::Index;
+use base::{Duration, Index, Time};
 use catalog::Feature;
 use env::Env;
+use raft::Body;
+
+/// Before `Feature::FollowerReads` it can't ask. It then counts as up to date if neither an append nor a
+/// snapshot follows a heartbeat within this time.
+const FIRST_APPEND_WAIT: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct CatchUp {
+    /// The first commit index that a leader has told it.
+    index: Option<Index>,
+    /// The first heartbeat since its start, or since a snapshot.
+    heartbeat_at: Option<Time>,
+}
 
 impl Replica {
     #[inline]
+    pub(super) fn observe_catch_up(&mut self, env: &Env, body: &Body) {
+        match *body {
+            _ if self.catch_up.index.is_some() => {}
+            Body::Append { commit, .. } => self.record_catch_up_index(commit),
+            _ if matches!(body, Body::Snapshot { .. }) || self.awaits_snapshot() => {
+                self.catch_up.heartbeat_at = None;
+            }
+            Body::Heartbeat { .. } => _ = self.catch_up.heartbeat_at.get_or_insert(env.now()),
+            _ => {}
+        }
+    }
+
     pub(crate) fn record_catch_up_index(&mut self, index: Index) {
-        self.catch_up_index.get_or_insert(index);
+        self.catch_up.index.get_or_insert(index);
     }
 
     /// Whether it may have yet to apply those writes.
     pub fn may_lack_missed_writes(&self, env: &Env) -> bool {
-        self.needs_catch_up_index(env)
-            || !self.is_serving() && self.catch_up_index.is_some_and(|index| self.applied() < index)
+        match self.catch_up.index {
+            _ if self.is_serving() || !self.is_shard() => false,
+            Some(index) => self.applied() < index,
+            None if env.supports(Feature::FollowerReads) => true,
+            None => self.catch_up.heartbeat_at.is_none_or(|at| env.now().since(at) < FIRST_APPEND_WAIT),
+        }
     }
 
-    /// The leader of an older release can't be asked.
     fn needs_catch_up_index(&self, env: &Env) -> bool {
-        self.catch_up_index.is_none()
-            && self.is_shard()
-            && !self.is_serving()
+        self.catch_up.index.is_none()
             && env.supports(Feature::FollowerReads)
+            && self.may_lack_missed_writes(env)
     }
 }
 

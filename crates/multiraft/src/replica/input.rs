@@ -19,9 +19,7 @@ impl Replica {
 
     /// Like `step`. An idle group's heartbeat needs no flush.
     pub(crate) fn handle_message(&mut self, cx: &mut Context, message: raft::Message) {
-        if let raft::Body::Append { commit, .. } = message.body {
-            self.record_catch_up_index(commit);
-        }
+        self.observe_catch_up(cx.env, &message.body);
         if self.refuses_message(cx.env, &message) {
             return base::mark!("follower_refuses_entries");
         }

@@ -145,8 +145,8 @@ fn a_leader_that_cannot_serve_yet_is_reported_as_an_outage() {
 
 #[test]
 fn a_ready_follower_has_what_it_has_missed_without_a_cache_too() {
-    for missed_bytes in [10_000, 400_000] {
-        let mut it = Cluster::new(3, node::Config { value_cache: None, ..config(1) });
+    for (missed_bytes, cluster_version_max) in [(10_000, 26), (400_000, 26), (10_000, 25), (400_000, 25)] {
+        let mut it = Cluster::new(3, node::Config { value_cache: None, cluster_version_max, ..config(1) });
         let leader = it.world.leader_of("a");
         let follower = leader % 3 + 1;
         it.client = it.world.connect(leader);
@@ -158,6 +158,6 @@ fn a_ready_follower_has_what_it_has_missed_without_a_cache_too() {
         it.world.link_delay = SECOND / 20;
         it.world.restart(follower);
         it.world.until("it is ready", |world| world.status(follower).ready);
-        assert!(applied(&it.world, follower) >= missed, "{missed_bytes}");
+        assert!(applied(&it.world, follower) >= missed, "{missed_bytes} at {cluster_version_max}");
     }
 }

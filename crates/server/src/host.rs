@@ -1,5 +1,5 @@
 //! The engines of one process. Each is a cluster member with its own thread, log and ports. They share only
-//! startup and shutdown (decision 17 in `docs/decisions`).
+//! startup, readiness and shutdown (decision 17 in `docs/decisions`).
 
 mod descriptors;
 mod permissions;
@@ -10,6 +10,7 @@ pub use permissions::restrict_new_files;
 use crate::clock;
 use crate::config::{Advertised, Settings};
 use crate::disk;
+use crate::http::StatusHandle;
 use crate::machine;
 use crate::ports::Listeners;
 use crate::serve::{self, Exit};
@@ -36,6 +37,7 @@ pub(crate) struct Host {
     pub first: watch::Sender<Option<(u128, PeerAddress)>>,
     /// Set when an engine stops or fails, so that all stop.
     pub shutdown: watch::Sender<bool>,
+    status_handles: Vec<StatusHandle>,
 }
 
 /// Runs all engines until shutdown, or until one fails. The error is a message for the operator.
@@ -72,6 +74,7 @@ pub fn run(settings: &Settings) -> Result<(), String> {
         client_capacity,
         first: watch::Sender::new(None),
         shutdown: watch::Sender::new(false),
+        status_handles: StatusHandle::for_engines(count),
     };
     let run = |(number, listeners, settings)| host.run_engine(number, listeners, settings);
     let first = engines.remove(0);
@@ -91,12 +94,19 @@ pub fn run(settings: &Settings) -> Result<(), String> {
 }
 
 impl Host {
+    pub(crate) fn status_handle(&self, number: u16) -> StatusHandle {
+        self.status_handles[usize::from(number - 1)].clone()
+    }
+
     fn run_engine(&self, number: u16, listeners: Listeners, settings: Settings) -> Result<(), String> {
         let _span = (number > 1).then(|| tracing::error_span!("engine", number).entered());
         let dir = settings.dirs[0].clone();
         let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
         let runtime = runtime.map_err(|error| format!("the runtime can't be started: {error}"));
-        match runtime.and_then(|runtime| runtime.block_on(serve::run(self, number, listeners, settings))) {
+        let exit =
+            runtime.and_then(|runtime| runtime.block_on(serve::run(self, number, listeners, settings)));
+        self.status_handle(number).end();
+        match exit {
             // The other engines may still be transferring data, or may remain members.
             Ok(Exit::Removed { is_planned: true }) if number == 1 => Ok(()),
             Ok(Exit::Removed { .. }) if number == 1 => Err(Fatal::Removed.to_string()),

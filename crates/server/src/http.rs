@@ -16,6 +16,7 @@ use axum::routing::get;
 use console::Console;
 use status::Status;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::runtime::{Builder, LocalOptions};
@@ -31,9 +32,24 @@ pub type StatusRequest = oneshot::Sender<Status>;
 #[derive(Clone, Debug, Default)]
 pub struct StatusHandle {
     engine: Arc<Mutex<Option<mpsc::Sender<StatusRequest>>>>,
+    has_ended: Arc<AtomicBool>,
+    /// For a process's first engine, the others. A rollout stops them all, so it must wait for them all.
+    other_engines: Arc<[StatusHandle]>,
 }
 
 impl StatusHandle {
+    /// The handles of a process's engines.
+    pub fn for_engines(count: u16) -> Vec<Self> {
+        let others = Vec::from_iter((1..count).map(|_| Self::default()));
+        let first = Self { other_engines: others.clone().into(), ..Self::default() };
+        std::iter::once(first).chain(others).collect()
+    }
+
+    /// Call when the engine has ended. If it was removed, its process goes on without it.
+    pub fn end(&self) {
+        self.has_ended.store(true, Ordering::Relaxed);
+    }
+
     /// Connects the handle. From now on, requests go to the returned receiver.
     pub fn open(&self) -> mpsc::Receiver<StatusRequest> {
         let (sender, receiver) = mpsc::channel(16);
@@ -134,6 +150,19 @@ async fn healthz(State(handle): State<StatusHandle>) -> (StatusCode, &'static st
 }
 
 async fn readyz(State(handle): State<StatusHandle>) -> (StatusCode, String) {
+    let own = engine_readiness(&handle).await;
+    for (number, other) in (2..).zip(handle.other_engines.iter()) {
+        if own.0 == StatusCode::OK
+            && !other.has_ended.load(Ordering::Relaxed)
+            && let (code @ StatusCode::SERVICE_UNAVAILABLE, reasons) = engine_readiness(other).await
+        {
+            return (code, reasons.lines().map(|reason| format!("engine {number}: {reason}\n")).collect());
+        }
+    }
+    own
+}
+
+async fn engine_readiness(handle: &StatusHandle) -> (StatusCode, String) {
     match handle.query().await {
         // Other nodes' problems and changes in progress leave this one ready, and are reported in the body.
         EngineState::Running(status) if status.ready => (
@@ -201,5 +230,25 @@ mod tests {
         let engine = async { requests.recv().await.expect("it is asked").send(status).expect("it waits") };
         let (response, ()) = tokio::join!(readyz(State(handle)), engine);
         assert_eq!(response, (StatusCode::OK, "ready\nnode 3 is full\n".into()));
+    }
+
+    #[tokio::test]
+    async fn the_first_engine_is_ready_only_with_those_that_have_not_ended() {
+        let handles = StatusHandle::for_engines(3);
+        let make_ready = |handle: &StatusHandle| {
+            let mut requests = handle.open();
+            tokio::spawn(async move {
+                while let Some(request) = requests.recv().await {
+                    request.send(Status { ready: true, ..Status::default() }).expect("it waits");
+                }
+            });
+        };
+        let probe = || readyz(State(handles[0].clone()));
+        make_ready(&handles[0]);
+        assert_eq!(probe().await, (StatusCode::SERVICE_UNAVAILABLE, format!("engine 2: {STARTING}")));
+        handles[1].end();
+        assert_eq!(probe().await.1, format!("engine 3: {STARTING}"));
+        make_ready(&handles[2]);
+        assert_eq!(probe().await, (StatusCode::OK, "ready\n".into()));
     }
 }

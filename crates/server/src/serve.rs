@@ -9,7 +9,7 @@ use crate::config::Settings;
 use crate::disk;
 use crate::engine::{Engine, ExitReason, NodeCore};
 use crate::host::Host;
-use crate::http::{self, StatusHandle, StatusRequest};
+use crate::http::{self, StatusRequest};
 use crate::loading::EarlyClient;
 use crate::machine;
 use crate::peers::Links;
@@ -69,7 +69,7 @@ pub(crate) async fn run(
     mut settings: Settings,
 ) -> Result<Exit, String> {
     let mut signals = Signals::listen()?;
-    let (status_handle, client_capacity) = (StatusHandle::default(), host.client_capacity);
+    let (status_handle, client_capacity) = (host.status_handle(number), host.client_capacity);
     let connector = InProcessConnector::default();
     let router = http::router(&settings.http_access, listeners.http.port(), &status_handle, &connector);
     let (ports, sentinel) = serve_ports(listeners, router)?;

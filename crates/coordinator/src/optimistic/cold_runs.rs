@@ -1,6 +1,7 @@
 //! Keeps requests that need cold values out of the other requests' batches, which would wait for the disk
 //! with them. They have batch queues of their own, and so still share their loads and commits.
 
+use super::batch::STEPS_MAX;
 use super::cold_needs::has_cold_value;
 use super::txn::{Remainder, Run, TxnKind};
 use crate::coordinator::Coordinator;
@@ -15,10 +16,25 @@ pub(super) const BATCH_COLD_BYTES_MAX: u64 = 4 << 20;
 
 /// The size of the values that a run names, and that are cold at this node.
 pub(super) fn cold_bytes(raft: &MultiRaft, run: &Run) -> u64 {
-    let of_step = |step: &Step| -> u64 {
-        step.keys().iter().filter_map(|key| raft.cold_bytes(step.request.database, key)).sum()
-    };
-    if raft.has_value_caches() { run.steps.iter().map(of_step).sum() } else { 0 }
+    if raft.has_value_caches() { run.steps.iter().map(|step| step_cold_bytes(raft, step)).sum() } else { 0 }
+}
+
+fn step_cold_bytes(raft: &MultiRaft, step: &Step) -> u64 {
+    step.keys().iter().filter_map(|key| raft.cold_bytes(step.request.database, key)).sum()
+}
+
+/// The most steps of a connection that make one run. One with too many cold values would be refused, and
+/// tried again for each of its steps.
+pub(super) fn run_steps_max(raft: &MultiRaft, steps: &[Step]) -> usize {
+    if !raft.has_value_caches() {
+        return STEPS_MAX;
+    }
+    let (mut bytes, bytes_max) = (0, BATCH_COLD_BYTES_MAX.min(raft.loaded_bytes_max() / 4));
+    let last = steps.iter().take(STEPS_MAX).position(|step| {
+        bytes += step_cold_bytes(raft, step);
+        bytes > bytes_max
+    });
+    last.map_or(STEPS_MAX, |last| last + 1)
 }
 
 impl Coordinator {

@@ -84,7 +84,12 @@ impl OccTxn {
         for step in steps.filter(|step| !step.keys().is_empty()) {
             for named in named_keys(&step.request.invocation(), small_bytes_max) {
                 if is_wanted(named.database, named.key) {
-                    needs.add_key((named.database, Bytes::copy_from_slice(named.key)), named.level);
+                    let level = if named.needs_value || self.reads_ahead {
+                        named.level
+                    } else {
+                        FetchLevel::Metadata
+                    };
+                    needs.add_key((named.database, Bytes::copy_from_slice(named.key)), level);
                 }
             }
         }

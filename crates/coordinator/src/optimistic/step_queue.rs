@@ -8,6 +8,7 @@
 //! with them.
 
 use super::batch::{BatchKey, STEPS_MAX, queue_of};
+use super::cold_runs::run_steps_max;
 use super::pipeline::{DIVIDE_FOR, PendingPipeline};
 use super::txn::{Conditions, OccTxn, Origin, Remainder, Run};
 use super::{OccOwner, OccTable};
@@ -232,7 +233,8 @@ impl Coordinator {
         }
         let (count, conditions) = match &mut queue.requests {
             Requests::Alone(conditions) => (queue.steps.len(), std::mem::take(conditions)),
-            _ => (queue.first_steps(if is_alone { 1 } else { STEPS_MAX }).len(), Conditions::default()),
+            _ if is_alone => (queue.first_steps(1).len(), Conditions::default()),
+            _ => (queue.first_steps(run_steps_max(raft, &queue.steps)).len(), Conditions::default()),
         };
         let rest = queue.steps.split_off(count);
         let steps = std::mem::replace(&mut queue.steps, rest);

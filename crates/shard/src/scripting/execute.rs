@@ -55,6 +55,16 @@ pub struct Execution {
     pub step_needs: BTreeMap<usize, Needs>,
 }
 
+impl Execution {
+    #[inline]
+    fn record_needs(&mut self, context: &ScriptContext, step: usize, needs: Needs, missing: &mut Needs) {
+        if !needs.is_empty() {
+            self.step_needs.extend(context.reports_step_needs.then(|| (step, needs.clone())));
+            missing.merge(needs);
+        }
+    }
+}
+
 impl ScriptRunner {
     /// Begins an execution and executes `steps`. After one has missed keys, the rest run speculatively, so
     /// that their missing keys are fetched in the same round.
@@ -110,10 +120,7 @@ impl ScriptRunner {
                     result
                 }
             };
-            if !needs.is_empty() {
-                execution.step_needs.extend(context.reports_step_needs.then(|| (nth, needs.clone())));
-                missing.merge(needs);
-            }
+            execution.record_needs(context, nth, needs, &mut missing);
             match result {
                 Ok(_) if workspace.is_spoiled() => execution.halt = Some(Halt::Missing(Needs::default())),
                 Ok(mut result) => {

@@ -150,6 +150,18 @@ fn a_script_may_declare_a_corrupt_value_that_it_does_not_use() {
     it.corrupt(1, "alpha");
     assert_eq!(it.ask("EVAL return·redis.call('APPEND',KEYS[2],'x') 2 a b; GET b"), ":6 $6 bravox");
     assert_eq!(it.ask("EVAL return·redis.call('TTL',KEYS[1]) 1 a"), ":-1");
+    let replies = it.ask("WATCH a; MULTI; EXISTS a; EXPIRE a 99; EVAL return·7 0; EXEC");
+    assert!(replies.ends_with("*3 :1 :1 :7"), "{replies}");
+}
+
+#[test]
+fn a_pipeline_of_scripts_asks_for_each_value_once() {
+    let mut it = capped_cluster(1, 1);
+    let scripts = (0..100).map(|key| format!("EVAL return·redis.call('HLEN',KEYS[1]) 1 h{key:02}"));
+    let before = it.cache(1).misses;
+    let client = it.begin(&Vec::from_iter(scripts).join("; "));
+    it.world.run_for(SECOND);
+    assert_eq!((it.cache(1).misses - before, it.world.take(client)), (100, ":2\r\n".repeat(100)));
 }
 
 #[test]

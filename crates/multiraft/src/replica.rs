@@ -139,7 +139,8 @@ pub struct Replica {
     last_read_id: u64,
     /// The reads that wait for a grant, while it follows.
     pub(crate) read_queue: crate::follower_reads::queue::ReadQueue,
-    catch_up: catch_up_index::CatchUp,
+    /// The end of what it has missed before its start, according to the leader of that term.
+    catch_up_index: Option<(Term, Index)>,
     /// The epoch of the last `Op::FenceMapping` that this leader has taken.
     proposed_fence: base::MappingEpoch,
     /// The forwarding sessions of gateway nodes, including this node's own.
@@ -219,7 +220,7 @@ impl Replica {
             quorum_reads: BTreeMap::new(),
             last_read_id: 0,
             read_queue: Default::default(),
-            catch_up: Default::default(),
+            catch_up_index: None,
             proposed_fence: base::MappingEpoch::FIRST,
             sessions: BTreeMap::new(),
             wait_queue: WaitQueue::default(),

@@ -20,7 +20,7 @@ const CATCH_UP_TIME: Duration = Duration::from_millis(5);
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     next_number: u64,
-    /// The groups to ask for in the next requests.
+    /// The groups with an open batch.
     unsent: Vec<GroupId>,
     /// The numbers and times of the last unanswered requests to each node.
     in_flight: BTreeMap<NodeId, VecDeque<(u64, Time)>>,
@@ -58,11 +58,6 @@ impl MultiRaft {
     #[inline]
     pub fn next_grant_request(&self) -> u64 {
         self.shared.follower_reads.requests.next_number
-    }
-
-    /// Asks for a shard's point, with or without reads that wait for it.
-    pub(crate) fn request_grant(&mut self, group: GroupId) {
-        self.shared.follower_reads.requests.add(group);
     }
 
     /// Sends one request to each node that leads a shard with new reads.
@@ -112,7 +107,6 @@ impl MultiRaft {
         for (group, point) in &points {
             if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
             {
-                point.iter().for_each(|point| replica.record_catch_up_index(point.index));
                 replica.record_grant(&mut self.shared.context(io), id.number, *point, &mut parts);
             }
         }

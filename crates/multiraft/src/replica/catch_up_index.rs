@@ -1,68 +1,41 @@
 //! What a follower must apply to have the writes that it missed before its start.
 //!
 //! A heartbeat doesn't tell: its commit index is capped at what the follower has. An append does, but none
-//! goes to a follower that is up to date or needs a snapshot. So it also asks, as it would for a read.
+//! goes to a follower that is up to date or needs a snapshot. So it also asks for the leader's last index,
+//! with the query for uncertain tails, which every release answers.
 
 use super::Replica;
-use crate::groups::MultiRaft;
-use base::{Duration, Index, Time};
-use catalog::Feature;
+use base::Index;
 use env::Env;
-use raft::Body;
-
-/// Before `Feature::FollowerReads` it can't ask. It then counts as up to date if neither an append nor a
-/// snapshot follows a heartbeat within this time.
-const FIRST_APPEND_WAIT: Duration = Duration::from_secs(1);
-
-#[derive(Debug, Default)]
-pub(super) struct CatchUp {
-    /// The first commit index that a leader has told it.
-    index: Option<Index>,
-    /// The first heartbeat since its start, or since a snapshot.
-    heartbeat_at: Option<Time>,
-}
+use raft::{Body, Message};
 
 impl Replica {
+    /// Takes the catch-up index from a message, or asks its sender for it.
     #[inline]
-    pub(super) fn observe_catch_up(&mut self, env: &Env, body: &Body) {
+    pub(super) fn learn_catch_up_index(&mut self, env: &mut Env, message: &Message) {
+        let Message { from, to, term, ref body } = *message;
+        // A later leader's log may be shorter.
+        let is_known = self.catch_up_index.is_some_and(|(of, index)| of >= term || self.applied() >= index);
+        if is_known || term < self.raft.term() || to != self.id() || !self.is_shard() {
+            return;
+        }
+        let nonce = env.session().incarnation;
         match *body {
-            _ if self.catch_up.index.is_some() => {}
-            Body::Append { commit, .. } => self.record_catch_up_index(commit),
-            _ if matches!(body, Body::Snapshot { .. }) || self.awaits_snapshot() => {
-                self.catch_up.heartbeat_at = None;
+            Body::Append { commit, .. } => self.catch_up_index = Some((term, commit)),
+            Body::TailReply { nonce: echo, last_index } if echo == nonce => {
+                self.catch_up_index = Some((term, last_index));
             }
-            Body::Heartbeat { .. } => _ = self.catch_up.heartbeat_at.get_or_insert(env.now()),
+            Body::Heartbeat { .. } => {
+                // The true index could lower the leader's match index, which would hide a lost tail.
+                let body = Body::TailQuery { nonce, last_index: Index(u64::MAX) };
+                env.send_raft(self.group, Message { from: to, to: from, term, body });
+            }
             _ => {}
         }
     }
 
-    pub(crate) fn record_catch_up_index(&mut self, index: Index) {
-        self.catch_up.index.get_or_insert(index);
-    }
-
-    /// Whether it may have yet to apply those writes.
-    pub fn may_lack_missed_writes(&self, env: &Env) -> bool {
-        match self.catch_up.index {
-            _ if self.is_serving() || !self.is_shard() => false,
-            Some(index) => self.applied() < index,
-            None if env.supports(Feature::FollowerReads) => true,
-            None => self.catch_up.heartbeat_at.is_none_or(|at| env.now().since(at) < FIRST_APPEND_WAIT),
-        }
-    }
-
-    fn needs_catch_up_index(&self, env: &Env) -> bool {
-        self.catch_up.index.is_none()
-            && env.supports(Feature::FollowerReads)
-            && self.may_lack_missed_writes(env)
-    }
-}
-
-impl MultiRaft {
-    /// Asks the leaders of the followers that don't know their catch-up index.
-    pub fn request_catch_up_indexes(&mut self, env: &Env) {
-        let asking = self.replicas().filter(|it| it.needs_catch_up_index(env) && it.raft.leader().is_some());
-        for group in Vec::from_iter(asking.map(|it| it.group)) {
-            self.request_grant(group);
-        }
+    /// Whether a shard's replica may have yet to apply those writes.
+    pub fn may_lack_missed_writes(&self) -> bool {
+        !self.is_serving() && self.catch_up_index.is_none_or(|(_, index)| self.applied() < index)
     }
 }

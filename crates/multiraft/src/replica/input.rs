@@ -19,7 +19,7 @@ impl Replica {
 
     /// Like `step`. An idle group's heartbeat needs no flush.
     pub(crate) fn handle_message(&mut self, cx: &mut Context, message: raft::Message) {
-        self.observe_catch_up(cx.env, &message.body);
+        self.learn_catch_up_index(cx.env, &message);
         if self.refuses_message(cx.env, &message) {
             return base::mark!("follower_refuses_entries");
         }

@@ -30,11 +30,8 @@ pub(crate) struct Readiness {
 
 impl Frontend<'_> {
     pub(crate) fn tick_readiness(&mut self) {
-        if self.state.readiness.was_ready {
-            return;
-        }
-        self.raft.request_catch_up_indexes(self.env);
-        if !self.state.startup.is_loading()
+        if !self.state.readiness.was_ready
+            && !self.state.startup.is_loading()
             && self.raft.catalog().is_some_and(|meta| self.inspector().assess_replicas(meta).0.is_empty())
         {
             self.state.readiness.was_ready = self.raft.confirm_indexes();
@@ -156,7 +153,7 @@ impl Inspector<'_> {
     fn check_missed_writes(&self, group: GroupId, wanted: &Placement) -> Option<(String, bool)> {
         let me = self.env.me();
         let counts = !self.state.readiness.was_ready && !group.is_meta() && wanted.on_node(me).is_some();
-        (counts && self.raft.replica(group)?.may_lack_missed_writes(self.env))
+        (counts && self.raft.replica(group)?.may_lack_missed_writes())
             .then(|| (format!("the replica of {group} on node {me} hasn't caught up yet"), true))
     }
 

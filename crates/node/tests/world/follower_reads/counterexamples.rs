@@ -52,8 +52,6 @@ fn a_grant_does_not_outlive_a_restart() {
         |it| it.ignores_incarnation = true,
         [NEW, OLD],
         |it| {
-            // The grant's number must exceed those that the restart uses up.
-            (0..500).for_each(|_| assert_eq!(it.read("GET a"), OLD));
             it.world.holds = Some(is_grant);
             it.begin("GET a");
             it.world.kill(3);

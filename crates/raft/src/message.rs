@@ -132,7 +132,7 @@ pub enum Body {
     },
     /// Leadership transfer: the receiver must campaign immediately.
     TimeoutNow,
-    /// A follower with an uncertain tail asks for the leader's last index.
+    /// A follower asks for the leader's last index, to resolve an uncertain tail or to learn what it missed.
     TailQuery {
         /// Distinguishes this query from those sent before the follower restarted.
         nonce: u64,
@@ -177,6 +177,12 @@ pub enum AppendResult {
 }
 
 impl Body {
+    /// A `TailQuery` that reports no loss. The follower's true index could lower the leader's match index,
+    /// which would hide a lost tail from the follower.
+    pub const fn last_index_query(nonce: u64) -> Self {
+        Body::TailQuery { nonce, last_index: Index(u64::MAX) }
+    }
+
     /// Whether it is a heartbeat or an answer to one.
     pub const fn is_heartbeat(&self) -> bool {
         matches!(self, Body::Heartbeat { .. } | Body::HeartbeatReply { .. } | Body::Promise { .. })

@@ -65,6 +65,8 @@ pub struct Bugs {
     pub settle_ignores_receipts: bool,
     /// A script that only reads replies from a local replica without validation.
     pub peeks_skip_validation: bool,
+    /// A restarted follower counts as caught up at the commit index of a heartbeat.
+    pub readiness_trusts_heartbeats: bool,
     /// The results of KEYS, SCAN and DBSIZE in a script aren't validated.
     pub listings_skip_validation: bool,
     /// The reply to a long write is sent, but its fork isn't joined.

@@ -1,11 +1,9 @@
-//! What a follower must apply to have the writes that it missed before its start.
+//! The catch-up index: what a follower must apply to have the writes that it missed before its start.
 //!
-//! A heartbeat doesn't tell: its commit index is capped at what the follower has. An append does, but none
-//! goes to a follower that is up to date or needs a snapshot. So it also asks for the leader's last index,
-//! with the query for uncertain tails, which every release answers.
+//! No commit index tells that. A heartbeat's is capped at what the follower has, and a new leader's may be
+//! old. So the follower asks for the leader's last index.
 
 use super::Replica;
-use base::Index;
 use env::Env;
 use raft::{Body, Message};
 
@@ -21,13 +19,14 @@ impl Replica {
         }
         let nonce = env.session().incarnation;
         match *body {
-            Body::Append { commit, .. } => self.catch_up_index = Some((term, commit)),
             Body::TailReply { nonce: echo, last_index } if echo == nonce => {
                 self.catch_up_index = Some((term, last_index));
             }
-            Body::Heartbeat { .. } => {
-                // The true index could lower the leader's match index, which would hide a lost tail.
-                let body = Body::TailQuery { nonce, last_index: Index(u64::MAX) };
+            Body::Heartbeat { commit, .. } if base::bug!(env.config().bugs.readiness_trusts_heartbeats) => {
+                self.catch_up_index = Some((term, commit));
+            }
+            Body::Heartbeat { .. } | Body::Append { .. } => {
+                let body = Body::last_index_query(nonce);
                 env.send_raft(self.group, Message { from: to, to: from, term, body });
             }
             _ => {}

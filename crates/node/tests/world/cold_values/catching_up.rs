@@ -145,8 +145,10 @@ fn a_leader_that_cannot_serve_yet_is_reported_as_an_outage() {
 
 #[test]
 fn a_ready_follower_has_what_it_has_missed_without_a_cache_too() {
-    for (missed_bytes, cluster_version_max) in [(10_000, 26), (400_000, 26), (10_000, 25), (400_000, 25)] {
-        let mut it = Cluster::new(3, node::Config { value_cache: None, cluster_version_max, ..config(1) });
+    let is_caught_up_when_ready = |missed_bytes: usize, cluster_version_max, has_bug| {
+        let mut config = node::Config { value_cache: None, cluster_version_max, ..config(1) };
+        config.bugs.readiness_trusts_heartbeats = has_bug;
+        let mut it = Cluster::new(3, config);
         let leader = it.world.leader_of("a");
         let follower = leader % 3 + 1;
         it.client = it.world.connect(leader);
@@ -158,6 +160,10 @@ fn a_ready_follower_has_what_it_has_missed_without_a_cache_too() {
         it.world.link_delay = SECOND / 20;
         it.world.restart(follower);
         it.world.until("it is ready", |world| world.status(follower).ready);
-        assert!(applied(&it.world, follower) >= missed, "{missed_bytes} at {cluster_version_max}");
+        applied(&it.world, follower) >= missed
+    };
+    for (missed_bytes, version) in [(10_000, 26), (400_000, 26), (10_000, 25), (400_000, 25)] {
+        assert!(is_caught_up_when_ready(missed_bytes, version, false), "{missed_bytes} at {version}");
     }
+    assert!(!is_caught_up_when_ready(400_000, 25, true));
 }

@@ -30,6 +30,8 @@ const MEASURED_EVERY: Duration = Duration::from_secs(2);
 /// The log grows by whole segments, so half its size is kept free for that, up to this.
 const LOG_MARGIN_BYTES_MAX: u64 = 128 << 20;
 
+const NEEDS_OLD_VALUES: &str = "It spans shards or competes with other writers, so it keeps the old values of all keys that it changes. ";
+
 const NO_ROOM: &str = "the disk has too little room left for the next snapshot of its largest shard, so it counts as full: writes that add data are refused. Free some space, or delete keys";
 
 impl Values {
@@ -38,14 +40,20 @@ impl Values {
     }
 
     /// Rejects one of an operation's `parts`, if it needs too much.
-    pub(super) fn check_size(&self, (keys, bytes): (usize, u64), parts: usize) -> Result<(), RequestError> {
+    pub(super) fn check_size(
+        &self,
+        (keys, bytes): (usize, u64),
+        parts: usize,
+        is_prepared: bool,
+    ) -> Result<(), RequestError> {
         let limit = self.loaded_bytes_max() / parts.clamp(1, PARTS_MAX) as u64;
         if keys <= 1 || bytes <= limit {
             return Ok(());
         }
         let scope = if parts > 1 { " on each of its shards" } else { "" };
+        let cause = if is_prepared { NEEDS_OLD_VALUES } else { "" };
         Err(RequestError::of_values(&format!(
-            "it needs {bytes} bytes in memory, and the limit is {limit}{scope} (loaded-bytes-max). Use fewer keys at once"
+            "it needs {bytes} bytes in memory, and the limit is {limit}{scope} (loaded-bytes-max). {cause}Use fewer keys at once"
         )))
     }
 }
@@ -99,7 +107,7 @@ impl Replica {
             });
         }
         if self.is_shard() {
-            values.check_size(self.needed_values(op, is_prepared), participants.unwrap_or(1))?;
+            values.check_size(self.needed_values(op, is_prepared), participants.unwrap_or(1), is_prepared)?;
         }
         error.map_or(Ok(()), Err)
     }
@@ -108,7 +116,7 @@ impl Replica {
 impl MultiRaft {
     /// Rejects an optimistic transaction that has fetched too many values that may have been cold.
     pub fn check_loaded_values(&self, keys: usize, bytes: u64) -> Result<(), RequestError> {
-        self.shared.values.check_size((keys, bytes), 1)
+        self.shared.values.check_size((keys, bytes), 1, false)
     }
 
     /// The cluster's `loaded-bytes-max`.

@@ -104,7 +104,7 @@ pub(crate) fn start_if_cold(
     });
     let Some(read) = read else { return false };
     let parts = if matches!(reader, Reader::Coordinator(..)) { PARTS_MAX } else { 1 };
-    match cx.shared.values.check_size(read.size(), parts) {
+    match cx.shared.values.check_size(read.size(), parts, false) {
         // A page has its own bound.
         Err(error) if read.fills_cache() => reply(cx, group, reader, Outcome::Rejected(error)),
         _ => start(cx, group, reader, ValueTask::Read(read)),

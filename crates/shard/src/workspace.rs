@@ -284,7 +284,7 @@ impl Workspace {
         // Loading a value counts as a use of its key, and EXISTS or TTL is none.
         let is_use = self.in_script || !spec.is_readonly() || spec.touches_on_read() || spec.id == id::TOUCH;
         if !is_use || !self.layout.reads_ahead {
-            named.iter_mut().filter(|key| !key.needs_value).for_each(|key| key.level = FetchLevel::Metadata);
+            named.iter_mut().for_each(|key| key.level = key.required_level());
         }
         let has_values = self.load_named(&named, replicas)?;
         if self.has_expiring_fields {

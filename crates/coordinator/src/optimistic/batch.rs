@@ -8,7 +8,7 @@
 //! Invariant: no request fails because of another. One that can't finish in a batch ends it, and runs alone.
 //! If a batch fails before it has taken effect, each of its requests runs alone.
 
-use super::cold_runs::{BATCH_COLD_BYTES_MAX, cold_bytes};
+use super::cold_runs::{batch_cold_bytes_max, cold_bytes};
 use super::footprint::Footprint;
 use super::txn::Run;
 use crate::coordinator::Coordinator;
@@ -92,9 +92,8 @@ impl BatchQueue {
 
     /// Takes the runs for the next batch.
     fn take_runs(&mut self, raft: &MultiRaft, key: BatchKey) -> Vec<Run> {
-        let (mut runs, mut steps, mut bytes) = (Vec::new(), 0, 0);
-        while let Some(run) = self.waiting.pop_front_if(|_| steps < STEPS_MAX && bytes < BATCH_COLD_BYTES_MAX)
-        {
+        let (mut runs, mut steps, mut bytes, bytes_max) = (Vec::new(), 0, 0, batch_cold_bytes_max(raft));
+        while let Some(run) = self.waiting.pop_front_if(|_| steps < STEPS_MAX && bytes <= bytes_max) {
             if let Some(batch) = self.overlapped.iter_mut().find(|it| it.footprint.overlaps(&run.steps)) {
                 batch.footprint.add(&run.steps);
                 batch.held.push(run);

@@ -1,4 +1,4 @@
-//! Spares a script that finds its cold values one by one a wait or a round trip for each.
+//! Speeds up a script's loads: its declared values are loaded together, and later ones at local followers.
 
 use super::txn::OccTxn;
 use base::GroupId;
@@ -13,9 +13,15 @@ pub(super) fn has_cold_value(raft: &MultiRaft, needs: &Needs) -> bool {
     needs.values().any(|(database, key)| raft.cold_bytes(*database, key).is_some())
 }
 
+/// The part of `loaded-bytes-max` for values that a transaction could do without: those of further requests,
+/// or that a script only declares.
+pub(super) fn optional_bytes_max(raft: &MultiRaft) -> u64 {
+    raft.loaded_bytes_max() / 4
+}
+
 impl OccTxn {
     /// Adds its other declared cold values to the first that it lacks. A script that fails on a guess would
-    /// find them one by one. It may not need them all, so they take only a part of `loaded-bytes-max`.
+    /// find them one by one.
     pub(super) fn add_cold_keys(&self, env: &Env, raft: &MultiRaft, needs: &mut Needs) {
         if self.attempt.queries > 0 || !has_cold_value(raft, needs) {
             return;
@@ -26,7 +32,7 @@ impl OccTxn {
         let mut bytes = 0;
         cold.keys.retain(|(database, key), _| {
             bytes += raft.cold_bytes(*database, key).unwrap_or(0);
-            bytes <= raft.loaded_bytes_max() / 4
+            bytes <= optional_bytes_max(raft)
         });
         needs.merge(cold);
     }
@@ -40,7 +46,11 @@ impl OccTxn {
         needs: &mut Needs,
     ) -> BTreeMap<GroupId, Vec<DatabaseKey>> {
         let mut peeks = BTreeMap::<_, Vec<_>>::new();
-        if !raft.has_value_caches() || self.attempt.queries == 0 || self.retries > 0 || !self.has_script() {
+        if !raft.has_value_caches()
+            || self.attempt.queries == 0
+            || !self.loads_at_followers
+            || !self.has_script()
+        {
             return peeks;
         }
         for (key, _) in Vec::from_iter(needs.keys.extract_if(.., |key, level| {

@@ -2,7 +2,7 @@
 //! with them. They have batch queues of their own, and so still share their loads and commits.
 
 use super::batch::STEPS_MAX;
-use super::cold_needs::has_cold_value;
+use super::cold_needs::{has_cold_value, optional_bytes_max};
 use super::txn::{Remainder, Run, TxnKind};
 use crate::coordinator::Coordinator;
 use env::Io;
@@ -11,8 +11,10 @@ use shard::scripting::execute::Execution;
 use shard::scripting::step::Step;
 use shard::workspace::Halt;
 
-/// A batch takes no further run once its declared keys have this many cold bytes.
-pub(super) const BATCH_COLD_BYTES_MAX: u64 = 4 << 20;
+/// A batch takes no further run once its declared keys exceed this many cold bytes.
+pub(super) fn batch_cold_bytes_max(raft: &MultiRaft) -> u64 {
+    optional_bytes_max(raft).min(4 << 20)
+}
 
 /// The size of the values that a run names, and that are cold at this node.
 pub(super) fn cold_bytes(raft: &MultiRaft, run: &Run) -> u64 {
@@ -29,7 +31,7 @@ pub(super) fn run_steps_max(raft: &MultiRaft, steps: &[Step]) -> usize {
     if !raft.has_value_caches() {
         return STEPS_MAX;
     }
-    let (mut bytes, bytes_max) = (0, BATCH_COLD_BYTES_MAX.min(raft.loaded_bytes_max() / 4));
+    let (mut bytes, bytes_max) = (0, batch_cold_bytes_max(raft));
     let last = steps.iter().take(STEPS_MAX).position(|step| {
         bytes += step_cold_bytes(raft, step);
         bytes > bytes_max

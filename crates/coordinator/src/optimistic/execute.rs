@@ -9,6 +9,7 @@ use super::OccOwner;
 use super::txn::{Remainder, Stage, Thread, TxnKind, release};
 use crate::coordinator::Coordinator;
 use crate::event::Event;
+use base::Duration;
 use env::trace::TraceKey;
 use env::trace::record::Kind;
 use env::{Env, Io};
@@ -30,6 +31,9 @@ const EXECUTIONS_MAX: u32 = 3;
 /// stack and a Lua state.
 const COROUTINES_MAX: usize = 64;
 
+/// How often a transaction that needs one of them looks for room.
+const COROUTINE_BACKOFF: Duration = Duration::from_millis(50);
+
 /// A long script pauses for this many missing keys or answers, which is cheaper than another run.
 const FIRST_PAUSES: u32 = 8;
 
@@ -42,8 +46,25 @@ impl Coordinator {
         self.scripts.runner.spent() - self.occ.flush_began.1 < BATCH_INSTRUCTIONS_MAX
     }
 
-    pub(super) fn has_room_for_coroutine(&self) -> bool {
+    fn has_room_for_coroutine(&self) -> bool {
         self.occ.txns.values().filter(|txn| txn.thread == Thread::Coroutine).count() < COROUTINES_MAX
+    }
+
+    /// A script that doesn't read ahead must not guess either, so it needs a coroutine. Returns false if it
+    /// backs off for one.
+    pub(super) fn reserve_coroutine(&mut self, env: &Env, id: u64) -> bool {
+        if self.occ.txns.get(&id).is_none_or(|txn| txn.reads_ahead || txn.thread == Thread::Coroutine) {
+            return true;
+        }
+        let has_room = self.has_room_for_coroutine();
+        let Some(txn) = self.occ.txns.get_mut(&id) else { return false };
+        if has_room {
+            txn.thread = Thread::Coroutine;
+        } else {
+            txn.retry_cause = RequestError::TimedOut;
+            self.occ.backoffs.insert((env.now() + COROUTINE_BACKOFF, id));
+        }
+        has_room
     }
 
     /// Runs a transaction's steps from the first.

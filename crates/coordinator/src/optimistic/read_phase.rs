@@ -84,11 +84,7 @@ impl OccTxn {
         for step in steps.filter(|step| !step.keys().is_empty()) {
             for named in named_keys(&step.request.invocation(), small_bytes_max) {
                 if is_wanted(named.database, named.key) {
-                    let level = if named.needs_value || self.reads_ahead {
-                        named.level
-                    } else {
-                        FetchLevel::Metadata
-                    };
+                    let level = if self.reads_ahead { named.level } else { named.required_level() };
                     needs.add_key((named.database, Bytes::copy_from_slice(named.key)), level);
                 }
             }
@@ -135,7 +131,7 @@ impl Coordinator {
                 asks_leaders || !raft.can_peek(io.env, raft.view().group_of(database, key))
             }));
         }
-        self.query_leaders(io, raft, id, needs, Supplies::default());
+        self.start_round(io, raft, id, needs, Supplies::default());
     }
 
     /// Gets what an execution has lacked.
@@ -164,11 +160,11 @@ impl Coordinator {
         };
         txn.attempt.reads_unlocked_since =
             (txn.lock_id.is_some() && needs.keys.keys().any(is_unlocked)).then(|| io.env.now());
-        self.query_leaders(io, raft, id, needs, supplies);
+        self.start_round(io, raft, id, needs, supplies);
     }
 
     /// Starts a round of queries.
-    fn query_leaders(
+    fn start_round(
         &mut self,
         io: &mut Io,
         raft: &mut MultiRaft,
@@ -240,7 +236,9 @@ impl Coordinator {
             Ok(reply) => reply,
             // The next attempt asks the leader, whose copy may be readable.
             Err(error) if is_peek && !error.is_of_values() => {
-                return self.retry_occ_after(io, raft, id, &error);
+                txn.loads_at_followers = false;
+                let cause = if error.is_transient() { error } else { RequestError::TimedOut };
+                return self.retry_occ_after(io, raft, id, &cause);
             }
             // Nothing was executed, so the attempt can be repeated.
             Err(error) if error.is_retryable() => return self.retry_occ_after(io, raft, id, &error),
@@ -327,7 +325,6 @@ impl Coordinator {
     /// Fails a transaction for what it couldn't fetch. If that may be cold values which its script doesn't
     /// use, the script runs again first, and pauses for each key.
     fn fail_fetch(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, error: RequestError) {
-        let may_pause = self.has_room_for_coroutine();
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         let may_be_of_values =
             raft.has_value_caches() && matches!(error, RequestError::Other(_)) && !error.is_transient();
@@ -338,9 +335,6 @@ impl Coordinator {
         base::mark!("script_runs_without_read_ahead");
         (txn.reads_ahead, txn.since) = (false, io.env.now());
         txn.read_plan = txn.declared_keys(io.env.config().round_trip_bytes, |_, _| true);
-        if may_pause {
-            txn.thread = Thread::Coroutine;
-        }
         self.end_occ_attempt(io.env, raft, id);
         self.begin_occ_attempt(io, raft, id);
     }

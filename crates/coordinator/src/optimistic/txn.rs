@@ -105,6 +105,8 @@ pub(super) struct OccTxn {
     pub(super) thread: Thread,
     /// Whether it fetches the values that its scripts will probably use, before they do.
     pub(super) reads_ahead: bool,
+    /// Whether local followers may load its cold values. One that fails ends that.
+    pub(super) loads_at_followers: bool,
     /// Results of earlier rounds are ignored.
     pub(super) round: u32,
     /// The keys in whose queues it waits, if it runs alone.
@@ -216,6 +218,7 @@ impl OccTxn {
             whole_databases: BTreeSet::new(),
             thread: Thread::Engine,
             reads_ahead: true,
+            loads_at_followers: true,
             round: 0,
             queue_keys: Vec::new(),
             bytes: 0,
@@ -418,7 +421,7 @@ impl Coordinator {
         {
             return self.finish_occ(io, raft, id, Vec::new(), Remainder::Again);
         }
-        if !self.lock_occ_keys(io.env, raft, id) {
+        if self.reserve_coroutine(io.env, id) && !self.lock_occ_keys(io.env, raft, id) {
             self.begin_reading(io, raft, id);
         }
     }

@@ -269,6 +269,7 @@ impl Frontend<'_> {
         let shards = if is_replicated { self.raft.view().shards.len() as u64 } else { 0 };
         let mut cost = cost * (shards / SHARDS_PER_COST).max(1);
         if self.raft.has_value_caches()
+            && (!spec.is_readonly() || spec.scope == Scope::Script)
             && let Some(database) = self.raft.database(client.database())
             && let Some(load_cost) = load_cost(self.raft, database, spec, args)
         {

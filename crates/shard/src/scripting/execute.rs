@@ -51,7 +51,7 @@ pub struct Execution {
     pub results: Vec<StepResult>,
     /// The reason why the next step has none. Without one, all steps have run, or a batch is full.
     pub halt: Option<Halt>,
-    /// What each step was the first to lack, by its position.
+    /// The missing keys, by the position of the step that first named them.
     pub step_needs: BTreeMap<usize, Needs>,
 }
 
@@ -87,7 +87,8 @@ impl ScriptRunner {
         for (nth, Step { request, kind, continues }) in steps.iter_mut().enumerate() {
             let is_full = self.spent - spent_before > BATCH_INSTRUCTIONS_MAX
                 || is_large(context, reply_bytes, workspace.write_bytes());
-            if context.is_batch && is_full && execution.results.len() == whole_results {
+            let ends_batch = context.is_batch && is_full && execution.results.len() == whole_results;
+            if ends_batch || missing.keys.len() >= MISSING_MAX {
                 break;
             }
             let mut needs = Needs::default();

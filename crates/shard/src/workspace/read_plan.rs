@@ -22,6 +22,13 @@ pub struct NamedKey<'a> {
     pub needs_value: bool,
 }
 
+impl NamedKey<'_> {
+    /// Its level without what is fetched only for later commands.
+    pub fn required_level(&self) -> FetchLevel {
+        if self.needs_value { self.level } else { FetchLevel::Metadata }
+    }
+}
+
 /// The keys that a command names.
 pub type NamedKeys<'a> = SmallVec<[NamedKey<'a>; 4]>;
 

@@ -128,7 +128,7 @@ fn only_the_values_that_a_script_uses_count_against_the_limit() {
         ("declared", format!("EVAL {} 40{}{}", count(18), names(50..90), names(0..18)), ":18"),
         ("read ahead", format!("EVAL {} 0{}", count(18), names(0..90)), ":18"),
         ("after a guess", format!("EVAL {fallback} 0{}", names(0..90)), ":1"),
-        ("used", format!("EVAL {} 0{}", count(30), names(0..30)), "loaded-bytes-max"),
+        ("used", format!("EVAL {} 0{}", count(30), names(0..30)), "(loaded-bytes-max)."),
     ];
     // One of the nodes has no replica.
     let (mut it, mut wrong) = (capped_cluster(4, 1), Vec::new());
@@ -137,7 +137,8 @@ fn only_the_values_that_a_script_uses_count_against_the_limit() {
         for (name, script, expected) in &cases {
             for command in [script.clone(), format!("MULTI; {script}; PING; EXEC")] {
                 let reply = it.ask(&command);
-                wrong.extend((!reply.contains(expected)).then(|| format!("{name} at {node}: {reply}")));
+                let is_right = reply.split(' ').any(|word| word == *expected);
+                wrong.extend((!is_right).then(|| format!("{name} at {node}: {reply}")));
             }
         }
     }
@@ -152,6 +153,23 @@ fn a_script_may_declare_a_corrupt_value_that_it_does_not_use() {
     assert_eq!(it.ask("EVAL return·redis.call('TTL',KEYS[1]) 1 a"), ":-1");
     let replies = it.ask("WATCH a; MULTI; EXISTS a; EXPIRE a 99; EVAL return·7 0; EXEC");
     assert!(replies.ends_with("*3 :1 :1 :7"), "{replies}");
+}
+
+#[test]
+fn more_such_scripts_than_may_pause_take_turns() {
+    let mut it = Cluster::with_snapshot(1);
+    it.corrupt(1, "alpha");
+    it.hold();
+    let script = "MULTI; EVAL return·redis.call('GET','b')or·redis.call('GET','a') 0; PING; EXEC";
+    let clients = Vec::from_iter((0..100).map(|_| it.world.connect(1)));
+    clients.iter().for_each(|client| it.world.send(*client, &crate::common::pipeline(script)));
+    for _ in 0..100 {
+        it.world.run_for(SECOND / 50);
+        it.release_round(1);
+    }
+    for client in clients {
+        assert_eq!(receive_line(&mut it.world, client), "+OK *2 $5 bravo +PONG");
+    }
 }
 
 #[test]
@@ -179,8 +197,8 @@ const FOLLOW_CHAIN: &str =
     "EVAL_RO local·key='link-0'·while·key:sub(1,4)=='link'·do·key=redis.call('GET',key)·end·return·key 0";
 
 /// With a client at a follower, and one at the leader.
-fn cluster_with_chain() -> (Cluster, Connection) {
-    let mut it = Cluster::new(3, config(1));
+fn cluster_with_chain(config: Config) -> (Cluster, Connection) {
+    let mut it = Cluster::new(3, config);
     (0..40).for_each(|key| drop(it.ask(&format!("SET link-{key} link-{}", key + 1))));
     it.ask("SET link-40 alpha");
     it.snapshot();
@@ -192,7 +210,7 @@ fn cluster_with_chain() -> (Cluster, Connection) {
 
 #[test]
 fn a_script_loads_dependent_values_at_its_own_follower() {
-    let (mut it, _) = cluster_with_chain();
+    let (mut it, _) = cluster_with_chain(config(1));
     it.world.link_delay = SECOND / 50;
     let client = it.begin(FOLLOW_CHAIN);
     it.world.run_for(10 * 2 * it.world.link_delay);
@@ -200,10 +218,27 @@ fn a_script_loads_dependent_values_at_its_own_follower() {
 }
 
 #[test]
+fn a_script_loads_at_its_follower_after_a_conflict_too() {
+    let (mut it, writer) = cluster_with_chain(config(1));
+    assert_eq!(it.world.call(writer, "SET link-0 link-40"), "+OK\r\n");
+    it.world.run_for(SECOND);
+    let _mark = base::marks::expect("occ_retried");
+    it.world.link_delay = SECOND / 50;
+    let client = it.begin(&format!("MULTI; {FOLLOW_CHAIN}; PING; EXEC"));
+    // The script has read the short chain, and has yet to validate it.
+    it.world.run_for(it.world.link_delay / 2);
+    it.world.send(writer, &crate::common::pipeline("SET link-0 link-1"));
+    it.world.run_for(15 * 2 * it.world.link_delay);
+    assert!(it.world.take(client).ends_with("$5\r\nalpha\r\n+PONG\r\n"));
+}
+
+#[test]
 fn a_stale_or_corrupt_value_at_that_follower_changes_no_reply() {
-    for is_corrupt in [false, true] {
+    for (is_corrupt, has_bug) in [(false, false), (true, false), (false, true)] {
         let _mark = base::marks::expect("script_loads_at_a_follower");
-        let (mut it, writer) = cluster_with_chain();
+        let mut config = config(1);
+        config.bugs.peeks_skip_validation = has_bug;
+        let (mut it, writer) = cluster_with_chain(config);
         let follower = it.client.node();
         if is_corrupt {
             it.corrupt(follower, "alpha");
@@ -213,6 +248,6 @@ fn a_stale_or_corrupt_value_at_that_follower_changes_no_reply() {
         }
         it.world.holds = Some([is_raft_to::<1>, is_raft_to::<2>, is_raft_to::<3>][follower as usize - 1]);
         assert_eq!(it.world.call(writer, "SET link-40 bravo"), "+OK\r\n");
-        assert_eq!(it.ask(FOLLOW_CHAIN), "$5 bravo");
+        assert_eq!(it.ask(FOLLOW_CHAIN), if has_bug { "$5 alpha" } else { "$5 bravo" });
     }
 }

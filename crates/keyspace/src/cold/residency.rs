@@ -199,11 +199,6 @@ impl Keyspace {
     pub fn track_changed_values(&mut self) {
         let Some(cache) = &self.cache else { return };
         for store in &mut self.stores {
-            // In order, neighbors find their tree nodes in the processor's cache.
-            if let Some(residency) = &mut store.residency {
-                residency.changed.sort_unstable();
-                residency.changed.dedup();
-            }
             while let Some(position) = store.residency.as_mut().and_then(|it| it.changed.pop()) {
                 store.track(position, cache.eligibility(&self.touched), true);
             }

@@ -41,6 +41,8 @@ pub enum RequestError {
     Locked,
     /// The same, once the gateway has given up. Unlike that, it is never logged.
     KeyHeld,
+    /// An optimistic transaction timed out before its first attempt.
+    QueueTimedOut,
     /// A cross-shard transaction waited too long for others, or for a leader.
     ShardsBusy,
     /// A cross-shard read timed out.
@@ -78,7 +80,7 @@ pub enum RequestError {
 use RequestError::*;
 
 /// The variants with a fixed text.
-const FIXED: [RequestError; 24] = [
+const FIXED: [RequestError; 25] = [
     Unknown,
     LeaderChanged,
     NoLeader,
@@ -89,6 +91,7 @@ const FIXED: [RequestError; 24] = [
     TimedOut,
     Locked,
     KeyHeld,
+    QueueTimedOut,
     NoTimeForRetry,
     ShardsBusy,
     ReadTimedOut,
@@ -167,6 +170,7 @@ impl RequestError {
                     | TimedOut
                     | Locked
                     | KeyHeld
+                    | QueueTimedOut
                     | ShardsBusy
                     | ReadTimedOut
             ),
@@ -184,6 +188,7 @@ impl RequestError {
             self,
             Locked
                 | KeyHeld
+                | QueueTimedOut
                 | NoTimeForRetry
                 | TimedOut
                 | LeaderChanged
@@ -241,6 +246,10 @@ impl RequestError {
             }
             KeyHeld => {
                 "-TRYAGAIN not executed: a transaction over several shards or a long script holds a key of it; retry\r\n"
+            }
+            QueueTimedOut => {
+                "-TRYAGAIN not executed: it timed out behind other requests, which run a long script, or wait for \
+                 locks or for the disk; retry\r\n"
             }
             ShardsBusy => {
                 "-TRYAGAIN not executed: other transactions hold its keys, such as a long script, or one of its shards has \

@@ -263,7 +263,7 @@ impl OccTxn {
             (TxnKind::Page { .. }, _) => RequestError::Contention,
             _ if self.retry_cause != RequestError::Contention => self.retry_cause.clone(),
             (_, Stage::Locking(_)) => RequestError::KeyHeld,
-            (_, Stage::Waiting) if self.retries == 0 => RequestError::KeyHeld,
+            (_, Stage::Waiting) if self.retries == 0 => RequestError::QueueTimedOut,
             (_, Stage::Runnable) if self.retries == 0 => RequestError::TimedOut,
             _ => RequestError::Contention,
         }

@@ -1,6 +1,6 @@
 //! Read-ahead for a script that pauses for each missing key. Scripts mostly walk over a list of names, from a
 //! reply or from their arguments, and build each key from one. When a missing key contains such a name, the
-//! keys for the next names are fetched with it.
+//! keys for the next names are fetched with it. Other scripts number their keys, in `sequences`.
 //!
 //! A wrong guess costs only the fetch: a key that no command accesses isn't validated.
 
@@ -8,6 +8,9 @@ use crate::op::FetchLevel;
 use crate::workspace::needs::Needs;
 use bytes::Bytes;
 use resp::Frame;
+use sequences::Sequences;
+
+mod sequences;
 
 /// The number of keys that are fetched ahead.
 const KEYS_AHEAD: usize = 1024;
@@ -20,12 +23,13 @@ const REPLY_BYTES_MIN: usize = 256;
 pub(super) struct ReadAhead {
     /// Those not used yet, in reverse order.
     names: Vec<Bytes>,
+    sequences: Sequences,
 }
 
 impl ReadAhead {
     /// Starts with the script's arguments.
     pub(super) fn new(arguments: &[Bytes]) -> Self {
-        Self { names: arguments.iter().rev().cloned().collect() }
+        Self { names: arguments.iter().rev().cloned().collect(), ..Self::default() }
     }
 
     /// Takes the names from a command's reply, if it has more than are left.
@@ -53,6 +57,9 @@ impl ReadAhead {
         // A guess must not fetch a value of any size.
         if level == FetchLevel::Value {
             return;
+        }
+        for guess in self.sequences.predict(&key) {
+            needs.add_key((database, guess), level);
         }
         let find = |name: &Bytes| key.windows(name.len().max(1)).rposition(|window| window == name);
         let found =

@@ -192,6 +192,35 @@ fn a_script_whose_load_is_late_names_the_disk() {
     assert!(reply.contains("-TRYAGAIN") && reply.contains("disk"), "{reply}");
 }
 
+#[test]
+fn scripts_that_time_out_in_their_queue_blame_no_transaction() {
+    let mut it = capped_cluster(1, 1);
+    it.hold();
+    let script = |key| format!("EVAL return·redis.call('HLEN',KEYS[1]) 1 h{key:02}");
+    let readers = (0..400).map(|key| script(key % 90).replace("EVAL", "EVAL_RO"));
+    let clients = Vec::from_iter(readers.chain((90..100).map(script)).map(|script| it.begin(&script)));
+    it.world.run_for(30 * SECOND);
+    for client in clients {
+        let reply = it.world.take(client);
+        assert!(reply.starts_with("-TRYAGAIN") && !reply.contains("transaction"), "{reply}");
+    }
+}
+
+#[test]
+fn numbered_keys_take_few_round_trips_from_a_node_without_a_replica() {
+    let mut it = Cluster::new(4, config(1));
+    (0..200).for_each(|n| drop(it.ask(&format!("MSET hits:{0} alpha misses:{0} bravo", n * 60))));
+    it.world.run_for(SECOND);
+    let gateway = (1..=4).find(|node| it.world.status(*node).groups[1].local.is_none()).unwrap();
+    it.client = it.world.connect(gateway);
+    it.world.link_delay = SECOND / 50;
+    let sum = "local·n=0·for·i=0,199*60,60·do·\
+        n=n+#redis.call('GET','hits:'..i)+#redis.call('GET','misses:'..i)·end·return·n";
+    let client = it.begin(&format!("EVAL {sum} 1 hits:0"));
+    it.world.run_for(30 * 2 * it.world.link_delay);
+    assert_eq!(it.world.take(client), ":2000\r\n");
+}
+
 /// Follows the keys from `link-0` on, and returns the first value that names none.
 const FOLLOW_CHAIN: &str =
     "EVAL_RO local·key='link-0'·while·key:sub(1,4)=='link'·do·key=redis.call('GET',key)·end·return·key 0";
@@ -199,8 +228,9 @@ const FOLLOW_CHAIN: &str =
 /// With a client at a follower, and one at the leader.
 fn cluster_with_chain(config: Config) -> (Cluster, Connection) {
     let mut it = Cluster::new(3, config);
-    (0..40).for_each(|key| drop(it.ask(&format!("SET link-{key} link-{}", key + 1))));
-    it.ask("SET link-40 alpha");
+    // Keys at equal intervals would be read ahead.
+    (0..40).for_each(|n| drop(it.ask(&format!("SET link-{} link-{}", n * n, (n + 1) * (n + 1)))));
+    it.ask("SET link-1600 alpha");
     it.snapshot();
     let leader = it.world.leader_of("a");
     it.client = it.world.connect(leader % 3 + 1);
@@ -220,7 +250,7 @@ fn a_script_loads_dependent_values_at_its_own_follower() {
 #[test]
 fn a_script_loads_at_its_follower_after_a_conflict_too() {
     let (mut it, writer) = cluster_with_chain(config(1));
-    assert_eq!(it.world.call(writer, "SET link-0 link-40"), "+OK\r\n");
+    assert_eq!(it.world.call(writer, "SET link-0 link-1600"), "+OK\r\n");
     it.world.run_for(SECOND);
     let _mark = base::marks::expect("occ_retried");
     it.world.link_delay = SECOND / 50;
@@ -247,7 +277,7 @@ fn a_stale_or_corrupt_value_at_that_follower_changes_no_reply() {
             to == NodeId(NODE) && matches!(message, PeerMessage::Raft { .. })
         }
         it.world.holds = Some([is_raft_to::<1>, is_raft_to::<2>, is_raft_to::<3>][follower as usize - 1]);
-        assert_eq!(it.world.call(writer, "SET link-40 bravo"), "+OK\r\n");
+        assert_eq!(it.world.call(writer, "SET link-1600 bravo"), "+OK\r\n");
         assert_eq!(it.ask(FOLLOW_CHAIN), if has_bug { "$5 alpha" } else { "$5 bravo" });
     }
 }

@@ -10,6 +10,7 @@ use catalog::Catalog;
 use catalog::Feature;
 use catalog::comparison::{Comparison, FINDINGS_MAX};
 use env::api::Level;
+use env::faults::Fault;
 use env::request::Waiter;
 use env::wire::digests::Digests;
 use keyspace::{DigestPage, KeyCursor, KeyDigest};
@@ -103,7 +104,8 @@ impl Node {
         let (now, shards) = (self.env.now(), &self.raft.view().shards);
         if let Some(shard) = shards.get(run.record.shards as usize) {
             let is_up = |node| node == self.env.me() || self.env.is_in_contact(node);
-            run.judge_page(catalog, *shard, now, is_up, |node| self.env.is_contradicted(node));
+            let is_unreadable = |node| self.env.faults_of(node).contains(&Fault::UnreadableValue(*shard));
+            run.judge_page(catalog, *shard, now, is_up, |node| self.env.is_contradicted(node), is_unreadable);
         }
         let shard = shards.get(run.record.shards as usize).copied();
         if shard.is_none() && !run.record.is_finished() {
@@ -151,6 +153,7 @@ impl Run {
         now: Time,
         is_up: impl Fn(NodeId) -> bool,
         is_contradicted: impl Fn(NodeId) -> bool,
+        is_unreadable: impl Fn(NodeId) -> bool,
     ) {
         let Some(AskedPage { deadline, answers, .. }) = &self.page else { return };
         let placed = catalog.placement_of(shard).into_iter().flat_map(|placement| placement.all());
@@ -169,15 +172,19 @@ impl Run {
         if is_incomplete && self.attempts < ANSWER_TIMEOUTS.len() {
             return;
         }
+        let unreadable =
+            |node| format!("node {node} can't read a value of {shard}, and its log names the key");
         let next = match answers.values().next() {
             None => {
-                self.record.omissions.push(format!("{shard} doesn't answer"));
+                let cause = missing.into_iter().find(|node| is_unreadable(*node)).map(unreadable);
+                self.record.omissions.push(cause.unwrap_or_else(|| format!("{shard} doesn't answer")));
                 None
             }
             Some(page) => {
                 let newly_absent = missing.into_iter().filter(|node| self.absent.insert(*node));
                 let omissions = newly_absent.map(|node| match is_contradicted(node) {
                     true => format!("node {node} didn't answer for {shard}, where it may be contradicted"),
+                    false if is_unreadable(node) => unreadable(node),
                     false => format!("node {node} didn't answer, first for {shard}"),
                 });
                 self.record.omissions.extend(omissions);

@@ -142,6 +142,9 @@ fn a_comparison_finds_the_damage_of_a_single_copy() {
     it.world.run_for(3 * SECOND);
     let expected = format!("database 0: {UNREADABLE}");
     assert!(it.world.member(1).logs.iter().any(|(_, text)| text.contains(&expected)));
+    it.world.run_for(30 * SECOND);
+    let omissions = it.world.status(1).comparison.unwrap().omissions;
+    assert_eq!(omissions, ["node 1 can't read a value of shard 1, and its log names the key"]);
 }
 
 #[test]

@@ -36,6 +36,9 @@ pub trait ReplySink {
     /// Stops counting the client's commands as load: they wait for something else than this node's engine.
     fn release_share(&mut self, ticket: ReplyTicket);
 
+    /// Records that the client's script or transaction needs cold values, so that no other waits behind it.
+    fn record_cold_values(&mut self, ticket: ReplyTicket);
+
     /// Whether the client is still connected.
     fn is_connected(&self, ticket: ReplyTicket) -> bool;
 }

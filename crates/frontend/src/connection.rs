@@ -463,6 +463,10 @@ impl ReplySink for Connections {
         Connections::release_share(self, ticket);
     }
 
+    fn record_cold_values(&mut self, ticket: ReplyTicket) {
+        self.move_to_cold_class(ticket);
+    }
+
     fn reply(&mut self, ticket: ReplyTicket, reply: &[u8]) {
         Connections::reply(self, ticket, reply);
     }

@@ -61,9 +61,11 @@ impl Coordinator {
         for run in txn.take_runs() {
             let steps = first..first + run.steps.len();
             first = steps.end;
-            match execution.step_needs.range(steps).any(|(_, needs)| has_cold_value(raft, needs)) {
-                true => self.occ.batch_queues.push(cold_key, run),
-                false => others.push(run),
+            if execution.step_needs.range(steps).any(|(_, needs)| has_cold_value(raft, needs)) {
+                self.occ.step_queues.report_cold_values(io, run.origin);
+                self.occ.batch_queues.push(cold_key, run);
+            } else {
+                others.push(run);
             }
         }
         self.occ.batch_queues.push_front(batch_key, others);

@@ -66,6 +66,11 @@ impl Coordinator {
             txn.attempt.has_cold_values |= more_bytes > UNCERTAIN_BYTES_MAX.min(limit / 16)
                 || raft.is_serving(raft.view().group_of(*database, key));
         }
+        if txn.attempt.has_cold_values
+            && let [member] = txn.members[..]
+        {
+            self.occ.step_queues.report_cold_values(io, member.origin);
+        }
         let bytes = (txn.attempt.loaded.1 + more_bytes).min(limit);
         // Jobs bound their own pages.
         if !txn.attempt.has_cold_values

@@ -141,6 +141,16 @@ impl StepQueues {
         }
     }
 
+    /// Tells the connection of a run, if it is at this node, that the run needs cold values.
+    pub(super) fn report_cold_values(&self, io: &mut Io, origin: Origin) {
+        if let Origin::Queue(id) = origin
+            && let Some(OccOwner::Client(ticket) | OccOwner::Exec(ticket)) =
+                self.all.get(&id).map(|it| it.owner)
+        {
+            io.replies.record_cold_values(ticket);
+        }
+    }
+
     /// The key under which a run would be traced.
     pub(super) fn trace_key_of(&self, origin: Origin) -> Option<TraceKey> {
         match origin {

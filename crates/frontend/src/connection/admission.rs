@@ -11,7 +11,7 @@ use crate::frontend::Frontend;
 use base::{DatabaseId, Duration, Time};
 use command::{Flags, Scope, Spec, id};
 use env::api::{AdmissionLimits, ClientId};
-use env::request::ConnectionId;
+use env::request::{ConnectionId, ReplyTicket};
 use env::stats::AdmissionStats;
 use limit::Limit;
 use multiraft::MultiRaft;
@@ -22,7 +22,7 @@ mod limit;
 
 /// A connection with at most this much input is in the class of small requests.
 const SMALL_INPUT_BYTES: usize = 512;
-/// Writes and scripts that name cold values queue apart, since they go at the pace of the disk.
+/// Writes and scripts that need cold values queue apart, since they go at the pace of the disk.
 const COLD_CLASS: usize = 3;
 /// Each class may fill one part in this many of the limit, whatever the other does.
 const RESERVED_SHARE: u64 = 4;
@@ -71,6 +71,8 @@ pub(super) struct Share {
     /// The writes of unknown size among them.
     queued_unknown: u64,
     changed_at: Time,
+    /// Whether its last script has met cold values. The next probably will, even if it declares none.
+    has_met_cold_values: bool,
     /// Whether the connection is in the queue of its class.
     pub(super) is_waiting: bool,
 }
@@ -174,12 +176,21 @@ impl Connections {
     }
 
     /// Stops counting a client's commands, which wait for something else than this node's engine.
-    pub(crate) fn release_share(&mut self, ticket: env::request::ReplyTicket) {
+    pub(crate) fn release_share(&mut self, ticket: ReplyTicket) {
         let client = self.clients[ticket.connection().index()].as_deref_mut();
         client
             .filter(|client| client.id == ticket.client())
             .into_iter()
             .for_each(|it| self.admission.release_all(it));
+    }
+
+    /// Moves the share of a client whose script has met cold values.
+    pub(super) fn move_to_cold_class(&mut self, ticket: ReplyTicket) {
+        let client = self.clients[ticket.connection().index()].as_deref_mut();
+        let Some(Client { share, .. }) = client.filter(|client| client.id == ticket.client()) else { return };
+        self.admission.classes[share.class].load -= share.cost;
+        self.admission.classes[COLD_CLASS].load += share.cost;
+        (share.class, share.has_met_cold_values) = (COLD_CLASS, true);
     }
 
     /// The clients that wait for admission.
@@ -238,9 +249,12 @@ impl Frontend<'_> {
     }
 
     fn is_of_cold_class(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
-        let database = self.connections.get(connection).and_then(|it| self.raft.database(it.database()));
-        let Some((database, spec)) = database.zip(command::resolve(args).ok()) else { return false };
-        load_cost(self.raft, database, spec, args).is_some()
+        let Some((client, spec)) = self.connections.get(connection).zip(command::resolve(args).ok()) else {
+            return false;
+        };
+        let database = self.raft.database(client.database());
+        spec.scope == Scope::Script && client.share.has_met_cold_values
+            || database.and_then(|database| load_cost(self.raft, database, spec, args)).is_some()
     }
 
     #[cold]
@@ -275,6 +289,7 @@ impl Frontend<'_> {
         {
             (cost, turn.class) = (cost + load_cost, COLD_CLASS);
         }
+        client.share.has_met_cold_values &= spec.scope != Scope::Script;
         turn.cost_left = turn.cost_left.saturating_sub(cost);
         let has_leader =
             |group| self.raft.leader_state(group).is_none_or(|hint| hint.missing_since.is_none());

@@ -25,6 +25,8 @@ struct Gateway {
 struct Clients(Vec<Option<String>>);
 
 impl ReplySink for Clients {
+    fn record_cold_values(&mut self, _: ReplyTicket) {}
+
     fn reply(&mut self, ticket: ReplyTicket, reply: &[u8]) {
         self.0[ticket.sequence() as usize].get_or_insert_with(|| String::from_utf8_lossy(reply).into_owned());
     }

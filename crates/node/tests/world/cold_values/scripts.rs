@@ -102,14 +102,35 @@ fn a_script_loads_its_declared_values_together() {
 
 #[test]
 fn scripts_that_wait_for_the_disk_leave_admission_open_to_others() {
+    for script in [
+        "EVAL_RO return·redis.call('HLEN',KEYS[1]) 1 h01",
+        "EVAL_RO return·redis.call('HLEN','h01') 0",
+        "MULTI; PING; EVAL_RO return·redis.call('HLEN','h01') 0; EXEC",
+    ] {
+        let mut it = capped_cluster(1, 1);
+        it.hold();
+        // Only declared keys are known before a connection's first script has run.
+        let _mark = script.contains("KEYS").then(|| base::marks::expect("command_waits_for_admission"));
+        for _ in 0..1000 {
+            let client = it.world.connect(1);
+            it.world.send(client, &crate::common::pipeline(script));
+        }
+        it.world.run_until_idle();
+        for resident in ["LLEN l", "EVAL return·redis.call('LLEN','l') 0"] {
+            let client = it.begin(resident);
+            assert_eq!(it.world.take(client), ":0\r\n", "{resident} beside {script}");
+        }
+    }
+}
+
+#[test]
+fn the_next_scripts_of_their_connections_wait_for_admission() {
     let mut it = capped_cluster(1, 1);
+    let script = "EVAL_RO return·redis.call('HLEN','h01') 0";
+    let clients = Vec::from_iter((0..1000).map(|_| it.begin(script)));
     it.hold();
     let _mark = base::marks::expect("command_waits_for_admission");
-    for _ in 0..1000 {
-        let client = it.world.connect(1);
-        it.world.send(client, &crate::common::pipeline("EVAL_RO return·redis.call('HLEN',KEYS[1]) 1 h01"));
-    }
-    it.world.run_until_idle();
+    clients.into_iter().for_each(|client| it.world.send(client, &crate::common::pipeline(script)));
     let client = it.begin("LLEN l");
     assert_eq!(it.world.take(client), ":0\r\n");
 }

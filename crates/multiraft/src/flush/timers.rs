@@ -2,7 +2,7 @@
 //! sixteen shards, querying every replica on every flush takes a tenth of a node's time.
 //!
 //! Invariant: a cached deadline is never later than the replica's actual one. It is refreshed after
-//! everything that can change it: a flush, key expiry, the periodic tick, a wall-clock change.
+//! everything that can change it: a flush, key expiry, the periodic tick, a new clock or timing.
 
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
@@ -70,7 +70,7 @@ impl MultiRaft {
         self.timers.expiries.set(index, timer.expiry);
     }
 
-    /// Refreshes all timers, after a wall-clock change.
+    /// Refreshes all timers, after a change of the wall clock or the timing.
     pub(crate) fn update_timers(&mut self, env: &Env) {
         for index in 0..self.replicas.len() {
             self.update_timer(env, index);

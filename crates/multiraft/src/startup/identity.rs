@@ -108,6 +108,7 @@ impl MultiRaft {
         for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
             replica.raft.set_timing(now, election_timeout, clock_drift_permille, lease_reads);
         }
+        self.update_timers(env);
         env.log(
             Level::Info,
             format!(

@@ -182,6 +182,7 @@ pub fn settings(seed: u64) -> Settings {
         inspects: false,
         bugs: Bugs::default(),
         verbose: false,
+        slow_value_tasks_percent: 1,
         traced_client: None,
     }
 }

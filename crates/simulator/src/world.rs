@@ -127,6 +127,8 @@ pub struct Settings {
     pub bugs: Bugs,
     /// True to print the log as the run proceeds.
     pub verbose: bool,
+    /// The share of loads and spills that may outlast a commit.
+    pub slow_value_tasks_percent: u64,
     /// A client whose traffic is logged.
     pub traced_client: Option<usize>,
 }

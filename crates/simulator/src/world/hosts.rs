@@ -481,7 +481,7 @@ impl<P: Program> World<P> {
         let rng = &mut self.rngs.driver;
         let takes_max = match operation.work {
             // These are so frequent that longer waits would make a healthy cluster slow.
-            LongWork::Values(..) if rng.chance(1, 100) => 20 * MILLI,
+            LongWork::Values(..) if rng.chance(self.settings.slow_value_tasks_percent, 100) => 20 * MILLI,
             LongWork::Values(..) => MILLI / 4,
             _ if rng.chance(1, 2_000) => 400 * MILLI,
             _ => MILLI / 2,

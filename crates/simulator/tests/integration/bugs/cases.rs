@@ -180,7 +180,11 @@ fn value_bugs(settings: &mut Settings) -> &mut keyspace::cold::Bugs {
 
 pub const STALE_LOAD_INSTALLED: Case = Case {
     faults: Random(Style::Restarts),
-    bug: |it| value_bugs(it).installs_stale_load = true,
+    // The key must be written and spilled again during a load.
+    bug: |it| {
+        it.slow_value_tasks_percent = 30;
+        value_bugs(it).installs_stale_load = true;
+    },
     workloads: BASE_ONLY,
 };
 

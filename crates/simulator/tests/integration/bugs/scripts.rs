@@ -327,7 +327,7 @@ pub fn cut_the_power_of_slow_disks(world: &mut Cluster) {
 
 /// A shard's leader goes on with a job, because it doesn't learn that the catalog has stopped it.
 pub fn separate_shard_leaders_from_the_catalog(world: &mut Cluster) {
-    for _ in 0..20 {
+    for _ in 0..60 {
         if let Some((meta, _)) = world.leader_of(META) {
             let other = (meta + 1 + world.faults() % 2) % 3;
             world.start_fault(Fault::PartitionPair(meta, other), 600 * MILLI);

@@ -41,7 +41,7 @@ pub enum RequestError {
     Locked,
     /// The same, once the gateway has given up. Unlike that, it is never logged.
     KeyHeld,
-    /// An optimistic transaction timed out before its first attempt.
+    /// An optimistic transaction timed out while it waited for its turn.
     QueueTimedOut,
     /// A cross-shard transaction waited too long for others, or for a leader.
     ShardsBusy,

@@ -61,7 +61,7 @@ impl Coordinator {
         if has_room {
             txn.thread = Thread::Coroutine;
         } else {
-            txn.retry_cause = RequestError::TimedOut;
+            txn.retry_cause = RequestError::QueueTimedOut;
             self.occ.backoffs.insert((env.now() + COROUTINE_BACKOFF, id));
         }
         has_room

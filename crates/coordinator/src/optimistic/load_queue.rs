@@ -87,7 +87,7 @@ impl Coordinator {
             return true;
         }
         base::mark!("occ_waits_to_load_values");
-        txn.retry_cause = RequestError::TimedOut;
+        txn.retry_cause = RequestError::QueueTimedOut;
         // One that finds its keys one by one would otherwise start again for each.
         let bytes = bytes.max(2 * txn.attempt.reserved_bytes).min(limit);
         let others_bytes_max = total_max - bytes;

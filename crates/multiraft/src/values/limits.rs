@@ -30,7 +30,7 @@ const MEASURED_EVERY: Duration = Duration::from_secs(2);
 /// The log grows by whole segments, so half its size is kept free for that, up to this.
 const LOG_MARGIN_BYTES_MAX: u64 = 128 << 20;
 
-const NEEDS_OLD_VALUES: &str = "It spans shards or competes with other writers, so it keeps the old values of all keys that it changes. ";
+const NEEDS_OLD_VALUES: &str = "It commits under locks, as it must across shards or after conflicts, so it keeps the old values of all keys that it changes. ";
 
 const NO_ROOM: &str = "the disk has too little room left for the next snapshot of its largest shard, so it counts as full: writes that add data are refused. Free some space, or delete keys";
 

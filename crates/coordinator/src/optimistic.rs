@@ -245,6 +245,7 @@ impl Coordinator {
             round_trip_bytes: env.config().round_trip_bytes,
             small_bytes_max: env.config().round_trip_bytes,
             reads_ahead: true,
+            predicts_sequences: raft.has_value_caches(),
             can_ask: env.supports(Feature::Receipts),
             checks_absence: env.supports(Feature::AbsenceChecks),
             records_bits: is_available(database) && env.supports(Feature::Generations),

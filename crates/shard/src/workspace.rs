@@ -117,6 +117,9 @@ pub struct Layout {
     pub small_bytes_max: u32,
     /// Whether it asks for values that only later commands may need.
     pub reads_ahead: bool,
+    /// Whether it also does so for numbered keys. A wrong guess may wait for a lock or for a shard's leader,
+    /// so this pays only where values may be cold.
+    pub predicts_sequences: bool,
     /// Whether the cluster version lets shards and nodes answer questions.
     pub can_ask: bool,
     /// Whether it lets them check that keys were absent at an earlier time.
@@ -242,6 +245,10 @@ impl Workspace {
 
     pub(crate) fn reads_ahead(&self) -> bool {
         self.layout.reads_ahead
+    }
+
+    pub(crate) fn predicts_sequences(&self) -> bool {
+        self.layout.predicts_sequences
     }
 
     /// The approximate number of bytes copied for it.

@@ -127,6 +127,8 @@ impl ScriptHost {
         nth: usize,
     ) -> Self {
         workspace.in_script = true;
+        let read_ahead = matches!(place, Place::Coroutine(..))
+            .then(|| ReadAhead::new(&script.call.arguments, workspace.predicts_sequences()));
         Self {
             workspace,
             database: request.database,
@@ -148,7 +150,7 @@ impl ScriptHost {
             emitted_bytes: None,
             missing: Needs::default(),
             speculative_calls: 0,
-            read_ahead: matches!(place, Place::Coroutine(..)).then(|| ReadAhead::new(&script.call.arguments)),
+            read_ahead,
             halt: None,
         }
     }

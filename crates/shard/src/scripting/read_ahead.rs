@@ -19,17 +19,20 @@ const KEYS_AHEAD: usize = 1024;
 const REPLY_BYTES_MIN: usize = 256;
 
 /// The names that a script may be walking over.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct ReadAhead {
     /// Those not used yet, in reverse order.
     names: Vec<Bytes>,
-    sequences: Sequences,
+    sequences: Option<Sequences>,
 }
 
 impl ReadAhead {
     /// Starts with the script's arguments.
-    pub(super) fn new(arguments: &[Bytes]) -> Self {
-        Self { names: arguments.iter().rev().cloned().collect(), ..Self::default() }
+    pub(super) fn new(arguments: &[Bytes], predicts_sequences: bool) -> Self {
+        Self {
+            names: arguments.iter().rev().cloned().collect(),
+            sequences: predicts_sequences.then(Sequences::default),
+        }
     }
 
     /// Takes the names from a command's reply, if it has more than are left.
@@ -58,7 +61,7 @@ impl ReadAhead {
         if level == FetchLevel::Value {
             return;
         }
-        for guess in self.sequences.predict(&key) {
+        for guess in self.sequences.iter_mut().flat_map(|sequences| sequences.predict(&key)) {
             needs.add_key((database, guess), level);
         }
         let find = |name: &Bytes| key.windows(name.len().max(1)).rposition(|window| window == name);
@@ -100,7 +103,8 @@ mod tests {
 
     #[test]
     fn keys_follow_the_longest_name_that_fits() {
-        let mut read_ahead = ReadAhead::new(&["1".into(), "10".into(), "11".into(), "".into(), "12".into()]);
+        let mut read_ahead =
+            ReadAhead::new(&["1".into(), "10".into(), "11".into(), "".into(), "12".into()], false);
         assert_eq!(
             widened(&mut read_ahead, "job:10:logs"),
             ["job:10:logs", "job:11:logs", "job:12:logs", "job::logs"]

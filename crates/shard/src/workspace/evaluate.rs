@@ -100,6 +100,7 @@ impl StateMachine {
             round_trip_bytes: 0,
             small_bytes_max: 0,
             reads_ahead: true,
+            predicts_sequences: false,
             can_ask: false,
             checks_absence: false,
             records_bits: false,

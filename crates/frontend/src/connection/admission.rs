@@ -71,6 +71,8 @@ pub(super) struct Share {
     /// The writes of unknown size among them.
     queued_unknown: u64,
     changed_at: Time,
+    /// Whether one of its commands is a script.
+    has_script: bool,
     /// Whether its last script has met cold values. The next probably will, even if it declares none.
     has_met_cold_values: bool,
     /// Whether the connection is in the queue of its class.
@@ -177,20 +179,22 @@ impl Connections {
 
     /// Stops counting a client's commands, which wait for something else than this node's engine.
     pub(crate) fn release_share(&mut self, ticket: ReplyTicket) {
-        let client = self.clients[ticket.connection().index()].as_deref_mut();
-        client
-            .filter(|client| client.id == ticket.client())
-            .into_iter()
-            .for_each(|it| self.admission.release_all(it));
+        if let Some((client, admission)) = self.client_and_admission(ticket) {
+            admission.release_all(client);
+        }
     }
 
-    /// Moves the share of a client whose script has met cold values.
+    /// Moves the share of a client whose script or transaction has met cold values.
     pub(super) fn move_to_cold_class(&mut self, ticket: ReplyTicket) {
-        let client = self.clients[ticket.connection().index()].as_deref_mut();
-        let Some(Client { share, .. }) = client.filter(|client| client.id == ticket.client()) else { return };
-        self.admission.classes[share.class].load -= share.cost;
-        self.admission.classes[COLD_CLASS].load += share.cost;
-        (share.class, share.has_met_cold_values) = (COLD_CLASS, true);
+        let Some((Client { share, .. }, admission)) = self.client_and_admission(ticket) else { return };
+        admission.classes[share.class].load -= share.cost;
+        admission.classes[COLD_CLASS].load += share.cost;
+        (share.class, share.has_met_cold_values) = (COLD_CLASS, share.has_script);
+    }
+
+    fn client_and_admission(&mut self, ticket: ReplyTicket) -> Option<(&mut Client, &mut Admission)> {
+        let client = self.clients[ticket.connection().index()].as_deref_mut()?;
+        (client.id == ticket.client()).then_some((client, &mut self.admission))
     }
 
     /// The clients that wait for admission.
@@ -299,8 +303,9 @@ impl Frontend<'_> {
         if holds_share {
             let share = &mut client.share;
             if share.commands == 0 {
-                (share.class, share.changed_at) = (turn.class, *now);
+                (share.class, share.changed_at, share.has_script) = (turn.class, *now, false);
             }
+            share.has_script |= spec.scope == Scope::Script;
             (share.cost, share.commands) = (share.cost + cost, share.commands + 1);
             admission.classes[share.class].load += cost;
         } else {

@@ -136,6 +136,22 @@ fn the_next_scripts_of_their_connections_wait_for_admission() {
 }
 
 #[test]
+fn a_cold_transaction_does_not_make_the_next_script_wait() {
+    let mut it = capped_cluster(1, 1);
+    let replies = it.ask("MULTI; PING; EVAL_RO return·redis.call('HLEN','h02') 0; EXEC");
+    assert!(replies.ends_with(":2"), "{replies}");
+    it.hold();
+    for _ in 0..1000 {
+        let client = it.world.connect(1);
+        it.world.send(client, &crate::common::pipeline("EVAL_RO return·redis.call('HLEN',KEYS[1]) 1 h01"));
+    }
+    it.world.run_until_idle();
+    it.world.send(it.client, &crate::common::pipeline("EVAL return·redis.call('LLEN','l') 0"));
+    it.world.run_for(SECOND / 50);
+    assert_eq!(it.world.take(it.client), ":0\r\n");
+}
+
+#[test]
 fn only_the_values_that_a_script_uses_count_against_the_limit() {
     let names = |keys: std::ops::Range<usize>| String::from_iter(keys.map(|key| format!(" h{key:02}")));
     let count =

@@ -29,10 +29,10 @@ impl OccTxn {
         let mut cold = self.declared_keys(env.config().round_trip_bytes, |database, key| {
             raft.cold_bytes(database, key).is_some()
         });
-        let mut bytes = 0;
+        let (mut bytes, bytes_max) = (0, optional_bytes_max(raft));
         cold.keys.retain(|(database, key), _| {
             bytes += raft.cold_bytes(*database, key).unwrap_or(0);
-            bytes <= optional_bytes_max(raft)
+            bytes <= bytes_max
         });
         needs.merge(cold);
     }

@@ -11,9 +11,12 @@ use shard::scripting::execute::Execution;
 use shard::scripting::step::Step;
 use shard::workspace::Halt;
 
+/// All runs of a batch wait for its loads.
+const BATCH_COLD_BYTES_MAX: u64 = 4 << 20;
+
 /// A batch takes no further run once its declared keys exceed this many cold bytes.
 pub(super) fn batch_cold_bytes_max(raft: &MultiRaft) -> u64 {
-    optional_bytes_max(raft).min(4 << 20)
+    optional_bytes_max(raft).min(BATCH_COLD_BYTES_MAX)
 }
 
 /// The size of the values that a run names, and that are cold at this node.

@@ -1,7 +1,7 @@
 //! The catch-up index: what a follower must apply to have the writes that it missed before its start.
 //!
 //! No commit index tells that. A heartbeat's is capped at what the follower has, and a new leader's may be
-//! old. So the follower asks for the leader's last index.
+//! old. So the follower asks for the leader's last index, with a `TailQuery`, which every release answers.
 
 use super::Replica;
 use env::Env;

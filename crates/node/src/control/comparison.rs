@@ -9,6 +9,7 @@ use base::{Duration, GroupId, NodeId, Time};
 use catalog::Catalog;
 use catalog::Feature;
 use catalog::comparison::{Comparison, FINDINGS_MAX};
+use env::Env;
 use env::api::Level;
 use env::faults::Fault;
 use env::request::Waiter;
@@ -103,9 +104,7 @@ impl Node {
         let (Some(run), Some(catalog)) = (&mut self.comparer.run, self.raft.catalog()) else { return };
         let (now, shards) = (self.env.now(), &self.raft.view().shards);
         if let Some(shard) = shards.get(run.record.shards as usize) {
-            let is_up = |node| node == self.env.me() || self.env.is_in_contact(node);
-            let is_unreadable = |node| self.env.faults_of(node).contains(&Fault::UnreadableValue(*shard));
-            run.judge_page(catalog, *shard, now, is_up, |node| self.env.is_contradicted(node), is_unreadable);
+            run.judge_page(&self.env, catalog, *shard);
         }
         let shard = shards.get(run.record.shards as usize).copied();
         if shard.is_none() && !run.record.is_finished() {
@@ -146,21 +145,16 @@ impl Run {
     }
 
     /// Compares the answers and moves on, if all are in or the time is up.
-    fn judge_page(
-        &mut self,
-        catalog: &Catalog,
-        shard: GroupId,
-        now: Time,
-        is_up: impl Fn(NodeId) -> bool,
-        is_contradicted: impl Fn(NodeId) -> bool,
-        is_unreadable: impl Fn(NodeId) -> bool,
-    ) {
+    fn judge_page(&mut self, env: &Env, catalog: &Catalog, shard: GroupId) {
+        let now = env.now();
+        let is_up = |node| node == env.me() || env.is_in_contact(node);
+        let is_unreadable = |node| env.faults_of(node).contains(&Fault::UnreadableValue(shard));
         let Some(AskedPage { deadline, answers, .. }) = &self.page else { return };
         let placed = catalog.placement_of(shard).into_iter().flat_map(|placement| placement.all());
         let missing: Vec<NodeId> =
             placed.map(|it| it.node).filter(|node| !answers.contains_key(node)).collect();
         let is_awaited = |node: &NodeId| {
-            is_up(*node) && !self.absent.contains(node) && (self.attempts == 0 || !is_contradicted(*node))
+            is_up(*node) && !self.absent.contains(node) && (self.attempts == 0 || !env.is_contradicted(*node))
         };
         let is_incomplete = answers.is_empty() || missing.iter().any(is_awaited);
         if is_incomplete && now < *deadline {
@@ -182,7 +176,7 @@ impl Run {
             }
             Some(page) => {
                 let newly_absent = missing.into_iter().filter(|node| self.absent.insert(*node));
-                let omissions = newly_absent.map(|node| match is_contradicted(node) {
+                let omissions = newly_absent.map(|node| match env.is_contradicted(node) {
                     true => format!("node {node} didn't answer for {shard}, where it may be contradicted"),
                     false if is_unreadable(node) => unreadable(node),
                     false => format!("node {node} didn't answer, first for {shard}"),
@@ -199,7 +193,7 @@ impl Run {
         if next.is_none() {
             self.record.shards += 1;
             // Their other replicas may be in service.
-            self.absent.retain(|node| !is_contradicted(*node));
+            self.absent.retain(|node| !env.is_contradicted(*node));
         }
     }
 }

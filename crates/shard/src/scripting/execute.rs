@@ -30,6 +30,9 @@ pub const BATCH_INSTRUCTIONS_MAX: u64 = 4_000_000;
 /// Or once its replies and writes are this large.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
+/// Or once it has copied this much from the local replicas, which it keeps until it ends.
+const BATCH_COPIED_BYTES_MAX: u64 = 4 << 20;
+
 /// A speculative execution ends once it has found this many missing keys.
 const MISSING_MAX: usize = 1 << 20;
 
@@ -84,8 +87,10 @@ impl ScriptRunner {
         let (mut missing, mut writes, mut reply_bytes, spent_before) = (Needs::default(), 0, 0, self.spent);
         // The results and mutations of the requests that have ended.
         let (mut whole_results, mut whole_writes) = (0, 0);
+        let copied_before = workspace.bytes();
         for (nth, Step { request, kind, continues }) in steps.iter_mut().enumerate() {
             let is_full = self.spent - spent_before > BATCH_INSTRUCTIONS_MAX
+                || workspace.bytes() - copied_before > BATCH_COPIED_BYTES_MAX
                 || is_large(context, reply_bytes, workspace.write_bytes());
             let ends_batch = context.is_batch && is_full && execution.results.len() == whole_results;
             if ends_batch || missing.keys.len() >= MISSING_MAX {

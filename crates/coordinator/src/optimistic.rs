@@ -244,6 +244,7 @@ impl Coordinator {
             write_bytes_max: env.write_bytes_max(),
             round_trip_bytes: env.config().round_trip_bytes,
             small_bytes_max: env.config().round_trip_bytes,
+            peeked_bytes_max: None,
             reads_ahead: true,
             predicts_sequences: raft.has_value_caches(),
             can_ask: env.supports(Feature::Receipts),

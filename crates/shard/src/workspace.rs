@@ -25,7 +25,7 @@ use keys::KeyTable;
 use keyspace::{Encodings, Keyspace, SharedValue};
 use needs::{Needs, Question, Replicas};
 use read_plan::{NamedKey, named_keys};
-use read_set::FetchedKey;
+use read_set::{FetchedKey, LoadedValues};
 use resp::Writer;
 use routing::SlotMap;
 use std::cell::{Cell, RefCell};
@@ -66,6 +66,8 @@ pub struct Workspace {
     keys: KeyTable,
     /// The bytes that were copied to load the keys.
     bytes: u64,
+    /// The values among them that may be cold, and that came straight from the local replicas.
+    peeked: LoadedValues,
     answers: BTreeMap<Question, Bytes>,
     /// Whether a script is running on it.
     pub(crate) in_script: bool,
@@ -115,6 +117,8 @@ pub struct Layout {
     pub round_trip_bytes: u32,
     /// The largest value that is fetched from another node at once.
     pub small_bytes_max: u32,
+    /// An execution leaves the engine's thread once it has copied this much of the values that may be cold.
+    pub peeked_bytes_max: Option<u64>,
     /// Whether it asks for values that only later commands may need.
     pub reads_ahead: bool,
     /// Whether it also does so for numbered keys. A wrong guess may wait for a lock or for a shard's leader,
@@ -178,6 +182,7 @@ impl Workspace {
             seed,
             keys,
             bytes: 0,
+            peeked: LoadedValues::default(),
             answers,
             in_script: false,
             has_begun: false,
@@ -254,6 +259,11 @@ impl Workspace {
     /// The approximate number of bytes copied for it.
     pub fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// What has counted against `peeked_bytes_max` since the last call.
+    pub fn take_peeked(&mut self) -> LoadedValues {
+        std::mem::take(&mut self.peeked)
     }
 
     /// The time at which its commands run.

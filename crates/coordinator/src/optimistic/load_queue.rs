@@ -1,14 +1,17 @@
 //! Bounds the cold values that a node's transactions hold together. A transaction that would exceed the bound
-//! ends its attempt, and begins the next when others have ended. One without cold values never waits.
+//! ends its attempt, and begins the next when others have ended. Its copies of resident values count too, since
+//! it keeps them while it waits for the disk. One without cold values never waits.
 //!
 //! Invariant: one that waits holds neither values nor locks, so those that it waits for can end.
 
-use super::txn::TxnKind;
+use super::txn::{OccTxn, TxnKind};
 use crate::coordinator::Coordinator;
 use env::Io;
 use multiraft::MultiRaft;
 use shard::errors::RequestError;
+use shard::op::FetchLevel;
 use shard::workspace::needs::Needs;
+use shard::workspace::read_set::LoadedValues;
 use std::collections::VecDeque;
 
 /// A value that is cold at a follower may be resident at its leader. Up to this much is fetched to find out.
@@ -41,9 +44,31 @@ impl LoadQueue {
     }
 }
 
+impl OccTxn {
+    /// The limit on its copies of resident values that may be cold, if they count. Jobs bound their own pages.
+    pub(super) fn peeked_bytes_max(&self, raft: &MultiRaft) -> Option<u64> {
+        let counts = raft.has_value_caches()
+            && raft.view().local_group_of(self.database()).is_none()
+            && !matches!(self.kind, TxnKind::Page { .. });
+        counts.then(|| raft.loaded_bytes_max())
+    }
+
+    /// The values that its attempt will have at least, once it has got its `needs`.
+    fn expected_values(&self, raft: &MultiRaft, needs: &Needs) -> LoadedValues {
+        let mut values = self.attempt.loaded;
+        values.extend(needs.keys.iter().filter_map(|((database, key), level)| {
+            let bytes = raft.cold_bytes(*database, key).filter(|_| *level > FetchLevel::Metadata)?;
+            let may_be_withheld = matches!(level, FetchLevel::SmallValue(max) if bytes > u64::from(*max))
+                && !raft.is_serving(raft.view().group_of(*database, key));
+            (!may_be_withheld).then_some(bytes)
+        }));
+        values
+    }
+}
+
 impl Coordinator {
-    /// Reserves memory for the values that an attempt has fetched, and for its `needs`. Returns false if it
-    /// has ended the attempt instead.
+    /// Reserves memory for the values that an attempt has, and for its `needs`. Returns false if it has ended
+    /// the attempt instead, to wait or because they exceed `loaded-bytes-max`.
     pub(super) fn reserve_values(
         &mut self,
         io: &mut Io,
@@ -58,6 +83,11 @@ impl Coordinator {
             self.occ.txns.get_mut(&id).into_iter().for_each(|txn| txn.attempt.has_cold_values = true);
         }
         let (Some(txn), queue) = (self.occ.txns.get_mut(&id), &mut self.occ.load_queue) else { return false };
+        // Each shard checks only its own part, and all would load theirs at once.
+        if let Err(error) = raft.check_loaded_values(txn.expected_values(raft, needs)) {
+            self.fail_fetch(io, raft, id, error);
+            return false;
+        }
         let limit = raft.loaded_bytes_max().min(io.env.config().reserved_value_bytes_max);
         let mut more_bytes = 0;
         for (database, key) in needs.values() {
@@ -71,7 +101,7 @@ impl Coordinator {
         {
             self.occ.step_queues.report_cold_values(io, member.origin);
         }
-        let bytes = (txn.attempt.loaded.1 + more_bytes).min(limit);
+        let bytes = (txn.attempt.loaded.bytes + more_bytes).min(limit);
         // Jobs bound their own pages.
         if !txn.attempt.has_cold_values
             || bytes <= txn.attempt.reserved_bytes

@@ -106,6 +106,7 @@ impl Coordinator {
         let small_bytes_max =
             layout.round_trip_bytes.saturating_mul(txn.steps.len().min(FETCH_SHARES_MAX) as u32);
         (layout.small_bytes_max, layout.reads_ahead) = (small_bytes_max, txn.reads_ahead);
+        layout.peeked_bytes_max = txn.peeked_bytes_max(raft);
         if !has_locks {
             txn.expiring_hashes.clear();
         }
@@ -146,11 +147,15 @@ impl Coordinator {
             let (view, time) = (raft.view(), txn.attempt.time);
             let groups: Vec<GroupId> =
                 needs.keys.keys().map(|(database, key)| view.group_of(*database, key)).collect();
-            let mut groups = groups.into_iter();
+            let (mut groups, bytes_max) = (groups.into_iter(), txn.peeked_bytes_max(raft));
+            let loaded = &mut txn.attempt.loaded;
             raft.lend_replicas(io.env, |replicas| {
                 needs.keys.retain(|(database, key), level| {
                     let wanted = FetchKey { database: *database, key, level: whole(*level) };
-                    let found = groups.next().and_then(|group| replicas.peek(group, wanted, time));
+                    // Beyond the limit, the round refuses the transaction.
+                    let group = groups.next().filter(|_| bytes_max.is_none_or(|max| loaded.bytes <= max));
+                    let found = group.and_then(|group| replicas.peek(group, wanted, time));
+                    loaded.extend(bytes_max.and_then(|_| found.as_ref()?.copied_cache_bytes()));
                     found.map(|fetched| supplies.keys.push(fetched)).is_none()
                 });
             });
@@ -279,11 +284,9 @@ impl Coordinator {
             _ => return,
         };
         if raft.has_value_caches() && group != raft.view().local_group {
-            let (keys, bytes) = &mut txn.attempt.loaded;
-            for size in result.keys.iter().filter_map(|key| key.content.as_ref()?.loaded_bytes()) {
-                (*keys, *bytes) = (*keys + 1, *bytes + size);
-            }
-            if let Err(error) = raft.check_loaded_values(*keys, *bytes) {
+            let loaded = &mut txn.attempt.loaded;
+            loaded.extend(result.keys.iter().filter_map(|key| key.content.as_ref()?.loaded_bytes()));
+            if let Err(error) = raft.check_loaded_values(*loaded) {
                 return self.fail_fetch(io, raft, id, error);
             }
         }
@@ -324,7 +327,7 @@ impl Coordinator {
 
     /// Fails a transaction for what it couldn't fetch. If that may be cold values which its script doesn't
     /// use, the script runs again first, and pauses for each key.
-    fn fail_fetch(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, error: RequestError) {
+    pub(super) fn fail_fetch(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, error: RequestError) {
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         let may_be_of_values =
             raft.has_value_caches() && matches!(error, RequestError::Other(_)) && !error.is_transient();

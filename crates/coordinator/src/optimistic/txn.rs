@@ -19,6 +19,7 @@ use shard::scripting::PausedExecution;
 use shard::scripting::step::{Step, StepResult};
 use shard::workspace::Workspace;
 use shard::workspace::needs::Needs;
+use shard::workspace::read_set::LoadedValues;
 use std::collections::BTreeSet;
 
 /// Consecutive steps of one connection.
@@ -164,8 +165,8 @@ pub(super) struct Attempt {
     pub(super) has_read_pending: bool,
     /// The id of its commit if that waits for a lock, and since when.
     pub(super) queued_commit: Option<(u64, Time)>,
-    /// The number and size of the fetched values that may have been cold.
-    pub(super) loaded: (usize, u64),
+    /// The values that it has fetched or copied, and that may have been cold.
+    pub(super) loaded: LoadedValues,
     /// Whether one of them probably was.
     pub(super) has_cold_values: bool,
     /// The memory that it has reserved for such values.

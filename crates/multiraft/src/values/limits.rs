@@ -14,6 +14,7 @@ use env::wire::usage::CacheUsage;
 use shard::errors::RequestError;
 use shard::op::Op;
 use shard::state_machine::cold::uses_values;
+use shard::workspace::read_set::LoadedValues;
 use std::collections::BTreeSet;
 
 /// An operation is rejected if it needs more of the eligible values (`loaded-bytes-max`), or more than this
@@ -114,9 +115,9 @@ impl Replica {
 }
 
 impl MultiRaft {
-    /// Rejects an optimistic transaction that has fetched too many values that may have been cold.
-    pub fn check_loaded_values(&self, keys: usize, bytes: u64) -> Result<(), RequestError> {
-        self.shared.values.check_size((keys, bytes), 1, false)
+    /// Rejects an optimistic transaction that needs too many values that may be cold.
+    pub fn check_loaded_values(&self, values: LoadedValues) -> Result<(), RequestError> {
+        self.shared.values.check_size((values.keys, values.bytes), 1, false)
     }
 
     /// The cluster's `loaded-bytes-max`.

@@ -99,6 +99,7 @@ impl StateMachine {
             write_bytes_max: usize::MAX / 2,
             round_trip_bytes: 0,
             small_bytes_max: 0,
+            peeked_bytes_max: None,
             reads_ahead: true,
             predicts_sequences: false,
             can_ask: false,

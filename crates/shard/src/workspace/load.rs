@@ -88,7 +88,7 @@ impl Workspace {
             match self.peek(wanted, replicas) {
                 Some(fetched) => {
                     has_values &= fetched.content.as_ref().is_none_or(|content| content.value.is_some());
-                    self.insert(fetched, true)?;
+                    self.insert_peeked(fetched)?;
                 }
                 None => needs.add_key((database, Bytes::copy_from_slice(key)), level),
             }
@@ -104,7 +104,7 @@ impl Workspace {
     ) -> Result<Needs, Halt> {
         for ((database, key), level) in std::mem::take(&mut needs.keys) {
             match self.peek(FetchKey { database, key: &key, level }, replicas) {
-                Some(fetched) => self.insert(fetched, true)?,
+                Some(fetched) => self.insert_peeked(fetched)?,
                 None => needs.add_key((database, key), level),
             }
         }
@@ -113,6 +113,13 @@ impl Workspace {
 
     fn peek(&self, wanted: FetchKey<'_>, replicas: Option<&dyn Replicas>) -> Option<FetchedKey> {
         replicas?.peek(self.layout.slots.group_of_key(wanted.key), wanted, self.execution.now)
+    }
+
+    fn insert_peeked(&mut self, fetched: FetchedKey) -> Result<(), Halt> {
+        let Some(bytes_max) = self.layout.peeked_bytes_max else { return self.insert(fetched, true) };
+        self.peeked.extend(fetched.copied_cache_bytes());
+        self.insert(fetched, true)?;
+        if self.peeked.bytes > bytes_max { Err(Halt::TooLong) } else { Ok(()) }
     }
 
     /// Adds a key, or the value of one that was loaded without it.

@@ -38,6 +38,35 @@ pub struct FetchedKey {
     pub content: Option<Content>,
 }
 
+impl FetchedKey {
+    /// The bytes that were copied for its value, if that is of a kind and size that may be cold.
+    pub fn copied_cache_bytes(&self) -> Option<u64> {
+        let content = self.content.as_ref()?;
+        Some(content.loaded_bytes()?.min(content.value.as_ref()?.copied_bytes()))
+    }
+}
+
+/// The number and size of the values that count against `loaded-bytes-max`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LoadedValues {
+    /// Their number.
+    pub keys: usize,
+    /// Their total size.
+    pub bytes: u64,
+}
+
+impl Extend<u64> for LoadedValues {
+    fn extend<T: IntoIterator<Item = u64>>(&mut self, sizes: T) {
+        sizes.into_iter().for_each(|bytes| *self += Self { keys: 1, bytes });
+    }
+}
+
+impl std::ops::AddAssign for LoadedValues {
+    fn add_assign(&mut self, other: Self) {
+        (self.keys, self.bytes) = (self.keys + other.keys, self.bytes + other.bytes);
+    }
+}
+
 /// A key's metadata and value.
 #[derive(Clone, Debug)]
 pub struct Content {

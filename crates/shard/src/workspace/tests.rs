@@ -69,6 +69,7 @@ impl Shards {
             write_bytes_max: 1 << 20,
             round_trip_bytes: 0,
             small_bytes_max: if self.are_large { 0 } else { u32::MAX },
+            peeked_bytes_max: None,
             reads_ahead: true,
             predicts_sequences: false,
             can_ask: true,

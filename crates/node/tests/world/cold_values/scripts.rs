@@ -183,6 +183,63 @@ fn only_the_values_that_a_script_uses_count_against_the_limit() {
 }
 
 #[test]
+fn shards_load_nothing_for_a_script_that_exceeds_the_limit_on_all_together() {
+    let mut it = capped_cluster(1, 16);
+    let before = it.cache(1).misses;
+    it.hold();
+    let client = it.begin("EVAL for·i=10,99·do·redis.call('HLEN','h'..i)·end 0");
+    it.world.run_for(SECOND / 10);
+    // Its second run pauses for each key.
+    assert!(it.cache(1).misses - before <= 1);
+    it.release();
+    it.world.run_for(SECOND);
+    assert!(it.world.take(client).contains("(loaded-bytes-max)"));
+}
+
+/// With 23 resident strings of 20 kB from `s10` on, and ten cold hashes from `h10` on.
+fn cluster_with_resident_strings() -> Cluster {
+    let value_cache = Some(ValueCache { value_bytes_min: 25_000, ..DROPS_AT_ONCE });
+    let limits = Config { memory_cap_bytes: Some(CAP_BYTES), snapshot_chunk_bytes: 64 << 10, ..config(1) };
+    let mut it = Cluster::new(1, Config { value_cache, ..limits });
+    (10..33).for_each(|n| assert_eq!(it.ask(&format!("SET s{n} {}", "v".repeat(20_000))), "+OK"));
+    (10..20).for_each(|n| assert_eq!(it.ask(&format!("HSET h{n} v {}", "v".repeat(30_000))), ":1"));
+    it.world.run_for(SECOND);
+    it
+}
+
+#[test]
+fn copies_of_resident_values_count_against_the_limit() {
+    let mut it = cluster_with_resident_strings();
+    // The long one runs on a worker.
+    for start in ["", "for·i=1,3000000·do·end·"] {
+        let script = |last| {
+            format!("EVAL {start}local·n=0·for·i=10,{last}·do·n=n+#redis.call('GET','s'..i)·end·return·n 0")
+        };
+        let clients = [24, 32].map(|last| it.begin(&script(last)));
+        it.world.run_for(SECOND);
+        let [within, beyond] = clients.map(|client| it.world.take(client));
+        assert_eq!(within, ":300000\r\n");
+        assert!(beyond.contains("(loaded-bytes-max)"), "{beyond}");
+    }
+}
+
+#[test]
+fn scripts_that_keep_resident_values_while_they_load_take_turns() {
+    let mut it = cluster_with_resident_strings();
+    let before = it.cache(1).misses;
+    it.hold();
+    let script = "for·i=10,24·do·redis.call('STRLEN','s'..i)·end·return·redis.call('HLEN',ARGV[1])";
+    let clients =
+        Vec::from_iter((10..20).map(|n| it.begin(&format!("MULTI; EVAL {script} 0 h{n}; PING; EXEC"))));
+    assert_eq!(it.cache(1).misses - before, 1);
+    it.release();
+    it.world.run_for(SECOND);
+    for client in clients {
+        assert_eq!(receive_line(&mut it.world, client), "+OK *2 :1 +PONG");
+    }
+}
+
+#[test]
 fn a_script_may_declare_a_corrupt_value_that_it_does_not_use() {
     let mut it = Cluster::with_snapshot(1);
     it.corrupt(1, "alpha");
@@ -256,6 +313,23 @@ fn numbered_keys_take_few_round_trips_from_a_node_without_a_replica() {
     let client = it.begin(&format!("EVAL {sum} 1 hits:0"));
     it.world.run_for(30 * 2 * it.world.link_delay);
     assert_eq!(it.world.take(client), ":2000\r\n");
+}
+
+#[test]
+fn numbered_keys_are_predicted_only_with_a_value_cache() {
+    for (value_cache, expected) in [(None, ":20\r\n"), (Some(DROPS_AT_ONCE), "")] {
+        let mut it = Cluster::new(4, Config { value_cache, ..config(1) });
+        (1..=20).for_each(|n| drop(it.ask(&format!("SET hits:{n} a"))));
+        it.world.run_for(SECOND);
+        let gateway = (1..=4).find(|node| it.world.status(*node).groups[1].local.is_none()).unwrap();
+        it.client = it.world.connect(gateway);
+        // As if that key were locked. Only a script that predicts it has to wait.
+        it.world.holds = Some(|_, message| format!("{message:?}").contains("hits:21"));
+        let client =
+            it.begin("EVAL local·n=0·for·i=1,20·do·n=n+#redis.call('GET','hits:'..i)·end·return·n 0");
+        it.world.run_for(SECOND);
+        assert_eq!(it.world.take(client), expected);
+    }
 }
 
 /// Follows the keys from `link-0` on, and returns the first value that names none.

@@ -66,7 +66,7 @@ pub struct Workspace {
     keys: KeyTable,
     /// The bytes that were copied to load the keys.
     bytes: u64,
-    /// The values among them that may be cold, and that came straight from the local replicas.
+    /// The values that may be cold, and that came straight from the local replicas.
     peeked: LoadedValues,
     answers: BTreeMap<Question, Bytes>,
     /// Whether a script is running on it.
@@ -117,7 +117,7 @@ pub struct Layout {
     pub round_trip_bytes: u32,
     /// The largest value that is fetched from another node at once.
     pub small_bytes_max: u32,
-    /// An execution leaves the engine's thread once it has copied this much of the values that may be cold.
+    /// An execution leaves the engine's thread once it has read this much of the values that may be cold.
     pub peeked_bytes_max: Option<u64>,
     /// Whether it asks for values that only later commands may need.
     pub reads_ahead: bool,

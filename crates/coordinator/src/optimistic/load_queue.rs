@@ -1,6 +1,6 @@
 //! Bounds the cold values that a node's transactions hold together. A transaction that would exceed the bound
-//! ends its attempt, and begins the next when others have ended. Its copies of resident values count too, since
-//! it keeps them while it waits for the disk. One without cold values never waits.
+//! ends its attempt, and begins the next when others have ended. Its resident values count too, since it
+//! keeps copies of them while it waits for the disk. One without cold values never waits.
 //!
 //! Invariant: one that waits holds neither values nor locks, so those that it waits for can end.
 
@@ -45,7 +45,7 @@ impl LoadQueue {
 }
 
 impl OccTxn {
-    /// The limit on its copies of resident values that may be cold, if they count. Jobs bound their own pages.
+    /// The limit on its resident values that may be cold, if they count. Jobs bound their own pages.
     pub(super) fn peeked_bytes_max(&self, raft: &MultiRaft) -> Option<u64> {
         let counts = raft.has_value_caches()
             && raft.view().local_group_of(self.database()).is_none()
@@ -109,8 +109,8 @@ impl Coordinator {
         {
             return true;
         }
-        // The largest transaction leaves room for small ones.
-        let total_max = limit.saturating_add(limit / 2);
+        // The largest transaction leaves room for small ones. Each value takes about twice its size.
+        let total_max = limit.saturating_add(limit / 4);
         let others = queue.reserved_bytes - txn.attempt.reserved_bytes;
         if others + bytes <= total_max {
             (queue.reserved_bytes, txn.attempt.reserved_bytes) = (others + bytes, bytes);

@@ -24,7 +24,7 @@ use shard::op::{FetchKey, FetchLevel, Op};
 use shard::workspace::Workspace;
 use shard::workspace::needs::{Needs, Question, Supplies};
 use shard::workspace::read_plan::{named_keys, violates_watch};
-use shard::workspace::read_set::{self, ReadSet, WORKSPACE_BYTES_MAX};
+use shard::workspace::read_set::{self, FetchedKey, ReadSet, WORKSPACE_BYTES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A query with more key bytes than this is split, to bound the message size.
@@ -155,7 +155,7 @@ impl Coordinator {
                     // Beyond the limit, the round refuses the transaction.
                     let group = groups.next().filter(|_| bytes_max.is_none_or(|max| loaded.bytes <= max));
                     let found = group.and_then(|group| replicas.peek(group, wanted, time));
-                    loaded.extend(bytes_max.and_then(|_| found.as_ref()?.copied_cache_bytes()));
+                    loaded.extend(bytes_max.and_then(|_| found.as_ref()?.loaded_bytes()));
                     found.map(|fetched| supplies.keys.push(fetched)).is_none()
                 });
             });
@@ -285,7 +285,7 @@ impl Coordinator {
         };
         if raft.has_value_caches() && group != raft.view().local_group {
             let loaded = &mut txn.attempt.loaded;
-            loaded.extend(result.keys.iter().filter_map(|key| key.content.as_ref()?.loaded_bytes()));
+            loaded.extend(result.keys.iter().filter_map(FetchedKey::loaded_bytes));
             if let Err(error) = raft.check_loaded_values(*loaded) {
                 return self.fail_fetch(io, raft, id, error);
             }

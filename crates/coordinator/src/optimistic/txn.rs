@@ -165,7 +165,7 @@ pub(super) struct Attempt {
     pub(super) has_read_pending: bool,
     /// The id of its commit if that waits for a lock, and since when.
     pub(super) queued_commit: Option<(u64, Time)>,
-    /// The values that it has fetched or copied, and that may have been cold.
+    /// The values that it has, and that may have been cold.
     pub(super) loaded: LoadedValues,
     /// Whether one of them probably was.
     pub(super) has_cold_values: bool,

@@ -54,7 +54,7 @@ impl Values {
         let scope = if parts > 1 { " on each of its shards" } else { "" };
         let cause = if is_prepared { NEEDS_OLD_VALUES } else { "" };
         Err(RequestError::of_values(&format!(
-            "it needs {bytes} bytes in memory, and the limit is {limit}{scope} (loaded-bytes-max). {cause}Use fewer keys at once"
+            "it needs at least {bytes} bytes in memory, and the limit is {limit}{scope} (loaded-bytes-max). {cause}Use fewer keys at once"
         )))
     }
 }

@@ -87,11 +87,10 @@ impl ScriptRunner {
         let (mut missing, mut writes, mut reply_bytes, spent_before) = (Needs::default(), 0, 0, self.spent);
         // The results and mutations of the requests that have ended.
         let (mut whole_results, mut whole_writes) = (0, 0);
-        let copied_before = workspace.bytes();
+        let bytes_before = workspace.bytes();
         for (nth, Step { request, kind, continues }) in steps.iter_mut().enumerate() {
             let is_full = self.spent - spent_before > BATCH_INSTRUCTIONS_MAX
-                || workspace.bytes() - copied_before > BATCH_COPIED_BYTES_MAX
-                || is_large(context, reply_bytes, workspace.write_bytes());
+                || is_large(context, reply_bytes, workspace.write_bytes(), workspace.bytes() - bytes_before);
             let ends_batch = context.is_batch && is_full && execution.results.len() == whole_results;
             if ends_batch || missing.keys.len() >= MISSING_MAX {
                 break;
@@ -195,9 +194,10 @@ impl ScriptRunner {
     }
 }
 
-/// Whether a batch with replies and writes of these sizes takes no further step.
-fn is_large(context: &ScriptContext, reply_bytes: usize, write_bytes: usize) -> bool {
+/// Whether a batch with replies, writes and copies of these sizes takes no further step.
+fn is_large(context: &ScriptContext, reply_bytes: usize, write_bytes: usize, copied_bytes: u64) -> bool {
     reply_bytes + write_bytes > BATCH_BYTES_MAX
+        || copied_bytes > BATCH_COPIED_BYTES_MAX
         || context.batch_write_bytes_max.is_some_and(|max| write_bytes as u64 > max)
 }
 

@@ -117,7 +117,7 @@ impl Workspace {
 
     fn insert_peeked(&mut self, fetched: FetchedKey) -> Result<(), Halt> {
         let Some(bytes_max) = self.layout.peeked_bytes_max else { return self.insert(fetched, true) };
-        self.peeked.extend(fetched.copied_cache_bytes());
+        self.peeked.extend(fetched.loaded_bytes());
         self.insert(fetched, true)?;
         if self.peeked.bytes > bytes_max { Err(Halt::TooLong) } else { Ok(()) }
     }

@@ -39,10 +39,19 @@ pub struct FetchedKey {
 }
 
 impl FetchedKey {
-    /// The bytes that were copied for its value, if that is of a kind and size that may be cold.
-    pub fn copied_cache_bytes(&self) -> Option<u64> {
+    /// The size of its value, if a value cache may have loaded that for it.
+    pub fn loaded_bytes(&self) -> Option<u64> {
         let content = self.content.as_ref()?;
-        Some(content.loaded_bytes()?.min(content.value.as_ref()?.copied_bytes()))
+        let bytes = match content.value.as_ref()? {
+            Value::Shared(shared) => shared.memory_bytes(),
+            Value::Serialized(bytes) => bytes.len() as u64,
+        };
+        let bytes_max = match content.kind {
+            Kind::String => cold::STRING_BYTES_MAX,
+            Kind::Hash | Kind::Json => cold::COLLECTION_BYTES_MAX,
+            _ => return None,
+        };
+        (cold::VALUE_BYTES_MIN.into()..=bytes_max).contains(&bytes).then_some(bytes)
     }
 }
 
@@ -83,20 +92,6 @@ pub struct Content {
 }
 
 impl Content {
-    /// The size of its value, if a value cache may have loaded that for it.
-    pub fn loaded_bytes(&self) -> Option<u64> {
-        let bytes = match self.value.as_ref()? {
-            Value::Shared(shared) => shared.memory_bytes(),
-            Value::Serialized(bytes) => bytes.len() as u64,
-        };
-        let bytes_max = match self.kind {
-            Kind::String => cold::STRING_BYTES_MAX,
-            Kind::Hash | Kind::Json => cold::COLLECTION_BYTES_MAX,
-            _ => return None,
-        };
-        (cold::VALUE_BYTES_MIN.into()..=bytes_max).contains(&bytes).then_some(bytes)
-    }
-
     /// When its first field expires, unless the key does so before.
     pub(super) fn field_expiry(&self) -> Option<UnixMillis> {
         self.first_expiry.filter(|at| Some(*at) != self.expires_at)

@@ -208,7 +208,7 @@ fn cluster_with_resident_strings() -> Cluster {
 }
 
 #[test]
-fn copies_of_resident_values_count_against_the_limit() {
+fn resident_values_count_against_the_limit() {
     let mut it = cluster_with_resident_strings();
     // The long one runs on a worker.
     for start in ["", "for·i=1,3000000·do·end·"] {
@@ -221,6 +221,15 @@ fn copies_of_resident_values_count_against_the_limit() {
         assert_eq!(within, ":300000\r\n");
         assert!(beyond.contains("(loaded-bytes-max)"), "{beyond}");
     }
+}
+
+#[test]
+fn so_do_those_that_a_script_shares_without_a_copy() {
+    let value_cache = Some(ValueCache { value_bytes_min: 200_000, ..DROPS_AT_ONCE });
+    let mut it = Cluster::new(1, Config { value_cache, memory_cap_bytes: Some(CAP_BYTES), ..config(1) });
+    assert_eq!(it.ask("SETRANGE s1 149999 x; COPY s1 s2; COPY s1 s3"), ":150000 :1 :1");
+    let reply = it.ask("EVAL for·i=1,3·do·redis.call('STRLEN','s'..i)·end 0");
+    assert!(reply.contains("(loaded-bytes-max)"), "{reply}");
 }
 
 #[test]

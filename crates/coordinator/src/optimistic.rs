@@ -17,7 +17,7 @@
 //! | `txn` | begins and ends a transaction |
 //! | `pending` | runs a batch again on its leader's writes in flight |
 //! | `read_phase`, `local_read` | fetch what the local replicas can't supply |
-//! | `load_queue` | bounds the cold values that they hold together |
+//! | `memory_queue` | bounds the values that they hold together |
 //! | `execute` | runs the commands, on the engine's thread or on a worker |
 //! | `commit_phase` | validates and writes |
 //! | `retry`, `lock_fallback`, `swaps` | handle conflicts and timeouts |
@@ -55,9 +55,9 @@ mod execute;
 mod footprint;
 mod forward;
 mod key_queue;
-mod load_queue;
 mod local_read;
 mod lock_fallback;
+mod memory_queue;
 mod page;
 mod pending;
 mod pipeline;
@@ -132,11 +132,9 @@ pub(crate) struct OccTable {
     txns: BTreeMap<u64, OccTxn>,
     /// Those that are pages of jobs.
     pages: BTreeSet<u64>,
-    /// The total size of their workspaces.
-    bytes: u64,
     last_id: u64,
     key_queues: KeyQueues,
-    load_queue: load_queue::LoadQueue,
+    memory_queues: memory_queue::MemoryQueues,
     swap_aborts: swaps::SwapAborts,
     /// The transactions that are ready to execute.
     runnable: VecDeque<u64>,
@@ -214,7 +212,7 @@ impl Coordinator {
     /// Dispatches, batches and executes the requests that have arrived or resumed in this flush iteration.
     pub fn flush_occ(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         while self.has_occ_work() {
-            self.resume_loads(io, raft);
+            self.resume_waiting_for_memory(io, raft);
             self.dispatch_step_queues(io, raft);
             self.start_batches(io, raft);
             while self.has_engine_budget()
@@ -229,7 +227,7 @@ impl Coordinator {
     pub(crate) fn has_occ_work(&self) -> bool {
         self.occ.step_queues.has_ready()
             || self.occ.batch_queues.is_due()
-            || self.occ.load_queue.is_due()
+            || self.occ.memory_queues.is_due()
             || !self.occ.runnable.is_empty() && self.has_engine_budget()
     }
 
@@ -245,6 +243,7 @@ impl Coordinator {
             round_trip_bytes: env.config().round_trip_bytes,
             small_bytes_max: env.config().round_trip_bytes,
             peeked_bytes_max: None,
+            inline_bytes_max: u64::MAX,
             reads_ahead: true,
             predicts_sequences: raft.has_value_caches(),
             can_ask: env.supports(Feature::Receipts),

@@ -403,6 +403,8 @@ pub struct Config {
     /// This engine's share of the memory that the system allows the process (cgroup, rlimit), if that is
     /// capped.
     pub memory_cap_bytes: Option<u64>,
+    /// The number of engines that have such a share.
+    pub memory_cap_shares: u64,
     /// Set if values may leave memory.
     pub value_cache: Option<ValueCache>,
     /// A link that is silent for this long is replaced. Defaults to two election timeouts.
@@ -449,6 +451,8 @@ pub struct Config {
     pub local_read_bytes_min: u64,
     /// Scripts take turns for cold values as if `loaded-bytes-max` were at most this. For simulations.
     pub reserved_value_bytes_max: u64,
+    /// They take turns for copies of resident values from about this size on. For simulations.
+    pub reserved_copy_bytes_max: u64,
     /// The cost of a round trip to another node, in bytes. A script's command on a larger value, of which its
     /// node has no replica, travels there.
     pub round_trip_bytes: u32,
@@ -636,6 +640,7 @@ impl Default for Config {
             cluster_version_max: CLUSTER_VERSION,
             hold_cluster_version: false,
             memory_cap_bytes: None,
+            memory_cap_shares: 1,
             value_cache: None,
             link_timeout: None,
             clock_drift_permille: timing.clock_drift_permille,
@@ -656,6 +661,7 @@ impl Default for Config {
             snapshot_chunk_bytes: 256 << 10,
             local_read_bytes_min: 2 << 10,
             reserved_value_bytes_max: u64::MAX,
+            reserved_copy_bytes_max: u64::MAX,
             round_trip_bytes: 64 << 10,
             // A few milliseconds, or some thousand commands.
             inline_instructions_max: 1_000_000,

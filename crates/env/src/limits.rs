@@ -14,10 +14,26 @@ const BASE_MEMORY_BYTES: u64 = 64 << 20;
 /// fragmentation.
 pub const DATA_PERCENT: u64 = 50;
 
+/// Transactions may always copy this fraction of a cap, also if a `maxmemory` leaves them less.
+const COPIES_PER_CAP: u64 = 8;
+
+/// The percentage of the memory beside the data that they may copy. Each copy takes about twice its size.
+const COPY_PERCENT: u64 = 40;
+
 impl crate::api::Config {
+    fn usable_bytes(&self) -> Option<u64> {
+        self.memory_cap_bytes.map(|cap| cap - BASE_MEMORY_BYTES.min(cap / 4 * 3))
+    }
+
     /// The bytes of data that fit into memory under the cap, if there is one.
     pub fn data_bytes_max(&self) -> Option<u64> {
-        self.memory_cap_bytes.map(|cap| (cap - BASE_MEMORY_BYTES.min(cap / 4 * 3)) / 100 * DATA_PERCENT)
+        self.usable_bytes().map(|bytes| bytes / 100 * DATA_PERCENT)
+    }
+
+    /// The bytes that transactions can copy beside this much data.
+    pub fn copy_room_bytes(&self, data_bytes: u64) -> Option<u64> {
+        let free_bytes = self.usable_bytes()?.saturating_sub(data_bytes);
+        Some((free_bytes / 100 * COPY_PERCENT).max(self.memory_cap_bytes? / COPIES_PER_CAP))
     }
 }
 

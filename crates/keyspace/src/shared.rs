@@ -54,11 +54,25 @@ impl Keyspace {
         Some((SharedValue(Repr::Collection(collection.clone())), record.expires_at()))
     }
 
+    /// What [`SharedValue::copied_bytes`] would be for a key's value, if that is resident.
+    pub fn copied_bytes(&self, database: DatabaseId, key: &[u8]) -> Option<u64> {
+        let table = &self.stores[self.store(database)?].table;
+        let record = self.record(database, key).filter(|record| !record.is_cold())?;
+        Some(table.collection(record).map_or_else(|| table.value_bytes(record), cloned_bytes))
+    }
+
     /// The earliest deadline of a hash's stored fields, expired or not.
     pub fn first_field_expiry(&self, database: DatabaseId, key: &[u8]) -> Option<UnixMillis> {
         let store = &self.stores[self.store(database)?];
         store.field_deadlines.first()?;
         store.table.get(self.placement.of(key), key)?.record.field_expiry().first
+    }
+}
+
+fn cloned_bytes(collection: &Collection) -> u64 {
+    match collection {
+        Collection::Hash(Form::Packed(_)) => collection.cost(),
+        _ => collection.cost().min(packed::BYTES_MAX as u64),
     }
 }
 
@@ -120,8 +134,7 @@ impl SharedValue {
     pub fn copied_bytes(&self) -> u64 {
         match &self.0 {
             Repr::String(value) => value.len() as u64,
-            Repr::Collection(hash @ Collection::Hash(Form::Packed(_))) => hash.cost(),
-            Repr::Collection(collection) => collection.cost().min(packed::BYTES_MAX as u64),
+            Repr::Collection(collection) => cloned_bytes(collection),
         }
     }
 

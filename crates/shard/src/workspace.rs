@@ -119,6 +119,8 @@ pub struct Layout {
     pub small_bytes_max: u32,
     /// An execution leaves the engine's thread once it has read this much of the values that may be cold.
     pub peeked_bytes_max: Option<u64>,
+    /// Or once it has copied this much.
+    pub inline_bytes_max: u64,
     /// Whether it asks for values that only later commands may need.
     pub reads_ahead: bool,
     /// Whether it also does so for numbered keys. A wrong guess may wait for a lock or for a shard's leader,

@@ -87,6 +87,9 @@ pub fn draw(seed: u64) -> Settings {
     if settings.lossy && settings.config.value_cache.is_some() {
         settings.config.reserved_value_bytes_max = pick(rng, &[4, 100, u64::MAX]);
     }
+    if settings.lossy && rng.chance(1, 4) {
+        settings.config.reserved_copy_bytes_max = pick(rng, &[40, 2_000, 20_000]);
+    }
     settings
 }
 

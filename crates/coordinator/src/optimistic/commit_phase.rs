@@ -27,6 +27,11 @@ impl Coordinator {
         results: Vec<StepResult>,
         remainder: Remainder,
     ) {
+        // It keeps its workspace until the commit has ended.
+        let copied = self.occ.txns.get(&id).map_or(0, |txn| txn.attempt.copied_bytes);
+        if !self.reserve_memory(io.env, raft, id, copied, 0) {
+            return;
+        }
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         let Some(workspace) = &mut txn.attempt.workspace else { return };
         self.scripts.abandon(id, false);

@@ -63,7 +63,7 @@ impl OccTxn {
 
     /// The renewal of its locks, unless it has none, or may have become endless.
     fn renewal(&self, env: &Env) -> Option<Input> {
-        let ticket = self.lock_id.filter(|_| !matches!(self.kind, TxnKind::Page { .. }))?;
+        let ticket = self.lock_id.filter(|_| !self.is_page())?;
         let is_in_time = |since| env.now().since(since) < self.longest_attempt * 2 + RENEWAL_MARGIN;
         let computes_long = self.worker_time > LONG_AFTER * self.retries;
         // A session that waited for the locks of a large commit would hold up that commit's own pieces.

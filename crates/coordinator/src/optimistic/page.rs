@@ -19,7 +19,7 @@ use shard::workspace::OwnedInvocation;
 impl OccTable {
     /// Whether a transaction is a page that can't execute yet, because another has the worker.
     pub(super) fn must_wait_for_worker(&self, id: u64) -> bool {
-        self.txns.get(&id).is_some_and(|txn| matches!(txn.kind, TxnKind::Page { .. }))
+        self.txns.get(&id).is_some_and(OccTxn::is_page)
             && self.pages().any(|(_, stage)| matches!(stage, Stage::Running))
     }
 

@@ -6,6 +6,7 @@
 
 use super::QuestionId;
 use super::local_read::{self, MISSES_MAX};
+use super::memory_queue::inline_bytes_max;
 use super::txn::{OccTxn, Remainder, Stage, Thread, TxnKind};
 use crate::coordinator::Coordinator;
 use crate::event::Event;
@@ -24,7 +25,7 @@ use shard::op::{FetchKey, FetchLevel, Op};
 use shard::workspace::Workspace;
 use shard::workspace::needs::{Needs, Question, Supplies};
 use shard::workspace::read_plan::{named_keys, violates_watch};
-use shard::workspace::read_set::{self, FetchedKey, ReadSet, WORKSPACE_BYTES_MAX};
+use shard::workspace::read_set::{self, FetchedKey, ReadSet};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A query with more key bytes than this is split, to bound the message size.
@@ -36,10 +37,6 @@ const LARGE_REPLY_BYTES: usize = 1 << 20;
 
 /// The most steps whose round trips are weighed against fetching a value.
 const FETCH_SHARES_MAX: usize = 64;
-
-/// The approximate limit on the total size of a node's workspaces. Further transactions wait for others to
-/// end.
-const WORKSPACES_BYTES_MAX: u64 = WORKSPACE_BYTES_MAX;
 
 /// The queries of one round, and their results so far.
 #[derive(Debug, Default)]
@@ -107,6 +104,9 @@ impl Coordinator {
             layout.round_trip_bytes.saturating_mul(txn.steps.len().min(FETCH_SHARES_MAX) as u32);
         (layout.small_bytes_max, layout.reads_ahead) = (small_bytes_max, txn.reads_ahead);
         layout.peeked_bytes_max = txn.peeked_bytes_max(raft);
+        if !txn.is_page() {
+            layout.inline_bytes_max = inline_bytes_max(io.env, raft);
+        }
         if !has_locks {
             txn.expiring_hashes.clear();
         }
@@ -141,9 +141,14 @@ impl Coordinator {
         if raft.has_value_caches() && txn.has_script() {
             txn.add_cold_keys(io.env, raft, &mut needs);
         }
-        let mut supplies = Supplies::default();
         // On the engine's thread, the execution has tried the local replicas itself.
-        if txn.thread != Thread::Engine {
+        let peeks = txn.thread != Thread::Engine;
+        if peeks && !self.reserve_values(io, raft, id, &needs) {
+            return;
+        }
+        let Some(txn) = self.occ.txns.get_mut(&id) else { return };
+        let mut supplies = Supplies::default();
+        if peeks {
             let (view, time) = (raft.view(), txn.attempt.time);
             let groups: Vec<GroupId> =
                 needs.keys.keys().map(|(database, key)| view.group_of(*database, key)).collect();
@@ -159,6 +164,7 @@ impl Coordinator {
                     found.map(|fetched| supplies.keys.push(fetched)).is_none()
                 });
             });
+            supplies.keys.iter().for_each(|fetched| txn.attempt.count_copy(fetched));
         }
         let is_unlocked = |key: &DatabaseKey| {
             !txn.read_plan.keys.contains_key(key) && !txn.whole_databases.contains(&key.0)
@@ -291,6 +297,7 @@ impl Coordinator {
             }
         }
         let Some(query) = query else {
+            result.keys.iter().for_each(|fetched| txn.attempt.count_copy(fetched));
             reads.supplies.keys.extend(result.keys);
             reads.outstanding -= 1;
             return self.finish_round(io, raft, id);
@@ -311,10 +318,12 @@ impl Coordinator {
                     txn.misses += 1;
                     return self.handle_occ_conflict(io, raft, id);
                 };
+                txn.attempt.count_copy(&local);
                 reads.supplies.keys.push(local);
             } else if *level == FetchLevel::Version {
                 txn.attempt.queried_keys -= 1;
             } else {
+                txn.attempt.count_copy(&fetched);
                 reads.supplies.keys.push(fetched);
             }
         }
@@ -362,12 +371,6 @@ impl Coordinator {
         if let Err(halt) = workspace.supply(supplies) {
             return self.handle_occ_halt(io, raft, id, Vec::new(), halt);
         }
-        let (bytes, others) = (workspace.bytes(), self.occ.bytes - txn.bytes);
-        if others > 0 && others + bytes > WORKSPACES_BYTES_MAX {
-            base::mark!("occ_waits_for_memory");
-            return self.retry_occ(io, raft, id);
-        }
-        (self.occ.bytes, txn.bytes) = (others + bytes, bytes);
         txn.stage = Stage::Runnable;
         self.occ.runnable.push_back(id);
     }

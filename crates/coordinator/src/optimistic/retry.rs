@@ -119,6 +119,7 @@ impl Coordinator {
         self.release_blocked_locks(io.env);
         self.occ.swap_aborts.expire(io.env);
         self.release_held_step_queues(io.env);
+        self.tick_memory_queues(io.env);
         let (now, timeout) = (io.env.now(), io.env.config().request_timeout);
         // One of a batch's requests may need a shard that doesn't respond.
         let split_after = lock_wait_max(io.env, raft);

@@ -2,6 +2,7 @@
 
 use super::batch::BatchKey;
 use super::key_queue::written_keys;
+use super::memory_queue::Reservation;
 use super::read_phase::PendingReads;
 use super::receive::reply_to_run;
 use super::{OccOwner, OccTable};
@@ -112,8 +113,6 @@ pub(super) struct OccTxn {
     pub(super) round: u32,
     /// The keys in whose queues it waits, if it runs alone.
     pub(super) queue_keys: Vec<DatabaseKey>,
-    /// The size of its workspace, as counted in `OccTable::bytes`.
-    pub(super) bytes: u64,
     pub(super) attempt: Attempt,
     pub(super) stage: Stage,
 }
@@ -169,8 +168,9 @@ pub(super) struct Attempt {
     pub(super) loaded: LoadedValues,
     /// Whether one of them probably was.
     pub(super) has_cold_values: bool,
-    /// The memory that it has reserved for such values.
-    pub(super) reserved_bytes: u64,
+    /// The size of the keys and values that were copied for it.
+    pub(super) copied_bytes: u64,
+    pub(super) reservation: Reservation,
     /// When its last round of queries began, if that asks for keys which its locks don't cover.
     pub(super) reads_unlocked_since: Option<Time>,
 }
@@ -222,7 +222,6 @@ impl OccTxn {
             loads_at_followers: true,
             round: 0,
             queue_keys: Vec::new(),
-            bytes: 0,
             attempt: Attempt::default(),
             stage: Stage::Waiting,
         }
@@ -230,6 +229,10 @@ impl OccTxn {
 
     pub(super) fn is_batch(&self) -> bool {
         matches!(self.kind, TxnKind::Batch(_))
+    }
+
+    pub(super) fn is_page(&self) -> bool {
+        matches!(self.kind, TxnKind::Page { .. })
     }
 
     /// Whether this is a blocking command's attempt that hasn't started yet. The command's own timeout ends
@@ -527,8 +530,7 @@ impl Coordinator {
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         self.scripts.abandon(id, matches!(txn.stage, Stage::Running));
         (txn.stage, txn.round) = (Stage::Waiting, txn.round + 1);
-        self.occ.bytes -= std::mem::take(&mut txn.bytes);
-        self.occ.load_queue.release(txn.attempt.reserved_bytes);
+        self.occ.memory_queues.release(txn.attempt.reservation);
         if let Some(workspace) = std::mem::take(&mut txn.attempt).workspace {
             release(*workspace, raft);
         }

@@ -8,7 +8,7 @@ use super::OVERSHOOT_BYTES_MAX;
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
 use crate::shared::{Context, Shared};
-use base::{Duration, NodeId, Time};
+use base::{DatabaseId, Duration, NodeId, Time};
 use bytes::Bytes;
 use catalog::state::databases::is_available;
 use env::Env;
@@ -103,6 +103,18 @@ impl MultiRaft {
                 .filter_map(ReplicaState::active_mut)
                 .for_each(|replica| replica.request_snapshot());
         }
+    }
+}
+
+impl MultiRaft {
+    /// The bytes that transactions can copy beside this engine's data, if its memory is capped.
+    pub fn copy_room_bytes(&self, env: &Env) -> Option<u64> {
+        env.config().copy_room_bytes(self.shared.capped_bytes(env))
+    }
+
+    /// The bytes that a transaction copies of a key's value, if that is resident in a local replica.
+    pub fn copied_bytes(&self, database: DatabaseId, key: &[u8]) -> Option<u64> {
+        self.replica(self.view.group_of(database, key))?.machine.keyspace()?.copied_bytes(database, key)
     }
 }
 

@@ -99,6 +99,8 @@ mod replication_factor;
 mod replication_stream;
 /// The round trips of requests that are sent together.
 mod rounds;
+/// The memory that scripts take.
+mod script_memory;
 /// Scripts.
 mod script_placement;
 /// `script-timeout`.

@@ -100,6 +100,7 @@ impl StateMachine {
             round_trip_bytes: 0,
             small_bytes_max: 0,
             peeked_bytes_max: None,
+            inline_bytes_max: u64::MAX,
             reads_ahead: true,
             predicts_sequences: false,
             can_ask: false,

@@ -116,10 +116,12 @@ impl Workspace {
     }
 
     fn insert_peeked(&mut self, fetched: FetchedKey) -> Result<(), Halt> {
-        let Some(bytes_max) = self.layout.peeked_bytes_max else { return self.insert(fetched, true) };
-        self.peeked.extend(fetched.loaded_bytes());
+        let peeked_max = self.layout.peeked_bytes_max;
+        self.peeked.extend(peeked_max.and_then(|_| fetched.loaded_bytes()));
         self.insert(fetched, true)?;
-        if self.peeked.bytes > bytes_max { Err(Halt::TooLong) } else { Ok(()) }
+        let is_large = self.bytes > self.layout.inline_bytes_max
+            || peeked_max.is_some_and(|max| self.peeked.bytes > max);
+        if is_large { Err(Halt::TooLong) } else { Ok(()) }
     }
 
     /// Adds a key, or the value of one that was loaded without it.
@@ -143,7 +145,7 @@ impl Workspace {
             content.and_then(|content| content.first_expiry).is_some_and(|at| at <= self.execution.now);
         self.execution.is_spoiled |= has_expired || !is_current;
         let value = content.and_then(|content| content.value.as_ref());
-        self.bytes += fetched.key.len() as u64 + value.map_or(0, read_set::Value::copied_bytes);
+        self.bytes += fetched.copied_bytes();
         if self.bytes > WORKSPACE_BYTES_MAX {
             return Err(Halt::Failed(read_set::too_large()));
         }

@@ -24,6 +24,14 @@ pub fn too_large() -> Bytes {
     ))
 }
 
+/// The error for copies that don't fit under the node's memory cap.
+pub fn too_large_for_cap(bytes: u64, room: u64) -> Bytes {
+    Bytes::from(format!(
+        "-ERR not executed: it would have to copy at least {bytes} bytes of keys and values, and the node's memory cap \
+         leaves room for {room} (scratch-bytes-max). Use fewer keys at once\r\n"
+    ))
+}
+
 /// One key as fetched from its shard.
 #[derive(Clone, Debug)]
 pub struct FetchedKey {
@@ -39,6 +47,12 @@ pub struct FetchedKey {
 }
 
 impl FetchedKey {
+    /// The bytes that were copied to fetch it.
+    pub fn copied_bytes(&self) -> u64 {
+        let value = self.content.as_ref().and_then(|content| content.value.as_ref());
+        self.key.len() as u64 + value.map_or(0, Value::copied_bytes)
+    }
+
     /// The size of its value, if a value cache may have loaded that for it.
     pub fn loaded_bytes(&self) -> Option<u64> {
         let content = self.content.as_ref()?;

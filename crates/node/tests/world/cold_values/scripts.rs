@@ -237,9 +237,12 @@ fn scripts_that_keep_resident_values_while_they_load_take_turns() {
     let mut it = cluster_with_resident_strings();
     let before = it.cache(1).misses;
     it.hold();
+    // So that only the disk is held, and not the workers.
+    it.world.script_time = SECOND / 1000;
     let script = "for·i=10,24·do·redis.call('STRLEN','s'..i)·end·return·redis.call('HLEN',ARGV[1])";
     let clients =
         Vec::from_iter((10..20).map(|n| it.begin(&format!("MULTI; EVAL {script} 0 h{n}; PING; EXEC"))));
+    it.world.run_for(SECOND);
     assert_eq!(it.cache(1).misses - before, 1);
     it.release();
     it.world.run_for(SECOND);

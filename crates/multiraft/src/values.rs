@@ -216,7 +216,7 @@ impl MultiRaft {
             return;
         }
         self.tick_repairs(io);
-        reads::time_out(&mut self.shared.context(io));
+        reads::tick(&mut self.shared.context(io));
         for group in self.due_groups() {
             if let Some(replica) = self.replicas[group.0 as usize].active_mut() {
                 replica.tick_damage(&mut self.shared.context(io));

@@ -35,6 +35,8 @@ pub struct Bugs {
     pub reads_skip_the_barrier: bool,
     /// A cross-shard read is accepted although its windows don't overlap.
     pub windows_not_compared: bool,
+    /// A deferred result is accepted although it is from another window than the one that was compared.
+    pub tokens_not_compared: bool,
     /// An older transaction also waits for a younger one.
     pub older_waits_too: bool,
     /// A persistent transaction ends as UNKNOWN at its deadline.

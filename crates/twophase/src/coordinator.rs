@@ -8,7 +8,7 @@ use crate::clock::HybridClock;
 use crate::config::CoordinatorConfig;
 use crate::ids::{ReadId, Timestamp, TxId};
 use crate::locks::Locks;
-use crate::message::{Reply, ReplyBody, Request, RequestBody, Requester};
+use crate::message::{Progress, Reply, ReplyBody, Request, RequestBody, Requester};
 use crate::operation::Check;
 use alloc::collections::{BTreeMap, BTreeSet};
 use base::{Core, GroupId, Outbox, Time, UnixMillis};
@@ -107,7 +107,9 @@ pub enum Input {
         /// The read may outlast a window. It then falls back to the log after one failed attempt, since a
         /// retry would fail at the same cost.
         is_costly: bool,
-        /// The latest time at which the client gets a reply.
+        /// Whether all nodes know [`ReplyBody::Deferred`].
+        can_defer: bool,
+        /// The latest time at which the client gets a reply, unless deferred queries are making progress.
         deadline: Time,
     },
     /// A participant's reply.
@@ -322,10 +324,10 @@ impl Core for Coordinator {
             Input::Cancel { ticket } => self.cancel(now, ticket, out),
             Input::Renew { ticket, is_long } => self.renew(ticket, is_long, out),
             Input::Unfreeze { ticket } => self.unfreeze(now, ticket, &mut BTreeMap::new(), out),
-            Input::Read { ticket, parts, is_costly, deadline } => {
+            Input::Read { ticket, parts, is_costly, can_defer, deadline } => {
                 self.counters.reads += 1;
                 let tries = if is_costly { 1 } else { self.config.read_tries };
-                self.begin_read(now, ticket, parts, tries, deadline, out);
+                self.begin_read(now, ticket, parts, (tries, can_defer), deadline, out);
             }
             Input::Reply(Reply { from, body }) => match body {
                 ReplyBody::Status { id, round, status } => {
@@ -334,7 +336,10 @@ impl Core for Coordinator {
                 ReplyBody::Rejected { id, rejection } => self.handle_rejected(now, from, id, rejection, out),
                 ReplyBody::Resolved { id } => self.handle_resolved(from, id),
                 ReplyBody::Served { read, hold, result } => {
-                    self.handle_served(now, from, read, hold, result, out)
+                    self.handle_served(now, (from, read), hold, None, Progress::Done(result), out)
+                }
+                ReplyBody::Deferred { read, hold, token, progress } => {
+                    self.handle_served(now, (from, read), hold, Some(token), progress, out)
                 }
                 ReplyBody::ReadRejected { read, rejection } => {
                     self.handle_read_rejected(now, from, read, rejection, out)

@@ -81,7 +81,7 @@ pub use config::{CoordinatorConfig, ParticipantConfig};
 pub use coordinator::{Coordinator, Outcome, Part};
 pub use ids::{Participants, PendingTxn, ReadId, Timestamp, TxId};
 pub use locks::{Lock, LockTable, Locks, Mode};
-pub use message::{Rejection, Reply, ReplyBody, Request, RequestBody, Requester};
+pub use message::{Progress, Rejection, Reply, ReplyBody, Request, RequestBody, Requester};
 pub use operation::{Check, Decision, Operation, Prepare};
 pub use participant::Participant;
 pub use shard::Shard;

@@ -64,8 +64,8 @@ pub enum RequestBody {
         /// The requested watermark.
         wanted: Timestamp,
     },
-    /// Lock briefly in memory and run a query. The reply is [`ReplyBody::Served`] or
-    /// [`ReplyBody::ReadRejected`].
+    /// Lock briefly in memory and run a query. The reply is [`ReplyBody::Served`],
+    /// [`ReplyBody::Deferred`] or [`ReplyBody::ReadRejected`].
     Read {
         /// The read.
         read: ReadId,
@@ -73,6 +73,8 @@ pub enum RequestBody {
         locks: Locks,
         /// The query, in the shard's encoding.
         query: Bytes,
+        /// The number of its shards, if the coordinator accepts [`ReplyBody::Deferred`].
+        shards: Option<u32>,
     },
     /// Release a read's locks. There is no reply.
     Release {
@@ -136,6 +138,17 @@ pub enum ReplyBody {
         /// The query's result.
         result: Bytes,
     },
+    /// A read's query has taken its state, but needs longer than a window may last.
+    Deferred {
+        /// The read.
+        read: ReadId,
+        /// How long the locks stay held after the first such reply, by the leader's clock.
+        hold: Duration,
+        /// Identifies that state. A duplicate of the request may take another.
+        token: u64,
+        /// How far the query has got.
+        progress: Progress,
+    },
     /// A read wasn't served.
     ReadRejected {
         /// The read.
@@ -143,6 +156,17 @@ pub enum ReplyBody {
         /// The reason.
         rejection: Rejection,
     },
+}
+
+/// The progress of a deferred query.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// It hasn't ended. This is repeated until it does.
+    Pending,
+    /// Its result.
+    Done(Bytes),
+    /// The error for its client.
+    Failed(Bytes),
 }
 
 /// The reason a leader rejected a request without logging it.
@@ -216,11 +240,12 @@ impl Encode for Request {
                 to.u8(5);
                 to.u64(wanted.0);
             }
-            RequestBody::Read { read, locks, query } => {
-                to.u8(6);
+            RequestBody::Read { read, locks, query, shards } => {
+                to.u8(if shards.is_some() { 9 } else { 6 });
                 read.encode(to);
                 locks.encode(to);
                 to.bytes(query);
+                shards.iter().for_each(|shards| to.u32(*shards));
             }
             RequestBody::Release { read } => {
                 to.u8(7);
@@ -253,10 +278,11 @@ impl Decode for Request {
                 has_results: from.bool()?,
             },
             5 => RequestBody::RaiseWatermark { wanted: Timestamp(from.u64()?) },
-            6 => RequestBody::Read {
+            tag @ (6 | 9) => RequestBody::Read {
                 read: ReadId::decode(from)?,
                 locks: Locks::decode(from)?,
                 query: from.bytes()?,
+                shards: (tag == 9).then(|| from.u32()).transpose()?,
             },
             7 => RequestBody::Release { read: ReadId::decode(from)? },
             8 => RequestBody::Renew { id: TxId::decode(from)?, is_long: from.bool()? },
@@ -300,6 +326,13 @@ impl Encode for Reply {
                 read.encode(to);
                 rejection.encode(to);
             }
+            ReplyBody::Deferred { read, hold, token, progress } => {
+                to.u8(7);
+                read.encode(to);
+                to.u64(u64::try_from(hold.as_nanos()).unwrap_or(u64::MAX));
+                to.u64(*token);
+                progress.encode(to);
+            }
         }
     }
 }
@@ -322,6 +355,12 @@ impl Decode for Reply {
                 result: from.bytes()?,
             },
             6 => ReplyBody::ReadRejected { read: ReadId::decode(from)?, rejection: Rejection::decode(from)? },
+            7 => ReplyBody::Deferred {
+                read: ReadId::decode(from)?,
+                hold: Duration::from_nanos(from.u64()?),
+                token: from.u64()?,
+                progress: Progress::decode(from)?,
+            },
             _ => return Err(DecodeError::Invalid("a reply about a transaction")),
         };
         Ok(Self { from: group, body })
@@ -368,6 +407,33 @@ impl Decode for TxnStatus {
             6 => TxnStatus::Committed(from.option()?),
             7 => TxnStatus::Forgotten(Timestamp(from.u64()?)),
             _ => return Err(DecodeError::Invalid("a transaction status")),
+        })
+    }
+}
+
+impl Encode for Progress {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        match self {
+            Progress::Pending => to.u8(1),
+            Progress::Done(result) => {
+                to.u8(2);
+                to.bytes(result);
+            }
+            Progress::Failed(error) => {
+                to.u8(3);
+                to.bytes(error);
+            }
+        }
+    }
+}
+
+impl Decode for Progress {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(match from.u8()? {
+            1 => Progress::Pending,
+            2 => Progress::Done(from.bytes()?),
+            3 => Progress::Failed(from.bytes()?),
+            _ => return Err(DecodeError::Invalid("a query's progress")),
         })
     }
 }

@@ -303,8 +303,8 @@ impl Participant {
             RequestBody::RaiseWatermark { wanted } => {
                 self.handle_raise_watermark(now, table, from, wanted, out)
             }
-            RequestBody::Read { read, locks, query } => {
-                self.handle_read(now, table, from, read, locks, query, out)
+            RequestBody::Read { read, locks, query, shards } => {
+                self.handle_read(now, table, from, read, locks, (query, shards), out)
             }
             RequestBody::Release { read } => self.freed |= self.reads.release(read),
             RequestBody::Renew { id, is_long } => self.handle_renew(now, id, is_long),

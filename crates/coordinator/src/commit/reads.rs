@@ -140,7 +140,8 @@ impl Coordinator {
     }
 
     fn coordinate_read(&mut self, env: &Env, ticket: u64, Read { parts, is_costly, deadline, .. }: Read) {
-        self.step_coordinator(env, Input::Read { ticket, parts, is_costly, deadline });
+        let can_defer = env.supports(Feature::ColdValues);
+        self.step_coordinator(env, Input::Read { ticket, parts, is_costly, can_defer, deadline });
     }
 }
 

@@ -8,7 +8,7 @@ use crate::wire::{PeerMessage, TxnMessage};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{Duration, GroupId, NodeId, SessionId};
 use catalog::Feature;
-use twophase::{ReadId, ReplyBody, RequestBody, Requester, TxId, TxnStatus};
+use twophase::{Progress, ReadId, ReplyBody, RequestBody, Requester, TxId, TxnStatus};
 
 /// Identifies a gateway's request to a group's leader on both nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,9 +56,10 @@ impl SpanId {
     pub fn of_reply(body: &ReplyBody) -> Option<Self> {
         match body {
             ReplyBody::Status { id, .. } | ReplyBody::Rejected { id, .. } => Some(SpanId::Transaction(*id)),
-            ReplyBody::Served { read, .. } | ReplyBody::ReadRejected { read, .. } => {
-                Some(SpanId::Read(*read))
-            }
+            ReplyBody::Deferred { progress: Progress::Pending, .. } => None,
+            ReplyBody::Served { read, .. }
+            | ReplyBody::Deferred { read, .. }
+            | ReplyBody::ReadRejected { read, .. } => Some(SpanId::Read(*read)),
             ReplyBody::Resolved { .. } | ReplyBody::Watermark { .. } => None,
         }
     }
@@ -105,7 +106,9 @@ impl Env {
                 (Kind::Prepared, true)
             }
             ReplyBody::Status { status: TxnStatus::Waiting | TxnStatus::Unknown, .. } => (Kind::Waits, false),
-            ReplyBody::Served { .. } => (Kind::Read, true),
+            ReplyBody::Served { .. } | ReplyBody::Deferred { progress: Progress::Done(_), .. } => {
+                (Kind::Read, true)
+            }
             _ => (Kind::Refused, true),
         };
         self.tracer.record(self.now, TraceKey::Span(reply.from, span), reply.from, kind, 0);

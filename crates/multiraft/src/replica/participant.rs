@@ -5,7 +5,7 @@ use super::locks::Parked;
 use super::{Inflight, Replica};
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Context;
-use crate::values::reads::{Reader, start_if_cold};
+use crate::values::reads::{ReadPart, Reader, start_if_cold};
 use base::codec::Encode;
 use base::{Duration, GroupId, Outbox, SessionId, Time};
 use catalog::Feature;
@@ -241,8 +241,8 @@ impl Replica {
                     self.shard_time(cx, || true);
                     self.barrier(cx, token);
                 }
-                Effect::Serve { to, read, query, hold } => {
-                    if let Some(body) = self.serve_part(cx, (to, read), &query, hold) {
+                Effect::Serve { to, read, query, shards, hold } => {
+                    if let Some(body) = self.serve_part(cx, (to, read), &query, shards, hold) {
                         let reply = Reply { from: self.group, body };
                         cx.shared.txn_messages.push_back(TxnMessage::Reply { to, reply });
                     }
@@ -267,6 +267,7 @@ impl Replica {
         cx: &mut Context,
         (to, read): (Requester, ReadId),
         query: &[u8],
+        shards: Option<u32>,
         hold: Duration,
     ) -> Option<ReplyBody> {
         if self.machine.is_part_fenced(query) {
@@ -284,7 +285,8 @@ impl Replica {
         let part = self.machine.may_have_cold_values().then(|| lock_set::decode(query)).flatten();
         let is_cold =
             part.filter(|(_, it)| !it.commands.iter().any(|it| it.spec.is_write())).is_some_and(|(_, it)| {
-                let reader = (self.group, Reader::Coordinator(to, read, hold));
+                let token = cx.env.rng().next_u64();
+                let reader = (self.group, Reader::Coordinator(ReadPart { to, read, hold, shards, token }));
                 start_if_cold(&mut self.machine, cx, reader, &Op::Transaction(it), time)
             });
         let result =

@@ -21,13 +21,16 @@ use shard::op::Op;
 use shard::state_machine::cold::read::{ColdRead, ReadContext, ReadResult};
 use shard::state_machine::cold::task::ValueTask;
 use std::collections::BTreeSet;
-use twophase::{ReadId, Rejection, Reply, ReplyBody, Requester};
+use twophase::{Progress, ReadId, Rejection, Reply, ReplyBody, Requester};
 
 /// About the memory of a read, without its values.
 const READ_BYTES: u64 = 4 << 10;
 
 /// Beyond this many requests to one leader, its cold reads count for admission control again.
 const FORWARDED_READS_MAX: usize = 2048;
+
+/// A coordinator is told this often that a part of its read is still loading.
+const REPORT_EVERY: Duration = Duration::from_millis(300);
 
 const DISK_LATE: &[u8] = b"-TRYAGAIN not executed: the disk didn't return a cold value in time\r\n";
 
@@ -41,14 +44,42 @@ pub(super) struct Reads {
     advanced_at: Time,
     /// The optimistic transactions for which another node has begun one.
     cold_fetches: BTreeSet<u64>,
+    /// When coordinators were last told of their parts.
+    reported_at: Time,
 }
 
 /// The recipient of a read's result.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Reader {
     Waiter(Waiter),
-    /// The coordinator of a cross-shard read, whose window has this length. To it, the load is a slow link.
-    Coordinator(Requester, ReadId, Duration),
+    Coordinator(ReadPart),
+}
+
+/// One shard's part of a cross-shard read, with the fields of its request and of `ReplyBody::Deferred`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReadPart {
+    pub(crate) to: Requester,
+    pub(crate) read: ReadId,
+    pub(crate) hold: Duration,
+    /// `None` below cluster version 26. The load must then end within the window.
+    pub(crate) shards: Option<u32>,
+    pub(crate) token: u64,
+}
+
+impl ReadPart {
+    fn report(self, group: GroupId, progress: Progress) -> Option<TxnMessage> {
+        let Self { read, hold, shards, token, .. } = self;
+        let body = match (shards, progress) {
+            (Some(_), progress) => ReplyBody::Deferred { read, hold, token, progress },
+            (None, Progress::Done(result)) => ReplyBody::Served { read, hold, result },
+            (None, _) => return None,
+        };
+        Some(self.message(group, body))
+    }
+
+    fn message(self, from: GroupId, body: ReplyBody) -> TxnMessage {
+        TxnMessage::Reply { to: self.to, reply: Reply { from, body } }
+    }
 }
 
 impl Reads {
@@ -103,7 +134,10 @@ pub(crate) fn start_if_cold(
         settings: (cx.shared.encodings, cx.shared.event_classes),
     });
     let Some(read) = read else { return false };
-    let parts = if matches!(reader, Reader::Coordinator(..)) { PARTS_MAX } else { 1 };
+    let parts = match reader {
+        Reader::Waiter(_) => 1,
+        Reader::Coordinator(part) => part.shards.map_or(PARTS_MAX, |shards| shards as usize),
+    };
     match cx.shared.values.check_size(read.size(), parts, false) {
         // A page has its own bound.
         Err(error) if read.fills_cache() => reply(cx, group, reader, Outcome::Rejected(error)),
@@ -117,6 +151,9 @@ fn start(cx: &mut Context, group: GroupId, reader: Reader, mut task: ValueTask) 
         return;
     }
     base::mark!("cold_read");
+    if let Reader::Coordinator(part) = reader {
+        cx.shared.txn_messages.extend(part.report(group, Progress::Pending));
+    }
     let (reads, bytes) =
         (&mut cx.shared.values.reads, READ_BYTES + task.load_mut().map_or(0, |it| it.bytes()));
     reads.bytes += bytes;
@@ -135,7 +172,7 @@ pub(super) fn finish(cx: &mut Context, group: GroupId, reader: Reader, bytes: u6
         let has_failed = read.lacks_value().into();
         match reader {
             Reader::Waiter(waiter) => cx.env.trace_for(&waiter, group, Kind::Loaded, has_failed),
-            Reader::Coordinator(_, read, _) => {
+            Reader::Coordinator(ReadPart { read, .. }) => {
                 cx.env.trace(TraceKey::Span(group, SpanId::Read(read)), group, Kind::Loaded, has_failed);
             }
         }
@@ -149,39 +186,54 @@ pub(super) fn finish(cx: &mut Context, group: GroupId, reader: Reader, bytes: u6
 }
 
 fn reply(cx: &mut Context, group: GroupId, reader: Reader, outcome: Outcome) {
-    let (to, body) = match (reader, outcome) {
+    let message = match (reader, outcome) {
         (Reader::Waiter(waiter), outcome) => return end_long_read(cx, group, waiter, outcome),
-        (Reader::Coordinator(to, read, hold), Outcome::Done(result)) => {
-            (to, ReplyBody::Served { read, hold, result })
-        }
-        // It returns as a Prepare, which names its shards, and whose error divides a batch.
-        (Reader::Coordinator(to, read, _), _) => {
-            (to, ReplyBody::ReadRejected { read, rejection: Rejection::Busy })
+        (Reader::Coordinator(part), Outcome::Done(result)) => part.report(group, Progress::Done(result)),
+        // It returns as a Prepare, whose error names the limit, and divides a batch.
+        (Reader::Coordinator(part), _) => {
+            Some(part.message(group, ReplyBody::ReadRejected { read: part.read, rejection: Rejection::Busy }))
         }
     };
-    cx.shared.txn_messages.push_back(TxnMessage::Reply { to, reply: Reply { from: group, body } });
+    cx.shared.txn_messages.extend(message);
 }
 
-/// Fails the reads whose disk doesn't answer. Coordinators have timeouts of their own.
-pub(super) fn time_out(cx: &mut Context) {
+pub(super) fn tick(cx: &mut Context) {
+    time_out(cx);
+    let (now, values) = (cx.env.now(), &mut cx.shared.values);
+    if now.since(values.reads.reported_at) < REPORT_EVERY {
+        return;
+    }
+    values.reads.reported_at = now;
+    for task in values.tasks.values().take_while(|task| now.since(task.since) >= REPORT_EVERY) {
+        if let Purpose::Read(Reader::Coordinator(part), _) = task.purpose {
+            cx.shared.txn_messages.extend(part.report(task.group, Progress::Pending));
+        }
+    }
+}
+
+/// Fails the reads whose disk doesn't answer.
+fn time_out(cx: &mut Context) {
     let (now, timeout) = (cx.env.now(), cx.env.config().request_timeout);
     if now.since(cx.shared.values.reads.advanced_at) < timeout {
         return;
     }
     let late = cx.shared.values.tasks.values_mut().take_while(|task| now.since(task.since) >= timeout);
-    let waiters =
+    let readers =
         Vec::from_iter(late.filter(|_| !cx.env.just_resumed()).filter_map(|task| match &mut task.purpose {
-            Purpose::Read(Reader::Waiter(waiter), _) => {
-                Some((task.group, std::mem::replace(waiter, Waiter::None)))
+            Purpose::Read(reader, _) => {
+                Some((task.group, std::mem::replace(reader, Reader::Waiter(Waiter::None))))
             }
             _ => None,
         }));
-    for (group, waiter) in waiters {
-        end_long_read(
-            cx,
-            group,
-            waiter,
-            Outcome::Rejected(RequestError::Other(Bytes::from_static(DISK_LATE))),
-        );
+    for (group, reader) in readers {
+        let error = Bytes::from_static(DISK_LATE);
+        match reader {
+            Reader::Waiter(waiter) => {
+                end_long_read(cx, group, waiter, Outcome::Rejected(RequestError::Other(error)));
+            }
+            Reader::Coordinator(part) => {
+                cx.shared.txn_messages.extend(part.report(group, Progress::Failed(error)));
+            }
+        }
     }
 }

@@ -3,6 +3,7 @@
 mod capacity;
 mod catching_up;
 mod counterexamples;
+mod cross_shard_reads;
 mod damage;
 mod leader_changes;
 mod scripts;

@@ -4,10 +4,13 @@
 //! Each shard reports how long its window lasts from the time of its reply. The reply is later than the
 //! request, so the window lasts at least that long from the send time, by the coordinator's clock less drift.
 //! If all windows are still open when the last reply arrives, all values read are current at that instant.
+//!
+//! A shard that must load values *defers* its result: it takes the state in its window, and says so at once.
+//! The windows are compared and released as usual, and the result follows under the same token.
 
 use super::{BeginOptions, Coordinator, Effect, Outcome, Part, Timer};
 use crate::ids::ReadId;
-use crate::message::{Rejection, RequestBody};
+use crate::message::{Progress, Rejection, RequestBody};
 use alloc::collections::BTreeMap;
 use base::{Duration, GroupId, Outbox, Time};
 use bytes::Bytes;
@@ -18,6 +21,10 @@ const BACKOFF: Duration = Duration::from_millis(1);
 
 /// After this many such attempts a read falls back to the log, where it keeps its place among the writers.
 const WAITS_MAX: u32 = 4;
+
+/// An attempt is repeated if a shard has said nothing of its deferred query for this many retransmission
+/// intervals.
+const SILENT_INTERVALS_MAX: u32 = 10;
 
 /// A cross-shard read in flight.
 #[derive(Debug)]
@@ -34,8 +41,20 @@ pub(super) struct PendingRead {
     fallback_at: Time,
     /// The send time of the current attempt.
     sent: Time,
-    /// Each shard's result and the end of its window.
-    replies: BTreeMap<GroupId, (Bytes, Time)>,
+    can_defer: bool,
+    replies: BTreeMap<GroupId, Window>,
+    /// Whether the windows have overlapped, and are released.
+    has_overlapped: bool,
+}
+
+/// What a shard has reported.
+#[derive(Debug)]
+struct Window {
+    until: Time,
+    /// Set if its result is deferred.
+    token: Option<u64>,
+    result: Option<Bytes>,
+    reported_at: Time,
 }
 
 impl Coordinator {
@@ -44,7 +63,7 @@ impl Coordinator {
         now: Time,
         ticket: u64,
         parts: BTreeMap<GroupId, Part>,
-        tries: u32,
+        (tries, can_defer): (u32, bool),
         deadline: Time,
         out: &mut Outbox<Effect>,
     ) {
@@ -65,7 +84,9 @@ impl Coordinator {
             tries_left: tries,
             fallback_at,
             sent: now,
+            can_defer,
             replies,
+            has_overlapped: false,
         };
         self.read_attempts.insert(read, ticket);
         self.reads.insert(ticket, pending);
@@ -81,22 +102,29 @@ impl Coordinator {
             self.end_read(ticket, out);
             return out.push(Effect::Done { ticket, outcome: Outcome::TryAgain });
         }
+        let silence_max = self.config.resend_every * SILENT_INTERVALS_MAX;
+        if pending.replies.values().any(|it| it.result.is_none() && now.since(it.reported_at) >= silence_max)
+        {
+            base::mark!("deferred_read_is_lost");
+            return self.retry_read(now, ticket, false, out);
+        }
         pending.next = (now + self.config.resend_every).min(pending.deadline);
         self.timers.insert((pending.next, Timer::Read(ticket)));
         let pending = &self.reads[&ticket];
+        let shards = pending.can_defer.then_some(pending.parts.len() as u32);
         for (group, part) in pending.parts.iter().filter(|(group, _)| !pending.replies.contains_key(group)) {
             let (read, locks, query) = (pending.read, part.locks.clone(), part.operations.clone());
-            self.send(*group, RequestBody::Read { read, locks, query }, out);
+            self.send(*group, RequestBody::Read { read, locks, query, shards }, out);
         }
     }
 
     pub(super) fn handle_served(
         &mut self,
         now: Time,
-        from: GroupId,
-        read: ReadId,
+        (from, read): (GroupId, ReadId),
         hold: Duration,
-        result: Bytes,
+        token: Option<u64>,
+        progress: Progress,
         out: &mut Outbox<Effect>,
     ) {
         let Some(ticket) = self.read_attempts.get(&read).copied() else { return };
@@ -106,18 +134,50 @@ impl Coordinator {
         if !pending.parts.contains_key(&from) {
             return;
         }
-        pending.replies.insert(from, (result, pending.sent + Duration::from_nanos(safe_nanos)));
+        let known = pending.replies.get(&from);
+        let is_known = token.is_some() && known.is_some_and(|known| known.token == token);
+        // Only the windows that were compared count.
+        if pending.has_overlapped && !is_known && !base::bug!(self.config.bugs.tokens_not_compared) {
+            return;
+        }
+        let result = match progress {
+            Progress::Done(result) => Some(result),
+            Progress::Pending if known.is_some_and(|known| known.result.is_some() || !is_known) => return,
+            Progress::Pending => None,
+            Progress::Failed(error) => {
+                self.end_read(ticket, out);
+                return out.push(Effect::Done { ticket, outcome: Outcome::Rejected(error) });
+            }
+        };
+        let until = pending.sent + Duration::from_nanos(safe_nanos);
+        pending.replies.insert(from, Window { until, token, result, reported_at: now });
         if pending.replies.len() < pending.parts.len() {
             return;
         }
-        let overlap = pending.replies.values().all(|(_, until)| now < *until);
-        let overlap = overlap || base::bug!(self.config.bugs.windows_not_compared);
-        if !overlap {
+        if pending.has_overlapped {
+            // The shards fail their queries if those make no progress.
+            pending.deadline = pending.deadline.max(now + self.config.resend_every * SILENT_INTERVALS_MAX);
+        } else if pending.replies.values().all(|window| now < window.until)
+            || base::bug!(self.config.bugs.windows_not_compared)
+        {
+            pending.has_overlapped = true;
+            self.release_windows(&self.reads[&ticket], out);
+        } else {
             base::mark!("windows_do_not_overlap");
             return self.retry_read(now, ticket, false, out);
         }
+        self.finish_read(ticket, out);
+    }
+
+    /// Ends a read whose windows have overlapped, if it has all results.
+    fn finish_read(&mut self, ticket: u64, out: &mut Outbox<Effect>) {
+        let Some(pending) = self.reads.get_mut(&ticket) else { return };
+        if pending.replies.values().any(|window| window.result.is_none()) {
+            return;
+        }
         let replies = core::mem::take(&mut pending.replies);
-        let results = replies.into_iter().map(|(group, (result, _))| (group, result)).collect();
+        let results =
+            replies.into_iter().filter_map(|(group, window)| Some((group, window.result?))).collect();
         self.end_read(ticket, out);
         out.push(Effect::Done { ticket, outcome: Outcome::Done(results) });
     }
@@ -150,6 +210,7 @@ impl Coordinator {
         // The request is sent no earlier than this, so windows are never overestimated.
         (pending.next, pending.sent) = (now + backoff, now + backoff);
         pending.replies.clear();
+        pending.has_overlapped = false;
         self.timers.insert((pending.next, Timer::Read(ticket)));
         self.read_attempts.insert(pending.read, ticket);
         self.reads.insert(ticket, pending);
@@ -160,9 +221,15 @@ impl Coordinator {
     fn end_read(&mut self, ticket: u64, out: &mut Outbox<Effect>) -> Option<PendingRead> {
         let pending = self.reads.remove(&ticket)?;
         self.read_attempts.remove(&pending.read);
+        if !pending.has_overlapped {
+            self.release_windows(&pending, out);
+        }
+        Some(pending)
+    }
+
+    fn release_windows(&self, pending: &PendingRead, out: &mut Outbox<Effect>) {
         for group in pending.parts.keys() {
             self.send(*group, RequestBody::Release { read: pending.read }, out);
         }
-        Some(pending)
     }
 }

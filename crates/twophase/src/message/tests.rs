@@ -80,8 +80,12 @@ fn request_encoding_is_stable() {
         (resolve, format!("04 {ID_HEX} {BOTH_HEX} 00 01")),
         (RequestBody::RaiseWatermark { wanted: Timestamp(5) }, "05 0500000000000000".into()),
         (
-            RequestBody::Read { read: READ, locks: locks(), query: Bytes::from_static(b"q") },
+            RequestBody::Read { read: READ, locks: locks(), query: Bytes::from_static(b"q"), shards: None },
             format!("06 {READ_HEX} {LOCKS_HEX} 01000000 71"),
+        ),
+        (
+            RequestBody::Read { read: READ, locks: locks(), query: Bytes::new(), shards: Some(3) },
+            format!("09 {READ_HEX} {LOCKS_HEX} 00000000 03000000"),
         ),
         (RequestBody::Release { read: READ }, format!("07 {READ_HEX}")),
         (RequestBody::Renew { id: ID, is_long: true }, format!("08 {ID_HEX} 01")),
@@ -127,7 +131,17 @@ fn reply_encoding_is_stable() {
         ),
         (ReplyBody::ReadRejected { read: READ, rejection: Rejection::Busy }, format!("06 {READ_HEX} 03")),
     ];
-    for (body, golden) in cases {
+    let result = Bytes::from_static(b"r");
+    let deferred = [
+        (Progress::Pending, "01"),
+        (Progress::Done(result.clone()), "02 01000000 72"),
+        (Progress::Failed(result), "03 01000000 72"),
+    ];
+    let deferred = deferred.map(|(progress, hex)| {
+        let body = ReplyBody::Deferred { read: READ, hold: Duration::from_nanos(7), token: 9, progress };
+        (body, format!("07 {READ_HEX} 0700000000000000 0900000000000000 {hex}"))
+    });
+    for (body, golden) in cases.into_iter().chain(deferred) {
         assert_golden(&Reply { from: GroupId(3), body }, &format!("03000000 {golden}"));
     }
 }

@@ -78,7 +78,8 @@ pub enum Effect {
         /// Identifies the barrier.
         token: u64,
     },
-    /// Run this query now on the applied state, and send the result as [`ReplyBody::Served`].
+    /// Run this query now on the applied state, and send the result as [`ReplyBody::Served`] or, if
+    /// `shards` is set, as [`ReplyBody::Deferred`].
     Serve {
         /// The recipient.
         to: Requester,
@@ -86,6 +87,8 @@ pub enum Effect {
         read: ReadId,
         /// The query.
         query: Bytes,
+        /// As in the request.
+        shards: Option<u32>,
         /// The remaining duration of the read's window.
         hold: Duration,
     },

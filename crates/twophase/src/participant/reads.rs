@@ -38,6 +38,7 @@ struct PendingRead {
     from: Requester,
     locks: Locks,
     query: Bytes,
+    shards: Option<u32>,
     stage: Stage,
     /// Its position in the arrival order of reads and transactions.
     arrival: u64,
@@ -131,13 +132,13 @@ impl Participant {
         from: Requester,
         read: ReadId,
         locks: Locks,
-        query: Bytes,
+        (query, shards): (Bytes, Option<u32>),
         out: &mut Outbox<Effect>,
     ) {
         if let Some(known) = self.reads.reads.get(&read) {
             if known.stage == Stage::Open && known.end > now {
                 let (query, hold) = (known.query.clone(), known.end.since(now));
-                out.push(Effect::Serve { to: from, read, query, hold });
+                out.push(Effect::Serve { to: from, read, query, shards, hold });
             }
             return;
         }
@@ -148,7 +149,7 @@ impl Participant {
         self.reads.ends.insert((end, read));
         self.reads.reads.insert(
             read,
-            PendingRead { from, locks, query, stage: Stage::Waiting, arrival, token: None, end },
+            PendingRead { from, locks, query, shards, stage: Stage::Waiting, arrival, token: None, end },
         );
         if !self.try_open(now, table, read, out) {
             self.reads.wanted.insert(read, &self.reads.reads[&read].locks);
@@ -223,7 +224,7 @@ impl Participant {
         self.reads.set(read, Stage::Open, until);
         if let Some(pending) = self.reads.reads.get(&read) {
             let (to, query, hold) = (pending.from, pending.query.clone(), until.since(now));
-            out.push(Effect::Serve { to, read, query, hold });
+            out.push(Effect::Serve { to, read, query, shards: pending.shards, hold });
         }
     }
 

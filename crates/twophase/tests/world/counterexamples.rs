@@ -7,8 +7,8 @@ use base::{NodeId, SessionId};
 use std::collections::BTreeMap;
 use twophase::bugs::Bugs;
 use twophase::{
-    CoordinatorConfig, Decision, Mode, Operation, Outcome, ParticipantConfig, Participants, ReplyBody,
-    Request, RequestBody, Requester, TxnStatus,
+    CoordinatorConfig, Decision, Mode, Operation, Outcome, ParticipantConfig, Participants, Progress,
+    ReplyBody, Request, RequestBody, Requester, TxnStatus,
 };
 
 /// Runs a scenario and returns the violation found, if any.
@@ -226,6 +226,45 @@ fn in_flight(world: &mut World) {
 fn read_waits_for_in_flight_proposals() {
     holds(in_flight);
     assert!(violation(in_flight, |_| {}, Bugs { reads_skip_the_barrier: true, ..Bugs::default() }).is_some());
+}
+
+fn is_deferred_result(sent: &Sent) -> bool {
+    matches!(sent, Sent::Reply(_, reply)
+        if reply.from == shard(1) && matches!(reply.body, ReplyBody::Deferred { progress: Progress::Done(_), .. }))
+}
+
+/// A has deferred its result. After writes to B and A, a duplicate of the request arrives there, whose
+/// result overtakes the first.
+fn overtaken_result(world: &mut World) {
+    world.deferred = 1000;
+    world.hold(is_deferred_result);
+    let reader = world.read(1, BTreeMap::from([(shard(1), read("x")), (shard(2), read("y"))]));
+    world.run(ms(400));
+    for (group, key, value) in [(2, "y", 1), (1, "x", 2)] {
+        let writer = world.single_shard(shard(group), append(key, value));
+        world.run_until("the change is acknowledged", ms(100), |world| world.outcome(writer).is_some());
+        world.run(ms(1));
+    }
+    let request = world.sent.iter().find(|(_, sent)| {
+        matches!(sent, Sent::Request(to, Request { body: RequestBody::Read { .. }, .. }) if *to == shard(1))
+    });
+    world.deliver(request.unwrap().1.clone());
+    world.run(ms(400));
+    let results = world.take_back_all(is_deferred_result);
+    assert_eq!(results.len(), 2);
+    for result in results.into_iter().rev() {
+        world.deliver(result);
+        world.run(ms(10));
+    }
+    assert!(matches!(world.outcome(reader), Some(Outcome::Done(_))));
+    world.release();
+}
+
+#[test]
+fn deferred_result_is_from_the_window_that_was_compared() {
+    holds(overtaken_result);
+    let bugs = Bugs { tokens_not_compared: true, ..Bugs::default() };
+    assert!(violation(overtaken_result, |_| {}, bugs).is_some());
 }
 
 /// DBSIZE must not count a key created by a transaction that will abort, and expiry must not touch that key.

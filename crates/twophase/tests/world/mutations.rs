@@ -1,6 +1,6 @@
 //! Mutation tests: each disables one rule, and the checkers must detect it. The mutations that random runs
 //! find too rarely (`forgotten_and_stale`, `gateway_aborts_alone`, `late_resolve_wins`, `older_waits_too`,
-//! `refusal_is_an_abort`) are covered in `counterexamples`.
+//! `refusal_is_an_abort`, `tokens_not_compared`) are covered in `counterexamples`.
 
 use crate::harness::chaos::chaos;
 use twophase::bugs::Bugs;

@@ -83,7 +83,10 @@ impl World {
         let parts = ops.iter().map(|(group, actions)| (*group, part(actions))).collect();
         let ticket = self.add_client(ops);
         let deadline = self.now + ms(5_000);
-        self.step_coordinator(NodeId(coordinator), Input::Read { ticket, parts, is_costly, deadline });
+        self.step_coordinator(
+            NodeId(coordinator),
+            Input::Read { ticket, parts, is_costly, can_defer: true, deadline },
+        );
         ticket
     }
 

@@ -68,6 +68,8 @@ pub struct World {
     pub now: Time,
     pub rng: Rng,
     pub faults: Faults,
+    /// The permille of the queries whose results are deferred.
+    pub deferred: u64,
     pub bugs: Bugs,
     pub shards: BTreeMap<GroupId, SimShard>,
     pub coordinators: BTreeMap<NodeId, Coordinator>,
@@ -115,6 +117,7 @@ impl World {
             now: Time::from_millis(1),
             rng: Rng::new(seed),
             faults: Faults { lost: 0, duplicated: 0, delay: ms(2), not_proposed: 0 },
+            deferred: 0,
             bugs,
             shards: BTreeMap::new(),
             coordinators: BTreeMap::new(),

@@ -199,14 +199,25 @@ impl World {
                     count => leader.barriers.push((token, count)),
                 }
             }
-            Effect::Serve { to, read, query, hold } => {
+            Effect::Serve { to, read, query, hold, .. } => {
                 let shard = &self.shards[&group];
                 let store = match which {
                     Which::Leader => &shard.store,
                     Which::Deposed(at) => &shard.deposed[at].2,
                 };
                 let result = store.query(&query);
-                self.send_reply(to, &Reply { from: group, body: ReplyBody::Served { read, hold, result } });
+                if self.deferred == 0 || !self.rng.chance(self.deferred, 1000) {
+                    let body = ReplyBody::Served { read, hold, result };
+                    return self.send_reply(to, &Reply { from: group, body });
+                }
+                let (token, delay) = (self.rng.next_u64(), base::Duration::from_millis(self.rng.below(300)));
+                let reply = |progress| Reply {
+                    from: group,
+                    body: ReplyBody::Deferred { read, hold, token, progress },
+                };
+                self.send_reply(to, &reply(twophase::Progress::Pending));
+                let done = reply(twophase::Progress::Done(result));
+                self.call(delay, move |world| world.send_reply(to, &done));
             }
             Effect::LocksReleased => {
                 let Some(leader) = self.shards.get_mut(&group).and_then(|shard| shard.leader.as_mut()) else {

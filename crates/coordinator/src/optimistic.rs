@@ -17,7 +17,7 @@
 //! | `txn` | begins and ends a transaction |
 //! | `pending` | runs a batch again on its leader's writes in flight |
 //! | `read_phase`, `local_read` | fetch what the local replicas can't supply |
-//! | `memory_queue` | bounds the values that they hold together |
+//! | `copies`, `memory_queue` | count and bound the values that they hold together |
 //! | `execute` | runs the commands, on the engine's thread or on a worker |
 //! | `commit_phase` | validates and writes |
 //! | `retry`, `lock_fallback`, `swaps` | handle conflicts and timeouts |
@@ -51,6 +51,7 @@ mod blocking;
 mod cold_needs;
 mod cold_runs;
 mod commit_phase;
+mod copies;
 mod execute;
 mod footprint;
 mod forward;
@@ -244,6 +245,7 @@ impl Coordinator {
             small_bytes_max: env.config().round_trip_bytes,
             peeked_bytes_max: None,
             inline_bytes_max: u64::MAX,
+            keys_max: usize::MAX,
             reads_ahead: true,
             predicts_sequences: raft.has_value_caches(),
             can_ask: env.supports(Feature::Receipts),

@@ -121,6 +121,8 @@ pub struct Layout {
     pub peeked_bytes_max: Option<u64>,
     /// Or once it has copied this much.
     pub inline_bytes_max: u64,
+    /// An execution guesses no further key once it has this many, which wouldn't fit into memory.
+    pub keys_max: usize,
     /// Whether it asks for values that only later commands may need.
     pub reads_ahead: bool,
     /// Whether it also does so for numbered keys. A wrong guess may wait for a lock or for a shard's leader,

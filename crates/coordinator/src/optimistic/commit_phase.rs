@@ -28,7 +28,7 @@ impl Coordinator {
         remainder: Remainder,
     ) {
         // It keeps its workspace until the commit has ended.
-        let copied = self.occ.txns.get(&id).map_or(0, |txn| txn.attempt.copied_bytes);
+        let copied = self.occ.txns.get(&id).map_or(0, |txn| txn.attempt.copies.bytes());
         if !self.reserve_memory(io.env, raft, id, copied, 0) {
             return;
         }

@@ -102,11 +102,12 @@ impl Coordinator {
             raft.prefetch(txn.steps.iter().filter_map(|it| Some((it.request.database, *it.keys().first()?))));
         }
         let (runner, never_killed) = (&mut self.scripts.runner, &self.scripts.default_limits.killed);
-        let (workspace, mut execution) = raft.lend_replicas(io.env, |replicas| {
+        let (mut workspace, mut execution) = raft.lend_replicas(io.env, |replicas| {
             runner.execute(workspace, &mut txn.steps, &context, &Place::Engine(replicas), never_killed)
         });
+        txn.attempt.loaded += workspace.take_peeked();
+        txn.attempt.copies.count_keys(&workspace);
         txn.attempt.workspace = Some(workspace);
-        txn.attempt.count_peeks();
         self.rerun_on_pending_state(io, raft, id, &context, &mut execution);
         self.handle_execution(io, raft, id, execution);
     }

@@ -5,6 +5,7 @@
 //!
 //! Invariant: one that waits holds neither values nor locks, so those that it waits for can end.
 
+use super::copies::room_bytes;
 use super::txn::{Attempt, OccTxn, Stage};
 use crate::coordinator::Coordinator;
 use env::{Env, Io};
@@ -12,14 +13,11 @@ use multiraft::MultiRaft;
 use shard::errors::RequestError;
 use shard::op::FetchLevel;
 use shard::workspace::needs::Needs;
-use shard::workspace::read_set::{self, FetchedKey, LoadedValues, WORKSPACE_BYTES_MAX};
+use shard::workspace::read_set::{self, LoadedValues, WORKSPACE_BYTES_MAX};
 use std::collections::VecDeque;
 
 /// A value that is cold at a follower may be resident at its leader. Up to this much is fetched to find out.
 const UNCERTAIN_BYTES_MAX: u64 = 256 << 10;
-
-/// What a transaction needs for each key, besides its name and value.
-const KEY_OVERHEAD_BYTES: u64 = 320;
 
 /// A transaction is small up to this fraction of the limit for large ones.
 const SMALL_PER_LARGE: u64 = 64;
@@ -100,27 +98,6 @@ pub(super) fn inline_bytes_max(env: &Env, raft: &MultiRaft) -> u64 {
 }
 
 impl Attempt {
-    /// Counts a key that its workspace will get.
-    pub(super) fn count_copy(&mut self, fetched: &FetchedKey) {
-        self.copied_bytes += KEY_OVERHEAD_BYTES + fetched.copied_bytes();
-    }
-
-    /// Counts what an execution has taken from the local replicas.
-    pub(super) fn count_peeks(&mut self) {
-        let Some(workspace) = &mut self.workspace else { return };
-        self.loaded += workspace.take_peeked();
-        self.copied_bytes = workspace.bytes() + workspace.key_count() as u64 * KEY_OVERHEAD_BYTES;
-    }
-
-    /// The size of its copies once it has got its `needs`, as far as the local replicas tell. The others
-    /// count when they arrive, since they may wait for a disk.
-    fn expected_copies(&self, raft: &MultiRaft, needs: &Needs) -> u64 {
-        let sizes = needs.values().filter_map(|(database, key)| {
-            Some(KEY_OVERHEAD_BYTES + key.len() as u64 + raft.copied_bytes(*database, key)?)
-        });
-        self.copied_bytes + sizes.sum::<u64>()
-    }
-
     /// The values that it will have at least, once it has got its `needs`.
     fn expected_values(&self, raft: &MultiRaft, needs: &Needs) -> LoadedValues {
         let mut values = self.loaded;
@@ -171,8 +148,7 @@ impl OccTxn {
             // Each shard checks only its own part, and all would load theirs at once.
             raft.check_loaded_values(self.attempt.expected_values(raft, needs))?;
         }
-        // One transaction may use the room of its process's other engines.
-        match raft.copy_room_bytes(env).map(|room| room.saturating_mul(env.config().memory_cap_shares)) {
+        match room_bytes(env, raft) {
             Some(room) if copied > room && !self.is_page() => {
                 Err(RequestError::Other(read_set::too_large_for_cap(copied, room)))
             }
@@ -195,7 +171,7 @@ impl Coordinator {
             self.occ.txns.get_mut(&id).into_iter().for_each(|txn| txn.attempt.has_cold_values = true);
         }
         let Some(txn) = self.occ.txns.get_mut(&id) else { return false };
-        let copied = txn.attempt.expected_copies(raft, needs);
+        let copied = txn.attempt.copies.expected_bytes(raft, needs);
         if let Err(error) = txn.check_size(io.env, raft, needs, copied) {
             self.fail_fetch(io, raft, id, error);
             return false;

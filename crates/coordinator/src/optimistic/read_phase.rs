@@ -5,6 +5,7 @@
 //! may be the reason for the conflict.
 
 use super::QuestionId;
+use super::copies::keys_max;
 use super::local_read::{self, MISSES_MAX};
 use super::memory_queue::inline_bytes_max;
 use super::txn::{OccTxn, Remainder, Stage, Thread, TxnKind};
@@ -45,6 +46,8 @@ pub(super) struct PendingReads {
     queries: Vec<Option<Query>>,
     outstanding: usize,
     supplies: Supplies,
+    /// What further rounds must fetch before the execution continues.
+    later: Needs,
 }
 
 #[derive(Debug)]
@@ -105,7 +108,8 @@ impl Coordinator {
         (layout.small_bytes_max, layout.reads_ahead) = (small_bytes_max, txn.reads_ahead);
         layout.peeked_bytes_max = txn.peeked_bytes_max(raft);
         if !txn.is_page() {
-            layout.inline_bytes_max = inline_bytes_max(io.env, raft);
+            (layout.inline_bytes_max, layout.keys_max) =
+                (inline_bytes_max(io.env, raft), keys_max(io.env, raft));
         }
         if !has_locks {
             txn.expiring_hashes.clear();
@@ -164,7 +168,7 @@ impl Coordinator {
                     found.map(|fetched| supplies.keys.push(fetched)).is_none()
                 });
             });
-            supplies.keys.iter().for_each(|fetched| txn.attempt.count_copy(fetched));
+            supplies.keys.iter().for_each(|fetched| txn.attempt.copies.add_key(fetched));
         }
         let is_unlocked = |key: &DatabaseKey| {
             !txn.read_plan.keys.contains_key(key) && !txn.whole_databases.contains(&key.0)
@@ -188,6 +192,7 @@ impl Coordinator {
         }
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         txn.round += 1;
+        let later = txn.attempt.copies.take_later_keys(io.env, raft, &mut needs);
         let peeks = txn.take_cold_peeks(io.env, raft, &mut needs);
         txn.attempt.queried_keys += needs.keys.len();
         if io.env.tracer().is_on() && !needs.keys.is_empty() {
@@ -228,6 +233,7 @@ impl Coordinator {
             queries: queries.into_iter().map(Some).collect(),
             outstanding,
             supplies,
+            later,
         });
         self.finish_round(io, raft, id);
     }
@@ -267,9 +273,12 @@ impl Coordinator {
             };
         }
         if let Some(Query::Question(question)) = query.take() {
+            txn.attempt.copies.add_answer(&reply);
             reads.supplies.answers.push((question, reply));
             reads.outstanding -= 1;
-            self.finish_round(io, raft, id);
+            if self.reserve_values(io, raft, id, &Needs::default()) {
+                self.finish_round(io, raft, id);
+            }
         }
     }
 
@@ -297,7 +306,7 @@ impl Coordinator {
             }
         }
         let Some(query) = query else {
-            result.keys.iter().for_each(|fetched| txn.attempt.count_copy(fetched));
+            result.keys.iter().for_each(|fetched| txn.attempt.copies.add_key(fetched));
             reads.supplies.keys.extend(result.keys);
             reads.outstanding -= 1;
             return self.finish_round(io, raft, id);
@@ -318,12 +327,12 @@ impl Coordinator {
                     txn.misses += 1;
                     return self.handle_occ_conflict(io, raft, id);
                 };
-                txn.attempt.count_copy(&local);
+                txn.attempt.copies.add_key(&local);
                 reads.supplies.keys.push(local);
             } else if *level == FetchLevel::Version {
                 txn.attempt.queried_keys -= 1;
             } else {
-                txn.attempt.count_copy(&fetched);
+                txn.attempt.copies.add_key(&fetched);
                 reads.supplies.keys.push(fetched);
             }
         }
@@ -354,8 +363,17 @@ impl Coordinator {
     /// Once all results of the round have arrived, hands them to the execution.
     fn finish_round(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
-        let Stage::Fetching(PendingReads { outstanding: 0, supplies, .. }) = &mut txn.stage else { return };
-        let supplies = std::mem::take(supplies);
+        let Stage::Fetching(PendingReads { outstanding: 0, supplies, later, .. }) = &mut txn.stage else {
+            return;
+        };
+        let (supplies, later) = (std::mem::take(supplies), std::mem::take(later));
+        if !later.is_empty() {
+            base::mark!("occ_fetches_in_parts");
+            if txn.retries == 0 {
+                txn.since = io.env.now();
+            }
+            return self.start_round(io, raft, id, later, supplies);
+        }
         // A script may need many loads in a row. `script-timeout` bounds them.
         if (txn.attempt.has_cold_values || !txn.reads_ahead)
             && txn.retries == 0

@@ -1,6 +1,7 @@
 //! One optimistic transaction: a batch of runs, or one request alone. It begins and ends here.
 
 use super::batch::BatchKey;
+use super::copies::Copies;
 use super::key_queue::written_keys;
 use super::memory_queue::Reservation;
 use super::read_phase::PendingReads;
@@ -168,8 +169,7 @@ pub(super) struct Attempt {
     pub(super) loaded: LoadedValues,
     /// Whether one of them probably was.
     pub(super) has_cold_values: bool,
-    /// The size of the keys and values that were copied for it.
-    pub(super) copied_bytes: u64,
+    pub(super) copies: Copies,
     pub(super) reservation: Reservation,
     /// When its last round of queries began, if that asks for keys which its locks don't cover.
     pub(super) reads_unlocked_since: Option<Time>,

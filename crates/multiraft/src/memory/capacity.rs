@@ -112,9 +112,11 @@ impl MultiRaft {
         env.config().copy_room_bytes(self.shared.capped_bytes(env))
     }
 
-    /// The bytes that a transaction copies of a key's value, if that is resident in a local replica.
+    /// The bytes that a transaction copies of a key's value, if it has a local replica. That is 0 for a
+    /// missing or cold one.
     pub fn copied_bytes(&self, database: DatabaseId, key: &[u8]) -> Option<u64> {
-        self.replica(self.view.group_of(database, key))?.machine.keyspace()?.copied_bytes(database, key)
+        let keyspace = self.replica(self.view.group_of(database, key))?.machine.keyspace()?;
+        Some(keyspace.copied_bytes(database, key).unwrap_or(0))
     }
 }
 

@@ -92,3 +92,45 @@ fn a_script_whose_copies_exceed_the_room_is_not_executed() {
         }
     }
 }
+
+#[test]
+fn the_replies_of_commands_that_other_nodes_evaluate_count_too() {
+    let mut world = capped_cluster(4, 1);
+    let gateway = (1..=4).find(|node| world.status(*node).groups[1].local.is_none()).unwrap();
+    let client = world.connect(gateway);
+    (10..22).for_each(|n| assert_eq!(world.call(client, &format!("SETRANGE s{n} 99999 x")), ":100000\r\n"));
+    let _mark = base::marks::expect("occ_waits_for_memory");
+    world.link_delay = Duration::from_millis(1);
+    let clients = [3, 3, 12].map(|keys| begin(&mut world, gateway, &script("", keys, "")));
+    world.run_for(3 * SECOND);
+    let [first, second, too_large] = clients.map(|client| world.take(client));
+    assert_eq!([first, second], [":300000\r\n"; 2]);
+    assert!(too_large.contains("(scratch-bytes-max)"), "{too_large}");
+}
+
+#[test]
+fn missing_keys_count_before_a_script_has_found_them_all() {
+    let mut world = capped_cluster(1, 1);
+    let count = |last| format!("EVAL for·i=1,{last}·do·redis.call('EXISTS','no'..i)·end·return·1 0");
+    let clients = [1_500, 20_000].map(|last| begin(&mut world, 1, &count(last)));
+    world.run_for(SECOND);
+    let [within, beyond] = clients.map(|client| world.take(client));
+    assert_eq!(within, ":1\r\n");
+    let needed = beyond.split_once("at least ").and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
+    assert!(needed.is_some_and(|bytes: u64| bytes < CAP_BYTES / 4), "{beyond}");
+}
+
+#[test]
+fn a_node_without_a_replica_fetches_many_values_in_parts() {
+    let _mark = base::marks::expect("occ_fetches_in_parts");
+    let mut world = capped_cluster(4, 1);
+    let gateway = (1..=4).find(|node| world.status(*node).groups[1].local.is_none()).unwrap();
+    let client = world.connect(gateway);
+    let names = String::from_iter((100..700).map(|n| format!(" k{n}")));
+    let pairs = String::from_iter((100..700).map(|n| format!(" k{n} {n}")));
+    assert_eq!(world.call(client, &format!("MSET{pairs}")), "+OK\r\n");
+    let sum = "local·n=0·for·_,k·in·ipairs(KEYS)·do·n=n+redis.call('GET',k)·end·return·n";
+    let client = begin(&mut world, gateway, &format!("MULTI; EVAL_RO {sum} 600{names}; PING; EXEC"));
+    world.run_for(SECOND);
+    assert_eq!(receive_line(&mut world, client), format!("+OK *2 :{} +PONG", (100..700).sum::<u32>()));
+}

@@ -33,9 +33,6 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Or once it has copied this much from the local replicas, which it keeps until it ends.
 const BATCH_COPIED_BYTES_MAX: u64 = 4 << 20;
 
-/// A speculative execution ends once it has found this many missing keys.
-const MISSING_MAX: usize = 1 << 20;
-
 /// Where steps run, which determines how they get the keys that aren't loaded.
 #[derive(Clone, Debug)]
 pub enum Place {
@@ -92,7 +89,7 @@ impl ScriptRunner {
             let is_full = self.spent - spent_before > BATCH_INSTRUCTIONS_MAX
                 || is_large(context, reply_bytes, workspace.write_bytes(), workspace.bytes() - bytes_before);
             let ends_batch = context.is_batch && is_full && execution.results.len() == whole_results;
-            if ends_batch || missing.keys.len() >= MISSING_MAX {
+            if ends_batch || workspace.has_guessed_enough(missing.keys.len()) {
                 break;
             }
             let mut needs = Needs::default();
@@ -278,7 +275,7 @@ impl Place {
             // If a guess has left the command lacking the same keys, another wouldn't help.
             let can_guess = needs.has_keys_beyond(missing)
                 && needs.questions.is_empty()
-                && missing.keys.len() < MISSING_MAX;
+                && !workspace.has_guessed_enough(missing.keys.len());
             // An evaluation that builds on a guess would be asked for in vain.
             if workspace.is_spoiled() && needs.has_evaluations() {
                 needs.questions.clear();

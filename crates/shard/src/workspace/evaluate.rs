@@ -101,6 +101,7 @@ impl StateMachine {
             small_bytes_max: 0,
             peeked_bytes_max: None,
             inline_bytes_max: u64::MAX,
+            keys_max: usize::MAX,
             reads_ahead: true,
             predicts_sequences: false,
             can_ask: false,

@@ -18,7 +18,22 @@ use bytes::Bytes;
 use keyspace::View;
 use keyspace::rdb::{self, Value};
 
+/// A speculative execution ends once it has found this many missing keys.
+const MISSING_MAX: usize = 1 << 20;
+
+/// Its guesses take memory that nobody has reserved. So beyond this fraction of `Layout::keys_max`, they may
+/// only double the number of keys.
+const GUESSES_PER_KEYS_MAX: usize = 8;
+
 impl Workspace {
+    /// Whether a speculative execution that has found this many missing keys must end.
+    pub(crate) fn has_guessed_enough(&self, missing: usize) -> bool {
+        let (keys, keys_max) = (self.key_count(), self.layout.keys_max);
+        let missing_max =
+            (keys_max / GUESSES_PER_KEYS_MAX).max(keys.saturating_sub(missing)).min(MISSING_MAX);
+        missing > 0 && (missing >= missing_max || keys >= keys_max)
+    }
+
     /// Begins an execution on the loaded keys at `time`. The time is lowered if necessary, so that nothing
     /// loaded has expired.
     pub fn begin(&mut self, time: UnixMillis) -> Result<(), Halt> {

@@ -71,6 +71,7 @@ impl Shards {
             small_bytes_max: if self.are_large { 0 } else { u32::MAX },
             peeked_bytes_max: None,
             inline_bytes_max: u64::MAX,
+            keys_max: usize::MAX,
             reads_ahead: true,
             predicts_sequences: false,
             can_ask: true,

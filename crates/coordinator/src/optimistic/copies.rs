@@ -1,0 +1,101 @@
+//! The size of what an attempt has copied, and of what it is about to.
+
+use env::Env;
+use multiraft::MultiRaft;
+use shard::lock_set::DatabaseKey;
+use shard::op::FetchLevel;
+use shard::workspace::Workspace;
+use shard::workspace::needs::Needs;
+use shard::workspace::read_set::FetchedKey;
+use std::collections::BTreeMap;
+
+/// What a transaction needs for each key, besides its name and value.
+const KEY_OVERHEAD_BYTES: u64 = 320;
+
+/// Under a memory cap, a round fetches at least this many values of unknown size, and otherwise about this
+/// many bytes of them. Their leader holds each reply twice.
+const ROUND_KEYS_MIN: u64 = 256;
+const ROUND_BYTES: u64 = 4 << 20;
+
+/// The values so far are trusted to predict the size of this many times as many.
+const ROUND_GROWTH_MAX: u64 = 16;
+
+/// The most that one transaction may copy under a memory cap. It may use the room of the other engines too.
+pub(super) fn room_bytes(env: &Env, raft: &MultiRaft) -> Option<u64> {
+    raft.copy_room_bytes(env).map(|room| room.saturating_mul(env.config().memory_cap_shares))
+}
+
+/// A number of keys that exceeds that room even without values.
+pub(super) fn keys_max(env: &Env, raft: &MultiRaft) -> usize {
+    room_bytes(env, raft).map_or(usize::MAX, |room| (room / KEY_OVERHEAD_BYTES) as usize + 1)
+}
+
+/// The bounds allow for two copies of a value. What is held only once counts half.
+#[derive(Debug, Default)]
+pub(super) struct Copies {
+    keys: u64,
+    /// The size of those keys and their values.
+    key_bytes: u64,
+    /// The replies of the commands that other nodes have evaluated.
+    answer_bytes: u64,
+    /// The memory of the values that their shards have withheld.
+    withheld: BTreeMap<DatabaseKey, u64>,
+}
+
+impl Copies {
+    pub(super) fn add_key(&mut self, fetched: &FetchedKey) {
+        (self.keys, self.key_bytes) = (self.keys + 1, self.key_bytes + fetched.copied_bytes());
+        if let Some(bytes) = fetched.content.as_ref().and_then(|content| content.withheld_bytes) {
+            self.withheld.insert((fetched.database, fetched.key.clone()), bytes);
+        }
+    }
+
+    pub(super) fn add_answer(&mut self, answer: &[u8]) {
+        self.answer_bytes += KEY_OVERHEAD_BYTES + answer.len() as u64;
+    }
+
+    /// Call after an execution that has taken keys from the local replicas itself.
+    pub(super) fn count_keys(&mut self, workspace: &Workspace) {
+        (self.keys, self.key_bytes) = (workspace.key_count() as u64, workspace.bytes());
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.keys * KEY_OVERHEAD_BYTES + self.key_bytes + self.answer_bytes / 2
+    }
+
+    /// Its size with `needs`, as far as that is known. The others count when they arrive, since they may wait
+    /// for a disk.
+    pub(super) fn expected_bytes(&self, raft: &MultiRaft, needs: &Needs) -> u64 {
+        let sizes = needs.keys.iter().filter_map(|(name @ (database, key), level)| {
+            let Some(value) = raft.copied_bytes(*database, key) else {
+                return self
+                    .withheld
+                    .get(name)
+                    .filter(|_| *level == FetchLevel::Value)
+                    .map(|bytes| bytes / 2);
+            };
+            Some(
+                KEY_OVERHEAD_BYTES + key.len() as u64 + if *level > FetchLevel::Metadata { value } else { 0 },
+            )
+        });
+        self.bytes() + sizes.sum::<u64>()
+    }
+
+    /// Takes out of `needs` what must wait for a later round. Without a replica, only the values so far tell
+    /// how large a reply will be.
+    pub(super) fn take_later_keys(&self, env: &Env, raft: &MultiRaft, needs: &mut Needs) -> Needs {
+        let is_capped = env.config().memory_cap_bytes.is_some() || env.has_constrained_peer();
+        if !is_capped || needs.keys.len() as u64 <= ROUND_KEYS_MIN {
+            return Needs::default();
+        }
+        let fitting = ROUND_BYTES * self.keys / self.key_bytes.max(1);
+        let (count_max, mut count) = (fitting.min(self.keys * ROUND_GROWTH_MAX).max(ROUND_KEYS_MIN), 0);
+        let later = needs.keys.extract_if(.., |(database, key), level| {
+            let is_unknown =
+                *level > FetchLevel::Metadata && raft.replica(raft.view().group_of(*database, key)).is_none();
+            count += u64::from(is_unknown);
+            is_unknown && count > count_max
+        });
+        Needs { keys: later.collect(), ..Needs::default() }
+    }
+}

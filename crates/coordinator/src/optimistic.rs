@@ -65,6 +65,7 @@ mod pipeline;
 mod read_phase;
 mod receive;
 mod retry;
+mod rounds;
 mod step_queue;
 mod swaps;
 mod txn;

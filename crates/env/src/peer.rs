@@ -6,7 +6,7 @@ use crate::clock::{CLOCK_SAMPLES, GROSS_SKEW_MS};
 use crate::environment::{Env, should_warn};
 use crate::faults::Fault;
 use crate::wire::heartbeats::{BATCH_MAX, RaftHeartbeats};
-use crate::wire::{PeerMessage, REPLY_BYTES_MAX};
+use crate::wire::{PeerMessage, REPLY_BYTES_MAX, TxnMessage};
 use base::codec::{Encode, Encoder};
 use base::{Duration, GroupId, NodeId, Time};
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 pub(crate) mod delay;
 pub mod flow;
+mod reply_window;
 
 /// A peer frame is sent once it reaches this size, so it holds at most one message that is longer.
 const FRAME_BYTES: usize = 4 << 20;
@@ -43,6 +44,7 @@ pub struct Peer {
     health: Health,
     heartbeat_at: Time,
     long_frame_at: Option<Time>,
+    large_reply_at: Option<Time>,
     clock_ahead_ms: Option<i64>,
     /// The offsets seen in its last heartbeats. A delayed heartbeat makes its clock look behind, so the
     /// highest sample is the best estimate.
@@ -73,6 +75,7 @@ pub struct Peer {
     pub(crate) frame: Vec<u8>,
     /// The Raft heartbeats that follow those.
     heartbeats: RaftHeartbeats,
+    replies: reply_window::QueuedReplies,
 }
 
 impl Peer {
@@ -107,6 +110,7 @@ impl Peer {
             health: Health::default(),
             heartbeat_at: now,
             long_frame_at: None,
+            large_reply_at: None,
             version: 0,
             clock_ahead_ms: None,
             clock_samples: VecDeque::new(),
@@ -126,13 +130,14 @@ impl Peer {
             warned_at: None,
             frame: Vec::new(),
             heartbeats: RaftHeartbeats::default(),
+            replies: Default::default(),
         }
     }
 
     /// Marks the link as up.
     pub fn connect(&mut self, now: Time) {
         (self.up, self.up_since, self.last_activity) = (true, now, now);
-        self.stalled_for = Duration::ZERO;
+        (self.stalled_for, self.replies) = Default::default();
     }
 
     /// Marks the link as down and drops its unsent messages.
@@ -142,7 +147,7 @@ impl Peer {
         // The peer may come back running another release.
         self.version = 0;
         (self.rtt, self.samples_since_pong) = (None, None);
-        (self.frame, self.heartbeats) = Default::default();
+        (self.frame, self.heartbeats, self.replies) = Default::default();
     }
 
     /// Counts the link's downtime from `now`, because another address is being tried.
@@ -345,6 +350,17 @@ impl Peer {
         self.long_frame_at
     }
 
+    /// Records that it has answered a large read.
+    pub fn record_large_reply(&mut self, now: Time) {
+        self.large_reply_at = Some(now);
+    }
+
+    /// When a long frame or a large reply was last received. Its other replies may wait behind those.
+    #[inline]
+    pub fn busy_at(&self) -> Option<Time> {
+        self.long_frame_at.max(self.large_reply_at)
+    }
+
     /// Its capacity, as of its last heartbeat.
     #[inline]
     pub fn health(&self) -> Health {
@@ -401,9 +417,14 @@ impl Env {
             return;
         }
         peer.encode_heartbeats();
+        let start = peer.frame.len();
         message.encode(&mut Encoder::new(&mut peer.frame));
+        let bytes = (peer.frame.len() - start) as u64;
         if peer.frame.len() >= FRAME_BYTES {
             self.effects.push(Effect::Peer { to, bytes: peer.take_frame() });
+        }
+        if matches!(message, PeerMessage::Reply(_) | PeerMessage::Txn(TxnMessage::Reply { .. })) {
+            self.count_reply(to, bytes);
         }
     }
 

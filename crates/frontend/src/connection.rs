@@ -95,6 +95,8 @@ pub struct Connections {
     clock: WallClock,
     /// Clients whose output exceeds the soft limit.
     over_soft: BTreeSet<ConnectionId>,
+    /// The output since `maxmemory-clients` was last enforced.
+    unchecked_bytes: u64,
     refusals: Refusals,
     admission: Admission,
     /// The node is about to exit, and takes no more input.
@@ -135,6 +137,7 @@ impl Connections {
         let Some(connection) = self.by_id.remove(&id) else { return false };
         if let Some(mut client) = self.clients[connection.index()].take() {
             self.admission.release_all(&mut client);
+            self.admission.release_large_reads(&mut client);
         }
         self.free.push(connection);
         true
@@ -333,6 +336,7 @@ impl Connections {
         if let Some(group) = group {
             client.remove_pending(group);
         }
+        client.count_late_reply(reply.len());
         self.admission.release(client, now);
         if client.is_suspended() && !failed {
             // This command succeeded, so those suspended behind it get their full request timeout.

@@ -54,6 +54,11 @@ impl Keyspace {
         Some((SharedValue(Repr::Collection(collection.clone())), record.expires_at()))
     }
 
+    /// The size of a key's value, wherever that resides.
+    pub fn value_bytes(&self, database: DatabaseId, key: &[u8]) -> Option<u64> {
+        Some(self.stores[self.store(database)?].table.value_bytes(self.record(database, key)?))
+    }
+
     /// What [`SharedValue::copied_bytes`] would be for a key's value, if that is resident.
     pub fn copied_bytes(&self, database: DatabaseId, key: &[u8]) -> Option<u64> {
         let table = &self.stores[self.store(database)?].table;

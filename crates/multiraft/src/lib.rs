@@ -83,5 +83,6 @@ pub use follower_reads::cuts::CutResult;
 pub use groups::MultiRaft;
 pub use memory::{Growth, Memory};
 pub use peers::leaders::LeaderHint;
+pub use replica::large_reads::{ReadSize, returns_values};
 pub use service::Outage;
 pub use submit::{LeaseRead, Parts, UploadedParts};

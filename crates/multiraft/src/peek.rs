@@ -4,21 +4,16 @@
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
 use crate::values::reads::{Reader, start_if_cold};
-use base::database::Database;
 use base::{DatabaseId, GroupId, UnixMillis};
-use command::{Flags, id, work};
 use env::request::Waiter;
 use env::{Env, Io};
 use shard::lock_set::DatabaseKey;
-use shard::op::{FetchKey, FetchLevel, Invocation, Op};
+use shard::op::{FetchKey, FetchLevel, Op};
 use shard::prefetch::{TRANSACTION_KEYS_MAX, prefetch_all};
 use shard::workspace::needs::Replicas;
 use shard::workspace::read_set::FetchedKey;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-
-/// The assumed size of a range of a large value, if only its command can tell how long it is.
-const RANGE_BYTES: u64 = 32 << 10;
 
 /// The conditions under which this node peeks at the moment.
 #[derive(Clone, Copy, Debug)]
@@ -96,30 +91,6 @@ impl MultiRaft {
         let has_started = replica.is_some_and(|it| start_if_cold(&mut it.machine, cx, reader, &op, now));
         base::invariant!("the values that are peeked from the disk are cold", has_started);
         self.shared.subscribe_to_commits(io.env);
-    }
-
-    /// About the size of a read's reply, by the values that this node has.
-    #[inline]
-    pub fn estimate_reply(&mut self, command: &Invocation<'_>) -> u64 {
-        let Invocation { spec, database, ref args, .. } = *command;
-        let is_whole = matches!(spec.id, id::GET | id::MGET);
-        if !spec.is_readonly() || !is_whole && spec.flags.has(Flags::FAST) {
-            return 0;
-        }
-        let bytes_at = |key: &[u8]| {
-            let machine = &mut self.replica_mut(self.view.group_of(database, key))?.machine;
-            let (time, is_cold) = (machine.time(), work::may_walk(spec) && machine.is_cold_command(command));
-            // A view would create the database.
-            let db = machine.keyspace_mut().filter(|it| it.len(database) > 0)?.database(database, time);
-            let bytes = db.key_info(key)?.memory_bytes;
-            Some(match work::may_walk(spec) {
-                true if is_cold => bytes,
-                true => work::walked_bytes(spec, args, &db),
-                false if is_whole => bytes,
-                false => bytes.min(RANGE_BYTES),
-            })
-        };
-        spec.keys(args).into_iter().take(if is_whole { usize::MAX } else { 1 }).filter_map(bytes_at).sum()
     }
 
     /// Prefetches the keys that scripts are about to read into the CPU cache.

@@ -82,6 +82,8 @@ pub(crate) struct Shared {
     pub(crate) deferred_reads: Vec<(GroupId, DeferredRead)>,
     /// The forwarded reads that run on another thread, by group, session and request id.
     pub(crate) long_reads: BTreeSet<(GroupId, SessionId, u64)>,
+    /// For each gateway, the last group that had a turn when its link was drained.
+    pub(crate) last_resumed: BTreeMap<NodeId, GroupId>,
     /// The shards' parts of searches that run on another thread, and when each is cancelled.
     pub(crate) search_deadlines: Vec<(base::Time, search::task::Cancellation)>,
     /// Two-phase commit messages waiting to be delivered.

@@ -2,8 +2,8 @@
 //! write cold values, and hands their results to what waits for them.
 //!
 //! `cache` keeps the replicas within the cache's size. `entries` loads values before they are applied, and
-//! `reads` serves queries. `repair` replaces unreadable values, and `limits` and `fixing` say how much fits
-//! into memory and the disk. `catching_up` tells which replicas the disk holds back.
+//! `reads` and `read_queue` serve queries. `repair` replaces unreadable values, and `limits` and `fixing` say
+//! how much fits into memory and the disk. `catching_up` tells which replicas the disk holds back.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Context;
@@ -23,6 +23,7 @@ mod catching_up;
 pub(crate) mod entries;
 mod fixing;
 mod limits;
+mod read_queue;
 pub(crate) mod reads;
 mod repair;
 
@@ -43,6 +44,7 @@ pub(crate) struct Values {
     lacks_room_until: Time,
     cache: cache::Cache,
     reads: reads::Reads,
+    read_queue: read_queue::ReadQueue,
     repairs: BTreeMap<u64, repair::Repair>,
     /// The members that have a value cache, or had one before they went down, each with its
     /// `loaded-bytes-max`.
@@ -60,8 +62,8 @@ struct Task {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Purpose {
     Spill,
-    /// A query, which loads this many bytes.
-    Read(reads::Reader, u64),
+    /// A query.
+    Read(reads::Reader, read_queue::Size),
     /// The replica itself: an entry, an index, or the check of a value that was unreadable. With its bytes.
     Replica(u64),
     Chunk,
@@ -181,9 +183,9 @@ impl MultiRaft {
             }
         }
         match (purpose, task, replica) {
-            (Purpose::Read(reader, bytes), ValueTask::Read(read), _) => {
+            (Purpose::Read(reader, size), ValueTask::Read(read), _) => {
                 cx.shared.values.record_read(id, cx.env.now());
-                reads::finish(cx, group, reader, bytes, read)
+                reads::finish(cx, group, reader, size, read)
             }
             (Purpose::Replica(_), _, Some(replica)) => replica.handle_loaded(cx, id, failure),
             (Purpose::Chunk, ValueTask::Chunk(_, bytes), Some(replica)) => {

@@ -38,6 +38,9 @@ impl Node {
             Input::PeerDown { node } => {
                 self.raft.handle_peer_down(&mut Io::new(&mut self.env, &mut self.connections), node)
             }
+            Input::LinkDrained { node } => {
+                self.raft.handle_link_drained(&mut Io::new(&mut self.env, &mut self.connections), node)
+            }
             Input::Removed { by } => self.raft.handle_removal_notice(&mut self.env, by),
             Input::RemovedPeerCalled(node) => self.raft.readmit_removed(&mut self.env, node),
             Input::Located(peer) => self.raft.handle_address_hint(&mut self.env, peer),

@@ -357,6 +357,7 @@ impl<C: NodeCore> Engine<C> {
                 self.traffic.borrow_mut().remote += 1;
                 self.links.send(to, bytes);
             }
+            Effect::DrainLink { node } => self.links.drain(node),
             Effect::SetPeers(peers) => {
                 let sink: Rc<dyn InputSink> = self.clone();
                 let down = self.links.set_peers(peers, &sink);

@@ -189,6 +189,16 @@ impl Links {
         self.mark_dirty(link);
     }
 
+    /// Has a link's task report when it has sent as much as is queued now.
+    pub fn drain(&self, node: NodeId) {
+        if let Some(link) = self.outgoing.borrow().get(&node)
+            && let Some((_, queue)) = &mut *link.output.lock()
+        {
+            queue.await_drain();
+            self.mark_dirty(link);
+        }
+    }
+
     /// Tells a node that its long frame is arriving, so that it neither suspects this node nor resends.
     pub(crate) fn acknowledge_long_frame(&self, from: NodeId, now: Time) {
         if let Some(link) = self.outgoing.borrow().get(&from)
@@ -320,7 +330,8 @@ impl Link {
         let Some((socket, queue)) = &mut *output else { return };
         let written = queue.write(scratch, |slices| socket.try_write(slices));
         match written {
-            Ok(Written::All) => return,
+            Ok(Written::All) if !queue.is_drained() => return,
+            Ok(Written::All) => {}
             Ok(Written::SocketFull | Written::Part) => self.full.set(true),
             Err(_) => self.broken.set(true),
         }
@@ -355,7 +366,7 @@ impl Link {
         sink.input(clock::now(), Input::PeerUp { node: self.node });
         self.peer_reports_silence.set(false);
         let ended = tokio::select! {
-            why = self.pump(read) => Err(why),
+            why = self.pump(read, sink) => Err(why),
             second = dialer.dial_second(self) => Ok(second),
         };
         self.output.lock().take();
@@ -364,17 +375,20 @@ impl Link {
     }
 
     /// Writes the backlog and watches for EOF until the link breaks. Returns the cause.
-    async fn pump(&self, mut read: ReadHalf) -> io::Error {
+    async fn pump(&self, mut read: ReadHalf, sink: &Rc<dyn InputSink>) -> io::Error {
         let mut scratch = Vec::new();
         loop {
             if let Err(why) = poll_fn(|context| self.poll_pump(&mut read, &mut scratch, context)).await {
                 return why;
             }
+            if self.output.lock().as_mut().is_some_and(|(_, queue)| queue.take_drained()) {
+                sink.input(clock::now(), Input::LinkDrained { node: self.node });
+            }
             tokio::task::yield_now().await;
         }
     }
 
-    /// Ready with `Ok` if more can be written after other tasks have had their turn.
+    /// Ready with `Ok` if the link is drained, or if more can be written after other tasks' turns.
     fn poll_pump(
         &self,
         read: &mut ReadHalf,
@@ -395,6 +409,9 @@ impl Link {
                 Written::SocketFull => {}
                 Written::Part => return Poll::Ready(Ok(())),
             }
+        }
+        if queue.is_drained() {
+            return Poll::Ready(Ok(()));
         }
         *self.waker.borrow_mut() = Some(context.waker().clone());
         Poll::Pending

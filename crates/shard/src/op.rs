@@ -306,6 +306,16 @@ pub enum FetchLevel {
     LockedValue,
 }
 
+impl FetchLevel {
+    /// Whether a value of this size is fetched.
+    pub fn includes(self, bytes: u64) -> bool {
+        match self {
+            Self::SmallValue(bytes_max) => bytes <= u64::from(bytes_max),
+            level => level >= Self::Value,
+        }
+    }
+}
+
 /// A key chosen for eviction. It is spared if it has changed since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Evicted<'a> {

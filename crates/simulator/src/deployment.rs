@@ -90,6 +90,9 @@ pub fn draw(seed: u64) -> Settings {
     if settings.lossy && rng.chance(1, 4) {
         settings.config.reserved_copy_bytes_max = pick(rng, &[40, 2_000, 20_000]);
     }
+    if settings.lossy && rng.chance(1, 3) {
+        settings.config.reply_window_bytes = Some(pick(rng, &[8, 60, 4_000]));
+    }
     settings
 }
 

@@ -195,7 +195,7 @@ enum Event {
     JoinReply { host: usize, token: u64, reply: JoinReply },
     /// A disk completes a batch.
     DiskDone { host: usize, incarnation: u64, batch: u64 },
-    /// A long operation or script ends.
+    /// A long operation or script ends, or a link is drained.
     WorkDone { host: usize, incarnation: u64, result: Box<Input> },
     /// A request reaches the backup's store.
     Archive { host: usize, incarnation: u64, request: Box<ArchiveRequest> },

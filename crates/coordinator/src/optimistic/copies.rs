@@ -12,14 +12,6 @@ use std::collections::BTreeMap;
 /// What a transaction needs for each key, besides its name and value.
 const KEY_OVERHEAD_BYTES: u64 = 320;
 
-/// Under a memory cap, a round fetches at least this many values of unknown size, and otherwise about this
-/// many bytes of them. Their leader holds each reply twice.
-const ROUND_KEYS_MIN: u64 = 256;
-const ROUND_BYTES: u64 = 4 << 20;
-
-/// The values so far are trusted to predict the size of this many times as many.
-const ROUND_GROWTH_MAX: u64 = 16;
-
 /// The most that one transaction may copy under a memory cap. It may use the room of the other engines too.
 pub(super) fn room_bytes(env: &Env, raft: &MultiRaft) -> Option<u64> {
     raft.copy_room_bytes(env).map(|room| room.saturating_mul(env.config().memory_cap_shares))
@@ -45,9 +37,18 @@ pub(super) struct Copies {
 impl Copies {
     pub(super) fn add_key(&mut self, fetched: &FetchedKey) {
         (self.keys, self.key_bytes) = (self.keys + 1, self.key_bytes + fetched.copied_bytes());
+        self.record_withheld(fetched);
+    }
+
+    /// Notes the size of a value that hasn't come.
+    pub(super) fn record_withheld(&mut self, fetched: &FetchedKey) {
         if let Some(bytes) = fetched.content.as_ref().and_then(|content| content.withheld_bytes) {
             self.withheld.insert((fetched.database, fetched.key.clone()), bytes);
         }
+    }
+
+    pub(super) fn withheld_bytes(&self, key: &DatabaseKey) -> Option<u64> {
+        self.withheld.get(key).copied()
     }
 
     pub(super) fn add_answer(&mut self, answer: &[u8]) {
@@ -69,9 +70,8 @@ impl Copies {
         let sizes = needs.keys.iter().filter_map(|(name @ (database, key), level)| {
             let Some(value) = raft.copied_bytes(*database, key) else {
                 return self
-                    .withheld
-                    .get(name)
-                    .filter(|_| *level == FetchLevel::Value)
+                    .withheld_bytes(name)
+                    .filter(|bytes| level.includes(*bytes))
                     .map(|bytes| bytes / 2);
             };
             Some(
@@ -79,23 +79,5 @@ impl Copies {
             )
         });
         self.bytes() + sizes.sum::<u64>()
-    }
-
-    /// Takes out of `needs` what must wait for a later round. Without a replica, only the values so far tell
-    /// how large a reply will be.
-    pub(super) fn take_later_keys(&self, env: &Env, raft: &MultiRaft, needs: &mut Needs) -> Needs {
-        let is_capped = env.config().memory_cap_bytes.is_some() || env.has_constrained_peer();
-        if !is_capped || needs.keys.len() as u64 <= ROUND_KEYS_MIN {
-            return Needs::default();
-        }
-        let fitting = ROUND_BYTES * self.keys / self.key_bytes.max(1);
-        let (count_max, mut count) = (fitting.min(self.keys * ROUND_GROWTH_MAX).max(ROUND_KEYS_MIN), 0);
-        let later = needs.keys.extract_if(.., |(database, key), level| {
-            let is_unknown =
-                *level > FetchLevel::Metadata && raft.replica(raft.view().group_of(*database, key)).is_none();
-            count += u64::from(is_unknown);
-            is_unknown && count > count_max
-        });
-        Needs { keys: later.collect(), ..Needs::default() }
     }
 }

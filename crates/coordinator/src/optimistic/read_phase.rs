@@ -8,6 +8,7 @@ use super::QuestionId;
 use super::copies::keys_max;
 use super::local_read::{self, MISSES_MAX};
 use super::memory_queue::inline_bytes_max;
+use super::rounds::LaterRounds;
 use super::txn::{OccTxn, Remainder, Stage, Thread, TxnKind};
 use crate::coordinator::Coordinator;
 use crate::event::Event;
@@ -47,7 +48,7 @@ pub(super) struct PendingReads {
     outstanding: usize,
     supplies: Supplies,
     /// What further rounds must fetch before the execution continues.
-    later: Needs,
+    later: LaterRounds,
 }
 
 #[derive(Debug)]
@@ -192,7 +193,7 @@ impl Coordinator {
         }
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         txn.round += 1;
-        let later = txn.attempt.copies.take_later_keys(io.env, raft, &mut needs);
+        let later = LaterRounds::split_off(io.env, raft, &txn.attempt.copies, &mut needs);
         let peeks = txn.take_cold_peeks(io.env, raft, &mut needs);
         txn.attempt.queried_keys += needs.keys.len();
         if io.env.tracer().is_on() && !needs.keys.is_empty() {
@@ -331,6 +332,9 @@ impl Coordinator {
                 reads.supplies.keys.push(local);
             } else if *level == FetchLevel::Version {
                 txn.attempt.queried_keys -= 1;
+            } else if reads.later.defer(&fetched) {
+                txn.attempt.queried_keys -= 1;
+                txn.attempt.copies.record_withheld(&fetched);
             } else {
                 txn.attempt.copies.add_key(&fetched);
                 reads.supplies.keys.push(fetched);
@@ -366,7 +370,7 @@ impl Coordinator {
         let Stage::Fetching(PendingReads { outstanding: 0, supplies, later, .. }) = &mut txn.stage else {
             return;
         };
-        let (supplies, later) = (std::mem::take(supplies), std::mem::take(later));
+        let (supplies, later) = (std::mem::take(supplies), std::mem::take(later).needs);
         if !later.is_empty() {
             base::mark!("occ_fetches_in_parts");
             if txn.retries == 0 {

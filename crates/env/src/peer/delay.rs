@@ -55,7 +55,8 @@ impl Env {
         if round_trip.is_zero() && outbound.is_empty() {
             return;
         }
-        let frames = self.effects.extract_if(.., |effect| matches!(effect, Effect::Peer { .. }));
+        let frames =
+            self.effects.extract_if(.., |it| matches!(it, Effect::Peer { .. } | Effect::DrainLink { .. }));
         outbound.extend(frames.map(|frame| (self.now + *round_trip / 2, frame)));
         while let Some((_, frame)) = outbound.pop_front_if(|(at, _)| *at <= self.now) {
             self.effects.push(frame);

@@ -4,7 +4,8 @@
 //! Each admitted command adds its cost to the load until it is answered. One that is answered at once, or
 //! that waits by design, counts until the end of the flush, which bounds the work of a flush.
 //!
-//! Close to a memory limit, writes also wait while too many bytes are in flight (`growth`).
+//! Close to a memory limit, writes also wait while too many bytes are in flight (`growth`). Under a
+//! memory cap, so do `large_reads`.
 
 use super::{Client, Connections, QueuedReply};
 use crate::frontend::Frontend;
@@ -18,6 +19,7 @@ use multiraft::MultiRaft;
 use std::collections::VecDeque;
 
 mod growth;
+mod large_reads;
 mod limit;
 
 /// A connection with at most this much input is in the class of small requests.
@@ -40,8 +42,8 @@ const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Admission {
     limit: Limit,
-    /// For small requests, for the others, for `growth`, and for `COLD_CLASS`.
-    classes: [Class; 4],
+    /// For small requests, for the others, for `growth`, for `COLD_CLASS`, and two for `large_reads`.
+    classes: [Class; 6],
     /// The connection whose turn it is, while it is being resumed.
     admitted: Option<ConnectionId>,
     /// The time of the last flush, and the load that has counted since.
@@ -70,6 +72,7 @@ pub(super) struct Share {
     queued_bytes: u64,
     /// The writes of unknown size among them.
     queued_unknown: u64,
+    large_reads: large_reads::LargeReads,
     changed_at: Time,
     /// Whether one of its commands is a script.
     has_script: bool,
@@ -96,6 +99,7 @@ impl Admission {
     /// Gives back the cost of one of a client's commands.
     #[inline]
     pub(super) fn release(&mut self, client: &mut Client, now: Time) {
+        self.release_answered_reads(client);
         let share = &mut client.share;
         if share.commands == 0 {
             return;
@@ -122,9 +126,10 @@ impl Admission {
     /// Ends the load that counts for one flush.
     pub(super) fn end_flush(&mut self, now: Time) {
         let mut cost = 0;
-        for class in &mut self.classes {
-            class.load -= class.flush_load;
-            cost += std::mem::take(&mut class.flush_load);
+        for (number, class) in self.classes.iter_mut().enumerate() {
+            let load = std::mem::take(&mut class.flush_load);
+            class.load -= load;
+            cost += if large_reads::CLASSES.contains(&number) { 0 } else { load };
         }
         // Only while clients wait does the next flush follow at once, and tell how long this one took.
         let load = self.load() + if self.has_waiting() { cost } else { 0 };
@@ -158,6 +163,9 @@ impl Admission {
         if class == growth::CLASS {
             return self.classes[class].load < growth::WINDOW;
         }
+        if large_reads::CLASSES.contains(&class) {
+            return self.classes[class].load < large_reads::WINDOW;
+        }
         self.load() < self.limit.value()
             || self.classes[class].load < self.limit.value().div_ceil(RESERVED_SHARE)
     }
@@ -170,6 +178,7 @@ impl Connections {
             return;
         }
         for client in self.clients.iter_mut().flatten() {
+            self.admission.release_late_reads(client, self.now);
             if client.share.cost > 0 && self.now.since(client.share.changed_at) >= SHARE_TIMEOUT {
                 base::mark!("admission_share_expired");
                 self.admission.release_all(client);
@@ -232,6 +241,10 @@ impl Frontend<'_> {
         }
         if self.raft.memory().is_limited() && self.must_await_window(connection, turn, args) {
             return self.await_admission(connection, growth::CLASS);
+        }
+        if let Some(class) = self.awaited_read_class(connection, args) {
+            base::mark!("large_read_waits_for_admission");
+            return self.await_admission(connection, class);
         }
         if turn.cost_left > 0 {
             return true;
@@ -314,6 +327,9 @@ impl Frontend<'_> {
         }
         if self.raft.memory().is_limited() {
             self.charge_window(connection, args, bytes, holds_share);
+        }
+        if let Some(window) = self.env.reply_window_bytes() {
+            self.charge_large_read(connection, args, window, holds_share);
         }
     }
 

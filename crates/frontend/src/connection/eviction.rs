@@ -9,6 +9,9 @@ use env::api::{ClientId, Level};
 /// The interval at which idle clients are looked for.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Large replies can fill the memory between two ticks, so the limit is also enforced after this much output.
+const UNCHECKED_BYTES_MAX: u64 = 4 << 20;
+
 /// The timer of the search for idle clients.
 #[derive(Debug)]
 pub(crate) struct IdleCheck {
@@ -23,9 +26,18 @@ impl IdleCheck {
 }
 
 impl Frontend<'_> {
+    /// Like `evict_clients`, if much has been sent since.
+    #[inline]
+    pub(super) fn evict_clients_after_output(&mut self) {
+        if self.connections.unchecked_bytes >= UNCHECKED_BYTES_MAX {
+            self.evict_clients();
+        }
+    }
+
     /// Disconnects the largest clients until the rest fit the limit. As in Redis, replicas and SYNC clients
     /// are exempt.
     pub(crate) fn evict_clients(&mut self) {
+        self.connections.unchecked_bytes = 0;
         let limits = self.raft.memory().limits();
         let limit = match limits.clients {
             MemorySize::Bytes(bytes) => bytes,

@@ -70,6 +70,7 @@ impl Connections {
         count_error(&mut self.errors, reply);
         self.record_part(parts, spec, reply.first() == Some(&b'-'));
         let Some(client) = self.get(parts.connection) else { return };
+        client.count_late_reply(reply.len());
         let reply = if parts.muted { b"" } else { reply };
         client.push_ready(reply, true);
     }

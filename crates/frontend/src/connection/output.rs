@@ -71,6 +71,7 @@ impl Connections {
                 client.closing = true;
             }
         }
+        self.unchecked_bytes += sent;
         sent
     }
 }

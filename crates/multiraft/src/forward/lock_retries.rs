@@ -1,4 +1,5 @@
-//! Repeats the forwarded requests that a leader has rejected for a long-held lock.
+//! Repeats the forwarded requests that a leader has rejected for a long-held lock, or because too many large
+//! reads are in memory.
 //!
 //! Invariant: a request is repeated only if no later one of its client may have been executed. So a client's
 //! rejected requests wait for the replies to its others, and are then queued again in their order.
@@ -41,7 +42,7 @@ impl Forwarder {
         let Some(locked) = self.take(id) else { return };
         // The lock may concern only one script of a batch, which its coordinator then takes out.
         if locked.overtaken || matches!(locked.waiter, Waiter::Commit { client: None, .. }) {
-            return cx.complete(self.group, locked.waiter, Outcome::Rejected(RequestError::KeyHeld));
+            return cx.complete(self.group, locked.waiter, give_up(cx.env, &locked.body));
         }
         if let Waiter::Client(ticket) = locked.waiter {
             cx.replies.suspend(ticket);
@@ -82,7 +83,7 @@ impl Forwarder {
                 // A write that times out on its way gets UNKNOWN.
                 let is_late = now.since(since) + retry.round_trip * 2 >= cx.env.config().request_timeout;
                 if is_late || id < retry.overtaken_by {
-                    cx.complete(self.group, waiter, Outcome::Rejected(RequestError::KeyHeld));
+                    cx.complete(self.group, waiter, give_up(cx.env, &body));
                     continue;
                 }
                 base::mark!("gateway_retries_locked_request");
@@ -118,6 +119,12 @@ impl Forwarder {
         let client = client_of(request.waiter)?;
         self.lock_retries.iter_mut().rfind(|retry| client_of(retry.waiter()) == Some(client))
     }
+}
+
+/// The outcome of a request that isn't repeated. Under a memory cap, a read may have met no lock.
+fn give_up(env: &Env, body: &ForwardOp) -> Outcome {
+    let may_lack_memory = matches!(body, ForwardOp::Read { .. }) && env.reply_window_bytes().is_some();
+    Outcome::Rejected(if may_lack_memory { RequestError::QueueTimedOut } else { RequestError::KeyHeld })
 }
 
 /// The client of a plain command. Any other request is the only one of its connection.

@@ -6,6 +6,7 @@
 //! it.
 
 use crate::replica::Replica;
+use crate::replica::large_reads::awaits_link;
 use crate::shared::Context;
 use base::{NodeId, SessionId};
 use bytes::Bytes;
@@ -28,7 +29,7 @@ pub(crate) struct SessionState {
     last: u64,
     /// The id of the last read that was not a resend.
     last_read: u64,
-    /// Requests waiting behind a read or a lock.
+    /// Requests waiting behind a read, for a lock or for the link.
     queued: VecDeque<ForwardRequest>,
     /// The gateway's highest ack watermark: it no longer waits for any write below it.
     watermark: u64,
@@ -71,12 +72,13 @@ impl Replica {
         if let ForwardOp::Read { query, .. } = &request.body
             && self.queued_of(session).is_some_and(|queued| !queued.is_empty())
             && matches!(decode_op(&mut &query[..]), Ok(op @ (Op::Fetch(..) | Op::Evaluate(_))) if !self.machine.is_locked(&op))
+            && !awaits_link(&mut self.machine, cx.env, &request)
         {
             base::mark!("fetch_bypasses_waiting_session");
             return self.read(cx, waiter, query.clone(), false);
         }
         let waits = self.queued_of(session).is_some_and(|queued| !queued.is_empty())
-            || self.would_overtake(cx.env, &request);
+            || self.must_wait(cx.env, &request);
         if !waits {
             _ = self.try_serve(cx, request);
         } else if let Some(state) = self.sessions.get_mut(&session.node) {
@@ -206,6 +208,15 @@ impl Replica {
         }
     }
 
+    /// Whether a session's next request must wait for something else than a lock.
+    fn must_wait(&mut self, env: &Env, request: &ForwardRequest) -> bool {
+        if awaits_link(&mut self.machine, env, request) {
+            base::mark!("large_read_waits_for_link");
+            return true;
+        }
+        self.would_overtake(env, request)
+    }
+
     /// Whether `request` would overtake a read of its session that is in a ReadIndex round. Only a read that
     /// needs such a round itself wouldn't.
     fn would_overtake(&self, env: &Env, request: &ForwardRequest) -> bool {
@@ -264,6 +275,11 @@ impl Replica {
         self.sessions.get(&session.node).map(|state| &state.queued)
     }
 
+    /// Whether the session of `gateway` is blocked.
+    pub(crate) fn has_queued_requests(&self, gateway: NodeId) -> bool {
+        self.sessions.get(&gateway).is_some_and(|state| !state.queued.is_empty())
+    }
+
     /// The writes at the head of blocked sessions.
     pub(crate) fn queued_writes(&self) -> impl Iterator<Item = &Bytes> {
         self.sessions.values().filter_map(|state| match &state.queued.front()?.body {
@@ -272,7 +288,7 @@ impl Replica {
         })
     }
 
-    /// Resumes the sessions that were blocked by a read or a lock.
+    /// Resumes the sessions that were blocked by a read, a lock or their link.
     pub(crate) fn resume_sessions(&mut self, cx: &mut Context) {
         let nodes: Vec<NodeId> = self
             .sessions
@@ -283,7 +299,7 @@ impl Replica {
         for node in nodes {
             while let Some(state) = self.sessions.get(&node) {
                 let Some(first) = state.queued.front() else { break };
-                if self.would_overtake(cx.env, first) {
+                if awaits_link(&mut self.machine, cx.env, first) || self.would_overtake(cx.env, first) {
                     break;
                 }
                 let Some(request) = self.sessions.get_mut(&node).and_then(|state| state.queued.pop_front())

@@ -85,6 +85,10 @@ impl MultiRaft {
     /// Hands a leader's reply to the session that sent the request.
     pub(crate) fn handle_forward_reply(&mut self, io: &mut Io, from: NodeId, reply: ForwardReply) {
         let Some(forwarder) = self.forwarders.get_mut(reply.group.0 as usize) else { return };
+        if matches!(&reply.result, ForwardResult::Done(bytes) if io.env.is_large_read(bytes.len() as u64)) {
+            let now = io.env.now();
+            io.env.peers_mut().entry(from).and_modify(|peer| peer.record_large_reply(now));
+        }
         let outcome = match reply.result {
             ForwardResult::Done(bytes) => Outcome::Done(bytes),
             ForwardResult::NotLeader(_) => Outcome::NotLeader(None),

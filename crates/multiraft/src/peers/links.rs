@@ -36,6 +36,27 @@ impl MultiRaft {
             }
         }
         self.hint_node_lost(io.env, node);
+        self.handle_link_drained(io, node);
+    }
+
+    /// No replies wait for the link to `node` any more, so its large reads go on.
+    pub fn handle_link_drained(&mut self, io: &mut Io, node: NodeId) {
+        io.env.record_link_drained(node);
+        self.shared.values.start_queued_reads(io.env);
+        // Each shard is first in turn, since one may fill the link again.
+        let waiting = self.replicas().filter(|it| it.has_queued_requests(node)).map(|it| it.group);
+        let mut groups = Vec::from_iter(waiting);
+        let first =
+            groups.partition_point(|group| Some(*group) <= self.shared.last_resumed.get(&node).copied());
+        groups.rotate_left(first);
+        for group in groups {
+            if !io.env.is_link_full(node) {
+                self.shared.last_resumed.insert(node, group);
+            }
+            if let Some(replica) = self.replicas[group.0 as usize].active_mut() {
+                replica.resume_sessions(&mut self.shared.context(io));
+            }
+        }
     }
 
     /// The link or the failure detector suggests that `node` is down, so groups that it leads may start an

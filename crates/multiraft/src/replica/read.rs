@@ -3,6 +3,7 @@
 
 use super::Replica;
 use super::entry_bounds::queries_revision;
+use super::large_reads::lacks_memory;
 use super::long_operations::{answer_search, start_long_read};
 use super::wakeup::ATTEMPT_REPLY;
 use crate::shared::{Context, DeferredRead};
@@ -347,6 +348,10 @@ pub(super) fn execute_read(
     machine.set_clock(cx.env.wall());
     cx.shared.wake_if_indexed(group, machine);
     match decode_op(&mut &read.query[..]) {
+        Ok(op) if lacks_memory(machine, cx, read.waiter, &op) => {
+            base::mark!("large_read_is_repeated");
+            cx.complete(group, read.waiter, Outcome::Rejected(RequestError::Locked));
+        }
         Ok(op) if start_if_cold(machine, cx, (group, Reader::Waiter(read.waiter)), &op, time) => {}
         Ok(op @ (Op::Command(_) | Op::Transaction(_))) => {
             let (mut reply, seed) = (Vec::new(), cx.env.rng().next_u64());

@@ -110,6 +110,7 @@ impl MultiRaft {
     pub(crate) fn flush_values(&mut self, io: &mut Io) {
         let Some(settings) = io.env.config().value_cache else { return };
         self.shared.values.reads.release_shares(io.replies);
+        self.shared.values.start_queued_reads(io.env);
         while let Some(group) = self.shared.values.cache.touched.pop_first() {
             self.count_and_spill(io.env, group);
         }

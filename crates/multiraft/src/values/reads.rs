@@ -2,7 +2,8 @@
 //! clients.
 
 use super::limits::PARTS_MAX;
-use super::{Purpose, Values};
+use super::read_queue::Size;
+use super::{Purpose, Task, Values};
 use crate::groups::MultiRaft;
 use crate::replica::long_operations::{announce_long_read, end_long_read};
 use crate::shared::Context;
@@ -19,7 +20,6 @@ use shard::StateMachine;
 use shard::errors::RequestError;
 use shard::op::Op;
 use shard::state_machine::cold::read::{ColdRead, ReadContext, ReadResult};
-use shard::state_machine::cold::task::ValueTask;
 use std::collections::BTreeSet;
 use twophase::{Progress, ReadId, Rejection, Reply, ReplyBody, Requester};
 
@@ -64,6 +64,17 @@ pub(crate) struct ReadPart {
     /// `None` below cluster version 26. The load must then end within the window.
     pub(crate) shards: Option<u32>,
     pub(crate) token: u64,
+}
+
+impl Reader {
+    /// The node that a reply would travel to.
+    pub(super) fn gateway(self) -> Option<NodeId> {
+        match self {
+            Self::Waiter(Waiter::Forwarded { session, .. }) => Some(session.node),
+            Self::Coordinator(ReadPart { to: Requester::Coordinator(session), .. }) => Some(session.node),
+            _ => None,
+        }
+    }
 }
 
 impl ReadPart {
@@ -141,12 +152,12 @@ pub(crate) fn start_if_cold(
     match cx.shared.values.check_size(read.size(), parts, false) {
         // A page has its own bound.
         Err(error) if read.fills_cache() => reply(cx, group, reader, Outcome::Rejected(error)),
-        _ => start(cx, group, reader, ValueTask::Read(read)),
+        _ => start(cx, group, reader, read),
     }
     true
 }
 
-fn start(cx: &mut Context, group: GroupId, reader: Reader, mut task: ValueTask) {
+fn start(cx: &mut Context, group: GroupId, reader: Reader, read: ColdRead) {
     if matches!(reader, Reader::Waiter(waiter) if !announce_long_read(cx, group, waiter)) {
         return;
     }
@@ -154,20 +165,20 @@ fn start(cx: &mut Context, group: GroupId, reader: Reader, mut task: ValueTask) 
     if let Reader::Coordinator(part) = reader {
         cx.shared.txn_messages.extend(part.report(group, Progress::Pending));
     }
-    let (reads, bytes) =
-        (&mut cx.shared.values.reads, READ_BYTES + task.load_mut().map_or(0, |it| it.bytes()));
-    reads.bytes += bytes;
+    let (reads, size) = (&mut cx.shared.values.reads, Size::of(cx.env, &read));
+    reads.bytes += READ_BYTES + size.loaded_bytes;
     if let Reader::Waiter(Waiter::Client(ticket) | Waiter::Exec(ticket)) = reader {
         match cx.env.config().value_cache.is_some_and(|settings| reads.bytes <= 2 * settings.queue_bytes) {
             true => reads.started.push(ticket),
             false => cx.replies.suspend(ticket),
         }
     }
-    cx.shared.values.start(cx.env, group, Purpose::Read(reader, bytes), task);
+    cx.shared.values.submit_read(cx.env, group, reader, size, read);
 }
 
-pub(super) fn finish(cx: &mut Context, group: GroupId, reader: Reader, bytes: u64, read: ColdRead) {
-    cx.shared.values.reads.bytes -= bytes;
+pub(super) fn finish(cx: &mut Context, group: GroupId, reader: Reader, size: Size, read: ColdRead) {
+    cx.shared.values.reads.bytes -= READ_BYTES + size.loaded_bytes;
+    cx.shared.values.read_queue.release(size);
     if cx.env.tracer().is_on() && cx.env.supports(Feature::ColdValues) {
         let has_failed = read.lacks_value().into();
         match reader {
@@ -204,9 +215,14 @@ pub(super) fn tick(cx: &mut Context) {
         return;
     }
     values.reads.reported_at = now;
-    for task in values.tasks.values().take_while(|task| now.since(task.since) >= REPORT_EVERY) {
-        if let Purpose::Read(Reader::Coordinator(part), _) = task.purpose {
-            cx.shared.txn_messages.extend(part.report(task.group, Progress::Pending));
+    let old = values.tasks.values().take_while(|task| now.since(task.since) >= REPORT_EVERY);
+    let running = old.filter_map(|task| match task.purpose {
+        Purpose::Read(reader, _) => Some((task.group, reader)),
+        _ => None,
+    });
+    for (group, reader) in running.chain(values.read_queue.readers()) {
+        if let Reader::Coordinator(part) = reader {
+            cx.shared.txn_messages.extend(part.report(group, Progress::Pending));
         }
     }
 }
@@ -214,17 +230,26 @@ pub(super) fn tick(cx: &mut Context) {
 /// Fails the reads whose disk doesn't answer.
 fn time_out(cx: &mut Context) {
     let (now, timeout) = (cx.env.now(), cx.env.config().request_timeout);
-    if now.since(cx.shared.values.reads.advanced_at) < timeout {
+    let (values, is_late) = (&mut cx.shared.values, |since| now.since(since) >= timeout);
+    // Without a task that is late, the queue waits for a link, or has only just stopped doing so.
+    let is_read = |task: &&Task| matches!(task.purpose, Purpose::Read(..));
+    if !is_late(values.reads.advanced_at)
+        || cx.env.just_resumed()
+        || !values.tasks.values().find(is_read).is_some_and(|task| is_late(task.since))
+    {
         return;
     }
-    let late = cx.shared.values.tasks.values_mut().take_while(|task| now.since(task.since) >= timeout);
-    let readers =
-        Vec::from_iter(late.filter(|_| !cx.env.just_resumed()).filter_map(|task| match &mut task.purpose {
-            Purpose::Read(reader, _) => {
-                Some((task.group, std::mem::replace(reader, Reader::Waiter(Waiter::None))))
-            }
-            _ => None,
-        }));
+    let late = values.tasks.values_mut().take_while(|task| is_late(task.since));
+    let mut readers = Vec::from_iter(late.filter_map(|task| match &mut task.purpose {
+        Purpose::Read(reader, _) => {
+            Some((task.group, std::mem::replace(reader, Reader::Waiter(Waiter::None))))
+        }
+        _ => None,
+    }));
+    for (group, reader, size) in values.read_queue.take_late(cx.env, is_late) {
+        values.reads.bytes -= READ_BYTES + size.loaded_bytes;
+        readers.push((group, reader));
+    }
     for (group, reader) in readers {
         let error = Bytes::from_static(DISK_LATE);
         match reader {

@@ -5,6 +5,7 @@ mod catching_up;
 mod counterexamples;
 mod cross_shard_reads;
 mod damage;
+mod large_reads;
 mod leader_changes;
 mod scripts;
 

@@ -349,6 +349,22 @@ fn maxmemory_clients_evicts_the_largest_clients() {
 }
 
 #[test]
+fn maxmemory_clients_is_enforced_right_after_large_replies() {
+    let mut world = World::single();
+    let client = world.connect(1);
+    assert_replies(
+        &mut world,
+        client,
+        &[("SETRANGE k 4999999 x", ":5000000"), ("CONFIG SET maxmemory-clients 1mb", "+OK")],
+    );
+    world.send(client, &crate::common::pipeline("GET k"));
+    world.round();
+    world.inject(1, node::Input::Backlog { client: client.id(), bytes: 5_000_000 });
+    world.run_until_idle();
+    assert!(world.client(client).closed);
+}
+
+#[test]
 fn client_that_is_sending_a_command_is_not_idle() {
     let mut world = World::single();
     let client = world.connect(1);

@@ -119,18 +119,3 @@ fn missing_keys_count_before_a_script_has_found_them_all() {
     let needed = beyond.split_once("at least ").and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
     assert!(needed.is_some_and(|bytes: u64| bytes < CAP_BYTES / 4), "{beyond}");
 }
-
-#[test]
-fn a_node_without_a_replica_fetches_many_values_in_parts() {
-    let _mark = base::marks::expect("occ_fetches_in_parts");
-    let mut world = capped_cluster(4, 1);
-    let gateway = (1..=4).find(|node| world.status(*node).groups[1].local.is_none()).unwrap();
-    let client = world.connect(gateway);
-    let names = String::from_iter((100..700).map(|n| format!(" k{n}")));
-    let pairs = String::from_iter((100..700).map(|n| format!(" k{n} {n}")));
-    assert_eq!(world.call(client, &format!("MSET{pairs}")), "+OK\r\n");
-    let sum = "local·n=0·for·_,k·in·ipairs(KEYS)·do·n=n+redis.call('GET',k)·end·return·n";
-    let client = begin(&mut world, gateway, &format!("MULTI; EVAL_RO {sum} 600{names}; PING; EXEC"));
-    world.run_for(SECOND);
-    assert_eq!(receive_line(&mut world, client), format!("+OK *2 :{} +PONG", (100..700).sum::<u32>()));
-}

@@ -74,6 +74,7 @@ impl Core for Echo {
             }
             Input::Closed { client } => recording.inputs.push(format!("closed {}", client.0)),
             Input::PeerUp { node } => recording.inputs.push(format!("up {node}")),
+            Input::LinkDrained { node } => recording.inputs.push(format!("drained {node}")),
             Input::PeerDown { node } => recording.inputs.push(format!("down {node}")),
             Input::Peer { from, bytes } => {
                 recording.peer_bytes += bytes.len();
@@ -424,6 +425,23 @@ fn peer_frames_arrive_complete_and_in_order() {
         two.engine.flushed().await;
         assert_eq!(one.recording.borrow().peer_bytes, 0);
     });
+}
+
+#[test]
+fn a_link_reports_when_it_is_drained() {
+    for size in [1, 20 << 20] {
+        run_with_peers("", async move |one, two| {
+            one.emit(vec![Effect::SetPeers(vec![two.peer_address(2)])]);
+            one.wait_input("up 2").await;
+            let node = NodeId(2);
+            one.emit(vec![
+                Effect::Peer { to: node, bytes: vec![7; size].into() },
+                Effect::DrainLink { node },
+            ]);
+            one.wait_input("drained 2").await;
+            two.wait("the frame", |recording| recording.peer_bytes == size).await;
+        });
+    }
 }
 
 #[test]

@@ -47,6 +47,8 @@ pub(super) struct SendQueue {
     /// The id of the last fragmented message.
     last_id: u32,
     accepts_fragments: bool,
+    /// The bytes that are yet to be written since `await_drain`.
+    drain_bytes: Option<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -88,6 +90,22 @@ impl SendQueue {
         is_complete
     }
 
+    /// Begins to wait until as many bytes are written as are queued now. With other traffic, the queue may
+    /// never be empty.
+    pub(super) fn await_drain(&mut self) {
+        self.drain_bytes = Some(self.bytes());
+    }
+
+    /// Whether that wait is over.
+    pub(super) fn is_drained(&self) -> bool {
+        self.drain_bytes.is_some_and(|bytes| bytes == 0 || self.bytes() == 0)
+    }
+
+    /// The same, but only once.
+    pub(super) fn take_drained(&mut self) -> bool {
+        self.is_drained() && self.drain_bytes.take().is_some()
+    }
+
     /// Queues an empty frame ahead of all flows.
     pub(super) fn push_keepalive(&mut self) {
         push_frame(&mut self.framed, Bytes::new());
@@ -106,8 +124,11 @@ impl SendQueue {
             {
                 self.frame_next(flow);
             }
-            written += self.framed.bytes();
+            let framed = self.framed.bytes();
+            written += framed;
             self.framed.write(scratch, &mut write)?;
+            self.drain_bytes =
+                self.drain_bytes.map(|bytes| bytes.saturating_sub(framed - self.framed.bytes()));
             if !self.framed.is_empty() {
                 return Ok(Written::SocketFull);
             }

@@ -8,7 +8,7 @@
 use super::{State, StateMachine};
 use crate::lock_set::{self, visit_locks};
 use crate::op::upload::UploadOp;
-use crate::op::{BatchReader, FetchLevel, Invocation, Op, WriteSet, decode_op};
+use crate::op::{BatchReader, FetchKey, Invocation, Op, WriteSet, decode_op};
 use crate::workspace::write_set::Action;
 use base::codec::Decode;
 use base::{DatabaseId, Entry, Payload};
@@ -141,10 +141,12 @@ impl StateMachine {
                     }
                 }
             }
-            Op::Fetch(keys, _) => keys
-                .iter()
-                .filter(|it| it.level > FetchLevel::Metadata)
-                .for_each(|it| visit(it.database, it.key)),
+            Op::Fetch(keys, _) => {
+                // A fetch compares its level with the size of the whole record, which is larger.
+                let bytes = |it: &FetchKey<'_>| self.keyspace()?.value_bytes(it.database, it.key);
+                let needed = keys.iter().filter(|it| it.level.includes(bytes(it).unwrap_or(0)));
+                needed.for_each(|it| visit(it.database, it.key))
+            }
             Op::Evaluate(evaluation) => {
                 evaluation.transaction.watched.iter().for_each(|it| visit(it.database, it.key))
             }

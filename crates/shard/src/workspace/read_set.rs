@@ -175,7 +175,10 @@ pub(crate) fn fetch_key(db: &mut View<'_>, wanted: &FetchKey<'_>, is_local: bool
 impl ReadSet {
     /// Encodes it for another node. `None` if the values exceed `WORKSPACE_BYTES_MAX`.
     pub fn encode(&self) -> Option<Vec<u8>> {
-        let mut to = self.time.0.to_le_bytes().to_vec();
+        // A buffer that grows would take twice the memory.
+        let expected = self.keys.iter().map(|it| it.copied_bytes() + KEY_HEADER_BYTES).sum::<u64>();
+        let mut to = Vec::with_capacity(expected.min(WORKSPACE_BYTES_MAX) as usize + 8);
+        to.extend(self.time.0.to_le_bytes());
         let mut bytes = 0;
         for fetched in &self.keys {
             put_varint(&mut to, fetched.version.0);
@@ -208,6 +211,9 @@ impl ReadSet {
 }
 
 const ABSENT: u8 = 0;
+
+/// About what precedes a value in an encoded read set.
+const KEY_HEADER_BYTES: u64 = 32;
 
 /// Decodes a shard's reply to the fetch of `requested`.
 pub fn decode<'q>(

@@ -434,6 +434,7 @@ impl<P: Program> World<P> {
                 Effect::Finish { client } | Effect::Close { client } => self.close_client(client),
                 Effect::SetReading { client, on } => self.set_reading(host, client, on),
                 Effect::Peer { to, bytes } => self.send_frame(host, to, bytes),
+                Effect::DrainLink { node } => self.drain_link(host, node),
                 Effect::SetPeers(peers) => self.set_peers(host, &peers),
                 Effect::SetRemovedPeers(gone) => {
                     if let Some(process) = &mut self.hosts[host].process {
@@ -673,6 +674,7 @@ fn source_of(input: &Input) -> (u8, u64) {
         | Input::Closed { client: id } => client(id),
         Input::PeerUp { node }
         | Input::PeerDown { node }
+        | Input::LinkDrained { node }
         | Input::Peer { from: node, .. }
         | Input::RemovedPeerCalled(node)
         | Input::Removed { by: node } => (1, node.0.into()),

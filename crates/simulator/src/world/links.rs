@@ -275,6 +275,19 @@ impl<P: Program> World<P> {
         self.queue.schedule(at, Event::Frame { pair, connection, side: 1 - side, bytes });
     }
 
+    /// Reports when a link has sent its frames. A few reports are late, as behind a stalled reader.
+    pub(super) fn drain_link(&mut self, host: usize, node: NodeId) {
+        let Some(incarnation) = self.hosts[host].process.as_ref().map(|it| it.incarnation) else { return };
+        let sent_until = self.host_of.get(&node).map_or(0, |&other| {
+            self.links.pairs[self.links.pair(host, other)].sent_until[usize::from(host > other)]
+        });
+        let is_late = self.links.lossy && self.rngs.network.chance(1, 30);
+        let at =
+            sent_until.max(self.now) + self.rngs.network.below(if is_late { 100 * MILLI } else { MILLI });
+        let result = Box::new(Input::LinkDrained { node });
+        self.queue.schedule(at, Event::WorkDone { host, incarnation, result });
+    }
+
     pub(super) fn handle_frame(&mut self, pair: usize, connection: u64, side: usize, bytes: Bytes) {
         let host = self.links.ends(pair)[side];
         let Some(up) = self.links.pairs[pair].up.as_mut().filter(|up| up.id == connection) else { return };

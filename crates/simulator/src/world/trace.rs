@@ -66,6 +66,7 @@ impl Trace {
             Input::Closed { client } => self.two(4, client.0),
             Input::PeerUp { node } => self.two(5, node.0.into()),
             Input::PeerDown { node } => self.two(6, node.0.into()),
+            Input::LinkDrained { node } => self.two(19, node.0.into()),
             Input::Removed { by } => self.two(15, by.0.into()),
             Input::Located(peer) => self.with(16, peer.node.0.into(), peer.address.as_bytes()),
             Input::RemovedPeerCalled(node) => self.two(40, node.0.into()),
@@ -109,6 +110,7 @@ impl Trace {
             Effect::Finish { client } | Effect::Close { client } => self.two(41, client.0),
             Effect::SetReading { client, on } => self.two(42 + (u64::from(*on) << 8), client.0),
             Effect::Peer { to, bytes } => self.with(43, to.0.into(), bytes),
+            Effect::DrainLink { node } => self.two(43, node.0.into()),
             Effect::SetPeers(peers) => {
                 self.word(44);
                 peers.iter().for_each(|peer| self.with(45, peer.node.0.into(), peer.address.as_bytes()));

@@ -175,6 +175,8 @@ pub struct World {
     pub second_links: usize,
     /// The bytes that nodes have sent to each other.
     pub peer_bytes: usize,
+    /// If set, collects the links that nodes wait for, instead of reporting them as drained.
+    pub undrained_links: Option<Vec<(NodeId, NodeId)>>,
     /// Chooses, by their receiver too, the messages that wait in `held`.
     pub holds: Option<fn(NodeId, &PeerMessage) -> bool>,
     /// Those messages, with their senders and receivers.
@@ -304,6 +306,7 @@ impl World {
             relinks: 0,
             second_links: 0,
             peer_bytes: 0,
+            undrained_links: None,
             holds: None,
             held: Vec::new(),
             skips_checks: false,
@@ -856,6 +859,10 @@ impl World {
                     }
                 }
             }
+            Effect::DrainLink { node } => match &mut self.undrained_links {
+                Some(links) => links.push((id, node)),
+                None => member.inbox.push(Input::LinkDrained { node }),
+            },
             Effect::SetPeers(peers) => {
                 member.peers = peers;
                 return true;

@@ -63,6 +63,22 @@ impl Connection {
 }
 
 #[tokio::test]
+async fn a_link_is_drained_once_it_has_sent_its_backlog_though_more_has_come() {
+    let mut connection = Connection::new(true);
+    assert!(connection.queue.push(frame_of(&[&reply(1, 1, 1 << 20)])));
+    assert!(!connection.queue.take_drained());
+    connection.queue.await_drain();
+    assert!(connection.queue.push(frame_of(&[&reply(1, 2, 1 << 20)])));
+    connection.transmit(1 << 20).await;
+    assert!(!connection.queue.take_drained());
+    connection.transmit(1000).await;
+    assert_eq!([(); 2].map(|_| connection.queue.take_drained()), [true, false]);
+    connection.drain().await;
+    connection.queue.await_drain();
+    assert!(connection.queue.take_drained());
+}
+
+#[tokio::test]
 async fn heartbeats_and_other_shards_overtake_a_large_message_but_its_own_shard_does_not() {
     let (large, behind, other) = (reply(1, 1, 4 << 20), reply(1, 2, 10), reply(2, 3, 10));
     let mut connection = Connection::new(true);

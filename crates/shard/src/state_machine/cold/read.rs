@@ -46,6 +46,7 @@ pub struct ColdRead {
     in_entry: bool,
     is_page: bool,
     is_simple: bool,
+    copied_bytes: u64,
     /// Until it has run.
     fork: Option<Keyspace>,
     /// What was known at once: the head of a page, or the output of a transaction without its cold commands.
@@ -66,6 +67,23 @@ impl StateMachine {
         self.may_have_cold_values().then(|| self.fork_cold_read(op, context()))?
     }
 
+    /// The bytes of resident values that a read would copy to its fork; 0 unless it needs a cold value.
+    pub fn cold_read_copies(&self, op: &Op<'_>) -> u64 {
+        let (Some(keyspace), mut is_cold, mut bytes) = (self.keyspace(), false, 0) else { return 0 };
+        self.visit_needed_keys(op, false, &mut |database, key| {
+            is_cold = is_cold || keyspace.is_cold(database, key);
+            bytes += keyspace.copied_bytes(database, key).unwrap_or(0);
+        });
+        match op {
+            _ if !is_cold => 0,
+            // Its fork also has the keys whose values it doesn't return.
+            Op::Fetch(keys, _) => {
+                keys.iter().filter_map(|it| keyspace.copied_bytes(it.database, it.key)).sum()
+            }
+            _ => bytes,
+        }
+    }
+
     fn fork_cold_read(&mut self, op: &Op<'_>, context: ReadContext) -> Option<ColdRead> {
         if let Op::Scan { database, from } = *op {
             let (known, keys) = self.begin_page(database, from, context.time)?;
@@ -81,11 +99,14 @@ impl StateMachine {
             return None;
         }
         let mut fork = keyspace.fork_for_reading();
-        let (mut values, mut keys) = (Vec::new(), 0);
+        let (mut values, mut keys, mut copied_bytes) = (Vec::new(), 0, 0);
         self.visit_needed_keys(op, false, &mut |database, key| {
             keys += 1;
             if keyspace.add_to_fork(&mut fork, database, key) {
-                values.extend(keyspace.cold_value(database, key));
+                match keyspace.cold_value(database, key) {
+                    Some(value) => values.push(value),
+                    None => copied_bytes += keyspace.copied_bytes(database, key).unwrap_or(0),
+                }
             }
         });
         let (load, mut query) = (keyspace.new_load(values), Vec::new());
@@ -94,14 +115,28 @@ impl StateMachine {
         let known = self.run_resident_commands(op, &deferred, context);
         if let (Op::Fetch(wanted, _), Some(keyspace)) = (op, self.keyspace_mut()) {
             for FetchKey { database, key, level } in wanted {
-                keyspace.add_to_fork(&mut fork, *database, key);
+                if keyspace.add_to_fork(&mut fork, *database, key) {
+                    copied_bytes += keyspace.copied_bytes(*database, key).unwrap_or(0);
+                }
                 (*level > FetchLevel::Metadata)
                     .then(|| keyspace.database(*database, context.time).touch(key));
             }
         }
         let (in_entry, fork) = (self.in_entry, Some(fork));
         let (is_page, is_simple, result) = (false, keys == 1 && matches!(op, Op::Command(_)), None);
-        Some(ColdRead { load, query, context, in_entry, is_page, is_simple, fork, known, deferred, result })
+        Some(ColdRead {
+            load,
+            query,
+            context,
+            in_entry,
+            is_page,
+            is_simple,
+            copied_bytes,
+            fork,
+            known,
+            deferred,
+            result,
+        })
     }
 
     /// Those of a transaction may need more than a fork has, such as all keys or an index.
@@ -138,6 +173,11 @@ impl ColdRead {
     /// The number and the size of the values that it loads.
     pub fn size(&self) -> (usize, u64) {
         (self.load.values().len(), self.load.bytes())
+    }
+
+    /// The size of its copies of resident values.
+    pub fn copied_bytes(&self) -> u64 {
+        self.copied_bytes + self.known.len() as u64
     }
 
     /// Whether one of its values isn't loaded.

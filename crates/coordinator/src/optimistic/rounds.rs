@@ -1,0 +1,66 @@
+//! Under a memory cap, values come from other nodes in rounds of bounded size, since their leader holds each
+//! reply several times. Values of unknown size share a round equally. A larger one returns only its size, and
+//! follows in a later round.
+
+use super::copies::Copies;
+use env::Env;
+use multiraft::MultiRaft;
+use shard::lock_set::DatabaseKey;
+use shard::op::FetchLevel;
+use shard::workspace::needs::Needs;
+use shard::workspace::read_set::FetchedKey;
+use std::collections::BTreeMap;
+
+const ROUNDS_PER_WINDOW: u64 = 2;
+
+/// What a round leaves to later ones.
+#[derive(Debug, Default)]
+pub(super) struct LaterRounds {
+    pub(super) needs: Needs,
+    /// The keys of which it asks for less than is needed, and their real levels.
+    lowered: BTreeMap<DatabaseKey, FetchLevel>,
+}
+
+impl LaterRounds {
+    /// Reduces `needs` to one round.
+    pub(super) fn split_off(env: &Env, raft: &MultiRaft, copies: &Copies, needs: &mut Needs) -> Self {
+        let mut later = Self::default();
+        let Some(window) = env.reply_window_bytes() else { return later };
+        let (round_bytes, mut known_bytes, mut unknown) = (window / ROUNDS_PER_WINDOW, 0, Vec::new());
+        later.needs.keys = BTreeMap::from_iter(needs.keys.extract_if(.., |name @ (database, key), level| {
+            let group = raft.view().group_of(*database, key);
+            if *level <= FetchLevel::Metadata || raft.is_serving(group) {
+                return false;
+            }
+            let bytes = match raft.replica(group) {
+                // Large resident values needn't travel.
+                Some(_) => raft.cold_bytes(*database, key).or(Some(0)),
+                None => copies.withheld_bytes(name),
+            };
+            unknown.extend(bytes.is_none().then(|| name.clone()));
+            let bytes = bytes.filter(|bytes| level.includes(*bytes)).unwrap_or(0);
+            let is_later = bytes > 0 && known_bytes >= round_bytes;
+            known_bytes += bytes;
+            is_later
+        }));
+        // A single value can't be divided.
+        if unknown.len() > 1 {
+            let share = FetchLevel::SmallValue((round_bytes / unknown.len() as u64) as u32);
+            for name in unknown {
+                if let Some(level) = needs.keys.get_mut(&name).filter(|level| **level > share) {
+                    later.lowered.insert(name, std::mem::replace(level, share));
+                }
+            }
+        }
+        later
+    }
+
+    /// If a key lacks its value only for the size of the round, adds it to the later ones, and returns true.
+    pub(super) fn defer(&mut self, fetched: &FetchedKey) -> bool {
+        let Some(bytes) = fetched.content.as_ref().and_then(|it| it.withheld_bytes) else { return false };
+        let lowered = self.lowered.remove_entry(&(fetched.database, fetched.key.clone()));
+        let Some((name, level)) = lowered.filter(|(_, level)| level.includes(bytes)) else { return false };
+        self.needs.add_key(name, level);
+        true
+    }
+}

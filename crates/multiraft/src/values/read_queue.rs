@@ -1,0 +1,130 @@
+//! Under a memory cap, large cold reads take turns: each holds its values several times until its reply is
+//! sent (`docs/decisions/0060-large-reads.md`). They are forked already, so their order doesn't matter.
+
+use super::reads::Reader;
+use super::{Purpose, Values};
+use base::{GroupId, Time};
+use env::Env;
+use shard::state_machine::cold::read::ColdRead;
+use shard::state_machine::cold::task::ValueTask;
+use std::collections::VecDeque;
+
+/// The forks of large reads may hold this many windows of resident values.
+const COPIED_WINDOWS_MAX: u64 = 4;
+
+#[derive(Debug, Default)]
+pub(super) struct ReadQueue {
+    waiting: VecDeque<Waiting>,
+    /// The size of the large reads that have had their turn.
+    running_bytes: u64,
+    /// The resident values that they and the waiting ones have copied.
+    copied_bytes: u64,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    group: GroupId,
+    reader: Reader,
+    size: Size,
+    since: Time,
+    read: ColdRead,
+}
+
+/// The memory of one read.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Size {
+    pub(super) loaded_bytes: u64,
+    copied_bytes: u64,
+    is_large: bool,
+}
+
+impl Size {
+    pub(super) fn of(env: &Env, read: &ColdRead) -> Self {
+        let ((_, loaded_bytes), copied_bytes) = (read.size(), read.copied_bytes());
+        Self { loaded_bytes, copied_bytes, is_large: env.is_large_read(loaded_bytes + copied_bytes) }
+    }
+}
+
+impl Waiting {
+    fn awaits_link(&self, env: &Env) -> bool {
+        self.reader.gateway().is_some_and(|node| env.is_link_full(node))
+    }
+}
+
+impl Values {
+    /// Starts a read, or queues it if it is large.
+    pub(super) fn submit_read(
+        &mut self,
+        env: &mut Env,
+        group: GroupId,
+        reader: Reader,
+        size: Size,
+        read: ColdRead,
+    ) {
+        if !size.is_large {
+            self.start(env, group, Purpose::Read(reader, size), ValueTask::Read(read));
+            return;
+        }
+        self.read_queue.copied_bytes += size.copied_bytes;
+        self.read_queue.waiting.push_back(Waiting { group, reader, size, since: env.now(), read });
+        self.start_queued_reads(env);
+        if !self.read_queue.waiting.is_empty() {
+            base::mark!("cold_read_waits_for_its_turn");
+        }
+    }
+
+    /// Starts the oldest reads whose links aren't full, until they fill a window.
+    pub(crate) fn start_queued_reads(&mut self, env: &mut Env) {
+        let mut pos = 0;
+        while let Some(next) = self.read_queue.waiting.get(pos)
+            && self.read_queue.running_bytes < env.reply_window_bytes().unwrap_or(u64::MAX)
+        {
+            if next.awaits_link(env) {
+                pos += 1;
+            } else if let Some(Waiting { group, reader, size, read, .. }) =
+                self.read_queue.waiting.remove(pos)
+            {
+                self.read_queue.running_bytes += size.loaded_bytes + size.copied_bytes;
+                self.start(env, group, Purpose::Read(reader, size), ValueTask::Read(read));
+            }
+        }
+    }
+
+    /// Whether no further read should copy many resident values while it waits for the disk.
+    #[inline]
+    pub(crate) fn has_too_many_copies(&self, env: &Env) -> bool {
+        let copied = self.read_queue.copied_bytes;
+        copied > 0 && env.reply_window_bytes().is_some_and(|window| copied >= window * COPIED_WINDOWS_MAX)
+    }
+}
+
+impl ReadQueue {
+    /// Call when a read that was started has ended.
+    pub(super) fn release(&mut self, size: Size) {
+        if size.is_large {
+            self.running_bytes -= size.loaded_bytes + size.copied_bytes;
+            self.copied_bytes -= size.copied_bytes;
+        }
+    }
+
+    /// The readers that wait.
+    pub(super) fn readers(&self) -> impl Iterator<Item = (GroupId, Reader)> {
+        self.waiting.iter().map(|it| (it.group, it.reader))
+    }
+
+    /// Takes out the reads that have waited for the disk since a time that `is_late`.
+    pub(super) fn take_late(
+        &mut self,
+        env: &Env,
+        is_late: impl Fn(Time) -> bool,
+    ) -> Vec<(GroupId, Reader, Size)> {
+        let mut late = Vec::new();
+        self.waiting.retain(|it| {
+            let stays = !is_late(it.since) || it.awaits_link(env);
+            late.extend((!stays).then_some((it.group, it.reader, it.size)));
+            stays
+        });
+        self.copied_bytes -= late.iter().map(|(.., size)| size.copied_bytes).sum::<u64>();
+        late
+    }
+}

@@ -355,10 +355,10 @@ impl Peer {
         self.large_reply_at = Some(now);
     }
 
-    /// When a long frame or a large reply was last received. Its other replies may wait behind those.
+    /// When it last did.
     #[inline]
-    pub fn busy_at(&self) -> Option<Time> {
-        self.long_frame_at.max(self.large_reply_at)
+    pub fn large_reply_at(&self) -> Option<Time> {
+        self.large_reply_at
     }
 
     /// Its capacity, as of its last heartbeat.

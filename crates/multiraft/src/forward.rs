@@ -45,11 +45,14 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(15);
 /// A request that is unanswered for this long may have been lost, and is resent.
 const RESEND_AFTER: Duration = Duration::from_millis(700);
 
+/// While large replies arrive, it may be waiting for its leader's link, and gets up to this much more time.
+const LINK_WAIT_MAX: Duration = Duration::from_millis(1500);
+
 /// A persistent write expires if one reachable leader leaves it unanswered for this long: it blocks every
 /// write behind it.
 const PERSISTENCE_MAX: Duration = Duration::from_secs(60);
 
-/// The timeout of sent requests while their leader is sending a long frame, or large replies.
+/// The timeout of sent requests while their leader is sending a long frame.
 const LONG_REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The send window: at most this many request bytes, or one request, are in flight to a leader. All groups
@@ -249,7 +252,10 @@ impl Forwarder {
         let oldest = self.pending.iter().find(|pending| !pending.is_started).and_then(|first| first.sent_at);
         // A large reply may take longer than `RESEND_AFTER` to arrive; a resend would only queue a duplicate
         // behind it.
-        let busy_at = cx.env.peers().get(&leader).and_then(|peer| peer.busy_at());
+        let busy_at = cx.env.peers().get(&leader).and_then(|peer| {
+            let wait_end = oldest.map(|at| at + LINK_WAIT_MAX);
+            peer.large_reply_at().min(wait_end).max(peer.long_frame_at())
+        });
         // Only a leader that has sent something since can have lost the request. At a stalled leader, resends
         // would pile up and each be executed.
         let last_contact = cx.env.peers().get(&leader).map_or(cx.env.now(), |peer| peer.last_activity());
@@ -352,8 +358,8 @@ impl Forwarder {
     pub(crate) fn expire(&mut self, cx: &mut Context, leaderless: bool) {
         let timeout = cx.env.config().request_timeout;
         // A long frame from the leader may be the reply, or be ahead of it on the link.
-        let busy_at = self.target.and_then(|node| cx.env.peers().get(&node)?.busy_at());
-        let is_receiving = busy_at.is_some_and(|at| cx.env.now().since(at) <= RESEND_AFTER);
+        let long_frame_at = self.target.and_then(|node| cx.env.peers().get(&node)?.long_frame_at());
+        let is_receiving = long_frame_at.is_some_and(|at| cx.env.now().since(at) <= RESEND_AFTER);
         let expired: Vec<u64> = self
             .pending
             .iter()

@@ -201,6 +201,17 @@ fn the_reads_that_wait_for_a_link_go_on_after_it_has_broken() {
 }
 
 #[test]
+fn a_lost_request_is_resent_though_large_replies_keep_arriving() {
+    let (mut it, _) = cluster(3);
+    it.world.holds = Some(|_, message| matches!(message, PeerMessage::Request(_)));
+    let reader = it.begin("GET small");
+    it.world.holds = None;
+    assert!(!std::mem::take(&mut it.world.held).is_empty());
+    (0..10).for_each(|_| assert!(it.ask(&mget("")).starts_with("*10 $1600 v")));
+    assert_eq!(receive_line(&mut it.world, reader), "$1 1");
+}
+
+#[test]
 fn a_leader_has_large_reads_repeated_while_too_many_wait_for_its_disk() {
     let _mark = base::marks::expect("large_read_is_repeated");
     let (mut it, leader) = cluster(3);

@@ -204,6 +204,11 @@ pub enum Effect {
         /// The connection.
         client: ClientId,
     },
+    /// Close the connection at once, to free its output.
+    Abort {
+        /// The connection.
+        client: ClientId,
+    },
     /// Pause or resume reading from a client. This backpressure keeps a deep pipeline or a slow reader from
     /// exhausting memory.
     SetReading {

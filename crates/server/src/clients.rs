@@ -99,6 +99,12 @@ impl Client {
         self.finish();
     }
 
+    /// Closes the connection without the queued output.
+    pub(crate) fn abort(&self) {
+        self.broken.set(true);
+        self.finish();
+    }
+
     pub(crate) fn set_reading(&self, on: bool) {
         if self.reading.replace(on) != on && (on || self.backlog.get() > 0) {
             self.wake();
@@ -153,7 +159,7 @@ impl Client {
 
 /// Why a client's main loop ended.
 enum CloseReason {
-    /// The connection broke.
+    /// The connection broke, or the node aborted it.
     Broken,
     /// The node closed the connection.
     ClosedByNode,

@@ -352,6 +352,7 @@ impl<C: NodeCore> Engine<C> {
             Effect::Send { client, bytes } => self.output(client, Output::Send(bytes)),
             Effect::Finish { client } => self.output(client, Output::Finish),
             Effect::Close { client } => self.output(client, Output::Close),
+            Effect::Abort { client } => self.output(client, Output::Abort),
             Effect::SetReading { client, on } => self.output(client, Output::SetReading(on)),
             Effect::Peer { to, bytes } => {
                 self.traffic.borrow_mut().remote += 1;

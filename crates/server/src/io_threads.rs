@@ -201,7 +201,7 @@ impl IoThreads {
         let (thread, backlog) = self.clients.get_mut(&client.0)?;
         let bytes = match &output {
             Output::Send(bytes) => backlog.record_send(bytes.len()),
-            Output::Finish | Output::Close | Output::SetReading(_) => None,
+            Output::Finish | Output::Close | Output::Abort | Output::SetReading(_) => None,
         };
         self.threads[*thread].batch.push(ToThread::Output(client, output));
         bytes.map(|bytes| Input::Backlog { client, bytes })

@@ -4,7 +4,7 @@
 use crate::frontend::Frontend;
 use base::{Duration, Time};
 use catalog::memory::MemorySize;
-use env::api::{ClientId, Level};
+use env::api::{ClientId, Effect, Level};
 
 /// The interval at which idle clients are looked for.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -61,7 +61,8 @@ impl Frontend<'_> {
                 Level::Warn,
                 format!("disconnecting a client that uses {bytes} bytes: all clients together use more than {limit} (maxmemory-clients)"),
             );
-            self.close_client(id);
+            self.handle_client_closed(id);
+            self.env.emit(Effect::Abort { client: id });
         }
     }
 

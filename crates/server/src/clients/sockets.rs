@@ -25,6 +25,8 @@ pub enum Output {
     Finish,
     /// The same, but soon.
     Close,
+    /// Close it without its output.
+    Abort,
     /// Pause or resume reading.
     SetReading(bool),
 }
@@ -82,6 +84,7 @@ impl Sockets {
             Output::Send(bytes) => client.send(bytes),
             Output::Finish => client.finish(),
             Output::Close => client.close(),
+            Output::Abort => client.abort(),
             Output::SetReading(on) => client.set_reading(on),
         }
         if !client.dirty.replace(true) {

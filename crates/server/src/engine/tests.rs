@@ -308,7 +308,9 @@ fn only_a_client_that_is_done_may_read_its_last_replies_slowly() {
     for (end, pause_s, is_whole) in [
         (Effect::Finish { client }, 30, true),
         (Effect::Finish { client }, 300, false),
+        (Effect::Close { client }, 1, true),
         (Effect::Close { client }, 30, false),
+        (Effect::Abort { client }, 0, false),
     ] {
         run(async {
             let fixture = Fixture::new(1, "", 100).await;

@@ -431,7 +431,9 @@ impl<P: Program> World<P> {
         for effect in effects {
             match effect {
                 Effect::Send { client, bytes } => self.reply(host, client, bytes),
-                Effect::Finish { client } | Effect::Close { client } => self.close_client(client),
+                Effect::Finish { client } | Effect::Close { client } | Effect::Abort { client } => {
+                    self.close_client(client)
+                }
                 Effect::SetReading { client, on } => self.set_reading(host, client, on),
                 Effect::Peer { to, bytes } => self.send_frame(host, to, bytes),
                 Effect::DrainLink { node } => self.drain_link(host, node),

@@ -107,7 +107,9 @@ impl Trace {
     pub fn effect(&mut self, effect: &Effect) {
         match effect {
             Effect::Send { client, bytes } => self.with(40, client.0, bytes),
-            Effect::Finish { client } | Effect::Close { client } => self.two(41, client.0),
+            Effect::Finish { client } | Effect::Close { client } | Effect::Abort { client } => {
+                self.two(41, client.0)
+            }
             Effect::SetReading { client, on } => self.two(42 + (u64::from(*on) << 8), client.0),
             Effect::Peer { to, bytes } => self.with(43, to.0.into(), bytes),
             Effect::DrainLink { node } => self.two(43, node.0.into()),

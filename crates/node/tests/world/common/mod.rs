@@ -819,7 +819,7 @@ impl World {
                     state.bytes.extend_from_slice(&bytes);
                 }
             }
-            Effect::Finish { client } | Effect::Close { client } => {
+            Effect::Finish { client } | Effect::Close { client } | Effect::Abort { client } => {
                 if let Some(state) = member.clients.get_mut(&client).filter(|state| !state.closed) {
                     state.closed = true;
                     member.inbox.push(Input::Closed { client });

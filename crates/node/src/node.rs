@@ -136,9 +136,11 @@ impl Node {
         self.env.counters().commands
     }
 
-    /// The clients that wait for admission.
+    /// The clients that wait for their turn, which has no timeout: for admission, or for a script's memory.
     pub fn waiting_clients(&self) -> Vec<env::api::ClientId> {
-        self.connections.waiting_clients()
+        let mut clients = self.connections.waiting_clients();
+        clients.extend(self.coordinator.clients_waiting_for_memory());
+        clients
     }
 
     /// Whether anti-entropy has staged ranges that can't be applied yet, for timing faults.

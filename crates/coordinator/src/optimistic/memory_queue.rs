@@ -6,8 +6,10 @@
 //! Invariant: one that waits holds neither values nor locks, so those that it waits for can end.
 
 use super::copies::room_bytes;
-use super::txn::{Attempt, OccTxn, Stage};
+use super::txn::{Attempt, OccTxn, Stage, TxnKind};
 use crate::coordinator::Coordinator;
+use base::Time;
+use env::api::ClientId;
 use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::errors::RequestError;
@@ -58,6 +60,8 @@ struct Waiting {
     bytes: u64,
     /// It fits once the others have at most this much.
     others_bytes_max: u64,
+    /// Its wait since then counts against its timeout, unless the queue makes progress.
+    since: Time,
 }
 
 impl Queue {
@@ -103,8 +107,8 @@ impl Attempt {
         let mut values = self.loaded;
         values.extend(needs.keys.iter().filter_map(|((database, key), level)| {
             let bytes = raft.cold_bytes(*database, key).filter(|_| *level > FetchLevel::Metadata)?;
-            let may_be_withheld = matches!(level, FetchLevel::SmallValue(max) if bytes > u64::from(*max))
-                && !raft.is_serving(raft.view().group_of(*database, key));
+            let may_be_withheld =
+                !level.includes(bytes) && !raft.is_serving(raft.view().group_of(*database, key));
             (!may_be_withheld).then_some(bytes)
         }));
         values
@@ -225,8 +229,13 @@ impl Coordinator {
         let bytes = bytes.max(2 * held.bytes).min(limit);
         let others_bytes_max = total_max - bytes;
         self.end_occ_attempt(env, raft, id);
-        let waiting =
-            self.occ.txns.get(&id).map(|txn| Waiting { id, round: txn.round, bytes, others_bytes_max });
+        let waiting = self.occ.txns.get(&id).map(|txn| Waiting {
+            id,
+            round: txn.round,
+            bytes,
+            others_bytes_max,
+            since: env.now(),
+        });
         self.occ.memory_queues.of(class).waiting.extend(waiting);
         false
     }
@@ -240,17 +249,28 @@ impl Coordinator {
             if !self.occ.memory_queues.of(class).waiting.is_empty()
                 && self.occ.txns.values().any(is_on_worker)
             {
-                self.restart_timeouts(env, class);
+                self.extend_timeouts(env, class);
             }
         }
     }
 
-    fn restart_timeouts(&mut self, env: &Env, class: Class) {
-        for Waiting { id, .. } in &self.occ.memory_queues.of(class).waiting {
+    /// Extends the timeouts of a queue's transactions by their time in it. Their earlier waits still count.
+    fn extend_timeouts(&mut self, env: &Env, class: Class) {
+        for Waiting { id, since, .. } in &mut self.occ.memory_queues.of(class).waiting {
+            let waited = env.now().since(std::mem::replace(since, env.now()));
             if let Some(txn) = self.occ.txns.get_mut(id).filter(|txn| !txn.is_batch()) {
-                txn.since = env.now();
+                txn.since = txn.since + waited;
             }
         }
+    }
+
+    /// This node's clients whose scripts wait for memory.
+    pub fn clients_waiting_for_memory(&self) -> impl Iterator<Item = ClientId> {
+        let waiting = self.occ.memory_queues.0.iter().flat_map(|queue| &queue.waiting);
+        waiting.filter_map(|it| match self.occ.txns.get(&it.id)?.kind {
+            TxnKind::Alone(owner) => Some(owner.client()),
+            _ => None,
+        })
     }
 
     /// Begins the attempts that fit now.
@@ -259,8 +279,8 @@ impl Coordinator {
             if !self.occ.memory_queues.of(class).is_due() {
                 continue;
             }
-            // Nothing times out in a queue that moves.
-            self.restart_timeouts(io.env, class);
+            // The wait in a queue that moves doesn't count.
+            self.extend_timeouts(io.env, class);
             while self.occ.memory_queues.of(class).is_due()
                 && let Some(Waiting { id, round, bytes, .. }) =
                     self.occ.memory_queues.of(class).waiting.pop_front()

@@ -12,7 +12,7 @@ use super::rounds::LaterRounds;
 use super::txn::{OccTxn, Remainder, Stage, Thread, TxnKind};
 use crate::coordinator::Coordinator;
 use crate::event::Event;
-use base::{DatabaseId, GroupId};
+use base::{DatabaseId, Duration, GroupId};
 use bytes::Bytes;
 use catalog::Feature;
 use env::request::Waiter;
@@ -47,7 +47,7 @@ pub(super) struct PendingReads {
     queries: Vec<Option<Query>>,
     outstanding: usize,
     supplies: Supplies,
-    /// What further rounds must fetch before the execution continues.
+    /// The keys that further rounds must fetch before the execution continues.
     later: LaterRounds,
 }
 
@@ -193,6 +193,7 @@ impl Coordinator {
         }
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         txn.round += 1;
+        txn.round_time.begin(io.env.now());
         let later = LaterRounds::split_off(io.env, raft, &txn.attempt.copies, &mut needs);
         let peeks = txn.take_cold_peeks(io.env, raft, &mut needs);
         txn.attempt.queried_keys += needs.keys.len();
@@ -358,7 +359,8 @@ impl Coordinator {
             return self.fail_occ(io, raft, id, error);
         }
         base::mark!("script_runs_without_read_ahead");
-        (txn.reads_ahead, txn.since) = (false, io.env.now());
+        let wasted = txn.attempt.since.map_or(Duration::ZERO, |since| io.env.now().since(since));
+        (txn.reads_ahead, txn.since) = (false, (txn.since + wasted).min(io.env.now()));
         txn.read_plan = txn.declared_keys(io.env.config().round_trip_bytes, |_, _| true);
         self.end_occ_attempt(io.env, raft, id);
         self.begin_occ_attempt(io, raft, id);
@@ -371,20 +373,17 @@ impl Coordinator {
             return;
         };
         let (supplies, later) = (std::mem::take(supplies), std::mem::take(later).needs);
+        // A script may need many loads in a row. `script-timeout` bounds them.
+        let is_loading_script = (txn.attempt.has_cold_values || !txn.reads_ahead)
+            && matches!(txn.kind, TxnKind::Alone(_))
+            && txn.has_script();
+        if txn.retries == 0 && (is_loading_script || !later.is_empty()) {
+            let (now, is_large) = (io.env.now(), txn.attempt.copies.bytes() >= LARGE_REPLY_BYTES as u64);
+            txn.since = (txn.since + txn.round_time.end(now, is_large)).min(now);
+        }
         if !later.is_empty() {
             base::mark!("occ_fetches_in_parts");
-            if txn.retries == 0 {
-                txn.since = io.env.now();
-            }
             return self.start_round(io, raft, id, later, supplies);
-        }
-        // A script may need many loads in a row. `script-timeout` bounds them.
-        if (txn.attempt.has_cold_values || !txn.reads_ahead)
-            && txn.retries == 0
-            && matches!(txn.kind, TxnKind::Alone(_))
-            && txn.has_script()
-        {
-            txn.since = io.env.now();
         }
         if let Some(paused) = txn.attempt.paused.take() {
             return self.resume_occ(io.env, id, paused, supplies);

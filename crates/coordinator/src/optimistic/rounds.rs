@@ -1,8 +1,11 @@
 //! Under a memory cap, values come from other nodes in rounds of bounded size, since their leader holds each
 //! reply several times. Values of unknown size share a round equally. A larger one returns only its size, and
 //! follows in a later round.
+//!
+//! Those rounds, and the loads of cold values, may together take longer than `request-timeout`.
 
 use super::copies::Copies;
+use base::{Duration, Time};
 use env::Env;
 use multiraft::MultiRaft;
 use shard::lock_set::DatabaseKey;
@@ -13,7 +16,30 @@ use std::collections::BTreeMap;
 
 const ROUNDS_PER_WINDOW: u64 = 2;
 
-/// What a round leaves to later ones.
+/// If so few rounds of small values are slow, they wait for a leader or a lock.
+const FEW_ROUNDS: u32 = 4;
+
+/// The time of a transaction's rounds, which doesn't count against `request-timeout` if they are many or large.
+#[derive(Debug, Default)]
+pub(super) struct RoundTime {
+    began: Time,
+    count: u32,
+    unclaimed: Duration,
+}
+
+impl RoundTime {
+    pub(super) fn begin(&mut self, now: Time) {
+        self.began = now;
+    }
+
+    /// Ends a round, and returns by how much the timeout is extended.
+    pub(super) fn end(&mut self, now: Time, is_large: bool) -> Duration {
+        (self.count, self.unclaimed) = (self.count + 1, self.unclaimed + now.since(self.began));
+        if is_large || self.count > FEW_ROUNDS { std::mem::take(&mut self.unclaimed) } else { Duration::ZERO }
+    }
+}
+
+/// The keys that a round leaves to later ones.
 #[derive(Debug, Default)]
 pub(super) struct LaterRounds {
     pub(super) needs: Needs,

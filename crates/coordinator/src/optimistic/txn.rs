@@ -6,6 +6,7 @@ use super::key_queue::written_keys;
 use super::memory_queue::Reservation;
 use super::read_phase::PendingReads;
 use super::receive::reply_to_run;
+use super::rounds::RoundTime;
 use super::{OccOwner, OccTable};
 use crate::coordinator::Coordinator;
 use base::{DatabaseId, Duration, GroupId, MappingEpoch, Revision, Time, UnixMillis};
@@ -82,7 +83,7 @@ pub(super) struct OccTxn {
     /// The steps of all members, in order.
     pub(super) steps: Vec<Step>,
     pub(super) conditions: Conditions,
-    /// When its oldest member began to wait, plus the time that it has spent on workers.
+    /// When its oldest member began to wait, plus the time that doesn't count against its timeout.
     pub(super) since: Time,
     /// When it was created.
     pub(super) began: Time,
@@ -99,6 +100,7 @@ pub(super) struct OccTxn {
     pub(super) longest_attempt: Duration,
     /// The time that all its attempts have spent on workers.
     pub(super) worker_time: Duration,
+    pub(super) round_time: RoundTime,
     /// The id of the commit that holds, or is acquiring, locks on its keys.
     pub(super) lock_id: Option<u64>,
     /// The keys that earlier attempts have accessed. The next one gets them from their leaders.
@@ -214,6 +216,7 @@ impl OccTxn {
             conflicts: 0,
             longest_attempt: Duration::ZERO,
             worker_time: Duration::ZERO,
+            round_time: RoundTime::default(),
             lock_id: None,
             read_plan: Needs::default(),
             whole_databases: BTreeSet::new(),

@@ -30,7 +30,7 @@ struct Connection {
     incarnation: u64,
     /// The latest scheduled arrival at the host and at the client.
     arrives: [u64; 2],
-    /// When it last waited for admission. The time for a reply counts from then.
+    /// When it last waited for its turn. The time for a reply counts from then.
     waited_at: u64,
     reading: bool,
     buffered: VecDeque<Bytes>,

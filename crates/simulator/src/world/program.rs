@@ -51,7 +51,7 @@ pub trait Program: Core<Input = Input, Effect = Effect> + Sized {
     fn commands(&self) -> u64 {
         0
     }
-    /// The clients that wait for admission.
+    /// The clients that wait for admission, or for a script's memory.
     fn waiting_clients(&self) -> Vec<ClientId> {
         Vec::new()
     }

@@ -42,6 +42,20 @@ fn a_script_whose_loads_advance_outlasts_the_request_timeout() {
 }
 
 #[test]
+fn a_script_with_few_small_loads_keeps_its_timeout() {
+    let mut it = capped_cluster(1, 1);
+    it.hold();
+    let client = it.begin("EVAL local·n=0·for·i=1,3·do·n=redis.call('HGET','h'..i..n,'n')·end·return·n 0");
+    for _ in 0..2 {
+        it.world.run_for(3 * SECOND);
+        it.release_round(1);
+    }
+    it.world.run_for(SECOND / 10);
+    let reply = it.world.take(client);
+    assert!(reply.starts_with("-TRYAGAIN"), "{reply}");
+}
+
+#[test]
 fn a_script_on_resident_values_passes_those_that_load() {
     let _mark = base::marks::expect("occ_waits_to_load_values");
     let value_cache = Some(ValueCache { value_bytes_min: 1500, ..DROPS_AT_ONCE });

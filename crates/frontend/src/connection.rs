@@ -137,7 +137,6 @@ impl Connections {
         let Some(connection) = self.by_id.remove(&id) else { return false };
         if let Some(mut client) = self.clients[connection.index()].take() {
             self.admission.release_all(&mut client);
-            self.admission.release_large_reads(&mut client);
         }
         self.free.push(connection);
         true

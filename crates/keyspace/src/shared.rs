@@ -59,7 +59,7 @@ impl Keyspace {
         Some(self.stores[self.store(database)?].table.value_bytes(self.record(database, key)?))
     }
 
-    /// What [`SharedValue::copied_bytes`] would be for a key's value, if that is resident.
+    /// The [`SharedValue::copied_bytes`] of a key's value, if that is resident.
     pub fn copied_bytes(&self, database: DatabaseId, key: &[u8]) -> Option<u64> {
         let table = &self.stores[self.store(database)?].table;
         let record = self.record(database, key).filter(|record| !record.is_cold())?;

@@ -9,7 +9,7 @@ use shard::workspace::needs::Needs;
 use shard::workspace::read_set::FetchedKey;
 use std::collections::BTreeMap;
 
-/// What a transaction needs for each key, besides its name and value.
+/// The memory that a transaction needs for each key, besides its name and value.
 const KEY_OVERHEAD_BYTES: u64 = 320;
 
 /// The most that one transaction may copy under a memory cap. It may use the room of the other engines too.

@@ -35,6 +35,9 @@ const COST_MAX: u64 = 64;
 const SHARDS_PER_COST: u64 = 64;
 /// A small write may pause its shard for a large cold value. This cost comes on top of `COST_MAX`.
 const LOADED_BYTES_PER_COST: u64 = 2 << 10;
+/// The load of `growth` or `large_reads` when its window is full. Windows differ in size and change, so a
+/// command counts as a part of its own.
+const FULL_WINDOW: u64 = 1 << 30;
 /// A connection that has had no reply for this long waits for something else than load, such as a lock.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -118,6 +121,12 @@ impl Admission {
 
     /// Gives back a client's whole share.
     pub(super) fn release_all(&mut self, client: &mut Client) {
+        self.release_cost(client);
+        self.release_large_reads(client);
+    }
+
+    /// The same except for its large reads, whose replies still take memory.
+    fn release_cost(&mut self, client: &mut Client) {
         (client.share.commands, client.share.unknown_writes) = (0, 0);
         self.classes[growth::CLASS].load -= std::mem::take(&mut client.share.growth);
         self.classes[client.share.class].load -= std::mem::take(&mut client.share.cost);
@@ -160,11 +169,8 @@ impl Admission {
 
     #[inline]
     fn has_room(&self, class: usize) -> bool {
-        if class == growth::CLASS {
-            return self.classes[class].load < growth::WINDOW;
-        }
-        if large_reads::CLASSES.contains(&class) {
-            return self.classes[class].load < large_reads::WINDOW;
+        if class == growth::CLASS || large_reads::CLASSES.contains(&class) {
+            return self.classes[class].load < FULL_WINDOW;
         }
         self.load() < self.limit.value()
             || self.classes[class].load < self.limit.value().div_ceil(RESERVED_SHARE)
@@ -181,7 +187,7 @@ impl Connections {
             self.admission.release_late_reads(client, self.now);
             if client.share.cost > 0 && self.now.since(client.share.changed_at) >= SHARE_TIMEOUT {
                 base::mark!("admission_share_expired");
-                self.admission.release_all(client);
+                self.admission.release_cost(client);
             }
         }
     }
@@ -189,7 +195,7 @@ impl Connections {
     /// Stops counting a client's commands, which wait for something else than this node's engine.
     pub(crate) fn release_share(&mut self, ticket: ReplyTicket) {
         if let Some((client, admission)) = self.client_and_admission(ticket) {
-            admission.release_all(client);
+            admission.release_cost(client);
         }
     }
 
@@ -345,6 +351,12 @@ impl Frontend<'_> {
             self.connections.admission.admitted = None;
         }
     }
+}
+
+/// The load of this many bytes in a window of `window_bytes`.
+#[inline]
+fn window_load(bytes: u64, window_bytes: u64) -> u64 {
+    (bytes.saturating_mul(FULL_WINDOW) / window_bytes).min(FULL_WINDOW)
 }
 
 /// The additional cost of a command, if it is of `COLD_CLASS`. A cold read isn't: it gives its share back.

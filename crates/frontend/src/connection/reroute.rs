@@ -231,7 +231,6 @@ impl Frontend<'_> {
         }
         let since = self.coordinator.timeout_start_after_swap(client.id, since);
         self.connections.admission.release_all(client);
-        self.connections.admission.release_large_reads(client);
         let has_time = self.env.now().since(since) < self.env.config().request_timeout;
         if has_time && self.raft.view().swaps.epoch() > client.reroute.route.0 {
             base::mark!("commands_routed_again");

@@ -297,15 +297,12 @@ impl Replica {
             .map(|(node, _)| *node)
             .collect();
         for node in nodes {
-            while let Some(state) = self.sessions.get(&node) {
-                let Some(first) = state.queued.front() else { break };
-                if awaits_link(&mut self.machine, cx.env, first) || self.would_overtake(cx.env, first) {
+            while let Some(request) = self.sessions.get_mut(&node).and_then(|state| state.queued.pop_front())
+            {
+                if self.must_wait(cx.env, &request) {
+                    self.sessions.entry(node).and_modify(|state| state.queued.push_front(request));
                     break;
                 }
-                let Some(request) = self.sessions.get_mut(&node).and_then(|state| state.queued.pop_front())
-                else {
-                    break;
-                };
                 if !self.try_serve(cx, request) {
                     break;
                 }

@@ -14,7 +14,7 @@ use shard::op::{Invocation, Op, decode_op};
 /// The assumed size of a range of a large value, if only its command can tell how long it is.
 const RANGE_BYTES: u64 = 32 << 10;
 
-/// What a gateway knows of a read's reply.
+/// A gateway's estimate of a read's reply.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadSize {
     /// About the bytes that it returns of the keys with a local replica.

@@ -148,11 +148,8 @@ pub(crate) fn fetch_key(db: &mut View<'_>, wanted: &FetchKey<'_>, is_local: bool
     if level == FetchLevel::Version {
         return FetchedKey { database, key, version: db.revision(name), content: None };
     }
-    let entry = db.share(name, |kind, bytes| match level {
-        FetchLevel::SmallValue(bytes_max) => {
-            bytes <= u64::from(bytes_max) || is_local && kind != Kind::String
-        }
-        level => level >= FetchLevel::Value,
+    let entry = db.share(name, |kind, bytes| {
+        level.includes(bytes) || is_local && level > FetchLevel::Metadata && kind != Kind::String
     });
     if entry.is_some() && level != FetchLevel::Metadata {
         db.touch(name);

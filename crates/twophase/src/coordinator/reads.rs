@@ -47,7 +47,7 @@ pub(super) struct PendingRead {
     has_overlapped: bool,
 }
 
-/// What a shard has reported.
+/// The window and the result that a shard has reported.
 #[derive(Debug)]
 struct Window {
     until: Time,

@@ -1,7 +1,7 @@
 //! Bounds the bytes of a gateway's writes in flight by its share of the free memory. Otherwise a burst could
 //! take a node far above its limit, or make a small shard evict all its keys.
 
-use super::Turn;
+use super::{Turn, window_load};
 use crate::connection::Connections;
 use crate::frontend::Frontend;
 use base::DatabaseId;
@@ -11,9 +11,6 @@ use multiraft::Growth;
 
 /// The class of the writers that wait.
 pub(super) const CLASS: usize = 2;
-
-/// Its load when the window is full. Windows differ by database, so a write counts as a part of its own.
-pub(super) const WINDOW: u64 = 1 << 30;
 
 /// The guess for a script or a copy. It is at most half of the window, so that a slow one stops nobody.
 const GUESSED_BYTES: u64 = 16 << 10;
@@ -64,7 +61,7 @@ impl Frontend<'_> {
         let bytes = bytes + std::mem::take(&mut client.share.queued_bytes);
         let unknown = u64::from(growth == Growth::Unknown) + std::mem::take(&mut client.share.queued_unknown);
         if is_pending {
-            let part = (bytes.saturating_mul(WINDOW) / window).min(WINDOW);
+            let part = window_load(bytes, window);
             client.share.growth += part;
             client.share.unknown_writes += unknown;
             admission.classes[CLASS].load += part;

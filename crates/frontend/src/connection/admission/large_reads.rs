@@ -1,7 +1,7 @@
 //! Under a memory cap, a gateway's large `MGET`s, transactions and pipelines take turns
 //! (`docs/decisions/0060-large-reads.md`). A shard can't make its part of one wait.
 
-use super::{Admission, SHARE_TIMEOUT};
+use super::{Admission, SHARE_TIMEOUT, window_load};
 use crate::connection::{Client, Connections, QueuedReply};
 use crate::frontend::Frontend;
 use base::Time;
@@ -11,9 +11,6 @@ use multiraft::{ReadSize, returns_values};
 
 /// The classes of the readers that wait: those of resident values don't wait for the disk.
 pub(super) const CLASSES: [usize; 2] = [4, 5];
-
-/// Their load when the window is full.
-pub(super) const WINDOW: u64 = 1 << 30;
 
 /// The guess for a value that this node lacks, until its connection has had replies.
 const FIRST_GUESS_BYTES: u64 = 64 << 10;
@@ -100,7 +97,7 @@ impl Admission {
     }
 
     /// The same at once.
-    pub(in crate::connection) fn release_large_reads(&mut self, client: &mut Client) {
+    pub(super) fn release_large_reads(&mut self, client: &mut Client) {
         if let Some(Pending { class, load, .. }) = client.share.large_reads.pending.take() {
             self.classes[class].load -= load;
         }
@@ -122,8 +119,7 @@ impl Frontend<'_> {
         let reads = &client.share.large_reads;
         let size = match spec.id {
             id::EXEC => reads.queued,
-            _ if client.transaction.in_multi() || !returns_values(spec) => return None,
-            _ if spec.id == id::MGET || spec.is_write() || reads.pending.is_some() => {
+            _ if !client.transaction.in_multi() && takes_turn(spec, reads.pending.is_some()) => {
                 self.estimate_read(connection, spec, args)
             }
             _ => return None,
@@ -146,41 +142,48 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(connection) else { return };
         let (spec, in_multi) = (client.current, client.transaction.in_multi());
         let mut size = std::mem::take(&mut client.share.large_reads.queued);
-        let is_wide = matches!(spec.id, id::MGET | id::EXEC);
-        let part = |bytes: u64| (bytes.saturating_mul(WINDOW) / window).min(WINDOW);
         if !is_pending && !in_multi {
-            // Only a flush hands replies to their sockets.
-            let bytes = if is_wide { client.unsent_bytes() as u64 } else { 0 };
-            if self.env.is_large_read(bytes) {
-                let class = &mut self.connections.admission.classes[CLASSES[0]];
-                (class.load, class.flush_load) = (class.load + part(bytes), class.flush_load + part(bytes));
+            if matches!(spec.id, id::MGET | id::EXEC) {
+                let bytes = client.unsent_bytes() as u64;
+                self.charge_unflushed_replies(bytes, window);
             }
             return;
         }
-        // A plain read of one shard takes its turn there.
         let is_part =
             in_multi || matches!(client.queue.back(), Some(QueuedReply::Pending { group: None, .. }));
-        if returns_values(spec) && (is_wide || is_part || spec.is_write()) {
+        if takes_turn(spec, is_part) {
             size += self.estimate_read(connection, spec, args);
         }
-        let Connections { clients, admission, now, .. } = &mut *self.connections;
-        let Some(client) = clients[connection.index()].as_deref_mut().filter(|_| size.keys() > 0) else {
-            return;
-        };
-        let (end, reads) = (client.next_sequence(), &mut client.share.large_reads);
-        if in_multi {
-            reads.queued = size;
-            return;
+        match self.connections.get(connection) {
+            Some(client) if in_multi => client.share.large_reads.queued = size,
+            _ if size.keys() > 0 => self.charge_pending_reads(connection, size, window),
+            _ => {}
         }
+    }
+
+    /// Only a flush hands replies to their sockets, so they count until then.
+    fn charge_unflushed_replies(&mut self, bytes: u64, window: u64) {
+        if self.env.is_large_read(bytes) {
+            let (class, load) =
+                (&mut self.connections.admission.classes[CLASSES[0]], window_load(bytes, window));
+            (class.load, class.flush_load) = (class.load + load, class.flush_load + load);
+        }
+    }
+
+    /// Adds `size` to a connection's pending reads.
+    fn charge_pending_reads(&mut self, connection: ConnectionId, size: ReadSize, window: u64) {
+        let Connections { clients, admission, now, .. } = &mut *self.connections;
+        let Some(client) = clients[connection.index()].as_deref_mut() else { return };
+        let (end, reads) = (client.next_sequence(), &mut client.share.large_reads);
         let (bytes, class) = (reads.bytes_with(size), reads.class_with(size));
         match reads.pending {
             Some(former) => admission.classes[former.class].load -= former.load,
             None => (reads.guess_bytes, reads.keys, reads.reply_bytes) = (Some(reads.guess_bytes()), 0, 0),
         }
-        let load = if self.env.is_large_read(bytes) { part(bytes) } else { 0 };
+        let load = if self.env.is_large_read(bytes) { window_load(bytes, window) } else { 0 };
         admission.classes[class].load += load;
-        (reads.pending, reads.keys) =
-            (Some(Pending { bytes, class, load, end, since: *now }), reads.keys + size.keys());
+        reads.pending = Some(Pending { bytes, class, load, end, since: *now });
+        reads.keys += size.keys();
     }
 
     fn estimate_read(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) -> ReadSize {
@@ -188,4 +191,11 @@ impl Frontend<'_> {
         let command = client.and_then(|it| self.invocation_in(it.database(), it.protocol(), spec, args).ok());
         command.map(|command| self.raft.estimate_read(&command)).unwrap_or_default()
     }
+}
+
+/// Whether a command's reply counts for the gateway's window, if it `is_part` of a transaction or not. A plain
+/// read of one key takes its turn at its shard.
+#[inline]
+fn takes_turn(spec: &Spec, is_part: bool) -> bool {
+    returns_values(spec) && (is_part || spec.id == id::MGET || spec.is_write())
 }

@@ -15,12 +15,14 @@ impl Replica {
         SnapshotId { index: self.machine.applied(), term: self.applied_term }
     }
 
-    /// Whether a pinned snapshot could probably begin now.
+    /// Whether a pinned snapshot could probably begin now. The first snapshot of a new shard isn't replaced:
+    /// its parent can take none before, so every barrier would fail and begin it again.
     pub fn can_pin_snapshot(&self, env: &Env) -> bool {
         let (now, served_at) = (env.now(), self.snapshots.chunk_served_at);
         let is_read = served_at != Time::ZERO && now.since(served_at) < CATCH_UP_GRACE;
         !(is_read || self.has_snapshot_lease(now) || env.disk().lacks_space() || self.is_loading())
             && now >= self.split.urgent_until
+            && !self.is_inherited()
     }
 
     fn begin_pinned_snapshot(&mut self, env: &mut Env) -> bool {

@@ -455,6 +455,23 @@ fn reads_do_not_time_out_in_a_queue_that_moves() {
 }
 
 #[test]
+fn a_backup_lets_a_new_shard_finish_its_first_snapshot() {
+    let mut it = capacity::capped_cluster(1, 1);
+    it.hold();
+    it.begin("SIHAI SPLIT 1");
+    it.world.run_for(SECOND / 5);
+    let backup = it.begin("SIHAI BACKUP OPEN");
+    // That snapshot takes longer than the pause between two barriers.
+    for _ in 0..100 {
+        it.world.run_for(SECOND / 5);
+        it.release_round(1);
+    }
+    assert_eq!(receive_line(&mut it.world, backup), "+OK");
+    let objects = it.world.call(backup, "SIHAI BACKUP READ");
+    assert!(objects.starts_with('*') && !objects.starts_with("*0"), "{:.200}", objects);
+}
+
+#[test]
 fn a_backup_does_not_interrupt_a_split_that_a_database_command_waits_for() {
     let mut it = Cluster::new(1, config(1));
     it.ask("MSET a alpha b bravo; DATABASE CREATE old MODE consistent");

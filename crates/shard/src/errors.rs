@@ -252,8 +252,8 @@ impl RequestError {
                  locks or for the disk; retry\r\n"
             }
             ShardsBusy => {
-                "-TRYAGAIN not executed: other transactions hold its keys, such as a long script, or one of its shards has \
-                 no leader at the moment; retry\r\n"
+                "-TRYAGAIN not executed: other transactions hold its keys, such as a long script, or one of its shards is \
+                 overloaded or has no leader at the moment; retry\r\n"
             }
             NoTimeForRetry => {
                 "-TRYAGAIN not executed: other clients kept changing its keys, and script-timeout leaves no time for \

@@ -5,7 +5,7 @@
 //! that waits by design, counts until the end of the flush, which bounds the work of a flush.
 //!
 //! Close to a memory limit, writes also wait while too many bytes are in flight (`growth`). Under a
-//! memory cap, so do `large_reads`.
+//! memory cap, so do `large_reads` and `large_writes`.
 
 use super::{Client, Connections, QueuedReply};
 use crate::frontend::Frontend;
@@ -20,6 +20,7 @@ use std::collections::VecDeque;
 
 mod growth;
 mod large_reads;
+mod large_writes;
 mod limit;
 
 /// A connection with at most this much input is in the class of small requests.
@@ -35,7 +36,7 @@ const COST_MAX: u64 = 64;
 const SHARDS_PER_COST: u64 = 64;
 /// A small write may pause its shard for a large cold value. This cost comes on top of `COST_MAX`.
 const LOADED_BYTES_PER_COST: u64 = 2 << 10;
-/// The load of `growth` or `large_reads` when its window is full. Windows differ in size and change, so a
+/// The load of a class that counts bytes when its window is full. Windows differ in size and change, so a
 /// command counts as a part of its own.
 const FULL_WINDOW: u64 = 1 << 30;
 /// A connection that has had no reply for this long waits for something else than load, such as a lock.
@@ -45,8 +46,9 @@ const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Admission {
     limit: Limit,
-    /// For small requests, for the others, for `growth`, for `COLD_CLASS`, and two for `large_reads`.
-    classes: [Class; 6],
+    /// For small requests, for the others, for `growth`, for `COLD_CLASS`, two for `large_reads`, and one
+    /// for `large_writes`.
+    classes: [Class; 7],
     /// The connection whose turn it is, while it is being resumed.
     admitted: Option<ConnectionId>,
     /// The time of the last flush, and the load that has counted since.
@@ -76,6 +78,9 @@ pub(super) struct Share {
     /// The writes of unknown size among them.
     queued_unknown: u64,
     large_reads: large_reads::LargeReads,
+    large_writes: large_writes::LargeWrites,
+    /// The class in whose queue it has last waited.
+    awaited_class: usize,
     changed_at: Time,
     /// Whether one of its commands is a script.
     has_script: bool,
@@ -107,6 +112,7 @@ impl Admission {
         if share.commands == 0 {
             return;
         }
+        self.release_large_writes(share, share.commands);
         if share.growth > 0 {
             let growth = share.growth / share.commands;
             share.growth -= growth;
@@ -128,6 +134,7 @@ impl Admission {
     /// The same except for its large reads, whose replies still take memory.
     fn release_cost(&mut self, client: &mut Client) {
         (client.share.commands, client.share.unknown_writes) = (0, 0);
+        self.release_large_writes(&mut client.share, 1);
         self.classes[growth::CLASS].load -= std::mem::take(&mut client.share.growth);
         self.classes[client.share.class].load -= std::mem::take(&mut client.share.cost);
     }
@@ -167,9 +174,13 @@ impl Admission {
         self.classes[0].load + self.classes[1].load + self.classes[COLD_CLASS].load
     }
 
+    fn is_open_to(&self, class: usize, connection: ConnectionId) -> bool {
+        self.has_room(class) && (self.classes[class].waiting.is_empty() || self.admitted == Some(connection))
+    }
+
     #[inline]
     fn has_room(&self, class: usize) -> bool {
-        if class == growth::CLASS || large_reads::CLASSES.contains(&class) {
+        if matches!(class, growth::CLASS | large_writes::CLASS) || large_reads::CLASSES.contains(&class) {
             return self.classes[class].load < FULL_WINDOW;
         }
         self.load() < self.limit.value()
@@ -248,6 +259,9 @@ impl Frontend<'_> {
         if self.raft.memory().is_limited() && self.must_await_window(connection, turn, args) {
             return self.await_admission(connection, growth::CLASS);
         }
+        if self.must_await_write_turn(connection, args) {
+            return self.await_admission(connection, large_writes::CLASS);
+        }
         if let Some(class) = self.awaited_read_class(connection, args) {
             base::mark!("large_read_waits_for_admission");
             return self.await_admission(connection, class);
@@ -289,6 +303,7 @@ impl Frontend<'_> {
         // With commands pending, it asks again when they are answered.
         if client.pending() == 0 && !std::mem::replace(&mut client.share.is_waiting, true) {
             admission.classes[class].waiting.push_back((client.id, *now));
+            client.share.awaited_class = class;
         }
         false
     }
@@ -336,6 +351,7 @@ impl Frontend<'_> {
         }
         if let Some(window) = self.env.reply_window_bytes() {
             self.charge_large_read(connection, args, window, holds_share);
+            self.charge_large_write(connection, args, holds_share);
         }
     }
 

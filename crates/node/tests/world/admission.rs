@@ -1,6 +1,6 @@
 //! Commands beyond the admission limit wait unparsed, and none fails for it.
 
-use crate::common::{Connection, World, config, request};
+use crate::common::{Connection, World, config, pipeline, request};
 use base::Duration;
 use node::Config;
 use node::api::AdmissionLimits;
@@ -92,6 +92,29 @@ fn every_kind_of_command_gives_its_share_back() {
             world.send(client, &pipeline.iter().flat_map(|command| request(command)).collect::<Vec<u8>>());
             world.run_for(Duration::from_millis(500));
             assert_eq!(world.status(1).counters.admission.load, 0, "{pipeline:?} on {nodes} nodes");
+        }
+    }
+}
+
+#[test]
+fn under_a_memory_cap_large_writes_take_turns_and_small_ones_pass_them() {
+    let value = "v".repeat(50_000);
+    let sets = String::from_iter((0..12).map(|n| format!("SET k{n} {value}; ")));
+    let writes = [format!("MULTI; {sets}EXEC"), format!("SET k {}", value.repeat(12))];
+    for (commands, cap) in writes.iter().flat_map(|it| [(it, Some(16 << 20)), (it, None)]) {
+        let mut world = World::with(Config { memory_cap_bytes: cap, ..config() });
+        let (writers, small) = ([(); 4].map(|_| world.connect(1)), world.connect(1));
+        world.member(1).disk_hangs = true;
+        writers.iter().for_each(|client| world.send(*client, &pipeline(commands)));
+        world.send(small, &pipeline("MULTI; SET small 1; EXEC"));
+        world.run_until_idle();
+        let waiting = Vec::from_iter(writers[1..].iter().map(|it| it.id()).filter(|_| cap.is_some()));
+        assert_eq!(world.node(1).waiting_clients(), waiting);
+        world.resume_disk(1);
+        world.run_for(Duration::from_millis(500));
+        for client in writers.into_iter().chain([small]) {
+            let reply = world.take(client);
+            assert!(reply.ends_with("+OK\r\n") && !reply.contains('-'), "{reply}");
         }
     }
 }

@@ -102,10 +102,6 @@ impl Admission {
             self.classes[class].load -= load;
         }
     }
-
-    fn is_open_to(&self, class: usize, connection: ConnectionId) -> bool {
-        self.has_room(class) && (self.classes[class].waiting.is_empty() || self.admitted == Some(connection))
-    }
 }
 
 impl Frontend<'_> {

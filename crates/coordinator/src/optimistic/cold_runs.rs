@@ -3,7 +3,7 @@
 
 use super::batch::STEPS_MAX;
 use super::cold_needs::{has_cold_value, optional_bytes_max};
-use super::txn::{Remainder, Run, TxnKind};
+use super::txn::{OccTxn, Remainder, Run, TxnKind};
 use crate::coordinator::Coordinator;
 use env::Io;
 use multiraft::MultiRaft;
@@ -40,6 +40,27 @@ pub(super) fn run_steps_max(raft: &MultiRaft, steps: &[Step]) -> usize {
         bytes > bytes_max
     });
     last.map_or(STEPS_MAX, |last| last + 1)
+}
+
+impl OccTxn {
+    /// If a batch keeps lacking cold values at a script, which probably follows a chain of keys, notes the runs
+    /// that begin with the same script. Otherwise each would hold up another batch for its first loads.
+    pub(super) fn record_unbatchable_runs(&mut self, execution: &Execution) {
+        if !(self.is_batch()
+            && self.attempt.has_cold_values
+            && matches!(execution.halt, Some(Halt::Missing(_))))
+        {
+            return;
+        }
+        let script_at =
+            |nth: usize| self.steps.get(nth).filter(|it| it.as_script().is_some())?.request.args.get(1);
+        let (Some(script), mut first) = (script_at(execution.results.len()), 0) else { return };
+        let same = self.members.iter().filter(|member| {
+            first += member.count;
+            script_at(first - member.count) == Some(script)
+        });
+        self.unbatchable_runs = same.map(|member| member.origin).collect();
+    }
 }
 
 impl Coordinator {

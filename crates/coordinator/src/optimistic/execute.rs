@@ -196,6 +196,9 @@ impl Coordinator {
         if self.separate_cold_runs(io, raft, id, &execution) {
             return;
         }
+        if let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.attempt.executions > EXECUTIONS_MAX) {
+            txn.record_unbatchable_runs(&execution);
+        }
         let Execution { results, halt, .. } = execution;
         if let Some(halt) = halt {
             return self.handle_occ_halt(io, raft, id, results, halt);

@@ -80,6 +80,8 @@ pub(super) struct Member {
 pub(super) struct OccTxn {
     pub(super) kind: TxnKind,
     pub(super) members: Vec<Member>,
+    /// Those that run alone if the batch ends before them.
+    pub(super) unbatchable_runs: Vec<Origin>,
     /// The steps of all members, in order.
     pub(super) steps: Vec<Step>,
     pub(super) conditions: Conditions,
@@ -206,6 +208,7 @@ impl OccTxn {
             since: members.iter().map(|member| member.since).min().unwrap_or_default(),
             began: env.now(),
             members,
+            unbatchable_runs: Vec::new(),
             steps,
             conditions: Conditions::default(),
             seed: env.rng().next_u64(),
@@ -485,7 +488,7 @@ impl Coordinator {
     }
 
     /// Ends a transaction whose first steps have these results, and starts its successors. `remainder`
-    /// concerns the run of the next step; later runs go back to their batch queue.
+    /// concerns the run of the next step; later runs go back to their batch queue, or run alone.
     pub(super) fn finish_occ(
         &mut self,
         io: &mut Io,
@@ -510,7 +513,10 @@ impl Coordinator {
             }
         }
         if let TxnKind::Batch(batch_key) = txn.kind {
-            self.occ.batch_queues.push_front(batch_key, runs.collect());
+            let (alone, others): (Vec<_>, _) =
+                runs.partition(|run| txn.unbatchable_runs.contains(&run.origin));
+            alone.into_iter().for_each(|run| self.return_run(io, run, Vec::new(), Remainder::Alone));
+            self.occ.batch_queues.push_front(batch_key, others);
             self.occ.batch_queues.release(batch_key, id);
         }
         self.leave_queues(io, raft, id, &txn.queue_keys);

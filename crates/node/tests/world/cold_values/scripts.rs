@@ -359,6 +359,25 @@ fn numbered_keys_are_predicted_only_with_a_value_cache() {
 }
 
 /// Follows the keys from `link-0` on, and returns the first value that names none.
+#[test]
+fn scripts_that_follow_chains_leave_their_batch_together() {
+    let (mut it, chains, links) = (Cluster::new(1, config(1)), 'a'..='t', 8);
+    for (chain, link) in chains.clone().flat_map(|chain| (1..=links).map(move |link| (chain, link))) {
+        let key = chain.to_string().repeat(link);
+        assert_eq!(it.ask(&format!("SET link-{key} link-{key}{chain}")), "+OK");
+    }
+    it.snapshot();
+    let before = it.cache(1).misses;
+    let script = format!("local·key=KEYS[1]·for·i=1,{links}·do·key=redis.call('GET',key)·end·return·#key");
+    it.hold();
+    let clients = Vec::from_iter(chains.map(|chain| it.begin(&format!("EVAL {script} 1 link-{chain}"))));
+    it.release();
+    it.world.run_for(SECOND);
+    clients.iter().for_each(|client| assert_eq!(it.world.take(*client), ":14\r\n"));
+    let loads = it.cache(1).misses - before;
+    assert!((160..=220).contains(&loads), "each loads three values in a batch at most: {loads}");
+}
+
 const FOLLOW_CHAIN: &str =
     "EVAL_RO local·key='link-0'·while·key:sub(1,4)=='link'·do·key=redis.call('GET',key)·end·return·key 0";
 

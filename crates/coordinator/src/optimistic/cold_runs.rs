@@ -43,8 +43,8 @@ pub(super) fn run_steps_max(raft: &MultiRaft, steps: &[Step]) -> usize {
 }
 
 impl OccTxn {
-    /// If a batch keeps lacking cold values at a script, which probably follows a chain of keys, notes the runs
-    /// that begin with the same script. Otherwise each would hold up another batch for its first loads.
+    /// If a batch keeps lacking cold values at a script, which probably follows a chain of keys, notes the
+    /// runs that begin with the same script. Otherwise each would hold up another batch for its first loads.
     pub(super) fn record_unbatchable_runs(&mut self, execution: &Execution) {
         if !(self.is_batch()
             && self.attempt.has_cold_values

@@ -19,7 +19,7 @@ const ROUNDS_PER_WINDOW: u64 = 2;
 /// If so few rounds of small values are slow, they wait for a leader or a lock.
 const FEW_ROUNDS: u32 = 4;
 
-/// The time of a transaction's rounds, which doesn't count against `request-timeout` if they are many or large.
+/// The time of a transaction's rounds. Many or large ones don't count against `request-timeout`.
 #[derive(Debug, Default)]
 pub(super) struct RoundTime {
     began: Time,

@@ -189,8 +189,8 @@ impl Frontend<'_> {
     }
 }
 
-/// Whether a command's reply counts for the gateway's window, if it `is_part` of a transaction or not. A plain
-/// read of one key takes its turn at its shard.
+/// Whether a command's reply counts for the gateway's window, if it `is_part` of a transaction or not. A
+/// plain read of one key takes its turn at its shard.
 #[inline]
 fn takes_turn(spec: &Spec, is_part: bool) -> bool {
     returns_values(spec) && (is_part || spec.id == id::MGET || spec.is_write())

@@ -54,12 +54,9 @@ impl OccTxn {
         }
         let script_at =
             |nth: usize| self.steps.get(nth).filter(|it| it.as_script().is_some())?.request.args.get(1);
-        let (Some(script), mut first) = (script_at(execution.results.len()), 0) else { return };
-        let same = self.members.iter().filter(|member| {
-            first += member.count;
-            script_at(first - member.count) == Some(script)
-        });
-        self.unbatchable_runs = same.map(|member| member.origin).collect();
+        let Some(script) = script_at(execution.results.len()) else { return };
+        let same = self.run_ranges().filter(|(_, steps)| script_at(steps.start) == Some(script));
+        self.unbatchable_runs = same.map(|(origin, _)| origin).collect();
     }
 }
 
@@ -81,10 +78,8 @@ impl Coordinator {
             return false;
         }
         base::mark!("cold_runs_leave_their_batch");
-        let (mut others, mut first) = (Vec::new(), 0);
-        for run in txn.take_runs() {
-            let steps = first..first + run.steps.len();
-            first = steps.end;
+        let (mut others, ranges) = (Vec::new(), Vec::from_iter(txn.run_ranges()));
+        for (run, (_, steps)) in txn.take_runs().zip(ranges) {
             if execution.step_needs.range(steps).any(|(_, needs)| has_cold_value(raft, needs)) {
                 self.occ.step_queues.report_cold_values(io, run.origin);
                 self.occ.batch_queues.push(cold_key, run);

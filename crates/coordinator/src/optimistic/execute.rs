@@ -164,7 +164,8 @@ impl Coordinator {
         let mut txn = self.occ.txns.get_mut(&id).filter(|txn| txn.round == round);
         if let Some(txn) = &mut txn {
             let took = io.env.now().since(txn.attempt.worker_since);
-            (txn.since, txn.worker_time) = (txn.since + took, txn.worker_time + took);
+            txn.extend_timeout(took, io.env.now());
+            txn.worker_time += took;
         }
         match (txn, state) {
             (Some(txn), ExecutionStage::Ended(workspace, execution)) => {

@@ -259,7 +259,7 @@ impl Coordinator {
         for Waiting { id, since, .. } in &mut self.occ.memory_queues.of(class).waiting {
             let waited = env.now().since(std::mem::replace(since, env.now()));
             if let Some(txn) = self.occ.txns.get_mut(id).filter(|txn| !txn.is_batch()) {
-                txn.since = txn.since + waited;
+                txn.extend_timeout(waited, env.now());
             }
         }
     }

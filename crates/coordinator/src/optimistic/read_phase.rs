@@ -360,7 +360,8 @@ impl Coordinator {
         }
         base::mark!("script_runs_without_read_ahead");
         let wasted = txn.attempt.since.map_or(Duration::ZERO, |since| io.env.now().since(since));
-        (txn.reads_ahead, txn.since) = (false, (txn.since + wasted).min(io.env.now()));
+        txn.reads_ahead = false;
+        txn.extend_timeout(wasted, io.env.now());
         txn.read_plan = txn.declared_keys(io.env.config().round_trip_bytes, |_, _| true);
         self.end_occ_attempt(io.env, raft, id);
         self.begin_occ_attempt(io, raft, id);
@@ -379,7 +380,8 @@ impl Coordinator {
             && txn.has_script();
         if txn.retries == 0 && (is_loading_script || !later.is_empty()) {
             let (now, is_large) = (io.env.now(), txn.attempt.copies.bytes() >= LARGE_REPLY_BYTES as u64);
-            txn.since = (txn.since + txn.round_time.end(now, is_large)).min(now);
+            let took = txn.round_time.end(now, is_large);
+            txn.extend_timeout(took, now);
         }
         if !later.is_empty() {
             base::mark!("occ_fetches_in_parts");

@@ -24,6 +24,7 @@ use shard::workspace::Workspace;
 use shard::workspace::needs::Needs;
 use shard::workspace::read_set::LoadedValues;
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 /// Consecutive steps of one connection.
 #[derive(Debug)]
@@ -235,6 +236,19 @@ impl OccTxn {
 
     pub(super) fn is_batch(&self) -> bool {
         matches!(self.kind, TxnKind::Batch(_))
+    }
+
+    /// Keeps a span that has just ended from counting against its timeout.
+    pub(super) fn extend_timeout(&mut self, by: Duration, now: Time) {
+        self.since = (self.since + by).min(now);
+    }
+
+    /// The origin of each run, and the positions of its steps.
+    pub(super) fn run_ranges(&self) -> impl Iterator<Item = (Origin, Range<usize>)> {
+        self.members.iter().scan(0, |end, member| {
+            *end += member.count;
+            Some((member.origin, *end - member.count..*end))
+        })
     }
 
     pub(super) fn is_page(&self) -> bool {

@@ -358,7 +358,6 @@ fn numbered_keys_are_predicted_only_with_a_value_cache() {
     }
 }
 
-/// Follows the keys from `link-0` on, and returns the first value that names none.
 #[test]
 fn scripts_that_follow_chains_leave_their_batch_together() {
     let (mut it, chains, links) = (Cluster::new(1, config(1)), 'a'..='t', 8);
@@ -378,6 +377,7 @@ fn scripts_that_follow_chains_leave_their_batch_together() {
     assert!((160..=220).contains(&loads), "each loads three values in a batch at most: {loads}");
 }
 
+/// Follows the keys from `link-0` on, and returns the first value that names none.
 const FOLLOW_CHAIN: &str =
     "EVAL_RO local·key='link-0'·while·key:sub(1,4)=='link'·do·key=redis.call('GET',key)·end·return·key 0";
 

@@ -40,6 +40,16 @@ impl<'a> Writer<'a> {
         self.to.len()
     }
 
+    /// Makes room for a collection of `count` strings with this total length. A large buffer that grew step by
+    /// step would leave as much garbage again.
+    #[inline]
+    pub fn reserve_strings(&mut self, count: usize, bytes: usize) {
+        /// Enough for the type, the length and the line ends of one.
+        const FRAMING_BYTES: usize = 16;
+        // It is only a hint.
+        let _ = self.to.try_reserve(bytes + (count + 1) * FRAMING_BYTES);
+    }
+
     /// Discards everything after `position`, as when a command fails halfway.
     pub fn truncate(&mut self, position: usize) {
         self.to.truncate(position);

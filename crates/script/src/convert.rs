@@ -82,12 +82,20 @@ impl ReplyEncoder<'_> {
                 self.write_at(&pair?.0, to, protocol, depth)?;
             }
         } else {
-            let mut count = 0;
-            while !table.raw_get::<Value>(count + 1)?.is_nil() {
+            let (mut count, mut bytes) = (0, 0);
+            loop {
+                match table.raw_get::<Value>(count + 1)? {
+                    Value::Nil => break,
+                    Value::String(text) => bytes += text.as_bytes().len(),
+                    _ => {}
+                }
                 self.meter.charge(1).map_err(stop)?;
                 count += 1;
             }
-            Writer::new(to, protocol).array(count);
+            self.meter.check_size(to.len() + bytes).map_err(stop)?;
+            let mut writer = Writer::new(to, protocol);
+            writer.reserve_strings(count, bytes);
+            writer.array(count);
             for at in 1..=count {
                 self.write_at(&table.raw_get::<Value>(at)?, to, protocol, depth)?;
             }

@@ -16,6 +16,7 @@ use base::UnixMillis;
 use base::database::StringRef;
 use base::database::{EventClass, Expiry};
 use resp::Writer;
+use smallvec::SmallVec;
 
 /// The maximum string length. It is a constant regardless of a node's configuration, because all replicas
 /// must agree on it.
@@ -375,13 +376,11 @@ fn set_for(c: &mut Context<'_>, unit: Unit, command: &'static str) -> Result<(),
 }
 
 fn mget(c: &mut Context<'_>) -> Result<(), Error> {
-    let keys = &c.args[1..];
-    c.reply.array(keys.len());
-    for key in keys {
-        // MGET treats a key of another type as missing.
-        let value = c.db.string(key).unwrap_or(None);
-        write_string(&mut c.reply, value);
-    }
+    // MGET treats a key of another type as missing.
+    let values: SmallVec<[_; 16]> = c.args[1..].iter().map(|key| c.db.string(key).unwrap_or(None)).collect();
+    c.reply.reserve_strings(values.len(), values.iter().flatten().map(|value| value.len()).sum());
+    c.reply.array(values.len());
+    values.iter().for_each(|value| write_string(&mut c.reply, *value));
     Ok(())
 }
 

@@ -1,9 +1,11 @@
 //! The size of what an attempt has copied, and of what it is about to.
 
 use env::Env;
+use env::api::Effect;
 use multiraft::MultiRaft;
 use shard::lock_set::DatabaseKey;
 use shard::op::FetchLevel;
+use shard::scripting::step::StepResult;
 use shard::workspace::Workspace;
 use shard::workspace::needs::Needs;
 use shard::workspace::read_set::FetchedKey;
@@ -11,6 +13,9 @@ use std::collections::BTreeMap;
 
 /// The memory that a transaction needs for each key, besides its name and value.
 const KEY_OVERHEAD_BYTES: u64 = 320;
+
+/// A transaction with this part of the cap in copies and replies is followed by a purge.
+const PURGES_PER_CAP: u64 = 16;
 
 /// The most that one transaction may copy under a memory cap. It may use the room of the other engines too.
 pub(super) fn room_bytes(env: &Env, raft: &MultiRaft) -> Option<u64> {
@@ -62,6 +67,15 @@ impl Copies {
 
     pub(super) fn bytes(&self) -> u64 {
         self.keys * KEY_OVERHEAD_BYTES + self.key_bytes + self.answer_bytes / 2
+    }
+
+    /// Under a cap, has the driver release the memory that a large transaction leaves free. That is several
+    /// times its copies and replies, and the next may begin before the allocator would release it.
+    pub(super) fn purge_if_large(&self, env: &mut Env, results: &[StepResult]) {
+        let bytes = || self.bytes() + results.iter().map(|it| it.reply.len() as u64).sum::<u64>();
+        if env.config().memory_cap_bytes.is_some_and(|cap| bytes() >= cap / PURGES_PER_CAP) {
+            env.emit(Effect::PurgeMemory);
+        }
     }
 
     /// Its size with `needs`, as far as that is known. The others count when they arrive, since they may wait

@@ -511,6 +511,9 @@ impl Coordinator {
         results: Vec<StepResult>,
         remainder: Remainder,
     ) {
+        if let Some(txn) = self.occ.txns.get(&id) {
+            txn.attempt.copies.purge_if_large(io.env, &results);
+        }
         self.end_occ_attempt(io.env, raft, id);
         let Some(mut txn) = self.occ.txns.remove(&id) else { return };
         for [hits, misses] in results.iter().map(|result| result.lookups) {

@@ -119,3 +119,15 @@ fn missing_keys_count_before_a_script_has_found_them_all() {
     let needed = beyond.split_once("at least ").and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
     assert!(needed.is_some_and(|bytes: u64| bytes < CAP_BYTES / 4), "{beyond}");
 }
+
+#[test]
+fn only_a_script_with_large_copies_or_replies_is_followed_by_a_purge() {
+    let mut world = capped_cluster(1, 1);
+    let large_reply = "EVAL return·string.rep('x',300000) 0".to_string();
+    for (command, purges) in [(script("", 2, ""), 0), (script("", 15, ""), 1), (large_reply, 1)] {
+        let (before, client) = (world.member(1).purges, begin(&mut world, 1, &command));
+        world.run_for(SECOND);
+        assert!(world.take(client).starts_with([':', '$']));
+        assert_eq!(world.member(1).purges - before, purges, "{command}");
+    }
+}

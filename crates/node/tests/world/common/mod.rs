@@ -49,6 +49,8 @@ pub struct ClientState {
     pub bytes: Vec<u8>,
     /// True if the node closed the connection.
     pub closed: bool,
+    /// True if it did so without waiting for the client to read.
+    pub aborted: bool,
     /// True if the node stopped reading from it (backpressure).
     pub paused: bool,
 }
@@ -81,6 +83,8 @@ pub struct Member {
     pub disk_budget: Option<u32>,
     /// True if its process is stalled. Inputs queue up meanwhile.
     pub paused: bool,
+    /// How often it has had its allocator release free memory.
+    pub purges: u32,
     /// How far its wall clock is ahead of the others'.
     pub clock_ahead_ms: u64,
     /// Its log lines.
@@ -370,6 +374,7 @@ impl World {
             disk_hangs: false,
             disk_budget: None,
             paused: false,
+            purges: 0,
             clock_ahead_ms: 0,
             logs: Vec::new(),
             stopped: false,
@@ -821,7 +826,7 @@ impl World {
             }
             Effect::Finish { client } | Effect::Close { client } | Effect::Abort { client } => {
                 if let Some(state) = member.clients.get_mut(&client).filter(|state| !state.closed) {
-                    state.closed = true;
+                    (state.closed, state.aborted) = (true, matches!(effect, Effect::Abort { .. }));
                     member.inbox.push(Input::Closed { client });
                 }
             }
@@ -900,7 +905,7 @@ impl World {
             }
             Effect::Log(level, text) => member.logs.push((level, text)),
             Effect::Archive(_) => panic!("these tests start no continuous backup"),
-            Effect::PurgeMemory => {}
+            Effect::PurgeMemory => member.purges += 1,
             Effect::Stopped => {
                 member.stopped = true;
                 if member.node.as_ref().is_some_and(|node| node.status(self.now).removed) {

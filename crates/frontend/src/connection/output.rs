@@ -62,13 +62,13 @@ impl Connections {
                 }
             }
             let overfull = overfull || client.backlog > output_bytes_max + client.oversized_bytes;
-            if overfull || client.is_done() && self.is_closing {
+            if overfull {
+                client.closing = true;
+                out.push(Effect::Abort { client: client.id });
+            } else if client.is_done() && self.is_closing {
                 out.push(Effect::Close { client: client.id });
             } else if client.is_done() {
                 out.push(Effect::Finish { client: client.id });
-            }
-            if overfull {
-                client.closing = true;
             }
         }
         self.unchecked_bytes += sent;

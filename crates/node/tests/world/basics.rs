@@ -305,7 +305,7 @@ fn output_backlog_triggers_backpressure() {
     assert!(!world.client(client).paused);
     world.inject(1, Input::Backlog { client: id, bytes: 90_000 });
     world.run_until_idle();
-    assert!(world.client(client).closed, "who never reads is hung up on");
+    assert!(world.client(client).aborted, "a client that never reads is disconnected");
 }
 
 /// Regression: while one command waited for the disk, the replies queued behind it could grow without bound.

@@ -361,7 +361,7 @@ fn maxmemory_clients_is_enforced_right_after_large_replies() {
     world.round();
     world.inject(1, node::Input::Backlog { client: client.id(), bytes: 5_000_000 });
     world.run_until_idle();
-    assert!(world.client(client).closed);
+    assert!(world.client(client).aborted);
 }
 
 #[test]

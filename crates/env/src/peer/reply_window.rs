@@ -1,6 +1,6 @@
 //! Under a memory cap, bounds the replies that wait for a link. Once a window of them is queued, the link is
 //! *full* until the driver has sent them, and its node's large reads wait
-//! (`docs/decisions/0060-large-reads.md`).
+//! (`docs/decisions/0060-large-requests.md`).
 
 use crate::api::Effect;
 use crate::environment::Env;

@@ -5,7 +5,7 @@
 //! that waits by design, counts until the end of the flush, which bounds the work of a flush.
 //!
 //! Close to a memory limit, writes also wait while too many bytes are in flight (`growth`). Under a
-//! memory cap, so do `large_reads` and `large_writes`.
+//! memory cap, so do `large_reads` and `large_writes`, and `large_input` isn't read.
 
 use super::{Client, Connections, QueuedReply};
 use crate::frontend::Frontend;
@@ -19,6 +19,7 @@ use multiraft::MultiRaft;
 use std::collections::VecDeque;
 
 mod growth;
+mod large_input;
 mod large_reads;
 mod large_writes;
 mod limit;
@@ -27,6 +28,8 @@ mod limit;
 const SMALL_INPUT_BYTES: usize = 512;
 /// Writes and scripts that need cold values queue apart, since they go at the pace of the disk.
 const COLD_CLASS: usize = 3;
+/// The classes that share the limit. Each of the others counts bytes against a window of its own.
+const COST_CLASSES: [usize; 3] = [0, 1, COLD_CLASS];
 /// Each class may fill one part in this many of the limit, whatever the other does.
 const RESERVED_SHARE: u64 = 4;
 /// The cost of a script or an EXEC, and the most of any command. A small command costs 1.
@@ -46,11 +49,12 @@ const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Admission {
     limit: Limit,
-    /// For small requests, for the others, for `growth`, for `COLD_CLASS`, two for `large_reads`, and one
-    /// for `large_writes`.
-    classes: [Class; 7],
-    /// The connection whose turn it is, while it is being resumed.
-    admitted: Option<ConnectionId>,
+    /// For small requests, for the others, for `growth`, for `COLD_CLASS`, two for `large_reads`, one for
+    /// `large_writes`, and one for `large_input`.
+    classes: [Class; 8],
+    /// The connection whose turn it is, and the class in which it has waited, while it is being resumed.
+    admitted: Option<(ConnectionId, usize)>,
+    input_turn: Option<large_input::InputTurn>,
     /// The time of the last flush, and the load that has counted since.
     last_flush: (Time, u64),
 }
@@ -69,18 +73,19 @@ pub(super) struct Share {
     class: usize,
     cost: u64,
     commands: u64,
-    /// Its part of the window for writes.
+    /// Its parts of the windows for writes.
     growth: u64,
+    large_writes: u64,
     /// How many of its commands, at most, are writes of unknown size.
     unknown_writes: u64,
-    /// The bytes of the commands that it has queued for an EXEC.
+    /// The size of its transaction before the current command.
+    transaction_bytes: usize,
+    /// The data that the commands which it has queued for an EXEC will add.
     queued_bytes: u64,
     /// The writes of unknown size among them.
     queued_unknown: u64,
     large_reads: large_reads::LargeReads,
-    large_writes: large_writes::LargeWrites,
-    /// The class in whose queue it has last waited.
-    awaited_class: usize,
+    large_input: large_input::LargeInput,
     changed_at: Time,
     /// Whether one of its commands is a script.
     has_script: bool,
@@ -99,6 +104,14 @@ pub(super) struct Turn {
     may_grow: bool,
 }
 
+impl Share {
+    /// Its parts of the windows for writes, with their classes.
+    #[inline]
+    fn write_loads(&mut self) -> [(usize, &mut u64); 2] {
+        [(growth::CLASS, &mut self.growth), (large_writes::CLASS, &mut self.large_writes)]
+    }
+}
+
 impl Admission {
     pub(super) fn new(limits: AdmissionLimits) -> Self {
         Self { limit: Limit::new(limits), ..Self::default() }
@@ -112,11 +125,13 @@ impl Admission {
         if share.commands == 0 {
             return;
         }
-        self.release_large_writes(share, share.commands);
-        if share.growth > 0 {
-            let growth = share.growth / share.commands;
-            share.growth -= growth;
-            self.classes[growth::CLASS].load -= growth;
+        let commands = share.commands;
+        for (class, load) in share.write_loads() {
+            if *load > 0 {
+                let part = *load / commands;
+                *load -= part;
+                self.classes[class].load -= part;
+            }
         }
         let cost = if share.cost == share.commands { 1 } else { share.cost / share.commands };
         (share.cost, share.commands, share.changed_at) = (share.cost - cost, share.commands - 1, now);
@@ -129,13 +144,15 @@ impl Admission {
     pub(super) fn release_all(&mut self, client: &mut Client) {
         self.release_cost(client);
         self.release_large_reads(client);
+        self.release_input(client);
     }
 
-    /// The same except for its large reads, whose replies still take memory.
+    /// The same except for its input and its large reads, which still take memory.
     fn release_cost(&mut self, client: &mut Client) {
         (client.share.commands, client.share.unknown_writes) = (0, 0);
-        self.release_large_writes(&mut client.share, 1);
-        self.classes[growth::CLASS].load -= std::mem::take(&mut client.share.growth);
+        for (class, load) in client.share.write_loads() {
+            self.classes[class].load -= std::mem::take(load);
+        }
         self.classes[client.share.class].load -= std::mem::take(&mut client.share.cost);
     }
 
@@ -171,17 +188,23 @@ impl Admission {
 
     #[inline]
     fn load(&self) -> u64 {
-        self.classes[0].load + self.classes[1].load + self.classes[COLD_CLASS].load
+        COST_CLASSES.iter().map(|class| self.classes[*class].load).sum()
     }
 
     fn is_open_to(&self, class: usize, connection: ConnectionId) -> bool {
-        self.has_room(class) && (self.classes[class].waiting.is_empty() || self.admitted == Some(connection))
+        self.has_room(class) && self.is_next(class, connection)
+    }
+
+    /// Whether nobody waits before a connection.
+    fn is_next(&self, class: usize, connection: ConnectionId) -> bool {
+        self.classes[class].waiting.is_empty() || self.admitted.is_some_and(|(it, _)| it == connection)
     }
 
     #[inline]
     fn has_room(&self, class: usize) -> bool {
-        if matches!(class, growth::CLASS | large_writes::CLASS) || large_reads::CLASSES.contains(&class) {
-            return self.classes[class].load < FULL_WINDOW;
+        if !COST_CLASSES.contains(&class) {
+            return self.classes[class].load < FULL_WINDOW
+                || class == large_input::CLASS && self.input_turn.is_none();
         }
         self.load() < self.limit.value()
             || self.classes[class].load < self.limit.value().div_ceil(RESERVED_SHARE)
@@ -196,6 +219,7 @@ impl Connections {
         }
         for client in self.clients.iter_mut().flatten() {
             self.admission.release_late_reads(client, self.now);
+            self.admission.expire_input_turn(client, self.now);
             if client.share.cost > 0 && self.now.since(client.share.changed_at) >= SHARE_TIMEOUT {
                 base::mark!("admission_share_expired");
                 self.admission.release_cost(client);
@@ -244,14 +268,14 @@ impl Connections {
 
 impl Frontend<'_> {
     /// Whether a command may be dispatched now. If not, its client is suspended until its turn.
-    /// `input_bytes` are those of the command and all behind it.
+    /// `bytes` are those of the command, and `input_bytes` include all behind it.
     #[inline]
     pub(super) fn admit(
         &mut self,
         connection: ConnectionId,
         turn: &mut Turn,
         args: &[&[u8]],
-        input_bytes: usize,
+        (bytes, input_bytes): (usize, usize),
     ) -> bool {
         if base::bug!(self.env.config().bugs.admits_everything) {
             return true;
@@ -259,7 +283,7 @@ impl Frontend<'_> {
         if self.raft.memory().is_limited() && self.must_await_window(connection, turn, args) {
             return self.await_admission(connection, growth::CLASS);
         }
-        if self.must_await_write_turn(connection, args) {
+        if self.must_await_write_turn(connection, args, bytes) {
             return self.await_admission(connection, large_writes::CLASS);
         }
         if let Some(class) = self.awaited_read_class(connection, args) {
@@ -276,7 +300,7 @@ impl Frontend<'_> {
         let class = if is_cold { COLD_CLASS } else { usize::from(input_bytes > SMALL_INPUT_BYTES) };
         let admission = &mut self.connections.admission;
         let is_open = admission.classes[class].waiting.is_empty() && admission.has_room(class);
-        if admission.admitted.take() == Some(connection) || is_open {
+        if admission.admitted.take().is_some_and(|(it, _)| it == connection) || is_open {
             // A long pipeline stays one transaction on a node that has nothing else to do.
             let factor = if admission.load() == 0 && !admission.has_waiting() { 4 } else { 1 };
             (turn.class, turn.cost_left) = (class, admission.limit.value() * factor);
@@ -303,7 +327,6 @@ impl Frontend<'_> {
         // With commands pending, it asks again when they are answered.
         if client.pending() == 0 && !std::mem::replace(&mut client.share.is_waiting, true) {
             admission.classes[class].waiting.push_back((client.id, *now));
-            client.share.awaited_class = class;
         }
         false
     }
@@ -314,6 +337,9 @@ impl Frontend<'_> {
         let Connections { clients, admission, now, .. } = &mut *self.connections;
         let client = clients[connection.index()].as_deref_mut();
         let Some(client) = client.filter(|client| needs_admission(client.current)) else { return };
+        if !client.transaction.in_multi() {
+            admission.end_input_turn(client);
+        }
         let spec = client.current;
         let base = if spec.scope == Scope::Script || spec.id == id::EXEC { SCRIPT_COST } else { 1 };
         let cost = (base + args.len() as u64 / 4 + bytes as u64 / 1024).min(COST_MAX);
@@ -351,7 +377,7 @@ impl Frontend<'_> {
         }
         if let Some(window) = self.env.reply_window_bytes() {
             self.charge_large_read(connection, args, window, holds_share);
-            self.charge_large_write(connection, args, holds_share);
+            self.charge_large_write(connection, bytes, window, holds_share);
         }
     }
 
@@ -360,9 +386,14 @@ impl Frontend<'_> {
         while let Some(class) = self.connections.admission.ready_class() {
             let Some((id, _)) = self.connections.admission.classes[class].waiting.pop_front() else { return };
             let Some(connection) = self.connections.find(id) else { continue };
-            let Some(client) = self.connections.get(connection) else { continue };
+            let Connections { clients, admission, .. } = &mut *self.connections;
+            let Some(client) = clients[connection.index()].as_deref_mut() else { continue };
             (client.share.is_waiting, client.arrived) = (false, self.env.now());
-            self.connections.admission.admitted = Some(connection);
+            if class == large_input::CLASS {
+                admission.begin_input_turn(client, self.env.now());
+            } else {
+                admission.admitted = Some((connection, class));
+            }
             self.resume_client(connection);
             self.connections.admission.admitted = None;
         }

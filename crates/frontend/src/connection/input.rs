@@ -74,11 +74,13 @@ impl Frontend<'_> {
             {
                 self.stop_reading(connection);
             }
+            self.limit_input(connection);
         } else if client.input.is_empty() {
             let consumed = self.parse_commands(connection, &bytes);
             if let Some(client) = self.connections.get(connection) {
                 client.input.extend_from_slice(&bytes[consumed..]);
             }
+            self.limit_input(connection);
         } else {
             client.input.extend_from_slice(&bytes);
             self.parse_input(connection);
@@ -97,6 +99,7 @@ impl Frontend<'_> {
             }
             client.input = input;
         }
+        self.limit_input(connection);
     }
 
     /// Runs the commands at the front of `data`, and returns the number of bytes consumed.
@@ -130,7 +133,7 @@ impl Frontend<'_> {
             ) {
                 Ok(Progress::Command { consumed }) => {
                     let args: Args<'_> = reader.args(&data[at..]).collect();
-                    if !self.admit(connection, &mut turn, &args, data.len() - at)
+                    if !self.admit(connection, &mut turn, &args, (consumed, data.len() - at))
                         || !self.process_command(connection, &args, at + consumed < data.len())
                     {
                         // The command must wait, and will be parsed again.
@@ -194,7 +197,7 @@ impl Frontend<'_> {
         at
     }
 
-    fn stop_reading(&mut self, connection: ConnectionId) {
+    pub(super) fn stop_reading(&mut self, connection: ConnectionId) {
         let Some(client) = self.connections.get(connection) else { return };
         if !client.throttled {
             client.throttled = true;

@@ -62,8 +62,10 @@ mod full_clusters;
 mod gather;
 /// Nodes that run, but not well.
 mod grey_failures;
-/// Writes that are split over several log entries.
 mod jobs;
+/// Backpressure on large requests under a memory cap.
+mod large_input;
+/// Writes that are split over several log entries.
 mod large_writes;
 /// Time bounds under faults, in virtual time.
 mod latency;

@@ -30,8 +30,7 @@ impl Frontend<'_> {
         args: &[&[u8]],
     ) -> bool {
         let admission = &self.connections.admission;
-        turn.may_grow |=
-            admission.classes[CLASS].waiting.is_empty() || admission.admitted == Some(connection);
+        turn.may_grow |= admission.is_next(CLASS, connection);
         let unknown = self.connections.at(connection).map_or(0, |client| client.share.unknown_writes);
         !(turn.may_grow && admission.has_room(CLASS) && unknown < UNKNOWN_WRITES_MAX)
             && command::resolve(args).is_ok_and(may_grow)

@@ -1,5 +1,5 @@
 //! Under a memory cap, a gateway's large `MGET`s, transactions and pipelines take turns
-//! (`docs/decisions/0060-large-reads.md`). A shard can't make its part of one wait.
+//! (`docs/decisions/0060-large-requests.md`). A shard can't make its part of one wait.
 
 use super::{Admission, SHARE_TIMEOUT, window_load};
 use crate::connection::{Client, Connections, QueuedReply};

@@ -152,13 +152,10 @@ impl Connections {
 
     /// Records that a client has closed its sending side.
     fn close_input(&mut self, id: ClientId) {
-        /// A client that still reads, such as `nc`, closes its sending side right after its last command.
-        const HALF_CLOSE_WITHIN: base::Duration = base::Duration::from_millis(10);
         let Some(connection) = self.find(id) else { return };
         let now = self.now;
         if let Some(client) = self.get(connection) {
-            (client.input_closed, client.has_given_up) =
-                (true, now.since(client.arrived) > HALF_CLOSE_WITHIN);
+            client.close_input(now);
         }
         self.touch(connection);
     }
@@ -339,7 +336,7 @@ impl Connections {
         self.admission.release(client, now);
         if client.is_suspended() && !failed {
             // This command succeeded, so those suspended behind it get their full request timeout.
-            client.arrived = now;
+            client.restart_timeout(now);
         }
         if client.is_suspended() || client.throttled {
             self.resumable.push(ticket.connection());
@@ -412,7 +409,7 @@ impl Connections {
 
     /// True if a client may be able to resume parsing.
     pub(crate) fn has_resumable(&self) -> bool {
-        !self.resumable.is_empty() || self.admission.ready_class().is_some()
+        !self.resumable.is_empty() || self.admission.is_due()
     }
 
     /// Schedules a suspended client to resume parsing.

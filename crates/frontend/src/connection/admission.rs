@@ -23,6 +23,7 @@ mod large_input;
 mod large_reads;
 mod large_writes;
 mod limit;
+mod unsent_replies;
 
 /// A connection with at most this much input is in the class of small requests.
 const SMALL_INPUT_BYTES: usize = 512;
@@ -55,6 +56,7 @@ pub(super) struct Admission {
     /// The connection whose turn it is, and the class in which it has waited, while it is being resumed.
     admitted: Option<(ConnectionId, usize)>,
     input_turn: Option<large_input::InputTurn>,
+    unsent_replies: unsent_replies::UnsentReplies,
     /// The time of the last flush, and the load that has counted since.
     last_flush: (Time, u64),
 }
@@ -120,7 +122,7 @@ impl Admission {
     /// Gives back the cost of one of a client's commands.
     #[inline]
     pub(super) fn release(&mut self, client: &mut Client, now: Time) {
-        self.release_answered_reads(client);
+        self.release_answered_reads(client, now);
         let share = &mut client.share;
         if share.commands == 0 {
             return;
@@ -157,7 +159,10 @@ impl Admission {
     }
 
     /// Ends the load that counts for one flush.
-    pub(super) fn end_flush(&mut self, now: Time) {
+    pub(super) fn end_flush(&mut self, now: Time, has_output: bool) {
+        if has_output {
+            self.unsent_replies.record_output();
+        }
         let mut cost = 0;
         for (number, class) in self.classes.iter_mut().enumerate() {
             let load = std::mem::take(&mut class.flush_load);
@@ -172,8 +177,13 @@ impl Admission {
         self.limit.adapt(now);
     }
 
+    /// Whether the next flush may admit a client.
+    pub(super) fn is_due(&self) -> bool {
+        self.ready_class().is_some() || self.unsent_replies.is_count_due()
+    }
+
     /// The class whose first client can be admitted now.
-    pub(super) fn ready_class(&self) -> Option<usize> {
+    fn ready_class(&self) -> Option<usize> {
         (0..self.classes.len())
             .find(|class| !self.classes[*class].waiting.is_empty() && self.has_room(*class))
     }
@@ -202,12 +212,17 @@ impl Admission {
 
     #[inline]
     fn has_room(&self, class: usize) -> bool {
-        if !COST_CLASSES.contains(&class) {
-            return self.classes[class].load < FULL_WINDOW
-                || class == large_input::CLASS && self.input_turn.is_none();
+        let (load, limit) = (self.classes[class].load, self.limit.value());
+        match class {
+            _ if COST_CLASSES.contains(&class) => {
+                self.load() < limit || load < limit.div_ceil(RESERVED_SHARE)
+            }
+            _ if large_reads::CLASSES.contains(&class) => {
+                load < FULL_WINDOW && !self.unsent_replies.is_full()
+            }
+            large_input::CLASS => load < FULL_WINDOW || self.input_turn.is_none(),
+            _ => load < FULL_WINDOW,
         }
-        self.load() < self.limit.value()
-            || self.classes[class].load < self.limit.value().div_ceil(RESERVED_SHARE)
     }
 }
 
@@ -388,7 +403,8 @@ impl Frontend<'_> {
             let Some(connection) = self.connections.find(id) else { continue };
             let Connections { clients, admission, .. } = &mut *self.connections;
             let Some(client) = clients[connection.index()].as_deref_mut() else { continue };
-            (client.share.is_waiting, client.arrived) = (false, self.env.now());
+            client.share.is_waiting = false;
+            client.restart_timeout(self.env.now());
             if class == large_input::CLASS {
                 admission.begin_input_turn(client, self.env.now());
             } else {

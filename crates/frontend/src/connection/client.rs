@@ -8,7 +8,7 @@ use crate::diagnostics::traffic::Observed;
 use crate::multi::MultiState;
 use crate::swap::selection::Selection;
 use crate::sync::ReplConf;
-use base::{DatabaseIndex, GroupId, Time};
+use base::{DatabaseIndex, Duration, GroupId, Time};
 use catalog::acl::permissions::Access;
 use command::Spec;
 use env::api::ClientId;
@@ -25,6 +25,9 @@ mod order;
 pub(crate) use access::ClientOption;
 pub(crate) use grants::GrantMin;
 pub(crate) use order::Batch;
+
+/// A client that still reads, such as `nc`, closes its sending side right after its last command.
+const HALF_CLOSE_WITHIN: Duration = Duration::from_millis(10);
 
 /// One connection. A field that the whole crate sees is a feature's state, with private contents.
 #[derive(Debug)]
@@ -74,6 +77,8 @@ pub(crate) struct Client {
     pub(super) input_closed: bool,
     /// It had waited for a reply before it did that, so it has probably closed both sides.
     pub(super) has_given_up: bool,
+    /// It has waited while it wasn't read, so the end of its input may be older than it seems.
+    has_waited_unread: bool,
     /// Parsing waits for the pending commands. Only `order` changes this field and the next four.
     suspended: bool,
     /// The batch that orders all pending commands, if their shards don't.
@@ -207,6 +212,7 @@ impl Client {
             closing: false,
             input_closed: false,
             has_given_up: false,
+            has_waited_unread: false,
             suspended: false,
             batch: None,
             has_more: false,
@@ -304,6 +310,19 @@ impl Client {
     /// `output_bytes` plus the ready replies that wait in the queue.
     pub(super) fn unsent_bytes(&self) -> usize {
         self.output_bytes() + self.queued_bytes
+    }
+
+    /// Ends a wait that doesn't count against the timeout of the command being parsed.
+    #[inline]
+    pub(crate) fn restart_timeout(&mut self, now: Time) {
+        self.has_waited_unread |= self.throttled && now.since(self.arrived) > HALF_CLOSE_WITHIN;
+        self.arrived = now;
+    }
+
+    /// Records that it has closed its sending side.
+    pub(super) fn close_input(&mut self, now: Time) {
+        self.input_closed = true;
+        self.has_given_up = self.has_waited_unread || now.since(self.arrived) > HALF_CLOSE_WITHIN;
     }
 
     /// True if the client has closed its sending side.

@@ -69,9 +69,9 @@ impl Frontend<'_> {
         }
         if client.is_suspended() || client.throttled {
             client.input.extend_from_slice(&bytes);
-            if client.input.len()
-                > if client.share.is_waiting { WAITING_BYTES_MAX } else { SUSPENDED_BYTES_MAX }
-            {
+            let bytes_max = if client.share.is_waiting { WAITING_BYTES_MAX } else { SUSPENDED_BYTES_MAX };
+            let bytes = client.input.len();
+            if bytes > bytes_max && !self.must_read_on(id, bytes) {
                 self.stop_reading(connection);
             }
             self.limit_input(connection);
@@ -85,6 +85,14 @@ impl Frontend<'_> {
             client.input.extend_from_slice(&bytes);
             self.parse_input(connection);
         }
+    }
+
+    /// Whether a suspended client with this much input is blocked, and there is room for more. Its
+    /// disconnection is behind that input, and an element that it got after it would be lost.
+    fn must_read_on(&self, id: ClientId, bytes: usize) -> bool {
+        self.state.blocked.is_blocked(id)
+            && bytes <= self.raft.memory().limits().query_bytes
+            && self.input_window_bytes().is_none_or(|window| bytes as u64 <= window)
     }
 
     fn parse_input(&mut self, connection: ConnectionId) {
@@ -220,6 +228,7 @@ impl Frontend<'_> {
         for connection in self.connections.take_resumable() {
             self.resume_client(connection);
         }
+        self.count_unsent_replies();
         self.admit_waiting_clients();
     }
 
@@ -246,7 +255,7 @@ impl Frontend<'_> {
         }
         if client.throttled {
             // Time spent under backpressure doesn't count against the request timeout.
-            client.arrived = self.env.now();
+            client.restart_timeout(self.env.now());
         }
         if client.pending() == 0 {
             client.pending_bytes = 0;

@@ -25,7 +25,6 @@ impl Connections {
         out: &mut Outbox<Effect>,
     ) -> u64 {
         let now = self.now;
-        self.admission.end_flush(now);
         let mut sent = 0;
         for connection in std::mem::take(&mut self.dirty) {
             let Some(client) = self.clients[connection.index()].as_deref_mut() else { continue };
@@ -71,6 +70,7 @@ impl Connections {
                 out.push(Effect::Finish { client: client.id });
             }
         }
+        self.admission.end_flush(now, sent > 0);
         self.unchecked_bytes += sent;
         sent
     }

@@ -118,3 +118,46 @@ fn under_a_memory_cap_large_writes_take_turns_and_small_ones_pass_them() {
         }
     }
 }
+
+#[test]
+fn under_a_memory_cap_large_reads_wait_for_a_while_until_earlier_replies_are_sent() {
+    for (read, is_drained) in [("GET large", true), ("LRANGE list 0 -1", true), ("GET large", false)] {
+        let mut world = World::with(Config { memory_cap_bytes: Some(16 << 20), ..config() });
+        let (small, value) = (world.connect(1), "v".repeat(1 << 20));
+        world.exchange(small, &pipeline(&format!("SET small 1; SET large {value}; RPUSH list {value}")));
+        world.run_for(Duration::from_millis(100));
+        let readers = [(); 3].map(|_| world.connect(1));
+        for reader in readers {
+            world.inject(1, node::Input::Backlog { client: reader.id(), bytes: value.len() });
+            world.send(reader, &pipeline(read));
+            world.run_for(Duration::from_millis(100));
+        }
+        assert_eq!(readers.map(|it| world.take(it).len() > value.len()), [true, true, false], "{read}");
+        assert_eq!(world.call(small, "GET small"), "$1\r\n1\r\n");
+        if is_drained {
+            world.inject(1, node::Input::Backlog { client: readers[0].id(), bytes: 0 });
+        }
+        world.run_for(Duration::from_millis(if is_drained { 100 } else { 2000 }));
+        assert!(world.take(readers[2]).len() > value.len());
+    }
+}
+
+#[test]
+fn under_a_memory_cap_one_flush_answers_only_a_window_of_reads() {
+    let (large, medium) = ("v".repeat(500_000), "v".repeat(10_000));
+    let writes = format!("SET large {large}; XADD stream * field {large}; SET medium {medium}");
+    for reads in ["GET large", "XRANGE stream - +", &["GET medium"; 50].join("; ")] {
+        let mut world = World::with(Config { memory_cap_bytes: Some(16 << 20), ..config() });
+        let writer = world.connect(1);
+        world.exchange(writer, &pipeline(&writes));
+        world.run_for(Duration::from_millis(100));
+        let readers = [(); 20].map(|_| world.connect(1));
+        world.run_until_idle();
+        readers.iter().for_each(|it| world.send(*it, &pipeline(reads)));
+        world.round();
+        let sent: usize = readers.iter().map(|it| world.client(*it).bytes.len()).sum();
+        assert!((500_000..3 << 20).contains(&sent), "{sent} bytes");
+        world.run_for(Duration::from_millis(500));
+        assert!(readers.iter().all(|it| world.take(*it).len() > large.len()));
+    }
+}

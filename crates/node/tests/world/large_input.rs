@@ -85,13 +85,13 @@ fn pipelines_stay_in_their_sockets_while_their_clients_are_suspended() {
 fn a_pipeline_is_read_no_faster_than_its_writes_get_their_turns() {
     let mut world = capped();
     let write = pipeline(&format!("SET k {}", "v".repeat(70_000)));
-    let (clients, chunk) = ([(); 8].map(|_| world.connect(1)), write.repeat(4));
+    let (clients, chunk) = ([(); 8].map(|_| world.connect(1)), write.repeat(10));
     let (mut sent, mut answered) = (0, 0);
     for _ in 0..200 {
         for client in clients {
             if !world.client(client).paused {
                 world.send(client, &chunk);
-                sent += 4;
+                sent += 10;
             }
         }
         world.member(1).disk_budget = Some(1);
@@ -115,6 +115,37 @@ fn clients_that_stop_within_their_requests_delay_others_only_briefly() {
         send(&mut world, &mut stopped, &request, 500);
         assert_succeeded(&mut world, &stopped);
     }
+}
+
+#[test]
+fn a_blocked_client_is_read_to_its_disconnection_as_far_as_memory_allows() {
+    let request = pipeline(&format!("BLPOP queue 0; SET k {}", "v".repeat(3 << 20)));
+    for (memory_cap_bytes, is_read) in [(None, true), (Some(4 * CAP_BYTES), true), (Some(CAP_BYTES), false)] {
+        let mut world = World::with(Config { memory_cap_bytes, ..config() });
+        let mut senders = connect(&mut world, 1);
+        send(&mut world, &mut senders, &request, 500);
+        assert_eq!(senders[0].sent == request.len(), is_read, "{memory_cap_bytes:?}");
+    }
+}
+
+#[test]
+fn a_client_that_disconnects_while_it_is_not_read_pops_nothing() {
+    let (mut world, [_, request]) = (capped(), large_requests());
+    let (mut others, mut gone, pusher) = (connect(&mut world, 4), connect(&mut world, 1), world.connect(1));
+    send(&mut world, &mut others, &request[..request.len() - 1], 600);
+    others.extend(connect(&mut world, 1));
+    send(&mut world, &mut others[4..], &request[..request.len() - 1], 10);
+    let request = pipeline(&format!("SET a {}; BLPOP queue 0", "v".repeat(100_000)));
+    send(&mut world, &mut gone, &request, 20);
+    assert!(world.client(gone[0].client).paused);
+    assert_eq!(world.call(pusher, "RPUSH queue job"), ":1\r\n");
+    while world.client(gone[0].client).paused {
+        world.run_for(Duration::from_millis(1));
+    }
+    world.send(gone[0].client, &request[gone[0].sent..]);
+    world.half_close(gone[0].client);
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(world.exchange(pusher, &pipeline("STRLEN a; LLEN queue")), ":100000\r\n:1\r\n");
 }
 
 #[test]

@@ -36,9 +36,13 @@ pub(super) struct InputTurn {
 }
 
 impl Admission {
+    fn is_input_window_full(&self) -> bool {
+        self.classes[CLASS].load >= FULL_WINDOW
+    }
+
     /// Gives a client the turn if the window is full.
     pub(super) fn begin_input_turn(&mut self, client: &mut Client, now: Time) {
-        if self.classes[CLASS].load >= FULL_WINDOW {
+        if self.is_input_window_full() {
             client.share.large_input.may_finish = true;
             self.input_turn = Some(InputTurn { client: client.id, since: now });
         }
@@ -73,12 +77,17 @@ impl Admission {
 }
 
 impl Frontend<'_> {
+    /// The size of the window, if this node has a memory cap.
+    #[inline]
+    pub(in crate::connection) fn input_window_bytes(&self) -> Option<u64> {
+        let config = self.env.config();
+        config.reply_window_bytes.or(config.memory_cap_bytes.map(|cap| cap / WINDOWS_PER_CAP))
+    }
+
     /// Counts what a connection holds. Returns whether that is large, and the window is full.
     #[inline]
     fn count_input(&mut self, connection: ConnectionId) -> bool {
-        let config = self.env.config();
-        let of_cap = config.memory_cap_bytes.map(|cap| cap / WINDOWS_PER_CAP);
-        let Some(window) = config.reply_window_bytes.or(of_cap) else { return false };
+        let Some(window) = self.input_window_bytes() else { return false };
         let Connections { clients, admission, .. } = &mut *self.connections;
         let Some(client) = clients[connection.index()].as_deref_mut() else { return false };
         // A buffer that was drained would keep its pages.
@@ -94,7 +103,7 @@ impl Frontend<'_> {
         }
         let (load, class) = (window_load(bytes, window), &mut admission.classes[CLASS]);
         class.load = class.load + load - std::mem::replace(&mut client.share.large_input.load, load);
-        class.load >= FULL_WINDOW
+        admission.is_input_window_full()
     }
 
     /// Call when a connection's input has grown or was parsed. Stops reading it if the window is full.
@@ -105,7 +114,7 @@ impl Frontend<'_> {
         }
         let Connections { clients, admission, now, .. } = &mut *self.connections;
         let Some(client) = clients[connection.index()].as_deref_mut() else { return };
-        // A blocked client is read on, so that its disconnection is noticed before it gets an element.
+        // A blocked client has a limit of its own, so that its disconnection is noticed.
         if client.throttled || client.closing || self.state.blocked.is_blocked(client.id) {
             return;
         }

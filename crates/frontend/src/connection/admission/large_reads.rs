@@ -1,8 +1,9 @@
-//! Under a memory cap, a gateway's large `MGET`s, transactions and pipelines take turns
-//! (`docs/decisions/0060-large-requests.md`). A shard can't make its part of one wait.
+//! Under a memory cap, a gateway's large reads take turns (`docs/decisions/0060-large-requests.md`). A shard
+//! can't make its part of an `MGET`, a transaction or a pipeline wait, and knows nothing of slow clients.
 
+use super::unsent_replies::WAITING_BYTES_MIN;
 use super::{Admission, SHARE_TIMEOUT, window_load};
-use crate::connection::{Client, Connections, QueuedReply};
+use crate::connection::{Client, Connections, QueuedReply, ReplyState};
 use crate::frontend::Frontend;
 use base::Time;
 use command::{Spec, id};
@@ -79,11 +80,14 @@ impl Client {
 impl Admission {
     /// Gives back a client's part of the window once its reads are answered.
     #[inline]
-    pub(super) fn release_answered_reads(&mut self, client: &mut Client) {
-        let Some(Pending { end, .. }) = client.share.large_reads.pending else { return };
+    pub(super) fn release_answered_reads(&mut self, client: &mut Client, now: Time) {
+        let Some(Pending { bytes, end, load, .. }) = client.share.large_reads.pending else { return };
         let mut entries = client.queue.iter().take(end.saturating_sub(client.first) as usize);
         if !entries.any(|entry| matches!(entry, QueuedReply::Pending { .. })) {
             self.release_large_reads(client);
+            if load > 0 {
+                self.unsent_replies.add(client.id, bytes, now);
+            }
         }
     }
 
@@ -115,15 +119,17 @@ impl Frontend<'_> {
         let reads = &client.share.large_reads;
         let size = match spec.id {
             id::EXEC => reads.queued,
-            _ if !client.transaction.in_multi() && takes_turn(spec, reads.pending.is_some()) => {
-                self.estimate_read(connection, spec, args)
-            }
-            _ => return None,
+            _ if client.transaction.in_multi() => return None,
+            _ => self.counted_size(connection, spec, args, reads.pending.is_some()),
         };
-        let reads = &self.connections.at(connection)?.share.large_reads;
-        let is_large = size.keys() > 0 && self.env.is_large_read(reads.bytes_with(size));
+        let (client, admission) = (self.connections.at(connection)?, &self.connections.admission);
+        let reads = &client.share.large_reads;
+        let bytes = reads.bytes_with(size);
+        let is_large = self.env.is_large_read(bytes)
+            || admission.unsent_replies.is_full()
+                && bytes + client.unsent_bytes() as u64 >= WAITING_BYTES_MIN;
         Some(reads.class_with(size))
-            .filter(|it| is_large && !self.connections.admission.is_open_to(*it, connection))
+            .filter(|it| size.keys() > 0 && is_large && !admission.is_open_to(*it, connection))
     }
 
     /// Counts the command that was just dispatched against a `window` of this many bytes.
@@ -139,17 +145,14 @@ impl Frontend<'_> {
         let (spec, in_multi) = (client.current, client.transaction.in_multi());
         let mut size = std::mem::take(&mut client.share.large_reads.queued);
         if !is_pending && !in_multi {
-            if matches!(spec.id, id::MGET | id::EXEC) {
-                let bytes = client.unsent_bytes() as u64;
-                self.charge_unflushed_replies(bytes, window);
+            if spec.id == id::EXEC || returns_values(spec) {
+                self.charge_immediate_reply(connection, window);
             }
             return;
         }
         let is_part =
             in_multi || matches!(client.queue.back(), Some(QueuedReply::Pending { group: None, .. }));
-        if takes_turn(spec, is_part) {
-            size += self.estimate_read(connection, spec, args);
-        }
+        size += self.counted_size(connection, spec, args, is_part);
         match self.connections.get(connection) {
             Some(client) if in_multi => client.share.large_reads.queued = size,
             _ if size.keys() > 0 => self.charge_pending_reads(connection, size, window),
@@ -157,12 +160,21 @@ impl Frontend<'_> {
         }
     }
 
-    /// Only a flush hands replies to their sockets, so they count until then.
-    fn charge_unflushed_replies(&mut self, bytes: u64, window: u64) {
-        if self.env.is_large_read(bytes) {
-            let (class, load) =
-                (&mut self.connections.admission.classes[CLASSES[0]], window_load(bytes, window));
-            (class.load, class.flush_load) = (class.load + load, class.flush_load + load);
+    /// Counts a read that was answered at once, if its connection's output is large by now.
+    #[inline]
+    fn charge_immediate_reply(&mut self, connection: ConnectionId, window: u64) {
+        let Connections { clients, admission, now, .. } = &mut *self.connections;
+        let Some(client) = clients[connection.index()].as_deref() else { return };
+        let unsent = client.unsent_bytes() as u64;
+        if let ReplyState::Replied { bytes, .. } = client.reply_state
+            && self.env.is_large_read(unsent)
+        {
+            admission.unsent_replies.add(client.id, bytes as u64, *now);
+            if matches!(client.current.id, id::MGET | id::EXEC) {
+                // Only a flush hands replies to their sockets, so they count until then.
+                let (class, load) = (&mut admission.classes[CLASSES[0]], window_load(unsent, window));
+                (class.load, class.flush_load) = (class.load + load, class.flush_load + load);
+            }
         }
     }
 
@@ -182,16 +194,21 @@ impl Frontend<'_> {
         reads.keys += size.keys();
     }
 
-    fn estimate_read(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) -> ReadSize {
-        let client = self.connections.at(connection).filter(|_| spec.accepts_argc(args.len()));
+    /// What a command's reply counts for the window, if it `is_part` of a transaction or not. A plain read of
+    /// one key isn't guessed: it takes its turn at its shard too.
+    #[inline]
+    fn counted_size(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+        is_part: bool,
+    ) -> ReadSize {
+        let client =
+            self.connections.at(connection).filter(|_| returns_values(spec) && spec.accepts_argc(args.len()));
         let command = client.and_then(|it| self.invocation_in(it.database(), it.protocol(), spec, args).ok());
-        command.map(|command| self.raft.estimate_read(&command)).unwrap_or_default()
+        let size = command.map(|command| self.raft.estimate_read(&command));
+        let may_guess = is_part || spec.id == id::MGET || spec.is_write();
+        size.filter(|size| may_guess || size.unknown_keys == 0).unwrap_or_default()
     }
-}
-
-/// Whether a command's reply counts for the gateway's window, if it `is_part` of a transaction or not. A
-/// plain read of one key takes its turn at its shard.
-#[inline]
-fn takes_turn(spec: &Spec, is_part: bool) -> bool {
-    returns_values(spec) && (is_part || spec.id == id::MGET || spec.is_write())
 }

@@ -79,11 +79,6 @@ impl Client {
         (self.current, self.last_command, self.last_command_at) = (spec, spec.name, now);
     }
 
-    /// Gives the commands that haven't begun their full timeout.
-    pub(crate) fn restart_timeout(&mut self, now: Time) {
-        self.arrived = now;
-    }
-
     pub(crate) fn set_reply_state(&mut self, state: ReplyState) {
         self.reply_state = state;
     }

@@ -136,7 +136,7 @@ impl Node {
         self.env.counters().commands
     }
 
-    /// The clients that wait for admission, or for a script's memory. Neither times out while its queue moves.
+    /// The clients that wait for admission or for a script's memory. None times out while its queue moves.
     pub fn waiting_clients(&self) -> Vec<env::api::ClientId> {
         let mut clients = self.connections.waiting_clients();
         clients.extend(self.coordinator.clients_waiting_for_memory());

@@ -40,8 +40,8 @@ impl<'a> Writer<'a> {
         self.to.len()
     }
 
-    /// Makes room for a collection of `count` strings with this total length. A large buffer that grew step by
-    /// step would leave as much garbage again.
+    /// Makes room for a collection of `count` strings with this total length. A large buffer that grew step
+    /// by step would leave as much garbage again.
     #[inline]
     pub fn reserve_strings(&mut self, count: usize, bytes: usize) {
         /// Enough for the type, the length and the line ends of one.

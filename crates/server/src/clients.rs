@@ -15,6 +15,7 @@ mod writer;
 
 pub(crate) use accept::{ACCEPT_PAUSE, configure_socket, reject, when_established};
 pub use accept::{Arrival, ClientCounts, Permit, accept};
+pub(crate) use read_ahead::fit_read_ahead;
 pub use sockets::Output;
 pub(crate) use sockets::{ById, Sockets};
 pub(crate) use writer::Writer;

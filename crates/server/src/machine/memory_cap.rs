@@ -41,6 +41,7 @@ pub fn fit_to_memory_cap(settings: &mut Settings, engines: usize) {
         "this process may use {} of memory: writes get OOM before that, unless maxmemory is lower",
         bytes(cap)
     );
+    crate::clients::fit_read_ahead(cap);
     let share = cap / engines as u64;
     let node = &mut settings.node;
     (node.memory_cap_bytes, node.memory_cap_shares) = (Some(share), engines as u64);

@@ -50,12 +50,14 @@ const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Admission {
     limit: Limit,
-    /// For small requests, for the others, for `growth`, for `COLD_CLASS`, two for `large_reads`, one for
-    /// `large_writes`, and one for `large_input`.
-    classes: [Class; 8],
+    /// For small requests, for the others, for `growth`, for `COLD_CLASS`, and those of `large_reads`,
+    /// `large_writes` and `large_input`.
+    classes: [Class; 9],
     /// The connection whose turn it is, and the class in which it has waited, while it is being resumed.
     admitted: Option<(ConnectionId, usize)>,
     input_turn: Option<large_input::InputTurn>,
+    /// Which of the classes of `large_reads` goes first. They rotate, since they share a window.
+    next_reads: usize,
     unsent_replies: unsent_replies::UnsentReplies,
     /// The time of the last flush, and the load that has counted since.
     last_flush: (Time, u64),
@@ -93,6 +95,9 @@ pub(super) struct Share {
     has_script: bool,
     /// Whether its last script has met cold values. The next probably will, even if it declares none.
     has_met_cold_values: bool,
+    /// Whether it isn't read until it has taken more of its replies.
+    awaits_output: bool,
+    pace: unsent_replies::Pace,
     /// Whether the connection is in the queue of its class.
     pub(super) is_waiting: bool,
 }
@@ -184,8 +189,13 @@ impl Admission {
 
     /// The class whose first client can be admitted now.
     fn ready_class(&self) -> Option<usize> {
-        (0..self.classes.len())
-            .find(|class| !self.classes[*class].waiting.is_empty() && self.has_room(*class))
+        let is_ready = |class: &usize| !self.classes[*class].waiting.is_empty() && self.has_room(*class);
+        let class = (0..self.classes.len()).find(is_ready)?;
+        if !large_reads::CLASSES.contains(&class) {
+            return Some(class);
+        }
+        let (last, first) = large_reads::CLASSES.split_at(self.next_reads);
+        first.iter().chain(last).copied().find(is_ready)
     }
 
     fn has_waiting(&self) -> bool {
@@ -218,7 +228,7 @@ impl Admission {
                 self.load() < limit || load < limit.div_ceil(RESERVED_SHARE)
             }
             _ if large_reads::CLASSES.contains(&class) => {
-                load < FULL_WINDOW && !self.unsent_replies.is_full()
+                load < FULL_WINDOW && !self.unsent_replies.is_full(class == large_reads::SLOW_CLASS)
             }
             large_input::CLASS => load < FULL_WINDOW || self.input_turn.is_none(),
             _ => load < FULL_WINDOW,
@@ -300,6 +310,9 @@ impl Frontend<'_> {
         }
         if self.must_await_write_turn(connection, args, bytes) {
             return self.await_admission(connection, large_writes::CLASS);
+        }
+        if self.await_output(connection, args) {
+            return false;
         }
         if let Some(class) = self.awaited_read_class(connection, args) {
             base::mark!("large_read_waits_for_admission");
@@ -405,6 +418,9 @@ impl Frontend<'_> {
             let Some(client) = clients[connection.index()].as_deref_mut() else { continue };
             client.share.is_waiting = false;
             client.restart_timeout(self.env.now());
+            if let Some(at) = large_reads::CLASSES.iter().position(|it| *it == class) {
+                admission.next_reads = at + 1;
+            }
             if class == large_input::CLASS {
                 admission.begin_input_turn(client, self.env.now());
             } else {

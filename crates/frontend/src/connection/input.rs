@@ -92,7 +92,7 @@ impl Frontend<'_> {
     fn must_read_on(&self, id: ClientId, bytes: usize) -> bool {
         self.state.blocked.is_blocked(id)
             && bytes <= self.raft.memory().limits().query_bytes
-            && self.input_window_bytes().is_none_or(|window| bytes as u64 <= window)
+            && self.has_room_when_blocked(bytes)
     }
 
     fn parse_input(&mut self, connection: ConnectionId) {
@@ -249,6 +249,7 @@ impl Frontend<'_> {
         let limit = self.env.config().client_pending_max / 2;
         let bytes_limit = self.env.config().client_pending_bytes_max;
         let output_limit = self.env.config().client_output_bytes_max / 16;
+        let awaits_output = self.connections.awaits_output(connection);
         let Some(client) = self.connections.get(connection) else { return };
         if client.share.is_waiting || !client.try_resume() {
             return;
@@ -261,7 +262,8 @@ impl Frontend<'_> {
             client.pending_bytes = 0;
         }
         if client.throttled
-            && (client.pending() > limit
+            && (awaits_output
+                || client.pending() > limit
                 || client.pending_bytes >= bytes_limit
                 || client.unsent_bytes() > output_limit)
         {

@@ -135,6 +135,8 @@ mod transaction_order;
 mod transaction_recovery;
 /// MULTI, EXEC and WATCH.
 mod transactions;
+/// Reads beside clients that take their replies slowly.
+mod unsent_replies;
 /// The hold on the cluster version.
 mod version_hold;
 /// WATCH of missing keys, and after a restore.

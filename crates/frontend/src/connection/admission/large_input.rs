@@ -16,6 +16,9 @@ pub(super) const CLASS: usize = 7;
 
 const WINDOWS_PER_CAP: u64 = 16;
 
+/// Blocked clients are read on until this many windows are full.
+const BLOCKED_WINDOWS_MAX: u64 = 2;
+
 /// A client that sends more slowly than the node reads keeps the next one waiting for this long.
 const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -77,9 +80,15 @@ impl Admission {
 }
 
 impl Frontend<'_> {
+    /// Whether a blocked client that holds this much input may get more.
+    pub(in crate::connection) fn has_room_when_blocked(&self, bytes: usize) -> bool {
+        self.input_window_bytes().is_none_or(|window| bytes as u64 <= window)
+            && self.connections.admission.classes[CLASS].load < BLOCKED_WINDOWS_MAX * FULL_WINDOW
+    }
+
     /// The size of the window, if this node has a memory cap.
     #[inline]
-    pub(in crate::connection) fn input_window_bytes(&self) -> Option<u64> {
+    fn input_window_bytes(&self) -> Option<u64> {
         let config = self.env.config();
         config.reply_window_bytes.or(config.memory_cap_bytes.map(|cap| cap / WINDOWS_PER_CAP))
     }

@@ -10,8 +10,10 @@ use command::{Spec, id};
 use env::request::ConnectionId;
 use multiraft::{ReadSize, returns_values};
 
-/// The classes of the readers that wait: those of resident values don't wait for the disk.
-pub(super) const CLASSES: [usize; 2] = [4, 5];
+/// The classes of the readers that wait: those of resident values don't wait for the disk, nor fast clients
+/// for slow ones.
+pub(super) const CLASSES: [usize; 3] = [4, 5, SLOW_CLASS];
+pub(super) const SLOW_CLASS: usize = 8;
 
 /// The guess for a value that this node lacks, until its connection has had replies.
 const FIRST_GUESS_BYTES: u64 = 64 << 10;
@@ -47,6 +49,16 @@ struct Pending {
 }
 
 impl LargeReads {
+    /// The expected size of the replies that are pending.
+    pub(super) fn pending_bytes(&self) -> u64 {
+        self.pending.map_or(0, |it| it.bytes)
+    }
+
+    /// Whether its transaction has reads.
+    pub(super) fn has_queued(&self) -> bool {
+        self.queued.keys() > 0
+    }
+
     /// The expected size of the next value that this node lacks.
     fn guess_bytes(&self) -> u64 {
         let former = self.guess_bytes.unwrap_or(FIRST_GUESS_BYTES);
@@ -58,14 +70,7 @@ impl LargeReads {
     fn bytes_with(&self, more: ReadSize) -> u64 {
         let each = more.bytes.checked_div(more.known_keys).unwrap_or_else(|| self.guess_bytes());
         let uncounted = if self.guess_bytes.is_none() && more.known_keys == 0 { UNCOUNTED_KEYS } else { 0 };
-        self.pending.map_or(0, |it| it.bytes)
-            + more.bytes
-            + more.unknown_keys.saturating_sub(uncounted) * each
-    }
-
-    /// Replies leave in order, so resident reads behind cold ones wait for the disk anyway.
-    fn class_with(&self, more: ReadSize) -> usize {
-        CLASSES[usize::from(more.is_cold)].max(self.pending.map_or(0, |it| it.class))
+        self.pending_bytes() + more.bytes + more.unknown_keys.saturating_sub(uncounted) * each
     }
 }
 
@@ -78,15 +83,26 @@ impl Client {
 }
 
 impl Admission {
+    /// The expected size of a client's pending reads and `more`, and their class. Replies leave in order, so
+    /// resident reads behind cold ones wait for the disk anyway.
+    fn classify_reads(&self, client: &Client, more: ReadSize) -> (u64, usize) {
+        let reads = &client.share.large_reads;
+        let bytes = reads.bytes_with(more);
+        if self.unsent_replies.is_slow_read(client.share.pace, bytes) {
+            return (bytes, SLOW_CLASS);
+        }
+        (bytes, CLASSES[usize::from(more.is_cold)].max(reads.pending.map_or(0, |it| it.class)))
+    }
+
     /// Gives back a client's part of the window once its reads are answered.
     #[inline]
     pub(super) fn release_answered_reads(&mut self, client: &mut Client, now: Time) {
-        let Some(Pending { bytes, end, load, .. }) = client.share.large_reads.pending else { return };
+        let Some(Pending { bytes, end, .. }) = client.share.large_reads.pending else { return };
         let mut entries = client.queue.iter().take(end.saturating_sub(client.first) as usize);
         if !entries.any(|entry| matches!(entry, QueuedReply::Pending { .. })) {
             self.release_large_reads(client);
-            if load > 0 {
-                self.unsent_replies.add(client.id, bytes, now);
+            if client.unsent_bytes() as u64 >= WAITING_BYTES_MIN {
+                self.unsent_replies.add(client, bytes, now);
             }
         }
     }
@@ -123,13 +139,11 @@ impl Frontend<'_> {
             _ => self.counted_size(connection, spec, args, reads.pending.is_some()),
         };
         let (client, admission) = (self.connections.at(connection)?, &self.connections.admission);
-        let reads = &client.share.large_reads;
-        let bytes = reads.bytes_with(size);
+        let (bytes, class) = admission.classify_reads(client, size);
         let is_large = self.env.is_large_read(bytes)
-            || admission.unsent_replies.is_full()
+            || admission.unsent_replies.is_full(class == SLOW_CLASS)
                 && bytes + client.unsent_bytes() as u64 >= WAITING_BYTES_MIN;
-        Some(reads.class_with(size))
-            .filter(|it| size.keys() > 0 && is_large && !admission.is_open_to(*it, connection))
+        Some(class).filter(|it| size.keys() > 0 && is_large && !admission.is_open_to(*it, connection))
     }
 
     /// Counts the command that was just dispatched against a `window` of this many bytes.
@@ -169,11 +183,13 @@ impl Frontend<'_> {
         if let ReplyState::Replied { bytes, .. } = client.reply_state
             && self.env.is_large_read(unsent)
         {
-            admission.unsent_replies.add(client.id, bytes as u64, *now);
+            admission.unsent_replies.add(client, bytes as u64, *now);
             if matches!(client.current.id, id::MGET | id::EXEC) {
                 // Only a flush hands replies to their sockets, so they count until then.
-                let (class, load) = (&mut admission.classes[CLASSES[0]], window_load(unsent, window));
-                (class.load, class.flush_load) = (class.load + load, class.flush_load + load);
+                for class in [CLASSES[0], SLOW_CLASS] {
+                    let (class, load) = (&mut admission.classes[class], window_load(unsent, window));
+                    (class.load, class.flush_load) = (class.load + load, class.flush_load + load);
+                }
             }
         }
     }
@@ -182,8 +198,8 @@ impl Frontend<'_> {
     fn charge_pending_reads(&mut self, connection: ConnectionId, size: ReadSize, window: u64) {
         let Connections { clients, admission, now, .. } = &mut *self.connections;
         let Some(client) = clients[connection.index()].as_deref_mut() else { return };
+        let (bytes, class) = admission.classify_reads(client, size);
         let (end, reads) = (client.next_sequence(), &mut client.share.large_reads);
-        let (bytes, class) = (reads.bytes_with(size), reads.class_with(size));
         match reads.pending {
             Some(former) => admission.classes[former.class].load -= former.load,
             None => (reads.guess_bytes, reads.keys, reads.reply_bytes) = (Some(reads.guess_bytes()), 0, 0),

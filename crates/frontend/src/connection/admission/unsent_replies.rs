@@ -1,70 +1,196 @@
-//! Under a memory cap, large reads also wait while the replies of earlier ones wait for their clients, who
-//! may read more slowly than the node answers (`docs/decisions/0060-large-requests.md`).
+//! Under a memory cap, reads also wait while the replies of earlier ones wait for their clients, who may read
+//! more slowly than the node answers (`docs/decisions/0060-large-requests.md`).
+//!
+//! From a third of the window on, a connection's reads wait for its own output, and slow clients queue apart.
+//! They may fill two thirds, so that the others' reads go on.
 
-use crate::connection::Connections;
+use crate::connection::{Client, Connections};
 use crate::frontend::Frontend;
 use base::{Duration, Time};
+use command::id;
 use env::api::ClientId;
+use env::request::ConnectionId;
+use multiraft::returns_values;
 use std::collections::BTreeMap;
 
-const WINDOWS_PER_CAP: u64 = 8;
+const WINDOWS_PER_CAP: u64 = 6;
 
-/// A reply counts only this long, so that clients which don't read stop nobody for good.
-const TIMEOUT: Duration = Duration::from_secs(2);
+/// While memory is short, a connection may have this part of the window before its next read.
+const SHARES_PER_WINDOW: u64 = 128;
+
+/// A client is slow if a reply waits this long for its socket.
+const SLOW_AFTER: Duration = Duration::from_millis(500);
+
+/// It then counts as slow for this long, since an empty socket takes megabytes at once.
+const SLOW_FOR: Duration = Duration::from_secs(60);
+
+/// A client whose socket has taken nothing for this long stops nobody. A socket makes room in large steps.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// While the window is full, a read waits from this size on, together with its connection's output. That is
 /// also the estimate for a range of a large value, whose reply may be far longer.
 pub(super) const WAITING_BYTES_MIN: u64 = 32 << 10;
 
+/// How a client has taken its large replies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Pace {
+    #[default]
+    Unknown,
+    Fast,
+    /// It was last seen to be slow at this time.
+    Slow(Time),
+}
+
 /// The replies of large reads that haven't reached their sockets.
 #[derive(Debug, Default)]
 pub(super) struct UnsentReplies {
-    /// When each client got its last one.
-    clients: BTreeMap<ClientId, Time>,
+    clients: BTreeMap<ClientId, Output>,
     /// Their size at the last count, and that of the replies since.
-    bytes: u64,
+    totals: Totals,
     window_bytes: u64,
     /// Whether they must be counted again: no input follows if the sockets take all that a flush has sent.
     is_count_due: bool,
 }
 
+#[derive(Debug, Default)]
+struct Totals {
+    bytes: u64,
+    /// The part that fills the window.
+    counted_bytes: u64,
+    /// The part of that whose clients aren't known to be fast.
+    slow_bytes: u64,
+}
+
+/// A client's unsent replies.
+#[derive(Clone, Copy, Debug)]
+struct Output {
+    read_at: Time,
+    /// Their size after that last read. It counts to the end, since a buffer is freed only as a whole.
+    held_bytes: u64,
+    /// Their size at the last count.
+    bytes: u64,
+    changed_at: Time,
+}
+
+impl Totals {
+    fn add(&mut self, bytes: u64, counted_bytes: u64, pace: Pace) {
+        self.bytes += bytes;
+        self.counted_bytes += counted_bytes;
+        self.slow_bytes += if pace == Pace::Fast { 0 } else { counted_bytes };
+    }
+}
+
 impl UnsentReplies {
     /// Counts a reply, or a part of a large pipeline's.
-    pub(super) fn add(&mut self, client: ClientId, bytes: u64, now: Time) {
-        self.clients.insert(client, now);
-        self.bytes += bytes;
+    pub(super) fn add(&mut self, client: &Client, bytes: u64, now: Time) {
+        let unsent = client.unsent_bytes() as u64;
+        let output = Output { read_at: now, held_bytes: unsent, bytes: unsent, changed_at: now };
+        self.clients.insert(client.id, output);
+        self.totals.add(bytes, bytes, client.share.pace);
     }
 
     pub(super) fn record_output(&mut self) {
-        self.is_count_due = self.is_full();
+        self.is_count_due = self.is_full(true);
     }
 
     pub(super) fn is_count_due(&self) -> bool {
         self.is_count_due
     }
 
+    /// Whether the large reads of slow clients must wait, or those of the others.
     #[inline]
-    pub(super) fn is_full(&self) -> bool {
-        self.bytes > 0 && self.bytes >= self.window_bytes
+    pub(super) fn is_full(&self, is_slow: bool) -> bool {
+        self.totals.counted_bytes > self.window_bytes
+            || is_slow && self.totals.slow_bytes > self.window_bytes / 3 * 2
+    }
+
+    /// Whether a read of this size queues with those of slow clients.
+    pub(super) fn is_slow_read(&self, pace: Pace, bytes: u64) -> bool {
+        self.is_memory_short()
+            && match pace {
+                Pace::Unknown => bytes > self.share_bytes(),
+                Pace::Fast => false,
+                Pace::Slow(_) => true,
+            }
+    }
+
+    #[inline]
+    fn is_memory_short(&self) -> bool {
+        self.totals.bytes > self.window_bytes / 3
+    }
+
+    fn share_bytes(&self) -> u64 {
+        self.window_bytes / SHARES_PER_WINDOW
+    }
+
+    fn is_over_share(&self, client: &Client) -> bool {
+        client.unsent_bytes() as u64 + client.share.large_reads.pending_bytes() > self.share_bytes()
+    }
+}
+
+impl Connections {
+    /// Whether a connection that was stopped for its own output must still wait.
+    #[inline]
+    pub(in crate::connection) fn awaits_output(&mut self, connection: ConnectionId) -> bool {
+        let Some(client) = self.clients[connection.index()].as_deref_mut() else { return false };
+        client.share.awaits_output =
+            client.share.awaits_output && self.admission.unsent_replies.is_over_share(client);
+        client.share.awaits_output
     }
 }
 
 impl Frontend<'_> {
-    /// Stops counting the replies that have been sent.
+    /// Stops a connection at a read, if it has its share of replies and memory is short. Returns whether so.
+    #[inline]
+    pub(super) fn await_output(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
+        let Connections { clients, admission, .. } = &mut *self.connections;
+        let replies = &admission.unsent_replies;
+        if !replies.is_memory_short() {
+            return false;
+        }
+        let Some(client) = clients[connection.index()].as_deref_mut() else { return false };
+        let is_read = |spec: &command::Spec| match spec.id {
+            id::EXEC => client.share.large_reads.has_queued(),
+            _ => returns_values(spec) && !client.transaction.in_multi(),
+        };
+        if !(replies.is_over_share(client) && command::resolve(args).is_ok_and(is_read)) {
+            return false;
+        }
+        base::mark!("read_waits_for_own_output");
+        client.share.awaits_output = true;
+        self.stop_reading(connection);
+        true
+    }
+
+    /// Stops counting the replies that have been sent, and learns their clients' pace.
     pub(in crate::connection) fn count_unsent_replies(&mut self) {
         let config = self.env.config();
         let of_cap = config.memory_cap_bytes.map(|cap| cap / WINDOWS_PER_CAP);
         let window = config.reply_window_bytes.or(of_cap).unwrap_or(u64::MAX);
         let Connections { clients, by_id, admission, now, .. } = &mut *self.connections;
-        let (replies, mut total) = (&mut admission.unsent_replies, 0);
-        replies.clients.retain(|id, since| {
-            let client = by_id.get(id).and_then(|connection| clients[connection.index()].as_deref());
-            let bytes =
-                client.filter(|_| now.since(*since) < TIMEOUT).map_or(0, |it| it.unsent_bytes() as u64);
+        let (replies, mut totals) = (&mut admission.unsent_replies, Totals::default());
+        replies.clients.retain(|id, output| {
+            let client = by_id.get(id).and_then(|connection| clients[connection.index()].as_deref_mut());
+            let Some(client) = client else { return false };
+            let (bytes, pace) = (client.unsent_bytes() as u64, &mut client.share.pace);
+            if bytes == 0 {
+                if !matches!(*pace, Pace::Slow(at) if now.since(at) < SLOW_FOR) {
+                    *pace = Pace::Fast;
+                }
+                return false;
+            }
+            if now.since(output.read_at) >= SLOW_AFTER {
+                *pace = Pace::Slow(*now);
+            }
+            if bytes != output.bytes {
+                (output.bytes, output.changed_at) = (bytes, *now);
+            }
+            let (held, is_stalled) =
+                (bytes.max(output.held_bytes), now.since(output.changed_at) >= STALL_TIMEOUT);
             // One slow client stops nobody.
-            total += bytes.min(window / 2);
-            bytes > 0
+            totals.add(held, if is_stalled { 0 } else { held.min(window / 2) }, *pace);
+            true
         });
-        (replies.bytes, replies.window_bytes, replies.is_count_due) = (total, window, false);
+        (replies.totals, replies.window_bytes, replies.is_count_due) = (totals, window, false);
     }
 }

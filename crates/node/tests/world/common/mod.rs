@@ -51,6 +51,8 @@ pub struct ClientState {
     pub closed: bool,
     /// True if it did so without waiting for the client to read.
     pub aborted: bool,
+    /// The output that waits for its socket, if that takes nothing by itself. `bytes` has it too.
+    pub backlog: Option<usize>,
     /// True if the node stopped reading from it (backpressure).
     pub paused: bool,
 }
@@ -822,6 +824,10 @@ impl World {
             Effect::Send { client, bytes } => {
                 if let Some(state) = member.clients.get_mut(&client).filter(|state| !state.closed) {
                     state.bytes.extend_from_slice(&bytes);
+                    if let Some(backlog) = &mut state.backlog {
+                        *backlog += bytes.len();
+                        member.inbox.push(Input::Backlog { client, bytes: *backlog });
+                    }
                 }
             }
             Effect::Finish { client } | Effect::Close { client } | Effect::Abort { client } => {

@@ -1,0 +1,157 @@
+//! Under a memory cap, reads wait for clients that take their replies slowly.
+
+use crate::common::{Connection, World, config, pipeline};
+use base::Duration;
+use node::{Config, Input};
+
+const CAP_BYTES: u64 = 48 << 20;
+const WINDOW_BYTES: usize = 8 << 20;
+const VALUE_BYTES: usize = 1_000_000;
+const SECOND: Duration = Duration::from_secs(1);
+const MOMENT: Duration = Duration::from_millis(50);
+
+/// A node with large values, and a client that has read one quickly.
+fn capped() -> (World, Connection) {
+    let mut world = World::with(Config { memory_cap_bytes: Some(CAP_BYTES), ..config() });
+    let (fast, value) = (world.connect(1), "v".repeat(VALUE_BYTES));
+    let writes = format!("SET large {value}; RPUSH list {value}; SET medium {}", &value[..50_000]);
+    world.exchange(fast, &pipeline(&writes));
+    world.run_for(MOMENT);
+    assert!(is_answered(&mut world, fast, "GET large"));
+    (world, fast)
+}
+
+/// A new client that sends `commands`, and whose socket takes nothing by itself.
+fn begin_slowly(world: &mut World, commands: &str) -> Connection {
+    let client = world.connect(1);
+    world.client(client).backlog = Some(0);
+    world.send(client, &pipeline(commands));
+    world.run_for(MOMENT);
+    client
+}
+
+fn drain(world: &mut World, client: Connection, bytes: usize) {
+    let backlog = world.client(client).backlog.as_mut().unwrap();
+    *backlog = backlog.saturating_sub(bytes);
+    let bytes = *backlog;
+    world.inject(1, Input::Backlog { client: client.id(), bytes });
+}
+
+/// The number of large values that the node has handed to the driver for these clients.
+fn answered(world: &mut World, clients: &[Connection]) -> usize {
+    clients.iter().map(|it| world.client(*it).bytes.len() / VALUE_BYTES).sum()
+}
+
+fn is_answered(world: &mut World, client: Connection, read: &str) -> bool {
+    world.send(client, &pipeline(read));
+    world.run_for(MOMENT);
+    !world.take(client).is_empty()
+}
+
+#[test]
+fn a_slow_clients_pipeline_waits_for_its_own_replies() {
+    for read in ["GET large", "MGET large", "MULTI; GET large; EXEC"] {
+        let (mut world, fast) = capped();
+        let _mark = base::marks::expect("read_waits_for_own_output");
+        let readers = [(); 2].map(|_| begin_slowly(&mut world, &[read; 12].join("; ")));
+        world.run_for(30 * SECOND);
+        let counts = readers.map(|it| answered(&mut world, &[it]));
+        assert!(matches!(counts, [3 | 4, 1]), "{read}: {counts:?}");
+        assert!(is_answered(&mut world, fast, "GET large"));
+        for _ in 0..12 {
+            readers.iter().for_each(|it| drain(&mut world, *it, usize::MAX));
+            world.run_for(MOMENT);
+        }
+        assert_eq!(answered(&mut world, &readers), 24, "{read}");
+    }
+}
+
+#[test]
+fn many_slow_clients_take_turns_and_others_pass_them() {
+    for read in ["GET large", "LRANGE list 0 -1"] {
+        let (mut world, fast) = capped();
+        let readers = [(); 12].map(|_| world.connect(1));
+        for reader in readers {
+            world.client(reader).backlog = Some(0);
+            world.send(reader, &pipeline(read));
+            world.run_for(MOMENT);
+        }
+        // Their buffers stay in memory until the last byte is sent.
+        for _ in 0..20 {
+            readers.iter().for_each(|it| drain(&mut world, *it, VALUE_BYTES / 25));
+            world.run_for(SECOND);
+        }
+        let first = answered(&mut world, &readers);
+        assert!((WINDOW_BYTES / 2..WINDOW_BYTES * 9 / 8).contains(&(first * VALUE_BYTES)), "{read}: {first}");
+        if read == "GET large" {
+            let new = world.connect(1);
+            assert!(is_answered(&mut world, fast, read) && is_answered(&mut world, new, "GET medium"));
+        }
+        drain(&mut world, readers[0], usize::MAX);
+        world.run_for(MOMENT);
+        assert!(answered(&mut world, &readers) > first, "{read}");
+    }
+}
+
+#[test]
+fn a_client_that_was_slow_stays_in_the_queue_of_slow_ones() {
+    let (mut world, once_slow) = capped();
+    world.client(once_slow).backlog = Some(0);
+    assert!(is_answered(&mut world, once_slow, "GET large"));
+    world.run_for(SECOND);
+    drain(&mut world, once_slow, usize::MAX);
+    world.client(once_slow).backlog = None;
+    assert!(is_answered(&mut world, once_slow, "GET large"));
+    for _ in 0..6 {
+        begin_slowly(&mut world, "GET large");
+    }
+    assert!(!is_answered(&mut world, once_slow, "GET medium"));
+}
+
+#[test]
+fn clients_that_never_read_stop_nobody_for_good() {
+    let (mut world, _) = capped();
+    let readers = [(); 8].map(|_| begin_slowly(&mut world, "GET large"));
+    assert_eq!(answered(&mut world, &readers), 6);
+    world.run_for(11 * SECOND);
+    assert_eq!(answered(&mut world, &readers), 8);
+}
+
+#[test]
+fn the_queues_of_readers_rotate_when_the_window_is_full() {
+    let (mut world, _) = capped();
+    let busy = [(); 20].map(|_| world.connect(1));
+    for client in busy {
+        assert!(is_answered(&mut world, client, "GET large"));
+    }
+    for client in busy {
+        world.client(client).backlog = Some(0);
+        world.send(client, &pipeline("GET large"));
+        world.round();
+    }
+    let new = begin_slowly(&mut world, "GET large");
+    assert_eq!((answered(&mut world, &busy), answered(&mut world, &[new])), (9, 0));
+    busy[..2].iter().for_each(|it| drain(&mut world, *it, usize::MAX));
+    world.run_for(MOMENT);
+    assert_eq!((answered(&mut world, &busy), answered(&mut world, &[new])), (10, 1));
+}
+
+#[test]
+fn one_flush_answers_only_a_window_of_reads() {
+    let (large, medium) = ("v".repeat(500_000), "v".repeat(10_000));
+    let writes = format!("SET large {large}; XADD stream * field {large}; SET medium {medium}");
+    for reads in ["GET large", "XRANGE stream - +", &["GET medium"; 50].join("; ")] {
+        let mut world = World::with(Config { memory_cap_bytes: Some(16 << 20), ..config() });
+        let writer = world.connect(1);
+        world.exchange(writer, &pipeline(&writes));
+        world.run_for(Duration::from_millis(100));
+        let readers = [(); 20].map(|_| world.connect(1));
+        world.run_until_idle();
+        readers.iter().for_each(|it| world.send(*it, &pipeline(reads)));
+        world.round();
+        let sent: usize = readers.iter().map(|it| world.client(*it).bytes.len()).sum();
+        assert!((500_000..3 << 20).contains(&sent), "{sent} bytes");
+        world.run_for(Duration::from_millis(500));
+        assert!(readers.iter().all(|it| world.take(*it).len() > large.len()));
+    }
+}

@@ -132,10 +132,10 @@ fn a_blocked_client_is_read_to_its_disconnection_as_far_as_memory_allows() {
 fn blocked_clients_are_read_only_to_a_limit_for_all() {
     let mut world = World::with(Config { memory_cap_bytes: Some(4 * CAP_BYTES), ..config() });
     let request = pipeline(&format!("BLPOP queue 0; SET k {}", "v".repeat(3 << 20)));
-    let mut senders = connect(&mut world, 6);
+    let mut senders = connect(&mut world, 10);
     send(&mut world, &mut senders, &request, 500);
     let read: usize = senders.iter().map(|it| it.sent).sum();
-    assert!(read < 9 * WINDOW_BYTES, "{read} bytes were read");
+    assert!(read < 17 * WINDOW_BYTES, "{read} bytes were read");
 }
 
 #[test]

@@ -117,18 +117,40 @@ fn clients_that_never_read_stop_nobody_for_good() {
     assert_eq!(answered(&mut world, &readers), 8);
 }
 
+fn fast_clients(world: &mut World, count: usize) -> Vec<Connection> {
+    let clients = Vec::from_iter((0..count).map(|_| world.connect(1)));
+    clients.iter().for_each(|it| assert!(is_answered(world, *it, "GET large")));
+    clients
+}
+
+/// Their sockets take nothing of their next reads.
+fn stall(world: &mut World, clients: &[Connection]) {
+    for client in clients {
+        world.client(*client).backlog = Some(0);
+        world.send(*client, &pipeline("GET large"));
+        world.round();
+    }
+}
+
+#[test]
+fn fast_clients_keep_their_part_when_others_stall_as_far_as_memory_allows() {
+    let (mut world, fast) = capped();
+    let stalled = fast_clients(&mut world, 15);
+    stall(&mut world, &stalled[..9]);
+    world.run_for(SECOND);
+    assert!(is_answered(&mut world, fast, "GET large"));
+    for client in &stalled[9..] {
+        stall(&mut world, &[*client]);
+        world.run_for(SECOND);
+    }
+    assert_eq!(answered(&mut world, &stalled), 13);
+}
+
 #[test]
 fn the_queues_of_readers_rotate_when_the_window_is_full() {
     let (mut world, _) = capped();
-    let busy = [(); 20].map(|_| world.connect(1));
-    for client in busy {
-        assert!(is_answered(&mut world, client, "GET large"));
-    }
-    for client in busy {
-        world.client(client).backlog = Some(0);
-        world.send(client, &pipeline("GET large"));
-        world.round();
-    }
+    let busy = fast_clients(&mut world, 20);
+    stall(&mut world, &busy);
     let new = begin_slowly(&mut world, "GET large");
     assert_eq!((answered(&mut world, &busy), answered(&mut world, &[new])), (9, 0));
     busy[..2].iter().for_each(|it| drain(&mut world, *it, usize::MAX));

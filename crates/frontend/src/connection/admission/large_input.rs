@@ -17,7 +17,7 @@ pub(super) const CLASS: usize = 7;
 const WINDOWS_PER_CAP: u64 = 16;
 
 /// Blocked clients are read on until this many windows are full.
-const BLOCKED_WINDOWS_MAX: u64 = 2;
+const BLOCKED_WINDOWS_MAX: u64 = 4;
 
 /// A client that sends more slowly than the node reads keeps the next one waiting for this long.
 const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_millis(100);

@@ -100,8 +100,13 @@ impl UnsentReplies {
     /// Whether the large reads of slow clients must wait, or those of the others.
     #[inline]
     pub(super) fn is_full(&self, is_slow: bool) -> bool {
-        self.totals.counted_bytes > self.window_bytes
-            || is_slow && self.totals.slow_bytes > self.window_bytes / 3 * 2
+        let (Totals { counted_bytes, slow_bytes, .. }, window) = (&self.totals, self.window_bytes);
+        if is_slow {
+            return *counted_bytes > window || *slow_bytes > window / 3 * 2;
+        }
+        // Clients that turn out to be slow may hold more than their part. The others keep theirs for a while.
+        *counted_bytes > window
+            && (counted_bytes - slow_bytes > window / 3 || counted_bytes - window > window / 2)
     }
 
     /// Whether a read of this size queues with those of slow clients.

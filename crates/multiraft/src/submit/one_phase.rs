@@ -11,11 +11,18 @@ use crate::replica::validation::IsRead;
 use base::GroupId;
 use env::request::Waiter;
 use env::{Env, Io};
-use shard::op::{Op, Transaction, decode_op, encode_op};
+use shard::op::{Op, Transaction, WriteSet, decode_op, encode_op};
 use std::collections::BTreeMap;
 
 /// Each shard's part: an encoded, unconditional transaction.
 pub type Parts = BTreeMap<GroupId, Vec<u8>>;
+
+/// Whether a part copies a key. Only its conditions name the source, which a fork would lack without them.
+fn has_copy(part: &Transaction<'_>) -> bool {
+    let mut mutations = part.write_set.iter().flat_map(WriteSet::mutations);
+    // Any other mutation writes its own key first, if any.
+    mutations.any(|it| it.written_keys().next().is_some_and(|key| key != (it.database, it.key)))
+}
 
 impl MultiRaft {
     /// Whether all parts are certain to be executed if they are proposed now.
@@ -40,6 +47,7 @@ impl MultiRaft {
                 let is_plain =
                     part.listings.is_empty() && part.receipts.is_empty() && part.checkpoint.is_none();
                 is_plain
+                    && !has_copy(part)
                     && this.replica_mut(*group).is_some_and(|replica| replica.is_current(env, part, is_read))
             })
         };

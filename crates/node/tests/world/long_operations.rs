@@ -213,3 +213,14 @@ fn copy_in_a_long_script_across_shards_takes_effect() {
     assert_eq!(world.call_args(client, &["EVAL", script, "0"]), ":1\r\n");
     assert_eq!(world.call(client, "GET {a}copy"), "$5\r\nvalue\r\n");
 }
+
+#[test]
+fn a_forked_commit_over_several_shards_of_one_node_has_the_source_of_a_copy() {
+    let mut world = World::with(Config { inline_work_bytes_max: 0, shards: 4, ..config() });
+    let client = world.connect(1);
+    assert_eq!(world.call(client, "SET {a}from value"), "+OK\r\n");
+    world.run_for(Duration::from_millis(100));
+    let script = "for n = 1, 20 do redis.call('GET', n) end return redis.call('COPY', '{a}from', '{a}to')";
+    assert_eq!(world.exchange(client, &request(&["EVAL", script, "0"])), ":1\r\n");
+    assert_eq!(world.call(client, "GET {a}to"), "$5\r\nvalue\r\n");
+}

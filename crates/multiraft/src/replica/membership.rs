@@ -1,5 +1,9 @@
 //! The leader reconciles its group with the catalog's placement. It adds missing replicas as learners,
 //! promotes them in one joint-consensus step once they have caught up, and removes unwanted replicas.
+//!
+//! Invariant: only learners are removed. A removed replica is destroyed, but voters that have missed or
+//! forgotten the end of its vote may need it for an election. Once a later change is committed, a majority
+//! has that end on disk.
 
 use super::Replica;
 use crate::shared::Context;
@@ -160,13 +164,13 @@ impl Replica {
         if !surplus.is_empty() {
             return Some(change(surplus));
         }
-        // Remove a dead old replica at once: no quorum is harder to reach without it.
+        // A dead old replica loses its vote at once: no quorum is harder to reach without it.
         let is_old = |replica: &ReplicaId| wanted.on_node(replica.node).is_some_and(|new| new != *replica);
         let is_dead =
             |replica: &ReplicaId| *replica != self.raft.id() && !self.has_recent_contact(env, *replica);
         let dead = membership.voters.iter().find(|replica| is_old(replica) && is_dead(replica));
         if let Some(dead) = dead.filter(|_| membership.voters.len() > 1) {
-            return Some(change(vec![ConfigStep::Remove(*dead)]));
+            return Some(change(vec![ConfigStep::AddLearner(*dead)]));
         }
         if !new_voters.is_empty() || !old_voters.is_empty() {
             // All new voters are added in one step, so that the group never has an even size in between.
@@ -181,25 +185,17 @@ impl Replica {
                 base::mark!("voters_stay_until_successors_can_lead");
                 return None;
             }
-            let mut steps: Vec<ConfigStep> = new_voters.into_iter().map(ConfigStep::AddVoter).collect();
-            // A new voter that misses or forgets the end of the joint configuration needs votes from the old
-            // majority, so those replicas stay as learners for now.
-            let are_needed = old_voters.len() * 2 >= membership.voters.len();
-            steps.extend(old_voters.into_iter().map(|replica| {
-                let stays = are_needed
-                    || wanted.learners.contains(&replica)
-                    || self.must_learn_removal(env, wanted, replica, needs_removed);
-                if stays { ConfigStep::AddLearner(replica) } else { ConfigStep::Remove(replica) }
-            }));
-            return Some(change(steps));
+            let promotions = new_voters.into_iter().map(ConfigStep::AddVoter);
+            let demotions = old_voters.into_iter().map(ConfigStep::AddLearner);
+            return Some(change(promotions.chain(demotions).collect()));
         }
-        // Now the old replicas can be removed, one at a time.
+        // Now the old replicas can leave, one at a time.
         let old = voters.iter().find(|replica| !wanted.replicas.contains(replica))?;
         let is_ready = |replica: &ReplicaId| *replica == self.raft.id() || self.has_caught_up(env, *replica);
         let others_ready = voters.iter().filter(|replica| *replica != old).all(is_ready);
         if voters.len() > 1 && others_ready {
             base::mark!("old_replica_leaves_before_replacement");
-            return Some(change(vec![ConfigStep::Remove(*old)]));
+            return Some(change(vec![ConfigStep::AddLearner(*old)]));
         }
         None
     }

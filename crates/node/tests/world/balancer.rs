@@ -114,3 +114,30 @@ fn an_operators_move_stays() {
     assert!(world.call(client, "SIHAI LEADER 1 5").contains("node 5 is down"));
     assert_replies(&mut world, client, &[("DBSIZE", ":100")]);
 }
+
+/// Regression: the moved replica was destroyed, although the others still needed its vote.
+#[test]
+fn a_shard_survives_the_loss_of_its_leader_at_the_end_of_a_move() {
+    let mut world = World::cluster_with(4, Config { shards: 1, ..config() });
+    let client = world.connect(1);
+    assert_replies(&mut world, client, &[("CONFIG SET auto-balance no", "+OK"), ("SET key 1", "+OK")]);
+    world.run_for(Duration::from_secs(3));
+    let leader = world.leader_of("key");
+    let voters = |world: &World| {
+        let replicas = world.status(leader).groups.swap_remove(1).replicas;
+        Vec::from_iter(replicas.iter().filter(|it| it.voter).map(|it| it.id.node.0))
+    };
+    let before = voters(&world);
+    let from = *before.iter().find(|it| **it != leader).unwrap();
+    let to = (1..=4).find(|it| !before.contains(it)).unwrap();
+    world.link_delay = Duration::from_millis(1);
+    assert_eq!(world.call(client, &format!("SIHAI MOVE 1 {from} {to}")), "+OK\r\n");
+    world.until("the move ends at the leader", |world| !voters(world).contains(&from));
+    // Only the replica that has left learns of that.
+    voters(&world).into_iter().filter(|it| *it != leader).for_each(|it| world.cut_link(leader, it));
+    world.run_for(Duration::from_millis(100));
+    world.crash(leader);
+    world.run_for(Duration::from_secs(3));
+    let client = world.connect(to);
+    assert_replies(&mut world, client, &[("INCR key", ":2")]);
+}

@@ -3,7 +3,6 @@
 //! A lock covers one key, or this shard's part of a database if the operation accesses all of it.
 
 use crate::op::{FetchLevel, Invocation, Op, Transaction, WriteSet, decode_op, encode_op};
-use crate::workspace::write_set::Action;
 use base::{DatabaseId, MappingEpoch};
 use bytes::Bytes;
 use command::Scope;
@@ -150,12 +149,7 @@ fn locks_of(transaction: &Transaction<'_>) -> Locks {
 pub fn write_part(condition: CommitCondition, mut transaction: Transaction<'_>) -> Part {
     let locks = locks_of(&transaction);
     let watched = std::mem::take(&mut transaction.watched);
-    // A fork has only the keys that the transaction itself names, and COPY doesn't write its source.
-    let mutations = transaction.write_set.iter().flat_map(WriteSet::mutations);
-    let copied: BTreeSet<_> = mutations
-        .filter(|it| matches!(it.action, Action::Copy { .. }))
-        .map(|it| (it.database, it.key))
-        .collect();
+    let copied: BTreeSet<_> = transaction.write_set.iter().flat_map(WriteSet::copied_keys).collect();
     transaction.watched.extend(watched.iter().filter(|it| copied.contains(&(it.database, it.key))).copied());
     let checks = watched.iter().map(|watched| Check {
         database: watched.database,

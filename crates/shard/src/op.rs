@@ -8,7 +8,7 @@
 use crate::state_machine::fences::FenceAction;
 use crate::state_machine::jobs::JobFences;
 use crate::wait::WaitToken;
-use crate::workspace::write_set::Mutation;
+use crate::workspace::write_set::{Action, Mutation};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::{Database, ScanPosition};
 use base::{
@@ -433,6 +433,13 @@ impl<'a> WriteSet<'a> {
         let mut rest = self.bytes;
         // Decoding the operation has validated all of them.
         std::iter::from_fn(move || if rest.is_empty() { None } else { Mutation::decode(&mut rest).ok() })
+    }
+
+    /// The sources of its copies. A fork has only the keys that its operation writes or watches, so these
+    /// must stay among the watched ones.
+    pub fn copied_keys(&self) -> impl Iterator<Item = (DatabaseId, &'a [u8])> {
+        let copies = self.mutations().filter(|it| matches!(it.action, Action::Copy { .. }));
+        copies.map(|it| (it.database, it.key))
     }
 }
 

@@ -17,11 +17,12 @@ use std::collections::BTreeMap;
 /// Each shard's part: an encoded, unconditional transaction.
 pub type Parts = BTreeMap<GroupId, Vec<u8>>;
 
-/// Whether a part copies a key. Only its conditions name the source, which a fork would lack without them.
-fn has_copy(part: &Transaction<'_>) -> bool {
-    let mut mutations = part.write_set.iter().flat_map(WriteSet::mutations);
-    // Any other mutation writes its own key first, if any.
-    mutations.any(|it| it.written_keys().next().is_some_and(|key| key != (it.database, it.key)))
+/// Whether a part's write set can be logged without the rest of it.
+fn is_plain(part: &Transaction<'_>) -> bool {
+    part.listings.is_empty()
+        && part.receipts.is_empty()
+        && part.checkpoint.is_none()
+        && part.write_set.iter().flat_map(WriteSet::copied_keys).next().is_none()
 }
 
 impl MultiRaft {
@@ -44,14 +45,10 @@ impl MultiRaft {
     ) -> Option<Parts> {
         let are_current = |this: &mut Self, env: &Env| {
             parts.iter().all(|(group, part)| {
-                let is_plain =
-                    part.listings.is_empty() && part.receipts.is_empty() && part.checkpoint.is_none();
-                is_plain
-                    && !has_copy(part)
-                    && this.replica_mut(*group).is_some_and(|replica| replica.is_current(env, part, is_read))
+                this.replica_mut(*group).is_some_and(|replica| replica.is_current(env, part, is_read))
             })
         };
-        if !are_current(self, io.env) {
+        if !(are_current(self, io.env) && parts.values().all(is_plain)) {
             return None;
         }
         let encode = |(group, part): (&GroupId, &Transaction<'_>)| {

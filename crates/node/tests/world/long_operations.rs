@@ -201,26 +201,25 @@ fn a_later_read_may_pass_a_long_one_at_a_follower() {
     assert!(replies.starts_with("*3000\r\n") && replies.ends_with(":2000\r\n"), "{replies:.200}");
 }
 
-/// Regression: the fork of a Prepare lacked the source, which is only read.
-#[test]
-fn copy_in_a_long_script_across_shards_takes_effect() {
-    let mut world = World::cluster_with(3, small_limit());
+/// The source of a copy is only read, but its fork needs it.
+fn assert_forked_copy_takes_effect(mut world: World, before: &str) {
     let client = world.connect(1);
     assert_eq!(world.call(client, "SET {a}source value"), "+OK\r\n");
-    let script = "for i = 1, 4000 do redis.call('SADD', '{a}set', i) end redis.call('SET', 'b', 1) \
-        return redis.call('COPY', '{a}source', '{a}copy')";
+    world.run_for(Duration::from_millis(100));
+    let script = format!("{before} return redis.call('COPY', '{{a}}source', '{{a}}copy')");
     let _forked = marks::expect("long_write_forked");
-    assert_eq!(world.call_args(client, &["EVAL", script, "0"]), ":1\r\n");
+    assert_eq!(world.call_args(client, &["EVAL", &script, "0"]), ":1\r\n");
     assert_eq!(world.call(client, "GET {a}copy"), "$5\r\nvalue\r\n");
 }
 
 #[test]
-fn a_forked_commit_over_several_shards_of_one_node_has_the_source_of_a_copy() {
-    let mut world = World::with(Config { inline_work_bytes_max: 0, shards: 4, ..config() });
-    let client = world.connect(1);
-    assert_eq!(world.call(client, "SET {a}from value"), "+OK\r\n");
-    world.run_for(Duration::from_millis(100));
-    let script = "for n = 1, 20 do redis.call('GET', n) end return redis.call('COPY', '{a}from', '{a}to')";
-    assert_eq!(world.exchange(client, &request(&["EVAL", script, "0"])), ":1\r\n");
-    assert_eq!(world.call(client, "GET {a}to"), "$5\r\nvalue\r\n");
+fn copy_in_a_long_script_across_shards_takes_effect() {
+    let writes = "for i = 1, 4000 do redis.call('SADD', '{a}set', i) end redis.call('SET', 'b', 1)";
+    assert_forked_copy_takes_effect(World::cluster_with(3, small_limit()), writes);
+}
+
+#[test]
+fn copy_in_a_long_script_across_shards_of_a_single_node_takes_effect() {
+    let world = World::with(Config { inline_work_bytes_max: 0, shards: 4, ..config() });
+    assert_forked_copy_takes_effect(world, "for n = 1, 20 do redis.call('GET', n) end");
 }

@@ -228,7 +228,7 @@ impl Admission {
                 self.load() < limit || load < limit.div_ceil(RESERVED_SHARE)
             }
             _ if large_reads::CLASSES.contains(&class) => {
-                load < FULL_WINDOW && !self.unsent_replies.is_full(class == large_reads::SLOW_CLASS)
+                load < FULL_WINDOW && !self.are_unsent_replies_full(class)
             }
             large_input::CLASS => load < FULL_WINDOW || self.input_turn.is_none(),
             _ => load < FULL_WINDOW,
@@ -308,15 +308,8 @@ impl Frontend<'_> {
         if self.raft.memory().is_limited() && self.must_await_window(connection, turn, args) {
             return self.await_admission(connection, growth::CLASS);
         }
-        if self.must_await_write_turn(connection, args, bytes) {
-            return self.await_admission(connection, large_writes::CLASS);
-        }
-        if self.await_output(connection, args) {
+        if self.env.reply_window_bytes().is_some() && !self.admit_by_size(connection, args, bytes) {
             return false;
-        }
-        if let Some(class) = self.awaited_read_class(connection, args) {
-            base::mark!("large_read_waits_for_admission");
-            return self.await_admission(connection, class);
         }
         if turn.cost_left > 0 {
             return true;
@@ -335,6 +328,27 @@ impl Frontend<'_> {
             return true;
         }
         !command::resolve(args).is_ok_and(needs_admission) || self.await_admission(connection, class)
+    }
+
+    /// The part of `admit` for large reads and writes.
+    fn admit_by_size(&mut self, connection: ConnectionId, args: &[&[u8]], bytes: usize) -> bool {
+        if self.must_await_write_turn(connection, args, bytes) {
+            return self.await_admission(connection, large_writes::CLASS);
+        }
+        let Some(read) = self.read_that_may_wait(connection, args) else { return true };
+        if self.await_output(connection) {
+            return false;
+        }
+        let Some(class) = self.awaited_read_class(connection, read, args) else { return true };
+        base::mark!("large_read_waits_for_admission");
+        self.await_admission(connection, class)
+    }
+
+    /// The size of a window that is one of `per_cap` parts of this node's memory cap, if it has one.
+    #[inline]
+    fn window_of_cap(&self, per_cap: u64) -> Option<u64> {
+        let config = self.env.config();
+        config.reply_window_bytes.or(config.memory_cap_bytes.map(|cap| cap / per_cap))
     }
 
     fn is_of_cold_class(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {

@@ -22,11 +22,12 @@ const WINDOWS_PER_CAP: u64 = 16;
 const FREE_BYTES: usize = 128 << 10;
 /// A turn ends when the node has taken the client's input, and at the latest after this time.
 const TURN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Clients that wait ask again this often. Nothing notifies them, since a turn also ends by its timeout.
 const TURN_RETRY: Duration = Duration::from_millis(20);
 
 static PROCESS: Budget = Budget::new();
 
-/// What the clients of a process share.
+/// The memory for such input, which all clients of a process share.
 struct Budget {
     held_bytes: AtomicUsize,
     window_bytes: AtomicUsize,

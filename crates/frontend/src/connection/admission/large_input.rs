@@ -82,21 +82,14 @@ impl Admission {
 impl Frontend<'_> {
     /// Whether a blocked client that holds this much input may get more.
     pub(in crate::connection) fn has_room_when_blocked(&self, bytes: usize) -> bool {
-        self.input_window_bytes().is_none_or(|window| bytes as u64 <= window)
+        self.window_of_cap(WINDOWS_PER_CAP).is_none_or(|window| bytes as u64 <= window)
             && self.connections.admission.classes[CLASS].load < BLOCKED_WINDOWS_MAX * FULL_WINDOW
-    }
-
-    /// The size of the window, if this node has a memory cap.
-    #[inline]
-    fn input_window_bytes(&self) -> Option<u64> {
-        let config = self.env.config();
-        config.reply_window_bytes.or(config.memory_cap_bytes.map(|cap| cap / WINDOWS_PER_CAP))
     }
 
     /// Counts what a connection holds. Returns whether that is large, and the window is full.
     #[inline]
     fn count_input(&mut self, connection: ConnectionId) -> bool {
-        let Some(window) = self.input_window_bytes() else { return false };
+        let Some(window) = self.window_of_cap(WINDOWS_PER_CAP) else { return false };
         let Connections { clients, admission, .. } = &mut *self.connections;
         let Some(client) = clients[connection.index()].as_deref_mut() else { return false };
         // A buffer that was drained would keep its pages.

@@ -54,11 +54,6 @@ impl LargeReads {
         self.pending.map_or(0, |it| it.bytes)
     }
 
-    /// Whether its transaction has reads.
-    pub(super) fn has_queued(&self) -> bool {
-        self.queued.keys() > 0
-    }
-
     /// The expected size of the next value that this node lacks.
     fn guess_bytes(&self) -> u64 {
         let former = self.guess_bytes.unwrap_or(FIRST_GUESS_BYTES);
@@ -83,6 +78,20 @@ impl Client {
 }
 
 impl Admission {
+    /// Whether unsent replies leave no room for the reads of one of `CLASSES`.
+    #[inline]
+    pub(super) fn are_unsent_replies_full(&self, class: usize) -> bool {
+        match class {
+            SLOW_CLASS => self.unsent_replies.is_full_for_slow_clients(),
+            _ => self.unsent_replies.is_full(),
+        }
+    }
+
+    #[inline]
+    fn is_open_to_reads(&self, connection: ConnectionId) -> bool {
+        CLASSES.iter().all(|class| self.is_open_to(*class, connection))
+    }
+
     /// The expected size of a client's pending reads and `more`, and their class. Replies leave in order, so
     /// resident reads behind cold ones wait for the disk anyway.
     fn classify_reads(&self, client: &Client, more: ReadSize) -> (u64, usize) {
@@ -125,23 +134,43 @@ impl Admission {
 }
 
 impl Frontend<'_> {
-    /// The class in which a command must wait, if it is a large read or follows one, and it isn't its turn.
+    /// Resolves a command that would execute reads now, unless there is room for any read.
     #[inline]
-    pub(super) fn awaited_read_class(&mut self, connection: ConnectionId, args: &[&[u8]]) -> Option<usize> {
-        if CLASSES.iter().all(|class| self.connections.admission.is_open_to(*class, connection)) {
+    pub(super) fn read_that_may_wait(
+        &self,
+        connection: ConnectionId,
+        args: &[&[u8]],
+    ) -> Option<&'static Spec> {
+        let admission = &self.connections.admission;
+        if !admission.unsent_replies.is_memory_short() && admission.is_open_to_reads(connection) {
             return None;
         }
-        let (spec, client) = (command::resolve(args).ok()?, self.connections.at(connection)?);
-        let reads = &client.share.large_reads;
+        let client = self.connections.at(connection)?;
+        command::resolve(args).ok().filter(|spec| match spec.id {
+            id::EXEC => client.share.large_reads.queued.keys() > 0,
+            _ => returns_values(spec) && !client.transaction.in_multi(),
+        })
+    }
+
+    /// The class in which a read must wait, if it is large or follows a large one, and it isn't its turn.
+    pub(super) fn awaited_read_class(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> Option<usize> {
+        if self.connections.admission.is_open_to_reads(connection) {
+            return None;
+        }
+        let reads = &self.connections.at(connection)?.share.large_reads;
         let size = match spec.id {
             id::EXEC => reads.queued,
-            _ if client.transaction.in_multi() => return None,
             _ => self.counted_size(connection, spec, args, reads.pending.is_some()),
         };
         let (client, admission) = (self.connections.at(connection)?, &self.connections.admission);
         let (bytes, class) = admission.classify_reads(client, size);
         let is_large = self.env.is_large_read(bytes)
-            || admission.unsent_replies.is_full(class == SLOW_CLASS)
+            || admission.are_unsent_replies_full(class)
                 && bytes + client.unsent_bytes() as u64 >= WAITING_BYTES_MIN;
         Some(class).filter(|it| size.keys() > 0 && is_large && !admission.is_open_to(*it, connection))
     }

@@ -7,10 +7,8 @@
 use crate::connection::{Client, Connections};
 use crate::frontend::Frontend;
 use base::{Duration, Time};
-use command::id;
 use env::api::ClientId;
 use env::request::ConnectionId;
-use multiraft::returns_values;
 use std::collections::BTreeMap;
 
 const WINDOWS_PER_CAP: u64 = 6;
@@ -90,20 +88,22 @@ impl UnsentReplies {
     }
 
     pub(super) fn record_output(&mut self) {
-        self.is_count_due = self.is_full(true);
+        self.is_count_due = self.is_full_for_slow_clients();
     }
 
     pub(super) fn is_count_due(&self) -> bool {
         self.is_count_due
     }
 
-    /// Whether the large reads of slow clients must wait, or those of the others.
     #[inline]
-    pub(super) fn is_full(&self, is_slow: bool) -> bool {
+    pub(super) fn is_full_for_slow_clients(&self) -> bool {
+        self.totals.counted_bytes > self.window_bytes || self.totals.slow_bytes > self.window_bytes / 3 * 2
+    }
+
+    /// Whether the large reads of fast clients must wait too.
+    #[inline]
+    pub(super) fn is_full(&self) -> bool {
         let (Totals { counted_bytes, slow_bytes, .. }, window) = (&self.totals, self.window_bytes);
-        if is_slow {
-            return *counted_bytes > window || *slow_bytes > window / 3 * 2;
-        }
         // Clients that turn out to be slow may hold more than their part. The others keep theirs for a while.
         *counted_bytes > window
             && (counted_bytes - slow_bytes > window / 3 || counted_bytes - window > window / 2)
@@ -120,7 +120,7 @@ impl UnsentReplies {
     }
 
     #[inline]
-    fn is_memory_short(&self) -> bool {
+    pub(super) fn is_memory_short(&self) -> bool {
         self.totals.bytes > self.window_bytes / 3
     }
 
@@ -146,19 +146,11 @@ impl Connections {
 
 impl Frontend<'_> {
     /// Stops a connection at a read, if it has its share of replies and memory is short. Returns whether so.
-    #[inline]
-    pub(super) fn await_output(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
+    pub(super) fn await_output(&mut self, connection: ConnectionId) -> bool {
         let Connections { clients, admission, .. } = &mut *self.connections;
         let replies = &admission.unsent_replies;
-        if !replies.is_memory_short() {
-            return false;
-        }
         let Some(client) = clients[connection.index()].as_deref_mut() else { return false };
-        let is_read = |spec: &command::Spec| match spec.id {
-            id::EXEC => client.share.large_reads.has_queued(),
-            _ => returns_values(spec) && !client.transaction.in_multi(),
-        };
-        if !(replies.is_over_share(client) && command::resolve(args).is_ok_and(is_read)) {
+        if !(replies.is_memory_short() && replies.is_over_share(client)) {
             return false;
         }
         base::mark!("read_waits_for_own_output");
@@ -169,9 +161,7 @@ impl Frontend<'_> {
 
     /// Stops counting the replies that have been sent, and learns their clients' pace.
     pub(in crate::connection) fn count_unsent_replies(&mut self) {
-        let config = self.env.config();
-        let of_cap = config.memory_cap_bytes.map(|cap| cap / WINDOWS_PER_CAP);
-        let window = config.reply_window_bytes.or(of_cap).unwrap_or(u64::MAX);
+        let window = self.window_of_cap(WINDOWS_PER_CAP).unwrap_or(u64::MAX);
         let Connections { clients, by_id, admission, now, .. } = &mut *self.connections;
         let (replies, mut totals) = (&mut admission.unsent_replies, Totals::default());
         replies.clients.retain(|id, output| {

@@ -1,5 +1,6 @@
 //! Under a memory cap, reads wait for clients that take their replies slowly.
 
+use crate::cold_values::DROPS_AT_ONCE;
 use crate::common::{Connection, World, config, pipeline};
 use base::Duration;
 use node::{Config, Input};
@@ -10,11 +11,19 @@ const VALUE_BYTES: usize = 1_000_000;
 const SECOND: Duration = Duration::from_secs(1);
 const MOMENT: Duration = Duration::from_millis(50);
 
+fn capped_config() -> Config {
+    Config { memory_cap_bytes: Some(CAP_BYTES), ..config() }
+}
+
 /// A node with large values, and a client that has read one quickly.
 fn capped() -> (World, Connection) {
-    let mut world = World::with(Config { memory_cap_bytes: Some(CAP_BYTES), ..config() });
-    let (fast, value) = (world.connect(1), "v".repeat(VALUE_BYTES));
-    let writes = format!("SET large {value}; RPUSH list {value}; SET medium {}", &value[..50_000]);
+    filled(World::with(capped_config()), 1)
+}
+
+fn filled(mut world: World, gateway: u32) -> (World, Connection) {
+    let (fast, value) = (world.connect(gateway), "v".repeat(VALUE_BYTES));
+    let medium = &value[..50_000];
+    let writes = format!("SET large {value}; RPUSH list {value}; SET medium {medium}; SET small 1");
     world.exchange(fast, &pipeline(&writes));
     world.run_for(MOMENT);
     assert!(is_answered(&mut world, fast, "GET large"));
@@ -23,7 +32,11 @@ fn capped() -> (World, Connection) {
 
 /// A new client that sends `commands`, and whose socket takes nothing by itself.
 fn begin_slowly(world: &mut World, commands: &str) -> Connection {
-    let client = world.connect(1);
+    begin_slowly_at(world, 1, commands)
+}
+
+fn begin_slowly_at(world: &mut World, gateway: u32, commands: &str) -> Connection {
+    let client = world.connect(gateway);
     world.client(client).backlog = Some(0);
     world.send(client, &pipeline(commands));
     world.run_for(MOMENT);
@@ -34,7 +47,7 @@ fn drain(world: &mut World, client: Connection, bytes: usize) {
     let backlog = world.client(client).backlog.as_mut().unwrap();
     *backlog = backlog.saturating_sub(bytes);
     let bytes = *backlog;
-    world.inject(1, Input::Backlog { client: client.id(), bytes });
+    world.inject(client.node(), Input::Backlog { client: client.id(), bytes });
 }
 
 /// The number of large values that the node has handed to the driver for these clients.
@@ -64,6 +77,38 @@ fn a_slow_clients_pipeline_waits_for_its_own_replies() {
         }
         assert_eq!(answered(&mut world, &readers), 24, "{read}");
     }
+}
+
+/// Slow readers of 40 values in all get no more than `most` of them, and the rest when they read.
+fn assert_slow_readers_are_paced((mut world, fast): (World, Connection), most: usize) {
+    let reads = ["GET large"; 10].join("; ");
+    let readers = [(); 4].map(|_| begin_slowly_at(&mut world, fast.node(), &reads));
+    world.run_for(5 * SECOND);
+    let first = answered(&mut world, &readers);
+    assert!((1..=most).contains(&first), "{first}");
+    assert!(is_answered(&mut world, fast, "GET large"));
+    for _ in 0..40 {
+        readers.iter().for_each(|it| drain(&mut world, *it, usize::MAX));
+        world.run_for(MOMENT);
+    }
+    assert_eq!(answered(&mut world, &readers), 40);
+}
+
+#[test]
+fn slow_readers_of_cold_values_are_paced() {
+    let world = World::with(Config { value_cache: Some(DROPS_AT_ONCE), ..capped_config() });
+    let _mark = base::marks::expect("read_waits_for_own_output");
+    assert_slow_readers_are_paced(filled(world, 1), WINDOW_BYTES / VALUE_BYTES);
+}
+
+#[test]
+fn slow_readers_are_paced_by_a_gateway_without_replicas() {
+    let mut world = World::cluster_with(3, capped_config());
+    let client = world.connect(1);
+    assert_eq!(world.call(client, "CONFIG SET auto-balance no"), "+OK\r\n");
+    let gateway = world.join_ready();
+    // Before the first replies it guesses 64 KiB each, so 16 reads and a single one fit into its 1 MiB.
+    assert_slow_readers_are_paced(filled(world, gateway), 17);
 }
 
 #[test]
@@ -148,11 +193,12 @@ fn fast_clients_keep_their_part_when_others_stall_as_far_as_memory_allows() {
 
 #[test]
 fn the_queues_of_readers_rotate_when_the_window_is_full() {
-    let (mut world, _) = capped();
+    let (mut world, fast) = capped();
     let busy = fast_clients(&mut world, 20);
     stall(&mut world, &busy);
     let new = begin_slowly(&mut world, "GET large");
     assert_eq!((answered(&mut world, &busy), answered(&mut world, &[new])), (9, 0));
+    assert!(is_answered(&mut world, fast, "GET small"));
     busy[..2].iter().for_each(|it| drain(&mut world, *it, usize::MAX));
     world.run_for(MOMENT);
     assert_eq!((answered(&mut world, &busy), answered(&mut world, &[new])), (10, 1));

@@ -103,6 +103,15 @@ impl Admission {
         (bytes, CLASSES[usize::from(more.is_cold)].max(reads.pending.map_or(0, |it| it.class)))
     }
 
+    /// Whether a read takes its turn only at its shard, which knows whether the value is cold. That is so for
+    /// a single plain read of a key that this node lacks, unless replies pile up here.
+    fn leaves_to_shard(&self, client: &Client, spec: &Spec, size: ReadSize) -> bool {
+        size.unknown_keys > 0
+            && !(matches!(spec.id, id::MGET | id::EXEC) || spec.is_write())
+            && client.share.large_reads.pending.is_none()
+            && !self.unsent_replies.is_memory_short()
+    }
+
     /// Gives back a client's part of the window once its reads are answered.
     #[inline]
     pub(super) fn release_answered_reads(&mut self, client: &mut Client, now: Time) {
@@ -162,12 +171,14 @@ impl Frontend<'_> {
         if self.connections.admission.is_open_to_reads(connection) {
             return None;
         }
-        let reads = &self.connections.at(connection)?.share.large_reads;
         let size = match spec.id {
-            id::EXEC => reads.queued,
-            _ => self.counted_size(connection, spec, args, reads.pending.is_some()),
+            id::EXEC => self.connections.at(connection)?.share.large_reads.queued,
+            _ => self.estimate_reply(connection, spec, args),
         };
         let (client, admission) = (self.connections.at(connection)?, &self.connections.admission);
+        if admission.leaves_to_shard(client, spec, size) {
+            return None;
+        }
         let (bytes, class) = admission.classify_reads(client, size);
         let is_large = self.env.is_large_read(bytes)
             || admission.are_unsent_replies_full(class)
@@ -193,9 +204,7 @@ impl Frontend<'_> {
             }
             return;
         }
-        let is_part =
-            in_multi || matches!(client.queue.back(), Some(QueuedReply::Pending { group: None, .. }));
-        size += self.counted_size(connection, spec, args, is_part);
+        size += self.estimate_reply(connection, spec, args);
         match self.connections.get(connection) {
             Some(client) if in_multi => client.share.large_reads.queued = size,
             _ if size.keys() > 0 => self.charge_pending_reads(connection, size, window),
@@ -228,32 +237,25 @@ impl Frontend<'_> {
         let Connections { clients, admission, now, .. } = &mut *self.connections;
         let Some(client) = clients[connection.index()].as_deref_mut() else { return };
         let (bytes, class) = admission.classify_reads(client, size);
+        let is_part = matches!(client.queue.back(), Some(QueuedReply::Pending { group: None, .. }));
+        let counts = is_part || !admission.leaves_to_shard(client, client.current, size);
         let (end, reads) = (client.next_sequence(), &mut client.share.large_reads);
         match reads.pending {
             Some(former) => admission.classes[former.class].load -= former.load,
             None => (reads.guess_bytes, reads.keys, reads.reply_bytes) = (Some(reads.guess_bytes()), 0, 0),
         }
-        let load = if self.env.is_large_read(bytes) { window_load(bytes, window) } else { 0 };
+        let load = if counts && self.env.is_large_read(bytes) { window_load(bytes, window) } else { 0 };
         admission.classes[class].load += load;
         reads.pending = Some(Pending { bytes, class, load, end, since: *now });
         reads.keys += size.keys();
     }
 
-    /// What a command's reply counts for the window, if it `is_part` of a transaction or not. A plain read of
-    /// one key isn't guessed: it takes its turn at its shard too.
+    /// The values that a command returns, as far as this node knows them.
     #[inline]
-    fn counted_size(
-        &mut self,
-        connection: ConnectionId,
-        spec: &'static Spec,
-        args: &[&[u8]],
-        is_part: bool,
-    ) -> ReadSize {
+    fn estimate_reply(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) -> ReadSize {
         let client =
             self.connections.at(connection).filter(|_| returns_values(spec) && spec.accepts_argc(args.len()));
         let command = client.and_then(|it| self.invocation_in(it.database(), it.protocol(), spec, args).ok());
-        let size = command.map(|command| self.raft.estimate_read(&command));
-        let may_guess = is_part || spec.id == id::MGET || spec.is_write();
-        size.filter(|size| may_guess || size.unknown_keys == 0).unwrap_or_default()
+        command.map(|command| self.raft.estimate_read(&command)).unwrap_or_default()
     }
 }

@@ -12,7 +12,7 @@ use super::needs::{Needs, Question};
 use super::read_plan::{NamedKey, named_keys};
 use super::read_set::{FetchedKey, WORKSPACE_BYTES_MAX};
 use super::write_log::SubTransaction;
-use super::write_set::{Action, Mutation};
+use super::write_set::Mutation;
 use super::{FieldChecks, Halt, Workspace};
 use crate::op::{Args, Evaluation, FetchLevel, Invocation, Op, encode_op};
 use base::GroupId;
@@ -20,6 +20,7 @@ use base::database::{Database, Kind};
 use command::args::is;
 use command::id;
 use resp::{Frame, Writer};
+use std::collections::BTreeSet;
 
 /// A command whose shard has evaluated it, or which needs no evaluation.
 enum Prepared<'a> {
@@ -249,22 +250,17 @@ impl Workspace {
         let mutations: Vec<_> = of_shard
             .filter_map(|(_, bytes)| Some((Mutation::decode(&mut &bytes[..]).ok()?, bytes)))
             .collect();
-        // A value may have come from another key.
-        let has_moves = mutations
-            .iter()
-            .any(|(mutation, _)| matches!(mutation.action, Action::Rename { .. } | Action::Copy { .. }));
-        let mut context = SubTransaction::default();
-        let mut keys: Vec<_> = named.iter().map(|key| (key.database, key.key)).collect();
-        for (mutation, bytes) in &mutations {
-            let is_named =
-                named.iter().any(|key| (key.database, key.key) == (mutation.database, mutation.key));
-            if (is_named || has_moves) && !matches!(mutation.action, Action::Notify { .. }) {
-                context.push(bytes);
+        let mut keys: BTreeSet<_> = named.iter().map(|key| (key.database, key.key)).collect();
+        let mut needed = Vec::new();
+        for (mutation, bytes) in mutations.iter().rev() {
+            if mutation.written_keys().any(|key| keys.contains(&key)) {
+                needed.push(bytes);
+                // A value may have come from another key, whose earlier mutations then count too.
                 keys.extend(mutation.written_keys().chain([(mutation.database, mutation.key)]));
             }
         }
-        keys.sort_unstable();
-        keys.dedup();
+        let mut context = SubTransaction::default();
+        needed.into_iter().rev().for_each(|bytes| context.push(bytes));
         let fetched =
             keys.into_iter().filter_map(|(database, key)| Some(&self.keys.get(database, key)?.fetched));
         context.watched =

@@ -31,8 +31,9 @@ struct Shards {
     are_remote: bool,
     /// Whether all values count as large, so that commands travel to them.
     are_large: bool,
-    /// The number of commands that have.
+    /// The number of commands that have, and the size of the largest query.
     evaluations: usize,
+    query_bytes_max: usize,
     /// The names of the actions produced so far.
     actions: BTreeSet<String>,
 }
@@ -56,6 +57,7 @@ impl Shards {
             are_remote: false,
             are_large: false,
             evaluations: 0,
+            query_bytes_max: 0,
             actions: BTreeSet::new(),
         }
     }
@@ -123,6 +125,7 @@ impl Shards {
             let machine = &mut self.machines[group.0 as usize - 1];
             let answer = machine.evaluate(&evaluation, self.now, Encodings::default(), EventClasses::EVERY);
             self.evaluations += 1;
+            self.query_bytes_max = self.query_bytes_max.max(query.len());
             assert_eq!(
                 workspace
                     .supply(Supplies { keys: Vec::new(), answers: vec![(question.clone(), answer.into())] }),
@@ -452,6 +455,20 @@ fn moves_and_pops_fetch_no_large_value() {
     for key in ["k1", "k2", "k3", "k4", "k5"] {
         assert!(many.value(SELECTED, key.as_bytes()) == one.value(SELECTED, key.as_bytes()), "{key}");
     }
+}
+
+#[test]
+fn a_command_travels_with_only_the_mutations_that_it_depends_on() {
+    let parse =
+        |commands: &str| commands.split(';').map(|args| request(args, Protocol::Resp2)).collect::<Vec<_>>();
+    let (mut many, long) = (Shards::new(16), "v".repeat(5_000));
+    (many.are_remote, many.are_large) = (true, true);
+    let numbers = (0..3000).map(|number| format!(" {number:040}")).collect::<String>();
+    many.run(&parse(&format!("RPUSH {{k}}1{numbers}")), 1, true);
+    let moves = "RPUSH {k}1 a;COPY {k}1 {k}2;RPUSH {k}1 b;RENAME {k}2 {k}3;RPOP {k}3";
+    let replies = many.run(&parse(&format!("SET {{k}}other {long};{moves}")), 1, true);
+    assert_eq!(replies[5], b"$1\r\na\r\n");
+    assert!((1..1_000).contains(&many.query_bytes_max), "{}", many.query_bytes_max);
 }
 
 #[test]

@@ -282,7 +282,9 @@ impl Connections {
         }
         let at = (ticket.sequence() - client.first) as usize;
         let failed = reply.first() == Some(&b'-');
-        if failed && client.take_rejection(ticket, reply) {
+        if failed && client.take_rejection(ticket, reply)
+            || self.admission.drop_reply(client, ticket, reply.len(), self.now)
+        {
             return self.resumable.push(ticket.connection());
         }
         let other = failed.then(|| client.record_error(ticket.sequence(), reply)).flatten();

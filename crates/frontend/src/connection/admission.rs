@@ -18,6 +18,7 @@ use limit::Limit;
 use multiraft::MultiRaft;
 use std::collections::VecDeque;
 
+mod dropped_replies;
 mod growth;
 mod large_input;
 mod large_reads;
@@ -89,6 +90,7 @@ pub(super) struct Share {
     /// The writes of unknown size among them.
     queued_unknown: u64,
     large_reads: large_reads::LargeReads,
+    guessed: dropped_replies::GuessedShards,
     large_input: large_input::LargeInput,
     changed_at: Time,
     /// Whether one of its commands is a script.
@@ -335,6 +337,12 @@ impl Frontend<'_> {
         if self.must_await_write_turn(connection, args, bytes) {
             return self.await_admission(connection, large_writes::CLASS);
         }
+        self.admit_read(connection, args)
+    }
+
+    /// The same for reads alone. One that is repeated has passed the rest before.
+    #[inline]
+    pub(super) fn admit_read(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
         let Some(read) = self.read_that_may_wait(connection, args) else { return true };
         if self.await_output(connection) {
             return false;

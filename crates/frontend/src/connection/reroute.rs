@@ -1,4 +1,5 @@
-//! Dispatches a command again that a shard has rejected because its database was swapped.
+//! Dispatches a command again that a shard has rejected because its database was swapped, or a read whose
+//! reply admission has dropped. Both count as rejected.
 //!
 //! A connection keeps its pending commands. A rejected one stays pending until the others are answered and
 //! this node has the new mapping. Then the reply queue is rebuilt in order, before more input is parsed.
@@ -37,6 +38,8 @@ pub(crate) struct Reroute {
     transactions: BTreeMap<u64, KeptTransaction>,
     /// Those that were rejected, by sequence number, and when each has arrived.
     rejected: BTreeMap<u64, Time>,
+    /// Whether a shard has rejected one of them.
+    is_swapped: bool,
     /// The part of the old reply queue that isn't rebuilt yet.
     backlog: VecDeque<Step>,
 }
@@ -56,6 +59,8 @@ enum Step {
         args: Vec<u8>,
         spec: &'static Spec,
         muted: bool,
+        /// Whether it must wait for its turn among large reads.
+        was_dropped: bool,
         transaction: KeptTransaction,
     },
 }
@@ -135,9 +140,21 @@ impl Client {
             && self.reroute.find(ticket.sequence()).is_some();
         if is_taken {
             self.reroute.rejected.insert(ticket.sequence(), ticket.since());
+            self.reroute.is_swapped = true;
             self.suspend();
         }
         is_taken
+    }
+
+    /// Has a pending read dispatched again, instead of taking its reply. Returns whether that is possible.
+    #[cold]
+    pub(super) fn repeat_read(&mut self, ticket: ReplyTicket) -> bool {
+        let is_kept = self.reroute.find(ticket.sequence()).is_some();
+        if is_kept {
+            self.reroute.rejected.insert(ticket.sequence(), ticket.since());
+            self.suspend();
+        }
+        is_kept
     }
 
     /// Exchanges its transaction with that of the backlog's first command, behind which a MULTI may have
@@ -152,7 +169,7 @@ impl Client {
 
     /// Moves the reply queue to the front of the backlog. Its pending commands are all rejected.
     fn detach_queue(&mut self) {
-        let end = self.next_sequence();
+        let (end, was_dropped) = (self.next_sequence(), !std::mem::take(&mut self.reroute.is_swapped));
         while let Some(entry) = self.queue.pop_back() {
             let QueuedReply::Pending { spec, muted, pushes, .. } = entry else {
                 self.reroute.backlog.push_front(Step::Reply(entry));
@@ -166,7 +183,14 @@ impl Client {
                 self.reroute.backlog.push_front(Step::Reply(pushes));
             }
             let transaction = self.reroute.transactions.remove(&self.next_sequence()).unwrap_or_default();
-            self.reroute.backlog.push_front(Step::Command { index, args, spec, muted, transaction });
+            self.reroute.backlog.push_front(Step::Command {
+                index,
+                args,
+                spec,
+                muted,
+                was_dropped,
+                transaction,
+            });
         }
         // Late replies to the old tickets are ignored.
         (self.first, self.tracked) = (end, 0);
@@ -229,8 +253,12 @@ impl Frontend<'_> {
         if pending.count() > client.reroute.rejected.len() {
             return false;
         }
-        let since = self.coordinator.timeout_start_after_swap(client.id, since);
         self.connections.admission.release_all(client);
+        if !client.reroute.is_swapped {
+            client.detach_queue();
+            return true;
+        }
+        let since = self.coordinator.timeout_start_after_swap(client.id, since);
         let has_time = self.env.now().since(since) < self.env.config().request_timeout;
         if has_time && self.raft.view().swaps.epoch() > client.reroute.route.0 {
             base::mark!("commands_routed_again");
@@ -243,6 +271,7 @@ impl Frontend<'_> {
         }
         let Some(client) = self.connections.get(connection) else { return false };
         client.reroute.clear();
+        client.reroute.is_swapped = false;
         let (id, error) = (client.id, RequestError::Swapped.to_resp());
         for (sequence, since) in std::mem::take(&mut client.reroute.rejected) {
             self.connections.reply(ReplyTicket::new(connection, id, sequence, since), &error);
@@ -252,7 +281,7 @@ impl Frontend<'_> {
 
     fn dispatch_backlog(&mut self, connection: ConnectionId) -> bool {
         while let Some(client) = self.connections.get(connection).filter(|it| it.reroute.has_backlog()) {
-            if !client.try_resume() || !self.dispatch_next_step(connection) {
+            if client.share.is_waiting || !client.try_resume() || !self.dispatch_next_step(connection) {
                 break;
             }
             if let Some(client) = self.connections.get(connection)
@@ -276,9 +305,12 @@ impl Frontend<'_> {
     /// false if it must wait.
     fn dispatch_next_step(&mut self, connection: ConnectionId) -> bool {
         let Some(client) = self.connections.get(connection) else { return false };
-        let Some(Step::Command { index, args, spec, muted, .. }) = client.reroute.backlog.front() else {
+        let Some(Step::Command { index, args, spec, muted, was_dropped, .. }) =
+            client.reroute.backlog.front()
+        else {
             return true;
         };
+        let was_dropped = *was_dropped;
         let (args, mode) = (args.clone(), if *muted { ReplyMode::Off } else { ReplyMode::On });
         // An EXEC may change the selection, but then nothing was dispatched behind it.
         let keeps_selection = matches!(spec.id, id::EXEC | id::WATCH) && *index == client.database();
@@ -286,9 +318,20 @@ impl Frontend<'_> {
             (!keeps_selection).then(|| std::mem::replace(&mut client.selection, Selection::new(*index)));
         let mode = std::mem::replace(&mut client.reply_mode, mode);
         client.exchange_transactions();
+        if was_dropped {
+            client.restart_timeout(self.env.now());
+        }
+        let id = client.id;
         let (mut rest, has_more) = (&args[..], client.reroute.backlog.len() > 1);
         let args: Args<'_> = std::iter::from_fn(|| slice(&mut rest).ok()).collect();
-        let is_taken = self.process_command(connection, &args, has_more);
+        // CLIENT CACHING is meant for a command that hasn't been parsed yet.
+        let caching = self.state.tracking.of_mut(id).is_some_and(|it| std::mem::take(&mut it.caching));
+        let is_taken = (!was_dropped || self.admit_read(connection, &args))
+            && self.process_command(connection, &args, has_more);
+        if was_dropped && is_taken {
+            self.charge_repeated_read(connection, &args);
+        }
+        self.state.tracking.of_mut(id).into_iter().for_each(|it| it.caching = caching);
         let counted = &mut self.env.counters_mut().commands;
         *counted = counted.saturating_sub(is_taken.into());
         if let Some(client) = self.connections.get(connection) {

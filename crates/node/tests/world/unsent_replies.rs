@@ -79,13 +79,13 @@ fn a_slow_clients_pipeline_waits_for_its_own_replies() {
     }
 }
 
-/// Slow readers of 40 values in all get no more than `most` of them, and the rest when they read.
-fn assert_slow_readers_are_paced((mut world, fast): (World, Connection), most: usize) {
+/// Slow readers of 40 values in all get no more than a window of them, and the rest when they read.
+fn assert_slow_readers_are_paced((mut world, fast): (World, Connection)) {
     let reads = ["GET large"; 10].join("; ");
     let readers = [(); 4].map(|_| begin_slowly_at(&mut world, fast.node(), &reads));
     world.run_for(5 * SECOND);
     let first = answered(&mut world, &readers);
-    assert!((1..=most).contains(&first), "{first}");
+    assert!((1..=WINDOW_BYTES / VALUE_BYTES).contains(&first), "{first}");
     assert!(is_answered(&mut world, fast, "GET large"));
     for _ in 0..40 {
         readers.iter().for_each(|it| drain(&mut world, *it, usize::MAX));
@@ -98,17 +98,58 @@ fn assert_slow_readers_are_paced((mut world, fast): (World, Connection), most: u
 fn slow_readers_of_cold_values_are_paced() {
     let world = World::with(Config { value_cache: Some(DROPS_AT_ONCE), ..capped_config() });
     let _mark = base::marks::expect("read_waits_for_own_output");
-    assert_slow_readers_are_paced(filled(world, 1), WINDOW_BYTES / VALUE_BYTES);
+    assert_slow_readers_are_paced(filled(world, 1));
 }
 
-#[test]
-fn slow_readers_are_paced_by_a_gateway_without_replicas() {
+/// Like `capped`, with the client at a node without replicas.
+fn capped_gateway() -> (World, Connection) {
     let mut world = World::cluster_with(3, capped_config());
     let client = world.connect(1);
     assert_eq!(world.call(client, "CONFIG SET auto-balance no"), "+OK\r\n");
     let gateway = world.join_ready();
-    // Before the first replies it guesses 64 KiB each, so 16 reads and a single one fit into its 1 MiB.
-    assert_slow_readers_are_paced(filled(world, gateway), 17);
+    filled(world, gateway)
+}
+
+#[test]
+fn slow_readers_are_paced_by_a_gateway_without_replicas() {
+    assert_slow_readers_are_paced(capped_gateway());
+}
+
+#[test]
+fn reads_whose_replies_were_dropped_are_repeated_in_order() {
+    let (mut world, other) = capped_gateway();
+    let _mark = base::marks::expect("unexpected_reply_dropped");
+    let reader = world.connect(other.node());
+    (0..6).for_each(|_| assert_eq!(world.call(reader, "GET small"), "$1\r\n1\r\n"));
+    world.client(reader).backlog = Some(0);
+    let reads = ["GET large"; 30].join("; ");
+    world.send(reader, &pipeline(&format!("{reads}; PING; STRLEN large; MULTI; DEL large; EXEC")));
+    world.run_for(30 * SECOND);
+    let first = answered(&mut world, &[reader]);
+    assert!((1..=WINDOW_BYTES / VALUE_BYTES).contains(&first), "{first}");
+    assert_eq!(world.call(other, "SET large new"), "+OK\r\n");
+    for _ in 0..30 {
+        drain(&mut world, reader, usize::MAX);
+        world.run_for(MOMENT);
+    }
+    let old = format!("${VALUE_BYTES}\r\n{}\r\n", "v".repeat(VALUE_BYTES));
+    let rest = "$3\r\nnew\r\n".repeat(30 - first) + "+PONG\r\n:3\r\n+OK\r\n+QUEUED\r\n*1\r\n:1\r\n";
+    assert_eq!(world.take(reader).replace(&old, "old "), "old ".repeat(first) + &rest);
+}
+
+#[test]
+fn replies_behind_a_repeated_read_do_not_keep_it_waiting() {
+    let (mut world, other) = capped_gateway();
+    let _mark = base::marks::expect("unexpected_reply_dropped");
+    let reader = world.connect(other.node());
+    world.client(reader).backlog = Some(0);
+    let echoes = vec![format!("ECHO {}", "e".repeat(VALUE_BYTES)); 8].join("; ");
+    world.send(reader, &pipeline(&format!("{}; {echoes}", ["GET large"; 10].join("; "))));
+    for _ in 0..20 {
+        world.run_for(MOMENT);
+        drain(&mut world, reader, usize::MAX);
+    }
+    assert_eq!(answered(&mut world, &[reader]), 18);
 }
 
 #[test]

@@ -54,6 +54,16 @@ impl LargeReads {
         self.pending.map_or(0, |it| it.bytes)
     }
 
+    /// Whether a reply of this size takes the pending ones far above their estimate, and by over `slack`.
+    pub(super) fn is_unexpected(&self, bytes: u64, slack: u64) -> bool {
+        self.reply_bytes + bytes > 2 * self.pending_bytes() + slack
+    }
+
+    /// Makes the next guess at least this size.
+    pub(super) fn raise_guess(&mut self, bytes: u64) {
+        self.reply_bytes = self.reply_bytes.max(bytes * self.keys);
+    }
+
     /// The expected size of the next value that this node lacks.
     fn guess_bytes(&self) -> u64 {
         let former = self.guess_bytes.unwrap_or(FIRST_GUESS_BYTES);
@@ -138,6 +148,7 @@ impl Admission {
     pub(super) fn release_large_reads(&mut self, client: &mut Client) {
         if let Some(Pending { class, load, .. }) = client.share.large_reads.pending.take() {
             self.classes[class].load -= load;
+            client.share.guessed.clear();
         }
     }
 }
@@ -212,6 +223,15 @@ impl Frontend<'_> {
         }
     }
 
+    /// The same for a read that has been dispatched again.
+    pub(in crate::connection) fn charge_repeated_read(&mut self, connection: ConnectionId, args: &[&[u8]]) {
+        let is_pending =
+            self.connections.at(connection).is_some_and(|it| it.reply_state == ReplyState::Pending);
+        if let Some(window) = self.env.reply_window_bytes() {
+            self.charge_large_read(connection, args, window, is_pending);
+        }
+    }
+
     /// Counts a read that was answered at once, if its connection's output is large by now.
     #[inline]
     fn charge_immediate_reply(&mut self, connection: ConnectionId, window: u64) {
@@ -237,8 +257,14 @@ impl Frontend<'_> {
         let Connections { clients, admission, now, .. } = &mut *self.connections;
         let Some(client) = clients[connection.index()].as_deref_mut() else { return };
         let (bytes, class) = admission.classify_reads(client, size);
-        let is_part = matches!(client.queue.back(), Some(QueuedReply::Pending { group: None, .. }));
-        let counts = is_part || !admission.leaves_to_shard(client, client.current, size);
+        let shard = match client.queue.back() {
+            Some(QueuedReply::Pending { group, .. }) => *group,
+            _ => None,
+        };
+        let counts = shard.is_none() || !admission.leaves_to_shard(client, client.current, size);
+        if let Some(shard) = shard.filter(|_| size.unknown_keys > 0) {
+            client.share.guessed.add(shard);
+        }
         let (end, reads) = (client.next_sequence(), &mut client.share.large_reads);
         match reads.pending {
             Some(former) => admission.classes[former.class].load -= former.load,

@@ -57,6 +57,8 @@ struct Totals {
     counted_bytes: u64,
     /// The part of that whose clients aren't known to be fast.
     slow_bytes: u64,
+    /// The size of those that had outlasted a flush at the last count.
+    waiting_bytes: u64,
 }
 
 /// A client's unsent replies.
@@ -124,12 +126,20 @@ impl UnsentReplies {
         self.totals.bytes > self.window_bytes / 3
     }
 
-    fn share_bytes(&self) -> u64 {
+    pub(super) fn share_bytes(&self) -> u64 {
         self.window_bytes / SHARES_PER_WINDOW
     }
 
+    /// Whether replies pile up, and one of this size would take a client over its share.
+    pub(super) fn is_too_much(&self, client: &Client, bytes: u64) -> bool {
+        self.totals.waiting_bytes > self.window_bytes / 3
+            && client.unsent_bytes() as u64 + bytes > self.share_bytes()
+    }
+
     fn is_over_share(&self, client: &Client) -> bool {
-        client.unsent_bytes() as u64 + client.share.large_reads.pending_bytes() > self.share_bytes()
+        // The replies behind a read that is repeated can't leave before it.
+        let unsent = if client.reroute.has_backlog() { client.output_bytes() } else { client.unsent_bytes() };
+        unsent as u64 + client.share.large_reads.pending_bytes() > self.share_bytes()
     }
 }
 
@@ -167,6 +177,7 @@ impl Frontend<'_> {
         replies.clients.retain(|id, output| {
             let client = by_id.get(id).and_then(|connection| clients[connection.index()].as_deref_mut());
             let Some(client) = client else { return false };
+            let is_behind_repeat = client.reroute.has_backlog() && client.output_bytes() == 0;
             let (bytes, pace) = (client.unsent_bytes() as u64, &mut client.share.pace);
             if bytes == 0 {
                 if !matches!(*pace, Pace::Slow(at) if now.since(at) < SLOW_FOR) {
@@ -180,10 +191,12 @@ impl Frontend<'_> {
             if bytes != output.bytes {
                 (output.bytes, output.changed_at) = (bytes, *now);
             }
-            let (held, is_stalled) =
-                (bytes.max(output.held_bytes), now.since(output.changed_at) >= STALL_TIMEOUT);
+            let held = bytes.max(output.held_bytes);
+            // Replies that wait behind a repeated read must not keep that read waiting.
+            let is_stalled = is_behind_repeat || now.since(output.changed_at) >= STALL_TIMEOUT;
             // One slow client stops nobody.
             totals.add(held, if is_stalled { 0 } else { held.min(window / 2) }, *pace);
+            totals.waiting_bytes += if bytes > client.output.len() as u64 { held } else { 0 };
             true
         });
         (replies.totals, replies.window_bytes, replies.is_count_due) = (totals, window, false);

@@ -138,6 +138,19 @@ fn reads_whose_replies_were_dropped_are_repeated_in_order() {
 }
 
 #[test]
+fn a_small_reply_does_not_overtake_a_dropped_one_of_its_shard() {
+    let (mut world, other) = capped_gateway();
+    let reader = world.connect(other.node());
+    (0..6).for_each(|_| assert_eq!(world.call(reader, "GET small"), "$1\r\n1\r\n"));
+    let stalled = [(); 8].map(|_| begin_slowly_at(&mut world, other.node(), "GET large"));
+    assert!(!is_answered(&mut world, reader, "GET large; STRLEN large"));
+    assert_eq!(world.call(other, "SET large new"), "+OK\r\n");
+    stalled.iter().for_each(|it| drain(&mut world, *it, usize::MAX));
+    world.run_for(MOMENT);
+    assert_eq!(world.take(reader), "$3\r\nnew\r\n:3\r\n");
+}
+
+#[test]
 fn replies_behind_a_repeated_read_do_not_keep_it_waiting() {
     let (mut world, other) = capped_gateway();
     let _mark = base::marks::expect("unexpected_reply_dropped");

@@ -15,12 +15,17 @@ use crate::field_ttl;
 use crate::generation::Label;
 use crate::materialize::MaterializedView;
 use crate::merge::Touched;
-use crate::store::Store;
+use crate::store::{NamedPart, PartName, Store};
 use alloc::vec::Vec;
 use base::{DatabaseId, Dot, UnixMillis};
 
-/// A part that is getting copies, and those of them whose originals were deleted.
-pub(crate) type IncomingCopies<'a> = (Location<'a>, Vec<Dot>);
+/// A part that is getting copies.
+#[derive(Clone, Debug)]
+pub(crate) struct IncomingCopies {
+    part: NamedPart,
+    /// Those of their originals that were deleted here.
+    deleted: Vec<Dot>,
+}
 
 #[inline]
 pub(crate) fn has_copies(elements: &[Element]) -> bool {
@@ -90,12 +95,12 @@ impl Store {
     /// Finds the incoming copies whose originals were deleted here. Call it before the merge removes
     /// anything, since that includes the originals.
     #[inline]
-    pub(crate) fn incoming_copies<'a>(
+    pub(crate) fn incoming_copies(
         &self,
-        (database, key, part): (DatabaseId, &'a [u8], Part<'a>),
+        (database, key, part): (DatabaseId, &[u8], Part<'_>),
         new: &[Element],
         keyspace: &dyn MaterializedView,
-    ) -> Option<IncomingCopies<'a>> {
+    ) -> Option<IncomingCopies> {
         if !has_copies(new) || self.dropped.contains(&database) {
             return None;
         }
@@ -107,27 +112,32 @@ impl Store {
         let has_seen = |dot| self.has_seen(database, loc.at, dot);
         let mut copies = new.iter().filter(|it| it.original().is_some() && !has_seen(it.dot)).peekable();
         copies.peek()?;
-        let is_deleted = |original| {
-            has_seen(original)
-                && !present.contains(&original)
+        let is_deleted = |original: &Dot| {
+            has_seen(*original)
+                && !present.contains(original)
                 && !base::bug!(self.bugs.copies_outlive_originals)
         };
-        Some((loc, copies.filter(|it| is_deleted(identity(it))).map(|it| it.dot).collect()))
+        let deleted = copies.map(identity).filter(is_deleted).collect();
+        Some(IncomingCopies { part: (database, key.into(), PartName::of(part)), deleted })
     }
 
-    /// After the merge, removes those copies, and the duplicates among the others.
+    /// After the merge, removes those copies, and the duplicates among the others. That must be one batch for a
+    /// whole delta or repair, since its copies may belong to one batch of a client.
     #[inline]
     pub(crate) fn settle_copies(
         &mut self,
-        incoming: Vec<IncomingCopies<'_>>,
+        incoming: Vec<IncomingCopies>,
         touched: &mut Vec<Touched>,
         keyspace: &mut dyn MaterializedView,
     ) {
-        for (loc, deleted) in incoming {
-            keyspace.with(loc.database, &mut |keyspace| self.unpack(loc, keyspace));
-            if !deleted.is_empty() {
+        for IncomingCopies { part: (database, key, part), deleted } in incoming {
+            let loc = self.locate(database, &key, part.part());
+            keyspace.with(database, &mut |keyspace| self.unpack(loc, keyspace));
+            let copies = self.elements(loc).iter().filter(|it| deleted.contains(&identity(it)));
+            let removed = Vec::from_iter(copies.map(|it| it.dot));
+            if !removed.is_empty() {
                 base::mark!("copy_of_deleted_element_removed");
-                self.write_elements(loc, &deleted, Elements::new());
+                self.write_elements(loc, &removed, Elements::new());
             }
             self.unite_copies(loc);
             touched.push(Touched::at(loc));

@@ -4,6 +4,7 @@
 //! A range carries its sender's causal context: an element that is in that context but not in the range was
 //! deleted. The receiver applies the context only to this range, until such ranges cover all positions.
 
+use crate::copies::IncomingCopies;
 use crate::data::Position;
 use crate::element::{Element, Elements};
 use crate::encoding::{Item, Part, Reader, Writer, take_decoded};
@@ -173,19 +174,21 @@ impl Store {
             self.staged.push(Some(range), bytes);
             return Ok(());
         }
-        let touched = self.apply_range(&fetched, keyspace);
+        let (mut touched, incoming) = self.apply_range(&fetched, keyspace);
+        self.settle_copies(incoming, &mut touched, keyspace);
         self.record_range(fetched.first, fetched.last, &fetched.seen);
         self.finish_merge(touched, keyspace);
         self.apply_deferred(keyspace);
         Ok(())
     }
 
-    /// Applies the elements and deletions of a range. Returns the parts for `Store::finish_merge`.
+    /// Applies the elements and deletions of a range. Returns the parts for `Store::finish_merge`, and those for
+    /// `Store::settle_copies`.
     pub(crate) fn apply_range(
         &mut self,
         fetched: &FetchedRange<'_>,
         keyspace: &mut dyn MaterializedView,
-    ) -> Vec<Touched> {
+    ) -> (Vec<Touched>, Vec<IncomingCopies>) {
         base::invariant!("no batch is open during a merge", self.batch.is_none());
         let FetchedRange { first, last, ref seen, ref parts } = *fetched;
         self.check_own_retirement(seen, keyspace);
@@ -209,8 +212,7 @@ impl Store {
                 self.merge_part(loc, &[], new.clone(), &mut touched, keyspace);
             }
         }
-        self.settle_copies(incoming, &mut touched, keyspace);
-        touched
+        (touched, incoming)
     }
 
     /// Validates a range as `Store::merge_range` would, without changing anything.

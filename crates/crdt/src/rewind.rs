@@ -12,14 +12,12 @@ use crate::field_ttl::{self, FieldTtl};
 use crate::generation::{Generation, Label};
 use crate::materialize::MaterializedView;
 use crate::rules::Rule;
-use crate::store::{PartName, Store};
+use crate::store::{NamedPart, PartName, Store};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use base::database::Kind;
 use base::{DatabaseId, UnixMillis};
-
-type NamedPart = (DatabaseId, Box<[u8]>, PartName);
 
 /// How the elements from the future are replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,6 +5,7 @@
 //! batch that one range includes is included in all ranges or is already applied here. See
 //! docs/decisions/0027-whole-repairs.md.
 
+use crate::copies::IncomingCopies;
 use crate::data::Position;
 use crate::deferred::DeferredFlushes;
 use crate::encoding::Item;
@@ -27,6 +28,8 @@ pub(crate) struct StagedRepair {
     entries: BTreeMap<u64, Staged>,
     /// Some ranges are applied, so the rest must follow.
     is_committing: bool,
+    /// The copies that those ranges have brought.
+    incoming: Vec<IncomingCopies>,
 }
 
 #[derive(Clone, Debug)]
@@ -128,14 +131,19 @@ impl Store {
         {
             self.staged.is_committing = true;
             let fetched = repair::read_range(&range, &bytes).expect(CHECKED);
-            let touched = self.apply_range(&fetched, keyspace);
+            let (touched, incoming) = self.apply_range(&fetched, keyspace);
+            self.staged.incoming.extend(incoming);
             self.range_contexts.insert(fetched.first, fetched.last, &fetched.seen);
             self.finish_merge(touched, keyspace);
             return false;
         }
         self.advance_context();
         self.range_contexts.clear();
-        for Staged { bytes, .. } in core::mem::take(&mut self.staged).entries.into_values() {
+        let (StagedRepair { entries, incoming, .. }, mut touched) =
+            (core::mem::take(&mut self.staged), Vec::new());
+        self.settle_copies(incoming, &mut touched, keyspace);
+        self.finish_merge(touched, keyspace);
+        for Staged { bytes, .. } in entries.into_values() {
             let (dots, items) = crate::merge::read_delta(&bytes).expect(CHECKED);
             self.apply_batch(dots, items, keyspace);
         }

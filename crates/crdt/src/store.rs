@@ -518,6 +518,9 @@ pub(crate) fn unit_of(part: Part<'_>) -> Unit {
     if matches!(part, Part::Scored(_)) { Unit::Score } else { Unit::Text }
 }
 
+/// A part with its database and key.
+pub(crate) type NamedPart = (DatabaseId, Box<[u8]>, PartName);
+
 /// An owned `Part`, for use while the store is modified.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PartName {

@@ -75,6 +75,29 @@ fn ranges_are_invisible_until_commit() {
     assert_converged(&mut [a, b]);
 }
 
+/// Each range brings copies of elements that the repairing replica has deleted.
+#[test]
+fn copies_that_a_repair_brings_are_removed_in_one_batch() {
+    let [mut a, mut b] = staging(Bugs::default());
+    let ahead = START.plus(86_400_000);
+    for replica in [&mut a, &mut b] {
+        replica.store.enable(Rule::Generations);
+        replica.materialized.now = ahead;
+    }
+    b.merge_all(&[&a.change_all("SADD", 0).expect("it is a change")]);
+    b.change_all("SREM", 0);
+    for replica in [&mut a, &mut b] {
+        replica.materialized.now = START;
+        replica.store.rewind((ahead, START), crate::Rewrite::Copy, &mut replica.materialized);
+        replica.store.take_delta();
+    }
+    quarters().iter().for_each(|range| b.repair_range(range, &a));
+    b.commit_repair();
+    assert_eq!((a.assert_atomic(), b.assert_atomic()), (1, 0));
+    a.merge_all(&[&b.store.take_delta().expect("the copies are removed")]);
+    assert_eq!(a.assert_atomic(), 0);
+}
+
 #[test]
 fn interrupted_repair_has_no_effect() {
     fn case(bugs: Bugs) {

@@ -82,6 +82,10 @@ impl Replica {
             self.split.quiet_until = until;
             return false;
         }
+        if self.time_jump_ms(cx.env, self.time(cx.env)).is_some() {
+            // A jump is recorded at the end of its entry, which is too late for the new shard.
+            self.write(cx, Waiter::None, &Op::Tick);
+        }
         self.propose(cx);
         let (last, members) = (self.raft.last_index(), self.raft.membership().clone());
         let split = Split { slots, at: open.slots.first, child: open.child, members };

@@ -67,16 +67,21 @@ impl Replica {
             || (is_ahead && self.can_reach_clock(env) && has(|command| command.has_deadline()))
     }
 
-    /// Adds a record to the open batch if its time is far beyond the last entry's, and this node's clock
-    /// hasn't run through that span.
+    /// The span that this node's clock hasn't run through, if `time` is that far beyond the last entry's.
     #[inline]
-    pub(super) fn record_time_jump(&mut self, env: &Env, time: UnixMillis) {
+    pub(super) fn time_jump_ms(&self, env: &Env, time: UnixMillis) -> Option<u64> {
         let before = self.inflight.back().map_or(self.machine.time(), |last| last.time);
         if before.until(time) <= GROSS_SKEW_MS || !self.is_shard() {
-            return;
+            return None;
         }
-        let skipped_ms = env.skipped_since(before);
-        if skipped_ms > GROSS_SKEW_MS && env.supports(Feature::TimeStepBack) {
+        Some(env.skipped_since(before))
+            .filter(|it| *it > GROSS_SKEW_MS && env.supports(Feature::TimeStepBack))
+    }
+
+    /// Adds a record of such a jump to the open batch.
+    #[inline]
+    pub(super) fn record_time_jump(&mut self, env: &Env, time: UnixMillis) {
+        if let Some(skipped_ms) = self.time_jump_ms(env, time) {
             base::mark!("shard_time_jumps");
             self.batch.push(None, &Op::Time(TimeChange::Jumped { skipped_ms }));
             self.batch_waiters.push(Waiter::None);

@@ -1,6 +1,6 @@
 //! After all clocks were wrong, a shard's time steps back, but only over a jump.
 
-use crate::common::{World, assert_replies};
+use crate::common::{World, assert_replies, config};
 use base::{Duration, NodeId};
 
 const HOURS_8: u64 = 8 * 3_600_000;
@@ -70,6 +70,20 @@ fn the_time_steps_back_after_a_jump_and_revives_nothing() {
         world.run_for(Duration::from_secs(1));
         assert_eq!(world.call(client, "EXISTS {a}lock"), ":0\r\n");
     }
+}
+
+#[test]
+fn a_shard_whose_split_carries_the_jump_steps_back_too() {
+    let mut world = World::cluster_with(3, node::Config { shards: 1, ..config() });
+    world.run_for(Duration::from_secs(4));
+    let client = world.connect(1);
+    assert_eq!(world.call(client, "SET a v"), "+OK\r\n");
+    set_clocks(&mut world, HOURS_8);
+    assert!(!world.call(client, "SIHAI SPLIT 1").starts_with('-'));
+    set_clocks(&mut world, 0);
+    world.run_for(Duration::from_secs(15));
+    assert_ne!(world.shard_of("a").0, world.shard_of("b").0);
+    assert_replies(&mut world, client, &[("SET a v EX 5", "+OK"), ("SET b v EX 5", "+OK")]);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use super::{KeptTransaction, MultiState, PendingExec, QueuedCommands, ReplyPart}
 use crate::auth::log::Context;
 use crate::connection::multipart::MultipartReply;
 use crate::frontend::Frontend;
-use base::{DatabaseId, GroupId};
+use base::{DatabaseId, GroupId, Time};
 use bytes::Bytes;
 use command::{Scope, Spec, id};
 use coordinator::commit::pipeline::OPTIMISTIC;
@@ -41,6 +41,8 @@ struct Assembly {
     effects: std::vec::IntoIter<ScriptEffects>,
     /// Whether EVAL must cache its script at its turn, because the transaction inspects the cache.
     caches_scripts: bool,
+    /// When the timeout of its searches begins.
+    since: Time,
 }
 
 impl Frontend<'_> {
@@ -119,7 +121,7 @@ impl Frontend<'_> {
         let client = self.connections.get(connection).filter(|client| !client.awaits_part());
         if let Some(paused) = client.and_then(|client| client.transaction.paused.take()) {
             let PausedReply(assembly, replies) = *paused;
-            self.assemble(assembly, Replies::of(&replies));
+            self.assemble(Assembly { since: self.env.now(), ..assembly }, Replies::of(&replies));
             self.release_unused_swap(connection);
         }
     }
@@ -139,9 +141,12 @@ impl Frontend<'_> {
             return self.emit_all_effects(ticket, effects);
         };
         new_scripts.into_iter().for_each(|sha| self.coordinator.forget_script(sha));
+        // The execution of scripts doesn't count against the timeout.
+        let has_script = queued.commands.iter().any(|(spec, _)| spec.scope == Scope::Script);
+        let since = if has_script { self.env.now() } else { self.env.final_step_start(ticket.since()) };
         let (rest, effects, caches_scripts) =
             (parts.into_iter(), effects.into_iter(), queued.inspects_scripts());
-        self.assemble(Assembly { ticket, reply, rest, queued, effects, caches_scripts }, replies);
+        self.assemble(Assembly { ticket, reply, rest, queued, effects, caches_scripts, since }, replies);
     }
 
     /// Emits the effects of scripts whose client won't get their replies.
@@ -162,7 +167,7 @@ impl Frontend<'_> {
         };
         match replies {
             Ok(Some(replies)) => {
-                // The commands that are left get their full timeout.
+                // The changes that are left get their full timeout.
                 client.restart_timeout(self.env.now());
                 self.reply_to_exec(ticket, executing, replies, effects);
             }
@@ -232,7 +237,7 @@ impl Frontend<'_> {
                     .map(|group| (*group, Bytes::copy_from_slice(replies.next(*group))))
                     .collect();
                 let from = self.connections.begin_part(parts, search.spec());
-                self.continue_pinned_search(connection, *search, pins);
+                self.continue_pinned_search(connection, *search, pins, assembly.since);
                 self.connections.end_part(parts, from);
             }
             ReplyPart::Denied(spec, owned, denied) => {

@@ -6,7 +6,7 @@ use super::rounds::{Action, Ready, Search, Searcher, error_reply};
 use super::shared_cut::SharedCuts;
 use crate::connection::Batch;
 use crate::frontend::Frontend;
-use base::GroupId;
+use base::{GroupId, Time};
 use bytes::Bytes;
 use catalog::state::indexes::{IndexChange, unknown_index};
 use coordinator::split::next_reply;
@@ -45,11 +45,13 @@ impl Frontend<'_> {
     }
 
     /// Continues a search whose cut is its place in a transaction, given each shard's reply to its pin.
+    /// Its timeout counts from `since`.
     pub(crate) fn continue_pinned_search(
         &mut self,
         connection: ConnectionId,
         prepared: Prepared,
         replies: BTreeMap<GroupId, Bytes>,
+        since: Time,
     ) {
         // An earlier command of the transaction may have dropped the index, and its pins with it.
         if self.index_table().is_ok_and(|table| table.find(prepared.database(), &prepared.name).is_none()) {
@@ -57,7 +59,7 @@ impl Frontend<'_> {
         }
         let id = self.state.next_operation_id();
         self.with_searcher(|it| {
-            it.new_search(id, connection, prepared).and_then(|search| it.begin_pinned(search, replies))
+            it.new_search(id, connection, prepared).and_then(|search| it.begin_pinned(search, replies, since))
         });
     }
 

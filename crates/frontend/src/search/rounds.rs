@@ -174,8 +174,13 @@ impl Searcher<'_> {
     }
 
     /// Begins a search whose cut is its place in a transaction, given each shard's reply to its pin.
-    pub(super) fn begin_pinned(&mut self, search: Search, replies: BTreeMap<GroupId, Bytes>) -> Ready {
-        self.end_round(Search { is_in_transaction: true, replies, ..search })
+    pub(super) fn begin_pinned(
+        &mut self,
+        search: Search,
+        replies: BTreeMap<GroupId, Bytes>,
+        since: Time,
+    ) -> Ready {
+        self.end_round(Search { is_in_transaction: true, replies, since, ..search })
     }
 
     /// Handles the result of a cut over several shards.

@@ -3,6 +3,7 @@
 use crate::common::{Connection, World, assert_replies, config, receive, request};
 use base::Duration;
 use node::Config;
+use node::wire::PeerMessage;
 
 const CREATE: &str = "FT.CREATE docs PREFIX 1 doc: SCHEMA n NUMERIC body TEXT";
 const COUNT: &str = "FT.SEARCH docs common LIMIT 0 0";
@@ -301,6 +302,23 @@ fn a_node_that_is_cut_off_calls_no_index_unknown() {
     }
     assert_replies(&mut world, cut_off, &[("MULTI", "+OK"), (COUNT, "+QUEUED")]);
     assert_errors(&mut world, cut_off, &[("EXEC", "TRYAGAIN not executed"), ("EXEC", "without MULTI")]);
+}
+
+#[test]
+fn a_transaction_and_its_search_share_one_timeout() {
+    let (mut world, client) = indexed(3, Config { shards: 1, ..config() }, 2);
+    assert_replies(&mut world, client, &[("CONFIG SET auto-balance no", "+OK")]);
+    let gateway = world.join_ready();
+    let client = world.connect(gateway);
+    world.holds = Some(|_, message| matches!(message, PeerMessage::Reply(_)));
+    world.send(client, &crate::common::pipeline(&format!("MULTI; HSET doc:0 n 7; {COUNT}; EXEC")));
+    world.run_for(Duration::from_secs(2));
+    assert_eq!(world.take(client), "+OK\r\n+QUEUED\r\n+QUEUED\r\n");
+    world.release_held();
+    world.holds = Some(|_, message| matches!(message, PeerMessage::PinQuestion(_)));
+    world.run_for(Duration::from_secs(3));
+    let reply = world.take(client);
+    assert!(reply.contains("*2\r\n:0\r\n-ERR the transaction was executed"), "{reply}");
 }
 
 #[test]

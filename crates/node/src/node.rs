@@ -153,6 +153,11 @@ impl Node {
         self.raft.view().swaps.open().is_some_and(|swap| swap.is_bound && swap.gateway == self.env.me())
     }
 
+    /// Whether a host counts as dead, and so gets no replicas, for checkers.
+    pub fn knows_dead_host(&self) -> bool {
+        self.raft.catalog().is_some_and(|catalog| !catalog.dead_hosts().is_empty())
+    }
+
     /// The times of the backups' marks that are being confirmed, for checkers.
     pub fn pending_marks(&self) -> Vec<UnixMillis> {
         self.backups.pending_marks()

@@ -59,6 +59,10 @@ fn fill_cache<P: Program>(world: &mut World<P>, limit: u64) -> Result<(), String
 
 fn fill_store<P: Program>(world: &mut World<P>, limit: u64) -> Result<(), String> {
     let refuses = |status: Status| status.nodes.iter().any(|node| node.is_refusing_writes());
+    // A host that has returned gets replicas only after a delay.
+    if !world.wait(BALANCE_MAX, SECOND, |world| !world.has_dead_host()) {
+        return Err("a host that has returned still counts as dead".into());
+    }
     for _ in 0..20 {
         while write(world, limit)? {}
         if !world.wait_for_placement(BALANCE_MAX, BALANCED) {

@@ -81,6 +81,11 @@ impl<P: Program> World<P> {
         this.process.as_ref().filter(|_| !this.is_paused())?.program.status(this.clock.monotonic(self.now))
     }
 
+    /// Whether the first host takes another for dead.
+    pub(crate) fn has_dead_host(&self) -> bool {
+        self.hosts[0].process.as_ref().is_some_and(|it| it.program.knows_dead_host())
+    }
+
     /// Waits until the placement has been the same for the time `rest`. Returns whether it has.
     pub(crate) fn wait_for_placement(&mut self, at_most: u64, rest: u64) -> bool {
         let mut changed = (None, self.now);

@@ -43,6 +43,11 @@ pub trait Program: Core<Input = Input, Effect = Effect> + Sized {
         false
     }
 
+    /// Whether a host counts as dead, and so gets no replicas.
+    fn knows_dead_host(&self) -> bool {
+        false
+    }
+
     /// Its status.
     fn status(&self, _now: Time) -> Option<Status> {
         None
@@ -112,6 +117,10 @@ impl Program for Node {
 
     fn drives_bound_swap(&self) -> bool {
         Node::drives_bound_swap(self)
+    }
+
+    fn knows_dead_host(&self) -> bool {
+        Node::knows_dead_host(self)
     }
 
     fn not_ready(&self, now: Time) -> Vec<String> {

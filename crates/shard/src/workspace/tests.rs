@@ -436,11 +436,18 @@ fn conditional_deletions_fetch_the_value_that_they_compare() {
     }
 }
 
+fn parse(commands: &str) -> Vec<OwnedInvocation> {
+    commands.split(';').map(|args| request(args, Protocol::Resp2)).collect()
+}
+
+/// The arguments for a collection of 120 KB.
+fn large_elements() -> String {
+    (0..3000).map(|number| format!(" {number:040}")).collect()
+}
+
 #[test]
 fn moves_and_pops_fetch_no_large_value() {
-    let parse =
-        |commands: &str| commands.split(';').map(|args| request(args, Protocol::Resp2)).collect::<Vec<_>>();
-    let numbers = (0..3000).map(|number| format!(" {number:040}")).collect::<String>();
+    let numbers = large_elements();
     let fill = parse(&format!("RPUSH k1{numbers};RPUSH k2{numbers};SADD k3{numbers};SADD k4{numbers} x"));
     let (mut one, mut many) = (Shards::new(1), Shards::new(16));
     (many.are_remote, many.are_large) = (true, true);
@@ -459,11 +466,9 @@ fn moves_and_pops_fetch_no_large_value() {
 
 #[test]
 fn a_command_travels_with_only_the_mutations_that_it_depends_on() {
-    let parse =
-        |commands: &str| commands.split(';').map(|args| request(args, Protocol::Resp2)).collect::<Vec<_>>();
     let (mut many, long) = (Shards::new(16), "v".repeat(5_000));
     (many.are_remote, many.are_large) = (true, true);
-    let numbers = (0..3000).map(|number| format!(" {number:040}")).collect::<String>();
+    let numbers = large_elements();
     many.run(&parse(&format!("RPUSH {{k}}1{numbers}")), 1, true);
     let moves = "RPUSH {k}1 a;COPY {k}1 {k}2;RPUSH {k}1 b;RENAME {k}2 {k}3;RPOP {k}3";
     let replies = many.run(&parse(&format!("SET {{k}}other {long};{moves}")), 1, true);
@@ -473,8 +478,6 @@ fn a_command_travels_with_only_the_mutations_that_it_depends_on() {
 
 #[test]
 fn listing_shows_own_writes_and_conflicts_with_a_new_key() {
-    let parse =
-        |commands: &str| commands.split(';').map(|args| request(args, Protocol::Resp2)).collect::<Vec<_>>();
     for (listing, expected, conflicts) in [
         ("DBSIZE", ":3\r\n", [true, true]),
         ("KEYS a*", "*2\r\n$2\r\na2\r\n$2\r\na3\r\n", [false, true]),

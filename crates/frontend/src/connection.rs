@@ -106,7 +106,7 @@ pub struct Connections {
 impl Connections {
     /// An empty table.
     pub fn new(config: &env::api::Config) -> Self {
-        Self { admission: Admission::new(config.admission), ..Self::default() }
+        Self { admission: Admission::new(config), ..Self::default() }
     }
 
     /// Takes the time from the environment, for the latency of commands.
@@ -364,11 +364,14 @@ impl Connections {
     /// Like `Connections::push`, but ordered after all tracked replies in the queue. Otherwise the client
     /// could cache a stale reply after its invalidation.
     pub(crate) fn push_after_tracked(&mut self, connection: ConnectionId, write: impl FnOnce(&mut Vec<u8>)) {
-        let waits = |client: &&mut Client| client.tracked > 0 && client.held_pushes.is_none();
+        let waits = |client: &&mut Client| client.has_tracked_in_flight() && client.held_pushes.is_none();
         let Some(client) = self.get(connection).filter(waits) else { return self.push(connection, write) };
         let mut more = Vec::new();
         write(&mut more);
-        if let Some(entry) = client.queue.iter_mut().rev().find(|entry| entry.is_tracked()) {
+        if client.reroute.has_backlog() {
+            client.queued_bytes += more.len();
+            client.reroute.push_behind_backlog(more);
+        } else if let Some(entry) = client.queue.iter_mut().rev().find(|entry| entry.is_tracked()) {
             client.queued_bytes += entry.append(&more);
         }
     }

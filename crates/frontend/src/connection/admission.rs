@@ -11,7 +11,7 @@ use super::{Client, Connections, QueuedReply};
 use crate::frontend::Frontend;
 use base::{DatabaseId, Duration, Time};
 use command::{Flags, Scope, Spec, id};
-use env::api::{AdmissionLimits, ClientId};
+use env::api::{ClientId, Config};
 use env::request::{ConnectionId, ReplyTicket};
 use env::stats::AdmissionStats;
 use limit::Limit;
@@ -62,6 +62,8 @@ pub(super) struct Admission {
     unsent_replies: unsent_replies::UnsentReplies,
     /// The time of the last flush, and the load that has counted since.
     last_flush: (Time, u64),
+    /// A planted bug.
+    drops_replies_of_writes: bool,
 }
 
 #[derive(Debug, Default)]
@@ -90,15 +92,14 @@ pub(super) struct Share {
     /// The writes of unknown size among them.
     queued_unknown: u64,
     large_reads: large_reads::LargeReads,
-    guessed: dropped_replies::GuessedShards,
     large_input: large_input::LargeInput,
     changed_at: Time,
     /// Whether one of its commands is a script.
     has_script: bool,
     /// Whether its last script has met cold values. The next probably will, even if it declares none.
     has_met_cold_values: bool,
-    /// Whether it isn't read until it has taken more of its replies.
-    awaits_output: bool,
+    /// It isn't read until its replies have shrunk to this size.
+    awaited_output_bytes: Option<u64>,
     pace: unsent_replies::Pace,
     /// Whether the connection is in the queue of its class.
     pub(super) is_waiting: bool,
@@ -122,8 +123,9 @@ impl Share {
 }
 
 impl Admission {
-    pub(super) fn new(limits: AdmissionLimits) -> Self {
-        Self { limit: Limit::new(limits), ..Self::default() }
+    pub(super) fn new(config: &Config) -> Self {
+        let drops_replies_of_writes = config.bugs.drops_replies_of_writes;
+        Self { limit: Limit::new(config.admission), drops_replies_of_writes, ..Self::default() }
     }
 
     /// Gives back the cost of one of a client's commands.
@@ -340,16 +342,14 @@ impl Frontend<'_> {
         self.admit_read(connection, args)
     }
 
-    /// The same for reads alone. One that is repeated has passed the rest before.
-    #[inline]
-    pub(super) fn admit_read(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
-        let Some(read) = self.read_that_may_wait(connection, args) else { return true };
-        if self.await_output(connection) {
-            return false;
+    /// Like `admit`, for a command that is dispatched again. It waits only if it is a read.
+    pub(super) fn admit_repeated(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
+        if let Some(client) = self.connections.get(connection)
+            && client.share.awaited_output_bytes.take().is_some()
+        {
+            client.restart_timeout(self.env.now());
         }
-        let Some(class) = self.awaited_read_class(connection, read, args) else { return true };
-        base::mark!("large_read_waits_for_admission");
-        self.await_admission(connection, class)
+        self.admit_read(connection, args)
     }
 
     /// The size of a window that is one of `per_cap` parts of this node's memory cap, if it has one.
@@ -409,7 +409,7 @@ impl Frontend<'_> {
             |group| self.raft.leader_state(group).is_none_or(|hint| hint.missing_since.is_none());
         let holds_share = client.reply_state == super::ReplyState::Pending
             && matches!(client.queue.back(), Some(QueuedReply::Pending { group, .. }) if group.is_none_or(has_leader))
-            && !(spec.flags.has(Flags::BLOCKING) && command::blocking::timeout_ms(spec, args).is_some());
+            && !blocks(spec, args);
         if holds_share {
             let share = &mut client.share;
             if share.commands == 0 {
@@ -470,6 +470,11 @@ fn load_cost(raft: &MultiRaft, database: DatabaseId, spec: &Spec, args: &[&[u8]]
             && spec.keys(args).iter().any(|key| raft.cold_bytes(database, key).is_some())
     };
     (bytes > 0 || is_cold_script()).then_some(bytes / LOADED_BYTES_PER_COST)
+}
+
+#[inline]
+fn blocks(spec: &Spec, args: &[&[u8]]) -> bool {
+    spec.flags.has(Flags::BLOCKING) && command::blocking::timeout_ms(spec, args).is_some()
 }
 
 /// Whether a command reads or changes data. The others are cheap, and some must get through an overload.

@@ -279,9 +279,9 @@ impl Client {
         !self.queue.is_empty() && self.pending_by_group.iter().any(|it| it.group == group && it.count > 0)
     }
 
-    /// The number of tracked replies that haven't been sent.
-    pub(crate) fn tracked_in_flight(&self) -> u32 {
-        self.tracked
+    /// Whether a tracked reply hasn't been sent. One may wait behind a command that is dispatched again.
+    pub(crate) fn has_tracked_in_flight(&self) -> bool {
+        self.tracked > 0 || self.reroute.has_backlog()
     }
 
     /// The capacity of the output buffer.

@@ -59,8 +59,6 @@ enum Step {
         args: Vec<u8>,
         spec: &'static Spec,
         muted: bool,
-        /// Whether it must wait for its turn among large reads.
-        was_dropped: bool,
         transaction: KeptTransaction,
     },
 }
@@ -83,6 +81,11 @@ impl Reroute {
         self.rejected.contains_key(&ticket.sequence())
     }
 
+    /// Whether the command with this sequence number can be dispatched again.
+    pub(super) fn is_kept(&self, sequence: u64) -> bool {
+        self.find(sequence).is_some()
+    }
+
     /// Keeps the transaction of a pending EXEC.
     pub(crate) fn keep_transaction(&mut self, exec: ReplyTicket, transaction: KeptTransaction) {
         self.transactions.insert(exec.sequence(), transaction);
@@ -103,6 +106,19 @@ impl Reroute {
         }
         self.kept.clear();
         self.args.clear();
+    }
+
+    /// Forgets the kept commands, and returns the rejected ones.
+    fn take_rejected(&mut self) -> BTreeMap<u64, Time> {
+        self.clear();
+        self.is_swapped = false;
+        std::mem::take(&mut self.rejected)
+    }
+
+    /// Puts a push behind all commands that are dispatched again, and the replies that wait for them.
+    pub(super) fn push_behind_backlog(&mut self, push: Vec<u8>) {
+        let push = QueuedReply::Ready { reply: push.into(), tracked: true, continues: false };
+        self.backlog.push_back(Step::Reply(push));
     }
 
     fn find(&self, sequence: u64) -> Option<&Kept> {
@@ -137,24 +153,19 @@ impl Client {
         let entry = self.queue.get((ticket.sequence() - self.first) as usize);
         let is_taken = reply == RequestError::Swapped.to_resp()
             && matches!(entry, Some(QueuedReply::Pending { .. }))
-            && self.reroute.find(ticket.sequence()).is_some();
+            && self.reroute.is_kept(ticket.sequence());
         if is_taken {
-            self.reroute.rejected.insert(ticket.sequence(), ticket.since());
             self.reroute.is_swapped = true;
-            self.suspend();
+            self.reject(ticket);
         }
         is_taken
     }
 
-    /// Has a pending read dispatched again, instead of taking its reply. Returns whether that is possible.
+    /// Has a pending command that is kept dispatched again, instead of taking its reply.
     #[cold]
-    pub(super) fn repeat_read(&mut self, ticket: ReplyTicket) -> bool {
-        let is_kept = self.reroute.find(ticket.sequence()).is_some();
-        if is_kept {
-            self.reroute.rejected.insert(ticket.sequence(), ticket.since());
-            self.suspend();
-        }
-        is_kept
+    pub(super) fn reject(&mut self, ticket: ReplyTicket) {
+        self.reroute.rejected.insert(ticket.sequence(), ticket.since());
+        self.suspend();
     }
 
     /// Exchanges its transaction with that of the backlog's first command, behind which a MULTI may have
@@ -169,7 +180,7 @@ impl Client {
 
     /// Moves the reply queue to the front of the backlog. Its pending commands are all rejected.
     fn detach_queue(&mut self) {
-        let (end, was_dropped) = (self.next_sequence(), !std::mem::take(&mut self.reroute.is_swapped));
+        let end = self.next_sequence();
         while let Some(entry) = self.queue.pop_back() {
             let QueuedReply::Pending { spec, muted, pushes, .. } = entry else {
                 self.reroute.backlog.push_front(Step::Reply(entry));
@@ -183,20 +194,12 @@ impl Client {
                 self.reroute.backlog.push_front(Step::Reply(pushes));
             }
             let transaction = self.reroute.transactions.remove(&self.next_sequence()).unwrap_or_default();
-            self.reroute.backlog.push_front(Step::Command {
-                index,
-                args,
-                spec,
-                muted,
-                was_dropped,
-                transaction,
-            });
+            self.reroute.backlog.push_front(Step::Command { index, args, spec, muted, transaction });
         }
         // Late replies to the old tickets are ignored.
         (self.first, self.tracked) = (end, 0);
         self.pending_by_group.clear();
-        self.reroute.rejected.clear();
-        self.reroute.clear();
+        self.reroute.take_rejected();
     }
 }
 
@@ -256,6 +259,7 @@ impl Frontend<'_> {
         self.connections.admission.release_all(client);
         if !client.reroute.is_swapped {
             client.detach_queue();
+            client.restart_timeout(self.env.now());
             return true;
         }
         let since = self.coordinator.timeout_start_after_swap(client.id, since);
@@ -270,10 +274,8 @@ impl Frontend<'_> {
             return false;
         }
         let Some(client) = self.connections.get(connection) else { return false };
-        client.reroute.clear();
-        client.reroute.is_swapped = false;
         let (id, error) = (client.id, RequestError::Swapped.to_resp());
-        for (sequence, since) in std::mem::take(&mut client.reroute.rejected) {
+        for (sequence, since) in client.reroute.take_rejected() {
             self.connections.reply(ReplyTicket::new(connection, id, sequence, since), &error);
         }
         true
@@ -305,12 +307,9 @@ impl Frontend<'_> {
     /// false if it must wait.
     fn dispatch_next_step(&mut self, connection: ConnectionId) -> bool {
         let Some(client) = self.connections.get(connection) else { return false };
-        let Some(Step::Command { index, args, spec, muted, was_dropped, .. }) =
-            client.reroute.backlog.front()
-        else {
+        let Some(Step::Command { index, args, spec, muted, .. }) = client.reroute.backlog.front() else {
             return true;
         };
-        let was_dropped = *was_dropped;
         let (args, mode) = (args.clone(), if *muted { ReplyMode::Off } else { ReplyMode::On });
         // An EXEC may change the selection, but then nothing was dispatched behind it.
         let keeps_selection = matches!(spec.id, id::EXEC | id::WATCH) && *index == client.database();
@@ -318,18 +317,15 @@ impl Frontend<'_> {
             (!keeps_selection).then(|| std::mem::replace(&mut client.selection, Selection::new(*index)));
         let mode = std::mem::replace(&mut client.reply_mode, mode);
         client.exchange_transactions();
-        if was_dropped {
-            client.restart_timeout(self.env.now());
-        }
         let id = client.id;
         let (mut rest, has_more) = (&args[..], client.reroute.backlog.len() > 1);
         let args: Args<'_> = std::iter::from_fn(|| slice(&mut rest).ok()).collect();
         // CLIENT CACHING is meant for a command that hasn't been parsed yet.
         let caching = self.state.tracking.of_mut(id).is_some_and(|it| std::mem::take(&mut it.caching));
-        let is_taken = (!was_dropped || self.admit_read(connection, &args))
-            && self.process_command(connection, &args, has_more);
-        if was_dropped && is_taken {
-            self.charge_repeated_read(connection, &args);
+        let is_taken =
+            self.admit_repeated(connection, &args) && self.process_command(connection, &args, has_more);
+        if is_taken {
+            self.charge_repeated(connection, &args);
         }
         self.state.tracking.of_mut(id).into_iter().for_each(|it| it.caching = caching);
         let counted = &mut self.env.counters_mut().commands;

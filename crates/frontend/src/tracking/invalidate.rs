@@ -263,7 +263,7 @@ impl Frontend<'_> {
 
     fn has_tracked_in_flight(&mut self, id: ClientId) -> bool {
         let Some(connection) = self.connections.find(id) else { return false };
-        self.connections.get(connection).is_some_and(|client| client.tracked_in_flight() > 0)
+        self.connections.get(connection).is_some_and(|client| client.has_tracked_in_flight())
     }
 
     /// Tells all tracking clients that may have cached something to flush their caches.

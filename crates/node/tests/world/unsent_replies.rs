@@ -3,6 +3,7 @@
 use crate::cold_values::DROPS_AT_ONCE;
 use crate::common::{Connection, World, config, pipeline};
 use base::Duration;
+use node::api::PipelineOrder;
 use node::{Config, Input};
 
 const CAP_BYTES: u64 = 48 << 20;
@@ -103,7 +104,11 @@ fn slow_readers_of_cold_values_are_paced() {
 
 /// Like `capped`, with the client at a node without replicas.
 fn capped_gateway() -> (World, Connection) {
-    let mut world = World::cluster_with(3, capped_config());
+    capped_gateway_with(PipelineOrder::Connection)
+}
+
+fn capped_gateway_with(pipeline_order: PipelineOrder) -> (World, Connection) {
+    let mut world = World::cluster_with(3, Config { pipeline_order, ..capped_config() });
     let client = world.connect(1);
     assert_eq!(world.call(client, "CONFIG SET auto-balance no"), "+OK\r\n");
     let gateway = world.join_ready();
@@ -115,13 +120,23 @@ fn slow_readers_are_paced_by_a_gateway_without_replicas() {
     assert_slow_readers_are_paced(capped_gateway());
 }
 
-#[test]
-fn reads_whose_replies_were_dropped_are_repeated_in_order() {
-    let (mut world, other) = capped_gateway();
-    let _mark = base::marks::expect("unexpected_reply_dropped");
-    let reader = world.connect(other.node());
+/// A client whose values are expected to be small, and whose socket takes nothing by itself from now on.
+fn reader_of_small_values(world: &mut World, gateway: u32) -> Connection {
+    let reader = world.connect(gateway);
     (0..6).for_each(|_| assert_eq!(world.call(reader, "GET small"), "$1\r\n1\r\n"));
     world.client(reader).backlog = Some(0);
+    reader
+}
+
+#[test]
+fn reads_whose_replies_were_dropped_are_repeated_in_order() {
+    [PipelineOrder::Connection, PipelineOrder::Shard].into_iter().for_each(assert_reads_are_repeated);
+}
+
+fn assert_reads_are_repeated(order: PipelineOrder) {
+    let (mut world, other) = capped_gateway_with(order);
+    let _mark = base::marks::expect("unexpected_reply_dropped");
+    let reader = reader_of_small_values(&mut world, other.node());
     let reads = ["GET large"; 30].join("; ");
     world.send(reader, &pipeline(&format!("{reads}; PING; STRLEN large; MULTI; DEL large; EXEC")));
     world.run_for(30 * SECOND);
@@ -140,14 +155,71 @@ fn reads_whose_replies_were_dropped_are_repeated_in_order() {
 #[test]
 fn a_small_reply_does_not_overtake_a_dropped_one_of_its_shard() {
     let (mut world, other) = capped_gateway();
-    let reader = world.connect(other.node());
-    (0..6).for_each(|_| assert_eq!(world.call(reader, "GET small"), "$1\r\n1\r\n"));
+    let reader = reader_of_small_values(&mut world, other.node());
     let stalled = [(); 8].map(|_| begin_slowly_at(&mut world, other.node(), "GET large"));
     assert!(!is_answered(&mut world, reader, "GET large; STRLEN large"));
     assert_eq!(world.call(other, "SET large new"), "+OK\r\n");
     stalled.iter().for_each(|it| drain(&mut world, *it, usize::MAX));
     world.run_for(MOMENT);
     assert_eq!(world.take(reader), "$3\r\nnew\r\n:3\r\n");
+}
+
+#[test]
+fn a_read_before_a_write_of_its_shard_is_not_repeated() {
+    let (mut world, other) = capped_gateway_with(PipelineOrder::Shard);
+    let reader = reader_of_small_values(&mut world, other.node());
+    let _stalled = [(); 8].map(|_| begin_slowly_at(&mut world, other.node(), "GET large"));
+    world.send(reader, &pipeline("GET large; APPEND large !"));
+    world.run_for(MOMENT);
+    let expected = format!("${VALUE_BYTES}\r\n\r\n:{}\r\n", VALUE_BYTES + 1);
+    assert_eq!(world.take(reader).replace('v', ""), expected);
+}
+
+#[test]
+fn cross_shard_reads_and_tracked_ones_are_dropped_too() {
+    for (setup, read) in
+        [("PING", "MGET large small medium2 other"), ("HELLO 3; CLIENT TRACKING ON", "GET large")]
+    {
+        let (mut world, other) = capped_gateway();
+        let reader = reader_of_small_values(&mut world, other.node());
+        world.exchange(reader, &pipeline(setup));
+        let stalled = [(); 8].map(|_| begin_slowly_at(&mut world, other.node(), "GET large"));
+        assert!(!is_answered(&mut world, reader, read), "{read}");
+        assert_eq!(world.call(other, "SET large new"), "+OK\r\n");
+        stalled.iter().for_each(|it| drain(&mut world, *it, usize::MAX));
+        world.run_for(MOMENT);
+        let reply = world.take(reader);
+        let expected = match setup {
+            "PING" => "*4\r\n$3\r\nnew\r\n$1\r\n1\r\n$-1\r\n$-1\r\n",
+            _ => "$3\r\nnew\r\n>2\r\n$10\r\ninvalidate\r\n*1\r\n$5\r\nlarge\r\n",
+        };
+        assert!(reply.starts_with(expected), "{reply}");
+    }
+}
+
+#[test]
+fn replies_that_could_not_be_dropped_stop_no_fast_client() {
+    let (mut world, fast) = capped_gateway_with(PipelineOrder::Shard);
+    let readers = [(); 4].map(|_| reader_of_small_values(&mut world, fast.node()));
+    let reads = pipeline(&format!("{}; EXPIRE large 1000", ["GET large"; 6].join("; ")));
+    readers.iter().for_each(|it| world.send(*it, &reads));
+    world.run_for(2 * SECOND);
+    assert_eq!(answered(&mut world, &readers), 24);
+    assert!(is_answered(&mut world, fast, "GET large"));
+    // Nothing is known of a new client, whose replies could be as large.
+    let new = begin_slowly_at(&mut world, fast.node(), "GET medium; GET medium");
+    assert!(world.take(new).len() < 100_000);
+}
+
+#[test]
+fn small_reads_wait_for_no_other_client() {
+    let (mut world, client) = capped();
+    assert_eq!(world.call(client, &format!("SET page {}", "v".repeat(4096))), "+OK\r\n");
+    let busy = fast_clients(&mut world, 20);
+    stall(&mut world, &busy);
+    world.send(client, &pipeline(&["GET page"; 30].join("; ")));
+    world.run_for(MOMENT);
+    assert_eq!(world.take(client).matches("$4096").count(), 30);
 }
 
 #[test]

@@ -371,6 +371,12 @@ fn mark_that_commits_a_partly_prepared_transaction_is_detected() {
 
 #[test]
 #[ignore = "second tier"]
+fn write_repeated_behind_a_dropped_read_is_detected() {
+    WRITE_REPLY_DROPPED.assert_detected();
+}
+
+#[test]
+#[ignore = "second tier"]
 fn overload_without_admission_control_is_detected() {
     UNLIMITED_ADMISSION.assert_detected_as(|violation| violation.checker == "overload");
 }

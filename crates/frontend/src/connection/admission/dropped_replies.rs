@@ -1,36 +1,52 @@
 //! A gateway guesses the size of a value that it lacks. While replies pile up, it drops one that is far above
 //! that guess, and repeats its read in its turn (`docs/decisions/0060-large-requests.md`).
 //!
-//! Invariant: a shard's reads keep their order. So a reply is dropped only if no later one of its shard was
-//! taken, and all later ones are then dropped too. The next guess is at least its size.
+//! Invariant: a shard's commands keep their order, and so do those of a pipeline transaction. So a reply is
+//! dropped only if all later ones of its shard are pending reads, which are then dropped too. The next guess
+//! is at least its size.
 
 use super::Admission;
-use crate::connection::{Batch, Client, QueuedReply};
+use crate::connection::{Client, QueuedReply};
 use base::{GroupId, Time};
+use command::Scope;
 use env::request::ReplyTicket;
 
 /// The shards of a connection's pending reads whose size is guessed.
 #[derive(Debug, Default)]
 pub(super) struct GuessedShards(Vec<GuessedShard>);
 
-/// The sequence numbers of one shard's replies.
-#[derive(Debug)]
+/// The sequence numbers of one shard's replies. Those of transactions have no group.
+#[derive(Clone, Copy, Debug)]
 struct GuessedShard {
-    group: GroupId,
+    group: Option<GroupId>,
     last_taken: Option<u64>,
     first_dropped: Option<u64>,
 }
 
 impl GuessedShards {
-    pub(super) fn add(&mut self, group: GroupId) {
-        if self.0.iter().all(|it| it.group != group) {
+    pub(super) fn add(&mut self, group: Option<GroupId>) {
+        if self.find(group).is_none() {
             self.0.push(GuessedShard { group, last_taken: None, first_dropped: None });
         }
     }
 
-    #[inline]
-    pub(super) fn clear(&mut self) {
-        self.0.clear();
+    fn find(&mut self, group: Option<GroupId>) -> Option<&mut GuessedShard> {
+        self.0.iter_mut().find(|it| it.group == group)
+    }
+}
+
+impl Client {
+    /// Whether the commands from `first` on can be repeated, as far as they are ordered with those of `shard`.
+    fn has_only_reads_from(&self, first: u64, shard: Option<GroupId>) -> bool {
+        let entries = self.queue.range((first - self.first) as usize..);
+        entries.zip(first..).all(|(entry, sequence)| match entry {
+            QueuedReply::Pending { spec, group, .. } if *group == shard => {
+                spec.scope == Scope::Keys && spec.is_readonly() && self.reroute.is_kept(sequence)
+            }
+            QueuedReply::Pending { group, .. } => group.is_some() && shard.is_some(),
+            // An EXEC that is answered in parts hasn't passed `drop_reply`.
+            QueuedReply::Ready { continues, .. } => !continues,
+        })
     }
 }
 
@@ -44,40 +60,45 @@ impl Admission {
         bytes: usize,
         now: Time,
     ) -> bool {
-        !client.share.guessed.0.is_empty() && self.drop_guessed_reply(client, ticket, bytes as u64, now)
+        client.share.large_reads.guessed().is_some_and(|it| !it.0.is_empty())
+            && self.drop_guessed_reply(client, ticket, bytes as u64, now).unwrap_or(false)
     }
 
+    /// Returns `None` if the reply's size wasn't guessed.
     fn drop_guessed_reply(
         &mut self,
         client: &mut Client,
         ticket: ReplyTicket,
         bytes: u64,
         now: Time,
-    ) -> bool {
+    ) -> Option<bool> {
         let sequence = ticket.sequence();
-        let entry = client.queue.get((sequence - client.first) as usize);
-        let Some(QueuedReply::Pending { group: Some(group), .. }) = entry else { return false };
-        let Some(at) = client.share.guessed.0.iter().position(|it| it.group == *group) else { return false };
-        let GuessedShard { last_taken, first_dropped, .. } = client.share.guessed.0[at];
+        let QueuedReply::Pending { group, .. } = *client.queue.get((sequence - client.first) as usize)?
+        else {
+            return None;
+        };
+        let GuessedShard { last_taken, first_dropped, .. } =
+            *client.share.large_reads.guessed()?.find(group)?;
         let is_unexpected = client.share.large_reads.is_unexpected(bytes, self.unsent_replies.share_bytes());
-        // A tracked read's invalidations depend on its place.
-        let is_unwanted = is_unexpected
-            && self.unsent_replies.is_too_much(client, bytes)
-            && last_taken < Some(sequence)
-            && client.batch() == Some(Batch::Reads)
-            && client.tracked_in_flight() == 0;
-        if (is_unwanted || first_dropped.is_some_and(|first| first < sequence)) && client.repeat_read(ticket)
-        {
+        let is_dropped = first_dropped.is_some_and(|first| first < sequence)
+            || is_unexpected
+                && self.unsent_replies.is_too_much(client, bytes)
+                && last_taken < Some(sequence)
+                && (client.has_only_reads_from(sequence, group)
+                    || base::bug!(self.drops_replies_of_writes) && client.reroute.is_kept(sequence));
+        let shard = client.share.large_reads.guessed()?.find(group)?;
+        if is_dropped {
             base::mark!("unexpected_reply_dropped");
-            client.share.guessed.0[at].first_dropped = Some(first_dropped.unwrap_or(sequence).min(sequence));
+            shard.first_dropped = Some(first_dropped.unwrap_or(sequence).min(sequence));
             client.share.large_reads.raise_guess(bytes);
-            return true;
+            client.reject(ticket);
+        } else {
+            shard.last_taken = last_taken.max(Some(sequence));
+            if is_unexpected {
+                // The expected ones are counted together, after the last.
+                self.unsent_replies.add_unexpected(client, bytes, now);
+            }
         }
-        client.share.guessed.0[at].last_taken = last_taken.max(Some(sequence));
-        if is_unexpected {
-            // The expected ones are counted together, after the last.
-            self.unsent_replies.add(client, bytes, now);
-        }
-        false
+        Some(is_dropped)
     }
 }

@@ -1,6 +1,7 @@
 //! Under a memory cap, a gateway's large reads take turns (`docs/decisions/0060-large-requests.md`). A shard
 //! can't make its part of an `MGET`, a transaction or a pipeline wait, and knows nothing of slow clients.
 
+use super::dropped_replies::GuessedShards;
 use super::unsent_replies::WAITING_BYTES_MIN;
 use super::{Admission, SHARE_TIMEOUT, window_load};
 use crate::connection::{Client, Connections, QueuedReply, ReplyState};
@@ -37,7 +38,7 @@ pub(super) struct LargeReads {
     guess_bytes: Option<u64>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Pending {
     bytes: u64,
     class: usize,
@@ -46,12 +47,19 @@ struct Pending {
     /// The sequence number behind the last of them.
     end: u64,
     since: Time,
+    guessed: GuessedShards,
 }
 
 impl LargeReads {
     /// The expected size of the replies that are pending.
     pub(super) fn pending_bytes(&self) -> u64 {
-        self.pending.map_or(0, |it| it.bytes)
+        self.pending.as_ref().map_or(0, |it| it.bytes)
+    }
+
+    /// The shards of those whose size is guessed.
+    #[inline]
+    pub(super) fn guessed(&mut self) -> Option<&mut GuessedShards> {
+        self.pending.as_mut().map(|it| &mut it.guessed)
     }
 
     /// Whether a reply of this size takes the pending ones far above their estimate, and by over `slack`.
@@ -110,7 +118,7 @@ impl Admission {
         if self.unsent_replies.is_slow_read(client.share.pace, bytes) {
             return (bytes, SLOW_CLASS);
         }
-        (bytes, CLASSES[usize::from(more.is_cold)].max(reads.pending.map_or(0, |it| it.class)))
+        (bytes, CLASSES[usize::from(more.is_cold)].max(reads.pending.as_ref().map_or(0, |it| it.class)))
     }
 
     /// Whether a read takes its turn only at its shard, which knows whether the value is cold. That is so for
@@ -148,23 +156,28 @@ impl Admission {
     pub(super) fn release_large_reads(&mut self, client: &mut Client) {
         if let Some(Pending { class, load, .. }) = client.share.large_reads.pending.take() {
             self.classes[class].load -= load;
-            client.share.guessed.clear();
         }
     }
 }
 
 impl Frontend<'_> {
-    /// Resolves a command that would execute reads now, unless there is room for any read.
+    /// The part of `admit` for reads.
     #[inline]
-    pub(super) fn read_that_may_wait(
-        &self,
-        connection: ConnectionId,
-        args: &[&[u8]],
-    ) -> Option<&'static Spec> {
+    pub(super) fn admit_read(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
         let admission = &self.connections.admission;
-        if !admission.unsent_replies.is_memory_short() && admission.is_open_to_reads(connection) {
-            return None;
+        let is_open = admission.is_open_to_reads(connection);
+        if is_open && !admission.unsent_replies.is_memory_short() {
+            return true;
         }
+        let Some(spec) = self.resolve_read(connection, args) else { return true };
+        if self.await_share_of_output(connection) {
+            return false;
+        }
+        is_open || !self.await_turn_to_read(connection, spec, args)
+    }
+
+    /// Resolves a command that would execute reads now.
+    fn resolve_read(&self, connection: ConnectionId, args: &[&[u8]]) -> Option<&'static Spec> {
         let client = self.connections.at(connection)?;
         command::resolve(args).ok().filter(|spec| match spec.id {
             id::EXEC => client.share.large_reads.queued.keys() > 0,
@@ -172,29 +185,30 @@ impl Frontend<'_> {
         })
     }
 
-    /// The class in which a read must wait, if it is large or follows a large one, and it isn't its turn.
-    pub(super) fn awaited_read_class(
-        &mut self,
-        connection: ConnectionId,
-        spec: &'static Spec,
-        args: &[&[u8]],
-    ) -> Option<usize> {
-        if self.connections.admission.is_open_to_reads(connection) {
-            return None;
-        }
-        let size = match spec.id {
-            id::EXEC => self.connections.at(connection)?.share.large_reads.queued,
-            _ => self.estimate_reply(connection, spec, args),
+    /// Stops a connection at a read that is large or follows a large one, unless it is its turn. Returns whether
+    /// it has.
+    fn await_turn_to_read(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) -> bool {
+        let mut size = self.estimate_reply(connection, spec, args);
+        let (Some(client), admission) = (self.connections.at(connection), &self.connections.admission) else {
+            return false;
         };
-        let (client, admission) = (self.connections.at(connection)?, &self.connections.admission);
-        if admission.leaves_to_shard(client, spec, size) {
-            return None;
+        if spec.id == id::EXEC {
+            size = client.share.large_reads.queued;
         }
         let (bytes, class) = admission.classify_reads(client, size);
-        let is_large = self.env.is_large_read(bytes)
-            || admission.are_unsent_replies_full(class)
-                && bytes + client.unsent_bytes() as u64 >= WAITING_BYTES_MIN;
-        Some(class).filter(|it| size.keys() > 0 && is_large && !admission.is_open_to(*it, connection))
+        if size.keys() == 0
+            || admission.leaves_to_shard(client, spec, size)
+            || admission.is_open_to(class, connection)
+        {
+            return false;
+        }
+        let is_full = admission.are_unsent_replies_full(class);
+        if self.env.is_large_read(bytes) || is_full && bytes >= WAITING_BYTES_MIN {
+            base::mark!("large_read_waits_for_admission");
+            return !self.await_admission(connection, class);
+        }
+        // A small read never waits for other clients.
+        is_full && self.await_output(connection, WAITING_BYTES_MIN - bytes)
     }
 
     /// Counts the command that was just dispatched against a `window` of this many bytes.
@@ -223,13 +237,17 @@ impl Frontend<'_> {
         }
     }
 
-    /// The same for a read that has been dispatched again.
-    pub(in crate::connection) fn charge_repeated_read(&mut self, connection: ConnectionId, args: &[&[u8]]) {
-        let is_pending =
-            self.connections.at(connection).is_some_and(|it| it.reply_state == ReplyState::Pending);
-        if let Some(window) = self.env.reply_window_bytes() {
-            self.charge_large_read(connection, args, window, is_pending);
-        }
+    /// The same for a command that has been dispatched again.
+    pub(in crate::connection) fn charge_repeated(&mut self, connection: ConnectionId, args: &[&[u8]]) {
+        let Some((client, window)) = self.connections.get(connection).zip(self.env.reply_window_bytes())
+        else {
+            return;
+        };
+        // What is queued belongs to a later MULTI.
+        let queued = std::mem::take(&mut client.share.large_reads.queued);
+        let is_pending = client.reply_state == ReplyState::Pending && !super::blocks(client.current, args);
+        self.charge_large_read(connection, args, window, is_pending);
+        self.connections.get(connection).into_iter().for_each(|it| it.share.large_reads.queued = queued);
     }
 
     /// Counts a read that was answered at once, if its connection's output is large by now.
@@ -262,17 +280,20 @@ impl Frontend<'_> {
             _ => None,
         };
         let counts = shard.is_none() || !admission.leaves_to_shard(client, client.current, size);
-        if let Some(shard) = shard.filter(|_| size.unknown_keys > 0) {
-            client.share.guessed.add(shard);
-        }
         let (end, reads) = (client.next_sequence(), &mut client.share.large_reads);
-        match reads.pending {
-            Some(former) => admission.classes[former.class].load -= former.load,
-            None => (reads.guess_bytes, reads.keys, reads.reply_bytes) = (Some(reads.guess_bytes()), 0, 0),
+        let mut guessed = GuessedShards::default();
+        if let Some(former) = reads.pending.take() {
+            admission.classes[former.class].load -= former.load;
+            guessed = former.guessed;
+        } else {
+            (reads.guess_bytes, reads.keys, reads.reply_bytes) = (Some(reads.guess_bytes()), 0, 0);
+        }
+        if size.unknown_keys > 0 {
+            guessed.add(shard);
         }
         let load = if counts && self.env.is_large_read(bytes) { window_load(bytes, window) } else { 0 };
         admission.classes[class].load += load;
-        reads.pending = Some(Pending { bytes, class, load, end, since: *now });
+        reads.pending = Some(Pending { bytes, class, load, end, since: *now, guessed });
         reads.keys += size.keys();
     }
 

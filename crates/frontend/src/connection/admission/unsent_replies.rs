@@ -25,8 +25,8 @@ const SLOW_FOR: Duration = Duration::from_secs(60);
 /// A client whose socket has taken nothing for this long stops nobody. A socket makes room in large steps.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// While the window is full, a read waits from this size on, together with its connection's output. That is
-/// also the estimate for a range of a large value, whose reply may be far longer.
+/// While the window is full, a read of this size waits for its turn, and a smaller one until it is below that
+/// together with its connection's output. It is also the estimate for a range of a large value.
 pub(super) const WAITING_BYTES_MIN: u64 = 32 << 10;
 
 /// How a client has taken its large replies.
@@ -57,6 +57,8 @@ struct Totals {
     counted_bytes: u64,
     /// The part of that whose clients aren't known to be fast.
     slow_bytes: u64,
+    /// The part of it that was far above its guess, and couldn't be dropped.
+    unexpected_bytes: u64,
     /// The size of those that had outlasted a flush at the last count.
     waiting_bytes: u64,
 }
@@ -67,6 +69,7 @@ struct Output {
     read_at: Time,
     /// Their size after that last read. It counts to the end, since a buffer is freed only as a whole.
     held_bytes: u64,
+    unexpected_bytes: u64,
     /// Their size at the last count.
     bytes: u64,
     changed_at: Time,
@@ -84,9 +87,18 @@ impl UnsentReplies {
     /// Counts a reply, or a part of a large pipeline's.
     pub(super) fn add(&mut self, client: &Client, bytes: u64, now: Time) {
         let unsent = client.unsent_bytes() as u64;
-        let output = Output { read_at: now, held_bytes: unsent, bytes: unsent, changed_at: now };
+        let unexpected_bytes = self.clients.get(&client.id).map_or(0, |it| it.unexpected_bytes.min(unsent));
+        let output =
+            Output { read_at: now, held_bytes: unsent, unexpected_bytes, bytes: unsent, changed_at: now };
         self.clients.insert(client.id, output);
         self.totals.add(bytes, bytes, client.share.pace);
+    }
+
+    /// The same for one that is far above its guess.
+    pub(super) fn add_unexpected(&mut self, client: &Client, bytes: u64, now: Time) {
+        self.add(client, bytes, now);
+        self.clients.entry(client.id).and_modify(|it| it.unexpected_bytes += bytes);
+        self.totals.unexpected_bytes += bytes;
     }
 
     pub(super) fn record_output(&mut self) {
@@ -105,17 +117,21 @@ impl UnsentReplies {
     /// Whether the large reads of fast clients must wait too.
     #[inline]
     pub(super) fn is_full(&self) -> bool {
-        let (Totals { counted_bytes, slow_bytes, .. }, window) = (&self.totals, self.window_bytes);
-        // Clients that turn out to be slow may hold more than their part. The others keep theirs for a while.
-        *counted_bytes > window
-            && (counted_bytes - slow_bytes > window / 3 || counted_bytes - window > window / 2)
+        let Totals { counted_bytes, slow_bytes, unexpected_bytes, .. } = self.totals;
+        let window = self.window_bytes;
+        // Clients that turn out to be slow may hold more than their part. The others keep theirs for a while,
+        // and whatever a wrong guess has let in: it could stop them for minutes.
+        counted_bytes > window
+            && (counted_bytes - slow_bytes > window / 3 || counted_bytes - unexpected_bytes > window / 2 * 3)
     }
 
     /// Whether a read of this size queues with those of slow clients.
     pub(super) fn is_slow_read(&self, pace: Pace, bytes: u64) -> bool {
         self.is_memory_short()
             && match pace {
-                Pace::Unknown => bytes > self.share_bytes(),
+                Pace::Unknown => {
+                    bytes > self.share_bytes() || self.totals.unexpected_bytes > self.window_bytes / 2
+                }
                 Pace::Fast => false,
                 Pace::Slow(_) => true,
             }
@@ -135,11 +151,14 @@ impl UnsentReplies {
         self.totals.waiting_bytes > self.window_bytes / 3
             && client.unsent_bytes() as u64 + bytes > self.share_bytes()
     }
+}
 
-    fn is_over_share(&self, client: &Client) -> bool {
-        // The replies behind a read that is repeated can't leave before it.
-        let unsent = if client.reroute.has_backlog() { client.output_bytes() } else { client.unsent_bytes() };
-        unsent as u64 + client.share.large_reads.pending_bytes() > self.share_bytes()
+impl Client {
+    /// The size of the replies that can leave before its next read, with those that are pending.
+    fn earlier_reply_bytes(&self) -> u64 {
+        // The replies behind a read that is repeated can't.
+        let unsent = if self.reroute.has_backlog() { self.output_bytes() } else { self.unsent_bytes() };
+        unsent as u64 + self.share.large_reads.pending_bytes()
     }
 }
 
@@ -148,23 +167,27 @@ impl Connections {
     #[inline]
     pub(in crate::connection) fn awaits_output(&mut self, connection: ConnectionId) -> bool {
         let Some(client) = self.clients[connection.index()].as_deref_mut() else { return false };
-        client.share.awaits_output =
-            client.share.awaits_output && self.admission.unsent_replies.is_over_share(client);
-        client.share.awaits_output
+        let bytes = client.earlier_reply_bytes();
+        client.share.awaited_output_bytes.take_if(|awaited| bytes <= *awaited);
+        client.share.awaited_output_bytes.is_some()
     }
 }
 
 impl Frontend<'_> {
     /// Stops a connection at a read, if it has its share of replies and memory is short. Returns whether so.
-    pub(super) fn await_output(&mut self, connection: ConnectionId) -> bool {
-        let Connections { clients, admission, .. } = &mut *self.connections;
-        let replies = &admission.unsent_replies;
-        let Some(client) = clients[connection.index()].as_deref_mut() else { return false };
-        if !(replies.is_memory_short() && replies.is_over_share(client)) {
+    pub(super) fn await_share_of_output(&mut self, connection: ConnectionId) -> bool {
+        let replies = &self.connections.admission.unsent_replies;
+        replies.is_memory_short() && self.await_output(connection, replies.share_bytes())
+    }
+
+    /// The same if it has more than `bytes` of them.
+    pub(super) fn await_output(&mut self, connection: ConnectionId, bytes: u64) -> bool {
+        let Some(client) = self.connections.get(connection).filter(|it| it.earlier_reply_bytes() > bytes)
+        else {
             return false;
-        }
+        };
         base::mark!("read_waits_for_own_output");
-        client.share.awaits_output = true;
+        client.share.awaited_output_bytes = Some(bytes);
         self.stop_reading(connection);
         true
     }
@@ -195,7 +218,9 @@ impl Frontend<'_> {
             // Replies that wait behind a repeated read must not keep that read waiting.
             let is_stalled = is_behind_repeat || now.since(output.changed_at) >= STALL_TIMEOUT;
             // One slow client stops nobody.
-            totals.add(held, if is_stalled { 0 } else { held.min(window / 2) }, *pace);
+            let counted = if is_stalled { 0 } else { held.min(window / 2) };
+            totals.add(held, counted, *pace);
+            totals.unexpected_bytes += counted.saturating_sub(held.saturating_sub(output.unexpected_bytes));
             totals.waiting_bytes += if bytes > client.output.len() as u64 { held } else { 0 };
             true
         });

@@ -212,6 +212,17 @@ pub const UNLIMITED_ADMISSION: Case = Case {
     workloads: CROSS_SHARD,
 };
 
+pub const WRITE_REPLY_DROPPED: Case = Case {
+    faults: Scripted(scripts::read_slowly),
+    bug: |settings| {
+        // Some hosts lack replicas.
+        (settings.hosts, settings.config.reply_window_bytes) = (5, Some(400));
+        settings.config.pipeline_order = node::api::PipelineOrder::Shard;
+        settings.config.bugs.drops_replies_of_writes = true;
+    },
+    workloads: BASE_ONLY,
+};
+
 pub const DISK_STALL_OVERLOOKED: Case = Case {
     faults: Scripted(|world| scripts::outlast_detection(world, Fault::HungDisk(0))),
     bug: |settings| (settings.inspects, settings.config.bugs.overlooks_disk_stall) = (true, true),
@@ -833,6 +844,7 @@ pub const ALL: &[(&str, Case)] = &[
     ("barrier-without-pause", BARRIER_WITHOUT_PAUSE),
     ("all-prepared-committed", ALL_PREPARED_COMMITTED),
     ("unlimited-admission", UNLIMITED_ADMISSION),
+    ("write-reply-dropped", WRITE_REPLY_DROPPED),
     ("disk-stall-overlooked", DISK_STALL_OVERLOOKED),
     ("one-way-link-overlooked", ONE_WAY_LINK_OVERLOOKED),
     ("primary-health-ignored", PRIMARY_HEALTH_IGNORED),

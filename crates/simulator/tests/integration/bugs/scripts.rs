@@ -97,6 +97,14 @@ pub fn start_a_copy(world: &mut Cluster) {
     run_for(world, 3_000);
 }
 
+/// All clients take their replies slowly.
+pub fn read_slowly(world: &mut Cluster) {
+    for host in 0..world.settings().hosts {
+        world.start_fault(Fault::SlowReaders(host), UNTIL_ENDED);
+    }
+    run_for(world, 10_000);
+}
+
 /// An overload of a settled cluster must cause no election.
 pub fn overload(world: &mut Cluster) {
     let terms = |world: &Cluster| [0, 1, 2].map(|group| world.leader_of(GroupId(group)));

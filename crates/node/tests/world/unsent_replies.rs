@@ -1,7 +1,7 @@
 //! Under a memory cap, reads wait for clients that take their replies slowly.
 
 use crate::cold_values::DROPS_AT_ONCE;
-use crate::common::{Connection, World, config, pipeline};
+use crate::common::{Connection, World, config, converse, pipeline};
 use base::Duration;
 use node::api::PipelineOrder;
 use node::{Config, Input};
@@ -195,6 +195,27 @@ fn cross_shard_reads_and_tracked_ones_are_dropped_too() {
         };
         assert!(reply.starts_with(expected), "{reply}");
     }
+}
+
+#[test]
+fn an_invalidation_does_not_overtake_a_reply_behind_a_repeated_read() {
+    let (mut world, other) = capped_gateway();
+    let keys = (0..).map(|number| format!("k{number}"));
+    let key = keys.into_iter().find(|key| world.shard_of(key).0 != world.shard_of("large").0).unwrap();
+    let a_move = format!("SIHAI MOVE {} 3 {}", world.shard_of(&key).0.0, other.node());
+    assert_eq!(converse(&mut world, other, &format!("SET {key} old; {a_move}")), "+OK +OK");
+    world.run_for(5 * SECOND);
+    let reader = reader_of_small_values(&mut world, other.node());
+    world.exchange(reader, &pipeline("HELLO 3; CLIENT TRACKING ON"));
+    let stalled = [(); 8].map(|_| begin_slowly_at(&mut world, other.node(), "GET large"));
+    assert!(!is_answered(&mut world, reader, &format!("GET large; GET {key}")));
+    assert_eq!(converse(&mut world, other, &format!("SET large new; SET {key} new")), "+OK +OK");
+    world.run_for(SECOND);
+    stalled.iter().for_each(|it| drain(&mut world, *it, usize::MAX));
+    world.run_for(MOMENT);
+    let replies = world.take(reader);
+    let (value, invalidation) = (replies.find("old"), replies.rfind(&format!("\r\n{key}\r\n")));
+    assert!(value.is_some() && value < invalidation, "{replies}");
 }
 
 #[test]

@@ -335,6 +335,9 @@ impl Connections {
             client.remove_pending(group);
         }
         client.count_late_reply(reply.len());
+        if waited {
+            self.admission.count_blocking_read(client, spec, reply.len(), now);
+        }
         self.admission.release(client, now);
         if client.is_suspended() && !failed {
             // This command succeeded, so those suspended behind it get their full request timeout.

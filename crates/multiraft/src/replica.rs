@@ -53,6 +53,7 @@ mod index_probes;
 mod input;
 mod invariants;
 mod lag;
+pub(crate) mod large_parts;
 pub(crate) mod large_reads;
 mod locks;
 pub(crate) mod long_operations;

@@ -88,6 +88,7 @@ pub(crate) struct Shared {
     pub(crate) search_deadlines: Vec<(base::Time, search::task::Cancellation)>,
     /// Two-phase commit messages waiting to be delivered.
     pub(crate) txn_messages: VecDeque<TxnMessage>,
+    pub(crate) served_reads: crate::replica::large_parts::ServedReads,
     /// Changes applied by local replicas, collected while `is_streaming`.
     pub(crate) stream_changes: Vec<AppliedChange>,
     /// Whether a Redis replica is attached to this node's replication stream.

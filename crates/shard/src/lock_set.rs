@@ -31,7 +31,10 @@ pub enum CommitCondition {
 
 /// A shard's replies are stored by all its replicas and sent as one message, which must not grow with the
 /// number of clients.
-pub(crate) const BATCH_REPLIES_BYTES_MAX: usize = 4 << 20;
+pub const BATCH_REPLIES_BYTES_MAX: usize = 4 << 20;
+
+/// The rejection of a batch above that. Its gateway divides it.
+pub const BATCH_TOO_LARGE: &[u8] = b"-TRYAGAIN one by one\r\n";
 
 impl CommitCondition {
     const fn code(self) -> u8 {
@@ -161,11 +164,12 @@ pub fn write_part(condition: CommitCondition, mut transaction: Transaction<'_>) 
 
 /// Builds a shard's part of a read-only transaction. Watched versions are checked when it is read.
 pub fn read_part(transaction: Transaction<'_>) -> Part {
-    Part {
-        locks: locks_of(&transaction),
-        checks: Vec::new(),
-        operations: encode(CommitCondition::Always, transaction),
-    }
+    conditional_read_part(CommitCondition::Always, transaction)
+}
+
+/// The same with a condition.
+pub fn conditional_read_part(condition: CommitCondition, transaction: Transaction<'_>) -> Part {
+    Part { locks: locks_of(&transaction), checks: Vec::new(), operations: encode(condition, transaction) }
 }
 
 /// Builds a part that only takes locks. `last_slot` and `epoch` are as in a `Transaction`.

@@ -184,6 +184,8 @@ pub enum Rejection {
     NoLease,
     /// A long freeze is in the way of these locks, and perhaps of further ones.
     Frozen(Locks),
+    /// The result of a read is large, and earlier ones still wait for the link to its coordinator.
+    LinkFull,
 }
 
 impl Encode for Requester {
@@ -453,6 +455,7 @@ impl Encode for Rejection {
                 to.u8(6);
                 locks.encode(to);
             }
+            Rejection::LinkFull => to.u8(7),
         }
     }
 }
@@ -466,6 +469,7 @@ impl Decode for Rejection {
             4 => Rejection::BadTimestamp,
             5 => Rejection::NoLease,
             6 => Rejection::Frozen(Locks::decode(from)?),
+            7 => Rejection::LinkFull,
             _ => return Err(DecodeError::Invalid("a rejection reason")),
         })
     }

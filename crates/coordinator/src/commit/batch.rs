@@ -23,7 +23,7 @@ use env::{Env, Io};
 use multiraft::{MultiRaft, Parts};
 use schedule::{Class, Quorums};
 use shard::errors::RequestError;
-use shard::lock_set::{CommitCondition, read_part, write_part};
+use shard::lock_set::{CommitCondition, conditional_read_part, write_part};
 use shard::op::{Invocation, Op, Transaction, begin_transaction, decode_op, encode_invocation};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -250,7 +250,7 @@ impl Coordinator {
             members.len() > 1 || members[0].pipeline().is_some_and(|pipeline| pipeline.len() > 1);
         let condition = if is_divisible { CommitCondition::Batch } else { CommitCondition::Always };
         let parts = parts.iter().map(|(group, part)| match decode_op(&mut &part[..]) {
-            Ok(Op::Transaction(part)) if reads => (*group, read_part(part)),
+            Ok(Op::Transaction(part)) if reads => (*group, conditional_read_part(condition, part)),
             Ok(Op::Transaction(part)) => (*group, write_part(condition, part)),
             _ => unreachable!("the parts were written here"),
         });

@@ -9,8 +9,10 @@ use bytes::Bytes;
 use catalog::acl::permissions::Access;
 use command::spec::Group;
 use command::{Flags, Spec, id};
+use env::Env;
 use env::request::ReplyTicket;
 use env::wire::broadcast::BroadcastRequest;
+use multiraft::ReadSize;
 use resp::Protocol;
 use shard::errors::RequestError;
 use shard::op::Invocation;
@@ -43,6 +45,9 @@ const RETURNING_MAX: usize = 512;
 /// Or once its reads are expected to return this many bytes.
 const REPLY_BYTES_MAX: u64 = 2 << 20;
 
+/// Or, on a single shard, at this many values of unknown size. That shard can't have it divided.
+const GUESSED_VALUES_MAX: u64 = 32;
+
 /// A connection's consecutive requests.
 #[derive(Debug, Default)]
 pub struct Pipeline {
@@ -58,6 +63,7 @@ pub struct Pipeline {
     /// The number of commands that may return data.
     returning: usize,
     expected_reply_bytes: u64,
+    guessed_values: u64,
     has_push: bool,
     /// The total size of the messages to publish.
     message_bytes: usize,
@@ -126,6 +132,7 @@ impl Pipeline {
             || self.shards.len() > SHARDS_MAX
             || self.returning >= RETURNING_MAX
             || self.expected_reply_bytes >= REPLY_BYTES_MAX
+            || self.guessed_values >= GUESSED_VALUES_MAX && self.shards.len() == 1
             || self.commands.bytes.len() + self.message_bytes >= BYTES_MAX
     }
 
@@ -211,9 +218,10 @@ impl Pipeline {
         self.push_part(group, invocation);
     }
 
-    /// Counts the estimated size of a reply.
-    pub fn expect_reply(&mut self, bytes: u64) {
-        self.expected_reply_bytes = self.expected_reply_bytes.saturating_add(bytes);
+    /// Counts the estimated size of a reply. Values of unknown size matter only under a memory cap.
+    pub fn expect_reply(&mut self, env: &Env, size: ReadSize) {
+        self.expected_reply_bytes = self.expected_reply_bytes.saturating_add(size.bytes);
+        self.guessed_values += if env.reply_window_bytes().is_some() { size.unknown_keys } else { 0 };
     }
 
     /// Appends a command that is split by shard.

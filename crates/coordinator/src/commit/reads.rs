@@ -81,8 +81,9 @@ impl Coordinator {
         let Delegation { id, is_costly, parts } = read;
         let decode = |(group, operations): &(GroupId, Bytes)| {
             raft.view().shards.binary_search(group).ok()?;
-            let (_, part) = lock_set::decode(operations).filter(|(_, part)| !super::has_writes(part))?;
-            Some((*group, lock_set::read_part(part)))
+            let (condition, part) =
+                lock_set::decode(operations).filter(|(_, part)| !super::has_writes(part))?;
+            Some((*group, lock_set::conditional_read_part(condition, part)))
         };
         match parts.iter().map(decode).collect::<Option<BTreeMap<_, _>>>().filter(|it| !it.is_empty()) {
             Some(parts) => {

@@ -43,6 +43,12 @@ impl Env {
         self.peers.get(&node).is_some_and(|peer| peer.replies.is_full)
     }
 
+    /// The size of the replies that were queued for that link since it was last drained.
+    #[inline]
+    pub fn queued_reply_bytes(&self, node: NodeId) -> u64 {
+        self.peers.get(&node).map_or(0, |peer| peer.replies.bytes)
+    }
+
     /// Handles `Input::LinkDrained`.
     pub fn record_link_drained(&mut self, node: NodeId) {
         self.peers.entry(node).and_modify(|peer| peer.replies = QueuedReplies::default());
@@ -52,10 +58,9 @@ impl Env {
     #[inline]
     pub(super) fn count_reply(&mut self, to: NodeId, bytes: u64) {
         let Some(window) = self.reply_window_bytes() else { return };
-        let Some(peer) = self.peers.get_mut(&to).filter(|peer| !peer.replies.is_full) else { return };
+        let Some(peer) = self.peers.get_mut(&to) else { return };
         peer.replies.bytes += bytes;
-        if peer.replies.bytes >= window {
-            peer.replies.is_full = true;
+        if peer.replies.bytes >= window && !std::mem::replace(&mut peer.replies.is_full, true) {
             if !peer.frame.is_empty() {
                 self.effects.push(Effect::Peer { to, bytes: peer.take_frame() });
             }

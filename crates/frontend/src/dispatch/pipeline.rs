@@ -31,7 +31,7 @@ impl Frontend<'_> {
         let tracked =
             !self.state.tracking.is_empty() && !spec.is_write() && self.track_read(connection, spec, args);
         let ticket = self.connections.ticket(connection, None);
-        self.state.pipeline.expect_reply(self.raft.estimate_read(&invocation).bytes);
+        self.state.pipeline.expect_reply(self.env, self.raft.estimate_read(&invocation));
         match route {
             Route::One(group) => self.state.pipeline.push(ticket, false, *group, &invocation),
             Route::Split(split) if !route.is_optimistic(spec) => {

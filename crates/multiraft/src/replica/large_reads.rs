@@ -23,6 +23,8 @@ pub struct ReadSize {
     pub known_keys: u64,
     /// The number of the others.
     pub unknown_keys: u64,
+    /// The number of the known ones of which it returns a range, which may be far longer than assumed.
+    pub range_keys: u64,
     /// Whether a value is cold at this node.
     pub is_cold: bool,
 }
@@ -32,6 +34,16 @@ impl ReadSize {
     pub fn keys(self) -> u64 {
         self.known_keys + self.unknown_keys
     }
+
+    /// Whether the reply may be far larger than `bytes`.
+    pub fn is_guessed(self) -> bool {
+        self.unknown_keys + self.range_keys > 0
+    }
+
+    /// What its ranges add to `bytes`, if each has this size.
+    pub fn range_bytes_beyond(self, each: u64) -> u64 {
+        self.range_keys * each.saturating_sub(RANGE_BYTES)
+    }
 }
 
 impl std::ops::AddAssign for ReadSize {
@@ -39,6 +51,7 @@ impl std::ops::AddAssign for ReadSize {
         self.bytes += other.bytes;
         self.known_keys += other.known_keys;
         self.unknown_keys += other.unknown_keys;
+        self.range_keys += other.range_keys;
         self.is_cold |= other.is_cold;
     }
 }
@@ -56,7 +69,8 @@ impl MultiRaft {
             };
             let is_cold = machine.keyspace().is_some_and(|it| it.is_cold(command.database, key));
             let bytes = reply_bytes_at(machine, command, key).unwrap_or(0);
-            size += ReadSize { bytes, known_keys: 1, unknown_keys: 0, is_cold };
+            let range_keys = u64::from(is_long_range(command.spec, bytes));
+            size += ReadSize { bytes, known_keys: 1, unknown_keys: 0, range_keys, is_cold };
         }
         size
     }
@@ -96,24 +110,37 @@ fn reply_bytes_at(machine: &mut StateMachine, command: &Invocation<'_>, key: &[u
     })
 }
 
-/// Whether a query may return many bytes of resident values; cold ones have their own queue. That of a script
-/// is judged by the whole values.
-fn is_large(machine: &mut StateMachine, env: &Env, op: &Op<'_>) -> bool {
-    let mut bytes = 0;
+/// Whether `bytes` of `reply_bytes_at` are only assumed.
+#[inline]
+fn is_long_range(spec: &Spec, bytes: u64) -> bool {
+    bytes == RANGE_BYTES && !work::may_walk(spec) && !returns_whole_values(spec)
+}
+
+/// About the bytes of resident values that an operation returns, and whether that may be far too low. Cold
+/// values have their own queue.
+pub(super) fn resident_reply_bytes(machine: &mut StateMachine, op: &Op<'_>) -> (u64, bool) {
+    let (mut bytes, mut has_range) = (0, false);
     for command in op.commands() {
         for key in returned_keys(command) {
             if machine.keyspace().is_some_and(|it| !it.is_cold(command.database, key)) {
-                bytes += reply_bytes_at(machine, command, key).unwrap_or(0);
+                let more = reply_bytes_at(machine, command, key).unwrap_or(0);
+                (bytes, has_range) = (bytes + more, has_range || is_long_range(command.spec, more));
             }
         }
     }
+    (bytes, has_range)
+}
+
+/// Whether a query may return many bytes of resident values. That of a script is judged by the whole values.
+pub(super) fn is_large(machine: &mut StateMachine, env: &Env, op: &Op<'_>) -> bool {
+    let (mut bytes, has_range) = resident_reply_bytes(machine, op);
     if let (Op::Fetch(..) | Op::Evaluate(_), Some(keyspace)) = (op, machine.keyspace()) {
         machine.visit_needed_keys(op, false, &mut |database, key| {
             bytes +=
                 keyspace.value_bytes(database, key).filter(|_| !keyspace.is_cold(database, key)).unwrap_or(0);
         });
     }
-    env.is_large_read(bytes)
+    has_range || env.is_large_read(bytes)
 }
 
 /// Whether a request is a large read whose reply would join a full link. It then waits in its session.

@@ -1,6 +1,7 @@
 //! A shard's side of cross-shard transactions: drives the `twophase` participant at the leader, and executes
 //! the parts of one-phase commits.
 
+use super::large_parts::{is_oversized_batch, refuse_read};
 use super::locks::Parked;
 use super::{Inflight, Replica};
 use crate::groups::{MultiRaft, ReplicaState};
@@ -189,9 +190,12 @@ impl Replica {
     }
 
     fn admit_part(&mut self, cx: &mut Context, prepare: &twophase::Prepare) -> Result<(), RequestError> {
-        let Some(op) = lock_set::decode(&prepare.operations).map(|(_, it)| Op::Transaction(it)) else {
-            return Ok(());
-        };
+        let Some((condition, part)) = lock_set::decode(&prepare.operations) else { return Ok(()) };
+        let op = Op::Transaction(part);
+        if is_oversized_batch(&mut self.machine, cx.env, condition, &op) {
+            base::mark!("oversized_batch_refused");
+            return Err(RequestError::Other(lock_set::BATCH_TOO_LARGE.into()));
+        }
         if cx.shared.values.is_used_anywhere() {
             self.check_values(&cx.shared.values, &op, Some(prepare.participants.len()))?;
         }
@@ -279,6 +283,9 @@ impl Replica {
             // can still go through the log.
             return Some(ReplyBody::ReadRejected { read, rejection: Rejection::Busy });
         };
+        if let Some(refusal) = shards.and_then(|_| refuse_read(&mut self.machine, cx, read, query)) {
+            return Some(refusal);
+        }
         self.machine.set_clock(cx.env.wall());
         cx.shared.wake_if_indexed(self.group, &self.machine);
         let hold = self.window_before_expiry(cx.env, query, time, hold);
@@ -296,7 +303,9 @@ impl Replica {
             let key = TraceKey::Span(self.group, SpanId::Read(read));
             cx.env.trace(key, self.group, Kind::Holds, 0);
         }
-        Some(ReplyBody::Served { read, hold, result: result? })
+        let result = result?;
+        cx.shared.served_reads.add(cx.env, read, result.len() as u64);
+        Some(ReplyBody::Served { read, hold, result })
     }
 
     /// Notifies the participant once everything proposed so far has been applied.
@@ -433,6 +442,10 @@ impl MultiRaft {
 
     /// The next message to be routed.
     pub fn poll_txn_message(&mut self) -> Option<TxnMessage> {
-        self.shared.txn_messages.pop_front()
+        let message = self.shared.txn_messages.pop_front();
+        if message.is_none() {
+            self.shared.served_reads.record_all_sent();
+        }
+        message
     }
 }

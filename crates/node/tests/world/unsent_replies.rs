@@ -233,6 +233,64 @@ fn replies_that_could_not_be_dropped_stop_no_fast_client() {
 }
 
 #[test]
+fn leaders_refuse_cross_shard_reads_while_their_link_is_full() {
+    let (mut world, other) = capped_gateway();
+    let _mark = base::marks::expect("read_refused_for_a_full_link");
+    let readers = [(); 20].map(|_| reader_of_small_values(&mut world, other.node()));
+    readers.iter().for_each(|it| world.client(*it).backlog = None);
+    world.undrained_links = Some(Vec::new());
+    world.peer_bytes = 0;
+    readers.iter().for_each(|it| world.send(*it, &pipeline("MGET large small medium2 other")));
+    world.run_for(MOMENT);
+    assert!(world.peer_bytes < 4 * VALUE_BYTES, "{}", world.peer_bytes);
+    for (from, to) in world.undrained_links.take().unwrap() {
+        world.inject(from.0, Input::LinkDrained { node: to });
+    }
+    world.run_for(SECOND);
+    assert_eq!(answered(&mut world, &readers), 20);
+}
+
+#[test]
+fn a_pipeline_with_unexpected_replies_is_divided_before_it_is_executed() {
+    for (first, mark) in [("PING", "oversized_read_refused"), ("SET small 1", "oversized_batch_refused")] {
+        let (mut world, other) = capped_gateway();
+        let _mark = base::marks::expect(mark);
+        let reader = reader_of_small_values(&mut world, other.node());
+        world.client(reader).backlog = None;
+        world.send(
+            reader,
+            &pipeline(&format!("{first}; {}", ["MGET large small medium2 other"; 20].join("; "))),
+        );
+        world.run_for(2 * SECOND);
+        assert_eq!(answered(&mut world, &[reader]), 20);
+    }
+}
+
+#[test]
+fn ranges_of_streams_are_paced_like_values() {
+    for (is_gateway, read) in [
+        (true, "XRANGE stream - +"),
+        (true, "XREAD BLOCK 100 STREAMS stream 0"),
+        (false, "XRANGE stream - +"),
+    ] {
+        let (mut world, other) = capped_gateway();
+        world.exchange(other, &pipeline(&format!("XADD stream * field {}", "v".repeat(VALUE_BYTES))));
+        world.run_for(SECOND);
+        let node = if is_gateway { other.node() } else { world.leader_of("stream") % 3 + 1 };
+        let reader = reader_of_small_values(&mut world, node);
+        world.send(reader, &pipeline(&[read; 24].join("; ")));
+        world.run_for(2 * SECOND);
+        let first = answered(&mut world, &[reader]);
+        assert!((1..=WINDOW_BYTES / VALUE_BYTES).contains(&first), "{read} at {node}: {first}");
+        for _ in 0..24 {
+            drain(&mut world, reader, usize::MAX);
+            world.run_for(MOMENT);
+        }
+        assert_eq!(answered(&mut world, &[reader]), 24, "{read} at {node}");
+    }
+}
+
+#[test]
 fn small_reads_wait_for_no_other_client() {
     let (mut world, client) = capped();
     assert_eq!(world.call(client, &format!("SET page {}", "v".repeat(4096))), "+OK\r\n");

@@ -213,7 +213,7 @@ impl Shard for ShardData<'_> {
             // With its length prefix, as `run_transaction` writes each reply.
             CommitCondition::AllOrNone if outcome.get(1..) == Some(b"\x04\0\0\0:0\r\n") => ":0\r\n".into(),
             CommitCondition::Batch if outcome.len() > BATCH_REPLIES_BYTES_MAX => {
-                "-TRYAGAIN one by one\r\n".into()
+                lock_set::BATCH_TOO_LARGE.into()
             }
             CommitCondition::NoErrors if let Some(error) = first_error(&transaction, &outcome) => error,
             _ => {

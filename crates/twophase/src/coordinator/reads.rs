@@ -19,7 +19,11 @@ use bytes::Bytes;
 /// the locks it held. Doubles each time.
 const BACKOFF: Duration = Duration::from_millis(1);
 
-/// After this many such attempts a read falls back to the log, where it keeps its place among the writers.
+/// The backoff after a shard has found its link full. The log would only make all replicas hold the result.
+const LINK_BACKOFF: Duration = Duration::from_millis(10);
+
+/// After this many attempts that timed out on locks, a read falls back to the log, where it keeps its place
+/// among the writers.
 const WAITS_MAX: u32 = 4;
 
 /// An attempt is repeated if a shard has said nothing of its deferred query for this many retransmission
@@ -191,8 +195,13 @@ impl Coordinator {
         out: &mut Outbox<Effect>,
     ) {
         let Some(ticket) = self.read_attempts.get(&read).copied() else { return };
-        if self.reads.get(&ticket).is_some_and(|pending| pending.parts.contains_key(&from)) {
+        if !self.reads.get(&ticket).is_some_and(|pending| pending.parts.contains_key(&from)) {
+            return;
+        }
+        if rejection != Rejection::LinkFull {
             self.retry_read(now, ticket, rejection == Rejection::LockTimeout, out);
+        } else if let Some(pending) = self.end_read(ticket, out) {
+            self.begin_attempt(now, ticket, pending, LINK_BACKOFF, out);
         }
     }
 
@@ -204,8 +213,20 @@ impl Coordinator {
             base::mark!("a_read_takes_locks_through_the_log");
             return self.begin(now, ticket, pending.parts, BeginOptions::until(pending.deadline), out);
         }
-        self.counters.read_retries += 1;
         let backoff = if has_waited { BACKOFF * (1 << pending.waits) } else { Duration::ZERO };
+        self.begin_attempt(now, ticket, pending, backoff, out);
+    }
+
+    /// Begins another attempt after `backoff`.
+    fn begin_attempt(
+        &mut self,
+        now: Time,
+        ticket: u64,
+        mut pending: PendingRead,
+        backoff: Duration,
+        out: &mut Outbox<Effect>,
+    ) {
+        self.counters.read_retries += 1;
         pending.read = ReadId { session: self.config.session, sequence: self.next_sequence() };
         // The request is sent no earlier than this, so windows are never overestimated.
         (pending.next, pending.sent) = (now + backoff, now + backoff);

@@ -318,7 +318,11 @@ impl Coordinator {
         let Some(transaction) = self.transactions.get_mut(&ticket) else { return };
         match rejection {
             Rejection::Older(than) => self.clock.catch_up(now, than),
-            Rejection::LockTimeout | Rejection::Busy | Rejection::BadTimestamp | Rejection::NoLease => {
+            Rejection::LockTimeout
+            | Rejection::Busy
+            | Rejection::BadTimestamp
+            | Rejection::NoLease
+            | Rejection::LinkFull => {
                 transaction.backoff = self.config.resend_every;
             }
             Rejection::Frozen(_) => {

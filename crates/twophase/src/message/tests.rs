@@ -123,6 +123,7 @@ fn reply_encoding_is_stable() {
         (rejected(Rejection::BadTimestamp), rejected_hex("04")),
         (rejected(Rejection::NoLease), rejected_hex("05")),
         (rejected(Rejection::Frozen(Locks::default())), rejected_hex("06 00000000")),
+        (rejected(Rejection::LinkFull), rejected_hex("07")),
         (ReplyBody::Resolved { id: ID }, format!("03 {ID_HEX}")),
         (ReplyBody::Watermark { watermark: Timestamp(5) }, "04 0500000000000000".into()),
         (

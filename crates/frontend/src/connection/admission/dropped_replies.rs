@@ -1,5 +1,5 @@
-//! A gateway guesses the size of a value that it lacks. While replies pile up, it drops one that is far above
-//! that guess, and repeats its read in its turn (`docs/decisions/0060-large-requests.md`).
+//! A gateway guesses the size of a value that it lacks, and of a range. While replies pile up, it drops one
+//! that is far above that guess, and repeats its read in its turn (`docs/decisions/0060-large-requests.md`).
 //!
 //! Invariant: a shard's commands keep their order, and so do those of a pipeline transaction. So a reply is
 //! dropped only if all later ones of its shard are pending reads, which are then dropped too. The next guess

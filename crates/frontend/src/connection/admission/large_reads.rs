@@ -83,7 +83,8 @@ impl LargeReads {
     fn bytes_with(&self, more: ReadSize) -> u64 {
         let each = more.bytes.checked_div(more.known_keys).unwrap_or_else(|| self.guess_bytes());
         let uncounted = if self.guess_bytes.is_none() && more.known_keys == 0 { UNCOUNTED_KEYS } else { 0 };
-        self.pending_bytes() + more.bytes + more.unknown_keys.saturating_sub(uncounted) * each
+        let unknown = more.unknown_keys.saturating_sub(uncounted) * each;
+        self.pending_bytes() + more.bytes + more.range_bytes_beyond(self.guess_bytes()) + unknown
     }
 }
 
@@ -128,6 +129,23 @@ impl Admission {
             && !(matches!(spec.id, id::MGET | id::EXEC) || spec.is_write())
             && client.share.large_reads.pending.is_none()
             && !self.unsent_replies.is_memory_short()
+    }
+
+    /// Counts the reply of a blocking read, which had no part of the window while it was pending.
+    #[inline]
+    pub(in crate::connection) fn count_blocking_read(
+        &mut self,
+        client: &Client,
+        spec: &Spec,
+        bytes: usize,
+        now: Time,
+    ) {
+        if bytes as u64 >= WAITING_BYTES_MIN
+            && returns_values(spec)
+            && client.share.large_reads.pending.is_none()
+        {
+            self.unsent_replies.add(client, bytes as u64, now);
+        }
     }
 
     /// Gives back a client's part of the window once its reads are answered.
@@ -288,7 +306,7 @@ impl Frontend<'_> {
         } else {
             (reads.guess_bytes, reads.keys, reads.reply_bytes) = (Some(reads.guess_bytes()), 0, 0);
         }
-        if size.unknown_keys > 0 {
+        if size.is_guessed() {
             guessed.add(shard);
         }
         let load = if counts && self.env.is_large_read(bytes) { window_load(bytes, window) } else { 0 };

@@ -148,7 +148,9 @@ impl UnsentReplies {
 
     /// Whether replies pile up, and one of this size would take a client over its share.
     pub(super) fn is_too_much(&self, client: &Client, bytes: u64) -> bool {
-        self.totals.waiting_bytes > self.window_bytes / 3
+        // Many replies can also come between two counts.
+        (self.totals.waiting_bytes > self.window_bytes / 3
+            || self.totals.unexpected_bytes > self.window_bytes / 2)
             && client.unsent_bytes() as u64 + bytes > self.share_bytes()
     }
 }

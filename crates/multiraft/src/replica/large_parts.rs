@@ -1,0 +1,85 @@
+//! Under a memory cap, a leader refuses the parts of cross-shard requests that their gateway has taken for small
+//! ones (`docs/decisions/0060-large-requests.md`). It can't make them wait, since their windows must overlap.
+
+use super::large_reads::{is_large, resident_reply_bytes};
+use crate::shared::Context;
+use base::{Duration, NodeId};
+use bytes::Bytes;
+use env::Env;
+use shard::StateMachine;
+use shard::lock_set::{self, BATCH_REPLIES_BYTES_MAX, BATCH_TOO_LARGE, CommitCondition};
+use shard::op::Op;
+use std::collections::{BTreeMap, VecDeque};
+use twophase::{Progress, ReadId, Rejection, ReplyBody};
+
+/// A gateway that knows the sizes keeps about one window in flight, and shouldn't be refused.
+const WINDOWS_PER_LINK: u64 = 2;
+
+/// The number of large reads that a node remembers.
+const SERVED_READS_MAX: usize = 64;
+
+/// The large results of this node's parts.
+#[derive(Debug, Default)]
+pub(crate) struct ServedReads {
+    /// Their last reads. The other parts of those pass too, or a read that fills the link by itself would never
+    /// succeed.
+    recent: VecDeque<ReadId>,
+    /// The size of those that haven't reached a node's link yet.
+    unsent_bytes: BTreeMap<NodeId, u64>,
+}
+
+impl ServedReads {
+    #[inline]
+    pub(super) fn add(&mut self, env: &Env, read: ReadId, bytes: u64) {
+        if read.session.node != env.me() && env.is_large_read(bytes) {
+            self.recent.truncate(SERVED_READS_MAX - 1);
+            self.recent.push_front(read);
+            *self.unsent_bytes.entry(read.session.node).or_default() += bytes;
+        }
+    }
+
+    #[inline]
+    pub(super) fn record_all_sent(&mut self) {
+        self.unsent_bytes.clear();
+    }
+
+    fn has_room(&self, env: &Env, read: ReadId, window: u64) -> bool {
+        let node = read.session.node;
+        env.queued_reply_bytes(node) + self.unsent_bytes.get(&node).unwrap_or(&0) < WINDOWS_PER_LINK * window
+            || self.recent.contains(&read)
+    }
+}
+
+/// Whether a part belongs to a batch whose replies would be too large. That needs no execution.
+pub(super) fn is_oversized_batch(
+    machine: &mut StateMachine,
+    env: &Env,
+    condition: CommitCondition,
+    part: &Op<'_>,
+) -> bool {
+    condition == CommitCondition::Batch
+        && env.reply_window_bytes().is_some()
+        && resident_reply_bytes(machine, part).0 > BATCH_REPLIES_BYTES_MAX as u64
+}
+
+/// The reply that refuses a part of a read, if there is no room for its result. It needs cluster version 26.
+pub(super) fn refuse_read(
+    machine: &mut StateMachine,
+    cx: &Context,
+    read: ReadId,
+    query: &[u8],
+) -> Option<ReplyBody> {
+    let window = cx.env.reply_window_bytes()?;
+    let (condition, part) = lock_set::decode(query)?;
+    let part = Op::Transaction(part);
+    if is_oversized_batch(machine, cx.env, condition, &part) {
+        base::mark!("oversized_read_refused");
+        let progress = Progress::Failed(Bytes::from_static(BATCH_TOO_LARGE));
+        return Some(ReplyBody::Deferred { read, hold: Duration::ZERO, token: 0, progress });
+    }
+    if cx.shared.served_reads.has_room(cx.env, read, window) || !is_large(machine, cx.env, &part) {
+        return None;
+    }
+    base::mark!("read_refused_for_a_full_link");
+    Some(ReplyBody::ReadRejected { read, rejection: Rejection::LinkFull })
+}

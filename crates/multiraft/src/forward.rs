@@ -95,7 +95,7 @@ pub(crate) struct Forwarder {
     /// sent requests count from then.
     held_up_at: Time,
     /// When the first request was last a started read that was answered. The other started reads queue behind
-    /// it at the leader, and their timeouts count from then.
+    /// it at the leader, and that time doesn't count against their timeouts.
     reads_advanced_at: Time,
     /// How often the unanswered requests have been rewound for resending.
     rewinds: u64,
@@ -373,12 +373,12 @@ impl Forwarder {
                 }
                 let may_be_arriving = is_receiving && pending.sent_at.is_some();
                 let timeout = if may_be_arriving { timeout.max(LONG_REPLY_TIMEOUT) } else { timeout };
-                let since = if pending.is_started {
-                    pending.since.max(self.held_up_at).max(self.reads_advanced_at)
-                } else if pending.sent_at.is_some() {
-                    pending.since.max(self.held_up_at)
-                } else {
-                    pending.since
+                let since = match pending.sent_at {
+                    Some(sent_at) if pending.is_started => {
+                        (pending.since + self.reads_advanced_at.since(sent_at)).max(self.held_up_at)
+                    }
+                    Some(_) => pending.since.max(self.held_up_at),
+                    None => pending.since,
                 };
                 cx.env.now().since(since) >= timeout || (leaderless && unsent)
             })

@@ -113,6 +113,22 @@ fn a_new_leader_waits_only_for_a_started_read_that_cannot_be_resent() {
 }
 
 #[test]
+fn a_started_read_gets_back_only_the_time_that_it_has_queued_at_its_leader() {
+    let (mut node, mut forwarder) = (Gateway::new(), Forwarder::new(GROUP));
+    (1..=2).for_each(|client| read(&mut node, &mut forwarder, client));
+    node.env.set_now(Time::from_millis(2_000));
+    forwarder.poll_requests(&mut node.context(), Some(LEADER));
+    (1..=2).for_each(|id| _ = forwarder.handle_read_started(LEADER, id));
+    node.env.set_now(Time::from_millis(3_000));
+    forwarder.handle_reply(&mut node.context(), LEADER, 1, Outcome::Done(Bytes::from_static(b":1\r\n")));
+    for (millis, has_expired) in [(5_400, false), (5_600, true)] {
+        node.env.set_now(Time::from_millis(millis));
+        forwarder.expire(&mut node.context(), false);
+        assert_eq!(node.output().contains("-TRYAGAIN"), has_expired, "at {millis} ms");
+    }
+}
+
+#[test]
 fn resent_read_is_rejected_if_it_starts_after_a_later_one() {
     for (starts, first_reply) in [([1, 2], ":1"), ([2, 1], "-TRYAGAIN")] {
         let (mut node, mut forwarder) = (Gateway::new(), Forwarder::new(GROUP));

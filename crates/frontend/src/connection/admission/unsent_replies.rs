@@ -148,10 +148,10 @@ impl UnsentReplies {
 
     /// Whether replies pile up, and one of this size would take a client over its share.
     pub(super) fn is_too_much(&self, client: &Client, bytes: u64) -> bool {
+        let (unsent, window) = (client.unsent_bytes() as u64, self.window_bytes);
         // Many replies can also come between two counts.
-        (self.totals.waiting_bytes > self.window_bytes / 3
-            || self.totals.unexpected_bytes > self.window_bytes / 2)
-            && client.unsent_bytes() as u64 + bytes > self.share_bytes()
+        let is_burst = unsent > window / 2 || self.totals.unexpected_bytes > window;
+        (self.totals.waiting_bytes > window / 3 || is_burst) && unsent + bytes > self.share_bytes()
     }
 }
 

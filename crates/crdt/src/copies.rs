@@ -121,8 +121,8 @@ impl Store {
         Some(IncomingCopies { part: (database, key.into(), PartName::of(part)), deleted })
     }
 
-    /// After the merge, removes those copies, and the duplicates among the others. That must be one batch for a
-    /// whole delta or repair, since its copies may belong to one batch of a client.
+    /// After the merge, removes those copies, and the duplicates among the others. That must be one batch
+    /// for a whole delta or repair, since its copies may belong to one batch of a client.
     #[inline]
     pub(crate) fn settle_copies(
         &mut self,

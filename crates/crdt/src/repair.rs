@@ -182,8 +182,8 @@ impl Store {
         Ok(())
     }
 
-    /// Applies the elements and deletions of a range. Returns the parts for `Store::finish_merge`, and those for
-    /// `Store::settle_copies`.
+    /// Applies the elements and deletions of a range. Returns the parts for `Store::finish_merge`, and
+    /// those for `Store::settle_copies`.
     pub(crate) fn apply_range(
         &mut self,
         fetched: &FetchedRange<'_>,

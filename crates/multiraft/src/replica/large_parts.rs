@@ -1,5 +1,5 @@
-//! Under a memory cap, a leader refuses the parts of cross-shard requests that their gateway has taken for small
-//! ones (`docs/decisions/0060-large-requests.md`). It can't make them wait, since their windows must overlap.
+//! Under a memory cap, a leader refuses the parts of cross-shard requests that their gateway has taken for
+//! small ones (`docs/decisions/0060-large-requests.md`). They can't wait, since their windows must overlap.
 
 use super::large_reads::{is_large, resident_reply_bytes};
 use crate::shared::Context;
@@ -21,8 +21,8 @@ const SERVED_READS_MAX: usize = 64;
 /// The large results of this node's parts.
 #[derive(Debug, Default)]
 pub(crate) struct ServedReads {
-    /// Their last reads. The other parts of those pass too, or a read that fills the link by itself would never
-    /// succeed.
+    /// Their last reads. The other parts of those pass too, or a read that fills the link by itself would
+    /// never succeed.
     recent: VecDeque<ReadId>,
     /// The size of those that haven't reached a node's link yet.
     unsent_bytes: BTreeMap<NodeId, u64>,

@@ -36,7 +36,7 @@ impl GuessedShards {
 }
 
 impl Client {
-    /// Whether the commands from `first` on can be repeated, as far as they are ordered with those of `shard`.
+    /// Whether the commands from `first` on can be repeated, as far as they are ordered with `shard`.
     fn has_only_reads_from(&self, first: u64, shard: Option<GroupId>) -> bool {
         let entries = self.queue.range((first - self.first) as usize..);
         entries.zip(first..).all(|(entry, sequence)| match entry {

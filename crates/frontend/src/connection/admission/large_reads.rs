@@ -203,8 +203,8 @@ impl Frontend<'_> {
         })
     }
 
-    /// Stops a connection at a read that is large or follows a large one, unless it is its turn. Returns whether
-    /// it has.
+    /// Stops a connection at a read that is large or follows a large one, unless it is its turn. Returns
+    /// whether it has.
     fn await_turn_to_read(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) -> bool {
         let mut size = self.estimate_reply(connection, spec, args);
         let (Some(client), admission) = (self.connections.at(connection), &self.connections.admission) else {

@@ -20,6 +20,8 @@ pub const GROSS_SKEW_MS: u64 = 30_000;
 pub struct ClockAgreement {
     /// The offset to add to this node's clock, in milliseconds.
     pub correction_ms: i64,
+    /// Whether there is such an offset, and most known clocks confirm it. Otherwise it is only their median.
+    pub is_correction_confirmed: bool,
     /// Whether a majority of clocks are known and agree with this node's.
     pub agree: bool,
     /// Whether there are exactly two clocks and they differ, so that the wrong one can't be identified.
@@ -87,8 +89,8 @@ impl Env {
         UnixMillis(self.wall().0.saturating_add_signed(self.clock_agreement.correction_ms))
     }
 
-    /// The wall time, if this node's clock is right or its offset is known.
+    /// The wall time, if this node's clock is right or a majority has corrected it.
     pub fn known_wall(&self) -> Option<UnixMillis> {
-        (!self.clock_skewed || self.clock_agreement.correction_ms != 0).then(|| self.agreed_wall())
+        (!self.clock_skewed || self.clock_agreement.is_correction_confirmed).then(|| self.agreed_wall())
     }
 }

@@ -121,10 +121,11 @@ impl MultiRaft {
         // With two clocks the wrong one can't be identified, and using it would expire keys too early or too
         // late. With more members, more samples will arrive.
         let differ = members == 2 && ahead.len() == 2 && other.abs() > bound;
-        let near = ahead.iter().filter(|ahead| ahead.abs() <= bound).count();
+        let near = ahead.iter().filter(|ahead| (*ahead - correction_ms).abs() <= bound).count();
         let agree = near > members / 2 && correction_ms == 0;
+        let is_correction_confirmed = near > ahead.len() / 2 && correction_ms != 0;
         let before = env.clock_agreement();
-        env.set_clock_agreement(ClockAgreement { correction_ms, agree, differ });
+        env.set_clock_agreement(ClockAgreement { correction_ms, is_correction_confirmed, agree, differ });
         if agree != before.agree {
             self.update_timers(env);
         }

@@ -187,6 +187,27 @@ fn script_on_a_node_without_a_trusted_time_cannot_set_a_ttl() {
     assert_eq!(world.call_args(client, &["EVAL", "return redis.call('INCR', KEYS[1])", "1", &key]), ":1\r\n");
 }
 
+/// Regression, found by the simulator: the clock that was furthest ahead was corrected to the other wrong one.
+#[test]
+fn script_does_not_use_the_time_of_another_wrong_clock() {
+    for wrong in [[(3, 1), (4, 2)], [(2, 1), (3, 2)]] {
+        let size: u32 = wrong[1].0;
+        let mut world =
+            World::cluster_with(size.into(), node::Config { shards: 4, ..crate::common::config() });
+        let (key, client) = (world.key_led_by(1), world.connect(size));
+        assert_eq!(world.call(client, &format!("SET {key} v EX 3600")), "+OK\r\n");
+        for (node, days) in wrong {
+            world.member(node).clock_ahead_ms = days * DAY_MS;
+            world.run_for(Duration::from_secs(3));
+        }
+        // Without a declared key, they aren't forwarded.
+        let reply = world.call_args(client, &["EVAL", "return redis.call('GET', ARGV[1])", "0", &key]);
+        assert_eq!(reply, "$1\r\nv\r\n", "{wrong:?}");
+        let reply = world.call_args(client, &["EVAL", &LOCK.replace("KEYS", "ARGV"), "0", &key]);
+        assert!(reply.starts_with("-TRYAGAIN") && reply.contains("clock"), "{wrong:?}: {reply}");
+    }
+}
+
 #[test]
 fn outlier_clock_follows_the_nearer_of_the_middle_clocks() {
     let mut world = World::cluster_with(4, node::Config { shards: 4, ..crate::common::config() });

@@ -37,6 +37,8 @@ pub struct Bugs {
     pub windows_not_compared: bool,
     /// A deferred result is accepted although it is from another window than the one that was compared.
     pub tokens_not_compared: bool,
+    /// After a shard has refused its part of a read, the others' results count although they are released.
+    pub refused_read_keeps_results: bool,
     /// An older transaction also waits for a younger one.
     pub older_waits_too: bool,
     /// A persistent transaction ends as UNKNOWN at its deadline.

@@ -377,6 +377,12 @@ fn write_repeated_behind_a_dropped_read_is_detected() {
 
 #[test]
 #[ignore = "second tier"]
+fn result_kept_from_a_refused_read_is_detected() {
+    REFUSED_READ_KEEPS_RESULTS.assert_detected();
+}
+
+#[test]
+#[ignore = "second tier"]
 fn overload_without_admission_control_is_detected() {
     UNLIMITED_ADMISSION.assert_detected_as(|violation| violation.checker == "overload");
 }

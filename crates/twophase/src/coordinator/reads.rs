@@ -200,8 +200,12 @@ impl Coordinator {
         }
         if rejection != Rejection::LinkFull {
             self.retry_read(now, ticket, rejection == Rejection::LockTimeout, out);
-        } else if let Some(pending) = self.end_read(ticket, out) {
+        } else if let Some(mut pending) = self.end_read(ticket, out) {
+            let released = core::mem::take(&mut pending.replies);
             self.begin_attempt(now, ticket, pending, LINK_BACKOFF, out);
+            if base::bug!(self.config.bugs.refused_read_keeps_results) {
+                self.reads.entry(ticket).and_modify(|pending| pending.replies = released);
+            }
         }
     }
 

@@ -40,4 +40,5 @@ caught! {
     watch_takes_no_lock
     reads_skip_the_barrier
     windows_not_compared
+    refused_read_keeps_results
 }

@@ -463,6 +463,15 @@ pub const READS_SKIP_THE_BARRIER: Case = Case {
     workloads: CROSS_SHARD,
 };
 
+pub const REFUSED_READ_KEEPS_RESULTS: Case = Case {
+    faults: Scripted(scripts::read_slowly),
+    bug: |settings| {
+        settings.config.reply_window_bytes = Some(8);
+        settings.config.bugs.twophase.refused_read_keeps_results = true;
+    },
+    workloads: CROSS_SHARD,
+};
+
 /// A single-shard list read sees uncommitted elements.
 pub const UNCOMMITTED_LIST_READ: Case = Case { workloads: LIST_APPEND, ..LOCKS_IGNORED };
 

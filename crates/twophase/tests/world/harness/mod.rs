@@ -70,6 +70,8 @@ pub struct World {
     pub faults: Faults,
     /// The permille of the queries whose results are deferred.
     pub deferred: u64,
+    /// The permille of those that are refused for a full link.
+    pub refused: u64,
     pub bugs: Bugs,
     pub shards: BTreeMap<GroupId, SimShard>,
     pub coordinators: BTreeMap<NodeId, Coordinator>,
@@ -118,6 +120,7 @@ impl World {
             rng: Rng::new(seed),
             faults: Faults { lost: 0, duplicated: 0, delay: ms(2), not_proposed: 0 },
             deferred: 0,
+            refused: 0,
             bugs,
             shards: BTreeMap::new(),
             coordinators: BTreeMap::new(),

@@ -200,6 +200,10 @@ impl World {
                 }
             }
             Effect::Serve { to, read, query, hold, .. } => {
+                if self.refused > 0 && self.rng.chance(self.refused, 1000) {
+                    let body = ReplyBody::ReadRejected { read, rejection: twophase::Rejection::LinkFull };
+                    return self.send_reply(to, &Reply { from: group, body });
+                }
                 let shard = &self.shards[&group];
                 let store = match which {
                     Which::Leader => &shard.store,

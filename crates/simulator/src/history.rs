@@ -523,6 +523,8 @@ pub struct History {
     pub healthy_since: Option<u64>,
     /// Wake-ups aren't timed before this, even in a healthy cluster.
     pub wakeups_timed_since: u64,
+    /// When shards were split, in order.
+    pub split_times: Vec<u64>,
     /// The first error since then that only faults would excuse.
     pub unexcused_error: Option<String>,
     /// The number of commands sent.

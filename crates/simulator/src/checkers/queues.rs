@@ -143,8 +143,8 @@ impl Checker<'_> {
                 continue;
             }
             let is_neglected = |call: &Call| {
-                takes_from(&call.action, queue)
-                    && call.returned.min(until) > call.called.max(push.returned).max(healthy) + WAKEUP_MAX
+                let since = call.called.max(push.returned).max(healthy);
+                takes_from(&call.action, queue) && call.returned.min(until) > self.wakeup_deadline(since)
             };
             if let Some((number, call)) = long_waits.iter().find(|(_, call)| is_neglected(call)) {
                 let (command, outcome) = (describe(*number, call), &call.outcome);
@@ -152,6 +152,12 @@ impl Checker<'_> {
             }
         }
         Ok(())
+    }
+
+    /// When a pop that can be served from `since` on must be. A split makes its attempt begin again.
+    fn wakeup_deadline(&self, since: u64) -> u64 {
+        let restart = |since, split| if (since..since + WAKEUP_MAX).contains(&split) { split } else { since };
+        self.history.split_times.iter().copied().fold(since, restart) + WAKEUP_MAX
     }
 
     /// Each element that a pop or a final read returned, with its queue and the time of that reply.

@@ -18,6 +18,11 @@ pub struct Splits {
 }
 
 impl Splits {
+    /// The number of new shards.
+    pub fn count(&self) -> usize {
+        self.children.len()
+    }
+
     /// Checks one replica after a step.
     pub fn observe(&mut self, &Probe { group, replica, committed, split, .. }: &Probe) -> Option<Violation> {
         if split.origin > Index::ZERO {

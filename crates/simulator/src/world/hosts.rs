@@ -412,6 +412,7 @@ impl<P: Program> World<P> {
             }
             violations.extend(self.splits.observe(&probe));
         });
+        self.workload.history.split_times.resize(self.splits.count(), self.now);
         let effects: Vec<Effect> = out.drain().collect();
         effects.iter().for_each(|effect| self.trace.effect(effect));
         effects

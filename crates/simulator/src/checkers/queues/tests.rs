@@ -121,4 +121,10 @@ fn client_that_waits_beside_an_element_is_detected() {
     assert_passes(&history(vec![push(1, 0), waits(1, 200), got(1, 200 * S, "0")], &[]));
     assert_passes(&history(vec![push(1, 202 * S), waits(1, 200)], &["0"]));
     assert_passes(&history(vec![push(1, 0), waits(2, 200), waits(1, 98)], &["0"]));
+    let with_split =
+        |at| History { split_times: vec![at], ..history(vec![push(1, 201 * S), waits(1, 200)], &["0"]) };
+    assert_passes(&with_split(202 * S));
+    for at in [200 * S, 201 * S + S / 4, 203 * S - S / 4] {
+        assert_violation(&with_split(at), "wasn't woken");
+    }
 }

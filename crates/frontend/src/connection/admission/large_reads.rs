@@ -141,6 +141,7 @@ impl Admission {
         now: Time,
     ) {
         if bytes as u64 >= WAITING_BYTES_MIN
+            && self.unsent_replies.has_window()
             && returns_values(spec)
             && client.share.large_reads.pending.is_none()
         {
@@ -206,13 +207,13 @@ impl Frontend<'_> {
     /// Stops a connection at a read that is large or follows a large one, unless it is its turn. Returns
     /// whether it has.
     fn await_turn_to_read(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) -> bool {
-        let mut size = self.estimate_reply(connection, spec, args);
+        let size = match self.connections.at(connection) {
+            Some(client) if spec.id == id::EXEC => client.share.large_reads.queued,
+            _ => self.estimate_reply(connection, spec, args),
+        };
         let (Some(client), admission) = (self.connections.at(connection), &self.connections.admission) else {
             return false;
         };
-        if spec.id == id::EXEC {
-            size = client.share.large_reads.queued;
-        }
         let (bytes, class) = admission.classify_reads(client, size);
         if size.keys() == 0
             || admission.leaves_to_shard(client, spec, size)
@@ -225,7 +226,7 @@ impl Frontend<'_> {
             base::mark!("large_read_waits_for_admission");
             return !self.await_admission(connection, class);
         }
-        // A small read never waits for other clients.
+        // A read below both sizes waits only for its own connection.
         is_full && self.await_output(connection, WAITING_BYTES_MIN - bytes)
     }
 

@@ -57,7 +57,7 @@ struct Totals {
     counted_bytes: u64,
     /// The part of that whose clients aren't known to be fast.
     slow_bytes: u64,
-    /// The part of it that was far above its guess, and couldn't be dropped.
+    /// The part of `counted_bytes` that was far above its guess, and couldn't be dropped.
     unexpected_bytes: u64,
     /// The size of those that had outlasted a flush at the last count.
     waiting_bytes: u64,
@@ -69,6 +69,7 @@ struct Output {
     read_at: Time,
     /// Their size after that last read. It counts to the end, since a buffer is freed only as a whole.
     held_bytes: u64,
+    /// The part of that which was far above its guess.
     unexpected_bytes: u64,
     /// Their size at the last count.
     bytes: u64,
@@ -99,6 +100,11 @@ impl UnsentReplies {
         self.add(client, bytes, now);
         self.clients.entry(client.id).and_modify(|it| it.unexpected_bytes += bytes);
         self.totals.unexpected_bytes += bytes;
+    }
+
+    /// Whether there is a memory cap.
+    pub(super) fn has_window(&self) -> bool {
+        self.window_bytes != u64::MAX
     }
 
     pub(super) fn record_output(&mut self) {

@@ -198,12 +198,17 @@ pub(crate) fn transaction_of(operations: &Bytes) -> Option<Bytes> {
 
 /// Decodes a part's operations.
 pub fn decode(operations: &[u8]) -> Option<(CommitCondition, Transaction<'_>)> {
-    let (code, mut rest) = operations.split_first()?;
-    match CommitCondition::from_code(*code)? {
+    let mut rest = operations.get(1..)?;
+    match condition_of(operations)? {
         CommitCondition::Reject => Some((CommitCondition::Reject, Transaction::default())),
         condition => match decode_op(&mut rest).ok()? {
             Op::Transaction(transaction) if rest.is_empty() => Some((condition, transaction)),
             _ => None,
         },
     }
+}
+
+/// Decodes only the condition.
+pub fn condition_of(operations: &[u8]) -> Option<CommitCondition> {
+    CommitCondition::from_code(*operations.first()?)
 }

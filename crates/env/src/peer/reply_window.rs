@@ -20,6 +20,8 @@ const SMALL_READS_PER_WINDOW: u64 = 64;
 pub(super) struct QueuedReplies {
     bytes: u64,
     is_full: bool,
+    /// Whether a script's read has passed although the link was full.
+    has_extra_read: bool,
 }
 
 impl Env {
@@ -41,6 +43,11 @@ impl Env {
     #[inline]
     pub fn is_link_full(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.replies.is_full)
+    }
+
+    /// Lets one more read join that full link until it is drained. Returns false if another one has.
+    pub fn admit_extra_read(&mut self, node: NodeId) -> bool {
+        self.peers.get_mut(&node).is_some_and(|it| !std::mem::replace(&mut it.replies.has_extra_read, true))
     }
 
     /// The size of the replies that were queued for that link since it was last drained.

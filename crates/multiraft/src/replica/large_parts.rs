@@ -1,9 +1,10 @@
 //! Under a memory cap, a leader refuses the parts of cross-shard requests that their gateway has taken for
 //! small ones (`docs/decisions/0060-large-requests.md`). They can't wait, since their windows must overlap.
 
-use super::large_reads::{is_large, resident_reply_bytes};
+use super::large_reads::{ReadSize, resident_size};
 use crate::shared::Context;
-use base::{Duration, NodeId};
+use crate::values::reads::ReadPart;
+use base::NodeId;
 use bytes::Bytes;
 use env::Env;
 use shard::StateMachine;
@@ -59,27 +60,35 @@ pub(super) fn is_oversized_batch(
 ) -> bool {
     condition == CommitCondition::Batch
         && env.reply_window_bytes().is_some()
-        && resident_reply_bytes(machine, part).0 > BATCH_REPLIES_BYTES_MAX as u64
+        && exceeds_batch(resident_size(machine, part))
 }
 
-/// The reply that refuses a part of a read, if there is no room for its result. It needs cluster version 26.
+fn exceeds_batch(size: ReadSize) -> bool {
+    size.bytes > BATCH_REPLIES_BYTES_MAX as u64
+}
+
+/// The reply that refuses a part of a read, if there is no room for its result.
 pub(super) fn refuse_read(
     machine: &mut StateMachine,
     cx: &Context,
-    read: ReadId,
+    part: ReadPart,
     query: &[u8],
 ) -> Option<ReplyBody> {
-    let window = cx.env.reply_window_bytes()?;
-    let (condition, part) = lock_set::decode(query)?;
-    let part = Op::Transaction(part);
-    if is_oversized_batch(machine, cx.env, condition, &part) {
-        base::mark!("oversized_read_refused");
-        let progress = Progress::Failed(Bytes::from_static(BATCH_TOO_LARGE));
-        return Some(ReplyBody::Deferred { read, hold: Duration::ZERO, token: 0, progress });
+    // Older coordinators don't know these replies.
+    let window = part.shards.and_then(|_| cx.env.reply_window_bytes())?;
+    let is_batch = lock_set::condition_of(query) == Some(CommitCondition::Batch);
+    let has_room = cx.shared.served_reads.has_room(cx.env, part.read, window);
+    if has_room && !is_batch {
+        return None;
     }
-    if cx.shared.served_reads.has_room(cx.env, read, window) || !is_large(machine, cx.env, &part) {
+    let size = resident_size(machine, &Op::Transaction(lock_set::decode(query)?.1));
+    if is_batch && exceeds_batch(size) {
+        base::mark!("oversized_read_refused");
+        return part.reply(Progress::Failed(Bytes::from_static(BATCH_TOO_LARGE)));
+    }
+    if has_room || !size.is_large(cx.env) {
         return None;
     }
     base::mark!("read_refused_for_a_full_link");
-    Some(ReplyBody::ReadRejected { read, rejection: Rejection::LinkFull })
+    Some(ReplyBody::ReadRejected { read: part.read, rejection: Rejection::LinkFull })
 }

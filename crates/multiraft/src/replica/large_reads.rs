@@ -14,7 +14,7 @@ use shard::op::{Invocation, Op, decode_op};
 /// The assumed size of a range of a large value, if only its command can tell how long it is.
 const RANGE_BYTES: u64 = 32 << 10;
 
-/// A gateway's estimate of a read's reply.
+/// An estimate of a read's reply.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadSize {
     /// About the bytes that it returns of the keys with a local replica.
@@ -40,7 +40,12 @@ impl ReadSize {
         self.unknown_keys + self.range_keys > 0
     }
 
-    /// What its ranges add to `bytes`, if each has this size.
+    /// Whether it takes turns with other reads.
+    pub(super) fn is_large(self, env: &Env) -> bool {
+        self.range_keys > 0 || env.is_large_read(self.bytes)
+    }
+
+    /// The excess of its ranges over what `bytes` assumes, if each has this size.
     pub fn range_bytes_beyond(self, each: u64) -> u64 {
         self.range_keys * each.saturating_sub(RANGE_BYTES)
     }
@@ -68,9 +73,7 @@ impl MultiRaft {
                 continue;
             };
             let is_cold = machine.keyspace().is_some_and(|it| it.is_cold(command.database, key));
-            let bytes = reply_bytes_at(machine, command, key).unwrap_or(0);
-            let range_keys = u64::from(is_long_range(command.spec, bytes));
-            size += ReadSize { bytes, known_keys: 1, unknown_keys: 0, range_keys, is_cold };
+            size += ReadSize { known_keys: 1, is_cold, ..size_at(machine, command, key).unwrap_or_default() };
         }
         size
     }
@@ -95,52 +98,46 @@ fn returned_keys<'a>(command: &Invocation<'a>) -> impl Iterator<Item = &'a [u8]>
     keys.into_iter().flatten().take(if returns_whole_values(spec) { usize::MAX } else { 1 })
 }
 
+/// What a command returns of one key, if that exists.
 #[inline]
-fn reply_bytes_at(machine: &mut StateMachine, command: &Invocation<'_>, key: &[u8]) -> Option<u64> {
+fn size_at(machine: &mut StateMachine, command: &Invocation<'_>, key: &[u8]) -> Option<ReadSize> {
     let Invocation { spec, database, ref args, .. } = *command;
     let (time, is_cold) = (machine.time(), work::may_walk(spec) && machine.is_cold_command(command));
     // A view would create the database.
     let db = machine.keyspace_mut().filter(|it| it.len(database) > 0)?.database(database, time);
     let bytes = db.key_info(key)?.memory_bytes;
-    Some(match work::may_walk(spec) {
-        true if is_cold => bytes,
-        true => work::walked_bytes(spec, args, &db),
-        false if returns_whole_values(spec) => bytes,
-        false => bytes.min(RANGE_BYTES),
-    })
+    let (bytes, range_keys) = match work::may_walk(spec) {
+        true if is_cold => (bytes, 0),
+        true => (work::walked_bytes(spec, args, &db), 0),
+        false if returns_whole_values(spec) || bytes < RANGE_BYTES => (bytes, 0),
+        false => (RANGE_BYTES, 1),
+    };
+    Some(ReadSize { bytes, range_keys, ..ReadSize::default() })
 }
 
-/// Whether `bytes` of `reply_bytes_at` are only assumed.
-#[inline]
-fn is_long_range(spec: &Spec, bytes: u64) -> bool {
-    bytes == RANGE_BYTES && !work::may_walk(spec) && !returns_whole_values(spec)
-}
-
-/// About the bytes of resident values that an operation returns, and whether that may be far too low. Cold
-/// values have their own queue.
-pub(super) fn resident_reply_bytes(machine: &mut StateMachine, op: &Op<'_>) -> (u64, bool) {
-    let (mut bytes, mut has_range) = (0, false);
+/// What an operation returns of resident values. Cold values have their own queue.
+pub(super) fn resident_size(machine: &mut StateMachine, op: &Op<'_>) -> ReadSize {
+    let mut size = ReadSize::default();
     for command in op.commands() {
         for key in returned_keys(command) {
             if machine.keyspace().is_some_and(|it| !it.is_cold(command.database, key)) {
-                let more = reply_bytes_at(machine, command, key).unwrap_or(0);
-                (bytes, has_range) = (bytes + more, has_range || is_long_range(command.spec, more));
+                size += size_at(machine, command, key).unwrap_or_default();
             }
         }
     }
-    (bytes, has_range)
+    size
 }
 
 /// Whether a query may return many bytes of resident values. That of a script is judged by the whole values.
-pub(super) fn is_large(machine: &mut StateMachine, env: &Env, op: &Op<'_>) -> bool {
-    let (mut bytes, has_range) = resident_reply_bytes(machine, op);
+fn is_large(machine: &mut StateMachine, env: &Env, op: &Op<'_>) -> bool {
+    let mut size = resident_size(machine, op);
     if let (Op::Fetch(..) | Op::Evaluate(_), Some(keyspace)) = (op, machine.keyspace()) {
         machine.visit_needed_keys(op, false, &mut |database, key| {
-            bytes +=
+            size.bytes +=
                 keyspace.value_bytes(database, key).filter(|_| !keyspace.is_cold(database, key)).unwrap_or(0);
         });
     }
-    has_range || env.is_large_read(bytes)
+    size.is_large(env)
 }
 
 /// Whether a request is a large read whose reply would join a full link. It then waits in its session.
@@ -154,10 +151,17 @@ pub(crate) fn awaits_link(machine: &mut StateMachine, env: &Env, request: &Forwa
 /// Whether a forwarded read that is due now must be repeated by its gateway. In its session it would make
 /// the others wait for the disk, or it has left that for a place in the log.
 #[inline]
-pub(super) fn lacks_memory(machine: &mut StateMachine, cx: &Context, waiter: Waiter, op: &Op<'_>) -> bool {
+pub(super) fn lacks_memory(
+    machine: &mut StateMachine,
+    cx: &mut Context,
+    waiter: Waiter,
+    op: &Op<'_>,
+) -> bool {
     let Waiter::Forwarded { session, .. } = waiter else { return false };
     // A client's read may have later commands behind it by now, and would then fail.
     let is_of_script = matches!(op, Op::Fetch(..) | Op::Evaluate(_));
-    is_of_script && cx.env.is_link_full(session.node) && is_large(machine, cx.env, op)
+    let fills_link = is_of_script && cx.env.is_link_full(session.node) && is_large(machine, cx.env, op);
+    // Otherwise clients' replies could come before every repetition, and fill the link again.
+    fills_link && !cx.env.admit_extra_read(session.node)
         || cx.shared.values.has_too_many_copies(cx.env) && cx.env.is_large_read(machine.cold_read_copies(op))
 }

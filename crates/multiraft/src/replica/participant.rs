@@ -283,19 +283,21 @@ impl Replica {
             // can still go through the log.
             return Some(ReplyBody::ReadRejected { read, rejection: Rejection::Busy });
         };
-        if let Some(refusal) = shards.and_then(|_| refuse_read(&mut self.machine, cx, read, query)) {
+        let part = ReadPart { to, read, hold, shards, token: 0 };
+        if let Some(refusal) = refuse_read(&mut self.machine, cx, part, query) {
             return Some(refusal);
         }
         self.machine.set_clock(cx.env.wall());
         cx.shared.wake_if_indexed(self.group, &self.machine);
         let hold = self.window_before_expiry(cx.env, query, time, hold);
-        let part = self.machine.may_have_cold_values().then(|| lock_set::decode(query)).flatten();
-        let is_cold =
-            part.filter(|(_, it)| !it.commands.iter().any(|it| it.spec.is_write())).is_some_and(|(_, it)| {
+        let decoded = self.machine.may_have_cold_values().then(|| lock_set::decode(query)).flatten();
+        let is_cold = decoded.filter(|(_, it)| !it.commands.iter().any(|it| it.spec.is_write())).is_some_and(
+            |(_, it)| {
                 let token = cx.env.rng().next_u64();
-                let reader = (self.group, Reader::Coordinator(ReadPart { to, read, hold, shards, token }));
+                let reader = (self.group, Reader::Coordinator(ReadPart { hold, token, ..part }));
                 start_if_cold(&mut self.machine, cx, reader, &Op::Transaction(it), time)
-            });
+            },
+        );
         let result =
             if is_cold { None } else { self.machine.read_part(query, time, cx.env.rng().next_u64()) };
         cx.shared.collect_events(cx.env, &mut self.machine);

@@ -78,14 +78,18 @@ impl Reader {
 }
 
 impl ReadPart {
-    fn report(self, group: GroupId, progress: Progress) -> Option<TxnMessage> {
+    /// The reply that reports its progress, if its coordinator knows one.
+    pub(crate) fn reply(self, progress: Progress) -> Option<ReplyBody> {
         let Self { read, hold, shards, token, .. } = self;
-        let body = match (shards, progress) {
-            (Some(_), progress) => ReplyBody::Deferred { read, hold, token, progress },
-            (None, Progress::Done(result)) => ReplyBody::Served { read, hold, result },
-            (None, _) => return None,
-        };
-        Some(self.message(group, body))
+        match (shards, progress) {
+            (Some(_), progress) => Some(ReplyBody::Deferred { read, hold, token, progress }),
+            (None, Progress::Done(result)) => Some(ReplyBody::Served { read, hold, result }),
+            (None, _) => None,
+        }
+    }
+
+    fn report(self, group: GroupId, progress: Progress) -> Option<TxnMessage> {
+        Some(self.message(group, self.reply(progress)?))
     }
 
     fn message(self, from: GroupId, body: ReplyBody) -> TxnMessage {

@@ -3,6 +3,7 @@
 use crate::cold_values::DROPS_AT_ONCE;
 use crate::common::{Connection, World, config, converse, pipeline};
 use base::Duration;
+use env::wire::PeerMessage;
 use node::api::PipelineOrder;
 use node::{Config, Input};
 
@@ -264,6 +265,46 @@ fn a_pipeline_with_unexpected_replies_is_divided_before_it_is_executed() {
         world.run_for(2 * SECOND);
         assert_eq!(answered(&mut world, &[reader]), 20);
     }
+}
+
+#[test]
+fn a_pipeline_on_one_shard_has_few_values_of_unknown_size() {
+    let (mut world, other) = capped_gateway();
+    let reader = reader_of_small_values(&mut world, other.node());
+    world.peer_bytes = 0;
+    world.send(reader, &pipeline(&format!("SET {{large}}2 1; {}", ["GET large"; 60].join("; "))));
+    world.run_for(2 * SECOND);
+    assert_eq!(world.peer_bytes / VALUE_BYTES, 32);
+}
+
+#[test]
+fn one_script_passes_when_replies_ahead_of_it_in_the_log_fill_the_link() {
+    let (mut world, other) = capped_gateway_with(PipelineOrder::Shard);
+    let _mark = base::marks::expect("large_read_is_repeated");
+    let reader = reader_of_small_values(&mut world, other.node());
+    world.client(reader).backlog = None;
+    let scripts = [(); 2].map(|_| world.connect(other.node()));
+    // In different databases, they aren't batched.
+    for (database, client) in scripts.iter().enumerate() {
+        let setup = format!("SELECT {database}; SETRANGE {{large}}3 19999 v");
+        assert_eq!(converse(&mut world, *client, &setup), "+OK :20000");
+    }
+    world.run_for(MOMENT);
+    world.undrained_links = Some(Vec::new());
+    world.holds = Some(|_, message| matches!(message, PeerMessage::Raft { .. }));
+    world.send(reader, &pipeline("SET {large}2 1; GET large; GET large"));
+    let script = pipeline("EVAL return(#redis.call('GET',ARGV[1])) 0 {large}3");
+    scripts.iter().for_each(|it| world.send(*it, &script));
+    world.run_for(MOMENT);
+    world.release_held();
+    world.run_for(MOMENT);
+    let length = ":20000\r\n";
+    assert_eq!(scripts.map(|it| world.take(it)).concat(), length);
+    for (from, to) in world.undrained_links.take().unwrap() {
+        world.inject(from.0, Input::LinkDrained { node: to });
+    }
+    world.run_for(SECOND);
+    assert_eq!(scripts.map(|it| world.take(it)).concat(), length);
 }
 
 #[test]

@@ -187,7 +187,7 @@ fn script_on_a_node_without_a_trusted_time_cannot_set_a_ttl() {
     assert_eq!(world.call_args(client, &["EVAL", "return redis.call('INCR', KEYS[1])", "1", &key]), ":1\r\n");
 }
 
-/// Regression, found by the simulator: the clock that was furthest ahead was corrected to the other wrong one.
+/// Regression: the clock that was furthest ahead was corrected to the other wrong one.
 #[test]
 fn script_does_not_use_the_time_of_another_wrong_clock() {
     for wrong in [[(3, 1), (4, 2)], [(2, 1), (3, 2)]] {

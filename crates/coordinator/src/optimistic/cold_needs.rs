@@ -7,7 +7,7 @@ use multiraft::MultiRaft;
 use shard::lock_set::DatabaseKey;
 use shard::op::FetchLevel;
 use shard::workspace::needs::Needs;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn has_cold_value(raft: &MultiRaft, needs: &Needs) -> bool {
     needs.values().any(|(database, key)| raft.cold_bytes(*database, key).is_some())
@@ -38,7 +38,8 @@ impl OccTxn {
     }
 
     /// Takes the keys out of `needs` that local followers should load. The first round goes to the leaders,
-    /// which may need neither their disks nor a validation.
+    /// which may need neither their disks nor a validation. So do the watched keys, which are compared there,
+    /// and those of earlier attempts, even if they are left to a later round.
     pub(super) fn take_cold_peeks(
         &mut self,
         env: &Env,
@@ -53,8 +54,12 @@ impl OccTxn {
         {
             return peeks;
         }
+        let watched = BTreeSet::from_iter(self.conditions.watched.iter().map(|(id, key, _)| (*id, key)));
         for (key, _) in Vec::from_iter(needs.keys.extract_if(.., |key, level| {
-            *level > FetchLevel::Metadata && raft.can_peek_cold(env, key, self.attempt.time)
+            *level > FetchLevel::Metadata
+                && !watched.contains(&(key.0, &key.1))
+                && !self.read_plan.keys.contains_key(key)
+                && raft.can_peek_cold(env, key, self.attempt.time)
         })) {
             base::mark!("script_loads_at_a_follower");
             self.attempt.has_cold_values = true;

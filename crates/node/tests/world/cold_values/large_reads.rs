@@ -227,6 +227,19 @@ fn a_leader_has_large_reads_repeated_while_too_many_wait_for_its_disk() {
 }
 
 #[test]
+fn a_watched_key_is_checked_although_it_comes_in_a_later_round() {
+    let (mut it, leader) = cluster(3);
+    let writer = std::mem::replace(&mut it.client, it.world.connect(leader % 3 + 1));
+    assert_eq!(it.ask("WATCH c2"), "+OK");
+    assert_eq!(it.world.call(writer, "APPEND c2 v"), ":8001\r\n");
+    it.world.run_for(SECOND);
+    let reads = "GETRANGE c0 0 0; GETRANGE c1 0 0; GETRANGE c2 0 0";
+    it.world.send(it.client, &pipeline(&format!("MULTI; {reads}; EVAL return(1) 0; EXEC")));
+    it.world.run_for(10 * SECOND);
+    assert_eq!(it.world.take(it.client), format!("+OK\r\n{}*-1\r\n", "+QUEUED\r\n".repeat(4)));
+}
+
+#[test]
 fn a_script_without_a_replica_fetches_its_values_in_rounds() {
     let sum = |first: &str| {
         format!("local·n=0·{first}for·i=0,99·do·n=n+#(redis.call('GET','r'..i)·or·'')·end·return·n")

@@ -111,6 +111,11 @@ impl Node {
         Inspector::new(frontend, connections, env, raft, coordinator, available).status(now)
     }
 
+    /// The names of the data directories that have failed, while their mirrors carry on.
+    pub fn failed_mirrors(&self) -> &[String] {
+        &self.raft.disk().degraded
+    }
+
     /// The clusters that this node's was recovered from, once it has a catalog.
     pub fn former_clusters(&self) -> Vec<u128> {
         self.raft.catalog().map(Catalog::former_clusters).unwrap_or_default()

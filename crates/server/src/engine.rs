@@ -159,6 +159,11 @@ impl<C: NodeCore> Engine<C> {
         self.core.borrow().status(clock::now())
     }
 
+    /// Reads the core.
+    pub(crate) fn inspect<T>(&self, read: impl FnOnce(&C) -> T) -> T {
+        read(&self.core.borrow())
+    }
+
     /// Returns and resets the I/O counts.
     pub fn take_traffic(&self) -> Traffic {
         self.traffic.take()

@@ -18,8 +18,9 @@ static OS: LazyLock<String> = LazyLock::new(|| {
     format!("{name} {release} {}", std::env::consts::ARCH)
 });
 
-/// Takes a measurement, in a few microseconds. `dirs` are the mirrors of the data directory.
-pub fn measure(dirs: &[PathBuf], tls: Option<&NodeTls>) -> SystemStats {
+/// Takes a measurement, in a few microseconds. `dirs` are the mirrors of the data directory, and `failed`
+/// names those that the node has dropped.
+pub fn measure(dirs: &[PathBuf], failed: &[String], tls: Option<&NodeTls>) -> SystemStats {
     let is_gone = |dir: &PathBuf| dir.join(storage::FORMAT_FILE).try_exists().is_ok_and(|exists| !exists);
     SystemStats {
         process_id: std::process::id(),
@@ -29,14 +30,18 @@ pub fn measure(dirs: &[PathBuf], tls: Option<&NodeTls>) -> SystemStats {
         cpu_us: processor_us().unwrap_or((0, 0)),
         engine_cpu_us: thread_cpu_us(),
         io_threads: Vec::new(),
-        disk_free_bytes: rustix::fs::statvfs(&dirs[0])
-            .ok()
-            .filter(|disk| disk.f_blocks > 0)
-            .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)),
+        disk_free_bytes: free_bytes(dirs, failed),
         is_directory_gone: dirs.iter().all(is_gone),
         tls_expiry_s: tls.map(NodeTls::expiry_s),
         warnings: tls.map(NodeTls::warnings).unwrap_or_default(),
     }
+}
+
+/// The least free space among the mirrors in use, since each gets every write.
+fn free_bytes(dirs: &[PathBuf], failed: &[String]) -> Option<u64> {
+    let used = dirs.iter().filter(|dir| !failed.contains(&dir.display().to_string()));
+    let disks = used.filter_map(|dir| rustix::fs::statvfs(dir).ok()).filter(|disk| disk.f_blocks > 0);
+    disks.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)).min()
 }
 
 /// The CPU time of the calling thread.
@@ -78,16 +83,23 @@ mod tests {
     fn the_cpu_time_of_a_process_includes_that_of_its_threads() {
         let work = std::thread::spawn(|| while super::thread_cpu_us() < 5_000 {});
         work.join().unwrap();
-        let (user_us, system_us) = super::measure(&[".".into()], None).cpu_us;
+        let (user_us, system_us) = super::measure(&[".".into()], &[], None).cpu_us;
         assert!(user_us + system_us >= 4_000, "{user_us} and {system_us}");
     }
 
     #[cfg(target_os = "linux")]
     #[test]
     fn a_process_takes_some_memory_but_not_all_of_it() {
-        let machine = super::measure(&[".".into()], None);
+        let machine = super::measure(&[".".into()], &[], None);
         assert!(machine.memory_bytes > 100_000, "{machine:?}");
         assert!(machine.memory_total_bytes > machine.memory_bytes, "{machine:?}");
         assert!(machine.disk_free_bytes > Some(0), "{machine:?}");
+    }
+
+    #[test]
+    fn only_the_mirrors_in_use_have_free_space() {
+        let dirs = ["missing".into(), ".".into()];
+        assert!(super::measure(&dirs, &[], None).disk_free_bytes > Some(0));
+        assert_eq!(super::measure(&dirs, &[".".into()], None).disk_free_bytes, None);
     }
 }

@@ -254,9 +254,10 @@ async fn tick(engine: Rc<Engine<Node>>, dirs: Vec<PathBuf>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
+        let failed = engine.inspect(|node| node.failed_mirrors().to_vec());
         let machine = SystemStats {
             io_threads: engine.io_thread_stats(),
-            ..machine::measure(&dirs, engine.links().tls())
+            ..machine::measure(&dirs, &failed, engine.links().tls())
         };
         let (now, wall) = (clock::now(), clock::wall());
         engine.step(now, Input::WallClock(wall));

@@ -133,8 +133,8 @@ impl Fault {
                  Synchronize the clocks"
             ),
             Self::UnreadableValue(group) => format!(
-                "node {node} can't read a value of {group} from its disk, and no other replica has sent it. Its log \
-                 names the key, and what to do. The fault ends once a new snapshot has replaced the file"
+                "node {node} can't read a value of {group} from its disk. Its log names the key, and what to do \
+                 if no other replica has it. The fault ends once a new snapshot has replaced the file"
             ),
             Self::ShardStopped(group) => format!(
                 "node {node} can't apply a write to {group}, which needs a value that is unreadable. It waits for a \

@@ -324,7 +324,7 @@ impl Replica {
         }
         cx.shared.snapshot_retry_at = cx.env.now() + DISK_FULL_BACKOFF;
         let text = format!(
-            "{}: its next snapshot has no room on the disk; it will be retried later, and writes continue meanwhile. Free some space",
+            "{}: its next snapshot has no room on the disk; it will be retried later. Free some space",
             self.group
         );
         cx.env.log(Level::Error, text);

@@ -226,7 +226,7 @@ impl Replica {
                 let advice = match value.is_spilled() {
                     true => "A restart of this node recovers it",
                     false => {
-                        "Unless another replica has it, overwrite or delete that key, and let the fault end BEFORE this node restarts"
+                        "Another replica will send it if it can. Only if reads of that key fail, overwrite or delete it, and let the fault end BEFORE this node restarts"
                     }
                 };
                 let index = view.databases.iter().position(|it| *it == Some(value.database));

@@ -194,6 +194,10 @@ pub struct Coordinator {
     attempts: BTreeMap<TxId, u64>,
     reads: BTreeMap<u64, PendingRead>,
     read_attempts: BTreeMap<ReadId, u64>,
+    /// The tickets of the reads that a shard has refused, and that await their turn.
+    refused_reads: BTreeSet<u64>,
+    /// When the next of them is repeated at the latest.
+    next_turn: Time,
     resolving: BTreeMap<TxId, Resolving>,
     /// Committed freezes whose locks are still held, by ticket.
     frozen: BTreeMap<u64, Frozen>,
@@ -205,6 +209,7 @@ pub struct Coordinator {
 enum Timer {
     Transaction(u64),
     Read(u64),
+    Turn,
     Resolving(TxId),
 }
 
@@ -219,6 +224,8 @@ impl Coordinator {
             attempts: BTreeMap::new(),
             reads: BTreeMap::new(),
             read_attempts: BTreeMap::new(),
+            refused_reads: BTreeSet::new(),
+            next_turn: Time::ZERO,
             resolving: BTreeMap::new(),
             frozen: BTreeMap::new(),
             timers: BTreeSet::new(),
@@ -287,6 +294,7 @@ impl Coordinator {
         match timer {
             Timer::Transaction(ticket) => self.tick_transaction(now, ticket, out),
             Timer::Read(ticket) => self.tick_read(now, ticket, out),
+            Timer::Turn => self.tick_refused_reads(now, out),
             Timer::Resolving(id) => self.tick_resolving(now, id, out),
         }
     }

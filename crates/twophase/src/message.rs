@@ -81,6 +81,11 @@ pub enum RequestBody {
         /// The read.
         read: ReadId,
     },
+    /// The same for a read whose deferred result isn't wanted any more. There is no reply.
+    Abandon {
+        /// The read.
+        read: ReadId,
+    },
     /// Put off the recovery of a freeze, whose coordinator still needs its locks. There is no reply.
     Renew {
         /// The freeze.
@@ -253,6 +258,10 @@ impl Encode for Request {
                 to.u8(7);
                 read.encode(to);
             }
+            RequestBody::Abandon { read } => {
+                to.u8(10);
+                read.encode(to);
+            }
             RequestBody::Renew { id, is_long } => {
                 to.u8(8);
                 id.encode(to);
@@ -288,6 +297,7 @@ impl Decode for Request {
             },
             7 => RequestBody::Release { read: ReadId::decode(from)? },
             8 => RequestBody::Renew { id: TxId::decode(from)?, is_long: from.bool()? },
+            10 => RequestBody::Abandon { read: ReadId::decode(from)? },
             _ => return Err(DecodeError::Invalid("a request about a transaction")),
         };
         Ok(Self { from: requester, body })

@@ -306,7 +306,9 @@ impl Participant {
             RequestBody::Read { read, locks, query, shards } => {
                 self.handle_read(now, table, from, read, locks, (query, shards), out)
             }
-            RequestBody::Release { read } => self.freed |= self.reads.release(read),
+            RequestBody::Release { read } | RequestBody::Abandon { read } => {
+                self.freed |= self.reads.release(read)
+            }
             RequestBody::Renew { id, is_long } => self.handle_renew(now, id, is_long),
         }
     }

@@ -1,7 +1,7 @@
 //! Under a memory cap, a leader refuses the parts of cross-shard requests that their gateway has taken for
 //! small ones (`docs/decisions/0060-large-requests.md`). They can't wait, since their windows must overlap.
 
-use super::large_reads::{ReadSize, resident_size};
+use super::large_reads::{ReadSize, whole_size};
 use crate::shared::Context;
 use crate::values::reads::ReadPart;
 use base::NodeId;
@@ -33,22 +33,30 @@ impl ServedReads {
     #[inline]
     pub(super) fn add(&mut self, env: &Env, read: ReadId, bytes: u64) {
         if read.session.node != env.me() && env.is_large_read(bytes) {
-            self.recent.truncate(SERVED_READS_MAX - 1);
-            self.recent.push_front(read);
+            self.remember(read);
             *self.unsent_bytes.entry(read.session.node).or_default() += bytes;
         }
+    }
+
+    /// Lets the other parts of a read pass.
+    pub(crate) fn remember(&mut self, read: ReadId) {
+        self.recent.truncate(SERVED_READS_MAX - 1);
+        self.recent.push_front(read);
     }
 
     #[inline]
     pub(super) fn record_all_sent(&mut self) {
         self.unsent_bytes.clear();
     }
+}
 
-    fn has_room(&self, env: &Env, read: ReadId, window: u64) -> bool {
-        let node = read.session.node;
-        env.queued_reply_bytes(node) + self.unsent_bytes.get(&node).unwrap_or(&0) < WINDOWS_PER_LINK * window
-            || self.recent.contains(&read)
-    }
+/// Whether the results for a read's node leave room for another. Those that wait for the disk count only
+/// against one that `is_cold` too.
+fn has_room(cx: &Context, read: ReadId, window: u64, is_cold: bool) -> bool {
+    let (node, served) = (read.session.node, &cx.shared.served_reads);
+    let queued = if is_cold { cx.shared.values.queued_part_bytes(node) } else { 0 };
+    let unsent = served.unsent_bytes.get(&node).unwrap_or(&0) + queued;
+    cx.env.queued_reply_bytes(node) + unsent < WINDOWS_PER_LINK * window || served.recent.contains(&read)
 }
 
 /// Whether a part belongs to a batch whose replies would be too large. That needs no execution.
@@ -60,7 +68,7 @@ pub(super) fn is_oversized_batch(
 ) -> bool {
     condition == CommitCondition::Batch
         && env.reply_window_bytes().is_some()
-        && exceeds_batch(resident_size(machine, part))
+        && exceeds_batch(whole_size(machine, part))
 }
 
 fn exceeds_batch(size: ReadSize) -> bool {
@@ -77,16 +85,15 @@ pub(super) fn refuse_read(
     // Older coordinators don't know these replies.
     let window = part.shards.and_then(|_| cx.env.reply_window_bytes())?;
     let is_batch = lock_set::condition_of(query) == Some(CommitCondition::Batch);
-    let has_room = cx.shared.served_reads.has_room(cx.env, part.read, window);
-    if has_room && !is_batch {
+    if !is_batch && has_room(cx, part.read, window, true) {
         return None;
     }
-    let size = resident_size(machine, &Op::Transaction(lock_set::decode(query)?.1));
+    let size = whole_size(machine, &Op::Transaction(lock_set::decode(query)?.1));
     if is_batch && exceeds_batch(size) {
         base::mark!("oversized_read_refused");
         return part.reply(Progress::Failed(Bytes::from_static(BATCH_TOO_LARGE)));
     }
-    if has_room || !size.is_large(cx.env) {
+    if !size.is_large(cx.env) || has_room(cx, part.read, window, size.is_cold) {
         return None;
     }
     base::mark!("read_refused_for_a_full_link");

@@ -115,13 +115,18 @@ fn size_at(machine: &mut StateMachine, command: &Invocation<'_>, key: &[u8]) -> 
     Some(ReadSize { bytes, range_keys, ..ReadSize::default() })
 }
 
-/// What an operation returns of resident values. Cold values have their own queue.
-pub(super) fn resident_size(machine: &mut StateMachine, op: &Op<'_>) -> ReadSize {
+/// What an operation returns.
+pub(super) fn whole_size(machine: &mut StateMachine, op: &Op<'_>) -> ReadSize {
+    size_of_values(machine, op, true)
+}
+
+fn size_of_values(machine: &mut StateMachine, op: &Op<'_>, with_cold: bool) -> ReadSize {
     let mut size = ReadSize::default();
     for command in op.commands() {
         for key in returned_keys(command) {
-            if machine.keyspace().is_some_and(|it| !it.is_cold(command.database, key)) {
-                size += size_at(machine, command, key).unwrap_or_default();
+            let is_cold = machine.keyspace().is_some_and(|it| it.is_cold(command.database, key));
+            if with_cold || !is_cold {
+                size += ReadSize { is_cold, ..size_at(machine, command, key).unwrap_or_default() };
             }
         }
     }
@@ -130,7 +135,8 @@ pub(super) fn resident_size(machine: &mut StateMachine, op: &Op<'_>) -> ReadSize
 
 /// Whether a query may return many bytes of resident values. That of a script is judged by the whole values.
 fn is_large(machine: &mut StateMachine, env: &Env, op: &Op<'_>) -> bool {
-    let mut size = resident_size(machine, op);
+    // Cold values have their own queue.
+    let mut size = size_of_values(machine, op, false);
     if let (Op::Fetch(..) | Op::Evaluate(_), Some(keyspace)) = (op, machine.keyspace()) {
         machine.visit_needed_keys(op, false, &mut |database, key| {
             size.bytes +=

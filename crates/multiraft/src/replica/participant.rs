@@ -386,8 +386,13 @@ impl MultiRaft {
     /// Hands a request to a shard's local participant.
     pub fn deliver_txn_request(&mut self, io: &mut Io, group: GroupId, request: twophase::Request) {
         self.free_memory(io);
-        if let RequestBody::Renew { is_long: true, .. } = request.body {
-            self.shared.long_locks_until = io.env.now() + ParticipantConfig::new(group).renewal_lease;
+        match request.body {
+            RequestBody::Renew { is_long: true, .. } => {
+                self.shared.long_locks_until = io.env.now() + ParticipantConfig::new(group).renewal_lease;
+            }
+            RequestBody::Release { read } => self.shared.values.confirm_read(io.env, read),
+            RequestBody::Abandon { read } => self.shared.values.abandon_read(read),
+            _ => {}
         }
         if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut) {
             replica.handle_txn_request(&mut self.shared.context(io), request);

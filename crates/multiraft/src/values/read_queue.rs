@@ -3,11 +3,12 @@
 
 use super::reads::Reader;
 use super::{Purpose, Values};
-use base::{GroupId, Time};
+use base::{GroupId, NodeId, Time};
 use env::Env;
 use shard::state_machine::cold::read::ColdRead;
 use shard::state_machine::cold::task::ValueTask;
 use std::collections::VecDeque;
+use twophase::ReadId;
 
 /// The forks of large reads may hold this many windows of resident values.
 const COPIED_WINDOWS_MAX: u64 = 4;
@@ -27,6 +28,8 @@ struct Waiting {
     reader: Reader,
     size: Size,
     since: Time,
+    /// A part of a cross-shard read waits until its window is released or over: another shard may yet refuse.
+    due_at: Time,
     read: ColdRead,
 }
 
@@ -35,7 +38,7 @@ struct Waiting {
 pub(crate) struct Size {
     pub(super) loaded_bytes: u64,
     copied_bytes: u64,
-    is_large: bool,
+    pub(super) is_large: bool,
 }
 
 impl Size {
@@ -46,6 +49,11 @@ impl Size {
 }
 
 impl Waiting {
+    /// The cross-shard read that it is a part of.
+    fn part_of(&self) -> Option<ReadId> {
+        if let Reader::Coordinator(part) = self.reader { Some(part.read) } else { None }
+    }
+
     fn awaits_link(&self, env: &Env) -> bool {
         self.reader.gateway().is_some_and(|node| env.is_link_full(node))
     }
@@ -66,20 +74,32 @@ impl Values {
             return;
         }
         self.read_queue.copied_bytes += size.copied_bytes;
-        self.read_queue.waiting.push_back(Waiting { group, reader, size, since: env.now(), read });
+        let due_at = match reader {
+            Reader::Coordinator(part) if part.shards.is_some() => env.now() + part.hold,
+            _ => env.now(),
+        };
+        self.read_queue.waiting.push_back(Waiting { group, reader, size, since: env.now(), due_at, read });
         self.start_queued_reads(env);
         if !self.read_queue.waiting.is_empty() {
             base::mark!("cold_read_waits_for_its_turn");
         }
     }
 
-    /// Starts the oldest reads whose links aren't full, until they fill a window.
+    /// Lets the parts of a cross-shard read load, now that its windows have overlapped.
+    #[inline]
+    pub(crate) fn confirm_read(&mut self, env: &mut Env, read: ReadId) {
+        let parts = self.read_queue.waiting.iter_mut().filter(|it| it.part_of() == Some(read));
+        parts.for_each(|it| it.due_at = env.now());
+        self.start_queued_reads(env);
+    }
+
+    /// Starts the oldest due reads whose links aren't full, until they fill a window.
     pub(crate) fn start_queued_reads(&mut self, env: &mut Env) {
         let mut pos = 0;
         while let Some(next) = self.read_queue.waiting.get(pos)
             && self.read_queue.running_bytes < env.reply_window_bytes().unwrap_or(u64::MAX)
         {
-            if next.awaits_link(env) {
+            if next.awaits_link(env) || env.now() < next.due_at {
                 pos += 1;
             } else if let Some(Waiting { group, reader, size, read, .. }) =
                 self.read_queue.waiting.remove(pos)
@@ -88,6 +108,18 @@ impl Values {
                 self.start(env, group, Purpose::Read(reader, size), ValueTask::Read(read));
             }
         }
+    }
+
+    /// The size of the parts of a node's cross-shard reads that wait for their turn.
+    #[inline]
+    pub(crate) fn queued_part_bytes(&self, node: NodeId) -> u64 {
+        let is_of_node = |it: &&Waiting| it.part_of().is_some_and(|read| read.session.node == node);
+        self.read_queue
+            .waiting
+            .iter()
+            .filter(is_of_node)
+            .map(|it| it.size.loaded_bytes + it.size.copied_bytes)
+            .sum()
     }
 
     /// Whether no further read should copy many resident values while it waits for the disk.
@@ -112,19 +144,28 @@ impl ReadQueue {
         self.waiting.iter().map(|it| (it.group, it.reader))
     }
 
+    /// Takes out the parts of a cross-shard read that wait, and returns their sizes.
+    pub(super) fn take_parts(&mut self, read: ReadId) -> Vec<Size> {
+        Vec::from_iter(self.take_if(|it| it.part_of() == Some(read)).into_iter().map(|(.., size)| size))
+    }
+
     /// Takes out the reads that have waited for the disk since a time that `is_late`.
     pub(super) fn take_late(
         &mut self,
         env: &Env,
         is_late: impl Fn(Time) -> bool,
     ) -> Vec<(GroupId, Reader, Size)> {
-        let mut late = Vec::new();
+        self.take_if(|it| is_late(it.since) && !it.awaits_link(env))
+    }
+
+    fn take_if(&mut self, is_taken: impl Fn(&Waiting) -> bool) -> Vec<(GroupId, Reader, Size)> {
+        let mut taken = Vec::new();
         self.waiting.retain(|it| {
-            let stays = !is_late(it.since) || it.awaits_link(env);
-            late.extend((!stays).then_some((it.group, it.reader, it.size)));
+            let stays = !is_taken(it);
+            taken.extend((!stays).then_some((it.group, it.reader, it.size)));
             stays
         });
-        self.copied_bytes -= late.iter().map(|(.., size)| size.copied_bytes).sum::<u64>();
-        late
+        self.copied_bytes -= taken.iter().map(|(.., size)| size.copied_bytes).sum::<u64>();
+        taken
     }
 }

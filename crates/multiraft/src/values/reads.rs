@@ -105,6 +105,14 @@ impl Reads {
 }
 
 impl Values {
+    /// Drops the parts of a cross-shard read whose loads haven't begun.
+    pub(crate) fn abandon_read(&mut self, read: ReadId) {
+        for size in self.read_queue.take_parts(read) {
+            base::mark!("queued_part_abandoned");
+            self.reads.bytes -= READ_BYTES + size.loaded_bytes;
+        }
+    }
+
     /// Call when a read has returned.
     pub(super) fn record_read(&mut self, id: u64, now: Time) {
         if !self.tasks.range(..id).any(|(_, task)| matches!(task.purpose, Purpose::Read(..))) {
@@ -171,6 +179,11 @@ fn start(cx: &mut Context, group: GroupId, reader: Reader, read: ColdRead) {
     }
     let (reads, size) = (&mut cx.shared.values.reads, Size::of(cx.env, &read));
     reads.bytes += READ_BYTES + size.loaded_bytes;
+    if let Reader::Coordinator(part) = reader
+        && size.is_large
+    {
+        cx.shared.served_reads.remember(part.read);
+    }
     if let Reader::Waiter(Waiter::Client(ticket) | Waiter::Exec(ticket)) = reader {
         match cx.env.config().value_cache.is_some_and(|settings| reads.bytes <= 2 * settings.queue_bytes) {
             true => reads.started.push(ticket),

@@ -7,6 +7,9 @@
 //!
 //! A shard that must load values *defers* its result: it takes the state in its window, and says so at once.
 //! The windows are compared and released as usual, and the result follows under the same token.
+//!
+//! A shard that has no room for a result *refuses* its part. Such reads then take turns: all at once, they
+//! would keep the other shards busy with attempts that fail.
 
 use super::{BeginOptions, Coordinator, Effect, Outcome, Part, Timer};
 use crate::ids::ReadId;
@@ -19,8 +22,11 @@ use bytes::Bytes;
 /// the locks it held. Doubles each time.
 const BACKOFF: Duration = Duration::from_millis(1);
 
-/// The backoff after a shard has found its link full. The log would only make all replicas hold the result.
-const LINK_BACKOFF: Duration = Duration::from_millis(10);
+/// One refused read is repeated this often. The log would only make all replicas hold the result.
+const TURN_INTERVAL: Duration = Duration::from_millis(10);
+
+/// So many more are repeated when one of them has succeeded, so that their rate grows with the room.
+const TURNS_PER_SUCCESS: usize = 2;
 
 /// After this many attempts that timed out on locks, a read falls back to the log, where it keeps its place
 /// among the writers.
@@ -49,6 +55,7 @@ pub(super) struct PendingRead {
     replies: BTreeMap<GroupId, Window>,
     /// Whether the windows have overlapped, and are released.
     has_overlapped: bool,
+    was_refused: bool,
 }
 
 /// The window and the result that a shard has reported.
@@ -91,6 +98,7 @@ impl Coordinator {
             can_defer,
             replies,
             has_overlapped: false,
+            was_refused: false,
         };
         self.read_attempts.insert(read, ticket);
         self.reads.insert(ticket, pending);
@@ -170,20 +178,22 @@ impl Coordinator {
             base::mark!("windows_do_not_overlap");
             return self.retry_read(now, ticket, false, out);
         }
-        self.finish_read(ticket, out);
+        self.finish_read(now, ticket, out);
     }
 
     /// Ends a read whose windows have overlapped, if it has all results.
-    fn finish_read(&mut self, ticket: u64, out: &mut Outbox<Effect>) {
-        let Some(pending) = self.reads.get_mut(&ticket) else { return };
-        if pending.replies.values().any(|window| window.result.is_none()) {
+    fn finish_read(&mut self, now: Time, ticket: u64, out: &mut Outbox<Effect>) {
+        if self.reads.get(&ticket).is_some_and(|it| it.replies.values().any(|window| window.result.is_none()))
+        {
             return;
         }
-        let replies = core::mem::take(&mut pending.replies);
+        let Some(PendingRead { replies, was_refused, .. }) = self.end_read(ticket, out) else { return };
         let results =
             replies.into_iter().filter_map(|(group, window)| Some((group, window.result?))).collect();
-        self.end_read(ticket, out);
         out.push(Effect::Done { ticket, outcome: Outcome::Done(results) });
+        if was_refused {
+            (0..TURNS_PER_SUCCESS).for_each(|_| self.repeat_refused_read(now, out));
+        }
     }
 
     pub(super) fn handle_read_rejected(
@@ -201,12 +211,36 @@ impl Coordinator {
         if rejection != Rejection::LinkFull {
             self.retry_read(now, ticket, rejection == Rejection::LockTimeout, out);
         } else if let Some(mut pending) = self.end_read(ticket, out) {
-            let released = core::mem::take(&mut pending.replies);
-            self.begin_attempt(now, ticket, pending, LINK_BACKOFF, out);
+            let (released, time_left) = (core::mem::take(&mut pending.replies), pending.deadline.since(now));
+            pending.was_refused = true;
+            self.refused_reads.insert(ticket);
+            self.plan_turn(now);
+            // Its turn ends this backoff.
+            self.begin_attempt(now, ticket, pending, time_left, out);
             if base::bug!(self.config.bugs.refused_read_keeps_results) {
                 self.reads.entry(ticket).and_modify(|pending| pending.replies = released);
             }
         }
+    }
+
+    pub(super) fn tick_refused_reads(&mut self, now: Time, out: &mut Outbox<Effect>) {
+        self.repeat_refused_read(now, out);
+        self.plan_turn(now);
+    }
+
+    fn plan_turn(&mut self, now: Time) {
+        if !self.refused_reads.is_empty() && !self.timers.contains(&(self.next_turn, Timer::Turn)) {
+            self.next_turn = now + TURN_INTERVAL;
+            self.timers.insert((self.next_turn, Timer::Turn));
+        }
+    }
+
+    /// Sends the attempt of the oldest refused read. Its wait doesn't bring it nearer to the log.
+    fn repeat_refused_read(&mut self, now: Time, out: &mut Outbox<Effect>) {
+        let Some(ticket) = self.refused_reads.pop_first() else { return };
+        let Some(pending) = self.reads.get_mut(&ticket) else { return };
+        (pending.next, pending.sent, pending.fallback_at) = (now, now, now + pending.deadline.since(now) / 2);
+        self.tick_read(now, ticket, out);
     }
 
     fn retry_read(&mut self, now: Time, ticket: u64, has_waited: bool, out: &mut Outbox<Effect>) {
@@ -242,12 +276,18 @@ impl Coordinator {
         self.tick_read(now, ticket, out);
     }
 
-    /// Removes the read and releases its windows.
+    /// Removes the read, releases its windows, and abandons the results that may still be loading.
     fn end_read(&mut self, ticket: u64, out: &mut Outbox<Effect>) -> Option<PendingRead> {
         let pending = self.reads.remove(&ticket)?;
         self.read_attempts.remove(&pending.read);
-        if !pending.has_overlapped {
-            self.release_windows(&pending, out);
+        self.refused_reads.remove(&ticket);
+        let read = pending.read;
+        for group in pending.parts.keys() {
+            if pending.can_defer && pending.replies.get(group).is_none_or(|window| window.result.is_none()) {
+                self.send(*group, RequestBody::Abandon { read }, out);
+            } else if !pending.has_overlapped {
+                self.send(*group, RequestBody::Release { read }, out);
+            }
         }
         Some(pending)
     }

@@ -88,6 +88,7 @@ fn request_encoding_is_stable() {
             format!("09 {READ_HEX} {LOCKS_HEX} 00000000 03000000"),
         ),
         (RequestBody::Release { read: READ }, format!("07 {READ_HEX}")),
+        (RequestBody::Abandon { read: READ }, format!("0a {READ_HEX}")),
         (RequestBody::Renew { id: ID, is_long: true }, format!("08 {ID_HEX} 01")),
     ];
     for (body, golden) in cases {

@@ -227,6 +227,27 @@ fn a_leader_has_large_reads_repeated_while_too_many_wait_for_its_disk() {
 }
 
 #[test]
+fn a_leader_refuses_cross_shard_reads_while_their_parts_wait_for_its_disk() {
+    let (mut it, _) = sharded_cluster(3, 3);
+    let _marks = ["read_refused_for_a_full_link", "queued_part_abandoned"].map(base::marks::expect);
+    let disk_reads =
+        |it: &Cluster| (1..=3).map(|node| it.world.status(node).counters.values.disk_reads).sum::<u64>();
+    let (before, readers) = (disk_reads(&it), [(); 20].map(|_| begin_unexpectedly(&mut it, "PING")));
+    readers.iter().for_each(|reader| _ = it.world.take(*reader));
+    (1..=3).for_each(|node| it.world.member(node).held_operations = Some(Vec::new()));
+    readers.iter().for_each(|reader| it.world.send(*reader, &pipeline("MGET c0 c1 c2 c3 c4 c5 c6 c7 c8 c9")));
+    it.world.run_for(SECOND);
+    let status = |it: &Cluster| it.world.status(it.client.node()).counters.transactions;
+    assert!(status(&it).read_retries < 150, "one read is repeated at a time: {:?}", status(&it));
+    let resident = begin_unexpectedly(&mut it, &mget(""));
+    assert!(it.world.take(resident).len() > WINDOW_BYTES, "resident values don't wait");
+    (1..=3).for_each(|node| it.release_at(node));
+    it.world.run_for(SECOND);
+    assert_eq!(take_answered(&mut it, &mut readers.into(), 5 * WINDOW_BYTES), 20);
+    assert_eq!(disk_reads(&it) - before, 200, "no value is loaded in vain");
+}
+
+#[test]
 fn a_watched_key_is_checked_although_it_comes_in_a_later_round() {
     let (mut it, leader) = cluster(3);
     let writer = std::mem::replace(&mut it.client, it.world.connect(leader % 3 + 1));

@@ -98,7 +98,7 @@ fn returned_keys<'a>(command: &Invocation<'a>) -> impl Iterator<Item = &'a [u8]>
     keys.into_iter().flatten().take(if returns_whole_values(spec) { usize::MAX } else { 1 })
 }
 
-/// What a command returns of one key, if that exists.
+/// The estimated size of a command's reply for one key, if that exists.
 #[inline]
 fn size_at(machine: &mut StateMachine, command: &Invocation<'_>, key: &[u8]) -> Option<ReadSize> {
     let Invocation { spec, database, ref args, .. } = *command;
@@ -115,7 +115,7 @@ fn size_at(machine: &mut StateMachine, command: &Invocation<'_>, key: &[u8]) -> 
     Some(ReadSize { bytes, range_keys, ..ReadSize::default() })
 }
 
-/// What an operation returns.
+/// The estimated size of an operation's reply, cold values included.
 pub(super) fn whole_size(machine: &mut StateMachine, op: &Op<'_>) -> ReadSize {
     size_of_values(machine, op, true)
 }

@@ -3,7 +3,7 @@
 //! The numbers are stored and sent, so they never change. All that a release adds shares one new version.
 
 /// The cluster version at which this release bootstraps a cluster; see [`crate::Catalog::version`].
-pub const CLUSTER_VERSION: u32 = 26;
+pub const CLUSTER_VERSION: u32 = 27;
 
 /// Features share versions, which the discriminants of an enum can't.
 macro_rules! features {

@@ -2,9 +2,10 @@
 //! loss, and their nodes run beside newer ones. The directories with their numbers hold recordings from their
 //! binaries, and are never rewritten.
 //!
-//! `SIHAI` names another binary to test. A test of something that 0.1.0 lacks has `0_2_0` or `0_3_0` in its
-//! name, so that an older release can be given the others. The ignored tests need a release's own binary:
-//! `.ci/long upgrade` runs those of `rolling` and `replay`, and those of `recording` made the recordings.
+//! `SIHAI` names another binary to test. A test of something that 0.1.0 lacks has its release in its name,
+//! as in `0_2_0`, so that an older release can be given the other tests. The ignored tests need a release's
+//! own binary: `.ci/long upgrade` runs those of `rolling` and `replay`, and those of `recording` made the
+//! recordings.
 
 /// The recorded backups.
 mod backups;
@@ -41,6 +42,7 @@ enum Release {
     V0_1_0,
     V0_2_0,
     V0_3_0,
+    V0_4_0,
 }
 
 impl Release {
@@ -49,6 +51,7 @@ impl Release {
             Self::V0_1_0 => "0.1.0",
             Self::V0_2_0 => "0.2.0",
             Self::V0_3_0 => "0.3.0",
+            Self::V0_4_0 => "0.4.0",
         }
     }
 
@@ -58,6 +61,7 @@ impl Release {
             Self::V0_1_0 => 8,
             Self::V0_2_0 => 16,
             Self::V0_3_0 => 25,
+            Self::V0_4_0 => 26,
         }
     }
 
@@ -66,6 +70,7 @@ impl Release {
             Self::V0_1_0 => "OLD_SIHAI",
             Self::V0_2_0 => "OLD_SIHAI_0_2_0",
             Self::V0_3_0 => "OLD_SIHAI_0_3_0",
+            Self::V0_4_0 => "OLD_SIHAI_0_4_0",
         };
         let path = std::env::var_os(variable);
         Binary(path.unwrap_or_else(|| panic!("{variable} must name a binary of {}", self.name())).into())

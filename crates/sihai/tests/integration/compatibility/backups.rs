@@ -20,6 +20,11 @@ fn a_full_backup_of_0_3_0_is_restored_without_loss() {
 }
 
 #[test]
+fn a_full_backup_of_0_4_0_is_restored_without_loss() {
+    check_restore(Release::V0_4_0, "full");
+}
+
+#[test]
 fn a_continuous_backup_of_0_2_0_is_restored_without_loss() {
     check_restore(Release::V0_2_0, "continuous");
 }
@@ -27,6 +32,11 @@ fn a_continuous_backup_of_0_2_0_is_restored_without_loss() {
 #[test]
 fn a_continuous_backup_of_0_3_0_is_restored_across_a_split() {
     check_restore(Release::V0_3_0, "continuous");
+}
+
+#[test]
+fn a_continuous_backup_of_0_4_0_is_restored_across_a_split_and_swaps() {
+    check_restore(Release::V0_4_0, "continuous");
 }
 
 fn check_restore(release: Release, name: &str) {

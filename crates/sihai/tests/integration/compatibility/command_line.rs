@@ -86,6 +86,11 @@ const NOT_SHOWN_0_3_0: [NotShown; 9] = [
     ("tls-mode", "optional", "wrong"),
 ];
 
+const SHOWN_0_4_0: [Shown; 2] = [
+    ("value-cache-bytes", "2mb", "value-cache-bytes", "2097152"),
+    ("cold-value-bytes-min", "1kb", "cold-value-bytes-min", "1024"),
+];
+
 const SECRET: &str = "a-secret-of-16-bytes-or-more";
 
 /// The three places in which a setting of `sihai serve` can be given.
@@ -172,6 +177,11 @@ fn subcommands_flags_and_variables_of_0_3_0_still_exist() {
     check_documented_names(Release::V0_3_0);
 }
 
+#[test]
+fn subcommands_flags_and_variables_of_0_4_0_still_exist() {
+    check_documented_names(Release::V0_4_0);
+}
+
 fn check_documented_names(release: Release) {
     let found = documented_names(&Binary::current());
     assert_all_exist(&pinned(release, &["subcommand", "flag", "variable"]), &found);
@@ -183,6 +193,7 @@ fn cases(release: Release) -> (&'static [Shown], &'static [NotShown]) {
         Release::V0_1_0 => (&SHOWN_0_1_0, &NOT_SHOWN_0_1_0),
         Release::V0_2_0 => (&SHOWN_0_2_0, &NOT_SHOWN_0_2_0),
         Release::V0_3_0 => (&SHOWN_0_3_0, &NOT_SHOWN_0_3_0),
+        Release::V0_4_0 => (&SHOWN_0_4_0, &[]),
     }
 }
 
@@ -222,7 +233,7 @@ fn every_setting_of_serve_has_a_case_here() {
     let dir = Dir::new("cases");
     let others = ["join", "cluster-secret-file", "config", "help"];
     let mut covered = Names::from(others.map(|name| format!("flag serve --{name}")));
-    for release in [Release::V0_1_0, Release::V0_2_0, Release::V0_3_0] {
+    for release in [Release::V0_1_0, Release::V0_2_0, Release::V0_3_0, Release::V0_4_0] {
         let valid = valid_settings(release, &dir, Ports::free());
         covered.extend(valid.iter().map(|(name, _)| format!("flag serve --{name}")));
         let flags = pinned(release, &["flag"]).into_iter().filter(|flag| flag.starts_with("flag serve --"));
@@ -243,6 +254,11 @@ fn settings_of_0_2_0_take_effect_as_flags_as_variables_and_in_a_file() {
 #[test]
 fn settings_of_0_3_0_take_effect_as_flags_as_variables_and_in_a_file() {
     check_valid_settings(Release::V0_3_0);
+}
+
+#[test]
+fn settings_of_0_4_0_take_effect_as_flags_as_variables_and_in_a_file() {
+    check_valid_settings(Release::V0_4_0);
 }
 
 fn check_valid_settings(release: Release) {

@@ -5,6 +5,9 @@ use super::{Release, call, elements, render, succeed, text, texts};
 use crate::common::{Client, Node, error_code, is_rejection, wait_for};
 use resp::Frame;
 
+/// A longer reply is recorded as its length and its checksum.
+const REPLY_BYTES_MAX: usize = 32 << 10;
+
 /// The last six of `STREAM_FIELDS` for a stream that has had no producers. Up to 0.2.0, it lacked them.
 const NO_PRODUCERS: &str = "  idmp-duration: 100\n  idmp-maxsize: 100\n  pids-tracked: 0\n  iids-tracked: 0\n  iids-added: 0\n  iids-duplicates: 0\n";
 
@@ -34,6 +37,9 @@ const QUERIES: [&str; 6] = [
     "*=>[KNN 2 @vector $near]",
 ];
 
+/// Queries on the index with a filter, and with vectors of the types FLOAT16 and FLOAT64.
+const QUERIES_SINCE_0_4_0: [&str; 3] = ["@title:walk", "*=>[KNN 2 @half $near]", "*=>[KNN 2 @double $near]"];
+
 #[track_caller]
 pub fn assert_same_lines(found: &str, expected: &str) {
     for (number, (found, expected)) in (1..).zip(found.lines().zip(expected.lines())) {
@@ -56,7 +62,7 @@ pub fn contents(node: &Node, release: Release) -> String {
         }
     }
     if release >= Release::V0_3_0 {
-        PHASES.iter().for_each(|phase| transcript.add_searches(phase));
+        PHASES.iter().for_each(|phase| transcript.add_searches(release, phase));
         for database in ["orders", "cache"] {
             let info = succeed(transcript.client, &format!("DATABASE INFO {database}"));
             transcript.add_fields(&info, &["name", "maxmemory", "maxmemory-policy"]);
@@ -91,7 +97,8 @@ struct Transcript<'a> {
 
 impl Transcript<'_> {
     fn add(&mut self, command: &str) {
-        self.text += &format!("{command} -> {}\n", render(&succeed(self.client, command)));
+        let reply = render(&succeed(self.client, command));
+        self.add_line(command, &reply);
     }
 
     /// For replies in no defined order, whose entries are `width` elements each.
@@ -100,13 +107,24 @@ impl Transcript<'_> {
         let entry = |entry: &[Frame]| entry.iter().map(render).collect::<Vec<_>>().join(": ");
         let mut entries: Vec<String> = elements(&reply).chunks(width).map(entry).collect();
         entries.sort();
-        self.text += &format!("{command} -> {{{}}}\n", entries.join(", "));
+        self.add_line(command, &format!("{{{}}}", entries.join(", ")));
     }
 
-    fn add_searches(&mut self, phase: &str) {
+    fn add_line(&mut self, command: &str, reply: &str) {
+        self.text += &match reply.len() {
+            ..=REPLY_BYTES_MAX => format!("{command} -> {reply}\n"),
+            length => format!("{command} -> {length} bytes, CRC {:08x}\n", crc32c::crc32c(reply.as_bytes())),
+        };
+    }
+
+    fn add_searches(&mut self, release: Release, phase: &str) {
         self.add_sorted("FT._LIST", 1);
         let of_books = QUERIES.map(|query| (format!("alias-{phase}"), query));
-        for (index, query) in of_books.into_iter().chain([(format!("documents-{phase}"), "@z:[1 2]")]) {
+        let mut searches = [&of_books[..], &[(format!("documents-{phase}"), "@z:[1 2]")]].concat();
+        if release >= Release::V0_4_0 {
+            searches.extend(QUERIES_SINCE_0_4_0.map(|query| (format!("recent-{phase}"), query)));
+        }
+        for (index, query) in searches {
             let mut command = vec!["FT.SEARCH", &index, query];
             command.extend("NOCONTENT PARAMS 2 near AAAAAAAA DIALECT 2".split(' '));
             let reply = wait_for("the index is built", || {

@@ -28,6 +28,10 @@ pub const JOB_KEYS: usize = 12;
 pub const ZONE: &str = "north";
 /// From 0.3.0: a local database that both engines have. Its key `engine` has the engine's number.
 pub const TWICE_LOCAL: &str = "scratch";
+/// From 0.4.0: the flag of a value cache that is too small for the recorded values, so that they are cold.
+pub const VALUE_CACHE: [&str; 2] = ["--value-cache-bytes", "2kb"];
+/// From 0.4.0: the `election-timeout` that CONFIG SET has given the cluster, in milliseconds.
+pub const CHANGED_ELECTION_TIMEOUT: &str = "1100";
 /// Settings of the whole cluster that were changed, with their values.
 pub const SETTINGS: [(&str, &str); 6] = [
     ("maxmemory", "1073741824"),
@@ -57,6 +61,11 @@ fn a_data_directory_of_0_3_0_opens_without_loss() {
 }
 
 #[test]
+fn a_data_directory_of_0_4_0_opens_without_loss() {
+    check_opening(Release::V0_4_0);
+}
+
+#[test]
 fn a_data_directory_of_0_1_0_is_recovered_without_loss() {
     check_recovery(Release::V0_1_0);
 }
@@ -71,6 +80,11 @@ fn a_data_directory_of_0_3_0_is_recovered_without_loss() {
     check_recovery(Release::V0_3_0);
 }
 
+#[test]
+fn a_data_directory_of_0_4_0_is_recovered_without_loss() {
+    check_recovery(Release::V0_4_0);
+}
+
 fn check_opening(release: Release) {
     let (binary, dir) = (Binary::current(), Dir::new("old-data"));
     let data = dir.at("data");
@@ -81,7 +95,8 @@ fn check_opening(release: Release) {
     let check = || binary.succeed(&["check", "--dir", &data]);
     check();
 
-    let mut node = open(&binary, &dir);
+    // A value cache reads its cold values straight from the release's snapshots.
+    let mut node = open(&binary, &dir, if release >= Release::V0_4_0 { &VALUE_CACHE } else { &[] });
     assert_contents(&node, release);
     // Had an outcome been in the directory, there would have been nothing to recover.
     let recoveries = engine_clients(&node).into_iter().map(|mut client| {
@@ -95,7 +110,7 @@ fn check_opening(release: Release) {
     node.kill();
 
     // Now with what this release has written to it.
-    let mut node = open(&binary, &dir);
+    let mut node = open(&binary, &dir, &[]);
     assert_contents(&node, release);
     let mut client = authenticated(node.ports.client);
     succeed(&mut client, &format!("SELECT {TRANSACTIONS_DATABASE}"));
@@ -114,6 +129,13 @@ fn check_opening(release: Release) {
             assert_eq!(call(&mut client, "GET engine"), bulk(&number.to_string()));
         }
     }
+    if release >= Release::V0_4_0 {
+        assert_eq!(texts(&call(&mut client, "CONFIG GET election-timeout"))[1], CHANGED_ELECTION_TIMEOUT);
+        // The shards' fences accept a further swap, and the commands behind it.
+        succeed(&mut client, "SWAPDB 7 8");
+        succeed(&mut client, "SELECT 8");
+        assert_eq!(texts(&call(&mut client, "MGET {a}new {b}new")), ["1", "2"]);
+    }
     assert!(node.terminate().success());
     check();
 }
@@ -131,8 +153,9 @@ fn check_recovery(release: Release) {
     assert_contents(&node, release);
 }
 
-fn open(binary: &Binary, dir: &Dir) -> Node {
-    let flags = ["--dir", &dir.at("data"), "--segment-bytes", "1mb"];
+fn open(binary: &Binary, dir: &Dir, further_flags: &[&str]) -> Node {
+    let data = dir.at("data");
+    let flags = [&["--dir", &data, "--segment-bytes", "1mb"], further_flags].concat();
     let mut node = binary.start_in(dir, Ports::for_engines(ENGINES), &flags);
     node.wait_ready();
     node

@@ -1,6 +1,7 @@
 //! The names that a running release showed still exist. Its `names.txt` has one a line, after its kind; new
 //! names pass.
 
+use super::data_directory::VALUE_CACHE;
 use super::{Binary, Release, addr, call, elements, field, render, succeed, text, texts};
 use crate::common::timing::Timing;
 use crate::common::{Client, Dir, Node, WAIT_TIMEOUT, ok, request, wait_for};
@@ -76,6 +77,11 @@ fn commands_subcommands_and_settings_of_0_3_0_still_exist() {
 }
 
 #[test]
+fn commands_subcommands_and_settings_of_0_4_0_still_exist() {
+    check_commands_and_settings(Release::V0_4_0);
+}
+
+#[test]
 fn routes_json_keys_info_fields_and_metrics_of_0_1_0_still_exist() {
     check_reports(Release::V0_1_0, &["route", "json", "log", "info", "metric"]);
 }
@@ -91,6 +97,11 @@ fn routes_json_keys_info_fields_and_metrics_of_0_3_0_still_exist() {
 }
 
 #[test]
+fn routes_json_keys_info_fields_and_metrics_of_0_4_0_still_exist() {
+    check_reports(Release::V0_4_0, &["route", "json", "log", "info", "metric", "gather", "reply"]);
+}
+
+#[test]
 fn python_exports_of_0_2_0_still_exist() {
     assert_all_exist(&pinned(Release::V0_2_0, &["python"]), &python_exports());
 }
@@ -98,6 +109,11 @@ fn python_exports_of_0_2_0_still_exist() {
 #[test]
 fn python_exports_of_0_3_0_still_exist() {
     assert_all_exist(&pinned(Release::V0_3_0, &["python"]), &python_exports());
+}
+
+#[test]
+fn python_exports_of_0_4_0_still_exist() {
+    assert_all_exist(&pinned(Release::V0_4_0, &["python"]), &python_exports());
 }
 
 fn check_commands_and_settings(release: Release) {
@@ -155,6 +171,9 @@ pub fn reported_names(binary: &Binary, release: Release, is_complete: impl Fn(&N
     if release >= Release::V0_2_0 {
         // The console is served only under known host names.
         flags.extend(["--zone", "north", "--http-host", "sihai"]);
+    }
+    if release >= Release::V0_4_0 {
+        flags.extend(VALUE_CACHE);
     }
     let nodes = binary.cluster(&dir, 3, &flags);
     let mut client = nodes[0].client();

@@ -1,11 +1,11 @@
 //! The programs that made the recordings. They refuse to replace a file:
 //!
 //! ```sh
-//! OLD_SIHAI_0_3_0=PATH cargo test -p sihai recording:: -- --ignored --test-threads 1 --skip record_log
+//! OLD_SIHAI_0_4_0=PATH cargo test -p sihai recording:: -- --ignored --test-threads 1 --skip record_log
 //! ```
 //!
 //! They record the release in `RELEASE`, and are run in a checkout of it, because the digests of the log and
-//! the Python exports come from the source. 0.3.0 has added no write of a key, so it has no `log/`.
+//! the Python exports come from the source. Only 0.2.0 has added writes of keys, and has a `log/`.
 //!
 //! The data directory is that of one process with two engines. Engines are members with shards of their own,
 //! so a transaction over both has two phases, and yet one directory holds the whole cluster. It has:
@@ -21,7 +21,9 @@
 //!   raised revisions; a running continuous backup, whose objects are in `running-backup/`; and two
 //!   unfinished uploads, one in the log and one in a snapshot;
 //! - from 0.3.0, two split shards; indexes, options of databases, and generations and bits in the available
-//!   database, likewise twice; and a local database on both engines.
+//!   database, likewise twice; and a local database on both engines;
+//! - from 0.4.0, cold values, swaps, watches on missing keys, further options of indexes, and a job that has
+//!   loaded its library, likewise twice; and a changed election timeout.
 //!
 //! The backups have the same data, without transactions and uploads. In the continuous one, the names with
 //! `log` are only in its log. From 0.3.0, so is the second split.
@@ -34,8 +36,8 @@ mod log;
 use super::command_line::documented_names;
 use super::contents::contents;
 use super::data_directory::{
-    ENGINES, PASSWORD, PREPARED_AT_BOTH, PREPARED_ONCE, TRANSACTIONS_DATABASE, TWICE_LOCAL, UPLOAD_BYTES,
-    UPLOADING, ZONE, authenticated, engine_clients, uploading_shards,
+    CHANGED_ELECTION_TIMEOUT, ENGINES, PASSWORD, PREPARED_AT_BOTH, PREPARED_ONCE, TRANSACTIONS_DATABASE,
+    TWICE_LOCAL, UPLOAD_BYTES, UPLOADING, VALUE_CACHE, ZONE, authenticated, engine_clients, uploading_shards,
 };
 use super::log::StoredGroup;
 use super::names::{commands_and_settings, python_exports, reported_names};
@@ -53,7 +55,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// The newest release.
-const RELEASE: Release = Release::V0_3_0;
+const RELEASE: Release = Release::V0_4_0;
 
 /// The catalog stores the absolute path of a continuous backup. This one names no directory of the recording
 /// machine, and leads a node that opens the recording to its own working directory.
@@ -150,7 +152,7 @@ fn start(dir: &Dir, ports: Ports, host: &str, log_bytes_max: &str) -> Node {
     let small = "--shards 4 --engines 2 --segment-bytes 48kb --log-segments-max 99";
     let mut flags =
         vec!["--dir", "data", "--advertise", host, "--zone", ZONE, "--log-bytes-max", log_bytes_max];
-    flags.extend(small.split(' '));
+    flags.extend(small.split(' ').chain(VALUE_CACHE));
     RELEASE.binary().start_in(dir, ports, &flags)
 }
 
@@ -175,6 +177,8 @@ fn start_with_snapshot_phase(dir: &Dir, ports: Ports, host: &str) -> Node {
     dataset::write_local_groups(&mut clients, RELEASE, SNAPSHOT);
     dataset::write_replicated_groups(&mut clients[0], RELEASE, SNAPSHOT);
     dataset::write_large_collections(&mut clients[0]);
+    succeed(&mut clients[0], &format!("CONFIG SET election-timeout {CHANGED_ELECTION_TIMEOUT}"));
+    wait_for("cold values", || (info_field(&mut clients[1], "value_cache_cold_bytes")? != "0").then_some(()));
     split(&node, SPLITS[0]);
     // No test that opens the recording may find it too old to keep.
     let addr = addr_with_password(&node);
@@ -225,7 +229,7 @@ fn write_directory(name: &str, from: &Path) {
 fn assert_newest_formats_and_uploads(data: &Path) {
     let meta = StoredGroup::read(data, 0);
     let catalog = meta.machine.catalog().expect("it is the meta group");
-    assert_eq!(base::codec::Encode::to_bytes(catalog)[0], 10, "the version of the catalog's state");
+    assert_eq!(base::codec::Encode::to_bytes(catalog)[0], 11, "the version of the catalog's state");
     for (shard, leader) in (1..).zip(LEADERS) {
         let engine = if leader == 1 { data.to_path_buf() } else { data.join("engine-2") };
         let StoredGroup { header, mut machine, entries } = StoredGroup::read(&engine, shard);
@@ -236,7 +240,9 @@ fn assert_newest_formats_and_uploads(data: &Path) {
             child.entries.iter().for_each(|entry| child.machine.replay(entry).expect("it can be decoded"));
             assert!(child.machine.memory_bytes() > before, "the log of shard {shard}'s child adds keys");
         }
-        assert_eq!(header[0], if child.is_some() { 8 } else { 6 }, "the version of shard {shard}'s snapshot");
+        assert_eq!(header[0], 9, "the version of shard {shard}'s snapshot");
+        let has_watches = machine.keyspace().is_some_and(|keyspace| keyspace.absent_keys().was_used());
+        assert!(has_watches, "shard {shard}'s snapshot has a watch");
         assert!(machine.jobs().all().count() > 0, "shard {shard}'s snapshot has a job");
         assert_eq!(!machine.uploads().is_empty(), shard == 4, "an upload in shard {shard}'s snapshot");
         entries.iter().for_each(|entry| machine.replay(entry).expect("it can be decoded"));

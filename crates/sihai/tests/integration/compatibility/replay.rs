@@ -2,7 +2,7 @@
 //! diverge during its upgrade, and no client would notice until a leader changed.
 
 use super::contents::database_contents;
-use super::requests::{SINCE_0_1_0, SINCE_0_2_0, SINCE_0_3_0, fill, prepare_0_2_0};
+use super::requests::{SINCE_0_1_0, SINCE_0_2_0, SINCE_0_3_0, SINCE_0_4_0, fill, prepare_0_2_0};
 use super::{Binary, Release, call, elements, render, text, texts};
 use crate::common::{Client, Dir, Node, exclusive, is_rejection, wait_for, wait_voters};
 use base::Rng;
@@ -31,6 +31,12 @@ fn the_logs_of_a_cluster_mixed_with_0_3_0_give_both_binaries_the_same_data() {
     check_replay(Release::V0_3_0);
 }
 
+#[test]
+#[ignore = "needs 0.4.0: run .ci/long upgrade"]
+fn the_logs_of_a_cluster_mixed_with_0_4_0_give_both_binaries_the_same_data() {
+    check_replay(Release::V0_4_0);
+}
+
 fn check_replay(release: Release) {
     let _exclusive = exclusive();
     let dir = Dir::new("replay");
@@ -51,6 +57,9 @@ fn check_replay(release: Release) {
             retry(&mut nodes[0].client(), command);
         }
     }
+    if release >= Release::V0_4_0 {
+        templates.extend(SINCE_0_4_0);
+    }
     std::thread::scope(|scope| {
         for (seed, node) in (0..CLIENTS_PER_NODE * 3).zip(nodes.iter().cycle()) {
             let (client, templates) = (node.client(), &templates);
@@ -59,10 +68,10 @@ fn check_replay(release: Release) {
     });
     let all_contents = |nodes: &[Node]| {
         let available = (release >= Release::V0_3_0).then(|| available_contents(nodes));
-        (contents(&nodes[0], 0), contents(&nodes[0], 1), available)
+        ([0, 1, 2].map(|database| contents(&nodes[0], database)), available)
     };
     let before = all_contents(&nodes);
-    assert!(before.0.len() > 20, "the clients have written: {before:?}");
+    assert!(before.0[0].len() > 20, "the clients have written: {before:?}");
     // A killed node takes no snapshot, so each start applies the whole log.
     for binary in [release.binary(), Binary::current()] {
         restart(&dir, &mut nodes, &[binary.clone(), binary.clone(), binary.clone()]);

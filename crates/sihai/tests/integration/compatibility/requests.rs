@@ -113,6 +113,18 @@ pub const SINCE_0_3_0: &[&str] = &[
     "SELECT carts;HSET $H $d $n;HEXPIRE $H 900$n FIELDS 2 $d $d;HDEL $H $d;SELECT 0",
 ];
 
+/// For 0.4.0: swaps in transactions, flushes of the indexed database 2, short TTLs, and JSONPath filters on
+/// text that isn't ASCII.
+pub const SINCE_0_4_0: &[&str] = &[
+    "MULTI;INCR $C;SWAPDB 0 1;EXEC",
+    "SELECT 2;FLUSHDB;FT.CREATE flushed SCHEMA 1 NUMERIC;HSET $H 1 $n;SELECT 0",
+    "SELECT 2;MULTI;FLUSHDB;INCR $C;EXEC;SELECT 0",
+    "SELECT 2;EVAL redis.call('FLUSHDB') 0;INCR $C;SELECT 0",
+    "SET $E $n NX PX 1$d;PEXPIRE $E 2$d;DEL $E",
+    r#"JSON.ARRAPPEND $J %.a "é$n" "É$n";JSON.SET $J %.a[?(@=~"(?i)^é1")] "folded""#,
+    r#"JSON.DEL $J %.a[?(@=~"^\\w\\d%")]"#,
+];
+
 /// The commands that make the documents and streams of [`SINCE_0_2_0`]. The streams' ids are in the year
 /// 2100, so their producers' messages don't expire.
 pub fn prepare_0_2_0() -> impl Iterator<Item = String> {

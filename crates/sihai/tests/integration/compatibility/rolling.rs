@@ -41,6 +41,12 @@ fn an_upgrade_from_0_3_0_loses_nothing_and_ends_at_the_newest_cluster_version() 
 }
 
 #[test]
+#[ignore = "needs 0.4.0: run .ci/long upgrade"]
+fn an_upgrade_from_0_4_0_loses_nothing_and_ends_at_the_newest_cluster_version() {
+    check_upgrade(Release::V0_4_0);
+}
+
+#[test]
 #[ignore = "needs 0.1.0: run .ci/long upgrade"]
 fn an_upgrade_from_0_1_0_can_be_rolled_back_until_the_cluster_version_rises() {
     check_rollback(Release::V0_1_0);
@@ -59,6 +65,12 @@ fn an_upgrade_from_0_3_0_can_be_rolled_back_until_the_cluster_version_rises() {
 }
 
 #[test]
+#[ignore = "needs 0.4.0: run .ci/long upgrade"]
+fn an_upgrade_from_0_4_0_can_be_rolled_back_until_the_cluster_version_rises() {
+    check_rollback(Release::V0_4_0);
+}
+
+#[test]
 #[ignore = "needs 0.1.0: run .ci/long upgrade"]
 fn a_single_node_of_0_1_0_that_was_upgraded_with_the_hold_can_be_rolled_back() {
     check_single_rollback(Release::V0_1_0);
@@ -74,6 +86,12 @@ fn a_single_node_of_0_2_0_that_was_upgraded_with_the_hold_can_be_rolled_back() {
 #[ignore = "needs 0.3.0: run .ci/long upgrade"]
 fn a_single_node_of_0_3_0_that_was_upgraded_with_the_hold_can_be_rolled_back() {
     check_single_rollback(Release::V0_3_0);
+}
+
+#[test]
+#[ignore = "needs 0.4.0: run .ci/long upgrade"]
+fn a_single_node_of_0_4_0_that_was_upgraded_with_the_hold_can_be_rolled_back() {
+    check_single_rollback(Release::V0_4_0);
 }
 
 fn check_upgrade(release: Release) {

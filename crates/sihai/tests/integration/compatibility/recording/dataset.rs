@@ -105,6 +105,30 @@ const INDEXES: [&str; 6] = [
     "FT.DROPINDEX dropped-@",
 ];
 
+/// An index with the options that 0.4.0 has added. `#` stands for the phase.
+const INDEX_SINCE_0_4_0: &str = "FT.CREATE recent-# PREFIX 1 #:book: FILTER @year>2007 TOKENIZER unicode SCHEMA title TEXT year NUMERIC \
+     area GEOSHAPE vector AS half VECTOR FLAT 6 TYPE FLOAT16 DIM 4 DISTANCE_METRIC L2 \
+     wide AS double VECTOR FLAT 6 TYPE FLOAT64 DIM 1 DISTANCE_METRIC L2";
+
+/// From 0.4.0: a plain swap and one that a transaction decides, with writes before and behind them.
+const SWAPS: [&str; 11] = [
+    "SELECT 4",
+    "MSET {a}@:swapped 1 {b}@:swapped 2 {c}@:swapped 3 {d}@:swapped 4",
+    "SWAPDB 4 5",
+    "SET @:behind-swap 1",
+    "SELECT 5",
+    "MULTI",
+    "INCR {a}@:swapped",
+    "SWAPDB 5 6",
+    "EXEC",
+    "SET @:behind-transaction 1",
+    "SELECT 0",
+];
+
+/// From 0.4.0: a watch on a missing key of each shard, and a transaction that depends on them.
+const WATCHES: [&str; 4] =
+    ["WATCH {a}@:missing {b}@:missing {c}@:missing {d}@:missing", "MULTI", "SET @:watched 1", "EXEC"];
+
 /// The functions of the jobs.
 const JOBS_LIBRARY: &str = "#!lua name=jobs
 redis.register_function('increment', function(keys)
@@ -211,8 +235,14 @@ pub fn write_replicated_groups(client: &mut Client, release: Release, phase: Pha
         run_jobs(client, phase);
     }
     if release >= Release::V0_3_0 {
-        write_indexed(client, phase);
+        write_indexed(client, release, phase);
         succeed(client, &format!("DATABASE SET {options}"));
+    }
+    if release >= Release::V0_4_0 {
+        write_cold_values(client, &format!("{tag}{phase}"));
+        run(client, phase, &SWAPS);
+        run(client, phase, &WATCHES);
+        run_job_with_its_library(client, phase);
     }
     // Transactions over several shards, and other databases.
     run(client, phase, &["MSET @:spread:0 0 @:spread:1 1 @:spread:2 2 @:spread:3 3", "SET {a}@ moves"]);
@@ -229,14 +259,46 @@ pub fn write_replicated_groups(client: &mut Client, release: Release, phase: Pha
 }
 
 /// Creates the indexes, and enough of their keys that every shard has some.
-fn write_indexed(client: &mut Client, phase: &str) {
+fn write_indexed(client: &mut Client, release: Release, phase: &str) {
     run(client, phase, &INDEXES);
+    if release >= Release::V0_4_0 {
+        succeed(client, &INDEX_SINCE_0_4_0.replace('#', phase));
+    }
     for (number, letter) in ('A'..='P').enumerate() {
         let title = ["running", "walking"][number % 2];
         let (genre, note) = [("Sport;memoir", "a"), ("sport", "the"), ("novel", "a")][number % 3];
         let fields = format!("title {title} genre {genre} year 20{number:02} place {number},48 note {note}");
         succeed(client, &format!("HSET {phase}:book:{number} {fields} vector AAAAAA{letter}A"));
+        if release >= Release::V0_4_0 {
+            succeed(client, &format!("HSET {phase}:book:{number} wide AAAAAA{letter}A"));
+        }
     }
+}
+
+/// Writes a value of each type that can be cold, and changes some. A snapshot holds a long cold value whole,
+/// where it has a resident one in pieces.
+fn write_cold_values(client: &mut Client, prefix: &str) {
+    let (short, long) = ("0123456789".repeat(30), "0123456789".repeat(7000));
+    let commands = [
+        format!("SET @:cold-string {short} PXAT 4102444800008"),
+        format!(r#"JSON.SET @:cold-document $ {{"text":"{short}","n":1}}"#),
+        format!("SET @:cold-long-string {long}"),
+        format!("HSET @:cold-hash long {long} short {short}"),
+        "APPEND @:cold-string appended".into(),
+        "JSON.NUMINCRBY @:cold-document $.n 1".into(),
+    ];
+    run(client, prefix, &commands.each_ref().map(String::as_str));
+}
+
+/// Runs a job with the option LOAD, which writes the key `loaded` beside the one that it gets.
+fn run_job_with_its_library(client: &mut Client, phase: &str) {
+    let library = format!(
+        "#!lua name=loaded_{phase}\n\
+         redis.register_function('mark_{phase}', function() redis.call('SET', '{phase}:loaded', 1) end)"
+    );
+    let start = format!("JOB START loading-{phase} mark_{phase} MATCH {phase}:watched LOAD");
+    assert_eq!(client.call(&start.split(' ').chain([library.as_str()]).collect::<Vec<_>>()), ok());
+    assert_eq!(text(&succeed(client, &format!("JOB WAIT loading-{phase} 0"))), "done");
 }
 
 /// Leaves a job that is done and has skipped a key, and one that such a key has paused.

@@ -88,6 +88,22 @@ test("the buttons kill, pause and restart nodes, and cut and heal links", async 
   await sees(page, "#health", "All is well");
 });
 
+test("a split of two against two is shown as one, unlike a single cut", async (t) => {
+  const page = await openDemo(t);
+  const cut = async (first, second) => {
+    await button(page, `Cut the link between ${first} and ${second}`).click();
+    await button(page, `Heal the link between ${first} and ${second}`).waitFor();
+  };
+  await cut("Zhang San", "Wang Wu");
+  await sees(page, "#health.warn strong", "Zhang San and Wang Wu can't reach each other");
+  await cut("Zhang San", "Zhao Liu");
+  await cut("Li Si", "Wang Wu");
+  await cut("Li Si", "Zhao Liu");
+  await sees(page, "#health.bad strong", "network is split: Zhang San and Li Si can't reach Wang Wu and Zhao Liu.");
+  await button(page, "Repair everything").click();
+  await sees(page, "#health", "All is well");
+});
+
 test("a scene repairs the cluster before it begins and when it is stopped, and refuses other faults", async (t) => {
   const page = await openDemo(t, { viewport: { width: 390, height: 844 } });
   await choosePace(page, "reading");

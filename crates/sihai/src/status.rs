@@ -5,7 +5,7 @@ use crate::Exit;
 use crate::cli::{NodeArgs, Status};
 use crate::query::{fetch_json, fetch_peer_reports, parse};
 use client::human::{bytes, duration, printable, table};
-use status::health::{Assessment, Health, PeerReports};
+use status::health::{Assessment, Health, PeerReports, silence_ms};
 use status::json::{Group, Report};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -165,7 +165,10 @@ pub(crate) fn nodes(report: &Report, peers: &PeerReports) -> String {
             (_, true) if node.serving == Some(false) => "up, not serving".to_string(),
             (true, _) => "up (asked)".to_string(),
             (false, true) => "up".to_string(),
-            (false, false) => format!("not linked for {}", duration(Duration::from_millis(node.silent_ms))),
+            (false, false) => {
+                let silent_ms = silence_ms(node.id, peers.reports.iter().chain([report]));
+                format!("not linked for {}", duration(Duration::from_millis(silent_ms)))
+            }
         };
         let lag = match lags.get(&node.id).copied().flatten() {
             None => "?".to_string(),

@@ -6,6 +6,7 @@
 use crate::demo::Process;
 use crate::viewer::Viewer;
 use status::gather::{Gathered, NodeReport};
+use status::health::{Assessment, silence_ms};
 use status::json::{Group, Replica, Report};
 
 /// The cluster at one moment.
@@ -113,14 +114,16 @@ impl Cluster {
         let Some(base) = cluster.base() else { return cluster };
         let groups: Vec<Shard> = base.groups.iter().map(|group| cluster.shard(group)).collect();
         let members = base.nodes.iter().map(|node| {
-            let views =
-                || cluster.fresh().filter_map(|report| report.nodes.iter().find(|seen| seen.id == node.id));
-            let silent_ms = views().map(|seen| seen.silent_ms).min().unwrap_or(node.silent_ms);
-            let is_up = views().any(|seen| seen.me || seen.linked);
+            let mut views =
+                cluster.fresh().filter_map(|report| report.nodes.iter().find(|seen| seen.id == node.id));
+            let state = match views.any(|seen| seen.me || seen.linked) {
+                true => NodeState::Up,
+                false => NodeState::Unreachable(silence_ms(node.id, cluster.fresh())),
+            };
             Member {
                 id: node.id,
                 address: node.client.clone(),
-                state: if is_up { NodeState::Up } else { NodeState::Unreachable(silent_ms) },
+                state,
                 leads: groups.iter().filter(|group| group.id > 0 && group.leader == Some(node.id)).count(),
             }
         });
@@ -136,6 +139,17 @@ impl Cluster {
             Some(node) => self.report(node).map(|report| &report.report),
             None => self.fresh().max_by_key(|report| report.epoch),
         }
+    }
+
+    /// The cluster's health, with the report of the node that it is seen from. The demo has no node of its
+    /// own, and sees the cluster from the node that can use the most shards.
+    pub(crate) fn assess(&self) -> Option<(&Report, Assessment)> {
+        let reach = |report: &&Report| {
+            let led = report.groups.iter().filter(|group| group.leader.is_some()).count();
+            (!report.loading, led, report.nodes.iter().filter(|node| node.linked).count())
+        };
+        let report = if self.viewpoint.is_some() { self.base() } else { self.fresh().max_by_key(reach) }?;
+        Some((report, Assessment::of_borrowed(report, self.fresh(), &[])))
     }
 
     /// The reports that have just been made.
@@ -154,14 +168,6 @@ impl Cluster {
 
     pub(crate) fn is_up(&self, node: u32) -> bool {
         self.member(node).is_some_and(|member| member.state == NodeState::Up)
-    }
-
-    /// Whether both nodes are up, and no break between them is known.
-    pub(crate) fn are_connected(&self, first: u32, second: u32) -> bool {
-        let link = self.links.binary_search_by_key(&(first.min(second), first.max(second)), |link| link.ends);
-        let is_broken =
-            link.is_ok_and(|index| matches!(self.links[index].state, LinkState::Down | LinkState::Cut));
-        self.is_up(first) && self.is_up(second) && !is_broken
     }
 
     /// The groups that hold keys.

@@ -1,6 +1,7 @@
 use super::{Assessment, Health, PeerReports, Report, bytes, ranges, render};
 use base::{GroupId, Index, NodeId, ReplicaId};
 use status::Status;
+use status::health::Problem;
 use status::model::{AvailableStatus, GroupStatus, LocalReplica, NodeStatus, PeerLag, ReplicaStatus};
 
 /// Three nodes with six shards, as node `me` sees them: it knows the replicas' lag only for the groups it
@@ -109,7 +110,10 @@ fn problems_come_first() {
     status.nodes[2].silent_ms = 9_500;
     let text = rendered(&status);
     assert!(
-        text.starts_with("Every shard serves, but not all is as it should be:\n  - node 3 can't"),
+        text.starts_with(
+            "Every shard serves, but not all is as it should be:\n  - node 3 isn't linked: if one more is lost, \
+             shards stop\n  - node 3 can't"
+        ),
         "{text}"
     );
     assert!(text.contains("not linked for 9.5 s"), "{text}");
@@ -186,6 +190,57 @@ fn a_node_that_gave_no_report_is_named() {
     assert_eq!(assessment(false).details, ["node 2 is linked, but gave no report of its own: refused"]);
     assert_eq!(assessment(false).health, Health::Healthy);
     assert_eq!(assessment(true).health, Health::Degraded);
+}
+
+fn problems(asked: &Status, peers: &PeerReports) -> Vec<Problem> {
+    Assessment::of(&report(asked), peers).findings.into_iter().map(|finding| finding.problem).collect()
+}
+
+/// The view of node `me`, which has heard nothing from the nodes `silent` for `silent_ms`.
+fn without(me: u32, silent: &[u32], silent_ms: u64) -> Status {
+    let mut status = seen_by(me);
+    for node in status.nodes.iter_mut().filter(|node| silent.contains(&node.id.0)) {
+        (node.connected, node.silent_ms) = (false, silent_ms);
+    }
+    status
+}
+
+#[test]
+fn a_leader_is_not_blamed_for_the_follower_that_it_reports() {
+    let changes = vec!["the replica of shard 1 on node 3 is behind by about a second or more".into()];
+    let leader = Status { changes, ..seen_by(1) };
+    assert_eq!(problems(&leader, &others([seen_by(2), seen_by(3)])), [Problem::Change]);
+    let restarted = Status { ready: false, uptime_ms: 900, ..seen_by(3) };
+    let waiting = Status { ready: false, ..seen_by(2) };
+    assert_eq!(
+        problems(&leader, &others([waiting, restarted])),
+        [Problem::NotReady(3), Problem::NotReady(2), Problem::Change]
+    );
+}
+
+#[test]
+fn a_dead_node_comes_before_full_memory() {
+    let mut status = without(1, &[3], 5_000);
+    status.nodes[0].is_at_maxmemory = true;
+    let found = problems(&status, &PeerReports::default());
+    assert_eq!(found, [Problem::Missing(vec![3]), Problem::MemoryFull(vec![1])]);
+}
+
+#[test]
+fn a_partition_and_a_broken_link_are_no_dead_node() {
+    let asked = without(1, &[3], 5_000);
+    let cut = others([seen_by(2), without(3, &[1], 5_000)]);
+    assert_eq!(problems(&asked, &cut), [Problem::BrokenLink(1, 3)]);
+    let isolated = others([without(2, &[3], 5_000), without(3, &[1, 2], 5_000)]);
+    assert_eq!(problems(&asked, &isolated), [Problem::Partition(vec![vec![1, 2], vec![3]])]);
+}
+
+#[test]
+fn the_silence_of_a_node_outlasts_the_restart_of_another() {
+    let restarted = Status { uptime_ms: 2_000, ..without(1, &[3], 1_900) };
+    let peers = PeerReports { reports: vec![report(&without(2, &[3], 40_000))], failed: Vec::new() };
+    let text = render(report(&restarted), &peers);
+    assert!(text.contains("not linked for 40 s"), "{text}");
 }
 
 #[test]

@@ -75,6 +75,7 @@ pub enum Command {
     Backup(crate::backup::arguments::Backup),
     Restore(Box<crate::restore::arguments::Arguments>),
     Recover(crate::recover::arguments::Recover),
+    TrustMirror(crate::trust_mirror::TrustMirror),
     Certs(Certs),
     /// Prints the version and build information.
     Version,

@@ -31,6 +31,7 @@ pub fn run() -> Exit {
         Command::Restore(arguments) => restore::run(&arguments),
         Command::Job(command) => job::run(&command),
         Command::Recover(arguments) => recover::run(&arguments).map(success),
+        Command::TrustMirror(arguments) => crate::trust_mirror::run(&arguments).map(success),
         Command::Certs(arguments) => certs::run(&arguments).map(success),
         Command::Check(arguments) => check::run(&arguments.dir),
         Command::Verify(node) => verify::run(&node),

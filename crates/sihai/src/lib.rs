@@ -54,6 +54,8 @@ mod shards;
 mod status;
 /// Temporary files.
 mod temporary;
+/// `sihai trust-mirror`: lets a node start without a lost mirror.
+mod trust_mirror;
 /// `sihai verify`: compares the replicas of a running cluster.
 mod verify;
 

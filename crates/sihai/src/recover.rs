@@ -117,7 +117,7 @@ fn require_data_directory(dir: &Path) -> Result<(), String> {
 }
 
 /// Makes sure that the node will be able to use the new files, and can't start while they are written.
-fn prepare(dirs: &[PathBuf]) -> Result<(), String> {
+pub(crate) fn prepare(dirs: &[PathBuf]) -> Result<(), String> {
     host::restrict_new_files();
     for dir in dirs {
         require_data_directory(dir)?;
@@ -147,6 +147,11 @@ fn lock(dirs: &[PathBuf]) -> Result<Vec<RealDisk>, String> {
     dirs.iter().map(lock).collect()
 }
 
+/// The options for writing to the directories of a stopped node.
+pub(crate) fn store_options() -> storage::Options {
+    storage::Options { segment_bytes: SEGMENT_BYTES, salt: random::u64() as u32, ..Default::default() }
+}
+
 /// Writes the new node beside the old files.
 fn build(
     dirs: &[PathBuf],
@@ -160,9 +165,7 @@ fn build(
         text.to_string()
     };
     let disks = install::begin(dirs)?.into_iter().map(RealDisk::new).collect();
-    let options =
-        storage::Options { segment_bytes: SEGMENT_BYTES, salt: random::u64() as u32, ..Default::default() };
-    let (mut store, _) = Store::open(disks, options).map_err(|error| match error {
+    let (mut store, _) = Store::open(disks, store_options()).map_err(|error| match error {
         OpenError::Full { .. } => full(),
         OpenError::Io { error, .. } if error.kind() == std::io::ErrorKind::StorageFull => full(),
         error => error.to_string(),

@@ -176,6 +176,8 @@ pub struct Bugs {
     pub wiped_keeps_node_id: bool,
     /// A log with an unreadable tail is opened as if the tail had never been written.
     pub corrupt_tail_treated_as_torn: bool,
+    /// A node starts although a mirror is unreadable that may have newer writes than the others.
+    pub trusts_any_mirror: bool,
 }
 
 /// A scheduled event.

@@ -68,7 +68,7 @@ pub fn check<D: Disk>(disks: Vec<D>) -> Result<CheckReport, OpenError> {
     let mut replay = recovery_scan::replay(&mut dirs.members, false, &mut faults);
     faults.append(&mut replay.warnings);
     if dirs.missing {
-        faults.push(Warning("an active mirror is missing".into()));
+        faults.push(Warning("an active mirror is missing; it may have newer writes than the others".into()));
     }
     if replay.identity_lost {
         faults.push(Warning("both copies of the log's identity record are corrupt".into()));
@@ -106,15 +106,20 @@ pub fn check<D: Disk>(disks: Vec<D>) -> Result<CheckReport, OpenError> {
         if let Some(record) = &group.snapshot {
             let bytes = record.chunks.iter().map(|chunk| chunk.bytes).sum();
             found.snapshot = Some((record.index, record.chunks.len() as u32, bytes));
+            let lost = snapshot::count_lost_chunks(dirs.members.iter().map(|it| &it.disk), *id, record);
+            let remedy = if lost == 0 && dirs.members.len() > 1 { "; another mirror has them" } else { "" };
             for member in &dirs.members {
                 let unreadable = unreadable_chunks(&member.disk, *id, record);
                 if unreadable > 0 {
                     faults.push(Warning(format!(
-                        "{}: {unreadable} chunks of the {} of {id} are missing or corrupt",
+                        "{}: {unreadable} chunks of the {} of {id} are missing or corrupt{remedy}",
                         member.disk.name(),
                         record.id()
                     )));
                 }
+            }
+            if lost > 0 {
+                found.damaged.get_or_insert_with(|| format!("{lost} chunks of its snapshot are unreadable"));
             }
         }
         report.groups.insert(*id, found);
@@ -131,7 +136,7 @@ fn unreadable_chunks<D: Disk>(disk: &D, group: GroupId, record: &crate::op::Snap
     let Ok(table) = ChunkTable::read(&file, group, record.id()) else { return record.chunks.len().max(1) };
     let good = |number: usize| {
         let located = table.find(number as u32, &record.chunks[number]);
-        located.is_some_and(|located| matches!(snapshot::read_chunk(&file, located), Ok(Some(_))))
+        located.is_some_and(|located| snapshot::has_chunk(&file, located))
     };
     (0..record.chunks.len()).filter(|number| !good(*number)).count()
 }

@@ -6,10 +6,11 @@
 //! snapshot with corrupt chunks stays valid: the owner can fetch them from another replica, and they are
 //! appended to the file.
 
+use crate::copies::Intact;
 use crate::disk::{Disk, DiskFile};
 use crate::error::{ReadError, WriteError};
 use crate::op::{ChunkInfo, SnapshotId, SnapshotRecord, Warning};
-use crate::snapshot::{self, ChunkTable};
+use crate::snapshot::{self, ChunkTable, Located};
 use crate::store::Store;
 use base::{GroupId, Index, Term};
 use bytes::Bytes;
@@ -128,40 +129,26 @@ impl<D: Disk> Store<D> {
             Some(record) => table.find(number, &record.chunks[number as usize]),
         };
         let Some(located) = located else { return Err(corrupt) };
-        let mut bad = Vec::new();
-        let mut good = None;
-        let mut failed = None;
-        for (nth, mirror) in self.mirrors.good.iter().enumerate() {
-            match mirror.snapshot(key).and_then(|file| snapshot::read_chunk(file, located)) {
-                Ok(Some(bytes)) => {
-                    good = Some(bytes);
-                    break;
-                }
-                read => {
-                    failed = failed.or(read.err());
-                    bad.push(nth);
-                }
-            }
-        }
-        let Some(bytes) = good else {
-            // An I/O error doesn't prove that the data is lost.
-            return Err(failed.filter(|error| error.kind() != io::ErrorKind::NotFound).map_or(
-                corrupt,
-                |error| {
-                    ReadError::Failed(format!(
-                        "chunk {number} of the {snapshot} of {group} can't be read ({error})"
-                    ))
-                },
-            ));
-        };
-        for nth in bad {
+        let Intact { bytes, bad_copies, .. } =
+            self.read_located(key, located).map_err(|failure| match failure {
+                Some(error) => ReadError::Failed(format!(
+                    "chunk {number} of the {snapshot} of {group} can't be read ({error})"
+                )),
+                None => corrupt,
+            })?;
+        for nth in 0..bad_copies {
             self.repair_mirror(nth, "chunks of a snapshot", |mirror| {
                 let file = mirror.snapshot(key)?;
                 file.write_at(located.offset, &bytes)?;
                 file.sync_data()
             });
         }
-        Ok(bytes)
+        Ok(bytes.into())
+    }
+
+    fn read_located(&self, key: Key, located: Located) -> Result<Intact<()>, Option<io::Error>> {
+        let places = self.mirrors.good.iter().map(|mirror| Ok((mirror.snapshot(key)?, located.offset)));
+        snapshot::read_chunk(places, located.info)
     }
 
     /// Returns the numbers of those `chunks` that are intact on every mirror.
@@ -176,11 +163,8 @@ impl<D: Disk> Store<D> {
         let mut found = Vec::new();
         for (number, info) in chunks {
             let Some(located) = table.find(*number, info) else { continue };
-            let is_intact = self.mirrors.good.iter().all(|mirror| {
-                let read = mirror.snapshot(key).and_then(|file| snapshot::read_chunk(file, located));
-                matches!(read, Ok(Some(_)))
-            });
-            if is_intact {
+            let mut files = self.mirrors.good.iter().map(|mirror| mirror.snapshot(key));
+            if files.all(|file| file.is_ok_and(|file| snapshot::has_chunk(file, located))) {
                 found.push(*number);
             }
         }
@@ -317,13 +301,10 @@ impl<D: Disk> Store<D> {
             file.set_len(table.end)?;
         }
         for (_, located) in table.all() {
-            let read = |file| snapshot::read_chunk(file, located).ok().flatten();
-            if read(&file).is_some() {
-                continue;
-            }
-            let mut files = self.mirrors.good.iter().filter_map(|mirror| mirror.snapshots.get(&key));
-            if let Some(bytes) = files.find_map(read) {
-                file.write_at(located.offset, &bytes)?;
+            if !snapshot::has_chunk(&file, located)
+                && let Ok(chunk) = self.read_located(key, located)
+            {
+                file.write_at(located.offset, &chunk.bytes)?;
             }
         }
         // Sync the data first: at the next start a header implies that its chunk is present.

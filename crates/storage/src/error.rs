@@ -57,6 +57,13 @@ pub enum OpenError {
         /// The other.
         other: String,
     },
+    /// An active mirror is missing or unreadable. It may have gone on alone, so the others may be stale.
+    MirrorMissing {
+        /// The directories that hold a readable log.
+        present: Vec<String>,
+        /// The given directories that don't.
+        absent: Vec<String>,
+    },
     /// The mirrors disagree about a segment in a way that no repair can decide.
     Mismatch {
         /// The segment's file.
@@ -110,6 +117,19 @@ impl fmt::Display for OpenError {
                 "{one} and {other} were each used without the other, so both may hold writes that the other lacks; nothing was \
                  touched; decide which one to keep and start with the other emptied"
             ),
+            Self::MirrorMissing { present, absent } => {
+                let cause = match absent.is_empty() {
+                    true => "wasn't given with --dir".to_string(),
+                    false => format!("isn't readable in {}", absent.join(" or ")),
+                };
+                write!(
+                    f,
+                    "a mirror of {} {cause}, and it may have newer writes; nothing was touched; mount that disk and \
+                     start again with all mirrors; if it is gone for good, run `sihai trust-mirror --dir {}` first",
+                    present.join(" and "),
+                    present.join(",")
+                )
+            }
             Self::Mismatch { file, why } => write!(f, "{file} {why}; nothing was touched"),
             Self::Unreadable { disks, why } => write!(
                 f,

@@ -338,6 +338,11 @@ impl Contents {
         }
     }
 
+    /// Whether any replica is damaged.
+    pub fn has_damaged_group(&self) -> bool {
+        self.groups.values().any(|group| group.damaged.is_some())
+    }
+
     /// The number of live extents in `segment`.
     pub fn live_extents(&self, segment: u32) -> u64 {
         self.live_extents.get(&segment).copied().unwrap_or(0)

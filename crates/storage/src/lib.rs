@@ -6,7 +6,7 @@
 //! Both go through [`Store::serve`], so the simulated code is the code that ships.
 //!
 //! - Writing: [`serve`] (group commit), [`store`], `batch`, `record`, `segments`, `unsynced`, `reserve`,
-//!   `mirror`.
+//!   `mirror`, `copies`.
 //! - Snapshots: `chunks`, `snapshot`, [`value_files`].
 //! - Recovery: `open`, `recovery_scan`, `scan`, `replay`, `index`.
 //! - Stopped nodes: [`mod@check`], [`reader`], `salvage`.
@@ -22,6 +22,8 @@ mod batch;
 pub mod check;
 /// Writing, reading, recovering and repairing snapshot chunks.
 mod chunks;
+/// Reading a record or a chunk from several mirrors.
+mod copies;
 /// The traits through which the store does I/O.
 pub mod disk;
 /// Errors of opening, writing and reading.

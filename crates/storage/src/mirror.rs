@@ -26,6 +26,11 @@ pub struct Mirror<D: Disk> {
 }
 
 impl<D: Disk> Mirror<D> {
+    /// The file of a segment.
+    pub fn segment(&self, number: u32) -> io::Result<&D::File> {
+        self.segments.get(&number).ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
     /// The file of a snapshot.
     pub fn snapshot(&self, key: (GroupId, SnapshotId)) -> io::Result<&D::File> {
         self.snapshots.get(&key).ok_or_else(|| io::ErrorKind::NotFound.into())
@@ -161,14 +166,5 @@ pub fn recreate<D: Disk>(disk: &D, name: &str) -> io::Result<D::File> {
 
 /// Reads a whole file.
 pub fn read_all(file: &impl DiskFile) -> io::Result<Vec<u8>> {
-    let mut bytes = vec![0; file.len()? as usize];
-    let mut filled = 0;
-    while filled < bytes.len() {
-        match file.read_at(filled as u64, &mut bytes[filled..])? {
-            0 => break,
-            count => filled += count,
-        }
-    }
-    bytes.truncate(filled);
-    Ok(bytes)
+    crate::copies::read(file, 0, file.len()? as usize)
 }

@@ -24,6 +24,9 @@ pub struct Options {
     pub recovered_bytes_max: u64,
     /// Called while the log is checked, with the segments that are done, and their total.
     pub progress: Option<fn(usize, usize)>,
+    /// Opens the store although an active mirror is missing, and forgets that mirror. It may have newer
+    /// writes than the others, so only an operator can decide this.
+    pub forgets_missing_mirrors: bool,
 }
 
 impl Options {
@@ -40,6 +43,7 @@ impl Default for Options {
             reserve_bytes: 0,
             recovered_bytes_max: 4 << 20,
             progress: None,
+            forgets_missing_mirrors: false,
         }
     }
 }

@@ -26,6 +26,9 @@ impl<D: Disk> Store<D> {
     /// identity, its incarnation is durably incremented before this returns.
     pub fn open(disks: Vec<D>, options: Options) -> Result<(Self, Recovery), OpenError> {
         let mut dirs = recovery_scan::scan_directories(disks)?;
+        if dirs.missing && !options.forgets_missing_mirrors {
+            return Err(missing_mirror(dirs));
+        }
         recovery_scan::find_stray_segment(&mut dirs.members).map_or(Ok(()), Err)?;
         let mut warnings = std::mem::take(&mut dirs.warnings);
         let replay = Replay::with_progress(options.progress);
@@ -42,8 +45,7 @@ impl<D: Disk> Store<D> {
         }
         if dirs.missing {
             warnings.push(Warning(
-                "an active mirror is missing; if it was the only one that had the newest writes, they are lost here, so \
-                 this node doesn't vote for logs that may lack them until the other replicas have resolved that"
+                "a missing mirror is forgotten; writes that only it had are lost, unless other nodes have them"
                     .into(),
             ));
             for group in replay.contents.groups.values_mut() {
@@ -215,6 +217,26 @@ impl<D: Disk> Store<D> {
     }
 }
 
+/// The error for a start that lacks an active mirror. A mirror that fails can't always record that it was
+/// dropped, so only the missing one could tell whether the others are up to date.
+fn missing_mirror<D: Disk>(mut dirs: RecoveryScan<D>) -> OpenError {
+    dirs.others.extend(dirs.members.extract_if(.., |member| member.faulty));
+    OpenError::MirrorMissing {
+        present: names(&dirs.members),
+        absent: [names(&dirs.others), dirs.unusable].concat(),
+    }
+}
+
+/// Whether the mirrors together hold every replica without damage.
+fn is_whole<D: Disk>(members: &[Candidate<D>], contents: &Contents) -> bool {
+    let mut snapshots =
+        contents.groups.iter().filter_map(|(id, group)| Some((*id, group.snapshot.as_ref()?)));
+    !contents.has_damaged_group()
+        && snapshots.all(|(id, record)| {
+            snapshot::count_lost_chunks(members.iter().map(|it| &it.disk), id, record) == 0
+        })
+}
+
 fn names<D: Disk>(candidates: &[Candidate<D>]) -> Vec<String> {
     candidates.iter().map(|candidate| candidate.disk.name()).collect()
 }
@@ -240,6 +262,14 @@ fn assemble<D: Disk>(
         mirror_max += 1;
         let name = other.disk.name();
         let was_in_use = other.in_use;
+        if was_in_use && !is_whole(&members, contents) {
+            warnings.push(Warning(format!(
+                "{name} is out of date, but isn't rebuilt: the other mirrors are damaged, and it may have the last copy \
+                 of what they have lost"
+            )));
+            unusable.push(name);
+            continue;
+        }
         match make_mirror(source, &mut other, mirror_max, contents) {
             Ok(()) => {
                 if was_in_use {

@@ -2,22 +2,20 @@
 //!
 //! A reader never writes: it repairs no mirror, and starts no segment.
 
-use crate::disk::{Disk, DiskFile};
+use crate::disk::Disk;
 use crate::error::{OpenError, ReadError};
 use crate::index::Group;
 use crate::mirror::{read_all, segment_name};
 use crate::op::{Identity, SnapshotRecord, Warning};
-use crate::record::HEADER_BYTES;
 use crate::recovery_scan;
 use crate::replay::Replay;
 use crate::salvage::{Salvage, Salvaged, SalvagedExtent};
-use crate::snapshot::{self, CHUNK_HEADER_BYTES, ChunkTable, Located};
-use crate::store::decode_append;
+use crate::snapshot;
+use crate::store::read_append;
 use crate::unsynced::{UNSYNCED_FILE, entries_of};
 use base::{Entry, GroupId, Index, ReplicaId, Term};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::io;
 
 /// The directories of one node, locked for reading.
 #[derive(Debug)]
@@ -106,35 +104,7 @@ impl<D: Disk> Reader<D> {
     /// The chunks of a group's snapshot, in order. `None` is one that is corrupt or missing on every mirror.
     pub fn chunks(&self, group: GroupId) -> impl Iterator<Item = Result<Option<Bytes>, ReadError>> {
         let record = self.replicas.get(&group).and_then(|replica| replica.snapshot.clone());
-        let record = record.unwrap_or_default();
-        let name = snapshot::file_name(group, record.id());
-        let open = |disk: &D| {
-            let file = disk.open(&name)?;
-            Ok((ChunkTable::read(&file, group, record.id()).unwrap_or_default(), file))
-        };
-        let files: Vec<io::Result<(ChunkTable, D::File)>> = self.mirrors.iter().map(open).collect();
-        let mut end = 0;
-        record.chunks.into_iter().zip(0..).map(move |(info, number)| {
-            // The table ends at a corrupt header. Chunks are usually in order, and the manifest verifies
-            // them.
-            let in_order = Located { offset: end + CHUNK_HEADER_BYTES as u64, info };
-            end = in_order.offset + info.bytes;
-            let mut failure = None;
-            for file in &files {
-                match file {
-                    Ok((table, file)) => {
-                        let located = table.find(number, &info).unwrap_or(in_order);
-                        // A bad sector costs only its chunk.
-                        if let Ok(Some(chunk)) = snapshot::read_chunk(file, located) {
-                            return Ok(Some(chunk));
-                        }
-                    }
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                    Err(error) => failure = Some(format!("{name} can't be opened ({error})")),
-                }
-            }
-            failure.map_or(Ok(None), |why| Err(ReadError::Failed(why)))
-        })
+        snapshot::read_chunks(&self.mirrors, group, record.unwrap_or_default())
     }
 
     /// The readable entries of a group, in order.
@@ -148,13 +118,10 @@ impl<D: Disk> Reader<D> {
     fn read_extent(&self, group: GroupId, extent: &SalvagedExtent) -> Result<StoredEntries, ReadError> {
         let SalvagedExtent { first, last, previous_term, location } = *extent;
         let name = segment_name(location.segment);
-        let mut buffer = vec![0; HEADER_BYTES + location.payload_bytes as usize];
-        let append = self.mirrors.iter().find_map(|disk| {
-            disk.open(&name).and_then(|file| file.read_at(location.offset, &mut buffer)).ok()?;
-            decode_append(group, location, &buffer)
-        });
-        let failure = || format!("byte {} of {name} could be read once, but not again", location.offset);
-        let mut entries = append.ok_or_else(|| ReadError::Failed(failure()))?.entries;
+        let files = Vec::from_iter(self.mirrors.iter().filter_map(|disk| disk.open(&name).ok()));
+        let failure = format!("byte {} of {name} could be read once, but not again", location.offset);
+        let append = read_append(files.iter().map(Ok), group, location);
+        let mut entries = append.map_err(|_| ReadError::Failed(failure))?.decoded.entries;
         entries.retain(|entry| (first..=last).contains(&entry.index));
         Ok(StoredEntries { previous_term, entries })
     }

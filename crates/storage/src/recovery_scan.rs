@@ -250,14 +250,20 @@ pub fn scan_directories<D: Disk>(disks: Vec<D>) -> Result<RecoveryScan<D>, OpenE
         }
     }
     find_foreign_segment(&mut members, best.identity.as_ref()).map_or(Ok(()), Err)?;
+    // A directory whose creation was interrupted has never taken a write.
+    seen.extend(others.iter().filter(|other| !other.in_use).map(|other| other.mirror));
     let absent: Vec<u32> = best.mirrors.iter().copied().filter(|id| !seen.contains(id)).collect();
+    let is_up_to_date = |other: &Candidate<D>| {
+        other.mirror == UNNUMBERED && other.probe.as_ref().is_some_and(|probe| probe.newest == best.newest)
+    };
     let missing = match (&absent[..], &mut members[..]) {
         // Its format file is corrupt, but the log implies its id.
         ([id], [only]) if only.mirror == UNNUMBERED => {
             only.mirror = *id;
             false
         }
-        (absent, _) => !absent.is_empty(),
+        // A mirror whose format file is corrupt is present, if its log ends where the others' does.
+        (absent, _) => absent.len() > others.iter().filter(|other| is_up_to_date(other)).count(),
     };
     // A mirror whose newest segment can't be read may have gone on alone.
     let missing = missing || members.iter().any(|member| member.faulty);

@@ -1,6 +1,7 @@
 //! Scans one segment across all mirrors that have it: which records are valid on some mirror, which on none,
 //! and where the readable part ends. The result must depend only on the bytes.
 
+use crate::copies;
 use crate::record::{ALIGNMENT, Body, HEADER_BYTES, Header, Kind, Seal, SegmentStart};
 use bytes::Bytes;
 
@@ -50,10 +51,15 @@ impl SegmentHead {
     }
 }
 
-fn payload<'i>(image: &'i [u8], offset: usize, header: &Header) -> Option<&'i [u8]> {
+/// The payload of the record at `offset`, if the images have it intact, alone or together.
+fn payload(images: &[&[u8]], offset: usize, header: &Header) -> Option<Bytes> {
     let start = offset + HEADER_BYTES;
-    let bytes = image.get(start..start.checked_add(header.payload_bytes as usize)?)?;
-    (crc32c::crc32c(bytes) == header.payload_crc).then_some(bytes)
+    let end = start.checked_add(header.payload_bytes as usize)?;
+    let found = images.iter().filter_map(|image| image.get(start..end));
+    match found.clone().find(|bytes| crc32c::crc32c(bytes) == header.payload_crc) {
+        Some(intact) => Some(Bytes::copy_from_slice(intact)),
+        None => copies::merge(&Vec::from_iter(found), header.payload_crc).map(Bytes::from),
+    }
 }
 
 /// Finds the segment's first record, or its second copy, in any of the images.
@@ -66,8 +72,8 @@ pub fn find_head(images: &[&[u8]], segment: u32) -> Option<SegmentHead> {
                 continue;
             }
             let Some(header) = Header::get(window) else { continue };
-            let Some(bytes) = payload(image, offset, &header) else { continue };
-            if let Ok(Body::Segment(start)) = Body::decode(&header, Bytes::copy_from_slice(bytes)) {
+            let Some(bytes) = payload(images, offset, &header) else { continue };
+            if let Ok(Body::Segment(start)) = Body::decode(&header, bytes) {
                 return Some(SegmentHead { salt: header.salt, batch: header.batch, start });
             }
         }
@@ -142,8 +148,7 @@ impl Reader<'_> {
     }
 
     fn body(&self, offset: usize, header: &Header, merged: &mut Vec<u8>) -> Option<Body> {
-        let image = self.images.iter().find(|image| payload(image, offset, header).is_some())?;
-        let bytes = Bytes::copy_from_slice(payload(image, offset, header)?);
+        let bytes = payload(self.images, offset, header)?;
         let body = Body::decode(header, bytes.clone()).ok()?;
         let end = (offset + HEADER_BYTES + bytes.len()).max(self.next_offset(offset, header));
         merged.resize(merged.len().max(end), 0);

@@ -191,7 +191,13 @@ impl<D: Disk> Store<D> {
     }
 
     /// Frees the oldest segments that have no live entries. A newer checkpoint repeats their other records.
+    ///
+    /// No segment is freed while a replica is damaged. Its entries after the corrupt record aren't indexed,
+    /// but a recovery reads them, and they may be the last copy.
     pub(crate) fn free_segments(&mut self) -> Result<(), WriteError> {
+        if self.contents.has_damaged_group() {
+            return Ok(());
+        }
         let mut freed = false;
         while let Some((&oldest, &length)) = self.segments.first_key_value() {
             if oldest == self.current.segment || self.contents.live_extents(oldest) > 0 {

@@ -9,18 +9,24 @@ use crate::snapshot;
 use crate::store::Store;
 
 impl<D: Disk> Store<D> {
-    /// Sets the files of the first good mirror aside, in `directory`. Returns its path.
+    /// Sets the files of every good mirror aside, in its subdirectory `directory`: each mirror may have parts
+    /// that are corrupt on the others. Returns the paths, separated by commas as for `--dir`.
     pub(crate) fn set_aside(&mut self, directory: &str) -> Result<String, String> {
         self.flush_unsynced().map_err(|error| error.to_string())?;
-        let mirror = self.mirrors.good.first().ok_or("no disk is left")?;
-        let path = format!("{}/{directory}", mirror.disk.name());
-        let failed = |error| format!("{path} can't be written: {error}");
-        let mut fixed = mirror.disk.list().map_err(failed)?;
-        fixed.retain(|name| snapshot::of_file_name(name).is_some());
-        fixed.extend(self.segments.range(..self.current.segment).map(|(number, _)| segment_name(*number)));
-        // Without the format file, an interrupted copy isn't taken for a data directory.
-        let changing = [segment_name(self.current.segment), FORMAT.into()];
-        mirror.disk.set_aside(directory, &fixed, &changing).map_err(failed)?;
-        Ok(path)
+        let mut paths = Vec::new();
+        for mirror in &self.mirrors.good {
+            let path = format!("{}/{directory}", mirror.disk.name());
+            let failed = |error| format!("{path} can't be written: {error}");
+            let mut fixed = mirror.disk.list().map_err(failed)?;
+            fixed.retain(|name| snapshot::of_file_name(name).is_some());
+            fixed.extend(
+                mirror.segments.range(..self.current.segment).map(|(number, _)| segment_name(*number)),
+            );
+            // Without the format file, an interrupted copy isn't taken for a data directory.
+            let changing = [segment_name(self.current.segment), FORMAT.into()];
+            mirror.disk.set_aside(directory, &fixed, &changing).map_err(failed)?;
+            paths.push(path);
+        }
+        Ok(paths.join(","))
     }
 }

@@ -2,7 +2,9 @@
 //! header. `docs/formats/snapshot.md` specifies the bytes. A file is valid only once a log record refers to
 //! it.
 
-use crate::disk::DiskFile;
+use crate::copies::{self, Intact};
+use crate::disk::{Disk, DiskFile};
+use crate::error::ReadError;
 use crate::op::{ChunkInfo, SnapshotId, SnapshotRecord};
 use base::{GroupId, Index, Term};
 use bytes::Bytes;
@@ -133,10 +135,59 @@ impl ChunkTable {
     }
 }
 
-/// Reads one chunk. Returns `None` if it is corrupt.
-pub fn read_chunk(file: &impl DiskFile, located: Located) -> io::Result<Option<Bytes>> {
-    let mut bytes = vec![0; located.info.bytes as usize];
-    let count = file.read_at(located.offset, &mut bytes)?;
-    let good = count == bytes.len() && crc32c::crc32c(&bytes) == located.info.crc;
-    Ok(good.then(|| Bytes::from(bytes)))
+/// Reads one chunk from its place in each of these files, until it is intact.
+pub fn read_chunk<'f, F: DiskFile + 'f>(
+    places: impl IntoIterator<Item = io::Result<(&'f F, u64)>>,
+    info: ChunkInfo,
+) -> Result<Intact<()>, Option<io::Error>> {
+    let read = |(file, offset)| copies::read(file, offset, info.bytes as usize);
+    copies::find_intact(
+        places.into_iter().map(|place| place.and_then(read)),
+        |bytes| (ChunkInfo::of(bytes) == info).then_some(()),
+        |corrupt| copies::merge(corrupt, info.crc),
+    )
+}
+
+/// Whether one file has a chunk intact.
+pub fn has_chunk(file: &impl DiskFile, located: Located) -> bool {
+    read_chunk([Ok((file, located.offset))], located.info).is_ok()
+}
+
+/// The chunks of a complete snapshot, in order, from directories that no store has open. `None` is a chunk
+/// that these mirrors can't supply.
+pub fn read_chunks<'d, D: Disk + 'd>(
+    mirrors: impl IntoIterator<Item = &'d D>,
+    group: GroupId,
+    record: SnapshotRecord,
+) -> impl Iterator<Item = Result<Option<Bytes>, ReadError>> {
+    let name = file_name(group, record.id());
+    let (mut files, mut failure) = (Vec::new(), None);
+    for disk in mirrors {
+        match disk.open(&name) {
+            Ok(file) => files.push((ChunkTable::read(&file, group, record.id()).unwrap_or_default(), file)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => failure = Some(ReadError::Failed(format!("{name} can't be opened ({error})"))),
+        }
+    }
+    let mut end = 0;
+    record.chunks.into_iter().zip(0..).map(move |(info, number)| {
+        // A table ends at a corrupt header. Chunks are usually in order, and the manifest verifies them.
+        let in_order = end + CHUNK_HEADER_BYTES as u64;
+        end = in_order + info.bytes;
+        let offset_in = |table: &ChunkTable| table.find(number, &info).map_or(in_order, |it| it.offset);
+        match read_chunk(files.iter().map(|(table, file)| Ok((file, offset_in(table)))), info) {
+            Ok(chunk) => Ok(Some(chunk.bytes.into())),
+            // A bad sector costs only its chunk.
+            Err(_) => failure.clone().map_or(Ok(None), Err),
+        }
+    })
+}
+
+/// The number of a snapshot's chunks that these mirrors together can't supply.
+pub fn count_lost_chunks<'d, D: Disk + 'd>(
+    mirrors: impl IntoIterator<Item = &'d D>,
+    group: GroupId,
+    record: &SnapshotRecord,
+) -> usize {
+    read_chunks(mirrors, group, record.clone()).filter(|chunk| !matches!(chunk, Ok(Some(_)))).count()
 }

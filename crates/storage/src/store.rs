@@ -9,6 +9,7 @@
 //! From step 3 on, any failure of the last good disk is fatal, because the index is ahead of the disk.
 
 use crate::batch::{Batch, Destination, append_bound, batch_bound, control_bound, split_entries};
+use crate::copies::{self, Intact};
 use crate::disk::{Disk, DiskFile};
 use crate::error::{ReadError, WriteError};
 use crate::index::{Contents, Location};
@@ -478,43 +479,22 @@ impl<D: Disk> Store<D> {
         group: GroupId,
         location: Location,
     ) -> Result<crate::record::Append, ReadError> {
-        let mut buffer = vec![0; HEADER_BYTES + location.payload_bytes as usize];
-        let mut bad = Vec::new();
-        let mut good = None;
-        let mut failed = None;
-        for (nth, mirror) in self.mirrors.good.iter().enumerate() {
-            let read =
-                mirror.segments.get(&location.segment).map(|file| file.read_at(location.offset, &mut buffer));
-            let is_complete = matches!(read, Some(Ok(count)) if count == buffer.len());
-            failed = failed.or(read.and_then(Result::err));
-            match is_complete.then(|| decode_append(group, location, &buffer)).flatten() {
-                Some(append) => {
-                    good = Some(append);
-                    break;
-                }
-                None => bad.push(nth),
-            }
-        }
-        let Some(append) = good else {
-            let (segment, offset) = (location.segment, location.offset);
-            if let Some(error) = failed {
-                return Err(ReadError::Failed(format!(
-                    "entries of {group} at byte {offset} of segment {segment} of the log can't be read ({error})"
-                )));
-            }
-            return Err(ReadError::Corrupt(format!(
-                "entries of {group} at byte {offset} of segment {segment} of the log have rotted on every disk; this copy \
-                 of the group can't be trusted any more and is replaced by a new one from the others"
-            )));
-        };
-        for nth in bad {
+        let Location { segment, offset, .. } = location;
+        let files = self.mirrors.good.iter().map(|mirror| mirror.segment(segment));
+        let place = || format!("entries of {group} at byte {offset} of segment {segment} of the log");
+        let Intact { bytes, decoded, bad_copies } =
+            read_append(files, group, location).map_err(|failure| match failure {
+                Some(error) => ReadError::Failed(format!("{} can't be read ({error})", place())),
+                None => ReadError::Corrupt(format!("{} have rotted on every disk", place())),
+            })?;
+        for nth in 0..bad_copies {
             self.repair_mirror(nth, "entries", |mirror| {
-                let file = mirror.segments.get(&location.segment).ok_or(std::io::ErrorKind::NotFound)?;
-                file.write_at(location.offset, &buffer)?;
+                let file = mirror.segment(segment)?;
+                file.write_at(offset, &bytes)?;
                 file.sync_data()
             });
         }
-        Ok(append)
+        Ok(decoded)
     }
 
     /// Runs `act` to overwrite a mirror's corrupt data with a good copy, and records a warning.
@@ -536,11 +516,24 @@ impl<D: Disk> Store<D> {
     }
 }
 
-pub(crate) fn decode_append(
+/// Reads an Append record from each mirror's file of its segment, until it is intact.
+pub(crate) fn read_append<'f, F: DiskFile + 'f>(
+    files: impl Iterator<Item = std::io::Result<&'f F>>,
     group: GroupId,
     location: Location,
-    bytes: &[u8],
-) -> Option<crate::record::Append> {
+) -> Result<Intact<crate::record::Append>, Option<std::io::Error>> {
+    let length = HEADER_BYTES + location.payload_bytes as usize;
+    let merge = |corrupt: &[&[u8]]| {
+        let (headers, payloads): (Vec<_>, Vec<_>) =
+            corrupt.iter().filter_map(|record| record.split_at_checked(HEADER_BYTES)).unzip();
+        let (header, crc) = headers.into_iter().find_map(|it| Some((it, Header::get(it)?.payload_crc)))?;
+        Some([header, &copies::merge(&payloads, crc)?].concat())
+    };
+    let records = files.map(|file| copies::read(file?, location.offset, length));
+    copies::find_intact(records, |bytes| decode_append(group, location, bytes), merge)
+}
+
+fn decode_append(group: GroupId, location: Location, bytes: &[u8]) -> Option<crate::record::Append> {
     let header = Header::get(bytes)?;
     let payload = &bytes[HEADER_BYTES..];
     let expected = header.kind == Kind::Append

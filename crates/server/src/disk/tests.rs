@@ -63,10 +63,11 @@ fn two_real_directories_mirror_each_other_and_a_lost_one_comes_back() {
     store.write(&[create, Op::Append { group: GROUP, entries }]).unwrap();
     drop(store);
     std::fs::remove_dir_all(dir.join("a")).unwrap();
-    let (store, recovery) = Store::open(disks(), options()).unwrap();
+    let trusting = Options { forgets_missing_mirrors: true, ..options() };
+    let (store, recovery) = Store::open(disks(), trusting.clone()).unwrap();
     assert_eq!(recovery.groups[&GROUP].entries.len(), 100);
     drop(store);
-    let (_store, recovery) = Store::open(vec![RealDisk::new(dir.join("a"))], options()).unwrap();
+    let (_store, recovery) = Store::open(vec![RealDisk::new(dir.join("a"))], trusting).unwrap();
     assert_eq!(recovery.groups[&GROUP].entries.len(), 100);
     std::fs::remove_dir_all(dir).unwrap();
 }

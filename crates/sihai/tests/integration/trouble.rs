@@ -10,6 +10,8 @@ mod buckets;
 mod capacity;
 /// Continuous backups, to a directory and to a bucket.
 mod continuous;
+/// Starts on corrupt files, and without a mirror.
+mod damage;
 /// Deleted and copied directories, and nodes that are starting or whose log nobody reads.
 mod grey_failures;
 /// Local databases that several nodes have.

@@ -192,6 +192,7 @@ impl<P: Program> World<P> {
             reserve_bytes: self.settings.segment_bytes.min(32 << 10),
             recovered_bytes_max: self.settings.seed % 3 * (8 << 10),
             progress: None,
+            forgets_missing_mirrors: self.settings.bugs.trusts_any_mirror,
         };
         let opened = Store::open(this.disks.iter().map(SimDisk::handle).collect(), options);
         this.disks.iter().for_each(|device| device.set_fake_sync(fake_sync));
@@ -205,14 +206,9 @@ impl<P: Program> World<P> {
             OpenError::Unreadable { .. } | OpenError::Mismatch { .. } if state.corrupted => {
                 self.replace(host)
             }
-            // A torn batch has dropped one mirror, and the other failed at the next start. The operator does
-            // what the error says.
-            OpenError::Diverged { other, .. } if state.failing => {
-                let older = self.hosts[host].disks.iter().filter(|disk| storage::Disk::name(*disk) == *other);
-                older.for_each(|disk| disk.inner.wipe());
-                self.schedule_boot(host, self.now + 300 * MILLI);
-            }
-            OpenError::Io { .. } | OpenError::Full { .. } if state.failing => {
+            OpenError::Io { .. } | OpenError::Full { .. } | OpenError::MirrorMissing { .. }
+                if state.failing =>
+            {
                 self.schedule_boot(host, self.now + 300 * MILLI);
             }
             _ => self.report(Violation::new("disk", format!("host {host} can't open its disks: {error}"))),

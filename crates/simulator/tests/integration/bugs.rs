@@ -194,6 +194,12 @@ fn corrupt_tail_treated_as_torn_is_detected() {
 
 #[test]
 #[ignore = "second tier"]
+fn start_from_a_stale_mirror_is_detected() {
+    STALE_MIRROR.assert_detected_as(|violation| is_unsafe(violation) && violation.checker != "disk");
+}
+
+#[test]
+#[ignore = "second tier"]
 fn expiry_by_a_wrong_clock_is_detected() {
     ANY_CLOCK.assert_detected();
 }

@@ -5,7 +5,11 @@ use base::{Index, NodeId, Rng, Term};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use storage::memory::MemoryDisk;
-use storage::{Disk, DiskFile, Identity, Op, OpenError, SnapshotId, Store, UncertainTail, WriteError, check};
+use storage::reader::Reader;
+use storage::{
+    Disk, DiskFile, Identity, Op, OpenError, Options, Recovery, SnapshotId, Store, UncertainTail, WriteError,
+    check,
+};
 
 fn pair() -> [MemoryDisk; 2] {
     [MemoryDisk::new("a"), MemoryDisk::new("b")]
@@ -18,6 +22,11 @@ fn identity(cluster: u128) -> Op {
 fn files(disk: &MemoryDisk) -> BTreeMap<String, Option<Vec<u8>>> {
     let log = |name: &String| name.starts_with("log-") || name.starts_with("snapshot-");
     disk.names().into_iter().filter(log).map(|name| (name.clone(), disk.content(&name))).collect()
+}
+
+/// Opens one mirror without the other, as `sihai trust-mirror` does.
+fn trust(disk: &MemoryDisk) -> Result<(Store<MemoryDisk>, Recovery), OpenError> {
+    Store::open(vec![disk.handle()], Options { forgets_missing_mirrors: true, ..options() })
 }
 
 #[test]
@@ -56,12 +65,12 @@ fn a_failing_mirror_is_dropped_and_reported() {
     );
     drop(store);
     assert_eq!(files(&disks[0]), files(&disks[1]));
-    let (_, recovery) = open(&disks[1]);
+    let (_, recovery) = trust(&disks[1]).unwrap();
     assert_eq!(recovery.groups[&G1].entries.len(), 3);
 }
 
 #[test]
-fn a_possibly_stale_mirror_alone_has_an_uncertain_tail() {
+fn a_possibly_stale_mirror_opens_alone_only_once_it_is_trusted() {
     let disks = pair();
     let (mut store, _) = open_all(&disks);
     store.write(&[create(G1), append(G1, &[entry(1, 1, "on both")])]).unwrap();
@@ -69,6 +78,14 @@ fn a_possibly_stale_mirror_alone_has_an_uncertain_tail() {
     store.write(&[append(G1, &[entry(1, 2, "on one")])]).unwrap();
     drop(store);
     disks[1].kill();
+    // The other mirror is left out, or its disk isn't mounted.
+    let (before, unmounted) = (files(&disks[1]), MemoryDisk::new("a"));
+    for given in [vec![disks[1].handle()], vec![unmounted.handle(), disks[1].handle()]] {
+        let error = Store::open(given, options()).unwrap_err();
+        assert!(error.to_string().contains("sihai trust-mirror --dir b`"), "{error}");
+    }
+    assert!(files(&disks[1]) == before && unmounted.names().is_empty());
+    drop(trust(&disks[1]).unwrap());
     let (store, recovery) = open(&disks[1]);
     assert_eq!(
         recovery.groups[&G1].uncertain_tail,
@@ -101,13 +118,14 @@ fn an_empty_directory_becomes_a_mirror() {
     assert_eq!(files(&disks[0]), files(&disks[1]));
     drop(store);
     disks[0].wipe();
+    drop(trust(&disks[1]).unwrap());
     let (mut store, recovery) = open_all(&disks);
     assert_eq!(recovery.groups[&G1].entries.len(), 29);
     assert_eq!(store.chunk(G2, SnapshotId { index: Index(9), term: Term(1) }, 1).unwrap(), "too");
     drop(store);
     let report = check(disks.iter().map(MemoryDisk::handle).collect()).unwrap();
     assert!(report.is_sound() && report.mirrors.len() == 2, "{report}");
-    let (_, recovery) = open(&disks[0]);
+    let (_, recovery) = trust(&disks[0]).unwrap();
     assert_eq!(recovery.groups[&G1].entries.len(), 29);
 }
 
@@ -226,7 +244,7 @@ fn a_mirror_whose_repair_was_cut_short_opens_alone() {
             disks[1].fail_nth(nth, true);
             drop(Store::open(disks.iter().map(MemoryDisk::handle).collect(), options()));
             disks[1].crash(&mut Rng::new(seed));
-            let opened = Store::open(vec![disks[1].handle()], options());
+            let opened = trust(&disks[1]);
             let (_, recovery) =
                 opened.unwrap_or_else(|error| panic!("seed {seed}, operation {nth}: {error}"));
             assert_eq!(
@@ -260,10 +278,7 @@ fn an_unreadable_segment_on_one_mirror_alone_degrades_neither() {
 #[test]
 fn a_stray_segment_is_named_and_harms_nothing() {
     let foreign = pair();
-    drop(Store::open(
-        foreign.iter().map(MemoryDisk::handle).collect(),
-        storage::Options { salt: 4711, ..options() },
-    ));
+    drop(Store::open(foreign.iter().map(MemoryDisk::handle).collect(), Options { salt: 4711, ..options() }));
     for (holder, name) in
         (0..2).flat_map(|it| ["log-00000001", "log-00000003", "log-7fffffff"].map(|name| (it, name)))
     {
@@ -286,7 +301,7 @@ fn a_stray_segment_is_named_and_harms_nothing() {
 fn every_reader_names_the_mirror_with_a_foreign_segment() {
     let handles = |disks: &[MemoryDisk]| Vec::from_iter(disks.iter().map(MemoryDisk::handle));
     let (foreign, name) = (pair(), "log-00000001");
-    let other = storage::Options { salt: 4711, ..options() };
+    let other = Options { salt: 4711, ..options() };
     Store::open(handles(&foreign), other).unwrap().0.write(&[identity(8)]).unwrap();
     for holder in 0..2 {
         let disks = pair();
@@ -294,10 +309,9 @@ fn every_reader_names_the_mirror_with_a_foreign_segment() {
         drop(open_all(&disks));
         disks[holder].open(name).unwrap().write_at(0, &foreign[0].content(name).unwrap()).unwrap();
         let expected = format!("{name} in {} belongs to node 1 of cluster {:032x},", disks[holder].name(), 8);
-        for error in [
-            Store::open(handles(&disks), options()).unwrap_err(),
-            storage::reader::Reader::open(handles(&disks)).unwrap_err(),
-        ] {
+        for error in
+            [Store::open(handles(&disks), options()).unwrap_err(), Reader::open(handles(&disks)).unwrap_err()]
+        {
             assert!(error.to_string().starts_with(&expected), "{error}");
         }
     }
@@ -316,8 +330,104 @@ fn a_stale_mirror_is_not_trusted_beside_one_that_cannot_be_read() {
         disks[0].end_faults();
         disks[1].fail_nth(nth, true);
         if let Ok((_, recovery)) = Store::open(disks.iter().map(MemoryDisk::handle).collect(), options()) {
-            let group = &recovery.groups[&G1];
-            assert!(group.entries.len() == 2 || group.uncertain_tail.is_some(), "operation {nth}");
+            assert_eq!(recovery.groups[&G1].entries.len(), 2, "operation {nth}");
         }
     }
+}
+
+#[test]
+fn a_creation_that_was_cut_short_misses_no_mirror() {
+    for nth in 1..40 {
+        let disks = pair();
+        disks.iter().for_each(|disk| disk.fail_nth(nth, true));
+        drop(Store::open(disks.iter().map(MemoryDisk::handle).collect(), options()));
+        disks.iter().for_each(MemoryDisk::kill);
+        assert_eq!(open_all(&disks).0.write(&[]).unwrap().degraded, [""; 0], "operation {nth}");
+    }
+}
+
+#[test]
+fn a_mirror_with_a_corrupt_format_file_is_not_missing() {
+    let disks = pair();
+    open_all(&disks).0.write(&[create(G1), append(G1, &[entry(1, 1, "on both")])]).unwrap();
+    assert!(disks[0].corrupt("sihai", 5, 1) && disks[0].corrupt("sihai", 4096 + 5, 1));
+    assert_eq!(open_all(&disks).1.groups[&G1].uncertain_tail, None);
+}
+
+/// Flips a bit of `text` in the file that has it.
+fn corrupt_text(disk: &MemoryDisk, text: &str) {
+    let find = |(name, content): (String, Option<Vec<u8>>)| {
+        Some((name, content?.windows(text.len()).position(|window| window == text.as_bytes())?))
+    };
+    let (name, at) = files(disk).into_iter().find_map(find).expect("the text is stored");
+    assert!(disk.corrupt(&name, at as u64, 1));
+}
+
+#[test]
+fn mirrors_that_are_corrupt_in_different_places_of_a_chunk_or_a_record_lose_nothing() {
+    let (chunk, entries) = ("first value, second value", [entry(1, 10, "one write, another write")]);
+    for is_running in [false, true] {
+        let disks = pair();
+        let handles = || Vec::from_iter(disks.iter().map(MemoryDisk::handle));
+        let (mut store, _) = open_all(&disks);
+        store.write(&[create(G1)]).unwrap();
+        store.write(&snapshot(G1, 9, 1, &[chunk], true)).unwrap();
+        store.write(&[append(G1, &entries)]).unwrap();
+        store.write(&[state(G1, 2, 1, 10)]).unwrap();
+        for (disk, text) in [(0, "first"), (1, "second"), (0, "one write"), (1, "another")] {
+            corrupt_text(&disks[disk], text);
+        }
+        if !is_running {
+            drop(store);
+            let report = check(handles()).unwrap();
+            let is_repairable = |fault: &storage::Warning| fault.0.ends_with("another mirror has them");
+            assert!(report.faults.len() == 4 && report.faults.iter().all(is_repairable), "{report}");
+            let reader = Reader::open(handles()).unwrap();
+            assert_eq!(Vec::from_iter(reader.chunks(G1)), [Ok(Some(Bytes::from(chunk)))]);
+            assert_eq!(reader.entries(G1).next().unwrap().unwrap().entries, entries);
+            drop(reader);
+            store = open_all(&disks).0;
+        }
+        assert_eq!(store.chunk(G1, SnapshotId { index: Index(9), term: Term(1) }, 0).unwrap(), chunk);
+        assert_eq!(store.entries(G1, Index(10), Index(10), u64::MAX).unwrap(), entries);
+        drop(store);
+        let report = check(handles()).unwrap();
+        assert!(report.is_sound(), "both mirrors are repaired: {report}");
+    }
+}
+
+#[test]
+fn a_stale_mirror_is_kept_while_the_other_one_is_damaged() {
+    for text in ["in a snapshot", "in the log"] {
+        let disks = pair();
+        let (mut store, _) = open_all(&disks);
+        store.write(&[create(G1)]).unwrap();
+        store.write(&snapshot(G1, 9, 1, &["in a snapshot"], true)).unwrap();
+        store.write(&[append(G1, &[entry(1, 10, "in the log")])]).unwrap();
+        disks[1].fail_nth(1, true);
+        store.write(&[append(G1, &[entry(1, 11, "on one")])]).unwrap();
+        drop(store);
+        disks[1].kill();
+        corrupt_text(&disks[0], text);
+        let before = files(&disks[1]);
+        assert_eq!(open_all(&disks).0.write(&[]).unwrap().degraded, ["b"], "{text}");
+        assert!(files(&disks[1]) == before, "{text}");
+    }
+}
+
+#[test]
+fn the_entries_after_a_corrupt_one_are_kept_until_their_replica_is_dropped() {
+    let disk = MemoryDisk::new("a");
+    let (mut store, _) = open(&disk);
+    store.write(&[create(G1), append(G1, &[entry(1, 1, "corrupt")])]).unwrap();
+    store.write(&[append(G1, &[entry(1, 2, "the last copy")])]).unwrap();
+    drop(store);
+    corrupt_text(&disk, "corrupt");
+    for _ in 0..2 {
+        assert!(open(&disk).1.groups[&G1].damaged.is_some());
+        let reader = Reader::open(vec![disk.handle()]).unwrap();
+        let entries = Vec::from_iter(reader.entries(G1).flat_map(|it| it.unwrap().entries));
+        assert_eq!(entries, [entry(1, 2, "the last copy")]);
+    }
+    assert_eq!(open(&disk).0.write(&[Op::DropReplica { group: G1 }]).unwrap().segments, 1);
 }

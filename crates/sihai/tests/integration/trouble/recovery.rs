@@ -28,7 +28,7 @@ fn checksums(dir: &Path) -> BTreeMap<PathBuf, u32> {
 }
 
 /// The keys of an RDB file, each as `DATABASE KEY`.
-fn exported_keys(path: &str) -> BTreeSet<String> {
+pub(super) fn exported_keys(path: &str) -> BTreeSet<String> {
     let (mut reader, mut keys) = (Reader::new(), BTreeSet::new());
     reader.feed(&fs::read(path).expect("it was written"));
     reader.finish();
@@ -42,7 +42,7 @@ fn exported_keys(path: &str) -> BTreeSet<String> {
 
 /// Asserts a command's exit status and a part of its output.
 #[track_caller]
-fn expect(output: RunOutput, code: i32, part: &str) {
+pub(super) fn expect(output: RunOutput, code: i32, part: &str) {
     let text = output.out + &output.err;
     assert!(
         output.code == Some(code) && text.contains(part),
@@ -53,7 +53,7 @@ fn expect(output: RunOutput, code: i32, part: &str) {
 
 /// Sends commands that must succeed, and returns the last reply.
 #[track_caller]
-fn succeed(client: &mut Client, commands: &[&str]) -> Frame {
+pub(super) fn succeed(client: &mut Client, commands: &[&str]) -> Frame {
     let replies = commands.iter().map(|command| {
         let reply = client.call(&command.split(' ').collect::<Vec<_>>());
         assert!(reply.error().is_none(), "{command}: {:?}", reply.error());
@@ -62,13 +62,13 @@ fn succeed(client: &mut Client, commands: &[&str]) -> Frame {
     replies.collect::<Vec<_>>().pop().expect("there is a command")
 }
 
-fn start(ports: Ports, flags: &[&str]) -> Node {
+pub(super) fn start(ports: Ports, flags: &[&str]) -> Node {
     let mut node = Timing::SlowElections.start(ports, &[flags, &["--segment-bytes", "1mb"]].concat());
     node.wait_ready();
     node
 }
 
-fn small_cluster(dir: &Dir, count: usize) -> Vec<Node> {
+pub(super) fn small_cluster(dir: &Dir, count: usize) -> Vec<Node> {
     let flags = [&Timing::SlowElections.flags()[..], &["--shards", "4", "--segment-bytes", "1mb"]].concat();
     cluster_with(dir, count, &flags, |_| {})
 }

@@ -355,6 +355,12 @@ pub const CORRUPT_TAIL: Case = Case {
     workloads: BASE_ONLY,
 };
 
+pub const STALE_MIRROR: Case = Case {
+    faults: Scripted(scripts::fail_the_mirrors_in_turn),
+    bug: |settings| (settings.hosts, settings.mirrors, settings.bugs.trusts_any_mirror) = (1, 2, true),
+    workloads: BASE_ONLY,
+};
+
 pub const ANY_CLOCK: Case = Case {
     faults: Random(Style::WrongClocks),
     bug: |settings| settings.config.bugs.trusts_any_clock = true,
@@ -804,6 +810,7 @@ pub const ALL: &[(&str, Case)] = &[
     ("lock-released-twice", LOCK_RELEASED_TWICE),
     ("wiped-keeps-node-id", WIPED_KEEPS_NODE_ID),
     ("corrupt-tail", CORRUPT_TAIL),
+    ("stale-mirror", STALE_MIRROR),
     ("any-clock", ANY_CLOCK),
     ("not-requeued", NOT_REQUEUED),
     ("abandoned-pop", ABANDONED_POP),

@@ -56,6 +56,16 @@ pub fn restart_all_on_slow_disks(world: &mut Cluster) {
     run_for(world, 4_000);
 }
 
+/// One mirror of a single node fails, and the other goes on alone. At the next start, only the first works.
+pub fn fail_the_mirrors_in_turn(world: &mut Cluster) {
+    world.start_fault(Fault::FailedDisk(0, 1), 500 * MILLI);
+    // The mirror that fails alternates with each millisecond.
+    run_for(world, 1_001);
+    world.start_fault(Fault::Kill(vec![0]), 50 * MILLI);
+    world.start_fault(Fault::FailedDisk(0, 1), 3 * SECOND);
+    run_for(world, 5_000);
+}
+
 /// One fault lasts until well after it must have been reported.
 pub fn outlast_detection(world: &mut Cluster, fault: Fault) {
     world.start_fault(fault, DETECTION_TIME + 4 * SECOND);

@@ -135,8 +135,8 @@ impl Replicator {
             self.tick_initial_sync(io, raft);
         }
         let Some(replica) = raft.replica(local) else { return };
-        let (agreed, clocks) = (io.env.agreed_wall(), io.env.clock_agreement());
-        if (clocks.agree || clocks.correction_ms != 0)
+        let (agreed, clocks) = (io.env.local_wall(), io.env.clock_agreement());
+        if (clocks.agree || clocks.correction_ms != 0 || agreed != io.env.wall())
             && (!replica.is_rewinding() || replica.is_idle())
             && replica.machine().time() > agreed.plus(TIME_AHEAD_MS_MAX)
         {
@@ -335,7 +335,7 @@ impl Replicator {
     fn validate_crdt_op(&self, env: &Env, raft: &MultiRaft, op: &CrdtOp) -> Option<MergeError> {
         let is_strict = self.strict_until.is_some_and(|until| env.now() < until);
         let store = local_store(raft).filter(|_| is_strict)?;
-        let now = env.agreed_wall();
+        let now = env.local_wall();
         match op {
             CrdtOp::Delta(bytes) => store.check_delta(bytes, now).err(),
             CrdtOp::Range(range, bytes) => store.check_range(range, bytes, now).err(),
@@ -359,7 +359,7 @@ impl Replicator {
 /// Whether the local group's time may be far ahead, and be set back once the others' clocks are known. By
 /// that time, their TTLs would seem to have ended before this node's writes.
 fn awaits_rewind(env: &Env, raft: &MultiRaft) -> bool {
-    let latest = env.agreed_wall().plus(crdt::Store::AHEAD_MS_MAX);
+    let latest = env.local_wall().plus(crdt::Store::AHEAD_MS_MAX);
     env.peers().values().any(|peer| peer.is_up() && peer.is_clock_offset_outdated())
         || !env.clock_agreement().differ && local_machine(raft).is_some_and(|machine| machine.time() > latest)
 }

@@ -152,4 +152,6 @@ features! {
     HeartbeatBatches = 26,
     /// A former voter tells a candidate what is committed.
     CommitNotices = 26,
+    /// A leader lowers its shard's time bound before a transfer or a split.
+    TimeBoundRelease = 27,
 }

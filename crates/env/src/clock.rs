@@ -14,7 +14,7 @@ pub const GROSS_SKEW_MS: u64 = 30_000;
 
 /// How this node's clock compares with those of the other members.
 ///
-/// The local group can't be transferred to a node with a correct clock. So it uses the corrected time, and
+/// The local group can't be transferred to a node with a correct clock. So it has a clock of its own, and
 /// removes expired keys only while a majority of clocks are known and agree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockAgreement {

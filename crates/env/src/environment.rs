@@ -83,8 +83,10 @@ pub struct Env {
     pub(crate) clock_gap: crate::clock::ClockGap,
     /// Whether this node's clock differs too much from the others'.
     pub(crate) clock_skewed: bool,
-    /// The majority's time, for the local group.
+    /// How this node's clock compares with the majority's.
     pub(crate) clock_agreement: ClockAgreement,
+    /// The clock of available and local databases.
+    pub(crate) local_clock: crate::local_clock::LocalClock,
     /// Whether all peer traffic is dropped, in both directions (DEBUG ISOLATE).
     pub(crate) isolated: bool,
     pub(crate) delay: crate::peer::delay::LinkDelay,
@@ -126,6 +128,7 @@ impl Env {
             clock_gap: crate::clock::ClockGap::before(wall),
             clock_skewed: false,
             clock_agreement: ClockAgreement::default(),
+            local_clock: Default::default(),
             isolated: false,
             delay: Default::default(),
             dropped_peers: BTreeSet::new(),

@@ -15,9 +15,9 @@
 //! 5. [`linger`] and [`wal`]: how long a batch stays open, and the ordered queue of disk writes.
 //! 6. `io`: the [`ReplySink`] through which the reply reaches its client.
 //!
-//! Beside that path, [`clock`] corrects a skewed wall clock, [`trace`] records the steps of single requests,
-//! [`stats`] and [`histogram`] count them all, [`events`] collects notable changes, and [`faults`] names grey
-//! failures.
+//! Beside that path, [`clock`] corrects a skewed wall clock, [`local_clock`] keeps the local group's time,
+//! [`trace`] records the steps of single requests, [`stats`] and [`histogram`] count them all, [`events`]
+//! collects notable changes, and [`faults`] names grey failures.
 #![forbid(unsafe_code)]
 
 pub mod api;
@@ -31,6 +31,7 @@ pub mod histogram;
 mod io;
 mod limits;
 pub mod linger;
+pub mod local_clock;
 pub mod peer;
 pub mod request;
 pub mod stats;

@@ -97,9 +97,11 @@ pub struct Replica {
     pub(crate) raft: Raft,
     /// The replicated state machine.
     pub(crate) machine: StateMachine,
-    /// The last term in which this replica applied its own first entry as leader. Only then does a leader
-    /// know everything that is committed.
+    /// The last term in which this replica began to serve as leader. It had applied its own first entry by
+    /// then, and so knew everything that was committed.
     serving_term: Term,
+    /// When this leader will begin to serve, while it waits for its clock to reach the shard's time.
+    pub(crate) serves_at: Option<Time>,
     /// The latest shard time that this leader has exposed to a read or proposed.
     last_time: UnixMillis,
     step_back: time::StepBack,
@@ -196,6 +198,7 @@ impl Replica {
             raft,
             machine,
             serving_term: Term(0),
+            serves_at: None,
             last_time: UnixMillis(0),
             step_back: time::StepBack::default(),
             split: split::SplitState::default(),
@@ -279,8 +282,8 @@ impl Replica {
         self.log_bytes
     }
 
-    /// Whether this replica leads and has applied an entry of its own term, so that it knows everything that
-    /// is committed.
+    /// Whether this replica leads, has applied an entry of its own term, and has waited for its clock to
+    /// reach the shard's time.
     #[inline]
     pub fn is_serving(&self) -> bool {
         self.raft.is_leader() && self.serving_term == self.raft.term()
@@ -466,6 +469,7 @@ impl Replica {
     /// Proposes the open batch and executes Raft's effects.
     pub(crate) fn flush(&mut self, cx: &mut Context) {
         self.resume_split(cx);
+        self.serve_when_due(cx);
         loop {
             let had_effects = self.flush_participant(cx);
             if !self.defers_batch(cx.env) {
@@ -554,6 +558,7 @@ impl Replica {
             }
         }
         cx.shared.update_leader_hint(cx.env, self.group, term, leader.map(|replica| replica.node));
+        self.serves_at = None;
         self.split.lose_leadership();
         self.forward_all_reads(cx);
         self.close_sessions(cx);

@@ -13,7 +13,11 @@ pub struct Bugs {
     pub snapshot_omits_uploads: bool,
     /// A node with a skewed clock leads and expires keys by it.
     pub trusts_any_clock: bool,
-    /// A shard's time steps back to the clocks although it has never jumped.
+    /// A new leader serves at once, although its shard's time has moved ahead of its clock.
+    pub serves_ahead_of_clock: bool,
+    /// A local database goes by the majority of the clocks.
+    pub local_databases_follow_majority: bool,
+    /// A shard's time steps back to the clocks early, although it has never jumped.
     pub steps_back_without_jump: bool,
     /// A shard that has been split goes on serving the slots that it has given away.
     pub parent_ignores_range: bool,

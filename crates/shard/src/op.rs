@@ -171,6 +171,9 @@ pub enum TimeChange {
         /// The new time.
         to: UnixMillis,
     },
+    /// Lowers the time's upper bound to the time itself, so that the next leader needn't wait for the bound.
+    /// After a split in the same entry, it applies to both halves.
+    ReleaseBound,
 }
 
 /// A request for digests.

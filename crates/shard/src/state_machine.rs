@@ -56,9 +56,9 @@ pub mod uploads;
 pub use read::push_args;
 
 /// How far the logged time bound is ahead of a batch's time, in milliseconds. Reads never use a later time,
-/// and a new leader starts at the bound. So after a leader change a key may expire this much too early, but
-/// never comes back.
-pub(crate) const TIME_BOUND_AHEAD_MS: u64 = 250;
+/// and a new leader starts at the bound, so an expired key never comes back. The new leader serves only once
+/// its clock has reached the bound, so no key expires early.
+pub const TIME_BOUND_AHEAD_MS: u64 = 250;
 
 /// A snapshot is delayed while the undo logs of prepared transactions would take more than this.
 const UNDO_BYTES_MAX: u64 = 8 << 20;

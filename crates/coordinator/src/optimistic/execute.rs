@@ -119,19 +119,19 @@ impl Coordinator {
         // A shard without TTLs has the time of its last entry, however old that is, so the wall clock is
         // needed too.
         let wall = if raft.view().local_group_of(database).is_some() {
-            Some(env.agreed_wall())
+            Some(env.local_wall())
         } else {
             env.known_wall()
         };
         let attempt = &mut txn.attempt;
         attempt.executions += 1;
-        attempt.knows_time = wall.is_some();
+        attempt.knows_time = wall.is_some() && !env.would_shorten_ttl(database);
         // A later run keeps the time if it can, so that its questions are those that were answered.
         if attempt.executions == 1 {
             attempt.time = attempt.time.max(wall.unwrap_or_default());
         }
         let script_micros = *attempt.script_micros.get_or_insert_with(|| {
-            let now = env.agreed_wall().0 * 1000 + u64::from(env.clock().micros(env.now()));
+            let now = wall.unwrap_or(env.agreed_wall()).0 * 1000 + u64::from(env.clock().micros(env.now()));
             let next = &mut self.occ.next_script_micros;
             let first = if (now..now + TIME_LEAD_MICROS_MAX).contains(next) { *next } else { now };
             *next = first + txn.steps.len() as u64;

@@ -27,7 +27,7 @@ struct Deadlines {
 /// The next deadlines of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ReplicaTimer {
-    /// The earlier of the Raft and 2PC participant deadlines.
+    /// The earliest deadline of Raft, of the 2PC participant, and of a new leader's wait for its clock.
     protocols: Time,
     /// The next key expiry, if the replica leads.
     expiry: Time,
@@ -122,7 +122,7 @@ impl ReplicaTimer {
     const NONE: Self = Self { protocols: Time::MAX, expiry: Time::MAX };
 
     fn of(replica: &Replica, env: &Env) -> Self {
-        let deadlines = [replica.raft.deadline(), replica.txns.participant.deadline()];
+        let deadlines = [replica.raft.deadline(), replica.txns.participant.deadline(), replica.serves_at];
         let protocols = deadlines.into_iter().flatten().min();
         Self {
             protocols: protocols.unwrap_or(Time::MAX),

@@ -58,11 +58,13 @@ impl MultiRaft {
             grant.request.sent_at
         };
         let age = env.now().since(since);
-        // After a swap, an earlier state would be that of another database.
+        // After a swap, an earlier state would be that of another database. A new leader's first entry may
+        // move the time ahead of the clocks.
         let is_valid = age
             < self.view.reads.staleness_max * 1000u32.saturating_sub(config.clock_drift_permille) / 1000
             && grant.request.epoch == self.view.swaps.epoch()
             && grant.point.index <= machine.applied()
+            && grant.point.term == replica.applied_term
             && grant.point.time <= machine.time_bound()
             && !self.forwarders[group.0 as usize].has_write_in_doubt();
         let point = Point { time: grant.point.time.max(machine.time()), ..grant.point };

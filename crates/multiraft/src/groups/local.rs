@@ -11,6 +11,8 @@ use crate::bootstrap::NewGroup;
 use base::{DatabaseIndex, GroupId, ReplicaId, Time, UnixMillis};
 use catalog::Catalog;
 use catalog::state::databases::Mode;
+use env::clock::GROSS_SKEW_MS;
+use env::peer::Peer;
 use env::request::Waiter;
 use env::{Env, Io};
 use keyspace::Keyspace;
@@ -42,11 +44,14 @@ impl MultiRaft {
     }
 
     /// Lifts the local group's vote embargo once enough peers' clocks have been sampled. This node's clock
-    /// may be wrong, and the first writes would carry its time.
+    /// may be wrong, and the first writes would carry its time. If a sample is far off, all are needed.
     pub fn start_local_group(&mut self, env: &mut Env) {
         let now = env.now();
         let received = self.other_hosts(env).filter(|peer| peer.has_clock_sample()).count();
-        let wanted = self.other_hosts(env).count().div_ceil(2);
+        let is_far_off =
+            |peer: &Peer| peer.clock_ahead_ms().is_some_and(|ms| ms.unsigned_abs() > GROSS_SKEW_MS);
+        let others = self.other_hosts(env).count();
+        let wanted = if self.other_hosts(env).any(is_far_off) { others } else { others.div_ceil(2) };
         let Some(replica) = self.replica_mut(self.view.local_group) else { return };
         if replica.raft.in_vote_embargo(now) && received >= wanted {
             replica.raft.set_vote_embargo(now);

@@ -4,9 +4,11 @@
 use crate::groups::MultiRaft;
 use base::{NodeId, UnixMillis};
 use catalog::Feature;
+use catalog::state::databases::{is_available, is_consistent};
 use env::api::Level;
 use env::clock::{ClockAgreement, GROSS_SKEW_MS};
 use env::faults::Fault;
+use env::local_clock::ClockReadings;
 use env::peer::Peer;
 use env::{Env, Io};
 use shard::state_machine::WallClock;
@@ -26,6 +28,7 @@ impl MultiRaft {
             for peer in io.env.peers_mut().values_mut() {
                 peer.shift_clock_offset(jump);
             }
+            io.env.shift_local_clock(jump);
             self.check_clock_skew(io.env);
             self.wake_all();
             self.plan_tick(io.env);
@@ -81,6 +84,7 @@ impl MultiRaft {
                 if correction_ms.is_some() { "the majority's" } else { "those of half of the nodes" },
             )
         };
+        env.update_local_clock(ClockReadings { ahead_ms: ahead, step_ms_max: self.local_step_ms_max(env) });
         if skewed != env.clock_skewed() {
             env.set_clock_skewed(skewed);
             self.update_timers(env);
@@ -94,6 +98,20 @@ impl MultiRaft {
                 );
                 env.log(Level::Error, text);
             }
+        }
+    }
+
+    /// The largest step that the local group's clock takes to follow the majority. Available databases need
+    /// such steps, but a step forward shortens the TTLs in local databases.
+    fn local_step_ms_max(&self, env: &Env) -> u64 {
+        let mut databases = self.view.databases.iter().flatten();
+        let has_local = databases.any(|it| !is_consistent(*it) && !is_available(*it));
+        if !has_local || base::bug!(env.config().bugs.local_databases_follow_majority) {
+            u64::MAX
+        } else if self.view.gossip_members.is_empty() {
+            0
+        } else {
+            GROSS_SKEW_MS
         }
     }
 

@@ -67,11 +67,7 @@ impl Replica {
                 Payload::Empty => {
                     self.machine.apply_empty(entry.index);
                     if self.raft.is_leader() && entry.term == self.raft.term() {
-                        self.serving_term = entry.term;
-                        self.begin_keeping_time(cx);
-                        if !self.group.is_meta() {
-                            self.begin_participating(cx);
-                        }
+                        self.take_over(cx);
                     }
                 }
                 Payload::Config(_) => self.machine.skip(entry.index),

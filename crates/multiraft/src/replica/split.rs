@@ -90,6 +90,7 @@ impl Replica {
         let (last, members) = (self.raft.last_index(), self.raft.membership().clone());
         let split = Split { slots, at: open.slots.first, child: open.child, members };
         self.write(cx, Waiter::None, &Op::Split(Box::new(split)));
+        self.release_time_bound(cx);
         self.propose(cx);
         if self.raft.last_index() > last {
             (self.split.proposed, self.split.quiet_until) = (self.raft.last_index(), Time::ZERO);

@@ -1,5 +1,5 @@
-//! The time that a leader gives its group, and its repair after the clocks were wrongly ahead
-//! (`docs/decisions/0004-shard-time.md`).
+//! The time that a leader gives its group: how it passes to the next leader, and how it is repaired after the
+//! clocks were wrongly ahead (`docs/decisions/0004-shard-time.md`).
 
 use super::Replica;
 use crate::shared::Context;
@@ -11,10 +11,14 @@ use env::api::Level;
 use env::clock::GROSS_SKEW_MS;
 use env::request::Waiter;
 use shard::op::{Invocation, Op, TimeChange};
+use shard::state_machine::TIME_BOUND_AHEAD_MS;
 use shard::state_machine::crdt::{CrdtOp, Rewrite};
 
 /// How long a shard's time must be far ahead of a majority's clocks before it steps back.
 const STEP_BACK_AFTER: Duration = Duration::from_secs(10);
+/// The wait if no recorded jump explains the distance. The clocks may then be wrongly behind, and a TTL that
+/// is set after the step would end as soon as they are corrected.
+const UNEXPLAINED_STEP_BACK_AFTER: Duration = Duration::from_secs(30);
 /// How long new transactions are refused for one attempt, and the interval between attempts.
 const DRAIN_TIME: Duration = Duration::from_millis(300);
 const DRAIN_INTERVAL: Duration = Duration::from_secs(2);
@@ -37,12 +41,52 @@ impl Replica {
         if env.clock_skewed() && !self.id().is_local() {
             self.last_time
         } else {
-            env.agreed_wall().max(self.last_time)
+            self.wall(env).max(self.last_time)
         }
     }
 
-    /// Takes up the group's time, once this replica has applied its first entry as leader.
-    pub(super) fn begin_keeping_time(&mut self, cx: &mut Context) {
+    /// The clock that the group's time follows.
+    #[inline]
+    fn wall(&self, env: &Env) -> UnixMillis {
+        if self.id().is_local() { env.local_wall() } else { env.agreed_wall() }
+    }
+
+    /// Handles this leader's first entry, which has moved the group's time to its upper bound. Keys would
+    /// expire early by that time, so the leader serves only once its clock has caught up. Any distance beyond
+    /// `TIME_BOUND_AHEAD_MS` comes from a difference between the clocks, and isn't waited for.
+    pub(super) fn take_over(&mut self, cx: &mut Context) {
+        if self.id().is_local() {
+            cx.env.start_local_clock(self.machine.time());
+        }
+        let has_keys = !self.group.is_meta() && !base::bug!(self.machine.bugs().serves_ahead_of_clock);
+        let ahead_ms = if has_keys { self.wall(cx.env).until(self.machine.time()) } else { 0 };
+        self.serves_at = Some(cx.env.now() + Duration::from_millis(ahead_ms.min(TIME_BOUND_AHEAD_MS)));
+        self.serve_when_due(cx);
+    }
+
+    /// Begins to serve, if this leader's wait for its clock is over.
+    #[inline]
+    pub(super) fn serve_when_due(&mut self, cx: &mut Context) {
+        if self.serves_at.take_if(|at| *at <= cx.env.now()).is_none() || !self.raft.is_leader() {
+            return;
+        }
+        self.serving_term = self.raft.term();
+        self.begin_keeping_time(cx);
+        if !self.group.is_meta() {
+            self.begin_participating(cx);
+        }
+    }
+
+    /// Spares the next leader its wait, if the open batch becomes this leader's last entry. No read passes
+    /// the time of an entry in flight, so no client can have seen a later time than that of the batch.
+    pub(super) fn release_time_bound(&mut self, cx: &mut Context) {
+        let is_bound_ahead = !self.is_idle() || self.machine.time_bound() > self.time(cx.env);
+        if is_bound_ahead && cx.env.supports(Feature::TimeBoundRelease) {
+            self.write(cx, Waiter::None, &Op::Time(TimeChange::ReleaseBound));
+        }
+    }
+
+    fn begin_keeping_time(&mut self, cx: &mut Context) {
         // Another leader may have stepped back since this replica last led.
         let own = if self.id().is_local() { self.last_time } else { UnixMillis(0) };
         (self.last_time, self.step_back) = (own.max(self.machine.time()), StepBack::default());
@@ -64,7 +108,8 @@ impl Replica {
         let is_ahead = self.is_time_ahead(env);
         let is_stalled = is_ahead || (env.clock_skewed() && !self.id().is_local());
         (is_stalled && has(|command| command.has_relative_ttl()))
-            || (is_ahead && self.can_reach_clock(env) && has(|command| command.has_deadline()))
+            || (is_ahead && has(|command| command.has_deadline()))
+            || op.commands().iter().any(|it| env.would_shorten_ttl(it.database) && it.has_relative_ttl())
     }
 
     /// The span that this node's clock hasn't run through, if `time` is that far beyond the last entry's.
@@ -91,11 +136,13 @@ impl Replica {
     /// Steps the time back when that is due. Returns whether it is ahead.
     pub(crate) fn tick_time(&mut self, cx: &mut Context) -> bool {
         let (now, is_ahead) = (cx.env.now(), self.is_time_ahead(cx.env));
-        if !is_ahead || !cx.env.clock_agreement().agree || !self.can_reach_clock(cx.env) {
+        if !is_ahead || !cx.env.clock_agreement().agree || !cx.env.supports(Feature::TimeStepBack) {
             self.step_back.due_at = None;
             return is_ahead;
         }
-        let due_at = self.step_back.due_at.get_or_insert(now + STEP_BACK_AFTER);
+        let wait =
+            if self.has_jumped_past_clock(cx.env) { STEP_BACK_AFTER } else { UNEXPLAINED_STEP_BACK_AFTER };
+        let due_at = self.step_back.due_at.get_or_insert(now + wait);
         if now >= *due_at {
             (*due_at, self.step_back.drains_until) = (now + DRAIN_INTERVAL, now + DRAIN_TIME);
         }
@@ -109,6 +156,11 @@ impl Replica {
     fn propose_step_back(&mut self, cx: &mut Context) {
         self.propose(cx);
         let (to, last) = (cx.env.agreed_wall(), self.raft.last_index());
+        if !self.has_jumped_past_clock(cx.env) {
+            // The shard began with clocks that were ahead, or its jump is too old to be remembered.
+            let skipped_ms = to.until(self.time(cx.env));
+            self.write(cx, Waiter::None, &Op::Time(TimeChange::Jumped { skipped_ms }));
+        }
         self.write(cx, Waiter::None, &Op::Time(TimeChange::StepBack { to }));
         self.propose(cx);
         if self.raft.last_index() > last {
@@ -144,7 +196,7 @@ impl Replica {
     }
 
     /// Whether a recorded jump accounts for the distance to the clock. If not, the clocks may be behind.
-    fn can_reach_clock(&self, env: &Env) -> bool {
+    fn has_jumped_past_clock(&self, env: &Env) -> bool {
         self.machine.time_floor() <= env.agreed_wall()
     }
 

@@ -130,10 +130,18 @@ impl Replica {
     }
 
     fn transfer_to(&mut self, cx: &mut Context, successor: ReplicaId) {
-        if self.close_read_windows(cx.env.now()) && self.raft.transfer(cx.env.now(), successor) {
+        if self.close_read_windows(cx.env.now()) && self.begin_transfer(cx, successor) {
             self.transfer_at = cx.env.now();
-            cx.shared.dirty.push(self.group);
         }
+    }
+
+    fn begin_transfer(&mut self, cx: &mut Context, successor: ReplicaId) -> bool {
+        if self.is_serving() && self.is_shard() {
+            self.release_time_bound(cx);
+            self.propose(cx);
+        }
+        cx.shared.dirty.push(self.group);
+        self.raft.transfer(cx.env.now(), successor)
     }
 
     /// Transfers leadership to any eligible, caught-up voter, for example before shutdown, and if possible to
@@ -157,11 +165,7 @@ impl Replica {
         });
         match successor {
             Some(_) if !self.close_read_windows(cx.env.now()) => true,
-            Some(successor) => {
-                let begun = self.raft.transfer(cx.env.now(), successor);
-                cx.shared.dirty.push(self.group);
-                begun
-            }
+            Some(successor) => self.begin_transfer(cx, successor),
             None => has_any,
         }
     }

@@ -566,6 +566,7 @@ fn everysec_defers_fsync_for_available_databases_only() {
     assert_eq!(disk.syncs(), synced, "it waits for the disk");
     world.kill(1);
     world.restart(1);
+    world.until_ready();
     let client = connect_available(&mut world, 1);
     assert_eq!(world.call(client, "GET count"), "$3\r\n100\r\n");
     // The write's sequence number is tied to its log position, whichever write triggers the fsync.
@@ -573,12 +574,14 @@ fn everysec_defers_fsync_for_available_databases_only() {
     world.run_for(Duration::from_millis(1_100));
     world.crash(1);
     world.restart(1);
+    world.until_ready();
     let client = connect_available(&mut world, 1);
     assert_eq!(world.call(client, "SCARD s"), ":1\r\n");
     assert_eq!(world.call(client, "INCR count"), ":101\r\n");
     assert_eq!(world.call(client, "WAITAOF 1 0 0"), "*2\r\n:1\r\n:0\r\n");
     world.crash(1);
     world.restart(1);
+    world.until_ready();
     let client = connect_available(&mut world, 1);
     assert_eq!(world.call(client, "GET count"), "$3\r\n101\r\n");
     let consistent = world.connect(1);

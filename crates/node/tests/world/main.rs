@@ -49,6 +49,7 @@ mod distance;
 mod divergence;
 mod documents;
 /// Nodes that host only some shards.
+mod early_expiry;
 mod engines;
 /// The errors that our own clients act on.
 mod error_kinds;

@@ -1,4 +1,4 @@
-//! After all clocks were wrong, a shard's time steps back, but only over a jump.
+//! After all clocks were wrong, a shard's time steps back. It waits longer if it has recorded no jump.
 
 use crate::common::{World, assert_replies, config};
 use base::{Duration, NodeId};
@@ -99,6 +99,26 @@ fn the_time_waits_for_clocks_that_are_behind() {
     set_clocks(&mut world, HOURS_8);
     assert!(!is_reported(&world));
     assert_eq!(world.call(client, "EXPIRE lock 5"), ":1\r\n");
+}
+
+/// The shards get their first entries after a start with wrong clocks, so they record no jump.
+#[test]
+fn the_time_steps_back_although_it_was_ahead_from_the_start() {
+    let mut world = World::cluster(3);
+    set_clocks(&mut world, HOURS_8);
+    restart_all(&mut world);
+    let client = world.connect(1);
+    assert_replies(&mut world, client, &[("SET {a}short v PX 500", "+OK"), ("SET {a}long v EX 100", "+OK")]);
+    world.run_for(Duration::from_secs(1));
+    set_clocks(&mut world, 0);
+    let dated = format!("SET {{a}}dated v EXAT {}", world.wall().0 / 1000 + 60);
+    assert!(world.call(client, &dated).starts_with("-TRYAGAIN"));
+    world.run_for(Duration::from_secs(33));
+    assert!(!is_reported(&world));
+    let after = [("SET {a}lock v PX 500", "+OK"), (&dated, "+OK"), ("EXISTS {a}short", ":0")];
+    assert_replies(&mut world, client, &after);
+    world.run_for(Duration::from_secs(1));
+    assert_replies(&mut world, client, &[("EXISTS {a}lock", ":0"), ("EXISTS {a}long {a}dated", ":2")]);
 }
 
 #[test]

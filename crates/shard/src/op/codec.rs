@@ -110,6 +110,7 @@ fn encode_time_change(to: &mut Vec<u8>, change: TimeChange) {
     let (kind, number) = match change {
         TimeChange::Jumped { skipped_ms } => (25, skipped_ms),
         TimeChange::StepBack { to } => (26, to.0),
+        TimeChange::ReleaseBound => return to.push(32),
     };
     to.push(kind);
     put_varint(to, number);
@@ -359,6 +360,7 @@ pub fn decode_op<'a>(rest: &mut &'a [u8]) -> Result<Op<'a>, BadBatch> {
             Ok(Op::FenceMapping(epoch, databases.collect::<Result<_, _>>()?))
         }
         31 => decode_command(rest).map(Op::Watch),
+        32 => Ok(Op::Time(TimeChange::ReleaseBound)),
         _ => Err(BadBatch("an operation's kind")),
     }
 }

@@ -352,7 +352,7 @@ mod prepared {
 
     #[test]
     fn time_steps_back_no_further_than_it_has_jumped_and_revives_nothing() {
-        use crate::op::TimeChange::{Jumped, StepBack};
+        use crate::op::TimeChange::{Jumped, ReleaseBound, StepBack};
         let apply_at = |machine: &mut StateMachine, time: u64, op: &Op<'_>| {
             let mut batch = crate::op::BatchWriter::default();
             batch.push(None, op);
@@ -362,10 +362,10 @@ mod prepared {
         };
         let step = |to| Op::Time(StepBack { to: base::UnixMillis(to) });
         let (mut machine, mut encoded) = (shard(), Vec::new());
-        [Op::Time(Jumped { skipped_ms: 258 }), step(3)]
+        [Op::Time(Jumped { skipped_ms: 258 }), step(3), Op::Time(ReleaseBound)]
             .iter()
             .for_each(|op| crate::op::encode_op(&mut encoded, op));
-        assert_eq!(encoded, [25, 0x82, 0x02, 26, 3]);
+        assert_eq!(encoded, [25, 0x82, 0x02, 26, 3, 32]);
         apply_at(&mut machine, 1000, &Op::Command(command(&[b"set", b"a", b"v", b"px", b"5000"])));
         assert_eq!(apply_at(&mut machine, 1000, &step(500)), 1000);
         apply_at(&mut machine, 9000, &Op::Time(Jumped { skipped_ms: 8000 }));

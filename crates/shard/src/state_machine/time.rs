@@ -1,4 +1,5 @@
-//! Takes a shard's time back after the clocks were wrongly ahead (`docs/decisions/0004-shard-time.md`).
+//! Takes a shard's time back after the clocks were wrongly ahead, and lowers its upper bound before a planned
+//! change of leader (`docs/decisions/0004-shard-time.md`).
 //!
 //! Invariant: no key or field that has expired comes back, and the time goes back no further than it has
 //! jumped.
@@ -49,6 +50,12 @@ impl StateMachine {
                 self.uploads.step_back(to);
             }
             TimeChange::StepBack { .. } => {}
+            TimeChange::ReleaseBound => {
+                self.time_bound = self.time;
+                if let Some(half) = &mut self.half {
+                    half.machine.change_time(change);
+                }
+            }
         }
     }
 

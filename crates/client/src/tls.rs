@@ -6,6 +6,7 @@
 mod connector;
 mod ecdsa;
 pub mod errors;
+pub mod expiry;
 mod identity;
 pub mod pem;
 mod session;

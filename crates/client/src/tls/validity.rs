@@ -25,15 +25,6 @@ impl Validity {
         parse(certificate).map(|fields| fields.validity)
     }
 
-    /// The period that ends first, among a chain and its CA. Of a renewed CA, the latest counts.
-    pub fn of_chain(chain: &[CertificateDer<'_>], trusted: &[CertificateDer<'_>]) -> Option<Self> {
-        let chain: Vec<Fields> = chain.iter().map(parse).collect::<Option<_>>()?;
-        let issuers =
-            trusted.iter().filter_map(parse).filter(|ca| chain.iter().any(|it| it.issuer == ca.subject));
-        let ca = issuers.max_by_key(|ca| ca.validity.not_after_s);
-        chain.iter().chain(&ca).map(|fields| fields.validity).min_by_key(|validity| validity.not_after_s)
-    }
-
     pub(super) fn contains(self, now_s: u64) -> bool {
         (self.not_before_s..=self.not_after_s).contains(&now_s)
     }
@@ -61,13 +52,14 @@ pub fn format_date(unix_s: u64) -> String {
     human::date(UnixMillis(unix_s.saturating_mul(1000)), DateStyle::Minutes)
 }
 
-struct Fields {
-    issuer: Vec<u8>,
-    validity: Validity,
-    subject: Vec<u8>,
+/// The fields of a certificate that matter for its expiry. The names are DER.
+pub(super) struct Fields {
+    pub issuer: Vec<u8>,
+    pub validity: Validity,
+    pub subject: Vec<u8>,
 }
 
-fn parse(certificate: &CertificateDer<'_>) -> Option<Fields> {
+pub(super) fn parse(certificate: &CertificateDer<'_>) -> Option<Fields> {
     let parsed = yasna::parse_der(certificate, |reader| {
         reader.read_sequence(|parts| {
             let fields = parts.next().read_sequence(read_signed_part)?;

@@ -28,16 +28,20 @@ pub struct Verifier {
 impl Verifier {
     /// With all checks on.
     pub fn new(ca: &PemFile) -> Result<Self, String> {
-        let trusted = ca.certificates()?;
+        Self::trusting(ca.certificates()?).ok_or_else(|| format!("{ca} has no valid certificate"))
+    }
+
+    /// With all checks on. `None` if none of the certificates is valid.
+    pub(super) fn trusting(trusted: Vec<CertificateDer<'static>>) -> Option<Self> {
         let mut roots = RootCertStore::empty();
         // A system's bundle may have some that can't be parsed.
         roots.add_parsable_certificates(trusted.iter().cloned());
         let roots = Arc::new(roots);
         let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider()).build();
-        Ok(Self {
+        Some(Self {
             trusted: trusted.into(),
             roots,
-            clients: clients.map_err(|_| format!("{ca} has no valid certificate"))?,
+            clients: clients.ok()?,
             algorithms: provider().signature_verification_algorithms,
             checks_name: true,
             is_certificate_mandatory: true,
@@ -68,7 +72,7 @@ impl Verifier {
     }
 
     /// The certificates of the CA file.
-    pub fn trusted(&self) -> &[CertificateDer<'static>] {
+    pub(super) fn trusted(&self) -> &[CertificateDer<'static>] {
         &self.trusted
     }
 
@@ -77,7 +81,7 @@ impl Verifier {
             && Validity::of(certificate).is_some_and(|validity| validity.contains(now.as_secs()))
     }
 
-    fn verify_server_chain(
+    pub(super) fn verify_server_chain(
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],

@@ -4,7 +4,7 @@ use super::Service;
 use super::key_exchange::PortConfigs;
 use client::tls::pem::PemFile;
 use client::tls::validity::Validity;
-use client::tls::{Verifier, client_config, identity};
+use client::tls::{Verifier, client_config, expiry, identity};
 use rustls::pki_types::CertificateDer;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoClientAuth, NoServerSessionStorage};
@@ -85,7 +85,7 @@ fn check(
     verifier
         .check_server(&identity.cert)
         .map_err(|fault| format!("the certificate in {cert} {fault} (checked with {ca})"))?;
-    let validity = Validity::of_chain(&identity.cert, verifier.trusted())
+    let validity = expiry::limiting_period(&identity.cert, &verifier)
         .ok_or_else(|| format!("{cert} has a certificate whose dates can't be read"))?;
     Ok((identity, verifier, validity))
 }

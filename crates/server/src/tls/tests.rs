@@ -108,6 +108,54 @@ fn files_are_read_however_they_were_saved() {
     }
 }
 
+/// A certificate with a key that follows from its name, which expires in `days`, or has expired.
+fn certificate(name: &str, issuer: &str, days: i64, keys: &[(&str, KeyPair)]) -> String {
+    let key = |name: &str| &keys.iter().find(|(owner, _)| *owner == name).expect("it has a key").1;
+    let params = |name: &str| {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        if name != "node" {
+            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        }
+        params
+    };
+    let mut own = params(name);
+    let end = now_s().saturating_add_signed(days * DAY_S as i64 + DAY_S as i64 / 2);
+    own.not_after = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(end);
+    let signed = own.signed_by(key(name), &Issuer::new(params(issuer), key(issuer)));
+    pem::encode("CERTIFICATE", signed.expect("the key fits").der())
+}
+
+#[test]
+fn a_chain_expires_with_the_first_certificate_of_its_best_path_to_a_root() {
+    let files = TestFiles::new();
+    let keys =
+        ["node", "middle", "root", "other"].map(|name| (name, KeyPair::generate().expect("it is random")));
+    files.write("node.key", pem::encode("PRIVATE KEY", keys[0].1.serialized_der()));
+    let make = |name, issuer, days| certificate(name, issuer, days, &keys);
+    let (node, middle) = (make("node", "middle", 100), make("middle", "root", 200));
+    let root = |days| make("root", "root", days);
+    // The certificate file, the CA file, and the days that are left.
+    let cases = [
+        (node.clone(), middle.clone() + &root(-5), -5),
+        (node.clone() + &middle, middle.clone() + &root(-5), -5),
+        (node.clone() + &middle, root(-5), -5),
+        (node.clone(), root(10) + &middle, 10),
+        (node.clone(), make("middle", "root", -3) + &root(300) + &make("other", "other", -9), -3),
+        (node.clone(), make("middle", "root", 20), 20),
+        // Certificates that have a replacement, or are on no path, don't count.
+        (node.clone(), root(-5) + &middle + &root(300) + &make("other", "other", 1), 100),
+        (node.clone() + &middle + &make("root", "other", -5), root(300), 100),
+    ];
+    for (number, (chain, cas, days)) in cases.into_iter().enumerate() {
+        files.write("node.crt", chain);
+        files.write("ca.crt", cas);
+        let tls = files.load().expect("rustls accepts the chain");
+        let days_left = (tls.expiry_s() as i64 - now_s() as i64).div_euclid(DAY_S as i64);
+        assert_eq!((days_left, tls.warnings().len()), (days, usize::from(days < 30)), "case {number}");
+    }
+}
+
 #[test]
 fn a_bad_file_is_named_and_the_previous_ones_stay_in_use() {
     let (files, foreign) = (TestFiles::new(), TestFiles::new());

@@ -9,6 +9,8 @@ use base::UnixMillis;
 /// The record has at most this many findings of each kind.
 pub const FINDINGS_MAX: usize = 5;
 const FINDING_BYTES_MAX: usize = 380;
+/// The words that precede the names of keys in a difference. The names take the rest of the sentence.
+pub const BEFORE_KEY_NAMES: &str = ", first at ";
 
 /// A comparison of the replicas of all shards.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,6 +58,12 @@ impl Comparison {
     /// Whether it has ended.
     pub fn is_finished(&self) -> bool {
         self.finished_at > UnixMillis(0)
+    }
+
+    /// The differences for a reader who may not see the names of keys.
+    pub fn differences_without_keys(&self) -> Vec<String> {
+        let without_keys = |text: &String| text.split(BEFORE_KEY_NAMES).next().map(String::from);
+        self.differences.iter().filter_map(without_keys).collect()
     }
 
     /// The change that records it.

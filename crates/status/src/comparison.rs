@@ -14,7 +14,8 @@ pub struct ComparisonStatus {
     pub shards: u64,
     /// The keys that it has compared.
     pub keys: u64,
-    /// Sentences about the first shards whose replicas differ.
+    /// Sentences about the first shards whose replicas differ. The status is open to anyone, so they name
+    /// keys only in the reply to `SIHAI STATUS`, for a user who may read all keys.
     pub differences: Vec<String>,
     /// Sentences about the replicas that it has left out.
     pub omissions: Vec<String>,
@@ -23,7 +24,8 @@ pub struct ComparisonStatus {
 impl From<Comparison> for ComparisonStatus {
     fn from(comparison: Comparison) -> Self {
         let finished_ms = comparison.is_finished().then_some(comparison.finished_at.0);
-        let Comparison { request, shards, keys, differences, omissions, .. } = comparison;
+        let differences = comparison.differences_without_keys();
+        let Comparison { request, shards, keys, omissions, .. } = comparison;
         Self { request, finished_ms, shards, keys, differences, omissions }
     }
 }

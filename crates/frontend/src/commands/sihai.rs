@@ -24,7 +24,7 @@ impl Frontend<'_> {
     ) -> CommandResult {
         match spec.short_name() {
             "status" => {
-                let text = status_json(&self.inspector().status(self.env.now()));
+                let text = self.status_for_user(connection, spec, args);
                 self.reply(connection, |reply| reply.text(&text));
                 Ok(())
             }
@@ -79,6 +79,19 @@ impl Frontend<'_> {
         };
         self.begin_gather(connection, topic);
         Ok(())
+    }
+
+    /// The reply to SIHAI STATUS. A user who may read all keys also learns in which keys replicas differ.
+    fn status_for_user(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> String {
+        let mut status = self.inspector().status(self.env.now());
+        let reads_all_keys = (self.connections.get(connection))
+            .is_some_and(|client| client.user().covers_prefixes(spec, args, &[Vec::new()], false));
+        let recorded =
+            self.raft.catalog().and_then(|catalog| catalog.comparison()).filter(|_| reads_all_keys);
+        if let (Some(shown), Some(recorded)) = (&mut status.comparison, recorded) {
+            shown.differences = recorded.differences;
+        }
+        status_json(&status)
     }
 
     /// Fails unless the client's user may run this command.

@@ -8,7 +8,7 @@ use crate::Node;
 use base::{Duration, GroupId, NodeId, Time};
 use catalog::Catalog;
 use catalog::Feature;
-use catalog::comparison::{Comparison, FINDINGS_MAX};
+use catalog::comparison::{BEFORE_KEY_NAMES, Comparison, FINDINGS_MAX};
 use env::Env;
 use env::api::Level;
 use env::faults::Fault;
@@ -227,6 +227,7 @@ fn describe_difference(
     names.dedup();
     names.truncate(NAMED_KEYS);
     let nodes: Vec<String> = sides.iter().map(|(_, nodes)| format!("node {}", nodes.join(" and "))).collect();
-    let keys = if names.is_empty() { String::new() } else { format!(", first at {}", names.join(", ")) };
+    let keys =
+        if names.is_empty() { String::new() } else { format!("{BEFORE_KEY_NAMES}{}", names.join(", ")) };
     Some(format!("the replicas of {shard} DIFFER: {}{keys}", nodes.join(" against ")))
 }

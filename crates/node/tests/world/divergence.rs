@@ -54,12 +54,20 @@ fn a_comparison_names_the_nodes_and_the_key_that_differ() {
     world.member(3).disk = other.member(3).disk.duplicate("other");
     world.restart(3);
     world.until_ready();
-    let expected = format!(
-        "the replicas of {} DIFFER: node 1 and 2 against node 3, first at '{{a}}key77' in database 0",
-        world.shard_of("a").0
-    );
+    let expected = format!("the replicas of {} DIFFER: node 1 and 2 against node 3", world.shard_of("a").0);
     assert_eq!(compare(&mut world).differences, [expected.as_str()]);
     assert_eq!(world.status(1).warnings, [expected.as_str()]);
+
+    // Only a user who may read all keys learns the key.
+    let client = world.connect(1);
+    let with_key = format!("{expected}, first at '{{a}}key77' in database 0");
+    assert!(world.call(client, "SIHAI STATUS").contains(&with_key));
+    assert_eq!(world.call(client, "ACL SETUSER limited on >password ~other:* +@all"), "+OK\r\n");
+    assert_eq!(world.call(client, "AUTH limited password"), "+OK\r\n");
+    for command in ["SIHAI STATUS", "INFO everything"] {
+        let reply = world.call(client, command);
+        assert!(reply.contains(&expected) && !reply.contains("key77"), "{reply}");
+    }
 
     // Without the node that differs, the finding stays.
     world.kill(3);

@@ -59,7 +59,6 @@ pub fn run(settings: &Settings) -> Result<(), String> {
         );
     }
     let client_capacity = descriptors::clients_per_engine(&settings, count);
-    restrict_new_files();
     for (_, _, settings) in &engines {
         settings.dirs.iter().for_each(|dir| permissions::restrict_existing(dir));
     }

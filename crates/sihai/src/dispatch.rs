@@ -16,6 +16,10 @@ pub fn run() -> Exit {
     if !matches!(cli.command, Command::Serve(_) | Command::Demo(_)) {
         print_warnings(&warnings);
     }
+    // Data directories, exports and backups are private. Certificates and man pages are for other users too.
+    if !matches!(cli.command, Command::Certs(_) | Command::Manual { .. }) {
+        host::restrict_new_files();
+    }
     let success = |()| Exit::Success;
     let result = match cli.command {
         Command::Serve(options) => serve(*options, &warnings),

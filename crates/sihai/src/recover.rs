@@ -118,7 +118,6 @@ fn require_data_directory(dir: &Path) -> Result<(), String> {
 
 /// Makes sure that the node will be able to use the new files, and can't start while they are written.
 pub(crate) fn prepare(dirs: &[PathBuf]) -> Result<(), String> {
-    host::restrict_new_files();
     for dir in dirs {
         require_data_directory(dir)?;
         let owner = std::fs::metadata(dir.join("sihai")).map(|format| format.uid());

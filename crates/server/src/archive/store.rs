@@ -59,9 +59,8 @@ impl Store {
         Self::open_with(location, false, true).map_err(|error| error.to_string())
     }
 
-    /// Like [`Self::open`], but makes a missing directory. All that the process then creates is private.
+    /// Like [`Self::open`], but makes a missing directory.
     pub fn create(location: &Location) -> Result<Self, String> {
-        crate::host::restrict_new_files();
         Self::open_with(location, true, true).map_err(|error| error.to_string())
     }
 

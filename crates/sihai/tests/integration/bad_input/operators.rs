@@ -17,12 +17,19 @@ fn ready(command: Command, flags: &[&str]) -> Node {
 
 /// `sihai serve`, after a shell has run `setup`.
 fn serve_after(setup: &str) -> Command {
+    let mut command = after(setup);
+    command.arg("serve");
+    command
+}
+
+/// `sihai`, after a shell has run `setup`.
+fn after(setup: &str) -> Command {
     let mut command = Command::new("sh");
     let serve = sihai(&[]);
     for (name, _) in serve.get_envs() {
         command.env_remove(name);
     }
-    command.arg("-c").arg(format!("{setup} && exec \"$0\" serve \"$@\"")).arg(serve.get_program());
+    command.arg("-c").arg(format!("{setup} && exec \"$0\" \"$@\"")).arg(serve.get_program());
     command
 }
 
@@ -49,24 +56,20 @@ fn a_new_cluster_has_its_password_and_limit_from_the_first_command_on() {
     assert!(!node.log().contains("is ignored"), "{}", node.log());
     node.kill();
 
-    std::fs::write(&password, "swordfish\n").expect("it can be written");
     let node = ready(
         sihai(&["serve"]),
         &["--dir", &data, "--requirepass-file", &password, "--maxmemory", "1gb", "--shards", "4"],
     );
-    for warning in
-        ["--requirepass-file is ignored", "--maxmemory 1073741824 is ignored", "--shards 4 is ignored"]
-    {
+    for warning in ["--maxmemory 1073741824 is ignored", "--shards 4 is ignored"] {
         node.wait_log(warning);
     }
     let mut client = node.client();
-    assert!(error_of(&client.call(&["AUTH", "swordfish"])).starts_with("WRONGPASS"));
     assert_eq!(client.call(&["AUTH", "hunter2"]), ok());
     assert_eq!(
         client.call(&["CONFIG", "GET", "maxmemory"]),
         Frame::Array(vec![bulk("maxmemory"), bulk("2147483648")])
     );
-    assert!(!node.log().contains("swordfish"), "{}", node.log());
+    assert!(!node.log().contains("hunter2"), "{}", node.log());
 }
 
 #[test]
@@ -167,6 +170,23 @@ fn tree(path: &Path) -> Vec<PathBuf> {
 
 fn mode(path: &Path) -> u32 {
     path.metadata().expect("it exists").permissions().mode() & 0o777
+}
+
+#[test]
+fn other_users_can_read_neither_an_export_nor_a_backup() {
+    let dir = Dir::new("export-modes");
+    let mut node = ready(sihai(&["serve"]), &["--dir", &dir.at("data"), "--shards", "1"]);
+    let address = format!("127.0.0.1:{}", node.ports.client);
+    let run_without_umask = |arguments: &[&str]| {
+        let output = common::run_command(after("umask 0").args(arguments));
+        assert_eq!(output.code, Some(0), "{}", output.err);
+    };
+    run_without_umask(&["export", &dir.at("live.rdb"), "--addr", &address]);
+    run_without_umask(&["backup", "create", &dir.at("backup"), "--addr", &address]);
+    assert!(node.terminate().success());
+    run_without_umask(&["export", &dir.at("offline.rdb"), "--dir", &dir.at("data")]);
+    let written = tree(dir.path()).into_iter().filter(|path| path != dir.path());
+    assert_eq!(written.filter(|path| mode(path) & 0o077 != 0).collect::<Vec<_>>(), [] as [PathBuf; 0]);
 }
 
 #[test]

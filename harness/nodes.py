@@ -73,13 +73,13 @@ def start_cluster(
 ) -> list[Node]:
     """Starts nodes in turn, in `directory/node-N`, and waits until all are ready. Each may have a memory cap."""
     directory.mkdir(parents=True, exist_ok=True)
-    founding = []
+    flags = list(flags)
     if password:
         (directory / "password").write_text(password)
-        founding = [f"--requirepass-file={directory / 'password'}"]
+        flags.append(f"--requirepass-file={directory / 'password'}")
     nodes: list[Node] = []
     for number in range(1, count + 1):
-        own = [nodes[0].join_flag] if nodes else founding
+        own = [nodes[0].join_flag] if nodes else []
         prefix = capped(stack, cap_bytes) if cap_bytes else []
         nodes.append(Node(stack, directory / f"node-{number}", [*flags, *own], binary=binary, prefix=prefix, shards=shards))
         nodes[-1].password = password

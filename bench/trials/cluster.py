@@ -11,10 +11,10 @@ PASSWORD = "password-of-a-test"
 
 
 class NodeWithSentinelPort(Node):
-    def __init__(self, stack: contextlib.ExitStack, directory: Path, flag: str, shards: int) -> None:
+    def __init__(self, stack: contextlib.ExitStack, directory: Path, flags: list[str], shards: int) -> None:
         self.sentinel_port = free_port()
         self.password = PASSWORD
-        super().__init__(stack, directory, [flag, f"--sentinel-port={self.sentinel_port}"], shards=shards)
+        super().__init__(stack, directory, [*flags, f"--sentinel-port={self.sentinel_port}"], shards=shards)
 
 
 @contextlib.contextmanager
@@ -41,7 +41,7 @@ def _start_with_sentinel_ports(stack: contextlib.ExitStack, directory: Path, sha
     (directory / "password").write_text(PASSWORD)
     nodes: list[Node] = []
     for number in (1, 2, 3):
-        flag = nodes[0].join_flag if nodes else f"--requirepass-file={directory / 'password'}"
-        nodes.append(NodeWithSentinelPort(stack, directory / f"node-{number}", flag, shards))
+        flags = [f"--requirepass-file={directory / 'password'}", *([nodes[0].join_flag] if nodes else [])]
+        nodes.append(NodeWithSentinelPort(stack, directory / f"node-{number}", flags, shards))
         wait_until_ready(nodes)
     return nodes

@@ -98,8 +98,12 @@ impl User {
 
     /// Whether it can log in with this password. Takes the same time whichever password matches, if any.
     pub fn accepts(&self, password: &[u8]) -> bool {
-        let given = PasswordDigest::of(password);
-        let right = self.passwords.iter().fold(false, |right, known| right | known.equals(&given));
+        self.accepts_digest(&PasswordDigest::of(password))
+    }
+
+    /// Whether the user can log in with the password that has this digest.
+    pub fn accepts_digest(&self, given: &PasswordDigest) -> bool {
+        let right = self.passwords.iter().fold(false, |right, known| right | known.equals(given));
         self.enabled && (self.any_password || right)
     }
 

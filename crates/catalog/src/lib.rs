@@ -15,6 +15,7 @@
 //!
 //! - [`features`]: what each cluster version enables.
 //! - [`acl`]: users, their rules, and the permission check.
+//! - [`password_file`]: whether a node's `--requirepass-file` changes the password.
 //! - [`settings`]: the cluster-wide parameters of CONFIG. [`memory`] has the limits among them.
 //! - [`balance`]: the choice of splits and moves, from measurements that the catalog doesn't store.
 //! - [`forecast`]: whether a placement fits the nodes' memory and disks.
@@ -38,6 +39,7 @@ pub mod jobs;
 pub mod member;
 pub mod memory;
 pub mod modes;
+pub mod password_file;
 pub mod rejection;
 pub mod seeds;
 pub mod settings;

@@ -1,14 +1,17 @@
 //! Initial settings of a new cluster, from its first node's command line. They are part of the catalog's
 //! first snapshot, so they hold before any client is served. An existing cluster keeps its own values; a node
-//! that was given others logs a warning.
+//! that was given others logs a warning. Only the password can also apply later: see
+//! [`crate::password_file`].
 
 use crate::acl::DEFAULT;
 use crate::acl::password::PasswordDigest;
 use crate::command::{CatalogCommand, CatalogOutcome};
+use crate::password_file;
 use crate::settings::balance::AUTO_SPLIT;
 use crate::settings::balance::LEADER_PLACEMENT;
 use crate::settings::failover::DEAD_NODE_TIMEOUT;
 use crate::state::{Catalog, setting};
+use base::NodeId;
 
 /// The initial settings that a node was given.
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,7 +41,11 @@ impl Seeds {
         let timeout = self.dead_node_timeout_ms.map(|millis| (DEAD_NODE_TIMEOUT, millis.to_string()));
         let splits = self.splits.then(|| (AUTO_SPLIT, "yes".to_string()));
         let leaders = self.leader_placement.map(|value| (LEADER_PLACEMENT, value.to_string()));
-        for (key, value) in [password, maxmemory, members, timeout, splits, leaders].into_iter().flatten() {
+        let record_key = password_file::record_key(NodeId(1));
+        let record = Some((record_key.as_str(), password_file::record_of(self.password)));
+        for (key, value) in
+            [password, record, maxmemory, members, timeout, splits, leaders].into_iter().flatten()
+        {
             let outcome = catalog.apply(CatalogCommand::Set { key: key.into(), value });
             assert!(matches!(outcome, CatalogOutcome::Done), "a new cluster accepts {key}");
         }
@@ -65,7 +72,8 @@ impl Seeds {
         {
             let state = if user.is_open() { "has NO PASSWORD" } else { "doesn't accept that password" };
             warnings.push(format!(
-                "--requirepass-file is ignored: it applies to a new cluster only, and this one {state}. Set it with CONFIG SET requirepass"
+                "--requirepass-file is ignored: it hasn't changed, as far as this node knows, and the cluster {state}. To set its \
+                 password, use CONFIG SET requirepass"
             ));
         }
         warnings

@@ -1,18 +1,20 @@
 //! Decides when a starting node stops answering `LOADING`.
 //!
 //! Commands that set up a connection need no shard, and are served sooner. But no command is served before
-//! the catalog is current, since its stored users and passwords may have been replaced.
+//! the catalog is current, since its stored users and passwords may have been replaced. Nor is one served
+//! before a new or changed password file is applied.
 //!
 //! Invariant: no such command is refused on a connection that stays open. Libraries ignore that error, and
 //! would go on in the wrong database, or outside their transaction.
 
 use crate::connection::Client;
-use crate::frontend::Frontend;
+use crate::frontend::{Frontend, FrontendState};
 use base::{Duration, GroupId, Time};
+use catalog::acl::password::PasswordDigest;
 use command::spec::Group;
 use command::{Spec, id};
 use env::Io;
-use env::api::ClientId;
+use env::api::{ClientId, Level};
 use env::request::ConnectionId;
 use std::collections::BTreeMap;
 
@@ -21,6 +23,10 @@ pub const HOLD_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The error of a node that doesn't serve yet.
 pub(crate) const LOADING: &str = "LOADING Sihai is starting: its shards don't serve yet. Retry in a moment";
+
+/// Why a node with a new or changed password file doesn't serve yet.
+pub(crate) const AWAITS_PASSWORD: &str =
+    "--requirepass-file is new or has changed: this node serves once the cluster has stored that password";
 
 /// The commands that change a connection's state, and INFO, by which libraries wait for the end of loading.
 const SETUP_COMMANDS: &str = "auth client hello info monitor multi psubscribe punsubscribe quit readonly readwrite reset \
@@ -32,6 +38,7 @@ pub(crate) struct Startup {
     started: Time,
     loading: bool,
     knows_users: bool,
+    awaits_password: bool,
     /// The clients whose command is held, and since when.
     held: BTreeMap<ClientId, Time>,
 }
@@ -39,7 +46,13 @@ pub(crate) struct Startup {
 impl Startup {
     /// The state of a node that starts at `now`.
     pub(crate) fn new(now: Time) -> Self {
-        Self { started: now, loading: true, knows_users: false, held: BTreeMap::new() }
+        Self {
+            started: now,
+            loading: true,
+            knows_users: false,
+            awaits_password: false,
+            held: BTreeMap::new(),
+        }
     }
 
     /// When the node started.
@@ -56,6 +69,22 @@ impl Startup {
     /// Whether the catalog has caught up, so that its users can be trusted.
     pub(crate) fn knows_users(&self) -> bool {
         self.knows_users
+    }
+
+    /// Whether the start waits until the password file is applied.
+    pub(crate) fn awaits_password(&self) -> bool {
+        self.awaits_password
+    }
+}
+
+impl FrontendState {
+    /// Whether a client with this password, or without one, could log in as the default user and administer
+    /// the cluster. `None` until the users are known.
+    pub fn is_administrator(&self, password: Option<PasswordDigest>) -> Option<bool> {
+        let access = self.users.default();
+        let logs_in =
+            password.map_or(access.user().is_open(), |digest| access.user().accepts_digest(&digest));
+        self.startup.knows_users.then(|| logs_in && access.can_administer())
     }
 }
 
@@ -129,7 +158,10 @@ impl Frontend<'_> {
         // Until a new cluster has its initial members, a write would be on one disk only.
         let is_formed = self.raft.catalog().is_none_or(|catalog| catalog.awaited_members().is_none());
         let is_done = is_ready && is_formed && (is_synced || waited);
-        if (is_synced || is_done) && !std::mem::replace(&mut self.state.startup.knows_users, true) {
+        if !(is_synced || is_done) || self.wait_for_password_file() {
+            return;
+        }
+        if !std::mem::replace(&mut self.state.startup.knows_users, true) {
             self.reject_early_remote_clients();
         }
         if is_done {
@@ -138,6 +170,18 @@ impl Frontend<'_> {
             self.raft.set_loaded();
             self.raft.warn_of_ignored_seeds(self.env);
         }
+    }
+
+    /// Returns whether the password file has yet to be applied, and logs the beginning of that wait.
+    fn wait_for_password_file(&mut self) -> bool {
+        let config = self.env.config();
+        let host = config.host.as_ref().map_or(self.env.me(), |first_engine| first_engine.node);
+        let is_pending = !self.raft.view().removed
+            && self.raft.catalog().is_some_and(|it| it.is_password_file_pending(host, config.seeds.password));
+        if !std::mem::replace(&mut self.state.startup.awaits_password, is_pending) && is_pending {
+            self.env.log(Level::Info, AWAITS_PASSWORD.to_string());
+        }
+        is_pending
     }
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod decommission;
 pub(crate) mod drain;
 pub(crate) mod drop_database;
 mod join;
+mod password_file;
 mod primary;
 pub(crate) mod rebuild;
 pub(crate) mod split;

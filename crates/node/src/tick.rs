@@ -24,6 +24,7 @@ impl Node {
             self.tick_cluster_version();
             self.tick_formation();
             self.tick_zone();
+            self.tick_password_file();
             self.tick_drain_record();
             self.tick_primary();
             if !self.frontend.is_loading() {

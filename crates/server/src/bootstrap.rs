@@ -238,7 +238,7 @@ async fn request_join(settings: &Settings, ports: &Ports, targets: &[String]) ->
         }
     };
     let reply = tokio::select! {
-        reply = join::join_cluster(targets, &settings.secret, settings.tls.as_deref(), request) => reply,
+        reply = join::join_cluster(targets, settings, request) => reply,
         never = answering => never,
     };
     let (admission, addresses) = reply.map_err(|error| error.to_string())?;

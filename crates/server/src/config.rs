@@ -130,7 +130,7 @@ impl Options {
         if !secret.is_some() && !main.is_loopback() {
             return error(format!(
                 "off loopback a cluster secret is required: whoever reaches a peer port on {main} could rewrite \
-                 everything. Make one (head -c 32 /dev/urandom | base64 > secret) and give it to every node with \
+                 everything. Make one (umask 077; head -c 32 /dev/urandom | base64 > secret) and give it to every node with \
                  --cluster-secret-file secret"
             ));
         }

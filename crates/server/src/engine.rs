@@ -25,6 +25,7 @@ use crate::ports::Listener;
 use crate::stream::{DetachedStream, Stream};
 use base::{Core, Outbox, Time};
 use bytes::Bytes;
+use catalog::acl::password::PasswordDigest;
 use node::api::{ClientId, Effect, Input, IoThreadStats, Level, MigrateOutcome};
 use shard::scripting::ScriptTask;
 use status::Status;
@@ -44,6 +45,9 @@ use tokio::time::{Instant, Sleep};
 pub trait NodeCore: Core<Input = Input, Effect = Effect> + 'static {
     /// The node's current status.
     fn status(&self, now: Time) -> Status;
+
+    /// See [`node::Node::admits_joiner`].
+    fn admits_joiner(&self, password: Option<PasswordDigest>) -> Option<bool>;
 }
 
 /// A type-erased engine, for inputs that don't come from clients.
@@ -53,6 +57,9 @@ pub trait InputSink {
 
     /// The node's current status.
     fn status(&self) -> Status;
+
+    /// See [`node::Node::admits_joiner`].
+    fn admits_joiner(&self, password: Option<PasswordDigest>) -> Option<bool>;
 
     /// Makes the process exit with this error.
     fn stop(&self, why: String);
@@ -468,6 +475,10 @@ impl<C: NodeCore> InputSink for Engine<C> {
 
     fn status(&self) -> Status {
         Engine::status(self)
+    }
+
+    fn admits_joiner(&self, password: Option<PasswordDigest>) -> Option<bool> {
+        self.core.borrow().admits_joiner(password)
     }
 
     fn stop(&self, why: String) {

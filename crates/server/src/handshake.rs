@@ -27,7 +27,7 @@
 //! A proof is HMAC-SHA256, under the cluster secret, of the prover's role and the transcript so far,
 //! including both nonces: it can't be replayed, reflected or moved to another handshake. The dialer proves
 //! first, so an unauthenticated party gets no proof to attack. Without a secret the key is empty, and only
-//! loopback is served; see `crate::peers`.
+//! this user's processes are served; see `crate::local_peers`.
 
 use crate::stream::Stream;
 use base::codec::{DecodeError, Decoder, Encoder};

@@ -12,7 +12,8 @@ use crate::clock;
 use crate::engine::InputSink;
 use crate::frame::{self, FrameError, FrameReader};
 use crate::handshake::{self, HANDSHAKE_TIMEOUT, HandshakeError, InboundPeer, Verdict};
-use crate::join::{self, PendingJoins, survey};
+use crate::join::{self, PendingJoins, credential, survey};
+use crate::local_peers;
 use crate::peers::{KEEPALIVE_INTERVAL, Links};
 use crate::ports::Listener;
 use crate::random;
@@ -23,7 +24,7 @@ use base::codec::{Decode, Encode};
 use base::{Duration, NodeId, Time};
 use bytes::Bytes;
 use congestion::Congestion;
-use node::api::{Input, JoinRequest};
+use node::api::{Input, JoinReply, JoinRequest};
 use node::formation::Answer;
 use std::cell::Cell;
 use std::io;
@@ -38,6 +39,8 @@ pub(crate) const HANDSHAKES_MAX: usize = 64;
 const REJECT_LINGER: Duration = Duration::from_millis(500);
 /// How long a join request waits for the node's reply. The joiner tries elsewhere much earlier.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often a join request checks whether a starting node knows the cluster's users.
+const USERS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A connection lets other tasks run after reading this much.
 const TURN_BYTES: u64 = 2 << 20;
 /// How long accepting pauses when the system has no more file descriptors.
@@ -69,9 +72,12 @@ impl PeerAcceptor {
                     ));
                 }
                 Ok((stream, address)) => {
-                    tokio::task::spawn_local(
-                        self.clone().receive(listener.establish(stream, address), address),
-                    );
+                    let Ok(own) = stream.local_addr() else { continue };
+                    tokio::task::spawn_local(self.clone().receive(
+                        listener.establish(stream, address),
+                        own,
+                        address,
+                    ));
                 }
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
@@ -82,14 +88,16 @@ impl PeerAcceptor {
         }
     }
 
-    async fn receive(self: Rc<Self>, stream: Establishing, address: SocketAddr) {
-        if !self.links.secret().is_some() && !address.ip().to_canonical().is_loopback() {
-            self.log.warn(format_args!(
-                "peer {address} was refused: off loopback a cluster secret is required (--cluster-secret-file)"
-            ));
-            return;
-        }
+    async fn receive(self: Rc<Self>, stream: Establishing, own: SocketAddr, address: SocketAddr) {
         let slot = HandshakeSlot::acquire(&self);
+        match local_peers::check_dialer(self.links.secret(), own, address).await {
+            Ok(()) => {}
+            // Normal for port probes, and for a node that abandons a dial.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return tracing::debug!("peer {address} was refused: {error}");
+            }
+            Err(error) => return self.log.warn(format_args!("peer {address} was refused: {error}")),
+        }
         let Some(mut stream) = stream.await else { return };
         let (me, secret) = (self.links.me(), &self.links.secret().bound_to(&stream));
         let mut process = None;
@@ -248,8 +256,7 @@ impl PeerAcceptor {
 
     /// Serves one join request, or an initial member's query.
     async fn serve_joiner(&self, stream: &mut Stream) -> Result<(), String> {
-        let Stream { read, write } = stream;
-        let request = timeout(HANDSHAKE_TIMEOUT, read_frame(read))
+        let request = timeout(HANDSHAKE_TIMEOUT, read_frame(stream))
             .await
             .map_err(|_| "it sent no request".to_string())?;
         let request = match request {
@@ -259,11 +266,20 @@ impl PeerAcceptor {
         };
         if survey::decode_query(request.clone()).is_ok() {
             let answer = Answer::of_member(self.links.me().cluster, &self.sink.status());
-            return write_frame(write, &survey::encode_answer(answer)).await;
+            return write_frame(stream, &survey::encode_answer(answer)).await;
         }
         let request = JoinRequest::from(
             join::Request::from_bytes(request).map_err(|error| format!("it can't be read: {error}"))?,
         );
+        if !self.links.secret().is_some() && !self.check_credential(stream).await? {
+            let rejection = join::Reply(JoinReply::Rejected(credential::REJECTION.into()));
+            let address = &request.addresses.peer;
+            self.log.warn(format_args!(
+                "the node at {address} may not join: it lacks an administrator's password"
+            ));
+            return write_frame(stream, &rejection.to_bytes()).await;
+        }
+        let Stream { read, write } = stream;
         let (ticket, receiver) = self.pending_joins.register();
         self.sink.input(clock::now(), Input::Join { ticket: ticket.number(), request });
         let reply = tokio::select! {
@@ -273,6 +289,23 @@ impl PeerAcceptor {
         let Ok(Ok(reply)) = reply else { return Err("no reply is available yet; it will retry".to_string()) };
         write_frame(write, &join::Reply(reply).to_bytes()).await?;
         write.shutdown().await.map_err(|error| error.to_string())
+    }
+
+    /// Returns whether a node may join without a cluster secret. Asks for its credential if one is needed.
+    async fn check_credential(&self, stream: &mut Stream) -> Result<bool, String> {
+        let users_are_known = async {
+            while self.sink.admits_joiner(None).is_none() {
+                sleep(USERS_POLL_INTERVAL).await;
+            }
+        };
+        timeout(JOIN_TIMEOUT, users_are_known).await.map_err(|_| "this node is starting; it will retry")?;
+        let admits = |password| self.sink.admits_joiner(password) == Some(true);
+        if admits(None) {
+            return Ok(true);
+        }
+        let answer = join::exchange(stream, credential::CHALLENGE).await?;
+        let given = credential::decode(&answer);
+        Ok(given.as_ref().is_some_and(credential::is_of_own_engine) || admits(given))
     }
 }
 

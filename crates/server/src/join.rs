@@ -3,8 +3,10 @@
 //! The request carries a random nonce, which is stored in the node's first directory until it belongs to a
 //! cluster. That makes joining idempotent: a crash or a lost reply doesn't create two members.
 
+pub(crate) mod credential;
 pub mod survey;
 
+use crate::config::Settings;
 use crate::handshake::{self, DialRequest, HandshakeError, Identity, Secret, get_u128, put_u128};
 use crate::inbound::{read_frame, write_frame};
 use crate::peers;
@@ -90,16 +92,16 @@ impl std::fmt::Display for JoinError {
 /// builds the request from the connection's local address, at which the others can reach this machine.
 pub async fn join_cluster(
     targets: &[String],
-    secret: &Secret,
-    tls: Option<&NodeTls>,
+    settings: &Settings,
     request: impl Fn(IpAddr) -> JoinRequest,
 ) -> Result<(Admission, Addresses), JoinError> {
+    let secret = &settings.secret;
     let mut last_errors = BTreeMap::new();
     let mut rounds = 0;
     loop {
         let mut rejected_by = None;
         for target in targets {
-            let error = match try_member(target, secret, tls, &request).await {
+            let error = match try_member(target, settings, &request).await {
                 Ok((JoinReply::Accepted { cluster, node, peers }, addresses)) => {
                     return Ok((Admission { cluster, node, peers }, addresses));
                 }
@@ -141,18 +143,20 @@ impl From<String> for AttemptError {
 /// Asks one member for admission.
 pub(crate) async fn try_member(
     target: &str,
-    secret: &Secret,
-    tls: Option<&NodeTls>,
+    settings: &Settings,
     request: impl Fn(IpAddr) -> JoinRequest,
 ) -> Result<(JoinReply, Addresses), AttemptError> {
-    let (mut stream, found) = dial(target, secret, tls).await?;
+    let (mut stream, found) = dial(target, &settings.secret, settings.tls.as_deref()).await?;
     if found.node == NodeId::NONE {
         return Err(AttemptError::Transient(NO_CLUSTER.into()));
     }
     let local = stream.local_addr().map_err(|error| error.to_string())?.ip().to_canonical();
     let request = Request(request(local));
     let hint = if request.0.zone.is_some() { " Release 0.1.0 admits no node with --zone" } else { "" };
-    let reply = exchange(&mut stream, &request.to_bytes()).await;
+    let mut reply = exchange(&mut stream, &request.to_bytes()).await;
+    if reply.as_deref() == Ok(credential::CHALLENGE) {
+        reply = exchange(&mut stream, &credential::encode(&request.0, settings.node.seeds.password)).await;
+    }
     let reply = reply.map_err(|error| format!("{error} (does the cluster have a majority?{hint})"))?;
     let Reply(reply) =
         Reply::from_bytes(reply).map_err(|error| format!("its answer can't be read: {error}"))?;
@@ -177,7 +181,8 @@ pub(crate) async fn dial(
     }
 }
 
-async fn exchange(stream: &mut Stream, request: &[u8]) -> Result<Bytes, String> {
+/// Sends a frame, and reads the frame that answers it.
+pub(crate) async fn exchange(stream: &mut Stream, request: &[u8]) -> Result<Bytes, String> {
     let exchange = async {
         write_frame(stream, request).await?;
         read_frame(stream).await.map_err(|error| error.to_string())

@@ -2,7 +2,8 @@
 //!
 //! - Startup: [`config`] produces the settings; [`host`] and [`serve`] start one [`engine`] per thread.
 //! - Clients: [`clients`], [`outgoing`], [`io_threads`], and [`loading`] until the node has joined a cluster.
-//! - Peers: [`peers`] (outbound), [`inbound`], [`frame`], [`handshake`], [`join`].
+//! - Peers: [`peers`] (outbound), [`inbound`], [`frame`], [`handshake`], [`join`]. Without a
+//!   cluster secret, `local_peers` decides who may be one.
 //! - Transport: [`ports`], [`stream`] and [`tls`].
 //! - Background threads: [`disk`] for storage, [`workers`] for scripts, [`archive`] for backups, [`http`] for
 //!   probes, metrics and the console.
@@ -47,6 +48,8 @@ pub mod io_threads;
 pub mod join;
 /// LOADING replies before the node has started.
 pub mod loading;
+/// The peers that a node without a cluster secret trusts.
+mod local_peers;
 /// Log setup and the startup banner.
 pub mod logging;
 /// The threads for the shards' long operations.

@@ -123,7 +123,8 @@ pub fn banner(settings: &Settings, addresses: &Addresses, cluster: u128, node: u
         true => String::new(),
         false => format!("-h {} ", settings.client.ip()),
     };
-    let secret = if settings.secret.is_some() { "with the cluster secret" } else { "this machine only" };
+    let secret =
+        if settings.secret.is_some() { "with the cluster secret" } else { "this user on this machine only" };
     let tls_flags = settings
         .tls
         .as_ref()

@@ -11,7 +11,7 @@
 //! Heartbeats wait neither for large messages (`send_queue`) nor for a stalled engine (`keepalive`).
 //!
 //! No message is read before both ends have proved that they know the cluster secret. Without a secret, only
-//! loopback addresses are dialed.
+//! processes of this user on this machine are peers (`crate::local_peers`).
 
 use crate::clock;
 use crate::engine::InputSink;

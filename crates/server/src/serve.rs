@@ -17,6 +17,7 @@ use crate::ports::{BoundPort, Listener, Listeners};
 use crate::signals::Signals;
 use crate::workers::Workers;
 use base::{Duration, Time};
+use catalog::acl::password::PasswordDigest;
 use node::Node;
 use node::api::Fatal;
 use node::api::{Input, SystemStats};
@@ -39,6 +40,10 @@ const READY_POLL_INTERVAL: Duration = Duration::from_millis(2);
 impl NodeCore for Node {
     fn status(&self, now: Time) -> Status {
         Node::status(self, now)
+    }
+
+    fn admits_joiner(&self, password: Option<PasswordDigest>) -> Option<bool> {
+        Node::admits_joiner(self, password)
     }
 }
 

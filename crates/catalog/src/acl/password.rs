@@ -51,7 +51,7 @@ impl PasswordDigest {
     }
 
     /// Compares in constant time.
-    pub(crate) fn equals(&self, other: &Self) -> bool {
+    pub fn equals(&self, other: &Self) -> bool {
         self.0.iter().zip(other.0).fold(0, |different, (a, b)| different | (a ^ b)) == 0
     }
 }

@@ -49,6 +49,7 @@ impl Catalog {
         let mut settings = self.settings.clone();
         settings.retain(|key, _| {
             ![&own[..], &PLACEMENT_SETTINGS, &setting::IMMUTABLE].concat().contains(&key.as_str())
+                && !crate::password_file::is_record(key)
         });
         settings
     }

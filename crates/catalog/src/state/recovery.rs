@@ -6,6 +6,7 @@ use super::topology::Topology;
 use super::{Catalog, Member, MemberState, setting};
 use crate::Feature;
 use crate::backup::StoppedBackup;
+use crate::password_file::record_key;
 use crate::settings::upgrade::setting_to_keep;
 use base::{DatabaseId, DatabaseIndex, NodeId};
 use std::collections::BTreeSet;
@@ -57,6 +58,9 @@ impl Catalog {
         self.settings.insert(setting::RECOVERED_FROM.into(), former.join(","));
         self.settings.insert(setting::PRIMARY.into(), node.to_string());
         self.settings.remove(setting::INITIAL_MEMBERS);
+        if let Some(record) = self.settings.remove(&record_key(survivor)) {
+            self.settings.insert(record_key(node), record);
+        }
         self.drains.clear();
         // The shards' fences are dropped, since they may be newer than this state.
         self.swaps = Default::default();

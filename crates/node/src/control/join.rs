@@ -6,6 +6,7 @@ use base::GroupId;
 use base::codec::Encode;
 use bytes::Bytes;
 use catalog::Feature;
+use catalog::acl::password::PasswordDigest;
 use catalog::command::{CatalogCommand, CatalogOutcome, outcome_of};
 use catalog::member::{JoinRequest, PeerAddress};
 use catalog::state::setting;
@@ -44,6 +45,12 @@ impl Node {
                 self.change_catalog(&command);
             }
         }
+    }
+
+    /// Whether a node without a cluster secret may join with this password, or without one. `None` until the
+    /// users are known.
+    pub fn admits_joiner(&self, password: Option<PasswordDigest>) -> Option<bool> {
+        self.frontend.is_administrator(password)
     }
 
     /// Proposes to add the node to the catalog. `ticket` identifies the request at the driver.

@@ -1,5 +1,7 @@
 //! ACL users through any node: authentication, denials, and the effect of rule changes on open connections.
 
+mod password_file;
+
 use crate::common::{Connection, World, assert_replies, request};
 use base::Duration;
 

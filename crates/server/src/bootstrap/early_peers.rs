@@ -4,6 +4,7 @@ use crate::config::Settings;
 use crate::handshake::{self, Claim, HANDSHAKE_TIMEOUT, Identity, InboundPeer, OtherClusters};
 use crate::inbound::{HANDSHAKES_MAX, read_frame};
 use crate::join::survey;
+use crate::local_peers;
 use crate::random;
 use crate::serve::Ports;
 use crate::stream::Stream;
@@ -43,8 +44,10 @@ impl EarlyPeers {
                     continue;
                 }
             };
+            let Ok(own) = socket.local_addr() else { continue };
             let (stream, secret) = (ports.peer.establish(socket, address), settings.secret.clone());
             self.handshakes.spawn_local(async move {
+                local_peers::check_dialer(&secret, own, address).await.ok()?;
                 let mut stream = stream.await?;
                 let (nobody, secret) =
                     (Identity { cluster: 0, node: NodeId::NONE }, secret.bound_to(&stream));

@@ -115,14 +115,13 @@ impl Driver<'_> {
         target: &str,
         addresses: &Addresses,
     ) -> Result<Option<Admission>, String> {
-        let Settings { secret, tls, node, .. } = self.settings;
         let request = JoinRequest {
             nonce: self.nonce,
             addresses: addresses.clone(),
             host: None,
-            zone: node.zone.clone(),
+            zone: self.settings.node.zone.clone(),
         };
-        match join::try_member(target, secret, tls.as_deref(), |_| request.clone()).await {
+        match join::try_member(target, self.settings, |_| request.clone()).await {
             Ok((JoinReply::Accepted { cluster, node, peers }, _)) => {
                 Ok(self.formation.borrow().accepts(cluster).then_some(Admission { cluster, node, peers }))
             }

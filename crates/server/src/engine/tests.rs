@@ -12,6 +12,7 @@ use crate::{clock, inbound};
 use base::codec::Encode;
 use base::{Core, Duration, NodeId, Outbox, Time};
 use bytes::Bytes;
+use catalog::acl::password::PasswordDigest;
 use node::api::{ClientId, Effect, Input, PeerAddress};
 use node::wire::PeerMessage;
 use status::Status;
@@ -106,6 +107,10 @@ impl Core for Echo {
 impl NodeCore for Echo {
     fn status(&self, _: Time) -> Status {
         Status::default()
+    }
+
+    fn admits_joiner(&self, _: Option<PasswordDigest>) -> Option<bool> {
+        Some(true)
     }
 }
 

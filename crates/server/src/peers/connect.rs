@@ -1,6 +1,7 @@
 //! Opening a connection to a peer port: the name lookup, TCP, and TLS.
 
 use crate::handshake::Secret;
+use crate::local_peers;
 use crate::stream::Stream;
 use crate::tls::{Mode, NodeTls};
 use base::Duration;
@@ -15,7 +16,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a name lookup may take. Resolvers commonly ask their next server after five seconds.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Connects to a peer port. Without a secret, only loopback addresses are allowed.
+/// Connects to a peer port. Without a secret, only this user's processes on loopback are allowed.
 pub(crate) async fn connect(address: &str, secret: &Secret, tls: Option<&NodeTls>) -> io::Result<Stream> {
     let open = || connect_resolved(resolve(address), secret);
     if let Some(tls) = tls {
@@ -41,15 +42,14 @@ async fn connect_resolved(
 ) -> io::Result<TcpStream> {
     let mut last = io::Error::other("the name has no address");
     for resolved in lookup.await? {
-        if !secret.is_some() && !resolved.ip().to_canonical().is_loopback() {
-            last = io::Error::other(
-                "off loopback a cluster secret is required: start every node with --cluster-secret-file",
-            );
+        if let Err(error) = local_peers::check_address(secret, resolved) {
+            last = error;
             continue;
         }
         match timeout(CONNECT_TIMEOUT, TcpStream::connect(resolved)).await {
             Ok(Ok(stream)) => {
                 crate::clients::configure_socket(&stream);
+                local_peers::check_acceptor(secret, stream.local_addr()?, resolved).await?;
                 return Ok(stream);
             }
             Ok(Err(error)) => last = error,

@@ -4,6 +4,7 @@
 mod demo;
 mod jobs;
 mod members;
+mod passwords;
 mod splits;
 mod tls;
 

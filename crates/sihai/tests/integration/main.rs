@@ -29,6 +29,9 @@ mod manual;
 mod one_node;
 /// Foreign directories and clusters, and restarts.
 mod operational_faults;
+/// Nodes that run as different users. Ignored, and run by `.ci/run` as root.
+#[cfg(target_os = "linux")]
+mod other_users;
 /// Full disks, and ten thousand clients.
 mod privileged;
 /// The commands of the tour.

@@ -7,6 +7,7 @@
 
 use super::Inspector;
 use crate::frontend::Frontend;
+use crate::startup::AWAITS_PASSWORD;
 use base::{GroupId, Index, ReplicaId};
 use catalog::Catalog;
 use catalog::settings::replication;
@@ -106,6 +107,7 @@ impl Inspector<'_> {
                 "this node was removed from its cluster, so its view is out of date: ask a member".into(),
             );
         }
+        reasons.extend(self.state.startup.awaits_password().then(|| AWAITS_PASSWORD.into()));
         if let Some(awaited) = meta.awaited_members() {
             let joined = meta.hosts().engines.len();
             reasons

@@ -1,0 +1,92 @@
+//! A password protects the data of a cluster that has no cluster secret, and never separates its members.
+
+use crate::common::timing::Timing;
+use crate::common::{Client, Dir, Node, Ports, bulk, error_code, ok, wait_for, wait_voters};
+
+/// Starts the node whose directory is `name`, perhaps with a password file.
+fn start(dir: &Dir, name: &str, ports: Ports, password: Option<&str>, flags: &[&str]) -> Node {
+    let (data, file) = (dir.at(name), dir.at(&format!("{name}.password")));
+    let mut all = [&["--dir", data.as_str(), "--shards", "1"], flags].concat();
+    if let Some(password) = password {
+        std::fs::write(&file, password).expect("it can be written");
+        all.extend(["--requirepass-file", &file]);
+    }
+    Timing::SlowElections.start(ports, &all)
+}
+
+fn ready(mut node: Node) -> Node {
+    node.wait_ready();
+    node
+}
+
+fn logged_in(node: &Node, password: &str) -> Client {
+    let mut client = node.client();
+    assert_eq!(client.call(&["AUTH", password]), ok());
+    client
+}
+
+#[test]
+fn a_node_joins_a_cluster_with_a_password_only_with_that_password() {
+    let dir = Dir::new("join-password");
+    let first = ready(start(&dir, "first", Ports::free(), Some("right"), &[]));
+    let mut admin = logged_in(&first, "right");
+    assert_eq!(admin.call(&["SET", "key", "value"]), ok());
+    let target = format!("127.0.0.1:{}", first.ports.peer);
+    let join = |name, password| start(&dir, name, Ports::free(), password, &["--join", &target]);
+    let assert_refused = |mut node: Node| {
+        node.wait_log("it has a password or ACL users, and no cluster secret");
+        assert_eq!(node.wait_exit().code(), Some(1));
+    };
+    assert_refused(join("second", None));
+    assert_refused(join("second", Some("wrong")));
+    let second = ready(join("second", Some("right")));
+    assert_eq!(logged_in(&second, "right").call(&["GET", "key"]), bulk("value"));
+
+    // The password of a restricted default user isn't worth a copy of all data.
+    assert_eq!(admin.call(&["ACL", "SETUSER", "admin", "on", ">admin", "~*", "+@all"]), ok());
+    assert_eq!(admin.call(&["ACL", "SETUSER", "default", "-@all", "+get"]), ok());
+    assert_refused(join("third", Some("right")));
+    assert_eq!(first.status().expect("it answers")["nodes"].as_array().map(Vec::len), Some(2));
+}
+
+#[test]
+fn a_member_that_has_missed_a_new_password_returns_and_adds_an_engine() {
+    let dir = Dir::new("later-password");
+    let first = ready(start(&dir, "first", Ports::free(), None, &[]));
+    let join = ["--join", &format!("127.0.0.1:{}", first.ports.peer)];
+    let _second = ready(start(&dir, "second", Ports::free(), None, &join));
+    let mut third = ready(start(&dir, "third", Ports::for_engines(2), None, &join));
+    wait_voters(&first, 3);
+    assert!(third.terminate().success());
+    let mut admin = first.client();
+    assert_eq!(admin.call(&["CONFIG", "SET", "requirepass", "later"]), ok());
+    assert_eq!(admin.call(&["SET", "key", "value"]), ok());
+
+    let third = ready(start(&dir, "third", third.ports, None, &["--engines", "2"]));
+    assert_eq!(logged_in(&third, "later").call(&["GET", "key"]), bulk("value"));
+    assert_eq!(third.status().expect("it answers")["nodes"].as_array().map(Vec::len), Some(4));
+}
+
+#[test]
+fn a_new_or_changed_password_file_is_applied_before_the_first_command() {
+    let dir = Dir::new("password-file");
+    let restart = |mut node: Node, password| {
+        node.kill();
+        let node = start(&dir, "data", node.ports, Some(password), &[]);
+        let mut client = wait_for("the port", || Client::try_connect(node.ports.client).ok());
+        let mut get =
+            || Some(error_code(&client.call(&["GET", "key"]))).filter(|it| it.as_deref() != Some("LOADING"));
+        assert_eq!(wait_for("the end of loading", &mut get).as_deref(), Some("NOAUTH"));
+        node
+    };
+    let node = restart(ready(start(&dir, "data", Ports::free(), None, &[])), "new");
+    assert_eq!(logged_in(&node, "new").call(&["CONFIG", "SET", "requirepass", "by-command"]), ok());
+
+    let node = restart(node, "new");
+    logged_in(&node, "by-command");
+    node.wait_log("--requirepass-file is ignored");
+
+    let node = restart(node, "changed");
+    assert_eq!(error_code(&node.client().call(&["AUTH", "by-command"])).as_deref(), Some("WRONGPASS"));
+    logged_in(&node, "changed");
+}

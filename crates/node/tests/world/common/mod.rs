@@ -228,7 +228,7 @@ fn open(disk: &MemoryDisk, salt: u32, reserve_bytes: u64) -> (Store<MemoryDisk>,
         snapshot_sync_bytes: 256,
         reserve_bytes,
         recovered_bytes_max: 0,
-        progress: None,
+        ..Options::default()
     };
     Store::open(vec![disk.handle()], options).expect("the store opens")
 }

@@ -97,7 +97,8 @@ impl Connection {
         }
     }
 
-    async fn receive_in_time(&mut self) -> Result<Frame, Error> {
+    /// Waits for the next frame, as long as a node may take to reply.
+    pub(crate) async fn receive_in_time(&mut self) -> Result<Frame, Error> {
         timeout(REPLY_TIMEOUT, self.receive()).await.unwrap_or(Err(Error::NoReply))
     }
 

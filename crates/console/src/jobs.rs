@@ -8,6 +8,7 @@ use crate::error::{Error, Handled};
 use crate::layout::{self, Tab};
 use crate::live::{self, LiveView};
 use crate::routes::Console;
+use crate::session::{Reply, command, is_key_denied, read_probe};
 use crate::viewer::Viewer;
 use axum::response::Response;
 use axum::routing::{get, post};
@@ -71,14 +72,16 @@ impl LiveView for JobsView {
         let commands =
             jobs.iter().take(CARDS_MAX).map(|job| vec!["JOB".into(), "STATUS".into(), job.text("name")]);
         let statuses = connection.call_all::<String>(&commands.collect::<Vec<_>>()).await?;
+        let mut cards = Vec::new();
+        // A job may have been deleted since it was listed.
+        for job in statuses.iter().filter(|status| status.error().is_none()).map(Fields::of) {
+            cards.push(card::render(viewer, job, may_show_error(&mut connection, job).await?));
+        }
         self.connection = Some(connection);
         let (language, more) = (viewer.language, jobs.len().saturating_sub(CARDS_MAX));
         Ok(vec![html! {
             div #jobs {
-                // A job may have been deleted since it was listed.
-                @for status in statuses.iter().filter(|status| status.error().is_none()) {
-                    (card::render(viewer, Fields::of(status)))
-                }
+                @for card in cards { (card) }
                 @if jobs.is_empty() {
                     section.card {
                         (layout::empty(language.pick("No jobs yet", "还没有任务"), language.pick(
@@ -91,4 +94,16 @@ impl LiveView for JobsView {
             }
         }])
     }
+}
+
+/// Whether the user may see a job's error. That error names the key at which the job has paused, and a job
+/// also visits the keys that its user may not read.
+async fn may_show_error(connection: &mut Connection, job: Fields<'_>) -> Result<bool, Error> {
+    if job.text("error").is_empty() {
+        return Ok(true);
+    }
+    let failures = connection.call_all(&[command!["JOB", "ERRORS", job.text("name")]]).await?.remove(0);
+    let paused_at = failures.items().iter().filter(|failure| failure.field("skipped").count() == Some(0));
+    let probes = Vec::from_iter(paused_at.map(|failure| read_probe(failure.field("key").bytes())));
+    Ok(!connection.call_all(&probes).await?.iter().any(is_key_denied))
 }

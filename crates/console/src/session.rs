@@ -4,7 +4,7 @@ use crate::connection::Connection;
 use crate::error::Error;
 use crate::language::Language;
 use crate::viewer::Viewer;
-use resp::Frame;
+use resp::{ErrorKind, Frame};
 
 /// A command's name and arguments.
 pub(crate) type Command = Vec<Vec<u8>>;
@@ -79,6 +79,16 @@ impl<'a> Session<'a> {
 /// Turns an error reply into an error.
 pub(crate) fn checked(reply: Frame) -> Result<Frame, Error> {
     reply.error().map(|text| Error::Reply(text.into_owned())).map_or(Ok(reply), Err)
+}
+
+/// A cheap command that needs the right to read `key`. It replies with the key's TTL in milliseconds.
+pub(crate) fn read_probe(key: &[u8]) -> Command {
+    command!["PTTL", key]
+}
+
+/// Whether a reply says that the user's ACL doesn't allow the command's key.
+pub(crate) fn is_key_denied(reply: &Frame) -> bool {
+    reply.error().is_some_and(|text| ErrorKind::of(&text) == ErrorKind::AccessDenied)
 }
 
 /// Says in the user's language what a refusal by the ACL means. Other errors stay.

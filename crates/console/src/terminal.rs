@@ -1,10 +1,14 @@
 //! The command line: any command, with its trace on the map and as a waterfall.
 //!
 //! Each open page has a [`session`]: one connection, so SELECT, MULTI and WATCH work as in redis-cli. No
-//! request waits long. While a command blocks or the session is subscribed, the page keeps asking for more.
+//! request waits long. While a command blocks or the session is subscribed, the page keeps asking for more;
+//! [`requests`] answers it.
 
+mod attempts;
 mod help;
+mod prompt;
 pub(crate) mod reply;
+mod requests;
 mod session;
 mod sessions;
 
@@ -12,19 +16,18 @@ pub(crate) use sessions::Terminals;
 
 use crate::cluster::map;
 use crate::cluster::observer::Observer;
-use crate::error::{Error, Handled, LoginRequired};
+use crate::error::Error;
 use crate::language::Language;
 use crate::layout::{self, Tab};
 use crate::live::{self, LiveView};
 use crate::routes::Console;
-use crate::trace;
 use crate::viewer::Viewer;
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Form, Router};
 use maud::{Markup, html};
+use prompt::Prompt;
 use serde::Deserialize;
-use session::{Output, Prompt};
 
 const STREAM: &str = "/terminal/live";
 
@@ -38,12 +41,12 @@ pub(crate) fn routes() -> Router<Console> {
     Router::new()
         .route("/terminal", get(page))
         .route(STREAM, get(async |viewer: Viewer| live::stream(viewer, MapView::default())))
-        .route("/terminal/run", post(run))
-        .route("/terminal/close", post(close))
+        .route("/terminal/run", post(requests::run))
+        .route("/terminal/close", post(requests::close))
         .route(
             "/terminal/help",
             post(async |viewer: Viewer, Form(input): Form<Input>| {
-                layout::respond(help::render(viewer.language, &input.line.unwrap_or_default()))
+                layout::respond(help::render(viewer.language, &input.line))
             }),
         )
 }
@@ -86,9 +89,12 @@ fn view(language: Language, map: Markup) -> Markup {
         div.terminal data-script="terminal" {
             section.card.shell {
                 div #log role="log" tabindex="0" aria-label=(language.pick("Commands and replies", "命令与回复")) { (welcome(language)) }
+                template #skipped {
+                    p.muted { (language.pick("The remaining lines were not executed. ↑ recalls them.", "其余各行没有执行，按 ↑ 可以找回。")) }
+                }
                 div #help {}
                 form #entry {
-                    (prompt(&Prompt::default(), ""))
+                    (Prompt::default().render("", 0))
                     textarea #line rows="1" spellcheck="false" autocapitalize="none" autocomplete="off" autofocus
                         aria-label=(language.pick("Command", "命令")) aria-controls="help" aria-autocomplete="list"
                         placeholder=(language.pick("Type a command", "输入命令")) {}
@@ -118,67 +124,9 @@ fn welcome(language: Language) -> Markup {
     }
 }
 
-/// The prompt carries the session's id and state to the script.
-fn prompt(prompt: &Prompt, id: &str) -> Markup {
-    html! { span #prompt data-session=(id) data-waiting[prompt.is_waiting] { (prompt.text()) } }
-}
-
+/// The line that the user is typing.
 #[derive(Deserialize)]
 struct Input {
-    /// Empty before the first command.
     #[serde(default)]
-    session: String,
-    /// `None` asks for more replies to the last command.
-    line: Option<String>,
-}
-
-async fn run(viewer: Viewer, Form(input): Form<Input>) -> Handled {
-    let (terminals, language) = (&viewer.console.terminals, viewer.language);
-    let mut log = Vec::new();
-    let mut state = prompt(&Prompt::default(), "");
-    let result = async {
-        let (id, session) = terminals.find_or_open(&viewer, &input.session).await?;
-        let mut session = session.lock().await;
-        let result = match &input.line {
-            Some(line) => {
-                log.push(html! { p.command { span { (session.prompt().text()) } " " (line) } });
-                session.run(language, line).await
-            }
-            None => session.wait().await,
-        };
-        if result.is_ok() && !session.has_ended() {
-            state = prompt(session.prompt(), &id);
-        } else {
-            terminals.close(&viewer, &id);
-        }
-        result
-    };
-    match result.await {
-        Ok(outputs) => log.extend(outputs.iter().map(|output| render(&viewer, output))),
-        Err(Error::LoginRequired) => return Err(LoginRequired),
-        Err(error) => log.push(html! { pre.error { (error.message(language)) } }),
-    }
-    Ok(layout::respond(html! { div data-append="log" { @for entry in log { (entry) } } (state) }))
-}
-
-async fn close(viewer: Viewer, Form(input): Form<Input>) -> Response {
-    viewer.console.terminals.close(&viewer, &input.session);
-    let text = viewer
-        .language
-        .pick("Stopped. The next command starts a new connection.", "已停止。下一条命令将使用新的连接。");
-    layout::respond(html! { div data-append="log" { p.muted { (text) } } (prompt(&Prompt::default(), "")) })
-}
-
-fn render(viewer: &Viewer, output: &Output) -> Markup {
-    let language = viewer.language;
-    html! {
-        div.result {
-            (reply::render(language, &output.reply))
-            @if let Some(trace) = &output.trace {
-                @let time = trace.duration(language);
-                button.small.quiet data-trace aria-label=(tr!(language, "Show the trace, {time}", "显示追踪，{time}")) { (time) }
-                template { (trace::waterfall(viewer, trace)) }
-            }
-        }
-    }
+    line: String,
 }

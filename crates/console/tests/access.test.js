@@ -2,9 +2,10 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { readFileSync } from "node:fs";
 import { request } from "node:http";
 import { after, before, test } from "node:test";
-import { launch, open, sees, visit } from "./common/browser.js";
+import { enter, launch, open, sees, visit } from "./common/browser.js";
 import { startCluster } from "./common/nodes.js";
 
 const ADMIN = ["AUTH", "admin secret"];
@@ -30,13 +31,6 @@ async function logIn(page, user, password) {
   await page.fill("[name=user]", user);
   await page.fill("[name=password]", password);
   await Promise.all([page.waitForEvent("load"), page.keyboard.press("Enter")]);
-}
-
-async function enter(page, line) {
-  await page.fill("#line", line);
-  await page.press("#line", "Enter");
-  await page.locator('#entry:not([aria-busy="true"])').waitFor();
-  return page.locator("#log pre").last().textContent();
 }
 
 test("a foreign Host is refused, except by the probes", async () => {
@@ -124,6 +118,31 @@ test("a restricted user sees and does only what its commands allow", async (t) =
   await node.call(ADMIN, ["ACL", "SETUSER", "reader", "resetpass", ">other"]);
   await visit(page, "/");
   await page.locator(".login").waitFor();
+});
+
+test("the manual's observer can use the views, and can't disturb other clients", async (t) => {
+  const manual = readFileSync(new URL("../../../docs/console.md", import.meta.url), "utf8");
+  await node.call(ADMIN, manual.match(/^ACL SETUSER observer .*/m)[0].split(" "), ["SELECT", 2], ["SET", "observed", "1"]);
+  const page = await open(t, browser, node.url);
+  await logIn(page, "observer", "a-long-password");
+  await sees(page, "#health", "All is well");
+  await visit(page, "/keys?db=2");
+  await sees(page, "#key-rows", "observed");
+  await visit(page, "/databases");
+  await sees(page, "#clients", "observer");
+  await visit(page, "/terminal");
+  for (const line of ["CLIENT KILL ID 999999", "CLIENT PAUSE 1", "CLIENT UNPAUSE", "CLIENT UNBLOCK 999999", "CLIENT NO-EVICT ON", "DEL observed"]) {
+    assert.match(await enter(page, line), /NOPERM/, line);
+  }
+});
+
+test("a job's error doesn't name a key that the user may not read", async (t) => {
+  const library = "#!lua name=read\nredis.register_function('read', function(keys) for _, key in ipairs(keys) do redis.call('GET', key) end end)";
+  await node.call(ADMIN, ["FUNCTION", "LOAD", library], ["ACL", "SETUSER", "worker", "on", ">pass", "~public:*", "+@all"]);
+  await node.call(["AUTH", "worker", "pass"], ["JOB", "START", "reading", "read", "MATCH", "priv*"]);
+  const page = await open(t, browser, `${node.url}/jobs`);
+  await logIn(page, "worker", "pass");
+  assert.match(await page.textContent(".job .notice"), /^It has failed at a key that your user may not read/);
 });
 
 test("failed logins are rate-limited, even before a right password", async () => {

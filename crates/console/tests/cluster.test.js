@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { launch, open, sees, visit } from "./common/browser.js";
+import { enter, launch, open, sees, visit } from "./common/browser.js";
 import { startCluster, until } from "./common/nodes.js";
 
 const MARKUP = `<img src=x onerror=alert(1)>"'&amp;`;
@@ -17,13 +17,6 @@ before(async () => {
   await until("every node leads its share", isBalanced);
 });
 after(() => Promise.all([browser?.close(), cluster?.stop()]));
-
-/** Enters lines, and waits until all are answered. */
-async function enter(page, text) {
-  await page.fill("#line", text);
-  await page.press("#line", "Enter");
-  await page.locator('#entry:not([aria-busy="true"])').waitFor();
-}
 
 const lastReply = (page) => page.locator("#log pre").last().textContent();
 
@@ -129,7 +122,9 @@ test("a command isn't executed once its connection is lost", async (t) => {
   await nodes[0].call(["CLIENT", "KILL", "ID", (await lastReply(page)).split(" ")[1]]);
   await enter(page, "SET stray 1\nSET stray 2");
   assert.match(await lastReply(page), /^Not executed: the connection was closed/);
-  assert.equal(await nodes[0].call(["GET", "stray"]), null);
+  assert.equal(await nodes[0].call(["SELECT", 3], ["GET", "stray"]), null);
+  await enter(page, "SET stray 3");
+  assert.equal(await nodes[0].call(["SELECT", 3], ["GET", "stray"]), "3");
 });
 
 test("a killed leader is shown, and a node without a quorum shows what it knows", async (t) => {

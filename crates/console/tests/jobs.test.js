@@ -41,3 +41,25 @@ test("a job shows its progress by node and shard, its error, and obeys the butto
   await page.click('.job [value="Cancel"]');
   await sees(page, ".job .badge", "cancelled");
 });
+
+test("a button that has the focus keeps its job and its verb", async (t) => {
+  const [node] = cluster.nodes;
+  const state = async (name) => (await node.call(["JOB", "STATUS", name]))[3];
+  const start = (name) => node.call(["JOB", "START", name, "add", "MATCH", "c:*", "RATE", 1]);
+  const page = await open(t, browser, `${node.url}/jobs`);
+  const card = (name) => page.locator(".job", { has: page.locator("h2", { hasText: name }) });
+  await start("older");
+  await card("older").locator('[value="Cancel"]').focus();
+  await start("newer");
+  await card("newer").waitFor();
+  const asked = page.waitForEvent("dialog");
+  await page.keyboard.press("Enter");
+  await page.locator('.job[data-state^="cancel"]', { hasText: /older|newer/ }).waitFor();
+  assert.equal(await state("newer"), "running");
+  assert.match((await asked).message(), /Cancel the job “older”/);
+
+  await card("newer").locator('[value="Pause"]').focus();
+  await node.call(["JOB", "CANCEL", "newer"]);
+  await card("newer").locator('[value="Delete"]').waitFor();
+  assert.equal(await page.locator(".job button:focus").count(), 0);
+});

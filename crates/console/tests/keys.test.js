@@ -253,8 +253,9 @@ test("large values are paged, and only whole ones are edited", async (t) => {
 
 // Last, since a second user makes the console ask for a login.
 test("a restricted user sees what its ACL allows", async (t) => {
-  const user = ["ACL", "SETUSER", "reader", "on", ">secret", "~public:*", "+@read", "+select"];
-  const { page, call } = await setUp(t, 6, [["MSET", "public:a", "open", "private:b", "hidden"], user], "&key=public:a");
+  const user = ["ACL", "SETUSER", "reader", "on", ">secret", "~public:*", "%W~inbox:*", "+@read", "+select"];
+  const hidden = ["private:b", "inbox:c", `private:${"long".repeat(2000)}`].flatMap((key) => [key, "hidden"]);
+  const { page, call } = await setUp(t, 6, [["MSET", "public:a", "open", ...hidden], user], "&key=public:a");
   await page.fill("[name=user]", "reader");
   await page.fill("[name=password]", "secret");
   await page.keyboard.press("Enter");
@@ -262,9 +263,13 @@ test("a restricted user sees what its ACL allows", async (t) => {
   await sees(page, ".facts", "Needs SIHAI STATUS");
   assert.equal(await page.inputValue("[name=value]"), "open");
   await refused(page, { value: "mine" }, "Save", "may not");
+  // Without WATCH, an edit could overwrite a change that its user hasn't seen.
+  await call(["ACL", "SETUSER", "reader", "+@write"]);
+  await refused(page, { value: "mine" }, "Save", "'watch'");
   assert.equal(await call(["GET", "public:a"]), "open");
-  await sees(page, ROWS, "private:bNo access");
-  await go(page, "private:b", "#key-list");
+  assert.doesNotMatch(await page.textContent("#key-list"), /private|inbox/);
+  await sees(page, "#scan", "1 found");
+  await visit(page, "/keys?db=6&key=private:b");
   await sees(page, "#key-detail", "may not read this key");
 
   await call(["ACL", "SETUSER", "reader", "-scan"]);

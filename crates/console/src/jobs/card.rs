@@ -8,9 +8,17 @@ use crate::layout::{self, Tone};
 use crate::viewer::Viewer;
 use maud::{Markup, html};
 
-pub(super) fn render(viewer: &Viewer, job: Fields<'_>) -> Markup {
-    let (language, name, state, error) =
-        (viewer.language, job.text("name"), job.text("state"), job.text("error"));
+/// A job's card. `may_show_error` is false if the job's error names a key that the user may not read.
+pub(super) fn render(viewer: &Viewer, job: Fields<'_>, may_show_error: bool) -> Markup {
+    let (language, name, state) = (viewer.language, job.text("name"), job.text("state"));
+    let error = match may_show_error {
+        true => job.text("error"),
+        false => tr!(
+            language,
+            "It has failed at a key that your user may not read.",
+            "任务在一个当前用户无权读取的键上失败。"
+        ),
+    };
     let (tone, label, verbs): (_, _, &[Verb]) = match state.as_str() {
         "running" => (Tone::Good, language.pick("running", "运行中"), &[Verb::Pause, Verb::Cancel]),
         "paused" => (Tone::Warn, language.pick("paused", "已暂停"), &[Verb::Resume, Verb::Cancel]),
@@ -21,7 +29,7 @@ pub(super) fn render(viewer: &Viewer, job: Fields<'_>) -> Markup {
     };
     let (function, percent) = (job.text("function"), job.count("percent"));
     html! {
-        section.card.job data-state=(state) {
+        section.card.job data-key=(name) data-state=(state) {
             header {
                 h2 { (format::visible(&name)) }
                 (layout::badge(tone, label))
@@ -32,7 +40,7 @@ pub(super) fn render(viewer: &Viewer, job: Fields<'_>) -> Markup {
                 }
                 form method="post" action=(CONTROL) data-fragments {
                     input type="hidden" name="name" value=(name);
-                    @for verb in verbs { (button(language, *verb)) }
+                    @for verb in verbs { (button(language, *verb, &format::visible(&name))) }
                 }
             }
             div.total { progress max="100" value=(percent) aria-label=(language.pick("Progress", "进度")) {} b { (percent) " %" } }
@@ -43,23 +51,26 @@ pub(super) fn render(viewer: &Viewer, job: Fields<'_>) -> Markup {
     }
 }
 
-fn button(language: Language, verb: Verb) -> Markup {
+fn button(language: Language, verb: Verb, name: &str) -> Markup {
     let (label, question) = match verb {
         Verb::Pause => (language.pick("Pause", "暂停"), None),
         Verb::Resume => (language.pick("Resume", "继续"), None),
         Verb::Cancel => (
             language.pick("Cancel", "取消"),
-            Some(language.pick(
-                "Cancel this job? It can't be resumed, and its writes stay.",
-                "取消此任务？取消后无法继续，已写入的数据会保留。",
+            Some(tr!(
+                language,
+                "Cancel the job “{name}”? It can't be resumed, and its writes stay.",
+                "取消任务“{name}”？取消后无法继续，已写入的数据会保留。",
             )),
         ),
         Verb::Delete => (
             language.pick("Delete", "删除"),
-            Some(language.pick("Delete this job and its result?", "删除此任务及其结果？")),
+            Some(tr!(language, "Delete the job “{name}” and its result?", "删除任务“{name}”及其结果？")),
         ),
     };
-    html! { button.small.danger[question.is_some()] name="verb" value=(format!("{verb:?}")) data-confirm=[question] { (label) } }
+    // With its key, a button never turns into another one while it has the focus.
+    let verb = format!("{verb:?}");
+    html! { button.small.danger[question.is_some()] name="verb" value=(verb) data-key=(verb) data-confirm=[question] { (label) } }
 }
 
 fn figures(language: Language, job: Fields<'_>) -> Markup {

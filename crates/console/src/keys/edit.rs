@@ -1,9 +1,8 @@
 //! Executes the forms.
 //!
 //! An edit that depends on what is stored reads it again under WATCH, compares it with what the user saw, and
-//! writes in a transaction. In an available database, or for a user who may not WATCH, the comparison
-//! remains, but a change between it and the write goes unnoticed. No edit changes a TTL unless that is its
-//! purpose.
+//! writes in a transaction. An available database has no WATCH: there the comparison remains, but a change
+//! between it and the write goes unnoticed. No edit changes a TTL unless that is its purpose.
 
 use super::address::Address;
 use super::elements::{self, Element};
@@ -111,7 +110,7 @@ impl Edit<'_> {
     async fn transact(&self, session: &mut Session<'_>) -> Result<(), Error> {
         for _ in 0..ATTEMPTS_MAX {
             let is_watched = match session.call(command!["WATCH", self.key]).await {
-                Err(error) if error.is_denied() || error.is(ErrorKind::NeedsConsistency) => false,
+                Err(error) if error.is(ErrorKind::NeedsConsistency) => false,
                 result => result.map(|_| true)?,
             };
             let mut commands = self.plan(session).await?;

@@ -224,20 +224,29 @@ async fn scan_rows(
     let mut keys: Vec<_> = step.matches.iter().map(Reply::bytes).collect();
     keys.sort_unstable();
     keys.dedup();
-    let repeated = keys.iter().filter(|key| exact.as_deref() == Some(key)).count();
+    let lookups = summary::read_all(session, &keys).await?;
+    // Without TYPE, nothing shows which keys the user may read.
+    if let Some(Err(error)) =
+        lookups.first().filter(|it| it.as_ref().is_err_and(|it| it.is(ErrorKind::CommandDenied)))
+    {
+        return Err(error.clone());
+    }
+    // SCAN ignores the user's key patterns, so it also returns the names of keys that the user may not read.
+    let listed =
+        Vec::from_iter(keys.into_iter().zip(lookups).filter(|(_, lookup)| summary::is_readable(lookup)));
+    let repeated = listed.iter().filter(|(key, _)| exact.as_deref() == Some(key)).count();
     let progress = Progress {
         cursor: step.cursor,
         examined: before.examined.saturating_add(step.examined),
-        found: before.found.saturating_add((keys.len() - repeated) as u64),
-        missing: wanted.saturating_sub(keys.len()),
+        found: before.found.saturating_add((listed.len() - repeated) as u64),
+        missing: wanted.saturating_sub(listed.len()),
         total: before.total,
     };
-    let (keys, long_keys): (Vec<_>, Vec<_>) = keys.into_iter().partition(|key| key.len() <= NAME_BYTES_MAX);
-    let lookups = summary::read_all(session, &keys).await?;
     let too_long = Err(Error::Input(summary::name_too_long(language)));
     let rows = html! {
-        @for (key, lookup) in keys.iter().zip(&lookups) { (row(language, address, key, lookup)) }
-        @for key in long_keys { (row(language, address, key, &too_long)) }
+        @for (key, lookup) in &listed {
+            (row(language, address, key, if key.len() > NAME_BYTES_MAX { &too_long } else { lookup }))
+        }
     };
     Ok((rows, progress))
 }
@@ -265,8 +274,7 @@ fn row(language: Language, address: &Address, key: &[u8], lookup: &Lookup) -> Ma
             Err(error) => tr.unreadable id=(row_id(key)) {
                 (name)
                 td colspan="3" title=(error.message(language)) {
-                    @if error.is_denied() { (language.pick("No access", "无权访问")) }
-                    @else if key.len() > NAME_BYTES_MAX { (language.pick("Name too long to open", "键名过长，无法打开")) }
+                    @if key.len() > NAME_BYTES_MAX { (language.pick("Name too long to open", "键名过长，无法打开")) }
                     @else { (language.pick("Can't be read now", "暂时无法读取")) }
                 }
             },
@@ -316,6 +324,11 @@ fn scan_footer(language: Language, address: &Address, progress: Progress) -> Mar
                     language.pick("No key matches", "没有匹配的键"),
                     language.pick("In a pattern, * is any text and ? is one byte.", "模式中的 * 匹配任意内容，? 匹配一个字节。"),
                 ))
+            } @else if progress.total.is_some_and(|total| total > 0) {
+                (layout::empty(
+                    language.pick("No keys to show", "没有可显示的键"),
+                    language.pick("Only the keys that your user may read are listed.", "这里只列出当前用户有权读取的键。"),
+                ))
             } @else {
                 (layout::empty(
                     language.pick("This database is empty", "这个数据库是空的"),
@@ -355,7 +368,7 @@ fn failure(language: Language, address: &Address, progress: Option<Progress>, er
             @if progress.is_some() && error.is(ErrorKind::CommandDenied) {
                 (layout::empty(
                     language.pick("Your user may not list keys", "当前用户无权列出键"),
-                    &tr!(language, "{message}. Without SCAN, search for a key's exact name to open it.", "{message}。没有 SCAN 权限时，搜索完整的键名即可打开它。"),
+                    &tr!(language, "{message}. The list needs SCAN and TYPE. With TYPE alone, search for a key's exact name to open it.", "{message}。列出键需要 SCAN 和 TYPE 权限。只有 TYPE 权限时，搜索完整的键名即可打开它。"),
                 ))
             } @else if error.is_denied() {
                 (layout::empty(language.pick("Your user may not see this", "当前用户无权查看"), &message))

@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::format;
 use crate::language::Language;
-use crate::session::{Command, Reply, Session, checked, command};
+use crate::session::{Command, Reply, Session, checked, command, is_key_denied, read_probe};
 use crate::text::NAME_BYTES_MAX;
 use base::database::Kind;
 use maud::{Markup, html};
@@ -20,6 +20,8 @@ pub(super) struct Summary {
     pub(super) ttl_ms: Option<Option<u64>>,
     /// The bytes of a string or a document, or the elements of a collection, if the user may ask.
     pub(super) length: Option<u64>,
+    /// Whether the user may only write the key. TYPE is allowed for such a key too.
+    is_write_only: bool,
 }
 
 /// A key's summary, `None` if it doesn't exist, or the reason why it can't be read.
@@ -27,22 +29,31 @@ pub(super) type Lookup = Result<Option<Summary>, Error>;
 
 /// Looks up keys, in two round trips.
 pub(super) async fn read_all(session: &mut Session<'_>, keys: &[&[u8]]) -> Result<Vec<Lookup>, Error> {
-    let commands: Vec<_> =
-        keys.iter().flat_map(|key| [command!["TYPE", key], command!["PTTL", key]]).collect();
+    let commands: Vec<_> = keys.iter().flat_map(|key| [command!["TYPE", key], read_probe(key)]).collect();
     let mut lookups = Vec::new();
     let mut lengths = Vec::new();
     for (key, replies) in keys.iter().zip(session.call_all(&commands).await?.chunks_exact(2)) {
         let ttl_ms = replies[1].error().is_none().then(|| replies[1].count());
+        let is_write_only = is_key_denied(&replies[1]);
         let kind = checked(replies[0].clone()).map(|name| kind_named(&name.text()));
         if let Ok(Some(kind)) = kind {
             lengths.push(length_command(kind, key));
         }
-        lookups.push(kind.map(|kind| kind.map(|kind| Summary { kind, ttl_ms, length: None })));
+        lookups.push(kind.map(|kind| kind.map(|kind| Summary { kind, ttl_ms, length: None, is_write_only })));
     }
     for (summary, length) in lookups.iter_mut().flatten().flatten().zip(session.call_all(&lengths).await?) {
         summary.length = length.count();
     }
     Ok(lookups)
+}
+
+/// Whether a lookup shows that the user may read the key. The node checks the ACL before it can fail in any
+/// other way.
+pub(super) fn is_readable(lookup: &Lookup) -> bool {
+    match lookup {
+        Ok(summary) => summary.is_some_and(|summary| !summary.is_write_only),
+        Err(error) => !error.is_denied(),
+    }
 }
 
 /// Looks up one key.

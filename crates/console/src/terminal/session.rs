@@ -1,15 +1,18 @@
-//! One command line's connection, and what it knows of that connection's state.
+//! One command line's connection, and the command that is in progress on it.
 
+use super::attempts::Attempts;
+use super::prompt::Prompt;
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::format;
 use crate::language::Language;
 use crate::trace::Trace;
-use command::spec::Group;
+use command::Spec;
+use command::spec::{Flags, Group};
 use futures_util::FutureExt;
 use resp::{Frame, Limits, Progress, Reader};
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// How long one request waits for a reply.
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -17,6 +20,8 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 const MESSAGE_LINGER: Duration = Duration::from_millis(100);
 /// How many messages one request returns.
 const MESSAGES_MAX: usize = 200;
+/// The pause after an attempt of a blocking write that has found nothing.
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A connection that outlives its requests.
 pub(super) struct Session {
@@ -24,24 +29,20 @@ pub(super) struct Session {
     /// Whether the user may run DEBUG. Inside MULTI, finding out would abort the transaction.
     may_trace: bool,
     prompt: Prompt,
+    /// The command whose reply is awaited.
     pending: Option<Pending>,
+    /// The blocking write that the next request attempts again.
+    postponed: Option<Pending>,
     has_ended: bool,
 }
 
-/// The state that the user sees.
-#[derive(Default)]
-pub(super) struct Prompt {
-    database: Option<String>,
-    in_multi: bool,
-    /// A reply is outstanding, or messages may come.
-    pub(super) is_waiting: bool,
-}
-
-/// A command that was sent.
+/// A command in progress.
 struct Pending {
     name: &'static str,
     args: Vec<Vec<u8>>,
     is_traced: bool,
+    /// Set for a blocking write, which is sent in this form instead.
+    attempts: Option<Attempts>,
 }
 
 /// A reply or a message.
@@ -50,29 +51,29 @@ pub(super) struct Output {
     pub(super) trace: Option<Trace>,
 }
 
-impl Prompt {
-    pub(super) fn text(&self) -> String {
-        let database = self.database.as_ref().map_or(String::new(), |name| format!("[{name}]"));
-        format!("{database}{}›", if self.in_multi { "(TX)" } else { "" })
+impl From<Frame> for Output {
+    fn from(reply: Frame) -> Self {
+        Self { reply, trace: None }
     }
 }
 
 impl Session {
-    pub(super) async fn open(mut connection: Connection) -> Result<Self, Error> {
+    /// Opens a session whose commands go to the database of `prompt`.
+    pub(super) async fn open(mut connection: Connection, prompt: Prompt) -> Result<Self, Error> {
         let may_trace = match connection.call(&["DEBUG", "JOURNEY"]).await {
             Err(error) if error.is_denied() => false,
             Ok(_) | Err(Error::Reply(_)) => true,
             Err(error) => return Err(error),
         };
-        Ok(Self { connection, may_trace, prompt: Prompt::default(), pending: None, has_ended: false })
+        Ok(Self { connection, may_trace, prompt, pending: None, postponed: None, has_ended: false })
     }
 
     /// The error for a command whose session is gone.
     pub(super) fn closed(language: Language) -> Error {
         Error::Input(tr!(
             language,
-            "Not executed: the connection was closed. The next command starts a new one, in database 0 and outside MULTI.",
-            "未执行：连接已关闭。下一条命令将使用新的连接，位于数据库 0，且不在 MULTI 中。"
+            "Not executed: the connection was closed. The next command starts a new one in the same database, outside MULTI and without WATCH.",
+            "未执行：连接已关闭。下一条命令将使用新的连接，数据库不变，但不在 MULTI 中，也没有 WATCH。"
         ))
     }
 
@@ -80,94 +81,184 @@ impl Session {
         &self.prompt
     }
 
-    /// Whether the user has quit.
+    /// Whether the user has quit, or has stopped a command.
     pub(super) fn has_ended(&self) -> bool {
         self.has_ended
     }
 
-    /// Executes a line. After an error, the session must be closed.
-    pub(super) async fn run(&mut self, language: Language, line: &str) -> Result<Vec<Output>, Error> {
+    /// Executes a line. `spare` is another connection of the same user. After an error, the session must be
+    /// closed.
+    pub(super) async fn run(
+        &mut self,
+        language: Language,
+        line: &str,
+        spare: &mut Connection,
+    ) -> Result<Vec<Output>, Error> {
         let mut outputs = Vec::new();
         // Finding a closed connection now tells the user that nothing was executed.
         while let Some(received) = self.connection.receive().now_or_never() {
-            outputs.push(Output { reply: received.map_err(|_| Self::closed(language))?, trace: None });
+            outputs.push(received.map_err(|_| Self::closed(language))?.into());
         }
-        let args = match parse(language, line) {
-            _ if self.prompt.is_waiting => return Err(Self::closed(language)),
-            Ok(args) => args,
-            Err(text) => {
-                outputs.push(Output { reply: Frame::Error(text.into_bytes()), trace: None });
-                return Ok(outputs);
+        if self.prompt.is_waiting {
+            return Err(Self::closed(language));
+        }
+        match self.prepare(language, line, spare, &mut outputs).await {
+            Ok(pending) => {
+                self.prompt.has_failed = false;
+                self.send(pending).await?;
+                outputs.extend(self.wait().await?);
             }
-        };
-        let spec = command::resolve(&args.iter().map(Vec::as_slice).collect::<Vec<_>>()).ok();
-        let name = spec.map_or("", |spec| spec.name);
-        let has_route = spec.is_some_and(|spec| spec.group != Group::Connection && !is_stream(name));
-        let is_queued = self.prompt.in_multi && name != "exec";
-        let is_traced = self.may_trace && has_route && !is_queued && !matches!(name, "debug" | "multi");
-        self.send(Pending { name, args, is_traced }).await?;
-        outputs.extend(self.wait().await?);
+            Err(Error::Input(text) | Error::Reply(text)) => outputs.push(self.refuse(text)),
+            Err(_) => return Err(Self::closed(language)),
+        }
         Ok(outputs)
     }
 
-    async fn send(&mut self, pending: Pending) -> Result<(), Error> {
-        let prefix: &[&[u8]] = if pending.is_traced { &[b"DEBUG", b"JOURNEY"] } else { &[] };
-        let args: Vec<&[u8]> = prefix.iter().copied().chain(pending.args.iter().map(Vec::as_slice)).collect();
-        self.connection.send(&args).await?;
-        self.prompt.is_waiting = true;
-        self.pending = Some(pending);
-        Ok(())
+    /// The output for a line that isn't executed, for this reason.
+    pub(super) fn refuse(&mut self, reason: String) -> Output {
+        self.prompt.has_failed = true;
+        Frame::Error(reason.into_bytes()).into()
     }
 
-    /// Returns what arrives within [`POLL_TIMEOUT`].
+    /// Returns what arrives within [`POLL_TIMEOUT`], or the outcome of one attempt of a blocking write.
     pub(super) async fn wait(&mut self) -> Result<Vec<Output>, Error> {
+        if let Some(postponed) = self.postponed.take() {
+            self.send(postponed).await?;
+        }
         let (mut outputs, mut deadline) = (Vec::new(), Instant::now() + POLL_TIMEOUT);
-        while self.prompt.is_waiting && outputs.len() < MESSAGES_MAX {
-            let Ok(frame) = timeout_at(deadline, self.connection.receive()).await else { break };
-            let frame = frame?;
+        while self.prompt.is_waiting && self.postponed.is_none() {
+            // An attempt must not outlast its request, or a Stop could discard the element that it pops.
+            let frame = if self.pending.as_ref().is_some_and(|pending| pending.attempts.is_some()) {
+                self.connection.receive_in_time().await?
+            } else if outputs.len() < MESSAGES_MAX
+                && let Ok(frame) = timeout_at(deadline, self.connection.receive()).await
+            {
+                frame?
+            } else {
+                break;
+            };
             let is_push = matches!(frame, Frame::Push(_));
             match self.pending.take_if(|pending| !is_push || is_stream(pending.name)) {
                 // DEBUG JOURNEY has refused the command, without executing it.
                 Some(pending) if pending.is_traced && frame.error().is_some() => {
                     self.send(Pending { is_traced: false, ..pending }).await?;
                 }
-                Some(pending) => outputs.push(self.finish(&pending, frame)),
+                Some(pending) => outputs.extend(self.finish(pending, frame)),
                 None => {
-                    outputs.push(Output { reply: frame, trace: None });
+                    outputs.push(frame.into());
                     deadline = deadline.min(Instant::now() + MESSAGE_LINGER);
                 }
             }
         }
+        if self.postponed.is_some() {
+            // The pause comes before the response, so that the next attempt directly follows a request.
+            sleep(ATTEMPT_INTERVAL).await;
+        }
         Ok(outputs)
     }
 
-    fn finish(&mut self, pending: &Pending, frame: Frame) -> Output {
+    /// Ends the session. Returns the replies and messages that have already arrived.
+    pub(super) fn stop(&mut self) -> Vec<Output> {
+        self.has_ended = true;
+        let mut outputs = Vec::new();
+        while outputs.len() < MESSAGES_MAX
+            && let Some(Ok(frame)) = self.connection.receive().now_or_never()
+        {
+            outputs.extend(match self.pending.take_if(|_| !matches!(frame, Frame::Push(_))) {
+                Some(pending) => self.finish(pending, frame),
+                None => Some(frame.into()),
+            });
+        }
+        outputs
+    }
+
+    /// Parses a line, and makes sure that its command will reach the database that the user expects. Messages
+    /// that arrive meanwhile are added to `outputs`.
+    async fn prepare(
+        &mut self,
+        language: Language,
+        line: &str,
+        spare: &mut Connection,
+        outputs: &mut Vec<Output>,
+    ) -> Result<Pending, Error> {
+        let args = parse(language, line).map_err(Error::Input)?;
+        let spec = spec_of(&args);
+        let name = spec.map_or("", |spec| spec.name);
+        match (self.prompt.is_in_multi(), name == "select") {
+            (false, false) => self.select_again(language, outputs).await?,
+            // A mistyped SELECT would fail only during EXEC, and the commands after it would still run.
+            (true, true) => drop(spare.call(&args).await?),
+            _ => {}
+        }
+        let has_route = spec.is_some_and(|spec| spec.group != Group::Connection && !is_stream(name));
+        let is_queued = self.prompt.is_in_multi() && name != "exec";
+        let is_traced = self.may_trace && has_route && !is_queued && !matches!(name, "debug" | "multi");
+        let attempts = spec.filter(|_| !is_queued).and_then(|spec| Attempts::of(spec, &borrowed(&args)));
+        Ok(Pending { name, args, is_traced, attempts })
+    }
+
+    /// Selects the prompt's database. The connection may be new, and SWAPDB may have moved a database's name.
+    async fn select_again(&mut self, language: Language, outputs: &mut Vec<Output>) -> Result<(), Error> {
+        let Some(database) = &self.prompt.database else { return Ok(()) };
+        self.connection.send(&[b"SELECT", &database[..]]).await?;
+        let reply = loop {
+            match self.connection.receive_in_time().await? {
+                message @ Frame::Push(_) => outputs.push(message.into()),
+                reply => break reply,
+            }
+        };
+        let (Some(why), name) = (reply.error(), format::escaped(database)) else { return Ok(()) };
+        Err(Error::Input(tr!(
+            language,
+            "Not executed: database {name} can't be selected any more ({why}). SELECT another one.",
+            "未执行：无法再选择数据库 {name}（{why}）。请用 SELECT 选择其他数据库。"
+        )))
+    }
+
+    async fn send(&mut self, pending: Pending) -> Result<(), Error> {
+        let prefix: &[&[u8]] = if pending.is_traced { &[b"DEBUG", b"JOURNEY"] } else { &[] };
+        let args = pending.attempts.as_ref().map_or(&pending.args, |attempts| &attempts.args);
+        self.connection.send(&[prefix, &borrowed(args)].concat()).await?;
+        self.prompt.is_waiting = true;
+        self.pending = Some(pending);
+        Ok(())
+    }
+
+    /// Handles the reply to a command. An attempt that has found nothing has no output, and is repeated.
+    fn finish(&mut self, pending: Pending, frame: Frame) -> Option<Output> {
         let (reply, trace) = match Trace::parse(&frame).filter(|_| pending.is_traced) {
             Some((reply, trace)) => (reply, Some(trace)),
             None => (frame, None),
         };
-        let has_run = reply.error().is_none() && reply != Frame::Simple(b"QUEUED".into());
-        match pending.name {
-            "multi" if has_run => self.prompt.in_multi = true,
-            "discard" if has_run => self.prompt.in_multi = false,
-            "exec" => self.prompt.in_multi = false,
-            "select" if has_run => {
-                self.prompt.database =
-                    pending.args.get(1).map(|name| format::escaped(name)).filter(|name| name != "0");
-            }
-            "quit" => self.has_ended = true,
-            _ => {}
+        let may_repeat = pending.attempts.as_ref().is_some_and(|attempts| !attempts.has_timed_out());
+        if may_repeat && matches!(reply, Frame::Null | Frame::NullArray) {
+            self.postponed = Some(pending);
+            return None;
         }
-        self.prompt.is_waiting = has_run
-            && (pending.name.ends_with("subscribe") && !pending.name.contains("unsub")
-                || pending.name == "monitor");
-        Output { reply, trace }
+        self.prompt.handle_reply(pending.name, &pending.args, &reply);
+        self.has_ended |= pending.name == "quit";
+        let has_run = reply.error().is_none() && !self.prompt.is_in_multi();
+        self.prompt.is_waiting = has_run && is_stream(pending.name) && !pending.name.contains("unsub");
+        Some(Output { reply, trace })
     }
 }
 
 /// Whether a command's replies are messages, of which there may be several.
 fn is_stream(name: &str) -> bool {
     name.ends_with("subscribe") || name == "monitor"
+}
+
+/// Whether the session must know of a command, so that it can't be left inside the user's DEBUG JOURNEY.
+fn is_followed(spec: &Spec) -> bool {
+    spec.name == "select" || spec.group == Group::Transactions || spec.flags.has(Flags::BLOCKING)
+}
+
+fn spec_of(args: &[Vec<u8>]) -> Option<&'static Spec> {
+    command::resolve(&borrowed(args)).ok()
+}
+
+fn borrowed(args: &[Vec<u8>]) -> Vec<&[u8]> {
+    args.iter().map(Vec::as_slice).collect()
 }
 
 /// Splits a line with redis-cli's quoting rules, and refuses what a command line can't do.
@@ -182,7 +273,8 @@ fn parse(language: Language, line: &str) -> Result<Vec<Vec<u8>>, String> {
     let words: Vec<String> =
         args.iter().take(8).map(|arg| String::from_utf8_lossy(arg).to_lowercase()).collect();
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    match words.strip_prefix(&["debug", "journey"]).filter(|traced| !traced.is_empty()).unwrap_or(&words) {
+    let traced = words.strip_prefix(&["debug", "journey"]).filter(|traced| !traced.is_empty());
+    match traced.unwrap_or(&words) {
         [] => Err(tr!(
             language,
             "Not executed: a quote isn't closed, or has no space after it.",
@@ -199,6 +291,13 @@ fn parse(language: Language, line: &str) -> Result<Vec<Vec<u8>>, String> {
             "Not executed: the console can't be a replica. Use sihai export.",
             "未执行：控制台不能充当副本，请使用 sihai export。"
         )),
+        // Without a reply to each command, the prompt couldn't follow the connection's state.
+        ["client", "reply", "off" | "skip"] => Err(tr!(
+            language,
+            "Not executed: the command line needs a reply to each command.",
+            "未执行：命令行需要每条命令都有回复。"
+        )),
+        _ if traced.is_some() && spec_of(&args[2..]).is_some_and(is_followed) => Ok(args[2..].to_vec()),
         _ => Ok(args),
     }
 }
@@ -215,7 +314,15 @@ mod tests {
 
     #[test]
     fn open_quotes_and_changes_of_user_are_refused() {
-        for line in ["SET a \"b", "", "AUTH secret", "debug JOURNEY auth a b", "HELLO 3 AUTH a b", "RESET"] {
+        for line in [
+            "SET a \"b",
+            "",
+            "AUTH secret",
+            "debug JOURNEY auth a b",
+            "HELLO 3 AUTH a b",
+            "RESET",
+            "client reply off",
+        ] {
             assert!(parse(Language::English, line).is_err(), "{line}");
         }
         assert!(["HELLO 3", "DEBUG JOURNEY"].iter().all(|line| parse(Language::English, line).is_ok()));

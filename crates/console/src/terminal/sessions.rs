@@ -1,5 +1,6 @@
 //! The open sessions of all command lines, and their expiry.
 
+use super::requests::Dialog;
 use super::session::Session;
 use crate::access::lock;
 use crate::access::sessions::random_token;
@@ -15,9 +16,9 @@ use tokio::time::sleep;
 const SESSIONS_MAX: usize = 100;
 /// A session is closed after this long without a command.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
-/// A page asks without pause while its command waits. If it has gone, a blocking pop must not take an element
-/// that nobody will see.
-const WAITING_TIMEOUT: Duration = Duration::from_secs(5);
+/// A page asks without pause while its command waits. After this long without a request it counts as gone, so
+/// that the messages of its subscription don't pile up.
+const WAITING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// All sessions, by id.
 #[derive(Default)]
@@ -27,27 +28,21 @@ struct Entry {
     /// The login that opened it.
     owner: Option<String>,
     used: Instant,
-    session: Arc<AsyncMutex<Session>>,
+    dialog: Arc<AsyncMutex<Dialog>>,
 }
 
 impl Terminals {
-    /// The session with this id, or a new one if the id is empty.
-    pub(super) async fn find_or_open(
-        &self,
-        viewer: &Viewer,
-        id: &str,
-    ) -> Result<(String, Arc<AsyncMutex<Session>>), Error> {
-        // Also checks that the user's login still holds.
-        let connection = viewer.connect().await?;
-        if !id.is_empty() {
-            let mut all = lock(&self.0);
-            // A new connection in its place would run the command in another database, or outside its MULTI.
-            let entry = all.get_mut(id).filter(|entry| entry.owner == viewer.token);
-            let entry = entry.ok_or_else(|| Session::closed(viewer.language))?;
-            entry.used = Instant::now();
-            return Ok((id.into(), entry.session.clone()));
-        }
-        let (id, session) = (random_token(), Arc::new(AsyncMutex::new(Session::open(connection).await?)));
+    /// The session with this id, if it is still open and belongs to this login.
+    pub(super) fn find(&self, viewer: &Viewer, id: &str) -> Option<Arc<AsyncMutex<Dialog>>> {
+        let mut all = lock(&self.0);
+        let entry = all.get_mut(id).filter(|entry| entry.owner == viewer.token)?;
+        entry.used = Instant::now();
+        Some(entry.dialog.clone())
+    }
+
+    /// Keeps a new session open, and returns its id.
+    pub(super) fn add(&self, viewer: &Viewer, session: Session) -> Result<String, Error> {
+        let (id, dialog) = (random_token(), Arc::new(AsyncMutex::new(Dialog::new(session))));
         let mut all = lock(&self.0);
         if all.len() >= SESSIONS_MAX {
             let text = tr!(
@@ -57,13 +52,10 @@ impl Terminals {
             );
             return Err(Error::Input(text));
         }
-        all.insert(
-            id.clone(),
-            Entry { owner: viewer.token.clone(), used: Instant::now(), session: session.clone() },
-        );
+        all.insert(id.clone(), Entry { owner: viewer.token.clone(), used: Instant::now(), dialog });
         let (console, watched) = (viewer.console.clone(), id.clone());
         tokio::spawn(async move { console.terminals.expire(&watched).await });
-        Ok((id, session))
+        Ok(id)
     }
 
     pub(super) fn close(&self, viewer: &Viewer, id: &str) {
@@ -76,7 +68,7 @@ impl Terminals {
             sleep(WAITING_TIMEOUT / 2).await;
             let mut all = lock(&self.0);
             let Some(entry) = all.get(id) else { return };
-            let Ok(is_waiting) = entry.session.try_lock().map(|session| session.prompt().is_waiting) else {
+            let Ok(is_waiting) = entry.dialog.try_lock().map(|it| it.session.prompt().is_waiting) else {
                 continue;
             };
             if entry.used.elapsed() > if is_waiting { WAITING_TIMEOUT } else { IDLE_TIMEOUT } {

@@ -50,3 +50,11 @@ export async function visit(page, path) {
 export function sees(page, selector, text) {
   return page.locator(selector, { hasText: text }).first().waitFor();
 }
+
+/** Enters lines in the command line, waits until it is idle again, and returns the last reply. */
+export async function enter(page, text) {
+  await page.fill("#line", text);
+  await page.press("#line", "Enter");
+  await page.locator('#entry:not([aria-busy="true"])').waitFor();
+  return page.locator("#log pre").last().textContent();
+}

@@ -30,8 +30,8 @@ export function apply(html) {
 
 /**
  * Changes `current` into `fresh` in place, which keeps the focus, the scroll position and running
- * transitions. An element with `data-keep` belongs to a script and is left alone. One whose `data-key` has
- * changed is replaced as a whole, which resets its form fields.
+ * transitions. An element with `data-keep` belongs to a script and is left alone. An element whose identity
+ * has changed is replaced as a whole, which resets its form fields and takes the focus from it.
  * @param {ChildNode} current
  * @param {ChildNode} fresh
  */
@@ -41,9 +41,7 @@ function morph(current, fresh) {
     if (current.nodeValue !== fresh.nodeValue) current.nodeValue = fresh.nodeValue;
     return;
   }
-  if (["id", "data-key"].some((name) => current.getAttribute(name) !== fresh.getAttribute(name))) {
-    return current.replaceWith(fresh);
-  }
+  if (identity(current) !== identity(fresh)) return current.replaceWith(fresh);
   if (current.hasAttribute("data-keep") && fresh.hasAttribute("data-keep")) return;
   for (const name of current.getAttributeNames()) {
     // The user opens a <details>, not the server.
@@ -52,9 +50,40 @@ function morph(current, fresh) {
   for (const { name, value } of fresh.attributes) {
     if (current.getAttribute(name) !== value) current.setAttribute(name, value);
   }
-  const [old, wanted] = [[...current.childNodes], [...fresh.childNodes]];
-  wanted.forEach((child, index) => (old[index] ? morph(old[index], child) : current.append(child)));
-  old.slice(wanted.length).forEach((child) => child.remove());
+  morphChildren(current, [...fresh.childNodes]);
+}
+
+/**
+ * What an element stands for. That of a form includes what it acts on, so that a button which has the focus
+ * never comes to act on something else.
+ * @param {Element} element
+ * @returns {string}
+ */
+function identity(element) {
+  const hidden = element instanceof HTMLFormElement ? [...element.querySelectorAll('input[type="hidden"]')] : [];
+  const own = ["id", "data-key", "action"].map((name) => element.getAttribute(name));
+  return JSON.stringify([...own, ...hidden.map((field) => field.getAttribute("value"))]);
+}
+
+/**
+ * Changes the children of `parent` into `wanted`. A child with a `data-key` is matched by that key, so it
+ * keeps the focus while others come and go around it. The other children are matched by their order.
+ * @param {Element} parent
+ * @param {ChildNode[]} wanted
+ */
+function morphChildren(parent, wanted) {
+  /** @param {ChildNode} node */
+  const keyOf = (node) => (node instanceof Element ? node.getAttribute("data-key") : null);
+  const unmatched = Map.groupBy([...parent.childNodes], keyOf);
+  const matches = wanted.map((child) => unmatched.get(keyOf(child))?.shift());
+  [...unmatched.values()].flat().forEach((child) => child.remove());
+  let next = parent.firstChild;
+  wanted.forEach((child, index) => {
+    const match = matches[index];
+    if (match === next) next = match.nextSibling;
+    else parent.insertBefore(match ?? child, next);
+    if (match) morph(match, child);
+  });
 }
 
 /**

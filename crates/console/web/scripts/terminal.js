@@ -1,11 +1,12 @@
 // The command line: sends each line, keeps asking while a command waits, and shows the traces.
 
 import { Completion } from "./completion.js";
-import { post } from "./forms.js";
+import { clearToast, post } from "./forms.js";
 import { apply, find } from "./fragments.js";
 import { playWaterfall } from "./trace.js";
 
 const LOG_ENTRIES_MAX = 1000;
+const RETRY_MS = 1000;
 
 /** @param {HTMLElement} view */
 export function start(view) {
@@ -21,21 +22,35 @@ export function start(view) {
   let isStopping = false;
 
   /**
-   * Executes one line. Returns whether its connection is still open.
+   * Sends a request with the state of the prompt, and shows the response. Returns whether there was one.
+   * @param {Record<string, string>} fields
+   * @returns {Promise<boolean>}
+   */
+  async function send(fields) {
+    const { session = "", responses = "0", database = "" } = prompt();
+    const html = await post("/terminal/run", { session, responses, database, ...fields });
+    if (html === null) return false;
+    clearToast();
+    apply(html);
+    return true;
+  }
+
+  /**
+   * Executes one line. Returns whether it has succeeded, so that the next line may follow.
    * @param {string} line
    * @returns {Promise<boolean>}
    */
   async function execute(line) {
-    let html = await post("/terminal/run", { session: prompt().session ?? "", line });
-    while (html !== null) {
-      apply(html);
-      const { session = "", waiting } = prompt();
-      stop.hidden = waiting === undefined;
-      if (stop.hidden) return session !== "";
-      html = await post(isStopping ? "/terminal/close" : "/terminal/run", { session });
+    // Only a session can say later what became of a line whose response was lost, so it is opened first.
+    if (!prompt().session && !((await send({})) && prompt().session)) return false;
+    let isAnswered = await send({ line });
+    while (!isAnswered || "waiting" in prompt()) {
+      stop.hidden = false;
+      if (!isAnswered) await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+      isAnswered = await send({ stop: `${isStopping}` });
     }
     stop.hidden = true;
-    return false;
+    return !isStopping && prompt().session !== "" && !("failed" in prompt());
   }
 
   form.addEventListener("submit", async (event) => {
@@ -45,8 +60,12 @@ export function start(view) {
     recalled = history.push(input.value);
     setInput("");
     [form.ariaBusy, isStopping] = ["true", false];
-    // The rest of a pasted transaction must not run on a new connection.
-    for (const line of lines) if (!(await execute(line))) break;
+    // A pasted line relies on those before it: a DEL must not follow a SELECT that has failed.
+    while (lines.length > 0 && (await execute(lines.shift() ?? "")));
+    if (lines.length > 0) {
+      log.append(find(view, "#skipped", HTMLTemplateElement).content.cloneNode(true));
+      log.scrollTop = log.scrollHeight;
+    }
     form.ariaBusy = null;
     input.focus();
   });

@@ -23,6 +23,9 @@ mod codec;
 /// A continuous backup counts as behind once its newest restorable moment is older than this.
 pub const LAG_MS_MAX: u64 = 10_000;
 
+/// The shortest time between two full backups.
+const FULL_EVERY_MS_MIN: u64 = 1000;
+
 /// The key that holds the record of a restore, in each database that it is filling. So the record goes
 /// wherever the keys go: it is flushed, dropped and swapped with them.
 pub const RESTORE_KEY: &[u8] = b"sihai:restore-in-progress";
@@ -45,6 +48,12 @@ pub mod option {
     pub const CA_FILE: &str = "ca-file";
     /// Present if the bucket's name is part of the server's host name.
     pub const VIRTUAL_HOSTED: &str = "virtual-hosted";
+
+    /// The options of a bucket.
+    pub(super) const OF_S3: [&str; 6] =
+        [CREDENTIALS_FILE, ENDPOINT, REGION, IAM_ROLE, CA_FILE, VIRTUAL_HOSTED];
+    /// The options of any location.
+    pub(super) const OF_ENCRYPTION: [&str; 2] = [KEY_FILE, NODE_KEY];
 }
 
 /// Where backups are stored. It holds no secret, only the names of files that do.
@@ -59,7 +68,30 @@ pub struct Location {
 impl Location {
     /// Whether its objects are encrypted.
     pub fn is_encrypted(&self) -> bool {
-        [option::KEY_FILE, option::NODE_KEY].iter().any(|name| self.options.contains_key(*name))
+        option::OF_ENCRYPTION.iter().any(|name| self.options.contains_key(*name))
+    }
+
+    /// Refuses credentials, which the status would show, and options that would be ignored.
+    pub fn check(&self) -> Result<(), String> {
+        let is_bucket = self.url.starts_with("s3://");
+        if is_bucket && self.url.contains('@') {
+            return Err("an s3:// URL holds no credentials".into());
+        }
+        if self.options.get(option::ENDPOINT).is_some_and(|endpoint| endpoint.contains('@')) {
+            return Err("the endpoint holds no credentials: give them with --credentials-file".into());
+        }
+        for name in self.options.keys().filter(|name| !option::OF_ENCRYPTION.contains(&name.as_str())) {
+            if !option::OF_S3.contains(&name.as_str()) {
+                return Err(format!("a location has no option '{}'", name.escape_debug()));
+            }
+            if !is_bucket {
+                return Err(format!(
+                    "'{}' is a directory, but flags for S3 are given: a bucket is s3://BUCKET/PREFIX",
+                    self.url.escape_debug()
+                ));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -74,6 +106,22 @@ pub struct BackupPlan {
     pub full_every_ms: u64,
     /// How far back it can be restored.
     pub keep_ms: u64,
+}
+
+impl BackupPlan {
+    /// Refuses a plan that an operator can't have meant.
+    pub fn check(&self) -> Result<(), String> {
+        Self::check_interval(self.full_every_ms)?;
+        self.location.check()
+    }
+
+    /// Refuses a time between full backups with which the cluster would take them without a pause.
+    pub fn check_interval(full_every_ms: u64) -> Result<(), String> {
+        match full_every_ms {
+            FULL_EVERY_MS_MIN.. => Ok(()),
+            _ => Err("the time between full backups must be at least 1s".into()),
+        }
+    }
 }
 
 /// A continuous backup.

@@ -2,8 +2,9 @@
 //! the balancer and the rebuilding of dead nodes' replicas all ask it.
 
 use crate::state::Catalog;
+use crate::state::databases::Mode;
 use crate::state::moves::{Constraints, Move};
-use base::{GroupId, NodeId};
+use base::{DatabaseIndex, GroupId, NodeId, Slot};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -19,6 +20,19 @@ pub struct NodeCapacity {
     /// That of each of its shard replicas.
     pub held: BTreeMap<GroupId, u64>,
 }
+
+/// The data that a restore would add to one database.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Addition {
+    /// The database's number, unless it has yet to get one.
+    pub database: Option<DatabaseIndex>,
+    /// The database's mode. A local one names the node whose copy grows.
+    pub mode: Mode,
+    /// The memory that the new keys take, by their slots.
+    pub slot_bytes: BTreeMap<Slot, u64>,
+}
+
+base::codec!(Addition { database, mode, slot_bytes });
 
 /// The nodes under a placement.
 #[derive(Clone, Debug)]
@@ -157,5 +171,21 @@ fn size(bytes: u64) -> String {
         format!("{bytes} bytes")
     } else {
         format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use base::codec::{Decode, Encode};
+
+    #[test]
+    fn addition_encoding_is_stable() {
+        let slot_bytes = BTreeMap::from([(Slot::new(258).unwrap(), 9)]);
+        let addition =
+            Addition { database: Some(DatabaseIndex(5)), mode: Mode::Local(NodeId(3)), slot_bytes };
+        let bytes = [1, 5, 0, 0, 0, 4, 3, 0, 0, 0, 1, 0, 0, 0, 2, 1, 9, 0, 0, 0, 0, 0, 0, 0];
+        assert_eq!(addition.to_bytes(), bytes[..]);
+        assert_eq!(Addition::from_bytes(bytes.to_vec().into()).unwrap(), addition);
     }
 }

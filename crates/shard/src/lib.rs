@@ -18,8 +18,8 @@
 //! whose write set then takes the path above.
 //!
 //! The rest serves particular commands: [`wait`] and [`nil`] the blocking ones, [`whole_shard`] those over
-//! all keys, [`page`] map-reduce functions, [`job`] the pages of jobs, and [`offline`] `sihai import`.
-//! [`bugs`] lists the bugs that the simulator can plant.
+//! all keys, [`page`] map-reduce functions, [`job`] the pages of jobs, [`offline`] `sihai import`, and
+//! [`sizing`] `sihai restore`. [`bugs`] lists the bugs that the simulator can plant.
 #![forbid(unsafe_code)]
 
 pub mod bugs;
@@ -36,6 +36,7 @@ pub mod op;
 pub mod page;
 pub mod prefetch;
 pub mod scripting;
+pub mod sizing;
 pub mod state_machine;
 pub mod wait;
 pub mod whole_shard;

@@ -13,6 +13,8 @@ mod choice;
 mod cluster;
 /// The databases that are restored, and where.
 mod databases;
+/// Whether the keys fit beside live data.
+mod fit;
 /// The definitions of search indexes.
 mod indexes;
 /// Sends keys.
@@ -55,7 +57,6 @@ pub fn run(arguments: &Arguments) -> Result<Exit, String> {
     let is_own = point.series.cluster.is_some_and(|id| cluster.has_id(id));
     let spared = databases::check_empty(arguments, &contents, &source, is_own)?;
     choice::announce(arguments, point, &contents, &source);
-    cluster.warn_if_filled();
     let (archive, mut spool) = (Metered::new(&store, point), FileSpool::create()?);
     let restored = Restore::open(&archive, &mut spool, point).map_err(explain).and_then(|mut restore| {
         restore.cache = crate::temporary::value_cache();
@@ -64,6 +65,9 @@ pub fn run(arguments: &Arguments) -> Result<Exit, String> {
         destinations.retain(|destination| destination.index.is_none_or(|index| !spared.contains(&index)));
         let mut writer = Writer::new(&restore, &archive, source, &contents);
         writer.check_types(&destinations, &cluster)?;
+        if !arguments.overcommit && cluster.has_live_keys(&contents) {
+            writer.check_fit(&catalog, &destinations, &contents, &mut cluster)?;
+        }
         if !arguments.dry_run {
             databases::declare(&mut destinations, &mut cluster)?;
             metadata::fail_jobs(&destinations, &mut cluster)?;

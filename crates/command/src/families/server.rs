@@ -271,7 +271,7 @@ const SIHAI: &[Spec] = &[
     server(991, "sihai|restore", -3).flags(&[F::ADMIN, F::NOSCRIPT, F::NO_MULTI, F::SKIP_SLOWLOG, F::SKIP_MONITOR]).docs(
         "7.2.0",
         "O(N) for N bytes in the arguments",
-        "NOTE | REVISIONS <shard> <floor> | CATALOG <change>: the steps of 'sihai restore'.",
+        "NOTE | FIT <sizes> | REVISIONS <shard> <floor> | CATALOG <change>: the steps of 'sihai restore'.",
     ),
     server(992, "sihai|verify", 2).flags(&[F::ADMIN, F::NOSCRIPT, F::NO_MULTI]).docs(
         "7.2.0",

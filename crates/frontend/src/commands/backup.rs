@@ -8,6 +8,7 @@ use bytes::Bytes;
 use catalog::Feature;
 use catalog::backup::{BackupChange, BackupPlan, Location, option};
 use catalog::command::CatalogCommand;
+use catalog::forecast::Addition;
 use env::Io;
 use env::request::{ConnectionId, ReplyTicket, Waiter};
 use resp::number::parse_integer;
@@ -17,6 +18,8 @@ use std::borrow::Cow;
 
 /// The limit on the total size of a location's URL and options.
 const LOCATION_BYTES_MAX: usize = 16 << 10;
+/// No restore adds more data, so sums of sizes don't overflow.
+const ADDED_BYTES_MAX: u64 = 1 << 56;
 
 impl Frontend<'_> {
     pub(super) fn backup_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
@@ -60,6 +63,7 @@ impl Frontend<'_> {
                     full_every_ms: number(full_every_ms)?,
                     keep_ms: number(keep_ms)?,
                 };
+                plan.check().map_err(|why| format!("ERR the backup wasn't started: {why}"))?;
                 self.start_backup(connection, args, plan);
             }
             _ => return Err(syntax()),
@@ -73,6 +77,12 @@ impl Frontend<'_> {
             [step] if is(step, "note") => {
                 let note = self.raft.catalog().and_then(|catalog| catalog.restore_note()).map(str::to_owned);
                 self.reply(connection, |reply| reply.bulk_or_null(note.as_deref().map(str::as_bytes)));
+            }
+            [step, additions] if is(step, "fit") => {
+                let additions = parse_additions(additions).ok_or("ERR that is no step of a restore")?;
+                let catalog = self.raft.catalog().ok_or("TRYAGAIN this node doesn't know its cluster yet")?;
+                let shortage = self.raft.shortage_with(self.env, catalog, &additions);
+                self.reply(connection, |reply| reply.bulk_or_null(shortage.as_deref().map(str::as_bytes)));
             }
             [step, shard, floor] if is(step, "revisions") => {
                 let view = self.raft.view();
@@ -147,6 +157,12 @@ impl Frontend<'_> {
             }
         }
     }
+}
+
+fn parse_additions(arg: &[u8]) -> Option<Vec<Addition>> {
+    let additions = Vec::<Addition>::from_bytes(Bytes::copy_from_slice(arg)).ok()?;
+    let sizes = additions.iter().flat_map(|addition| addition.slot_bytes.values().copied());
+    (sizes.fold(0, u64::saturating_add) <= ADDED_BYTES_MAX).then_some(additions)
 }
 
 fn number(arg: &[u8]) -> Result<u64, Cow<'static, str>> {

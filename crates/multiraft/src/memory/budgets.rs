@@ -19,7 +19,7 @@ use shard::op::Op;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Local databases grow only while the node's data is below this percentage of its limit.
-const LOCAL_PERCENT: u64 = 90;
+pub(super) const LOCAL_PERCENT: u64 = 90;
 
 /// Smaller writes aren't checked for their own size: they exceed a limit by too little to matter.
 const LARGE_WRITE_BYTES: u64 = 4 << 10;

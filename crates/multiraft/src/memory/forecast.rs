@@ -1,14 +1,20 @@
-//! Predicts each node's memory and disk under a placement. Every change of the placement asks this first.
+//! Predicts each node's memory and disk under a placement. Every change of the placement asks this first,
+//! and so does a restore beside live data.
 
-use super::budgets::Limit;
+use super::budgets::{LOCAL_PERCENT, Limit};
+use super::quotas::CAPPED_PERCENT;
 use super::usage::{by_leaders, part_of};
 use crate::groups::MultiRaft;
-use base::NodeId;
+use base::{GroupId, NodeId};
 use catalog::Catalog;
 use catalog::command::{CatalogCommand, CatalogOutcome};
-use catalog::forecast::{Forecast, NodeCapacity};
+use catalog::forecast::{Addition, Forecast, NodeCapacity};
+use catalog::state::databases::{Mode, is_consistent};
 use env::Env;
 use std::collections::BTreeMap;
+
+/// The size of each shard, and each node's capacity and contents.
+type Measures = (BTreeMap<GroupId, u64>, BTreeMap<NodeId, NodeCapacity>);
 
 impl MultiRaft {
     /// The forecast for the members that have reported, under the placement of `catalog`.
@@ -21,6 +27,12 @@ impl MultiRaft {
 
     /// The same for the data that counts against a limit. `bytes` replaces the limit of each host.
     fn forecast_of(&self, env: &Env, catalog: &Catalog, limit: Limit, bytes: Option<u64>) -> Forecast {
+        let (sizes, nodes) = self.measure(env, catalog, limit, bytes);
+        Forecast::new(catalog, sizes, nodes)
+    }
+
+    /// The reported sizes of the data that counts against a limit. `bytes` replaces the limit of each host.
+    fn measure(&self, env: &Env, catalog: &Catalog, limit: Limit, bytes: Option<u64>) -> Measures {
         let (own, local_group) = (self.memory_report(env), self.view.local_group);
         let reports = self.usage_reports.with(env.me(), &own);
         let size = |replica| part_of(replica, limit).map_or(0, |part| part.bytes);
@@ -30,12 +42,68 @@ impl MultiRaft {
             let mut held = BTreeMap::from_iter(report.replicas.iter().map(|(group, it)| (*group, size(it))));
             let local_bytes = held.remove(&local_group).unwrap_or(0);
             let memory_bytes = match bytes.filter(|_| limit != Limit::Node || !report.is_capped) {
+                // Each engine has a whole local or available database.
+                Some(bytes) if limit.database().is_some_and(|id| !is_consistent(id)) => bytes,
                 Some(bytes) => bytes.div_ceil(catalog.engines_with(node).max(1) as u64),
                 None => report.capacity_bytes,
             };
             (node, NodeCapacity { memory_bytes, disk_free_bytes: report.disk_free_bytes, local_bytes, held })
         });
-        Forecast::new(catalog, sizes, nodes.collect())
+        (sizes, nodes.collect())
+    }
+
+    /// Describes the nodes that would evict keys or refuse writes if they got this further data.
+    pub fn shortage_with(&self, env: &Env, catalog: &Catalog, additions: &[Addition]) -> Option<String> {
+        let (sizes, mut nodes) = self.measure(env, catalog, Limit::Node, None);
+        for (node, capacity) in &mut nodes {
+            let percent = self.usable_percent(env, catalog, *node, additions);
+            capacity.memory_bytes -= capacity.memory_bytes / 100 * (100 - percent);
+        }
+        self.shortage_of_additions(catalog, (sizes, nodes), additions).or_else(|| {
+            additions.iter().find_map(|addition| {
+                let (index, record) = catalog.databases().get_key_value(&addition.database?)?;
+                let bytes = Some(record.options.maxmemory).filter(|bytes| *bytes > 0)?;
+                let measures = self.measure(env, catalog, Limit::Database(record.id), Some(bytes));
+                let shortage =
+                    self.shortage_of_additions(catalog, measures, std::slice::from_ref(addition))?;
+                Some(format!("in database {}, {shortage}", index.0))
+            })
+        })
+    }
+
+    /// The percentage of a node's capacity that data can take before any key is evicted or refused.
+    fn usable_percent(&self, env: &Env, catalog: &Catalog, node: NodeId, additions: &[Addition]) -> u64 {
+        let has_local = catalog.databases().values().any(|record| record.is_local_to(node))
+            || additions.iter().any(|addition| addition.mode == Mode::Local(node));
+        let is_capped = match node == env.me() {
+            true => self.memory_limit(env).is_some(),
+            false => self.usage_reports.of(node).is_some_and(|report| report.is_capped),
+        };
+        let limits = self.shared.memory.limits();
+        let is_capped_cache = is_capped && limits.bytes > 0 && limits.policy.strategy.is_some();
+        let lower = [has_local.then_some(LOCAL_PERCENT), is_capped_cache.then_some(CAPPED_PERCENT)];
+        lower.into_iter().flatten().min().unwrap_or(100)
+    }
+
+    fn shortage_of_additions(
+        &self,
+        catalog: &Catalog,
+        (mut sizes, mut nodes): Measures,
+        additions: &[Addition],
+    ) -> Option<String> {
+        let before = Forecast::new(catalog, sizes.clone(), nodes.clone());
+        for Addition { mode, slot_bytes, .. } in additions {
+            if *mode == Mode::Consistent {
+                for (slot, bytes) in slot_bytes {
+                    *sizes.entry(self.view.slots.group_of(*slot)).or_default() += bytes;
+                }
+            }
+            let holds = |node: NodeId| [Mode::Available, Mode::Local(node)].contains(mode);
+            for (_, capacity) in nodes.iter_mut().filter(|(node, _)| holds(**node)) {
+                capacity.local_bytes += slot_bytes.values().sum::<u64>();
+            }
+        }
+        Forecast::new(catalog, sizes, nodes).shortage(&before)
     }
 
     /// Describes the nodes that couldn't hold what these commands place on them.

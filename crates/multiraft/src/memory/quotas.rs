@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const PERIOD: Duration = Duration::from_millis(90);
 
 /// A cache stays at this percentage of a memory cap's limit, at which writes would be refused.
-const CAPPED_PERCENT: u64 = 90;
+pub(super) const CAPPED_PERCENT: u64 = 90;
 
 /// The writes in flight at all gateways take at most one part in this many of the free memory, since their
 /// sizes are estimates, and one part in `IN_FLIGHT_SHARE` of the limit besides.

@@ -2,7 +2,7 @@
 
 use super::span::{Keep, Span};
 use crate::cli::NodeArgs;
-use catalog::backup::{Location, option};
+use catalog::backup::{BackupPlan, Location, option};
 use clap::{Args, Subcommand};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -129,9 +129,6 @@ impl StoreArgs {
     /// The location, with absolute paths: a node has another working directory.
     pub(crate) fn location(&self) -> Result<Location, String> {
         let url = parse_url(self.url.trim())?;
-        if self.endpoint.as_ref().is_some_and(|endpoint| endpoint.contains('@')) {
-            return Err("the endpoint holds no credentials: give them with --credentials-file".into());
-        }
         let options = [
             (option::KEY_FILE, self.key_file.as_deref().map(absolute).transpose()?),
             (option::CREDENTIALS_FILE, self.credentials_file.as_deref().map(absolute).transpose()?),
@@ -141,14 +138,9 @@ impl StoreArgs {
             (option::CA_FILE, self.s3_ca_file.as_deref().map(absolute).transpose()?),
             (option::VIRTUAL_HOSTED, self.virtual_hosted.then(|| "yes".into())),
         ];
-        if !url.starts_with("s3://") && options[1..].iter().any(|(_, value)| value.is_some()) {
-            return Err(format!(
-                "'{}' is a directory, but flags for S3 are given: a bucket is s3://BUCKET/PREFIX",
-                self.url
-            ));
-        }
         let options = options.into_iter().filter_map(|(name, value)| Some((name.to_string(), value?)));
-        Ok(Location { url, options: options.collect() })
+        let location = Location { url, options: options.collect() };
+        location.check().map(|()| location)
     }
 }
 
@@ -156,9 +148,6 @@ impl StoreArgs {
 fn parse_url(url: &str) -> Result<String, String> {
     let first = url.split('/').next().unwrap_or_default();
     match url.split_once("://").map(|(scheme, rest)| (scheme.to_lowercase(), rest)) {
-        Some((scheme, _)) if scheme == "s3" && url.contains('@') => {
-            Err("an s3:// URL holds no credentials".into())
-        }
         Some((scheme, rest)) if scheme == "s3" => Ok(format!("s3://{}", rest.trim_end_matches('/'))),
         Some((scheme, path)) if scheme == "file" => absolute(Path::new(path)),
         Some((scheme, _)) => Err(format!("URL is a directory or s3://BUCKET/PREFIX, not {scheme}://")),
@@ -179,5 +168,5 @@ fn absolute(path: &Path) -> Result<String, String> {
 
 fn interval(text: &str) -> Result<Span, String> {
     let span: Span = text.parse()?;
-    if span.0 < 1000 { Err("it must be at least 1s".into()) } else { Ok(span) }
+    BackupPlan::check_interval(span.0).map(|()| span)
 }

@@ -43,6 +43,9 @@ pub struct Arguments {
     /// Restore settings, functions and jobs, although the backup is this cluster's own.
     #[arg(long, conflicts_with = "db")]
     pub settings: bool,
+    /// Restore even if the keys don't fit beside the live ones. Full nodes then evict keys or refuse writes.
+    #[arg(long)]
+    pub overcommit: bool,
     /// Read and check everything, and change nothing.
     #[arg(long)]
     pub dry_run: bool,

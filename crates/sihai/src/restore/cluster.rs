@@ -1,19 +1,20 @@
 //! The commands that a restore sends to its cluster, other than the keys. All may be repeated, so they are
 //! retried, also through other nodes, while one is down or a shard elects a leader.
 
-use super::databases::Destination;
+use super::databases::{Contents, Destination};
 use crate::cli::NodeArgs;
 use crate::endpoint::Endpoint;
 use crate::gateways::Gateways;
 use crate::load::evictions::Evictions;
 use crate::query;
-use base::UnixMillis;
 use base::codec::Encode;
+use base::{NodeId, UnixMillis};
 use catalog::backup::BackupChange;
+use catalog::state::databases::Mode;
 use client::connection::{Connection, Credentials};
 use client::retry::{Failure, retry};
 use resp::Frame;
-use status::json::{Database, Node, Report};
+use status::json::{Database, Report};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -118,13 +119,24 @@ impl Cluster {
         self.count_evictions().since(&self.evictions) > 0
     }
 
-    /// Warns if a node was more than half full before the restore: another copy of its data wouldn't fit.
-    pub(super) fn warn_if_filled(&self) {
-        let percent = |it: &Node| Some((it.data_bytes? * 100 / it.capacity_bytes?.max(1), it.id));
-        if let Some((percent @ 51.., node)) = self.report.nodes.iter().filter_map(percent).max() {
-            eprintln!(
-                "node {node} is {percent} % full already: at its limit, a cache evicts live keys for the restored ones, and a store refuses writes"
-            );
+    /// Whether any node has keys that don't come from an interrupted restore into one of these databases.
+    pub(super) fn has_live_keys(&self, contents: &[Contents]) -> bool {
+        let reports = query::gather_reports(self.gateways.current(), &self.credentials);
+        let mut databases = reports.iter().chain([&self.report]).flat_map(|report| &report.databases);
+        // The other copies of a local database have the same number.
+        let is_restored = |database: &Database| {
+            database.nodes.len() <= 1
+                && contents.iter().any(|it| it.index == database.index && it.record.is_some())
+        };
+        databases.any(|database| database.keys > 0 && !is_restored(database))
+    }
+
+    /// The mode that a destination has in this cluster. A local one names the node that gets the keys.
+    pub(super) fn mode_of(&self, destination: &Destination) -> Mode {
+        match destination {
+            Destination { is_consistent: true, .. } => Mode::Consistent,
+            Destination { is_available: true, .. } => Mode::Available,
+            Destination { home, .. } => Mode::Local(NodeId(home.unwrap_or(self.report.node))),
         }
     }
 

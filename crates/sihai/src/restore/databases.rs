@@ -44,7 +44,7 @@ pub(super) struct Contents {
     pub(super) gateways: Gateways,
     pub(super) record: Option<Record>,
     /// Without the record.
-    keys: u64,
+    pub(super) keys: u64,
     is_consistent: bool,
 }
 

@@ -16,11 +16,13 @@ const CONNECTIONS: usize = 4;
 const BATCH_KEYS: usize = 2000;
 const BATCH_BYTES: usize = 256 << 10;
 
+const ENDED: &str = "the connections have ended";
+
 /// The sender of one part's keys.
 pub(super) struct KeySender<'a> {
     credentials: Credentials,
-    /// By the one node that they must use, if there is one.
-    pools: BTreeMap<Option<&'a Endpoint>, SenderPool>,
+    /// By the one node that they must use, if there is one. Each has the number of its unanswered batches.
+    pools: BTreeMap<Option<&'a Endpoint>, (SenderPool, usize)>,
     /// The keys that wait, by database and by whether MSET can write them.
     batches: BTreeMap<(u32, bool), Pending<'a>>,
 }
@@ -57,15 +59,14 @@ impl<'a> KeySender<'a> {
         if batch.keys.len() >= BATCH_KEYS || batch.bytes >= BATCH_BYTES { self.send(class) } else { Ok(()) }
     }
 
-    /// Waits until all keys are acknowledged.
-    pub(super) fn finish(mut self) -> Result<(), String> {
+    /// Waits until all keys so far are acknowledged.
+    pub(super) fn flush(&mut self) -> Result<(), String> {
         while let Some(&class) = self.batches.keys().next() {
             self.send(class)?;
         }
-        for pool in self.pools.values_mut() {
-            pool.finish();
-            while let Some(result) = pool.wait_result() {
-                result.outcome?;
+        for (pool, unanswered) in self.pools.values_mut() {
+            for _ in 0..std::mem::take(unanswered) {
+                pool.wait_result().ok_or(ENDED)?.outcome?;
             }
         }
         Ok(())
@@ -74,24 +75,27 @@ impl<'a> KeySender<'a> {
     fn send(&mut self, class @ (index, as_mset): (u32, bool)) -> Result<(), String> {
         let Some(Pending { destination, keys, .. }) = self.batches.remove(&class) else { return Ok(()) };
         let gateways = &destination.gateways;
-        let pool = match self.pools.entry((!destination.is_consistent).then(|| gateways.current())) {
-            Entry::Occupied(pool) => pool.into_mut(),
-            Entry::Vacant(vacant) => {
-                let target = Target {
-                    address: gateways.current().address.clone(),
-                    gateways: gateways.clone(),
-                    credentials: self.credentials.clone(),
-                    existing: Existing::Replace,
-                    resumed: false,
-                };
-                let pool = SenderPool::new(&target, CONNECTIONS);
-                vacant.insert(pool.map_err(|error| format!("no thread can be started: {error}"))?)
-            }
-        };
+        let (pool, unanswered) =
+            match self.pools.entry((!destination.is_consistent).then(|| gateways.current())) {
+                Entry::Occupied(pool) => pool.into_mut(),
+                Entry::Vacant(vacant) => {
+                    let target = Target {
+                        address: gateways.current().address.clone(),
+                        gateways: gateways.clone(),
+                        credentials: self.credentials.clone(),
+                        existing: Existing::Replace,
+                        resumed: false,
+                    };
+                    let pool = SenderPool::new(&target, CONNECTIONS);
+                    vacant.insert((pool.map_err(|error| format!("no thread can be started: {error}"))?, 0))
+                }
+            };
         let is_queued = pool.send(Batch { number: 0, database: index.into(), keys, as_mset });
+        *unanswered += 1;
         while let Some(result) = pool.try_result() {
+            *unanswered -= 1;
             result.outcome?;
         }
-        is_queued.then_some(()).ok_or_else(|| "the connections have ended".into())
+        is_queued.then_some(()).ok_or_else(|| ENDED.into())
     }
 }

@@ -2,6 +2,7 @@
 
 use super::cluster::Cluster;
 use super::databases::{Contents, Destination};
+use super::fit::Demand;
 use super::keys::KeySender;
 use super::metered::Metered;
 use super::record::{Record, Source, Tally};
@@ -11,6 +12,7 @@ use backup::AssembledKey;
 use backup::format::Part;
 use backup::restore::Restore;
 use base::{DatabaseId, UnixMillis};
+use catalog::Catalog;
 use catalog::backup::RESTORE_KEY;
 use catalog::state::databases::Mode;
 use client::human::{self, grouped};
@@ -48,6 +50,8 @@ pub(super) struct Writer<'a> {
     /// The databases that hold a record, of this restore or of one that left nothing else.
     holders: BTreeMap<u32, Gateways>,
     totals: Totals,
+    /// The memory that the keys need, if they must fit beside live data.
+    demand: Option<Demand>,
     /// Whether a record has gone, so that the same command would be refused.
     has_lost_record: bool,
 }
@@ -69,6 +73,7 @@ impl<'a> Writer<'a> {
             holders: held().map(|(database, _)| (database.index, database.gateways.clone())).collect(),
             source,
             totals: Totals::default(),
+            demand: None,
             has_lost_record: false,
         }
     }
@@ -96,17 +101,31 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
+    /// Fails unless the keys fit beside the cluster's live data. That takes a pass over all of them.
+    pub(super) fn check_fit(
+        &mut self,
+        catalog: &Catalog,
+        destinations: &[Destination],
+        contents: &[Contents],
+        cluster: &mut Cluster,
+    ) -> Result<(), String> {
+        let (archive, mut demand) = (self.archive, Demand::new(catalog));
+        // An interrupted restore has written the first keys of each database, and they take no more memory.
+        let mut written = BTreeMap::from_iter(contents.iter().map(|it| (Some(it.index), it.keys)));
+        archive.checking(|| {
+            self.read_all(destinations, cluster.now(), |destination, key| {
+                match written.get_mut(&destination.index) {
+                    Some(count @ 1..) => *count -= 1,
+                    _ => demand.add(destination, cluster, key),
+                }
+            })
+        })?;
+        self.demand.insert(demand).check_all(cluster)
+    }
+
     /// Reads and counts all keys, without writing any.
     pub(super) fn read(&mut self, destinations: &[Destination], cluster: &Cluster) -> Result<Totals, String> {
-        // The first part is the catalog.
-        for part in self.restore.manifest().parts.iter().skip(1) {
-            let held = destinations.iter().filter(|destination| self.restore.holds(part, destination.mode));
-            self.read_part(part, held.collect(), cluster.now(), &mut |writer, _, _| {
-                writer.totals.keys += 1;
-                Ok(())
-            })?;
-        }
-        Ok(std::mem::take(&mut self.totals))
+        self.read_all(destinations, cluster.now(), |_, _| {})
     }
 
     /// Writes all keys, and fails unless the cluster has them then.
@@ -136,6 +155,7 @@ impl<'a> Writer<'a> {
     fn write_parts(&mut self, destinations: &[Destination], cluster: &mut Cluster) -> Result<(), String> {
         let mark = self.restore.mark();
         cluster.raise_revisions(revision_floor((mark.revision, mark.time), cluster.now()).0, destinations)?;
+        let mut sent = 0u64;
         for (number, part) in self.restore.manifest().parts.iter().enumerate().skip(1) {
             let is_due = |destination: &&Destination| {
                 self.restore.holds(part, destination.mode)
@@ -144,6 +164,12 @@ impl<'a> Writer<'a> {
             let due: Vec<&Destination> = destinations.iter().filter(is_due).collect();
             let mut sender = KeySender::new(cluster.credentials());
             self.read_part(part, due.clone(), cluster.now(), &mut |writer, destination, key| {
+                if let Some(demand) = writer.demand.as_ref().filter(|it| it.is_slice_end(sent)) {
+                    // The cluster must have the earlier keys, or it wouldn't count them.
+                    sender.flush()?;
+                    demand.check_slice(cluster)?;
+                }
+                sent += 1;
                 if !writer.records.contains_key(&destination.number()) {
                     writer.begin(destination, cluster)?;
                 }
@@ -153,13 +179,32 @@ impl<'a> Writer<'a> {
                     .and_modify(|record| record.keys.add(deadline_of(&key)));
                 sender.push(destination, key)
             })?;
-            sender.finish()?;
+            sender.flush()?;
             for destination in due {
                 self.records.entry(destination.number()).and_modify(|record| record.parts = number + 1);
                 self.save(destination, cluster)?;
             }
         }
         Ok(())
+    }
+
+    /// Calls `visit` with all keys that belong to these databases and haven't expired, and counts them.
+    fn read_all(
+        &mut self,
+        destinations: &[Destination],
+        now: UnixMillis,
+        mut visit: impl FnMut(&Destination, AssembledKey),
+    ) -> Result<Totals, String> {
+        // The first part is the catalog.
+        for part in self.restore.manifest().parts.iter().skip(1) {
+            let held = destinations.iter().filter(|destination| self.restore.holds(part, destination.mode));
+            self.read_part(part, held.collect(), now, &mut |writer, destination, key| {
+                writer.totals.keys += 1;
+                visit(destination, key);
+                Ok(())
+            })?;
+        }
+        Ok(std::mem::take(&mut self.totals))
     }
 
     /// Calls `visit` with the keys of a part that belong to these databases, and haven't expired.

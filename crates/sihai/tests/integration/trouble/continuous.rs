@@ -4,7 +4,7 @@
 use super::backups::{addr, ask, expect, single};
 use super::{now, wait_backed_up};
 use crate::common::eventually;
-use crate::common::{Client, Dir, Node, cluster_with, exclusive, request, wait_for, wait_voters};
+use crate::common::{Client, Dir, Node, Ports, cluster_with, exclusive, request, wait_for, wait_voters};
 use base::{Rng, UnixMillis};
 use resp::Frame;
 use sihai::backup::moment::{self, Moment};
@@ -260,4 +260,27 @@ fn s3_takes_single_backups_and_names_what_it_refuses() {
     let (reachable, _) = store.rsplit_once(' ').expect("the file is last");
     let refusal = expect(1, &format!("backup start {reachable} {} {}", dir.at("wrong"), addr(&node)));
     assert!(refusal.contains("InvalidAccessKeyId"), "{refusal}");
+}
+
+#[test]
+fn the_server_refuses_the_plans_that_the_subcommand_refuses() {
+    let dir = Dir::new("refused-plans");
+    let (node, url) = (single(&dir, "node", 1), dir.at("backups"));
+    // Nothing listens at this endpoint, and the node must not try it.
+    let endpoint = format!("endpoint http://127.0.0.1:{}", Ports::free().client);
+    for (plan, phrase) in [
+        (format!("{url} 0 60000"), "at least 1s"),
+        (format!("{url} 60000 60000 keyfile {url}.key"), "no option 'keyfile'"),
+        (format!("{url} 60000 60000 region north"), "is a directory"),
+        (format!("s3://id:secret@bucket 60000 60000 {endpoint}"), "holds no credentials"),
+        (
+            format!("s3://bucket 60000 60000 {}", endpoint.replace("//", "//id:secret@")),
+            "holds no credentials",
+        ),
+    ] {
+        let reply = node
+            .client()
+            .call(&Vec::from_iter(["SIHAI", "BACKUP", "START"].into_iter().chain(plan.split(' '))));
+        assert!(reply.error().is_some_and(|error| error.contains(phrase)), "{plan}: {reply:?}");
+    }
 }

@@ -1,10 +1,10 @@
 //! Restores that are interrupted, too large, or into their own cluster, and long commands whose node fails.
 
-use super::backups::{addr, ask, assert_says, expect, files, single};
+use super::backups::{addr, ask, assert_says, expect, files, join, single};
 use super::wait_backed_up;
 use crate::common::s3::{Fault, MockS3};
 use crate::common::timing::Timing;
-use crate::common::{Dir, Node, bulk, eventually, exclusive, ok, run, wait_for, wait_voters};
+use crate::common::{Client, Dir, Node, bulk, eventually, exclusive, ok, run, wait_for, wait_voters};
 use std::fs;
 use std::path::Path;
 
@@ -54,10 +54,7 @@ fn a_restore_fails_if_its_index_evicts_its_keys() {
     let (source, target, url) = (single(&dir, "source", 1), single(&dir, "target", 1), dir.at("backups"));
     let mut client = source.client();
     ask(&mut client, "FT.CREATE docs SCHEMA body TEXT");
-    for key in 0..300 {
-        let words = String::from_iter((0..150).map(|word| format!("{key}x{word},")));
-        ask(&mut client, &format!("HSET k{key} body {words}"));
-    }
+    fill_with_words(&mut client, 300);
     expect(0, &format!("backup create {url} {}", addr(&source)));
     ask(&mut target.client(), "CONFIG SET maxmemory 2mb maxmemory-policy allkeys-lru");
     assert_says(&expect(1, &format!("restore {url} {}", addr(&target))), "doesn't fit into maxmemory");
@@ -73,10 +70,96 @@ fn a_restore_fails_if_its_keys_are_evicted() {
     let restore = format!("restore {url} {}", addr(&target));
     assert_says(&expect(1, &restore), "doesn't fit into maxmemory");
     assert_says(&expect(3, &format!("status --check {}", addr(&target))), "was interrupted");
-    assert_says(&expect(1, &restore), "% full already");
     ask(&mut target.client(), "CONFIG SET maxmemory 0");
     expect(0, &restore);
     expect(0, &format!("status --check {}", addr(&target)));
+}
+
+/// Writes hashes whose words take more memory in an index than in their keys.
+fn fill_with_words(client: &mut Client, keys: usize) {
+    for key in 0..keys {
+        let words = String::from_iter((0..150).map(|word| format!("{key}x{word},")));
+        ask(client, &format!("HSET k{key} body {words}"));
+    }
+}
+
+/// A field of INFO that is a number.
+fn info_number(client: &mut Client, name: &str) -> u64 {
+    let reply = client.call(&["INFO"]);
+    let info = String::from_utf8_lossy(reply.as_bytes().expect("it is text"));
+    let value = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    value.expect("INFO has it").parse().expect("it is a number")
+}
+
+#[test]
+fn a_restore_that_would_evict_live_keys_is_refused_before_its_first_write() {
+    let dir = Dir::new("restore-beside");
+    let (node, url) = (single(&dir, "node", 2), dir.at("backups"));
+    let client = &mut node.client();
+    fill(&node, 2000);
+    ask(client, "SELECT 1; FT.CREATE docs SCHEMA body TEXT");
+    fill_with_words(client, 200);
+    ask(client, "DATABASE CREATE carts MODE available; SELECT carts");
+    (0..1000).for_each(|key| _ = ask(client, &format!("SADD cart{key} a b")));
+    ask(client, "DATABASE CREATE cache MODE local; SELECT cache; SET live 1");
+    expect(0, &format!("backup create {url} {}", addr(&node)));
+
+    for database in ["0", "1", "carts"] {
+        let restore = format!("restore {url} --db {database} --into copy-{database} {}", addr(&node));
+        // A first restore shows how much memory the database takes.
+        let used = info_number(client, "used_memory");
+        ask(client, "CONFIG SET maxmemory 0 maxmemory-policy allkeys-lru");
+        expect(0, &restore);
+        let needed = info_number(client, "used_memory") - used;
+        ask(client, &format!("DATABASE DROP copy-{database} FORCE"));
+        wait_for("the memory is free", || (info_number(client, "used_memory") < used + 1000).then_some(()));
+
+        // The local database gives way at 90 % of the limit.
+        let limit =
+            |percent: u64| format!("CONFIG SET maxmemory {}", (used + needed * percent / 100) * 10 / 9);
+        ask(client, &limit(98));
+        let before = ask(client, "DATABASE LIST; FT._LIST");
+        for flag in ["--dry-run", ""] {
+            assert_says(&expect(1, &format!("{restore} {flag}")), "don't fit beside the live ones: node 1");
+        }
+        assert_eq!(ask(client, "DATABASE LIST; FT._LIST"), before);
+        ask(client, &limit(130));
+        expect(0, &restore);
+        assert_eq!(info_number(client, "evicted_keys"), 0, "database {database}");
+    }
+}
+
+#[test]
+fn a_restore_must_fit_the_limit_of_its_database_on_every_node_unless_it_overcommits() {
+    let dir = Dir::new("restore-quota");
+    let (first, url) = (single(&dir, "first", 2), dir.at("backups"));
+    let second = join(&dir, "second", &first, &[]);
+    fill(&first, 1000);
+    expect(0, &format!("backup create {url} {}", addr(&first)));
+    let client = &mut first.client();
+    ask(client, "DATABASE CREATE small MODE consistent; DATABASE SET small MAXMEMORY 512kb");
+    let restore = format!("restore {url} --db 0 --into small {}", addr(&second));
+    assert_says(&expect(1, &restore), "in database 16, node 1 would hold 1.1 MiB");
+    assert_eq!(ask(client, "SELECT small; DBSIZE"), "OK\n(integer) 0");
+    expect(0, &format!("{restore} --overcommit --dry-run"));
+}
+
+#[test]
+fn a_restore_that_outgrows_its_forecast_stops_before_it_evicts_and_can_be_resumed() {
+    let dir = Dir::new("restore-outgrown");
+    let (node, url) = (single(&dir, "node", 1), dir.at("backups"));
+    let client = &mut node.client();
+    fill_with_words(client, 1000);
+    expect(0, &format!("backup create {url} {}", addr(&node)));
+    // The backup lacks this index, so its forecast does too.
+    ask(client, "SELECT 5; FT.CREATE docs SCHEMA body TEXT");
+    let limit = info_number(client, "used_memory") * 3;
+    ask(client, &format!("CONFIG SET maxmemory {limit} maxmemory-policy allkeys-lru"));
+    let restore = format!("restore {url} --db 0 --into 5 {}", addr(&node));
+    assert_says(&expect(1, &restore), "the restore has stopped");
+    assert_eq!(info_number(client, "evicted_keys"), 0);
+    ask(client, "CONFIG SET maxmemory 0");
+    assert_says(&expect(0, &restore), "Restored 1,000 keys");
 }
 
 #[test]

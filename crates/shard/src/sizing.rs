@@ -1,0 +1,74 @@
+//! Predicts the memory that keys will take in a cluster, with their entries in search indexes. `sihai restore`
+//! uses it to learn whether a backup fits, before it writes anything.
+//!
+//! Each key is put into a scratch keyspace, so the figure comes from the accounting that enforces the limits.
+
+use base::UnixMillis;
+use catalog::Catalog;
+use keyspace::rdb::Value;
+use keyspace::{AssembledKey, Keyspace};
+use search::{Definition, Indexes, Schema};
+use std::sync::Arc;
+
+/// The scratch keyspace is emptied at this size. Its indexes then learn their words again, so the prediction
+/// for a large text index is somewhat too high.
+const SCRATCH_BYTES_MAX: u64 = 32 << 20;
+
+/// The CRDT state of an available database takes about this much for a string, for a collection, and for each
+/// element beyond a second copy of its bytes.
+const CRDT_STRING_BYTES: u64 = 48;
+const CRDT_COLLECTION_BYTES: u64 = 640;
+const CRDT_ELEMENT_BYTES: u64 = 200;
+
+/// Measures one key after the other.
+#[derive(Debug)]
+pub struct Sizer {
+    definitions: Arc<[Definition]>,
+    keyspace: Keyspace,
+    indexes: Indexes,
+}
+
+impl Sizer {
+    /// A sizer for keys whose databases have the indexes of `catalog`.
+    pub fn new(catalog: &Catalog) -> Self {
+        let definitions = catalog.indexes().all().filter_map(|(database, _, record)| {
+            let arguments = Vec::from_iter(record.arguments.iter().map(|argument| &argument[..]));
+            Some(Definition { id: record.id, database, schema: Arc::new(Schema::parse(&arguments).ok()?) })
+        });
+        Self::empty(definitions.collect())
+    }
+
+    /// The bytes that a key adds to a consistent or a local database.
+    pub fn bytes_of(&mut self, AssembledKey { database, key, value, expires_at }: AssembledKey) -> u64 {
+        if self.used_bytes() > SCRATCH_BYTES_MAX {
+            *self = Self::empty(Arc::clone(&self.definitions));
+        }
+        let before = self.used_bytes();
+        // An invalid value takes no memory, since the cluster refuses it too.
+        _ = self.keyspace.database(database, UnixMillis(0)).put_value(&key, value, expires_at);
+        self.indexes.work(&mut self.keyspace, usize::MAX);
+        self.used_bytes().saturating_sub(before)
+    }
+
+    /// The bytes that a key adds to an available database.
+    pub fn available_bytes_of(&mut self, key: AssembledKey) -> u64 {
+        let element = |length: usize| length as u64 + CRDT_ELEMENT_BYTES;
+        let elements: u64 = match &key.value {
+            Value::Set(members) => members.iter().map(|member| element(member.len())).sum(),
+            Value::SortedSet(members) => members.iter().map(|(member, _)| element(member.len())).sum(),
+            Value::Hash(fields) => fields.iter().map(|it| element(it.field.len() + it.value.len())).sum(),
+            _ => return CRDT_STRING_BYTES + self.bytes_of(key),
+        };
+        CRDT_COLLECTION_BYTES + key.key.len() as u64 + elements + self.bytes_of(key)
+    }
+
+    fn empty(definitions: Arc<[Definition]>) -> Self {
+        let (mut keyspace, mut indexes) = (Keyspace::new([0, 0]), Indexes::default());
+        indexes.define(&definitions, &mut keyspace, usize::MAX);
+        Self { definitions, keyspace, indexes }
+    }
+
+    fn used_bytes(&self) -> u64 {
+        self.keyspace.memory_bytes() + self.indexes.memory_bytes(None)
+    }
+}

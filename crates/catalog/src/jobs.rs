@@ -68,6 +68,17 @@ pub struct JobSpec {
     pub arguments: Vec<Bytes>,
 }
 
+/// Whether a word behind ARGS was probably meant as an option of JOB START. The function would get the word,
+/// and the job would run without the option: a dry run would write.
+pub fn looks_like_option(word: &str) -> bool {
+    const OPTIONS: [&str; 9] =
+        ["dryrun", "match", "type", "combine", "merge", "rate", "skip", "library", "load"];
+    // Documents turn two hyphens into a dash.
+    let name = word.replace(['-', '_', '–', '—'], "").to_lowercase();
+    OPTIONS.contains(&name.as_str())
+        || word.split_whitespace().any(|part| part.eq_ignore_ascii_case("dryrun"))
+}
+
 /// The part of a job that never changes.
 #[derive(Debug, PartialEq, Eq)]
 pub struct JobDefinition {

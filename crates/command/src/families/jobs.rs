@@ -17,7 +17,7 @@ pub(crate) const SPECS: &[Spec] = &[Spec::new(960, "job", -2, Group::Scripting, 
             "job|start",
             -4,
             "name function [MATCH pattern] [TYPE type] [COMBINE function] [MERGE function] [RATE keys-per-second] \
-             [SKIP n] [DRYRUN] [LIBRARY code | LOAD code] [ARGS arg …]: runs a function on all keys of the database, a page at a time.",
+             [SKIP n] [DRYRUN] [LIBRARY code | LOAD code] [LITERAL] [ARGS arg …]: runs a function on all keys of the database, a page at a time.",
         )
         .flags(&[F::MAY_REPLICATE]),
         job(962, "job|status", 3, "name: returns a job's state, counts and progress by shard."),

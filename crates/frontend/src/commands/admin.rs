@@ -9,7 +9,6 @@ use catalog::Feature;
 use catalog::command::CatalogCommand;
 use command::Spec;
 use env::request::ConnectionId;
-use std::collections::BTreeSet;
 
 /// The status reply to BGSAVE.
 const SAVED: &str = "every acknowledged write is on disk already, nothing is left to save; \
@@ -96,32 +95,37 @@ impl Frontend<'_> {
             (true, ..) | (_, true, _) => return Err(syntax()),
             _ => {}
         }
-        let asks_catalog = has("safe") && !has("force") && self.env.supports(Feature::Drains);
-        match self.raft.catalog().filter(|catalog| asks_catalog && catalog.host_count() > 1) {
-            // No majority counts on a node that doesn't serve.
-            Some(catalog) if self.raft.serves_clients(self.env, self.env.me()) => {
-                let members = catalog.active().map(|(node, _)| node);
-                let is_up = |node: NodeId| {
-                    self.raft.serves_clients(self.env, node)
-                        && (node == self.env.me() || self.env.is_in_contact(node))
-                        && !self.env.is_impaired(node)
-                };
-                let down: Vec<NodeId> = members.filter(|node| !is_up(*node)).collect();
-                self.check_moving_groups(catalog, &down)?;
+        let me = self.env.me();
+        // No majority counts on a node that is cut off, or that is stopping already.
+        let is_checked =
+            has("safe") && !has("force") && self.raft.outage().is_none() && !self.raft.is_draining();
+        if let Some(catalog) = self.raft.catalog().filter(|catalog| is_checked && catalog.host_count() > 1) {
+            let is_up = |node: NodeId| {
+                self.raft.serves_clients(self.env, node)
+                    && (node == me || self.env.is_in_contact(node))
+                    && !self.env.is_impaired(node)
+            };
+            let down: Vec<NodeId> =
+                catalog.active().map(|(node, _)| node).filter(|node| !is_up(*node)).collect();
+            // A node whose fault sends its clients away may still vote, but may never apply the answer.
+            let asks_catalog = self.env.supports(Feature::Drains) && self.raft.serves_clients(self.env, me);
+            self.check_majorities(catalog, &down, asks_catalog)?;
+            if asks_catalog {
                 let drain = CatalogCommand::BeginDrain { asker: self.env.session(), down };
                 // The node stops when it has applied the change, even if this reply is lost.
                 if let Some(ticket) = self.await_catalog_change(connection, args) {
                     self.change_catalog_for(ticket, &drain, Some(Bytes::new()));
                 }
+                return Ok(());
             }
-            _ => self.raft.stop(self.env),
         }
+        self.raft.stop(self.env);
         Ok(())
     }
 
-    /// Fails if a group whose replicas are moving has no majority without this node. The catalog knows only
-    /// the voters that it wants, not those that a group has.
-    fn check_moving_groups(&self, catalog: &Catalog, down: &[NodeId]) -> CommandResult {
+    /// Fails if a group has no majority without this node. If the node `asks_catalog`, only groups whose
+    /// replicas are moving are checked here: the catalog knows the voters that it wants, not those they have.
+    fn check_majorities(&self, catalog: &Catalog, down: &[NodeId], asks_catalog: bool) -> CommandResult {
         let me = self.env.me();
         let is_here = |voter: &ReplicaId| catalog.host_of(voter.node) == catalog.host_of(me);
         let stays = |voter: &&ReplicaId| {
@@ -131,16 +135,16 @@ impl Frontend<'_> {
         };
         for (group, wanted) in catalog.placement() {
             let Some(actual) = self.raft.replica(*group).map(|it| it.raft().membership()) else { continue };
-            let depends = |voters: &&BTreeSet<ReplicaId>| {
-                voters.iter().any(|voter| !wanted.replicas.contains(voter))
+            for voters in [&actual.voters, &actual.outgoing] {
+                let is_moving = voters.iter().any(|voter| !wanted.replicas.contains(voter));
+                if (is_moving || !asks_catalog && self.raft.leader_of(self.env, *group).is_some())
                     && voters.iter().any(is_here)
                     && voters.iter().filter(stays).count() <= voters.len() / 2
-            };
-            if [&actual.voters, &actual.outgoing].iter().any(depends) {
-                return Err(format!(
-                    "ERR node {me} keeps running: without it, {group} would have no majority while its replicas move"
-                )
-                .into());
+                {
+                    let when = if is_moving { " while its replicas move" } else { "" };
+                    let why = format!("without it, {group} would have no majority{when}");
+                    return Err(format!("ERR node {me} keeps running: {why}").into());
+                }
             }
         }
         Ok(())

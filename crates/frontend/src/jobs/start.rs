@@ -7,7 +7,7 @@ use base::database::Kind;
 use bytes::Bytes;
 use catalog::Feature;
 use catalog::command::CatalogCommand;
-use catalog::jobs::{ARGUMENTS_BYTES_MAX, JobChange, JobSpec, NAME_BYTES_MAX};
+use catalog::jobs::{ARGUMENTS_BYTES_MAX, JobChange, JobSpec, NAME_BYTES_MAX, looks_like_option};
 use catalog::state::databases::is_available;
 use command::args::is;
 use env::request::ConnectionId;
@@ -95,7 +95,7 @@ fn name(arg: &[u8]) -> Result<String, String> {
 fn parse(function: &[u8], mut options: &[&[u8]]) -> Result<(JobSpec, Option<Library>), String> {
     let text = |arg: &[u8]| String::from_utf8_lossy(&arg[..arg.len().min(FUNCTION_BYTES_MAX)]).into_owned();
     let mut spec = JobSpec { function: text(function), ..JobSpec::default() };
-    let mut library = None;
+    let (mut library, mut is_literal) = (None, false);
     while let [option, rest @ ..] = options {
         if is(option, "args") {
             spec.arguments = rest.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
@@ -103,6 +103,10 @@ fn parse(function: &[u8], mut options: &[&[u8]]) -> Result<(JobSpec, Option<Libr
         }
         if is(option, "dryrun") {
             (spec.is_dry_run, options) = (true, rest);
+            continue;
+        }
+        if is(option, "literal") {
+            (is_literal, options) = (true, rest);
             continue;
         }
         let shown = option[..option.len().min(64)].escape_ascii();
@@ -131,6 +135,14 @@ fn parse(function: &[u8], mut options: &[&[u8]]) -> Result<(JobSpec, Option<Libr
     if spec.argument_bytes() > ARGUMENTS_BYTES_MAX {
         return Err(format!(
             "ERR a job's arguments take at most {ARGUMENTS_BYTES_MAX} bytes (job-arguments-bytes-max)"
+        ));
+    }
+    let mut words = spec.arguments.iter().filter_map(|argument| str::from_utf8(argument).ok());
+    if let Some(word) = words.find(|word| !is_literal && looks_like_option(word)) {
+        return Err(format!(
+            "ERR '{}' follows ARGS, so it would be an argument of the function, and no option of the job. Nothing \
+             was started: put it before ARGS, or put LITERAL there",
+            word.chars().take(64).collect::<String>().escape_debug()
         ));
     }
     Ok((spec, library))

@@ -1,6 +1,7 @@
 //! The command line of `sihai job`. Doc comments are the help texts.
 
 use crate::cli::NodeArgs;
+use catalog::jobs::looks_like_option;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
@@ -11,9 +12,6 @@ Examples:
   sihai job run migrate.lua split_names MATCH 'user:*' SKIP 10
 
 Exit status: 0 if the job is done, 3 if it has skipped keys, and 1 if it is paused, cancelled or failed.";
-
-/// The options of JOB START.
-const OPTIONS: [&str; 8] = ["dryrun", "match", "type", "combine", "merge", "rate", "skip", "library"];
 
 /// The subcommands of `sihai job`.
 #[derive(Debug, Subcommand)]
@@ -105,18 +103,14 @@ impl Run {
         self.dry_run || options.any(|word| word.eq_ignore_ascii_case("dryrun"))
     }
 
-    /// Refuses an option after ARGS, where the function would get it, and the job would run without it.
+    /// Refuses a flag or an option after ARGS. The cluster refuses options too, but its error names no flag.
     pub(super) fn check_words(&self) -> Result<(), String> {
         let is_option = |word: &&String| {
             // Documents turn two hyphens into a dash.
             let flag = ["--", "–", "—"].into_iter().find_map(|dash| word.strip_prefix(dash));
-            let is_name =
-                |part: &str| OPTIONS.contains(&part.replace(['-', '_'], "").to_lowercase().as_str());
-            flag.is_some_and(|flag| flag.starts_with(char::is_alphabetic))
-                || is_name(word)
-                || word.split_whitespace().any(|part| part.eq_ignore_ascii_case("dryrun"))
+            flag.is_some_and(|flag| flag.starts_with(char::is_alphabetic)) || looks_like_option(word)
         };
-        match self.words.iter().skip_while(|word| !word.eq_ignore_ascii_case("args")).find(is_option) {
+        match self.arguments().find(is_option) {
             Some(word) if !self.literal_args => Err(format!(
                 "{word} follows ARGS, so it would be an argument of the function, and no option of the job. Nothing was \
                  started: put it before ARGS, or add --literal-args"
@@ -147,7 +141,14 @@ impl Run {
         );
         args.extend(library.into_iter().flatten().map(String::from));
         args.extend(self.dry_run.then(|| "DRYRUN".into()));
+        let is_literal = self.literal_args && self.arguments().any(|word| looks_like_option(word));
+        args.extend(is_literal.then(|| "LITERAL".into()));
         args.extend(self.words.iter().cloned());
         args
+    }
+
+    /// The words after ARGS.
+    fn arguments(&self) -> impl Iterator<Item = &String> {
+        self.words.iter().skip_while(|word| !word.eq_ignore_ascii_case("args")).skip(1)
     }
 }

@@ -84,6 +84,11 @@ fn a_dry_run_changes_neither_keys_nor_the_loaded_library() {
             ["old", "live"].map(bulk)
         );
     }
+    for word in ["DRYRUN", "dry-run", "match"] {
+        let reply = client.call(&["JOB", "START", "direct", "mark", "ARGS", "50", word]);
+        assert!(reply.error().is_some_and(|error| error.contains("follows ARGS")), "{word}: {reply:?}");
+    }
+    assert_eq!(client.call(&["GET", "key"]), bulk("old"));
     assert_eq!(job(&node, Some(&file), "mark --literal-args ARGS DRYRUN").code, Some(0));
     assert_eq!(client.call(&["GET", "key"]), bulk("draft"));
 }

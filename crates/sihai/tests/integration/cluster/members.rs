@@ -124,6 +124,22 @@ fn a_node_that_has_just_seen_another_die_is_not_drained() {
 }
 
 #[test]
+fn a_node_that_turns_its_clients_away_is_not_drained_while_its_vote_is_needed() {
+    let mut cluster = Cluster::start(Dir::in_memory("drain-faulty"), 3);
+    std::fs::remove_dir_all(cluster.dir.at("1")).unwrap();
+    cluster.nodes[2].kill();
+    wait_for("the fault, and the lost link", || {
+        let status = cluster.nodes[1].status()?;
+        let nodes = status["nodes"].as_array()?;
+        let has_leaders = status["groups"].as_array()?.iter().all(|group| group["leader"].is_u64());
+        let is_faulty = nodes.iter().any(|node| node["me"] == true && node["serving"] == false);
+        (has_leaders && is_faulty && nodes.iter().any(|node| node["linked"] == false)).then_some(())
+    });
+    let reply = cluster.nodes[1].client().call(&["SHUTDOWN", "SAFE"]);
+    assert!(reply.error().is_some_and(|error| error.contains("would have no majority")), "{reply:?}");
+}
+
+#[test]
 fn the_initial_members_join_a_recovered_node_that_is_not_among_them() {
     let mut cluster = Cluster::start(Dir::in_memory("unlisted"), 3);
     cluster.nodes.push(cluster.start_node(3, Ports::free()));

@@ -1,5 +1,5 @@
-//! Predicts the memory that keys will take in a cluster, with their entries in search indexes. `sihai restore`
-//! uses it to learn whether a backup fits, before it writes anything.
+//! Predicts the memory that keys will take in a cluster, with their entries in search indexes.
+//! `sihai restore` uses it to learn whether a backup fits, before it writes anything.
 //!
 //! Each key is put into a scratch keyspace, so the figure comes from the accounting that enforces the limits.
 

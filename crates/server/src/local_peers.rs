@@ -11,8 +11,8 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 
-/// The tables of the TCP sockets in this network namespace.
-const TABLES: [&str; 2] = ["/proc/net/tcp", "/proc/net/tcp6"];
+/// The tables of the TCP sockets in this network namespace. A sandbox may hide `/proc/net`, which links here.
+const TABLES: [&str; 2] = ["/proc/self/net/tcp", "/proc/self/net/tcp6"];
 const REMEDY: &str = "start every node with --cluster-secret-file";
 
 /// Checks that a node with this `secret` may talk to `address` at all.

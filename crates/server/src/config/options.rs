@@ -58,8 +58,8 @@ pub struct Options {
     /// How many shards a new cluster begins with [default: 1, or 2 for each of several engines].
     #[arg(long, value_name = "N", env = "SIHAI_SHARDS", value_parser = number::<u32>)]
     pub shards: Option<u32>,
-    /// A file with the password that a new cluster requires from its start. Later, use CONFIG SET
-    /// requirepass.
+    /// A file with the default user's password. It is applied at the start if it is new or has changed, so an
+    /// unchanged file never overrides CONFIG SET requirepass.
     #[arg(long, value_name = "FILE", env = "SIHAI_REQUIREPASS_FILE")]
     pub requirepass_file: Option<PathBuf>,
     /// The memory limit for data on each node of a new cluster. Later, use CONFIG SET maxmemory.
@@ -91,7 +91,8 @@ pub struct Options {
     /// Whether to reject clients from other machines while no password is set [default: yes].
     #[arg(long, value_name = "yes|no", env = "SIHAI_PROTECTED_MODE")]
     pub protected_mode: Option<YesNo>,
-    /// A file with the secret that all nodes of the cluster share; required for non-loopback addresses.
+    /// A file with the secret that all nodes of the cluster share; required for non-loopback addresses,
+    /// and for nodes that run as different users.
     #[arg(long, value_name = "FILE", env = "SIHAI_CLUSTER_SECRET_FILE")]
     pub cluster_secret_file: Option<PathBuf>,
     /// A file with the former secret, which is accepted too while the cluster changes it node by node.

@@ -139,8 +139,6 @@ pub struct PlannedFault {
 
 /// The minimum time between two faults that destroy a replica.
 const BETWEEN_LOSSES: u64 = 4_000 * MILLI;
-/// How long after its end a wrong clock may still count: a node reads its wall clock about once a second.
-const WRONG_CLOCK_LINGERS: u64 = 2_000 * MILLI;
 /// The retry delay of a fault that can't start yet, because a node isn't ready or the group has no leader.
 const RETRY_AFTER: u64 = 300 * MILLI;
 
@@ -159,8 +157,6 @@ pub struct Injector {
     second_step: Vec<Vec<Fault>>,
     injected: usize,
     last_loss: Option<u64>,
-    /// Until then, a node may go by a wrong clock.
-    wrong_clock_until: u64,
     /// For each `NewLeader` fault: whether it has found its leader.
     has_target: Vec<bool>,
     /// For each group: the latest term whose leader a `NewLeader` fault has targeted.
@@ -273,13 +269,6 @@ impl Injector {
         if first.is_empty() {
             // The fault has no target at the moment.
             return Some((world.now() + RETRY_AFTER, true));
-        }
-        // Local databases have the right time only while most clocks are right.
-        if matches!(first[..], [Fault::WallClock(..)]) && world.settings().workloads.local {
-            if world.now() < self.wrong_clock_until {
-                return Some((world.now() + RETRY_AFTER, true));
-            }
-            self.wrong_clock_until = world.now() + planned.duration + WRONG_CLOCK_LINGERS;
         }
         if destroys_replica(&planned.fault) {
             self.last_loss = Some(world.now());

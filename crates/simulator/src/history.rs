@@ -10,6 +10,7 @@ use std::fmt;
 
 /// The continuous backup.
 pub mod backups;
+pub mod clock_errors;
 /// Requests from the command table.
 pub mod commands;
 /// Exports.
@@ -458,6 +459,10 @@ pub struct History {
     pub write_once: Vec<WriteOnceKey>,
     /// The keys with a TTL, indexed by their number.
     pub ttl_keys: Vec<TtlKey>,
+    /// The keys and hash fields of the workload of short TTLs, indexed by their number.
+    pub short_ttl_keys: Vec<TtlKey>,
+    /// The errors of the nodes' wall clocks.
+    pub clock_errors: clock_errors::ClockErrors,
     /// The completed SCAN and KEYS iterations.
     pub scans: Vec<Scan>,
     /// The replies to DBSIZE.

@@ -129,6 +129,10 @@ enum Only {
     Searches,
     /// Counters in databases that are swapped.
     Swaps,
+    /// Short TTLs, and locks with a TTL.
+    Expiry,
+    /// All commands, in local databases.
+    Local,
     /// All commands, in all forms.
     Commands,
 }
@@ -148,6 +152,11 @@ impl Cli {
             Some(Only::Patterns) => WorkloadSet { available: true, patterns: true, ..WorkloadSet::default() },
             Some(Only::Transactions) => {
                 WorkloadSet { list_append: true, cross_shard_accounts: true, ..WorkloadSet::default() }
+            }
+            Some(Only::Expiry) => WorkloadSet { short_ttls: true, leases: true, ..WorkloadSet::default() },
+            Some(Only::Local) => {
+                settings.config.pipeline_order = node::api::PipelineOrder::Connection;
+                WorkloadSet { commands: true, local: true, ..WorkloadSet::default() }
             }
             Some(Only::Swaps) => WorkloadSet { swaps: true, ..WorkloadSet::default() },
             Some(Only::Searches) => WorkloadSet { searches: true, ..WorkloadSet::default() },

@@ -45,6 +45,7 @@ pub mod queues;
 pub mod searches;
 /// The selection of optional workloads.
 mod set;
+pub mod short_ttls;
 pub mod stale_reads;
 /// Pub/sub and client-side caching.
 pub mod subscribers;
@@ -562,6 +563,7 @@ impl Workload {
                     let pairs = history.accounts.len() + history.cross_shard.len();
                     let others = history.write_once.len()
                         + history.ttl_keys.len()
+                        + history.short_ttl_keys.len()
                         + 2 * pairs
                         + history.lists
                         + if history.pipelines.sent.is_empty() { 0 } else { pipelines::KEYS.len() }

@@ -1,34 +1,45 @@
-//! A key with a TTL exists until its expiry time and not afterwards, within the clock tolerance. A node whose
-//! clock is further off neither leads nor expires keys, so one clock that is ten years ahead deletes nothing.
-//! A key that was observed as expired never reappears.
+//! A key with a TTL exists until its expiry time and not afterwards. It may expire early only by as much as
+//! the nodes' clocks have really differed, and never by more than the clock tolerance. A node whose clock is
+//! further off neither leads nor expires keys, so one clock that is ten years ahead deletes nothing. A key
+//! that was observed as expired never reappears.
 //!
 //! While all clocks are ahead, keys expire at any time. While they are behind, keys only expire late.
 
 use super::Violation;
-use crate::history::{History, Outcome, TtlKey, WrongClocks};
+use crate::history::{History, Outcome, TtlKey};
 
 const MILLI: u64 = 1_000_000;
 /// The allowed error of a shard's time: two leaders' clocks, each within 500 ms of the majority's, plus the
 /// majority's own error.
 const TOLERANCE: u64 = 1_300 * MILLI;
+/// Clocks that differ by more than this may be corrected by an estimate, whose error isn't recorded.
+const UNCORRECTED_SPREAD_MAX: u64 = 400 * MILLI;
+/// Clocks count whole milliseconds, both when a TTL begins and when it ends.
+const ROUNDING: u64 = 2 * MILLI;
 
 /// Checks the keys that were written with a TTL.
 pub fn check(history: &History) -> Vec<Violation> {
-    history
-        .ttl_keys
-        .iter()
-        .enumerate()
-        .filter_map(|(number, key)| check_key(number, key, history.wrong_clocks))
-        .collect()
+    let kinds = [("TTL key", &history.ttl_keys), ("short TTL key", &history.short_ttl_keys)];
+    let keys = kinds.iter().flat_map(|(kind, keys)| keys.iter().enumerate().map(move |it| (kind, it)));
+    keys.filter_map(|(kind, (number, key))| check_key(kind, number, key, history)).collect()
 }
 
-fn check_key(number: usize, key: &TtlKey, wrong_clocks: Option<WrongClocks>) -> Option<Violation> {
+/// How early the clocks allow a key to expire. A clock that was ahead shortly before the key's write may
+/// still be in its shard's time.
+fn early_max(key: &TtlKey, history: &History) -> u64 {
+    let (from, until) = (key.called.saturating_sub(TOLERANCE), key.called + key.millis * MILLI);
+    let spread = history.clock_errors.spread_ms(from, until).saturating_mul(MILLI);
+    if spread > UNCORRECTED_SPREAD_MAX { TOLERANCE } else { spread + ROUNDING }
+}
+
+fn check_key(kind: &str, number: usize, key: &TtlKey, history: &History) -> Option<Violation> {
     if !matches!(key.outcome, Outcome::Done(_)) {
         return None;
     }
-    let ttl = key.millis * MILLI;
+    let (ttl, wrong_clocks) = (key.millis * MILLI, history.wrong_clocks);
     // The write took effect between its call and its reply.
-    let (early, late) = ((key.called + ttl).saturating_sub(TOLERANCE), key.returned + ttl + TOLERANCE);
+    let early = (key.called + ttl).saturating_sub(early_max(key, history));
+    let late = key.returned + ttl + TOLERANCE;
     let (too_early, too_late) = match wrong_clocks.map(|wrong| (wrong.until + 2 * TOLERANCE, wrong.are_ahead))
     {
         Some((until, true)) if key.called < until => (0, u64::MAX),
@@ -57,7 +68,7 @@ fn check_key(number: usize, key: &TtlKey, wrong_clocks: Option<WrongClocks>) -> 
             continue;
         };
         let text = format!(
-            "TTL key {number}, written at {}..{} ms with a TTL of {} ms, {what} at {}..{} ms",
+            "{kind} {number}, written at {}..{} ms with a TTL of {} ms, {what} at {}..{} ms",
             key.called / MILLI,
             key.returned / MILLI,
             key.millis,
@@ -85,13 +96,17 @@ mod tests {
     #[test]
     fn expiry_within_the_clock_tolerance_passes() {
         assert!(check(&read_at(&[(1_020, true), (5_900, true), (6_100, false), (9_000, false)])).is_empty());
-        assert!(check(&read_at(&[(1_001, false), (5_200, false), (7_000, false)])).is_empty());
+        let mut history = read_at(&[(1_001, false), (5_900, false), (7_000, false)]);
+        assert_eq!(check(&history).len(), 1);
+        history.clock_errors.record(1_000 * MILLI, -40);
+        history.clock_errors.record(5_900 * MILLI, 60);
+        assert!(check(&history).is_empty());
     }
 
     #[test]
     fn early_late_and_reverted_expiry_are_detected() {
         assert_eq!(check(&read_at(&[(1_020, false)])).len(), 1);
         assert_eq!(check(&read_at(&[(7_400, true)])).len(), 1);
-        assert_eq!(check(&read_at(&[(5_500, false), (5_600, true)])).len(), 1);
+        assert_eq!(check(&read_at(&[(6_000, false), (6_100, true)])).len(), 1);
     }
 }

@@ -100,6 +100,7 @@ pub fn classify(key: &[u8]) -> KeyKind {
         || key.starts_with(b"lease.")
         || key.starts_with(b"order.")
         || key.starts_with(b"stale.")
+        || key.starts_with(super::short_ttls::KEY_PREFIX.as_bytes())
         || key.starts_with(super::searches::KEY_PREFIX.as_bytes())
         || super::long_scripts::KEYS.contains(&key)
         || is_queue

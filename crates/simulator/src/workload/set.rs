@@ -3,7 +3,8 @@
 use super::pool::PoolWorkload;
 use super::{
     accounts, available, backups, batches, commands, gathers, jobs, keyspace_jobs, leases, list_append,
-    locks, long_scripts, patterns, pipelines, queues, searches, stale_reads, subscribers, swaps, users,
+    locks, long_scripts, patterns, pipelines, queues, searches, short_ttls, stale_reads, subscribers, swaps,
+    users,
 };
 
 /// The workloads that run in addition to the base clients.
@@ -63,6 +64,8 @@ pub struct WorkloadSet {
     pub long_scripts: bool,
     /// Reads with bounded staleness.
     pub stale_reads: bool,
+    /// Keys and hash fields with short TTLs, which are polled until they expire.
+    pub short_ttls: bool,
 }
 
 impl WorkloadSet {
@@ -97,6 +100,7 @@ impl WorkloadSet {
             &mut set.users,
             &mut set.long_scripts,
             &mut set.stale_reads,
+            &mut set.short_ttls,
         ];
         (0..count).for_each(|_| *others.swap_remove(rng.below(others.len() as u64) as usize) = true);
         Self { available: set.available || set.batches || set.patterns, ..set }
@@ -104,7 +108,7 @@ impl WorkloadSet {
 
     /// The enabled workloads, each with the cluster version that its commands and guarantees need.
     pub(super) fn workloads(self, hosts: usize) -> impl Iterator<Item = (Box<dyn PoolWorkload>, u32)> {
-        let kinds: [(bool, Box<dyn PoolWorkload>, u32); 21] = [
+        let kinds: [(bool, Box<dyn PoolWorkload>, u32); 22] = [
             (self.queues, Box::new(queues::Queues { cross_shard: self.cross_shard_queues }), 8),
             (self.accounts, Box::new(accounts::Accounts::default()), 8),
             (self.cross_shard_accounts, Box::new(accounts::Accounts::cross_shard()), 8),
@@ -126,6 +130,7 @@ impl WorkloadSet {
             (self.users, Box::new(users::Users::default()), 8),
             (self.long_scripts, Box::new(long_scripts::LongScripts), 26),
             (self.stale_reads, Box::new(stale_reads::StaleReads::default()), 26),
+            (self.short_ttls, Box::new(short_ttls::ShortTtls::default()), 26),
         ];
         kinds.into_iter().filter_map(|(enabled, kind, version)| enabled.then_some((kind, version)))
     }

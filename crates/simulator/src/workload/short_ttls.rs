@@ -13,9 +13,13 @@ pub const KEY_PREFIX: &str = "short:";
 const WORKERS: usize = 3;
 
 /// In these templates, `K` stands for the key, `T` for its TTL, and `O` for another key that never exists.
-const KEY_WRITES: [&str; 3] =
-    ["SET K v PX T", "EVAL return(redis.call('set',KEYS[1],'v','px',ARGV[1])) 1 K T", "MULTI;SET K v PX T;DEL O;EXEC"];
-const KEY_READS: [&str; 3] = ["EXISTS K", "EXISTS K O", "EVAL return(redis.call('exists',KEYS[2],KEYS[1])) 2 O K"];
+const KEY_WRITES: [&str; 3] = [
+    "SET K v PX T",
+    "EVAL return(redis.call('set',KEYS[1],'v','px',ARGV[1])) 1 K T",
+    "MULTI;SET K v PX T;DEL O;EXEC",
+];
+const KEY_READS: [&str; 3] =
+    ["EXISTS K", "EXISTS K O", "EVAL return(redis.call('exists',KEYS[2],KEYS[1])) 2 O K"];
 const FIELD_WRITES: [&str; 1] = ["HSETEX K PX T FIELDS 1 f v"];
 const FIELD_READS: [&str; 2] = ["HEXISTS K f", "EVAL return(redis.call('hexists',KEYS[1],'f')) 1 K"];
 

@@ -9,6 +9,11 @@ pub const EPOCH_MS: u64 = 1_704_067_200_000;
 /// configured to tolerate.
 pub const DRIFT_PPM_MAX: i64 = 24_000;
 
+/// How far a wall clock that shows `wall` is ahead at the simulated time `now`, in milliseconds.
+pub fn error_ms(wall: UnixMillis, now: u64) -> i64 {
+    wall.0 as i64 - (EPOCH_MS + now / 1_000_000) as i64
+}
+
 /// The clocks of one host. Arguments named `now` are simulated nanoseconds since the start of the run.
 #[derive(Clone, Debug)]
 pub struct Clock {

@@ -1,6 +1,7 @@
 //! Simulated processes: start, event loop turns, disk requests and exit. A turn mirrors the server's loop:
 //! read the clock, step all queued inputs, flush once, and perform the effects in order.
 
+use super::clock::error_ms;
 use super::clock::{Clock, DRIFT_PPM_MAX};
 use super::disk::SimDisk;
 use super::flood::{COMMAND_COST, PEER_BYTE_COST};
@@ -15,6 +16,7 @@ use node::api::{
     SystemStats,
 };
 use shard::scripting::ScriptTask;
+use shard::state_machine::WallClock;
 use std::collections::{BTreeMap, VecDeque};
 use storage::{DiskCompletion, DiskRequest, OpenError, Options, Recovery, Store};
 
@@ -87,6 +89,8 @@ pub(super) struct Process<P> {
     /// An id that is unique within the run.
     pub incarnation: u64,
     pub program: P,
+    /// The last reading of the wall clock that it has received.
+    wall_clock: WallClock,
     store: Store<SimDisk>,
     inbox: VecDeque<Input>,
     /// The time and token of its next scheduled turn.
@@ -271,6 +275,7 @@ impl<P: Program> World<P> {
         this.process = Some(Process {
             incarnation,
             program: P::start(config, recovery, peers, now, wall),
+            wall_clock: WallClock::new(now, wall),
             store,
             inbox: VecDeque::new(),
             turn: None,
@@ -365,10 +370,14 @@ impl<P: Program> World<P> {
         let inputs = process.inbox.len() as u64;
         self.trace.turn(self.now, host, now);
         let (commands_before, mut peer_bytes) = (process.program.commands(), 0);
+        let clock_errors = &mut self.workload.history.clock_errors;
+        clock_errors.record(self.now, error_ms(process.wall_clock.read(now), self.now));
         for mut input in process.inbox.drain(..) {
             // A real driver reads both clocks together, and a paused one reads neither.
             if let Input::WallClock(wall) = &mut input {
                 *wall = this.clock.wall(self.now);
+                process.wall_clock = WallClock::new(now, *wall);
+                clock_errors.record(self.now, error_ms(*wall, self.now));
             }
             self.trace.input(&input);
             if let Input::Peer { bytes, .. } = &input {

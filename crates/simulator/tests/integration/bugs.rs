@@ -206,6 +206,18 @@ fn expiry_by_a_wrong_clock_is_detected() {
 
 #[test]
 #[ignore = "second tier"]
+fn early_expiry_at_a_new_leader_is_detected() {
+    SERVED_AHEAD_OF_CLOCK.assert_detected_as(|violation| violation.text.contains("is gone already"));
+}
+
+#[test]
+#[ignore = "second tier"]
+fn expiry_in_a_local_database_by_other_nodes_clocks_is_detected() {
+    LOCAL_TIME_OF_MAJORITY.assert_detected_as(|violation| violation.checker == "commands");
+}
+
+#[test]
+#[ignore = "second tier"]
 fn missing_requeue_is_detected() {
     NOT_REQUEUED.assert_detected();
 }

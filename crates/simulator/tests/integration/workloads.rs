@@ -70,6 +70,7 @@ cases! {
     users: |it| it.users.exist.iter().flatten().count(),
     long_scripts: |it| it.long_scripts.values.len(),
     stale_reads: |it| it.stale_reads.len(),
+    short_ttls: |it| it.short_ttl_keys.iter().map(|key| key.reads.len()).sum(),
     swaps: |it| it.swaps.len(),
 }
 

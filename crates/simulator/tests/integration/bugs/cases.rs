@@ -90,6 +90,7 @@ pub const BASE_ONLY: WorkloadSet = WorkloadSet {
     users: false,
     long_scripts: false,
     stale_reads: false,
+    short_ttls: false,
 };
 
 /// With cross-shard account transfers.
@@ -365,6 +366,22 @@ pub const ANY_CLOCK: Case = Case {
     faults: Random(Style::WrongClocks),
     bug: |settings| settings.config.bugs.trusts_any_clock = true,
     workloads: BASE_ONLY,
+};
+
+pub const SERVED_AHEAD_OF_CLOCK: Case = Case {
+    faults: Scripted(scripts::pass_the_leadership_around),
+    bug: |settings| {
+        settings.config.bugs.serves_ahead_of_clock = true;
+        // From the next version on, a transfer releases the time bound, and leaves nothing to wait for.
+        settings.config.cluster_version_max = 26;
+    },
+    workloads: WorkloadSet { short_ttls: true, ..BASE_ONLY },
+};
+
+pub const LOCAL_TIME_OF_MAJORITY: Case = Case {
+    faults: Scripted(scripts::set_most_clocks_ahead),
+    bug: |settings| settings.config.bugs.local_databases_follow_majority = true,
+    workloads: WorkloadSet { commands: true, local: true, ..BASE_ONLY },
 };
 
 pub const NOT_REQUEUED: Case = Case {
@@ -812,6 +829,8 @@ pub const ALL: &[(&str, Case)] = &[
     ("corrupt-tail", CORRUPT_TAIL),
     ("stale-mirror", STALE_MIRROR),
     ("any-clock", ANY_CLOCK),
+    ("served-ahead-of-clock", SERVED_AHEAD_OF_CLOCK),
+    ("local-time-of-majority", LOCAL_TIME_OF_MAJORITY),
     ("not-requeued", NOT_REQUEUED),
     ("abandoned-pop", ABANDONED_POP),
     ("wakeup-runs-twice", WAKEUP_RUNS_TWICE),

@@ -215,6 +215,20 @@ pub fn isolate_each_host_for_long(world: &mut Cluster) {
     }
 }
 
+/// All clocks are right, and the shard's leadership is transferred again and again.
+pub fn pass_the_leadership_around(world: &mut Cluster) {
+    (0..3).for_each(|host| _ = world.start_fault(Fault::WallClock(host, 0), UNTIL_ENDED));
+    run_for(world, 2_500);
+    for _ in 0..6 {
+        let Some(leader) = wait_for(world, leader) else { return };
+        let Some((_, next)) = world.replicas_of(SHARD).find(|(host, _)| *host == (leader + 1) % 3) else {
+            return;
+        };
+        world.start_fault(Fault::Operation(leader, format!("SIHAI LEADER 1 {}", next.replica.node)), MILLI);
+        run_for(world, 1_200);
+    }
+}
+
 /// Two of three clocks are years ahead, and the hosts hear late of each other when they are corrected.
 pub fn set_most_clocks_ahead(world: &mut Cluster) {
     const YEAR_MS: i64 = 365 * 86_400_000;

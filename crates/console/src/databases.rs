@@ -57,8 +57,12 @@ impl DatabasesView {
             observer: Observer::default(),
             convergence: Convergence::default(),
             transactions: Topic::new("TRANSACTIONS", None, Duration::ZERO),
-            slow_log: Topic::new("SLOWLOG", Some("SLOWLOG GET"), LIST_INTERVAL),
-            clients: Topic::new("CLIENTS", Some("CLIENT LIST"), LIST_INTERVAL),
+            slow_log: Topic::new(
+                "SLOWLOG",
+                Some(["SLOWLOG GET, and the right to read all keys", "执行 SLOWLOG GET 和读取所有键"]),
+                LIST_INTERVAL,
+            ),
+            clients: Topic::new("CLIENTS", Some(["CLIENT LIST", "执行 CLIENT LIST "]), LIST_INTERVAL),
         }
     }
 }

@@ -145,6 +145,14 @@ test("a job's error doesn't name a key that the user may not read", async (t) =>
   assert.match(await page.textContent(".job .notice"), /^It has failed at a key that your user may not read/);
 });
 
+test("the slow commands are hidden from a user who may not read all keys", async (t) => {
+  await node.call(ADMIN, ["CONFIG", "SET", "slowlog-log-slower-than", 0], ["SET", "private", "classified"]);
+  const page = await open(t, browser, `${node.url}/databases`);
+  await logIn(page, "worker", "pass");
+  assert.doesNotMatch(await page.textContent("#slow-log"), /classified/);
+  await sees(page, "#slow-log", "the right to read all keys");
+});
+
 test("failed logins are rate-limited, even before a right password", async () => {
   const attempt = (password) => http("/login", { origin: node.url }, { user: "default", password, next: "/" });
   let failures = 0;

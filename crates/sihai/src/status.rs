@@ -3,7 +3,7 @@
 
 use crate::Exit;
 use crate::cli::{NodeArgs, Status};
-use crate::query::{fetch_json, fetch_peer_reports, parse};
+use crate::query::{fetch_json, gather_peer_reports, parse};
 use client::human::{bytes, duration, printable, table};
 use status::health::{Assessment, Health, PeerReports, silence_ms};
 use status::json::{Group, Report};
@@ -21,7 +21,8 @@ pub fn run(arguments: &Status) -> Result<Exit, String> {
     }
     let report = parse(addr, &json)?;
     let needs_others = arguments.check || !arguments.json;
-    let peers = if needs_others { fetch_peer_reports(&report, &credentials) } else { PeerReports::default() };
+    let peers =
+        if needs_others { gather_peer_reports(addr, &report, &credentials) } else { PeerReports::default() };
     let health = Assessment::of(&report, &peers).health;
     if !arguments.json {
         print!("{}", render(report, &peers));

@@ -223,6 +223,9 @@ impl Wording<'_> {
                 "新数据可能被拒绝。请释放磁盘空间或删除键。",
                 None,
             ),
+            Problem::NotReady(_) | Problem::Change if self.assessment.health == Health::Down => {
+                return reported;
+            }
             Problem::NotReady(_) | Problem::Change => {
                 ("This usually passes by itself.", "通常会自行恢复。", Some(reported))
             }

@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 /// The nodes' latest reports on a topic.
 pub(super) struct Topic<T> {
     name: &'static str,
-    /// The command that a user needs besides `SIHAI GATHER`.
-    also_needs: Option<&'static str>,
+    /// The rights that a user needs besides `SIHAI GATHER`, in English and in Chinese.
+    also_needs: Option<[&'static str; 2]>,
     interval: Duration,
     fetched: Option<Instant>,
     /// `None` if the user may not see them. Asking again would only fill the ACL log.
@@ -30,7 +30,7 @@ pub(super) struct Content {
 }
 
 impl<T: DeserializeOwned> Topic<T> {
-    pub(super) fn new(name: &'static str, also_needs: Option<&'static str>, interval: Duration) -> Self {
+    pub(super) fn new(name: &'static str, also_needs: Option<[&'static str; 2]>, interval: Duration) -> Self {
         Self { name, also_needs, interval, fetched: None, reports: Some(Vec::new()) }
     }
 
@@ -62,10 +62,10 @@ impl<T: DeserializeOwned> Topic<T> {
         let language = viewer.language;
         let Some(reports) = &self.reports else {
             let hint = match self.also_needs {
-                Some(other) => tr!(
+                Some([english, chinese]) => tr!(
                     language,
-                    "It needs SIHAI GATHER and {other}.",
-                    "需要 SIHAI GATHER 和 {other} 的权限。"
+                    "It needs SIHAI GATHER and {english}.",
+                    "需要 SIHAI GATHER 的权限，还需要{chinese}的权限。"
                 ),
                 None => tr!(language, "It needs SIHAI GATHER.", "需要 SIHAI GATHER 的权限。"),
             };

@@ -69,7 +69,7 @@ impl Frontend<'_> {
                 Topic::History { since_ms: since_ms.ok_or_else(error)? }
             }
             (b"transactions", []) => Topic::Transactions,
-            (b"slowlog", []) => self.require(connection, &[b"slowlog", b"get"]).map(|()| Topic::SlowLog)?,
+            (b"slowlog", []) => self.require_slow_log(connection).map(|()| Topic::SlowLog)?,
             (b"clients", []) => self.require(connection, &[b"client", b"list"]).map(|()| Topic::Clients)?,
             _ => {
                 return Err(
@@ -84,8 +84,7 @@ impl Frontend<'_> {
     /// The reply to SIHAI STATUS. A user who may read all keys also learns in which keys replicas differ.
     fn status_for_user(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> String {
         let mut status = self.inspector().status(self.env.now());
-        let reads_all_keys = (self.connections.get(connection))
-            .is_some_and(|client| client.user().covers_prefixes(spec, args, &[Vec::new()], false));
+        let reads_all_keys = self.reads_all_keys(connection, spec, args);
         let recorded =
             self.raft.catalog().and_then(|catalog| catalog.comparison()).filter(|_| reads_all_keys);
         if let (Some(shown), Some(recorded)) = (&mut status.comparison, recorded) {
@@ -94,12 +93,29 @@ impl Frontend<'_> {
         status_json(&status)
     }
 
+    /// Whether the client's user may run this command together with reading any key.
+    fn reads_all_keys(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
+        (self.connections.get(connection))
+            .is_some_and(|client| client.user().covers_prefixes(spec, args, &[Vec::new()], false))
+    }
+
     /// Fails unless the client's user may run this command.
     fn require(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let spec = command::resolve(args).expect("the command is in the table");
         let Some(denied) = self.acl_denial(connection, spec, args) else { return Ok(()) };
         self.log_acl_denial(connection, spec, args, denied, Context::Toplevel);
         Err(denied.text(spec).into())
+    }
+
+    /// Fails unless the client's user may see the slow log, whose entries hold any key's name and values.
+    fn require_slow_log(&mut self, connection: ConnectionId) -> CommandResult {
+        let args: &[&[u8]] = &[b"slowlog", b"get"];
+        self.require(connection, args)?;
+        let spec = command::resolve(args).expect("the command is in the table");
+        if self.reads_all_keys(connection, spec, args) {
+            return Ok(());
+        }
+        Err("NOPERM the slow log holds keys and values, so it takes a user who may read all keys".into())
     }
 
     fn remove_node(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {

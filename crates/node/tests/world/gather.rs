@@ -151,6 +151,10 @@ fn bad_arguments_and_missing_permissions_are_rejected() {
     assert_eq!(world.call(admin, "ACL SETUSER watcher +client|list"), "+OK\r\n");
     assert_eq!(gather::<Clients>(&mut world, client, "CLIENTS").reports[0].report.count, 2);
     assert!(world.call(client, "SIHAI GATHER SLOWLOG").starts_with("-NOPERM"));
+    assert_eq!(world.call(admin, "ACL SETUSER watcher +slowlog|get ~public:*"), "+OK\r\n");
+    assert!(world.call(client, "SIHAI GATHER SLOWLOG").contains("may read all keys"));
+    assert_eq!(world.call(admin, "ACL SETUSER watcher %R~*"), "+OK\r\n");
+    assert!(world.call(client, "SIHAI GATHER SLOWLOG").contains("reports"));
 }
 
 #[test]

@@ -219,6 +219,15 @@ fn a_leader_is_not_blamed_for_the_follower_that_it_reports() {
 }
 
 #[test]
+fn a_difference_is_shown_once_although_its_warning_names_no_key() {
+    let warning = "the replicas of shard 1 DIFFER: node 1 and 2 against node 3";
+    let differences = vec![format!("{warning}, first at 'a' in database 0")];
+    let comparison = Some(status::comparison::ComparisonStatus { differences, ..Default::default() });
+    let status = Status { warnings: vec![warning.into()], comparison, ..seen_by(1) };
+    assert_eq!(problems(&status, &PeerReports::default()), [Problem::ReplicasDiffer]);
+}
+
+#[test]
 fn a_dead_node_comes_before_full_memory() {
     let mut status = without(1, &[3], 5_000);
     status.nodes[0].is_at_maxmemory = true;

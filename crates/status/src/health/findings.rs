@@ -260,8 +260,11 @@ impl<'a> Examination<'a> {
         for warning in running.chain(self.asked.stopped_backup.as_ref().and_then(|it| it.warning())) {
             self.add(Problem::Backup, &warning);
         }
+        // The warning about replicas that differ lacks the names of keys, with which the difference may end.
+        let differences = self.asked.comparison.iter().flat_map(|it| &it.differences);
+        let described = Vec::from_iter(differences.chain(refusals.iter().map(|it| &it.text)));
         let warnings = self.reports.iter().flat_map(|report| &report.warnings);
-        for warning in warnings.filter(|warning| refusals.iter().all(|it| it.text != **warning)) {
+        for warning in warnings.filter(|warning| !described.iter().any(|it| it.starts_with(*warning))) {
             self.add(Problem::Warning, warning);
         }
     }

@@ -285,3 +285,19 @@ fn control_characters_are_escaped_in_the_log_and_in_listings() {
     let output = node.log();
     assert!(!output.contains('\u{1b}') && !output.contains("\nFORGED"), "{output:?}");
 }
+
+#[test]
+fn the_status_has_the_report_of_a_node_that_only_the_cluster_reaches() {
+    let dir = Dir::in_memory("relayed");
+    let (first, ports) = (common::cluster(&dir, 1).remove(0), Ports::free());
+    let seed = format!("127.0.0.1:{}", first.ports.peer);
+    // Nothing listens at the client address that the second node advertises.
+    let unused = format!("127.0.0.1:{}", Ports::free().client);
+    let mut second =
+        Node::start(ports, &["--dir", &dir.at("second"), "--join", &seed, "--advertise", &unused]);
+    second.wait_ready();
+    wait_for("the second node's own figures are shown", || {
+        let output = run(&["status", "--addr", &format!("127.0.0.1:{}", first.ports.client)]);
+        output.out.contains("Node 2: log").then_some(())
+    });
+}

@@ -10,6 +10,7 @@ use crate::replicator::Replicator;
 use base::{Context, DatabaseId, Dots, Duration, GroupId, NodeId, Time};
 use catalog::state::databases::is_available;
 use env::api::Level;
+use env::faults::{Fault, LOCAL_GROUP_DAMAGED};
 use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::state_machine::crdt::{CrdtOp, CrdtState};
@@ -184,9 +185,15 @@ impl Replicator {
         }
     }
 
-    /// The LOADING error, if `database` can't be used yet.
+    /// The error for a command on `database`, if that can't be used yet.
     pub fn initial_sync_error(&self, env: &Env, database: DatabaseId) -> Option<&'static str> {
-        (!self.can_serve_available(env) && is_available(database)).then_some(SYNCING)
+        (!self.can_serve_available(env) && is_available(database)).then(|| {
+            if env.faults_of(env.me()).contains(&Fault::LocalGroupDamaged) {
+                LOCAL_GROUP_DAMAGED
+            } else {
+                SYNCING
+            }
+        })
     }
 }
 

@@ -4,6 +4,13 @@ use crate::environment::Env;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{GroupId, NodeId};
 
+/// The error for a command on a local or available database, with [`Fault::LocalGroupDamaged`].
+pub const LOCAL_GROUP_DAMAGED: &str =
+    "ERR not executed: this node's local and available databases are damaged. 'sihai status' says what to do";
+
+/// The beginning of the name of a subdirectory with the files of a damaged local group that was replaced.
+pub const LOCAL_SET_ASIDE_PREFIX: &str = "set-aside-local-";
+
 /// A fault of a running node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
@@ -29,13 +36,17 @@ pub enum Fault {
     UnreadableValue(GroupId),
     /// That replica can't apply its next entry, which needs the value.
     ShardStopped(GroupId),
+    /// Its replica of this group, and perhaps of later ones, is corrupt on its disk.
+    ReplicaDamaged(GroupId),
+    /// Its local group is corrupt on its disk, and holds the only copy of a database.
+    LocalGroupDamaged,
     /// A kind that a later release reports.
     Other,
 }
 
 impl Fault {
     /// The names of all kinds.
-    pub const NAMES: [&str; 11] = [
+    pub const NAMES: [&str; 13] = [
         "disk_stalled",
         "directory_gone",
         "slow",
@@ -47,6 +58,8 @@ impl Fault {
         "clocks_differ",
         "unreadable_value",
         "shard_stopped",
+        "replica_damaged",
+        "local_data_damaged",
     ];
 
     /// The faults with which a node can't store anything.
@@ -72,13 +85,16 @@ impl Fault {
             | Self::ClockSkewed
             | Self::ClocksDiffer
             | Self::UnreadableValue(_)
+            | Self::ReplicaDamaged(_)
+            | Self::LocalGroupDamaged
             | Self::Other => None,
         }
     }
 
     /// Whether the node isn't ready with it.
     pub fn is_grave(self) -> bool {
-        self.refusal().is_some() || matches!(self, Self::Contradicted(_))
+        self.refusal().is_some()
+            || matches!(self, Self::Contradicted(_) | Self::ReplicaDamaged(_) | Self::LocalGroupDamaged)
     }
 
     /// Whether the node can't store anything.
@@ -140,6 +156,15 @@ impl Fault {
                 "node {node} can't apply a write to {group}, which needs a value that is unreadable. It waits for a \
                  snapshot from another replica; without one, see its log"
             ),
+            Self::ReplicaDamaged(group) => format!(
+                "the replica of {group} on node {node} is damaged on its disk. Other replicas rebuild it. If there are \
+                 none, stop the node, and run 'sihai recover --dir DIR', which shows what can be saved"
+            ),
+            Self::LocalGroupDamaged => format!(
+                "the local and available databases of node {node} are damaged on its disk, so it doesn't serve them. \
+                 Their files are kept. Stop a single node, and run 'sihai recover --dir DIR'. In a cluster, 'sihai \
+                 rebuild --local --node {node}' sets the files aside for an export"
+            ),
             Self::Other => format!("node {node} reports a fault that this release doesn't know: see its log"),
         }
     }
@@ -157,6 +182,8 @@ impl Fault {
             Self::ClocksDiffer => (9, 0),
             Self::UnreadableValue(group) => (10, group.0),
             Self::ShardStopped(group) => (11, group.0),
+            Self::ReplicaDamaged(group) => (12, group.0),
+            Self::LocalGroupDamaged => (13, 0),
             Self::Other => (u8::MAX, 0),
         }
     }
@@ -235,6 +262,8 @@ impl Decode for Fault {
             (9, _) => Self::ClocksDiffer,
             (10, group) => Self::UnreadableValue(GroupId(group)),
             (11, group) => Self::ShardStopped(GroupId(group)),
+            (12, group) => Self::ReplicaDamaged(GroupId(group)),
+            (13, _) => Self::LocalGroupDamaged,
             _ => Self::Other,
         })
     }

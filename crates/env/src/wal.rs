@@ -63,6 +63,8 @@ pub enum DiskRead {
     Entries(GroupId, Index),
     /// A client has the files set aside, before this group's replica is rebuilt.
     SetAside(GroupId, ReplyTicket),
+    /// The files are set aside before a damaged local group is replaced, perhaps for a client.
+    SetLocalGroupAside(Option<ReplyTicket>),
 }
 
 impl Env {
@@ -112,9 +114,18 @@ impl Env {
 
     /// Keeps a copy of this node's files, for a client that has the replica of `group` rebuilt.
     pub fn set_files_aside(&mut self, group: GroupId, ticket: ReplyTicket) {
+        self.set_aside(&format!("set-aside-{}-", group.0), DiskRead::SetAside(group, ticket));
+    }
+
+    /// Keeps a copy of this node's files before its damaged local group is replaced.
+    pub fn set_local_group_aside(&mut self, ticket: Option<ReplyTicket>) {
+        self.set_aside(crate::faults::LOCAL_SET_ASIDE_PREFIX, DiskRead::SetLocalGroupAside(ticket));
+    }
+
+    fn set_aside(&mut self, prefix: &str, waiter: DiskRead) {
         self.flush_disk();
-        let (token, directory) = (self.disk_token(), format!("set-aside-{}-{}", group.0, self.wall().0));
-        self.disk_reads.insert(token, DiskRead::SetAside(group, ticket));
+        let (token, directory) = (self.disk_token(), format!("{prefix}{}", self.wall().0));
+        self.disk_reads.insert(token, waiter);
         self.effects.push(Effect::Disk(DiskRequest::SetAside { token, directory }));
     }
 

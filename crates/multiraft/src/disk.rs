@@ -123,6 +123,13 @@ impl MultiRaft {
             }
             DiskCompletion::SetAside { token, path } => match io.env.disk_reads_mut().remove(&token) {
                 Some(DiskRead::SetAside(group, ticket)) => Some(DiskEvent::SetAside(group, ticket, path)),
+                Some(DiskRead::SetLocalGroupAside(Some(ticket))) => {
+                    Some(DiskEvent::SetAside(self.view.local_group, ticket, path))
+                }
+                Some(DiskRead::SetLocalGroupAside(None)) => {
+                    self.handle_local_group_set_aside(io.env, path);
+                    None
+                }
                 _ => None,
             },
             DiskCompletion::Opened { token, file } => {
@@ -157,7 +164,11 @@ impl MultiRaft {
                 }
             }
             Some(
-                DiskRead::FindChunks(_) | DiskRead::SetAside(..) | DiskRead::Adoption(_) | DiskRead::Spill(_),
+                DiskRead::FindChunks(_)
+                | DiskRead::SetAside(..)
+                | DiskRead::SetLocalGroupAside(_)
+                | DiskRead::Adoption(_)
+                | DiskRead::Spill(_),
             )
             | None => {}
         }
@@ -228,7 +239,7 @@ impl MultiRaft {
             }
             // The snapshot is complete, and one of its chunks is being repaired.
             Some(ReplicaState::Loading(_)) => false,
-            Some(ReplicaState::Absent) | None => true,
+            Some(ReplicaState::Absent | ReplicaState::Damaged(_)) | None => true,
         };
         if cancelled {
             let now = io.env.now();

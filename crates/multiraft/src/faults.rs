@@ -39,6 +39,7 @@ impl MultiRaft {
             .chain(self.detector.starvation.is_slow(now).then_some(Fault::Slow))
             .chain(env.clock_skewed().then_some(Fault::ClockSkewed))
             .chain(self.quarantined.first().map(|group| Fault::Contradicted(*group)))
+            .chain(self.damage_faults(env))
             .chain(
                 self.due_replicas().find(|it| it.has_bad_file()).map(|it| Fault::UnreadableValue(it.group)),
             )

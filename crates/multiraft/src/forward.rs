@@ -353,9 +353,9 @@ impl Forwarder {
         }
     }
 
-    /// Fails the requests that have timed out and, if `leaderless`, those that can't have had an effect. A
+    /// Fails the requests that have timed out and, with a `refusal`, those that can't have had an effect. A
     /// write that was sent may have been executed, so its outcome is unknown.
-    pub(crate) fn expire(&mut self, cx: &mut Context, leaderless: bool) {
+    pub(crate) fn expire(&mut self, cx: &mut Context, refusal: Option<&RequestError>) {
         let timeout = cx.env.config().request_timeout;
         // A long frame from the leader may be the reply, or be ahead of it on the link.
         let long_frame_at = self.target.and_then(|node| cx.env.peers().get(&node)?.long_frame_at());
@@ -380,7 +380,7 @@ impl Forwarder {
                     Some(_) => pending.since.max(self.held_up_at),
                     None => pending.since,
                 };
-                cx.env.now().since(since) >= timeout || (leaderless && unsent)
+                cx.env.now().since(since) >= timeout || (refusal.is_some() && unsent)
             })
             .map(|pending| pending.id)
             .collect();
@@ -389,8 +389,7 @@ impl Forwarder {
             self.overtake_retries(&pending);
             let outcome = match pending.body {
                 ForwardOp::Write { .. } if pending.sent_at.is_some() => Outcome::Unknown,
-                _ if leaderless => Outcome::Rejected(RequestError::NoQuorum(self.group)),
-                _ => Outcome::Rejected(RequestError::TimedOut),
+                _ => Outcome::Rejected(refusal.cloned().unwrap_or(RequestError::TimedOut)),
             };
             self.complete(cx, &pending, outcome);
         }

@@ -1,8 +1,8 @@
 //! `MultiRaft`: the table of groups, with this node's replica of each.
 //!
 //! `catalog_view` caches what the catalog says about the groups, `lifecycle` creates and destroys replicas,
-//! `children` those of new shards, `local` is the group that only this node has, and `probe` serves
-//! the simulator's checkers.
+//! `children` those of new shards, `damage` keeps unreadable ones, `local` is the group that only this node
+//! has, and `probe` serves the simulator's checkers.
 
 use crate::disk::DiskState;
 use crate::faults::FaultDetector;
@@ -21,7 +21,7 @@ use crate::startup::LoadingReplica;
 use crate::startup::barrier::StartupBarrier;
 use crate::submit::Uploads;
 use crate::tick::Ticks;
-use base::{GroupId, NodeId, Time};
+use base::{GroupId, NodeId, ReplicaId, Time};
 use catalog::member::PeerAddress;
 use catalog::state::Timing;
 use catalog::view::CatalogView;
@@ -31,6 +31,7 @@ use storage::{Identity, RecoveredGroup};
 
 mod catalog_view;
 pub(crate) mod children;
+mod damage;
 mod lifecycle;
 mod local;
 mod probe;
@@ -84,8 +85,7 @@ pub struct MultiRaft {
     pub(crate) distance: crate::peers::distance::DistanceMeter,
     /// The newest generation of each group that has had a replica here.
     pub(crate) generations: BTreeMap<GroupId, u32>,
-    /// Groups whose replica on disk is damaged.
-    pub(crate) damaged: BTreeSet<GroupId>,
+    set_aside: damage::SetAside,
     /// A member has reported that this node was removed.
     pub(crate) removal_noticed_at: Option<Time>,
     /// The members that have reported it.
@@ -114,6 +114,8 @@ pub struct MultiRaft {
 pub enum ReplicaState {
     /// No replica.
     Absent,
+    /// The replica can't be read. Its files are kept until it is replaced.
+    Damaged(ReplicaId),
     /// The replica's snapshot is being loaded at startup.
     Loading(Box<LoadingReplica>),
     /// The replica takes part in its group.
@@ -157,7 +159,7 @@ impl MultiRaft {
             election_timeout: Default::default(),
             distance: Default::default(),
             generations: BTreeMap::new(),
-            damaged: BTreeSet::new(),
+            set_aside: Default::default(),
             removal_noticed_at: None,
             rejected_by: BTreeSet::new(),
             readmitted: BTreeMap::new(),
@@ -223,11 +225,16 @@ impl MultiRaft {
 }
 
 impl ReplicaState {
+    /// Whether there is no replica that takes part in its group, or is about to.
+    pub fn is_lost(&self) -> bool {
+        matches!(self, ReplicaState::Absent | ReplicaState::Damaged(_))
+    }
+
     /// The replica, if it is active.
     pub fn active(&self) -> Option<&Replica> {
         match self {
             ReplicaState::Active(replica) => Some(replica),
-            ReplicaState::Absent | ReplicaState::Loading(_) => None,
+            ReplicaState::Absent | ReplicaState::Damaged(_) | ReplicaState::Loading(_) => None,
         }
     }
 
@@ -236,7 +243,7 @@ impl ReplicaState {
     pub(crate) fn active_mut(&mut self) -> Option<&mut Replica> {
         match self {
             ReplicaState::Active(replica) => Some(replica),
-            ReplicaState::Absent | ReplicaState::Loading(_) => None,
+            ReplicaState::Absent | ReplicaState::Damaged(_) | ReplicaState::Loading(_) => None,
         }
     }
 }

@@ -34,7 +34,9 @@ impl MultiRaft {
         if io.env.now() >= self.next_replace_check {
             self.next_replace_check = io.env.now() + REPLACE_RETRY_INTERVAL;
             self.request_lost_replicas(io);
+            self.check_damaged_memberships(io.env);
         }
+        self.tick_damaged_local_group(io);
         self.replace_silent_links(io);
         self.report_start_progress(io.env);
         self.tick_children(io);

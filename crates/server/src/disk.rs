@@ -19,6 +19,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use storage::{Disk, DiskCompletion, DiskFile, DiskRequest, LockError, Store};
 
+/// After this long without a request, the disk thread confirms the last batch, at the cost of one sync.
+const IDLE_TIME: std::time::Duration = std::time::Duration::from_secs(1);
 /// The directory's lock file.
 pub const LOCK: &str = "lock";
 
@@ -353,7 +355,10 @@ where
 
 fn run<D: Disk>(mut store: Store<D>, waiting: &Receiver<DiskRequest>, complete: &CompletionCallback) {
     let mut out = Vec::new();
-    while let Ok(first) = waiting.recv() {
+    while let Ok(first) = waiting.recv_timeout(IDLE_TIME).or_else(|_| {
+        store.confirm_last_batch();
+        waiting.recv()
+    }) {
         let mut bytes = first.weight();
         let mut batch = vec![first];
         while bytes < BATCH_BYTES_MAX

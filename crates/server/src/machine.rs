@@ -8,7 +8,7 @@ use crate::tls::NodeTls;
 pub use memory_cap::{fit_to_memory_cap, fit_value_cache, memory_cap};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
-use node::api::SystemStats;
+use node::api::{LOCAL_SET_ASIDE_PREFIX, SystemStats};
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
@@ -33,8 +33,21 @@ pub fn measure(dirs: &[PathBuf], failed: &[String], tls: Option<&NodeTls>) -> Sy
         disk_free_bytes: free_bytes(dirs, failed),
         is_directory_gone: dirs.iter().all(is_gone),
         tls_expiry_s: tls.map(NodeTls::expiry_s),
-        warnings: tls.map(NodeTls::warnings).unwrap_or_default(),
+        warnings: tls.into_iter().flat_map(NodeTls::warnings).chain(set_aside_warnings(dirs)).collect(),
     }
+}
+
+/// Names the files of damaged local groups, until an operator has deleted them. They may hold the last copy
+/// of some writes.
+fn set_aside_warnings(dirs: &[PathBuf]) -> impl Iterator<Item = String> {
+    let files = dirs.iter().filter_map(|dir| std::fs::read_dir(dir).ok()).flatten().flatten();
+    files.filter(|file| file.file_name().to_string_lossy().starts_with(LOCAL_SET_ASIDE_PREFIX)).map(|file| {
+        format!(
+            "its local and available databases were damaged, and {} may hold the only copy of some of their \
+             writes. Save those with 'sihai export --dir', and then delete that directory",
+            file.path().display()
+        )
+    })
 }
 
 /// The least free space among the mirrors in use, since each gets every write.

@@ -5,6 +5,8 @@
 pub struct Bugs {
     /// Bugs in Raft.
     pub raft: raft::bugs::Bugs,
+    /// A damaged local group is replaced without setting its files aside.
+    pub discards_damaged_local_group: bool,
     /// A retried forwarded request is executed again.
     pub forward_runs_twice: bool,
     /// A snapshot claims to cover one entry more than it does.

@@ -13,6 +13,8 @@ mod attached;
 pub mod clock;
 /// Client connections.
 mod connections;
+/// The last copy of damaged data.
+mod damage;
 /// A disk that can fake an fsync.
 pub mod disk;
 /// Exports.

@@ -59,6 +59,8 @@ pub struct Store<D: Disk> {
     /// The request that was rejected for lack of space and hasn't succeeded since. It blocks all later
     /// writes.
     pub(crate) rejected: Option<crate::serve::Token>,
+    /// The last batch that `confirm_last_batch` has written.
+    confirmation: u64,
 }
 
 /// How many zeros are written after a small batch that reaches unwritten blocks.
@@ -104,6 +106,7 @@ impl<D: Disk> Store<D> {
             unsynced: UnsyncedWrites::default(),
             failed: None,
             rejected: None,
+            confirmation: 0,
         }
     }
 
@@ -396,11 +399,31 @@ impl<D: Disk> Store<D> {
         Ok(())
     }
 
+    /// Writes a batch without data after the last one, for an owner that has nothing more to write. A start
+    /// must take an unreadable last batch for a torn write, and discard it. Once another batch follows, the
+    /// start knows that it was durable, and reports the damage. A failure is reported by the next write.
+    pub fn confirm_last_batch(&mut self) {
+        let has_room = self.has_room(self.mirrors_bound()) || self.spare_bytes.is_some();
+        // The side file continues the present last batch.
+        if self.confirmation == self.current.batch || !has_room || !self.unsynced.is_empty() {
+            return;
+        }
+        // The list of mirrors is a record that may be repeated at any time.
+        self.mirrors.changed = true;
+        if let Ok(report) = self.write_all([].iter()) {
+            (self.mirrors.warnings, self.confirmation) = (report.warnings, self.current.batch);
+        }
+    }
+
+    /// An upper bound on the size of a batch that lists the mirrors.
+    fn mirrors_bound(&self) -> u64 {
+        control_bound(4 + 4 * self.mirrors.good.len()) + batch_bound(true)
+    }
+
     /// Logs the set of active mirrors. This must precede any acknowledgement after a mirror was dropped.
     fn write_mirrors(&mut self) -> Result<(), WriteError> {
         let ids = self.mirrors.ids();
-        self.make_room(control_bound(4 + 4 * ids.len()) + batch_bound(true), false)
-            .map_err(must_not_be_full)?;
+        self.make_room(self.mirrors_bound(), false).map_err(must_not_be_full)?;
         self.batch.clear();
         self.batch.control(Kind::Mirrors, GroupId::META, (Index::ZERO, Term(0)), |to| {
             encode_mirrors(&ids, to);

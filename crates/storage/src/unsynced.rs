@@ -169,7 +169,9 @@ impl<D: Disk> Store<D> {
 
     /// Closes the store cleanly, making unsynced writes durable.
     pub fn finish(mut self) -> Result<(), WriteError> {
-        self.flush_unsynced()
+        self.flush_unsynced()?;
+        self.confirm_last_batch();
+        Ok(())
     }
 
     /// Reads the entries that the previous process left in the side file for the batch after `seal`.

@@ -296,7 +296,7 @@ const SIHAI: &[Spec] = &[
     server(994, "sihai|rebuild", 3).flags(&[F::ADMIN, F::NOSCRIPT, F::NO_MULTI]).docs(
         "7.2.0",
         "O(1)",
-        "<shard>: sets this node's files aside, replaces its replica by a copy of the leader's, and returns their path.",
+        "<shard>|LOCAL: sets this node's files aside, replaces its replica or its damaged local group, and returns their path.",
     ),
     server(499, "sihai|help", 2).flags(&[F::LOADING, F::STALE]).docs(
         "7.2.0",

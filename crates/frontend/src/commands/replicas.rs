@@ -70,8 +70,11 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    /// SIHAI REBUILD shard.
+    /// SIHAI REBUILD shard, or SIHAI REBUILD LOCAL.
     pub(super) fn rebuild_replica(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
+        if args[2].eq_ignore_ascii_case(b"local") {
+            return self.rebuild_local_group(connection, args);
+        }
         let group = self.parse_group(args[2])?;
         self.raft.check_rebuild(self.env, group).map_err(|why| format!("ERR {why}"))?;
         if let Some(ticket) = self.await_catalog_change(connection, args) {
@@ -80,22 +83,35 @@ impl Frontend<'_> {
         Ok(())
     }
 
+    fn rebuild_local_group(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
+        if !self.raft.is_damaged(self.raft.view().local_group) {
+            let me = self.env.me();
+            return Err(format!("ERR the local and available databases of node {me} aren't damaged").into());
+        }
+        if let Some(ticket) = self.await_catalog_change(connection, args) {
+            self.env.set_local_group_aside(Some(ticket));
+        }
+        Ok(())
+    }
+
     /// Continues SIHAI REBUILD once the files are in `path`.
     pub fn handle_set_aside(&mut self, group: GroupId, ticket: ReplyTicket, path: Result<String, String>) {
-        match path.and_then(|path| Ok((self.raft.give_up_replica(self.env, group, &path)?, path))) {
-            Ok((replica, path)) => {
-                let reply = Bytes::from(format!("${}\r\n{path}\r\n", path.len()));
-                self.change_catalog_for(
-                    ticket,
-                    &CatalogCommand::ReplaceReplica { group, replica },
-                    Some(reply),
-                );
-            }
-            Err(why) => {
-                let why = format!("-ERR nothing is rebuilt: {}\r\n", why.replace(['\r', '\n'], " "));
-                self.handle_catalog_result(ticket, Err(shard::errors::RequestError::Other(why.into())));
-            }
+        if let Err(why) = path.and_then(|path| self.replace_set_aside(group, ticket, &path)) {
+            let why = format!("-ERR nothing is rebuilt: {}\r\n", why.replace(['\r', '\n'], " "));
+            self.handle_catalog_result(ticket, Err(shard::errors::RequestError::Other(why.into())));
         }
+    }
+
+    fn replace_set_aside(&mut self, group: GroupId, ticket: ReplyTicket, path: &str) -> Result<(), String> {
+        let reply = Bytes::from(format!("${}\r\n{path}\r\n", path.len()));
+        if group == self.raft.view().local_group {
+            self.raft.give_up_local_group(self.env, path);
+            self.reply_to_catalog_change(ticket, &reply);
+        } else {
+            let replica = self.raft.give_up_replica(self.env, group, path)?;
+            self.change_catalog_for(ticket, &CatalogCommand::ReplaceReplica { group, replica }, Some(reply));
+        }
+        Ok(())
     }
 
     fn parse_group(&self, id: &[u8]) -> Result<GroupId, Cow<'static, str>> {

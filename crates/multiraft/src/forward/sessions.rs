@@ -115,8 +115,9 @@ impl MultiRaft {
                 if self.replica(group).is_some_and(|replica| replica.is_held_up(now)) {
                     self.forwarders[index].held_up_at = now;
                 }
-                let no_quorum = self.lacks_majority(io.env, group);
-                self.forwarders[index].expire(&mut self.shared.context(io), no_quorum);
+                let no_quorum = self.lacks_majority(io.env, group).then_some(RequestError::NoQuorum(group));
+                let refusal = self.only_copy_error(io.env, group).or(no_quorum);
+                self.forwarders[index].expire(&mut self.shared.context(io), refusal.as_ref());
                 self.dirty_forwarders.insert(group);
             }
         }

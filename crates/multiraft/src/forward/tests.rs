@@ -123,7 +123,7 @@ fn a_started_read_gets_back_only_the_time_that_it_has_queued_at_its_leader() {
     forwarder.handle_reply(&mut node.context(), LEADER, 1, Outcome::Done(Bytes::from_static(b":1\r\n")));
     for (millis, has_expired) in [(5_400, false), (5_600, true)] {
         node.env.set_now(Time::from_millis(millis));
-        forwarder.expire(&mut node.context(), false);
+        forwarder.expire(&mut node.context(), None);
         assert_eq!(node.output().contains("-TRYAGAIN"), has_expired, "at {millis} ms");
     }
 }

@@ -164,7 +164,7 @@ impl MultiRaft {
     /// Releases the parents that are needed no longer, and gives up the children whose parent is lost.
     pub(crate) fn tick_children(&mut self, io: &mut Io) {
         for (child, parent) in self.shared.children.parents.clone() {
-            let is_orphan = matches!(self.replicas[parent.0 as usize], ReplicaState::Absent);
+            let is_orphan = self.replicas[parent.0 as usize].is_lost();
             match &self.replicas[child.0 as usize] {
                 ReplicaState::Loading(loading) if is_orphan => {
                     let LoadingReplica { id, .. } = **loading;
@@ -172,7 +172,7 @@ impl MultiRaft {
                 }
                 ReplicaState::Loading(_) => continue,
                 ReplicaState::Active(replica) if replica.is_inherited() => continue,
-                ReplicaState::Active(_) | ReplicaState::Absent => {}
+                ReplicaState::Active(_) | ReplicaState::Absent | ReplicaState::Damaged(_) => {}
             }
             self.shared.children.parents.remove(&child);
         }

@@ -25,9 +25,6 @@ use storage::Op as DiskOp;
 /// link, and this bounds its backlog; the forwarder's `WINDOW_BYTES` has the same purpose.
 const INFLIGHT_BYTES_MAX: usize = 2 << 20;
 
-/// Logged when the local group is damaged.
-const LOCAL_GROUP_DAMAGED: &str = "this node's local group can't be read and was recreated: its local databases are now empty and their keys are lost; its available databases are restored from the other nodes, if there are any";
-
 impl MultiRaft {
     /// Creates the replica that a group's leader has addressed on this node, replacing any older one.
     pub(crate) fn create_replica(&mut self, io: &mut Io, group: GroupId, id: ReplicaId) {
@@ -36,7 +33,7 @@ impl MultiRaft {
             last.shut_down(&mut self.shared.context(io));
         }
         let was_here = self.replicas[group.0 as usize].active().is_some();
-        if self.damaged.remove(&group) || was_here {
+        if self.is_damaged(group) || was_here {
             let generation = self.generations.get(&group).copied().unwrap_or_default();
             self.destroy_replica(io.env, group, ReplicaId { node: io.env.me(), generation });
         }
@@ -61,7 +58,7 @@ impl MultiRaft {
     }
 
     /// Records that replicas up to `generation` have existed here. None of them may be created again.
-    fn record_generation(&mut self, group: GroupId, generation: u32) {
+    pub(super) fn record_generation(&mut self, group: GroupId, generation: u32) {
         let newest = self.generations.entry(group).or_default();
         *newest = generation.max(*newest);
     }
@@ -95,6 +92,10 @@ impl MultiRaft {
             return;
         }
         let unwanted = self.is_unwanted(group, id);
+        if unwanted && self.damaged_replica(group) == Some(id) {
+            base::mark!("damaged_replica_removed");
+            return self.destroy_replica(io.env, group, id);
+        }
         let index = group.0 as usize;
         let Some(replica) = self.replicas.get_mut(index).and_then(ReplicaState::active_mut) else { return };
         if !unwanted
@@ -123,42 +124,10 @@ impl MultiRaft {
 
     /// Whether the catalog has granted replica `id` and no longer wants it. A local catalog that predates the
     /// grant proves nothing.
-    fn is_unwanted(&self, group: GroupId, id: ReplicaId) -> bool {
+    pub(super) fn is_unwanted(&self, group: GroupId, id: ReplicaId) -> bool {
         let Some(catalog) = self.catalog().filter(|catalog| catalog.has_allocated(id)) else { return false };
         !self.quarantined.contains(&group)
             && catalog.placement_of(group).is_some_and(|placement| placement.all().all(|wanted| wanted != id))
-    }
-
-    /// Takes a damaged replica out of service and asks the catalog for a replacement. Its data stays on disk
-    /// until the replacement is created. If the group has no other replica, the catalog refuses and an
-    /// operator must decide.
-    pub(crate) fn replace_damaged_replica(
-        &mut self,
-        io: &mut Io,
-        group: GroupId,
-        id: ReplicaId,
-        reason: &str,
-    ) {
-        io.env.log(
-            Level::Error,
-            format!(
-                "this node's replica of {group} can't be trusted ({reason}): it is out of service and will be rebuilt from the other replicas. If there are none, the group is unavailable: stop this node and run `sihai recover --dir DIR`, which shows what can be saved"
-            ),
-        );
-        self.record_generation(group, id.generation);
-        if id.is_local() {
-            io.env.log(Level::Error, LOCAL_GROUP_DAMAGED);
-            self.destroy_replica(io.env, group, id);
-            if self.view.known {
-                // Recreate it now: the next catalog change, which would do so, may be far off.
-                self.ensure_local_group(io.env);
-            }
-            return;
-        }
-        self.damaged.insert(group);
-        self.replicas[group.0 as usize] = ReplicaState::Absent;
-        self.shared.wake(group);
-        self.request_lost_replicas(io);
     }
 
     /// Asks the catalog to replace replicas that it still places here but that this node has lost. Called
@@ -167,7 +136,7 @@ impl MultiRaft {
         let granted = self.generations.clone().into_iter();
         for (group, generation) in granted.filter(|(_, last)| *last < ReplicaId::LOCAL_GENERATIONS) {
             let replica = ReplicaId { node: io.env.me(), generation };
-            let here = !matches!(self.replicas.get(group.0 as usize), None | Some(ReplicaState::Absent));
+            let here = self.replicas.get(group.0 as usize).is_some_and(|state| !state.is_lost());
             let wanted = self.catalog().is_none_or(|catalog| {
                 catalog
                     .placement_of(group)

@@ -190,7 +190,7 @@ impl ReplicaState {
     /// The loader, at a start or during an installation.
     pub(crate) fn loader_mut(&mut self) -> Option<&mut SnapshotLoader> {
         match self {
-            Self::Absent => None,
+            Self::Absent | Self::Damaged(_) => None,
             Self::Loading(loading) => match &mut loading.source {
                 Source::Snapshot(load) => Some(load),
                 Source::Parent(_) => None,
@@ -250,7 +250,7 @@ impl MultiRaft {
     ) {
         let Some(state) = self.replicas.get_mut(group.0 as usize) else { return };
         let id = match state {
-            ReplicaState::Absent => return,
+            ReplicaState::Absent | ReplicaState::Damaged(_) => return,
             ReplicaState::Loading(loading) => loading.id,
             ReplicaState::Active(replica) => replica.id(),
         };

@@ -37,6 +37,17 @@ impl MultiRaft {
         }
     }
 
+    /// Like [`Self::is_catalog_synced`], but true only if a leader has really answered. A barrier that has
+    /// passed without an answer is repeated once there is a leader.
+    pub(crate) fn is_catalog_confirmed(&mut self, io: &mut Io) -> bool {
+        if matches!(self.startup_barrier, StartupBarrier::At(Index::ZERO))
+            && self.leader_of(io.env, GroupId::META).is_some()
+        {
+            self.startup_barrier = StartupBarrier::NotStarted;
+        }
+        self.is_catalog_synced(io) && matches!(self.startup_barrier, StartupBarrier::At(Index(1..)))
+    }
+
     /// Handles the leader's index. If no leader answers, the barrier passes anyway.
     pub(crate) fn handle_startup_index(&mut self, outcome: Outcome) {
         let index = match outcome {

@@ -24,9 +24,7 @@ impl Node {
         }
         if self.raft.catalog().is_none() {
             // The node was removed before it received any replica.
-            if self.raft.view().removed
-                && self.raft.replica_states().iter().all(|state| matches!(state, ReplicaState::Absent))
-            {
+            if self.raft.view().removed && self.raft.replica_states().iter().all(ReplicaState::is_lost) {
                 self.env.fatal(Fatal::Removed);
             }
             return;

@@ -508,11 +508,9 @@ fn unrepairable_replica_returns_with_a_new_generation() {
     assert_converged(&mut world, &[1, 2, 3]);
 }
 
-/// Regression, found by the simulator: a node had already loaded the catalog when it reached a corrupt chunk
-/// of its local group's snapshot. The group was reset only at the next catalog change, and the node wasn't
-/// ready until then.
+/// The node has already loaded the catalog when it reaches the corrupt chunk of its local group's snapshot.
 #[test]
-fn unreadable_local_group_is_reset_immediately() {
+fn local_group_with_a_corrupt_snapshot_is_replaced_only_on_request() {
     let mut world = World::cluster_with(3, config());
     let client = world.connect(3);
     assert_eq!(world.call(client, "DATABASE CREATE mine MODE local"), ":16\r\n");
@@ -536,9 +534,50 @@ fn unreadable_local_group_is_reset_immediately() {
     }
     world.member(3).disk_budget = None;
     world.resume_disk(3);
-    assert_eq!(count_logs(&mut world, 3, "local group can't be read and was recreated"), 1);
-    world.until_ready();
+    world.run_for(Duration::from_secs(3));
+    assert!(world.status(1).warnings.iter().any(|it| it.contains("databases of node 3 are damaged")));
+    assert_eq!(world.member(3).disk.content(&own).map(|it| it.len()), Some(content.len()));
     let client = world.connect(3);
     assert_eq!(world.call(client, "SELECT mine"), "+OK\r\n");
+    for command in ["GET k1", "SET k1 new", "DBSIZE", "FLUSHDB", "EVAL return(redis.call('GET','k1')) 0"] {
+        let reply = world.call(client, command);
+        assert!(reply.starts_with('-') && reply.contains("are damaged"), "{command}: {reply}");
+    }
+    assert!(world.call(client, "SIHAI REBUILD LOCAL").contains("set-aside-local-"));
+    world.until_ready();
+    assert!(world.member(3).disk.names().iter().any(|name| name.ends_with(&format!("/{own}"))));
     assert_eq!(world.call(client, "DBSIZE"), ":0\r\n");
+}
+
+#[test]
+fn damaged_local_group_without_a_database_is_replaced_at_once() {
+    let mut world = World::cluster_with(3, config());
+    world.crash(3);
+    let disk = &world.member(3).disk;
+    let own = disk.names().into_iter().rfind(|name| name.starts_with("snapshot-2-")).expect("a snapshot");
+    assert!(disk.corrupt(&own, 64, 1));
+    world.restart(3);
+    world.until_ready();
+    assert_eq!(count_logs(&mut world, 3, "it stored no database"), 1);
+    assert!(!world.member(3).disk.names().iter().any(|name| name.starts_with("set-aside")));
+}
+
+/// No segment of the log is recycled while a damaged replica exists.
+#[test]
+fn damaged_replica_that_has_moved_to_another_node_is_removed() {
+    let _mark = base::marks::expect("damaged_replica_removed");
+    let mut world = World::cluster_with(4, config());
+    let (holders, others): (Vec<u32>, Vec<u32>) =
+        (1..=4).partition(|node| replica_of(&world, *node).is_some());
+    let (from, to) = (holders[2], others[0]);
+    world.crash(from);
+    let name = files(&mut world, from).pop().expect("a snapshot");
+    storage::Disk::remove(&world.member(from).disk, &name).expect("it is there");
+    world.run_for(Duration::from_secs(3));
+    let client = world.connect(holders[0]);
+    assert_eq!(world.call(client, &format!("SIHAI MOVE 1 {from} {to}")), "+OK\r\n");
+    world.run_for(Duration::from_secs(5));
+    world.restart(from);
+    world.until_ready();
+    assert_eq!((count_logs(&mut world, from, "can't be trusted"), replica_of(&world, from)), (1, None));
 }

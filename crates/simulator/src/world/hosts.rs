@@ -543,6 +543,7 @@ impl<P: Program> World<P> {
     }
 
     fn submit_disk(&mut self, host: usize, request: DiskRequest) {
+        self.check_last_copy(host, &request);
         if let Some(process) = &mut self.hosts[host].process {
             process.disk_queue.push(request);
             self.start_batch(host);

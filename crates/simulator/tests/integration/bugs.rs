@@ -194,6 +194,13 @@ fn corrupt_tail_treated_as_torn_is_detected() {
 
 #[test]
 #[ignore = "second tier"]
+fn discarded_last_copy_is_detected() {
+    let _mark = base::marks::expect("damaged_local_group_set_aside");
+    LAST_COPY_DISCARDED.assert_detected_as(|violation| violation.checker == "last copy");
+}
+
+#[test]
+#[ignore = "second tier"]
 fn start_from_a_stale_mirror_is_detected() {
     STALE_MIRROR.assert_detected_as(|violation| is_unsafe(violation) && violation.checker != "disk");
 }

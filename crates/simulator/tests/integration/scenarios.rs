@@ -172,6 +172,23 @@ fn one_corrupt_disk_loses_no_acknowledged_write() {
     assert_safe([1, 2].map(world), &plan);
 }
 
+/// A node waits for a mirror that fails at its start, and never has to choose between two of them.
+#[test]
+#[ignore = "second tier"]
+fn failing_and_corrupt_mirrors_lose_no_acknowledged_write() {
+    let plan = repeated(|number| {
+        let host = number % 3;
+        vec![
+            fault(0, 300, Fault::FailedDisk(host, 1 + number as u64)),
+            fault(500, 50, Fault::PowerLoss(vec![host])),
+            fault(501, 600, Fault::FailedDisk(host, 1 + 5 * number as u64)),
+            fault(2_000, 100, Fault::Corrupt((host + 1) % 3, 4)),
+        ]
+    });
+    let workloads = WorkloadSet { available: true, ..WorkloadSet::default() };
+    assert_safe([1, 2].map(|seed| Settings { mirrors: 2, workloads, ..world(seed) }), &plan);
+}
+
 /// hashicorp/raft#697: a snapshot took longer to transfer than the log behind it was retained, so transfers
 /// restarted forever. Here logs are minimal, chunks tiny and the lagging node's links slow. It must still
 /// catch up.

@@ -372,3 +372,17 @@ fn a_snapshot_whose_replica_was_torn_off_damages_nothing() {
         assert_eq!(open(&disk).1.groups.get(&group), None);
     }
 }
+
+#[test]
+fn a_confirmed_last_write_that_is_corrupt_is_not_taken_for_a_torn_one() {
+    let disk = MemoryDisk::new("a");
+    let (mut store, _) = open(&disk);
+    store.write(&[create(G1), append(G1, &[entry(1, 1, "acknowledged")])]).unwrap();
+    store.confirm_last_batch();
+    let log = disk.content("log-00000001").unwrap();
+    store.finish().unwrap();
+    assert!(disk.content("log-00000001").unwrap() == log, "one confirmation is enough");
+    let at = log.windows(12).position(|window| window == b"acknowledged").unwrap();
+    assert!(disk.corrupt("log-00000001", at as u64, 1));
+    assert!(open(&disk).1.groups[&G1].damaged.is_some());
+}

@@ -19,6 +19,7 @@ const STARTING: &str = "the node is starting";
 const DRAINING: &str = "the node is draining, and about to exit";
 const CUT_OFF: &str = "this node reaches no majority of its cluster";
 const LOCAL_LOADING: &str = "this node's local and available databases aren't loaded yet";
+const LOCAL_DAMAGED: &str = "this node's local and available databases are damaged";
 const INITIAL_SYNC: &str = "the initial sync of the available databases isn't complete";
 const CATCHING_UP: &str =
     "this node is catching up with the writes to available databases that it has missed";
@@ -89,10 +90,14 @@ impl Inspector<'_> {
         let is_loading = !self.raft.is_serving(self.raft.view().local_group);
         let is_syncing =
             !self.available.can_serve_available(self.env) && !self.raft.view().gossip_members.is_empty();
-        is_loading
-            .then_some(LOCAL_LOADING)
-            .into_iter()
-            .chain(is_syncing.then_some(INITIAL_SYNC).or(self.catching_up()))
+        let reasons = match self.raft.is_damaged(self.raft.view().local_group) {
+            true => [Some(LOCAL_DAMAGED), None],
+            false => [
+                is_loading.then_some(LOCAL_LOADING),
+                is_syncing.then_some(INITIAL_SYNC).or(self.catching_up()),
+            ],
+        };
+        reasons.into_iter().flatten()
     }
 
     fn catching_up(&self) -> Option<&'static str> {
@@ -215,6 +220,9 @@ impl Inspector<'_> {
     fn check_replica(&self, meta: &Catalog, group: GroupId, wanted: &Placement) -> Option<(String, bool)> {
         if self.raft.is_quarantined(group) {
             return Some((format!("this node's replica of {group} is contradicted"), true));
+        }
+        if self.raft.is_damaged(group) {
+            return Some((format!("this node's replica of {group} is damaged"), true));
         }
         let is_starting = !self.state.readiness.was_ready;
         let own = self.raft.replica(group).filter(|own| !own.raft().membership().voters.is_empty());

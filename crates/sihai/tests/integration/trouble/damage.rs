@@ -1,7 +1,11 @@
 //! A start reports damage, and never makes it worse.
 
-use super::recovery::{expect, start, succeed};
-use crate::common::{Dir, Node, Ports, bulk, copy_directory, run, run_command, sihai, wait_for};
+use super::recovery::{expect, exported_keys, start, succeed};
+use crate::common::timing::Timing;
+use crate::common::{
+    Dir, Node, Ports, RunOutput, bulk, cluster_with, copy_directory, exclusive, run, run_command, sihai,
+    wait_for, wait_voters,
+};
 use resp::Frame;
 use std::fs;
 use std::path::PathBuf;
@@ -49,6 +53,132 @@ fn await_snapshot(node: &Node, database: &str, dir: &str, text: &str) {
     succeed(&mut client, &["DEL filler"]);
     // The older snapshot is deleted once the log refers to the new one. Each of the three groups keeps one.
     wait_for("the snapshot is complete", || (files(dir, "snapshot-").count() == 3).then_some(()));
+}
+
+/// Runs a subcommand against a node.
+fn ask(node: &Node, arguments: &[&str]) -> RunOutput {
+    run(&[arguments, &["--addr", &format!("127.0.0.1:{}", node.ports.client)]].concat())
+}
+
+/// Waits until `sihai status --check` has this exit status, and prints `part`.
+fn await_status(node: &Node, code: i32, part: &str) {
+    wait_for(part, || {
+        let output = ask(node, &["status", "--check"]);
+        (output.code == Some(code) && output.out.contains(part)).then_some(())
+    });
+}
+
+/// The reply to a read of the last key in a database.
+fn read_last_key(node: &Node, database: &str) -> Frame {
+    let mut client = node.client();
+    succeed(&mut client, &[&format!("SELECT {database}")]);
+    client.call(&["GET", "key-19"])
+}
+
+#[track_caller]
+fn assert_damaged(reply: &Frame) {
+    let error = format!("{:?}", reply.error());
+    assert!(error.contains("not executed") && error.contains("damaged"), "{reply:?}");
+}
+
+#[test]
+fn a_single_node_keeps_its_damaged_local_and_available_databases_for_a_recovery() {
+    let (dir, ports) = (Dir::new("damaged-own"), Ports::free());
+    let (data, file) = (dir.at("data"), dir.at("dump.rdb"));
+    let flags = ["--dir", &data, "--shards", "1"];
+    let mut node = start(ports, &flags);
+    succeed(&mut node.client(), &["DATABASE CREATE own MODE local", "DATABASE CREATE carts MODE available"]);
+    ["0", "carts", "own"].iter().for_each(|database| write_keys(&node, database));
+    succeed(&mut node.client(), &["SET last write"]);
+    assert!(node.terminate().success());
+    corrupt(&data, "log-", "own-19.");
+    let export = || {
+        expect(run(&["export", "--dir", &data, "--overwrite", &file]), 3, "are lost");
+        exported_keys(&file).len()
+    };
+    assert_eq!(export(), 60);
+
+    for _ in 0..2 {
+        node = Node::start(ports, &flags);
+        await_status(&node, 3, "the local and available databases of node 1 are damaged");
+        assert_eq!(read_last_key(&node, "0"), bulk("0-19."));
+        ["carts", "own"].iter().for_each(|database| assert_damaged(&read_last_key(&node, database)));
+        assert!(node.terminate().success());
+        assert_eq!(export(), 60);
+    }
+    expect(run(&["recover", "--dir", &data, "--accept-data-loss"]), 0, "Any writes after entry");
+    node = start(ports, &flags);
+    assert_eq!(succeed(&mut node.client(), &["SELECT own", "DBSIZE"]), Frame::Integer(19));
+    assert_eq!(read_last_key(&node, "carts"), bulk("carts-19."));
+}
+
+#[test]
+fn a_single_node_names_its_damaged_shard_or_catalog() {
+    let (dir, ports) = (Dir::new("damaged-shard"), Ports::free());
+    let data = dir.at("data");
+    let flags = ["--dir", &data, "--shards", "1"];
+    let mut node = start(ports, &flags);
+    succeed(&mut node.client(), &["ACL SETUSER someone-or-other"]);
+    write_keys(&node, "0");
+    assert!(node.terminate().success());
+
+    // The last write before a stop isn't taken for one that a power failure has torn.
+    corrupt(&data, "log-", "0-19.");
+    node = Node::start(ports, &flags);
+    await_status(&node, 1, "the replica of shard 1 on node 1 is damaged on its disk");
+    assert_damaged(&read_last_key(&node, "0"));
+    node.kill();
+
+    corrupt(&data, "log-", "someone-or-other");
+    node = Node::start(ports, &flags);
+    node.wait_log("this node's catalog can't be trusted");
+    assert_eq!(node.wait_exit().code(), Some(1));
+}
+
+#[test]
+fn a_cluster_restores_available_databases_and_leaves_local_ones_to_the_operator() {
+    let (_exclusive, dir) = (exclusive(), Dir::new("damaged-member"));
+    let (data, file) = (dir.at("2"), dir.at("dump.rdb"));
+    let flags = [&Timing::SlowElections.flags()[..], &["--shards", "1", "--segment-bytes", "1mb"]].concat();
+    let mut nodes = cluster_with(&dir, 3, &flags, |_| {});
+    nodes.iter().for_each(|node| wait_voters(node, 3));
+    let restart_damaged = |node: &mut Node, text| {
+        node.kill();
+        corrupt(&data, "log-", text);
+        *node = Node::start(node.ports, &["--dir", &data, "--segment-bytes", "1mb"]);
+    };
+    let export_and_delete = |first: &Node, key: &str| {
+        await_status(first, 3, "may hold the only copy of some of their writes");
+        let kept = files(&data, "set-aside-local-").next().expect("the files are kept");
+        expect(run(&["export", "--dir", &kept.to_string_lossy(), "--overwrite", &file]), 3, "are lost");
+        assert!(exported_keys(&file).contains(key), "{key}");
+        fs::remove_dir_all(kept).expect("it is ours");
+        await_status(first, 0, "All is well");
+    };
+
+    succeed(&mut nodes[2].client(), &["DATABASE CREATE carts MODE available INDEX 20"]);
+    write_keys(&nodes[2], "carts");
+    let has_last_key = |node: &Node| (read_last_key(node, "carts") == bulk("carts-19.")).then_some(());
+    wait_for("another node has the keys", || has_last_key(&nodes[0]));
+    succeed(
+        &mut nodes[2].client(),
+        &["DEBUG ISOLATE 1", "SELECT carts", "SET unsent 1", "SET a corrupt.", "SET b 1"],
+    );
+    restart_damaged(&mut nodes[2], "corrupt.");
+    export_and_delete(&nodes[0], "20 unsent");
+    assert_eq!(has_last_key(&nodes[2]), Some(()));
+
+    succeed(&mut nodes[2].client(), &["DATABASE CREATE own MODE local INDEX 21"]);
+    write_keys(&nodes[2], "own");
+    let rebuild = ["rebuild", "--local", "--node", "3"];
+    expect(ask(&nodes[0], &rebuild), 1, "aren't damaged");
+    restart_damaged(&mut nodes[2], "own-18.");
+    await_status(&nodes[0], 3, "the local and available databases of node 3 are damaged");
+    wait_for("it has started", || nodes[2].client().call(&["DBSIZE"]).error().is_none().then_some(()));
+    assert_damaged(&read_last_key(&nodes[2], "own"));
+    expect(ask(&nodes[0], &rebuild), 0, "set-aside-local-");
+    export_and_delete(&nodes[0], "21 key-17");
+    assert_eq!((read_last_key(&nodes[2], "own"), has_last_key(&nodes[2])), (Frame::Null, Some(())));
 }
 
 #[test]

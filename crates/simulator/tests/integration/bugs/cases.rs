@@ -362,6 +362,12 @@ pub const STALE_MIRROR: Case = Case {
     workloads: BASE_ONLY,
 };
 
+pub const LAST_COPY_DISCARDED: Case = Case {
+    faults: Scripted(scripts::corrupt_each_disk_in_turn),
+    bug: |settings| settings.config.bugs.discards_damaged_local_group = true,
+    workloads: WorkloadSet { available: true, ..BASE_ONLY },
+};
+
 pub const ANY_CLOCK: Case = Case {
     faults: Random(Style::WrongClocks),
     bug: |settings| settings.config.bugs.trusts_any_clock = true,
@@ -828,6 +834,7 @@ pub const ALL: &[(&str, Case)] = &[
     ("wiped-keeps-node-id", WIPED_KEEPS_NODE_ID),
     ("corrupt-tail", CORRUPT_TAIL),
     ("stale-mirror", STALE_MIRROR),
+    ("last-copy-discarded", LAST_COPY_DISCARDED),
     ("any-clock", ANY_CLOCK),
     ("served-ahead-of-clock", SERVED_AHEAD_OF_CLOCK),
     ("local-time-of-majority", LOCAL_TIME_OF_MAJORITY),

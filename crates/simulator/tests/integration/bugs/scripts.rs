@@ -66,6 +66,14 @@ pub fn fail_the_mirrors_in_turn(world: &mut Cluster) {
     run_for(world, 5_000);
 }
 
+/// Bits flip in the files of one host at a time, and the cluster repairs it before the next.
+pub fn corrupt_each_disk_in_turn(world: &mut Cluster) {
+    for host in 0..3 {
+        world.start_fault(Fault::Corrupt(host, 8), 50 * MILLI);
+        run_for(world, 6_000);
+    }
+}
+
 /// One fault lasts until well after it must have been reported.
 pub fn outlast_detection(world: &mut Cluster, fault: Fault) {
     world.start_fault(fault, DETECTION_TIME + 4 * SECOND);

@@ -1,0 +1,187 @@
+//! Replicas that this node can't read from its disk. They are out of service until they are replaced.
+//!
+//! Invariant: a damaged replica is destroyed only if it can't be the last copy of any write, or once its
+//! files are set aside. For a replicated group, a leader proves the first: it has every committed entry. The
+//! local group has no leader elsewhere, so [`LocalRemedy`] decides by the databases that it stores.
+
+use super::{MultiRaft, ReplicaState};
+use base::{Duration, GroupId, ReplicaId, Time};
+use catalog::state::databases::Mode;
+use env::api::Level;
+use env::faults::{Fault, LOCAL_GROUP_DAMAGED};
+use env::wire::PeerMessage;
+use env::{Env, Io};
+use shard::errors::RequestError;
+
+/// The pause after the files couldn't be set aside, as on a full disk.
+const SET_ASIDE_RETRY: Duration = Duration::from_secs(5);
+
+/// The progress of setting the files aside, for the automatic replacement of a damaged local group.
+#[derive(Debug, Default)]
+pub(super) struct SetAside {
+    is_running: bool,
+    retry_at: Time,
+}
+
+/// What happens to a damaged local group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LocalRemedy {
+    /// It stores no database, so it is replaced by an empty one.
+    Discard,
+    /// It stores only available databases, which other members restore. Its files are set aside first, since
+    /// they may have writes that no other member has received.
+    SetAside,
+    /// It is the only copy of a database. An empty group would answer that the keys don't exist, so it stays
+    /// out of service until an operator decides.
+    AwaitOperator,
+}
+
+impl MultiRaft {
+    /// Takes a damaged replica out of service, and keeps its data. The catalog is asked to replace that of a
+    /// replicated group. If the group has no other replica, the catalog refuses and an operator must decide.
+    pub(crate) fn replace_damaged_replica(
+        &mut self,
+        io: &mut Io,
+        group: GroupId,
+        id: ReplicaId,
+        reason: &str,
+    ) {
+        if group.is_meta() && self.view.addresses.iter().all(|peer| peer.node == io.env.me()) {
+            // Without a catalog, the node couldn't even serve its status.
+            io.env.fatal(format!(
+                "this node's catalog can't be trusted ({reason}), and no other node has it. Its files are kept: run \
+                 `sihai recover --dir DIR`, which shows what can be saved"
+            ));
+        }
+        let text = match id.is_local() {
+            true => format!(
+                "this node's copy of the local and available databases can't be trusted ({reason}): it is out of service"
+            ),
+            false => format!(
+                "this node's replica of {group} can't be trusted ({reason}): it is out of service and will be rebuilt \
+                 from the other replicas. If there are none, the group is unavailable: stop this node and run `sihai \
+                 recover --dir DIR`, which shows what can be saved"
+            ),
+        };
+        io.env.log(Level::Error, text);
+        self.record_generation(group, id.generation);
+        self.replicas[group.0 as usize] = ReplicaState::Damaged(id);
+        self.shared.wake(group);
+        self.request_lost_replicas(io);
+    }
+
+    /// Whether this node's replica of a group is damaged.
+    pub fn is_damaged(&self, group: GroupId) -> bool {
+        self.damaged_replica(group).is_some()
+    }
+
+    /// This node's replica of a group, if it is damaged.
+    pub(super) fn damaged_replica(&self, group: GroupId) -> Option<ReplicaId> {
+        match self.replicas.get(group.0 as usize)? {
+            ReplicaState::Damaged(id) => Some(*id),
+            _ => None,
+        }
+    }
+
+    /// The damaged replicas of the replicated groups.
+    fn damaged_replicas(&self) -> impl Iterator<Item = (GroupId, ReplicaId)> {
+        let groups = (0..self.replicas.len() as u32).map(GroupId);
+        groups.filter_map(|group| Some((group, self.damaged_replica(group).filter(|id| !id.is_local())?)))
+    }
+
+    /// The faults that report the damaged replicas.
+    pub(crate) fn damage_faults(&self, env: &Env) -> impl Iterator<Item = Fault> {
+        let replicated = self.damaged_replicas().next().map(|(group, _)| Fault::ReplicaDamaged(group));
+        let awaits_operator = self.local_remedy(env) == Some(LocalRemedy::AwaitOperator);
+        replicated.into_iter().chain(awaits_operator.then_some(Fault::LocalGroupDamaged))
+    }
+
+    /// The error for the requests to a group whose only copy is damaged. No leader will ever serve them.
+    pub(crate) fn only_copy_error(&self, env: &Env, group: GroupId) -> Option<RequestError> {
+        let text = if self.damaged_replica(group)?.is_local() {
+            (self.local_remedy(env)? == LocalRemedy::AwaitOperator).then(|| LOCAL_GROUP_DAMAGED.to_string())
+        } else {
+            let is_only_copy = self.catalog()?.placement_of(group)?.all().all(|it| it.node == env.me());
+            is_only_copy.then(|| {
+                format!(
+                    "ERR not executed: the only copy of {group} is damaged. 'sihai status' says what to do"
+                )
+            })
+        };
+        Some(RequestError::Other(format!("-{}\r\n", text?).into()))
+    }
+
+    /// Asks the leaders about the damaged replicas that the catalog no longer wants. A replica that has moved
+    /// to another node gets no successor here, and would keep the log from being recycled.
+    pub(crate) fn check_damaged_memberships(&mut self, env: &mut Env) {
+        for (group, replica) in self.damaged_replicas().filter(|(group, id)| self.is_unwanted(*group, *id)) {
+            if let Some(leader) = self.leader_of(env, group) {
+                env.send(leader, &PeerMessage::CheckMembership { group, replica });
+            }
+        }
+    }
+
+    /// Replaces a damaged local group, unless that takes an operator.
+    pub(crate) fn tick_damaged_local_group(&mut self, io: &mut Io) {
+        let Some(remedy) = self.local_remedy(io.env) else { return };
+        // An older catalog may lack a database that the group stores.
+        if self.set_aside.is_running || !self.is_catalog_confirmed(io) {
+            return;
+        }
+        match remedy {
+            _ if base::bug!(io.env.config().bugs.discards_damaged_local_group) => {
+                self.recreate_local_group(io.env, "its files are gone")
+            }
+            LocalRemedy::Discard => self.recreate_local_group(io.env, "it stored no database"),
+            LocalRemedy::SetAside if io.env.now() >= self.set_aside.retry_at => {
+                self.set_aside.is_running = true;
+                io.env.set_local_group_aside(None);
+            }
+            LocalRemedy::SetAside | LocalRemedy::AwaitOperator => {}
+        }
+    }
+
+    /// Continues the automatic replacement of the local group, once the disk has set its files aside.
+    pub(crate) fn handle_local_group_set_aside(&mut self, env: &mut Env, path: Result<String, String>) {
+        self.set_aside = SetAside { is_running: false, retry_at: env.now() + SET_ASIDE_RETRY };
+        match path {
+            Ok(path) => self.give_up_local_group(env, &path),
+            Err(why) => env.log(
+                Level::Error,
+                format!("this node's available databases stay out of service until their files can be set aside: {why}"),
+            ),
+        }
+    }
+
+    /// Replaces the damaged local group, whose files are in `path`, by an empty one.
+    pub fn give_up_local_group(&mut self, env: &mut Env, path: &str) {
+        base::mark!("damaged_local_group_set_aside");
+        let consequence = format!(
+            "its local databases are empty, and its available ones are restored from the other nodes, if there are any. \
+             The old files are in {path}"
+        );
+        self.recreate_local_group(env, &consequence);
+    }
+
+    fn recreate_local_group(&mut self, env: &mut Env, consequence: &str) {
+        let group = self.view.local_group;
+        let Some(id) = self.damaged_replica(group) else { return };
+        env.log(Level::Warn, format!("this node's damaged local group was recreated: {consequence}"));
+        self.destroy_replica(env, group, id);
+        self.ensure_local_group(env);
+    }
+
+    /// The remedy by the present catalog, if the local group is damaged.
+    fn local_remedy(&self, env: &Env) -> Option<LocalRemedy> {
+        let is_damaged = self.view.known && self.is_damaged(self.view.local_group);
+        let catalog = self.catalog().filter(|_| is_damaged)?;
+        let has_local = catalog.databases().values().any(|record| record.is_local_to(env.me()));
+        let has_available = catalog.databases().values().any(|record| record.mode == Mode::Available);
+        let has_peer = catalog.active().any(|(node, _)| node != env.me());
+        Some(match (has_local, has_available) {
+            (false, false) => LocalRemedy::Discard,
+            (false, true) if has_peer => LocalRemedy::SetAside,
+            _ => LocalRemedy::AwaitOperator,
+        })
+    }
+}

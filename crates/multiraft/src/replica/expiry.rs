@@ -48,6 +48,19 @@ impl Replica {
         self.write_encoded(cx, Waiter::None, None, &bytes);
     }
 
+    /// Proposes the removal of all expired keys of local databases. They would reappear if the time went back
+    /// while they are only hidden.
+    pub(super) fn expire_all_local_keys(&mut self, cx: &mut Context) {
+        let mut keys = self.machine.expired(self.last_time.max(self.machine.time()), usize::MAX);
+        keys.retain(|(database, _)| !is_available(*database));
+        cx.env.counters_mut().expired += keys.len() as u64;
+        for keys in keys.chunks(EXPIRE_KEYS_MAX) {
+            let op = Op::Expire(keys.iter().map(|(database, key)| (*database, &key[..])).collect());
+            self.write(cx, Waiter::None, &op);
+        }
+        self.propose(cx);
+    }
+
     /// Pauses expiry and eviction until `until`.
     pub(crate) fn pause_removals(&mut self, cx: &mut Context, until: Time) {
         if until < self.backoff_until && self.machine.next_expiry().is_some() {

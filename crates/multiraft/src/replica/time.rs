@@ -207,6 +207,7 @@ impl Replica {
 
     /// Sets the local group's time back to `now`, after it had run ahead.
     pub(crate) fn rewind(&mut self, cx: &mut Context, now: UnixMillis) {
+        self.expire_all_local_keys(cx);
         self.last_time = now;
         let rewrite = if cx.env.supports(Feature::ElementCopies) { Rewrite::Copy } else { Rewrite::Restamp };
         self.write(cx, Waiter::None, &Op::Crdt(&CrdtOp::RewindClock(now, rewrite).to_bytes()));

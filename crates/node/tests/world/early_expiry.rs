@@ -209,6 +209,20 @@ fn a_local_database_ignores_clocks_that_are_seconds_ahead() {
     assert_ttl(&mut world, client, "a", deadline);
 }
 
+/// While the clocks disagree, expired keys are hidden but not deleted. One operation deletes only some.
+#[test]
+fn an_expired_key_of_a_local_database_stays_gone_when_all_clocks_go_back() {
+    let (mut world, client) = local_database(false);
+    set_clocks(&mut world, [HOURS_8, 0, 0]);
+    let fill = "for number = 1, 5000 do redis.call('SET', 'key' .. number, 'v', 'PX', 100) end return 1";
+    assert_eq!(world.call_args(client, &["EVAL", fill, "0"]), ":1\r\n");
+    let began = set_ttls(&mut world, client, 200);
+    assert_expire_at(&mut world, client, began + MS * 200);
+    set_clocks(&mut world, [0; 3]);
+    assert_replies(&mut world, client, &[("DBSIZE", ":0")]);
+    assert_eq!(READS.map(|read| world.call(client, read)), [":0\r\n"; 5]);
+}
+
 #[test]
 fn a_node_that_keeps_its_own_time_sets_no_ttl_that_the_others_would_end_early() {
     let (mut world, client) = local_database(true);

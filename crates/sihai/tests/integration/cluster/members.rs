@@ -1,6 +1,7 @@
 //! A cluster from one command line, and the commands that change its members.
 
 use crate::common::{Dir, Node, Ports, RunOutput, bulk, ok, run, wait_for};
+use std::time::{Duration, Instant};
 
 struct Cluster {
     dir: Dir,
@@ -87,6 +88,28 @@ fn nodes_are_removed_and_drained_unless_a_majority_depends_on_them() {
     assert_eq!(cluster.nodes[1].client().call(&["GET", "k"]), bulk("v"));
     let refused = cluster.sihai(&["node", "drain"]);
     assert!(refused.code == Some(1) && refused.err.contains("would have no majority"), "{}", refused.err);
+}
+
+#[test]
+fn a_lock_lasts_its_full_time_while_the_leadership_moves() {
+    const TTL: Duration = Duration::from_millis(200);
+    /// The nodes count whole milliseconds.
+    const ROUNDING: Duration = Duration::from_millis(2);
+    let cluster = Cluster::start(Dir::in_memory("locks"), 3);
+    let mut client = cluster.nodes[0].client();
+    // The hash tag puts the locks on shard 1.
+    let mut names = (0..).map(|number| format!("{{b}}lock:{number}"));
+    for id in [1, 2, 0].map(|at| cluster.id(at)) {
+        assert_eq!(client.call(&["SIHAI", "LEADER", "1", &id]), ok());
+        wait_for("the leadership has moved", || {
+            let lock = ["SET", &names.next()?, "mine", "NX", "PX", "200"];
+            let taken_at = Instant::now();
+            assert_eq!(client.call(&lock), ok());
+            wait_for("the lock is free again", || (client.call(&lock) == ok()).then_some(()));
+            assert!(taken_at.elapsed() + ROUNDING >= TTL, "it lasted only {:?}", taken_at.elapsed());
+            (cluster.nodes[0].status()?["groups"][1]["leader"].as_u64() == id.parse().ok()).then_some(())
+        });
+    }
 }
 
 #[test]

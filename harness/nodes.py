@@ -138,7 +138,12 @@ def wait_until_balanced(nodes: Sequence[Node]) -> None:
 
 def slots_by_leader(node: Node) -> list[tuple[int, int]]:
     """The size of each range of slots, and the port of its leader, as this node knows them."""
-    return [(last - first + 1, leader[1]) for first, last, leader, *_ in node.ask("CLUSTER", "SLOTS")]
+    sizes = []
+    for first, last, master, *replicas in node.ask("CLUSTER", "SLOTS"):
+        # Only a leader that isn't the master has metadata.
+        _, port, *_ = next((replica for replica in replicas if replica[3]), master)
+        sizes.append((last - first + 1, port))
+    return sizes
 
 
 def simulator_binary() -> str:

@@ -32,8 +32,7 @@ def check_tools(nodes: list[Node], emulation: str) -> bool:
         checks["redis-cli --cluster check"] = partial(_cli_says, nodes[0], arguments, phrases)
     for file in ("features.py", "features.js"):
         checks[f"{file}: reads from replicas"] = partial(_all_count_the_keys, nodes, file, "replicas")
-        if emulation == "yes":
-            checks[f"{file}: sums over masters"] = partial(_all_count_the_keys, nodes, file, "sums")
+        checks[f"{file}: sums over masters"] = partial(_all_count_the_keys, nodes, file, "sums")
 
     passed = True
     for name, check in checks.items():

@@ -154,4 +154,8 @@ features! {
     CommitNotices = 26,
     /// A leader lowers its shard's time bound before a transfer or a split.
     TimeBoundRelease = 27,
+    /// A flush leaves a mark in a shard, by which that shard's leader can drop the database's search indexes.
+    FlushMarks = 27,
+    /// A node asks other nodes for the numbers of keys in the shards that it lacks.
+    KeyCounts = 27,
 }

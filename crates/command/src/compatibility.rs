@@ -88,8 +88,8 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("hotkeys", "Covers this node's clients. `CPU` is the time from a command's arrival to its reply."),
     (
         "info",
-        "Has the sections and fields that apply here, plus `Transactions` and `Sihai`. Keys and memory are \
-         those of this node's replicas. Reads by scripts aren't \
+        "Has the sections and fields that apply here, plus `Transactions` and `Sihai`. Memory and `keysizes` \
+         are those of this node's replicas. Reads by scripts aren't \
          counted in `keyspace_hits` and `keyspace_misses`. \
          `keysizes` isn't a default section, and above 20,000 keys in a database it is estimated from that many.",
     ),
@@ -114,9 +114,8 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "multi",
-        "Takes up to 1 GiB of commands (`write-bytes-max`). `FLUSHDB`, `FLUSHALL` and \
-         `RANDOMKEY` can't share a transaction with a command that combines keys of several shards \
-         (`RENAME`, `LMOVE`).",
+        "Takes up to 1 GiB of commands (`write-bytes-max`). `RANDOMKEY` can't share a transaction with \
+         a command that combines keys of several shards (`RENAME`, `LMOVE`).",
     ),
     (
         "object",

@@ -31,6 +31,7 @@ use twophase::{CoordinatorConfig, Part, PendingTxn};
 
 pub(crate) mod batch;
 pub(crate) mod contention;
+pub mod flush_marks;
 mod freeze;
 mod local_apply_wait;
 mod messages;
@@ -193,7 +194,7 @@ impl Commits {
 impl Coordinator {
     /// Commits the parts atomically. If a checked key has another version, no shard executes anything. A
     /// single part is submitted as one ordinary operation.
-    pub(crate) fn commit_parts(
+    pub fn commit_parts(
         &mut self,
         io: &mut Io,
         raft: &mut MultiRaft,

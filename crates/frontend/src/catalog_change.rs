@@ -14,6 +14,10 @@ use env::request::{ConnectionId, ReplyTicket, Waiter};
 use shard::errors::RequestError;
 use shard::op::Op;
 
+/// The error of a flush whose second step, the change of the catalog, has failed.
+const INDEXES_UNCONFIRMED: &[u8] =
+    b"-UNKNOWN the keys were deleted, but the catalog didn't confirm that the search indexes are dropped; check FT._LIST before you create an index\r\n";
+
 /// The catalog changes that this node's clients have asked for.
 #[derive(Debug, Default)]
 pub(crate) struct CatalogChanges {
@@ -21,8 +25,8 @@ pub(crate) struct CatalogChanges {
     requests: Vec<(ReplyTicket, &'static Spec, Vec<Bytes>)>,
     /// Replies other than OK, to be sent when their change commits.
     replies: Vec<(ReplyTicket, Bytes)>,
-    /// The commands that have deleted keys, and now drop their indexes.
-    deletions: Vec<ReplyTicket>,
+    /// The commands that have deleted keys, and now drop their indexes, each with its error if that fails.
+    deletions: Vec<(ReplyTicket, &'static [u8])>,
     /// Those whose search index another command has changed first, at this index of the catalog.
     overtaken: Vec<(ReplyTicket, Index)>,
     committed: Vec<CommittedChange>,
@@ -103,10 +107,20 @@ impl Frontend<'_> {
         self.write(GroupId::META, Waiter::Catalog(ticket), &Op::Catalog(&command.to_bytes()));
     }
 
-    /// Drops indexes for a command that has deleted their keys.
-    pub(crate) fn drop_after_deletion(&mut self, ticket: ReplyTicket, change: IndexChange) {
-        self.state.catalog_changes.deletions.push(ticket);
-        self.change_catalog_for(ticket, &CatalogCommand::Index(change), None);
+    /// Drops indexes for a command that has deleted their keys, and then sends `reply`, or else OK.
+    pub(crate) fn drop_after_deletion(
+        &mut self,
+        ticket: ReplyTicket,
+        change: IndexChange,
+        reply: Option<Bytes>,
+    ) {
+        // The deletion, or a script around it, may have used up the request's timeout.
+        let since = self.env.final_step_start(ticket.since());
+        let ticket = ReplyTicket::new(ticket.connection(), ticket.client(), ticket.sequence(), since);
+        let is_flush = matches!(change, IndexChange::Clear(_));
+        let error = if is_flush { INDEXES_UNCONFIRMED } else { crate::search::INDEXES_REMAIN };
+        self.state.catalog_changes.deletions.push((ticket, error));
+        self.change_catalog_for(ticket, &CatalogCommand::Index(change), reply);
     }
 
     /// Handles the result of a client's catalog change.
@@ -119,8 +133,7 @@ impl Frontend<'_> {
         if self.state.placement_changes.retries(ticket, overtaken_at) {
             return;
         }
-        let follows_deletion =
-            self.state.catalog_changes.deletions.extract_if(.., |it| *it == ticket).count() > 0;
+        let deletion = self.state.catalog_changes.deletions.extract_if(.., |(of, _)| *of == ticket).next();
         let custom = self.state.catalog_changes.replies.iter().position(|(waiting, _)| *waiting == ticket);
         let custom = custom.map(|at| self.state.catalog_changes.replies.swap_remove(at).1);
         let request = self.state.catalog_changes.requests.iter().find(|(request, ..)| *request == ticket);
@@ -169,7 +182,7 @@ impl Frontend<'_> {
             }
             Ok(Err(_)) => RequestError::UnknownReply.to_resp(),
             // A flush and FT.DROPINDEX DD have deleted their keys by now.
-            Err(_) if follows_deletion => Bytes::from_static(crate::search::INDEXES_REMAIN),
+            Err(_) if let Some((_, error)) = deletion => Bytes::from_static(error),
             Err(error) => error.to_resp(),
         };
         self.reply_to_catalog_change(ticket, &reply);

@@ -5,11 +5,11 @@ use crate::scripts::map_reduce::is_map_reduce;
 use base::GroupId;
 use command::Spec;
 use coordinator::commit::CommitOwner;
+use coordinator::commit::flush_marks::add_flush_marks;
 use coordinator::split::{Merge, Replies, Split, merge};
 use env::Io;
 use env::request::{ConnectionId, ReplyTicket};
 use shard::errors::RequestError;
-use shard::lock_set::CommitCondition;
 use shard::op::{Invocation, Transaction};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -59,14 +59,14 @@ impl Frontend<'_> {
             }
         }
         shard::op::expect_ranges(&mut parts, &self.raft.view().slots);
+        add_flush_marks(self.env, self.raft, &mut parts);
         let Invocation { spec, protocol, .. } = *invocation;
         let owner = CommitOwner::Command { ticket, spec, protocol, groups, merge: Merge::Same };
-        self.coordinator.commit_two_phase(
+        self.coordinator.commit_parts(
             &mut Io::new(self.env, self.connections),
             self.raft,
             owner,
             ticket.since(),
-            CommitCondition::Always,
             parts,
         );
     }
@@ -93,12 +93,11 @@ impl Frontend<'_> {
                 self.reply_after_flush(ticket, spec, &reply);
             }
             // A single command has no version checks that could fail.
-            (CommitOwner::Command { ticket, .. }, Ok(None)) => {
-                self.connections.reply(ticket, &RequestError::ShardsBusy.to_resp())
-            }
-            (CommitOwner::Command { ticket, .. }, Err(error)) => {
-                self.connections.reply(ticket, &error.to_resp())
-            }
+            (CommitOwner::Command { ticket, spec, .. }, replies) => self.reply_after_flush(
+                ticket,
+                spec,
+                &replies.err().unwrap_or(&RequestError::ShardsBusy).to_resp(),
+            ),
             _ => {
                 unreachable!("only EXEC, pipeline and command owners get a direct reply")
             }

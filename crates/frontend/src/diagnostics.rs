@@ -7,6 +7,7 @@ pub(crate) mod gather;
 pub(crate) mod history;
 pub(crate) mod hot_keys;
 pub(crate) mod inspector;
+pub(crate) mod key_counts;
 pub(crate) mod monitor;
 pub(crate) mod rates;
 pub(crate) mod sleep;

@@ -2,7 +2,7 @@
 //!
 //! `definitions` changes the catalog, and `rounds` runs the commands that ask the shards, for `driver`. This
 //! file finds a command's index, and checks its user. `shared_cut` combines pipelined searches, and `cursors`
-//! keeps the rows that clients read in pages.
+//! keeps the rows that clients read in pages. `flushes` drops the indexes of a flushed database.
 
 use crate::catalog_sync::INDEX_UNCONFIRMED;
 use crate::connection::reply::CommandResult;
@@ -25,6 +25,7 @@ use std::sync::Arc;
 mod cursors;
 mod definitions;
 mod driver;
+mod flushes;
 mod rounds;
 mod shared_cut;
 

@@ -6,6 +6,7 @@
 //! data that the keyspace stores.
 
 use crate::state_machine::fences::FenceAction;
+use crate::state_machine::flush_marks::FlushMark;
 use crate::state_machine::jobs::JobFences;
 use crate::wait::WaitToken;
 use crate::workspace::write_set::{Action, Mutation};
@@ -251,7 +252,7 @@ impl Invocation<'_> {
 
     /// Whether it empties its database.
     #[inline]
-    pub(crate) fn is_flush(&self) -> bool {
+    pub fn is_flush(&self) -> bool {
         matches!(self.spec.id, id::FLUSHDB | id::FLUSHALL)
     }
 
@@ -346,6 +347,8 @@ pub struct Transaction<'a> {
     pub deadline: Option<UnixMillis>,
     /// The forwarded requests that it executes. None of them may be executed or cancelled already.
     pub receipts: Vec<Receipt<'a>>,
+    /// The search indexes that its flushes drop. The shard keeps these marks if the transaction commits.
+    pub flush_marks: Vec<FlushMark>,
     /// The encoded checkpoint of the job whose page this is. It must be the job's next one.
     pub checkpoint: Option<&'a [u8]>,
     /// If it concerns a whole database in a cluster that has split a shard: the last slot that its sender

@@ -5,6 +5,7 @@
 //!
 //! `step` defines what is run, `execute` runs it, and `host` serves `redis.call`. `effects` and `call_log`
 //! record what a script does besides writing. `read_ahead` guesses which keys a paused script needs next.
+//! `flush` runs FLUSHDB and FLUSHALL.
 
 use crate::errors::RequestError;
 use crate::workspace::needs::{Needs, Supplies};
@@ -23,6 +24,7 @@ use step::Step;
 pub mod call_log;
 pub mod effects;
 pub mod execute;
+mod flush;
 pub mod host;
 mod read_ahead;
 pub mod step;

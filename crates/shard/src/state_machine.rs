@@ -9,7 +9,7 @@
 //! of `participant` (two-phase commit), and then to `execute`. Available databases go through `crdt`. `read`
 //! serves queries, [`fork`] moves long operations to another thread, and `snapshot` writes and loads the
 //! state. [`split`] divides a shard. `replay`, `recovery` and [`revisions`] serve restores and recoveries,
-//! [`cold`] values on disk, [`indexes`] searches, and [`mapping`] swaps.
+//! [`cold`] values on disk, [`indexes`] and [`flush_marks`] searches, and [`mapping`] swaps.
 
 use crate::bugs::Bugs;
 use crate::errors::RequestError;
@@ -34,6 +34,7 @@ pub mod cold;
 pub mod crdt;
 mod execute;
 pub mod fences;
+pub mod flush_marks;
 pub mod fork;
 pub mod indexes;
 pub mod jobs;
@@ -99,6 +100,8 @@ pub struct StateMachine {
     sessions: BTreeMap<NodeId, Session>,
     /// The results of requests that gateways have forwarded for execution.
     receipts: Receipts,
+    /// The search indexes that flushes have dropped.
+    flush_marks: flush_marks::FlushMarks,
     /// The cursors and accumulators of jobs.
     jobs: jobs::ShardJobs,
     /// The shard's slots, once a split has changed them.
@@ -176,6 +179,7 @@ impl StateMachine {
             flushed: Vec::new(),
             sessions: BTreeMap::new(),
             receipts: Receipts::default(),
+            flush_marks: flush_marks::FlushMarks::default(),
             jobs: jobs::ShardJobs::default(),
             ownership: None,
             half: None,

@@ -7,6 +7,7 @@
 //! Before a command runs, `load` gets its keys from this node's replicas. If something is still lacking, the
 //! command halts with `Halt::Missing`, and may be run again once that is supplied. A command on a large value
 //! of another node is sent there (`remote`, `evaluate`), and so are KEYS, SCAN and DBSIZE (`listing`).
+//! `flush` empties a database.
 //!
 //! A workspace knows nothing of nodes, clients or rounds, and can be sent to another thread.
 
@@ -36,6 +37,7 @@ use write_log::WriteLog;
 pub(crate) mod apply;
 mod evaluate;
 mod fields;
+mod flush;
 mod invocation;
 mod keys;
 mod listing;
@@ -75,6 +77,9 @@ pub struct Workspace {
     has_begun: bool,
     /// Whether a hash was loaded with a field that expires.
     has_expiring_fields: bool,
+    /// Whether COPY and MOVE log the value instead of its source key, which a flush could delete before the
+    /// write set is applied. The first flush sets this for all later executions.
+    logs_copied_values: bool,
     execution: ExecutionState,
 }
 
@@ -191,6 +196,7 @@ impl Workspace {
             in_script: false,
             has_begun: false,
             has_expiring_fields: false,
+            logs_copied_values: false,
             execution,
         }
     }
@@ -302,6 +308,7 @@ impl Workspace {
             return Ok(());
         }
         let mut named = named_keys(invocation, self.layout.small_bytes_max);
+        named.retain(|key| !self.execution.writes.has_flushed(key.database));
         // Loading a value counts as a use of its key, and EXISTS or TTL is none.
         let is_use = self.in_script || !spec.is_readonly() || spec.touches_on_read() || spec.id == id::TOUCH;
         if !is_use || !self.layout.reads_ahead {
@@ -358,6 +365,7 @@ impl Workspace {
             missing: RefCell::default(),
             needs_whole_shard: Cell::new(false),
             writes: &mut self.execution.writes,
+            logs_copied_values: self.logs_copied_values,
         };
         let mut context = command::Context {
             has_waited,
@@ -511,6 +519,11 @@ impl Workspace {
         }
         for (group, command) in &self.execution.deferred {
             parts.entry(*group).or_default().commands.push(command.clone());
+        }
+        for flush in self.execution.writes.flushes() {
+            for group in self.layout.slots.groups() {
+                parts.entry(group).or_default().commands.push(flush.clone());
+            }
         }
         for (group, mutation) in self.execution.writes.iter() {
             let part = parts.entry(group).or_default();

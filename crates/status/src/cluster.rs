@@ -1,15 +1,16 @@
-//! The CLUSTER command in Redis 7.2's formats, so that cluster clients route to the leaders by themselves.
+//! The CLUSTER command in Redis 7.2's formats. `map` decides which nodes a client sees as masters and
+//! replicas.
 //!
-//! A Redis shard (a master with its replicas) corresponds to a group here, and a node takes part in many: as
-//! master where it leads, and as replica elsewhere. Every node gives the same reply, as far as it knows. No
-//! client is ever redirected with MOVED, so a stale reply only costs a forwarding hop.
+//! No client is ever redirected with MOVED, so a stale reply only costs a forwarding hop.
 
-use crate::format::{node_name, shards, split_address};
-use crate::model::{GroupStatus, NodeStatus, Status};
+use crate::format::{node_name, shards};
+use crate::model::Status;
 use base::{NodeId, Slot, slot_of};
-use catalog::settings::failover::ClusterEmulation;
 use resp::Writer;
-use std::fmt::Write;
+
+mod map;
+
+pub use map::ClusterMap;
 
 /// A parsed CLUSTER subcommand.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,22 +104,24 @@ impl ClusterCommand {
     }
 
     /// Writes the reply. Returns false for the subcommands that need a slot's keys.
-    pub fn write_reply(&self, status: &Status, reply: &mut Writer<'_>) -> bool {
+    pub fn write_reply(&self, map: &ClusterMap<'_>, reply: &mut Writer<'_>) -> bool {
+        let status = map.status;
         match self {
-            Self::Slots => slots(status, reply),
-            Self::Shards => shards_with_roles(status, reply),
-            Self::Nodes => reply.verbatim(*b"txt", nodes(status).as_bytes()),
-            Self::Info => reply.verbatim(*b"txt", info(status).as_bytes()),
+            Self::Slots => map.write_slots(reply),
+            Self::Shards => map.write_shards(reply),
+            Self::Nodes => reply.verbatim(*b"txt", map.nodes().as_bytes()),
+            Self::Info => reply.verbatim(*b"txt", info(status, map.master_count()).as_bytes()),
             Self::MyId => reply.text(&node_name(status.cluster, status.me)),
             // All nodes have one shard id, because any two share a group or may do so later.
             Self::MyShardId => reply.text(&node_name(status.cluster, NodeId::NONE)),
             Self::KeySlot(slot) => reply.integer(i64::from(slot.number())),
             Self::Help => help(reply),
             Self::Links => links(status, reply),
-            // Every node accepts writes, and replicas belong to shards: CLUSTER SHARDS lists them.
-            Self::Replicas(node) => reply_if_known(status, node, reply, |reply| reply.array(0)),
+            Self::Replicas(node) => {
+                reply_if_known(status, node, reply, |id, reply| map.write_replicas(id, reply))
+            }
             // Leader failure is detected per shard, by Raft's election timeout.
-            Self::FailureReports(node) => reply_if_known(status, node, reply, |reply| reply.integer(0)),
+            Self::FailureReports(node) => reply_if_known(status, node, reply, |_, reply| reply.integer(0)),
             Self::CountKeysInSlot(_) | Self::GetKeysInSlot { .. } => return false,
         }
         true
@@ -134,149 +137,12 @@ fn valid_slot(number: i64) -> Option<Slot> {
     u16::try_from(number).ok().and_then(Slot::new)
 }
 
-/// The nodes with a replica of the shard: the leader if known, then voters, then learners.
-fn serving<'a>(status: &'a Status, shard: &GroupStatus) -> Vec<&'a NodeStatus> {
-    let mut replicas: Vec<_> = shard.replicas.iter().collect();
-    replicas.sort_by_key(|replica| (Some(replica.id.node) != shard.leader, !replica.voter, replica.id));
-
-    let mut serving: Vec<&NodeStatus> =
-        replicas.into_iter().filter_map(|replica| status.node(replica.id.node)).collect();
-    serving.dedup_by_key(|node| node.id);
-    if status.emulation == ClusterEmulation::Yes {
-        // Clients give each address one role, and would leave a replica out of their sums over the masters.
-        serving.sort_by_key(|node| Some(node.id) != shard.leader && node.not_serving);
-        serving.truncate(1);
-    }
-    serving
-}
-
-fn slots(status: &Status, reply: &mut Writer<'_>) {
-    let mut ranges: Vec<_> =
-        shards(status).flat_map(|shard| shard.slots.iter().map(move |range| (*range, shard))).collect();
-    ranges.sort_by_key(|(range, _)| *range);
-    reply.array(ranges.len());
-    for ((first, last), shard) in ranges {
-        let mut serving = serving(status, shard);
-        // Clients connect to every node that is listed, and some fail if they can't.
-        if serving.iter().any(|node| !node.not_serving) {
-            serving.retain(|node| !node.not_serving);
-        }
-        reply.array(2 + serving.len());
-        reply.integer(i64::from(first));
-        reply.integer(i64::from(last));
-        for node in serving {
-            let (host, port) = split_address(&node.addresses.client);
-            reply.array(4);
-            reply.text(host);
-            reply.integer(i64::from(port));
-            reply.text(&node_name(status.cluster, node.id));
-            // No endpoints are known besides the preferred one.
-            reply.map(0);
-        }
-    }
-}
-
-fn shards_with_roles(status: &Status, reply: &mut Writer<'_>) {
-    reply.array(shards(status).count());
-    for shard in shards(status) {
-        reply.map(2);
-        reply.text("slots");
-        reply.array(2 * shard.slots.len());
-        for (first, last) in &shard.slots {
-            reply.integer(i64::from(*first));
-            reply.integer(i64::from(*last));
-        }
-        reply.text("nodes");
-        let serving = serving(status, shard);
-        reply.array(serving.len());
-        for node in serving {
-            let (host, port) = split_address(&node.addresses.client);
-            let leads = shard.leader == Some(node.id);
-            reply.map(7);
-            reply.text("id");
-            reply.text(&node_name(status.cluster, node.id));
-            reply.text("port");
-            reply.integer(i64::from(port));
-            reply.text("ip");
-            reply.text(host);
-            reply.text("endpoint");
-            reply.text(host);
-            reply.text("role");
-            reply.text(if leads { "master" } else { "replica" });
-            reply.text("replication-offset");
-            reply.count(offset_of(shard, status.me, node.id));
-            reply.text("health");
-            reply.text(if node.connected { "online" } else { "failed" });
-        }
-    }
-}
-
-/// A replica's log position, or 0 if unknown. The leader knows all of them; other nodes only their own.
-fn offset_of(shard: &GroupStatus, me: NodeId, node: NodeId) -> u64 {
-    let local = shard.local.filter(|_| node == me).map(|local| local.applied);
-    let durable =
-        shard.replicas.iter().find(|replica| replica.id.node == node).and_then(|replica| replica.durable);
-    local.or(durable).map_or(0, |index| index.0)
-}
-
-/// One line per node. All are masters, since all accept writes; each lists the slots that it leads.
-fn nodes(status: &Status) -> String {
-    // Clients fail on slots without a master, so one of the replicas stands in during an election.
-    // This node comes last, since it may be the one that is cut off.
-    let rank = |node: &&NodeStatus| (node.not_serving, !node.connected, node.id == status.me);
-    let stand_in = |shard| serving(status, shard).into_iter().min_by_key(rank).map(|node| node.id);
-    let masters: Vec<_> =
-        shards(status).map(|shard| (shard.leader.or_else(|| stand_in(shard)), shard)).collect();
-    let mut text = String::new();
-    for node in &status.nodes {
-        let me = node.id == status.me;
-        let (host, port) = split_address(&node.addresses.client);
-        let bus_port = split_address(&node.addresses.peer).1;
-        let flags = match (me, node.connected) {
-            (true, _) => "myself,master",
-            (false, true) => "master",
-            (false, false) => "master,fail?",
-        };
-        let last_contact = if me { 0 } else { status.wall.0.saturating_sub(node.silent_ms) };
-        let link = if node.connected || me { "connected" } else { "disconnected" };
-        // Writing to a String can't fail.
-        let _ = write!(
-            text,
-            "{} {host}:{port}@{bus_port} {flags} - 0 {last_contact} {} {link}",
-            node_name(status.cluster, node.id),
-            status.epoch
-        );
-        let led = masters.iter().filter(|(master, _)| *master == Some(node.id));
-        let mut ranges: Vec<_> = led.flat_map(|(_, shard)| shard.slots.iter().copied()).collect();
-        ranges.sort_unstable();
-        for (first, last) in merge_adjacent(ranges) {
-            let _ = if first == last { write!(text, " {first}") } else { write!(text, " {first}-{last}") };
-        }
-        text.push('\n');
-    }
-    text
-}
-
-/// Merges adjacent ranges of a sorted list.
-fn merge_adjacent(ranges: Vec<(u16, u16)>) -> Vec<(u16, u16)> {
-    let mut joined: Vec<(u16, u16)> = Vec::new();
-    for (first, last) in ranges {
-        match joined.last_mut() {
-            Some(before) if before.1.checked_add(1) == Some(first) => before.1 = last,
-            _ => joined.push((first, last)),
-        }
-    }
-    joined
-}
-
-fn info(status: &Status) -> String {
+fn info(status: &Status, masters: usize) -> String {
     let count = |led: bool| -> u32 {
         let chosen = shards(status).filter(|shard| shard.leader.is_some() == led);
         chosen.flat_map(|shard| &shard.slots).map(|(first, last)| u32::from(last - first) + 1).sum()
     };
     let (served, unserved) = (count(true), count(false));
-    let leaders =
-        status.nodes.iter().filter(|node| shards(status).any(|shard| shard.leader == Some(node.id))).count();
     let fields = [
         ("cluster_state", if unserved == 0 { "ok".to_string() } else { "fail".to_string() }),
         ("cluster_slots_assigned", (served + unserved).to_string()),
@@ -284,7 +150,7 @@ fn info(status: &Status) -> String {
         ("cluster_slots_pfail", "0".to_string()),
         ("cluster_slots_fail", unserved.to_string()),
         ("cluster_known_nodes", status.nodes.len().to_string()),
-        ("cluster_size", leaders.to_string()),
+        ("cluster_size", masters.to_string()),
         ("cluster_current_epoch", status.epoch.to_string()),
         ("cluster_my_epoch", status.epoch.to_string()),
     ];
@@ -304,9 +170,16 @@ fn links(status: &Status, reply: &mut Writer<'_>) {
     }
 }
 
-fn reply_if_known(status: &Status, name: &str, reply: &mut Writer<'_>, answer: impl FnOnce(&mut Writer<'_>)) {
-    if status.nodes.iter().any(|node| node_name(status.cluster, node.id).eq_ignore_ascii_case(name)) {
-        answer(reply);
+fn reply_if_known(
+    status: &Status,
+    name: &str,
+    reply: &mut Writer<'_>,
+    answer: impl FnOnce(NodeId, &mut Writer<'_>),
+) {
+    if let Some(node) =
+        status.nodes.iter().find(|node| node_name(status.cluster, node.id).eq_ignore_ascii_case(name))
+    {
+        answer(node.id, reply);
     } else {
         reply.error(format!("ERR Unknown node {}", name.chars().take(128).collect::<String>()));
     }
@@ -328,17 +201,17 @@ fn help(reply: &mut Writer<'_>) {
         "LINKS",
         "    Return the nodes that this one has a link to.",
         "REPLICAS <node-id>",
-        "    Return nothing: every node takes writes, and replicas belong to shards.",
+        "    Return the lines of CLUSTER NODES for the replicas of that master.",
         "MYID",
         "    Return the node's name.",
         "MYSHARDID",
         "    Return the shard id, which is the same for all nodes.",
         "NODES",
-        "    Return one line for each node, with the slots that it leads.",
+        "    Return one line for each node, with its role and its slots.",
         "SHARDS",
         "    Return the shards with their slots, nodes and roles.",
         "SLOTS",
-        "    Return the ranges of slots, each with its leader and then the other replicas.",
+        "    Return the ranges of slots, each with its master and then its replicas.",
         "HELP",
         "    Print this help.",
     ];

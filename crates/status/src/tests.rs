@@ -1,6 +1,6 @@
 //! Exact output for one small cluster. Tools parse it, so it must not change by accident.
 
-use crate::cluster::ClusterCommand;
+use crate::cluster::{ClusterCommand, ClusterMap};
 use crate::format::{node_name, split_address};
 use crate::info::info;
 use crate::json::{Report, status_json};
@@ -8,6 +8,7 @@ use crate::model::{DatabaseStatus, GroupStatus, LocalReplica, NodeStatus, Replic
 use crate::prometheus::metrics;
 use base::{GroupId, Index, NodeId, ReplicaId, Slot, Term, UnixMillis};
 use catalog::member::Addresses;
+use catalog::settings::failover::ClusterEmulation;
 use env::api::{Config, SystemStats};
 use env::stats::{Counters, ScriptStats};
 use resp::{Protocol, Writer};
@@ -141,10 +142,19 @@ fn sample_status() -> Status {
     }
 }
 
+/// A client whose master is node 1 in the sample.
+const CLIENT: &str = "10.1.0.1:50000";
+
 fn cluster_reply(command: &[&str], protocol: Protocol) -> String {
+    reply_for(&sample_status(), CLIENT, command, protocol)
+}
+
+fn reply_for(status: &Status, client: &str, command: &[&str], protocol: Protocol) -> String {
     let command = ClusterCommand::parse(command).expect("a command of CLUSTER");
     let mut bytes = Vec::new();
-    assert!(command.write_reply(&sample_status(), &mut Writer::new(&mut bytes, protocol)));
+    assert!(
+        command.write_reply(&ClusterMap::new(status, client, true), &mut Writer::new(&mut bytes, protocol))
+    );
     String::from_utf8(bytes).expect("text")
 }
 
@@ -242,25 +252,29 @@ fn line_breaks_cannot_inject_info_fields() {
     assert!(!text.lines().any(|line| line == "role:slave"));
 }
 
+/// The sample's reply to a subcommand under `cluster-emulation yes`, with `|` for line ends.
+fn emulated_reply(command: &str) -> String {
+    let status = Status { emulation: ClusterEmulation::Yes, ..sample_status() };
+    reply_for(&status, CLIENT, &[command], Protocol::Resp2).replace("\r\n", "|")
+}
+
 #[test]
-fn cluster_slots_lists_the_leader_first() {
+fn cluster_slots_lists_one_master_and_marks_the_other_leaders() {
     let one = "00000000000000000000000000000abc00000001";
     assert_eq!(node_name(0xabc, NodeId(1)), one);
     let node =
         |id: u32, end: &str| format!("*4|$8|10.0.0.{id}|:6379|$40|{}|{end}", node_name(0xabc, NodeId(id)));
-    let expected = |end: &str| {
-        format!(
-            "*2|*5|:0|:8191|{}{}{}*5|:8192|:16383|{}{}{}",
-            node(1, end),
-            node(2, end),
-            node(3, end),
-            node(2, end),
-            node(1, end),
-            node(3, end)
-        )
+    let expected = |end: &str, mark: &str| {
+        let [first, second, third] = [1, 2, 3].map(|id| node(id, end));
+        let leader = node(2, &format!("{mark}|$6|leader|$3|yes|"));
+        format!("*2|*5|:0|:8191|{first}{second}{third}*5|:8192|:16383|{first}{leader}{third}")
     };
-    assert_eq!(cluster_reply(&["SLOTS"], Protocol::Resp2).replace("\r\n", "|"), expected("*0|"));
-    assert_eq!(cluster_reply(&["slots"], Protocol::Resp3).replace("\r\n", "|"), expected("%0|"));
+    assert_eq!(cluster_reply(&["SLOTS"], Protocol::Resp2).replace("\r\n", "|"), expected("*0|", "*2"));
+    assert_eq!(cluster_reply(&["slots"], Protocol::Resp3).replace("\r\n", "|"), expected("%0|", "%1"));
+    assert_eq!(
+        emulated_reply("slots"),
+        format!("*2|*3|:0|:8191|{}*3|:8192|:16383|{}", node(1, "*0|"), node(2, "*0|"))
+    );
 }
 
 #[test]
@@ -273,66 +287,71 @@ fn cluster_shards_reports_roles_offsets_and_health() {
             role.len()
         )
     };
-    let shard = |first: u16, last: u16, nodes: [String; 3]| {
+    let shard = |first: u16, last: u16, [second, third]: [u32; 2]| {
+        let nodes = [
+            node(1, "master", 8, "online"),
+            node(2, "replica", second, "online"),
+            node(3, "replica", third, "failed"),
+        ];
         format!("%2|$5|slots|*2|:{first}|:{last}|$5|nodes|*3|{}", nodes.concat())
     };
-    let expected = format!(
-        "*2|{}{}",
-        shard(
-            0,
-            8191,
-            [
-                node(1, "master", 8, "online"),
-                node(2, "replica", 9, "online"),
-                node(3, "replica", 7, "failed")
-            ]
-        ),
-        shard(
-            8192,
-            16_383,
-            [
-                node(2, "master", 0, "online"),
-                node(1, "replica", 8, "online"),
-                node(3, "replica", 0, "failed")
-            ]
-        ),
-    );
+    let expected = format!("*2|{}{}", shard(0, 8191, [9, 7]), shard(8192, 16_383, [0, 0]));
     assert_eq!(cluster_reply(&["shards"], Protocol::Resp3).replace("\r\n", "|"), expected);
     let flat = expected.replace("%7", "*14").replace("%2", "*4");
     assert_eq!(cluster_reply(&["shards"], Protocol::Resp2).replace("\r\n", "|"), flat);
 }
 
 #[test]
-fn cluster_nodes_lists_each_node_with_its_led_slots() {
-    let name = |id| node_name(0xabc, NodeId(id));
+fn cluster_nodes_lists_each_node_with_its_role_and_slots() {
+    let [one, two, three] = [1, 2, 3].map(|id| node_name(0xabc, NodeId(id)));
+    let replicas = [
+        format!("{two} 10.0.0.2:6379@16379 slave {one} 0 1699999999960 3 connected"),
+        format!("{three} 10.0.0.3:6379@16379 slave,fail? {one} 0 1699999999960 3 disconnected"),
+    ];
     let expected = format!(
-        "{} 10.0.0.1:6379@16379 myself,master - 0 0 3 connected 0-8191\n\
-         {} 10.0.0.2:6379@16379 master - 0 1699999999960 3 connected 8192-16383\n\
-         {} 10.0.0.3:6379@16379 master,fail? - 0 1699999999960 3 disconnected\n",
-        name(1),
-        name(2),
-        name(3)
+        "{one} 10.0.0.1:6379@16379 myself,master - 0 0 3 connected 0-16383\n{}\n",
+        replicas.join("\n")
     );
     assert_eq!(cluster_reply(&["nodes"], Protocol::Resp2), format!("${}\r\n{expected}\r\n", expected.len()));
+    let listed = replicas.map(|line| format!("${}\r\n{line}\r\n", line.len())).concat();
+    assert_eq!(cluster_reply(&["replicas", &one], Protocol::Resp2), format!("*2\r\n{listed}"));
+
+    let expected = format!(
+        "{one} 10.0.0.1:6379@16379 myself,master - 0 0 3 connected 0-8191\n\
+         {two} 10.0.0.2:6379@16379 master - 0 1699999999960 3 connected 8192-16383\n\
+         {three} 10.0.0.3:6379@16379 master,fail? - 0 1699999999960 3 disconnected\n"
+    );
+    assert_eq!(emulated_reply("nodes"), format!("${}|{expected}|", expected.len()));
+}
+
+#[test]
+fn the_hosts_of_clients_are_spread_over_the_leaders() {
+    let master = |status: &Status, address: String| {
+        let nodes = reply_for(status, &address, &["nodes"], Protocol::Resp2);
+        nodes.lines().skip(1).position(|line| line.ends_with(" 0-16383")).expect("one node has all slots") + 1
+    };
+    let masters = |status: &Status, port: u16| {
+        Vec::from_iter((0..100).map(|host| master(status, format!("10.1.0.{host}:{port}"))))
+    };
     let mut status = sample_status();
-    status.groups[2].leader = Some(NodeId(1));
-    let mut bytes = Vec::new();
-    ClusterCommand::Nodes.write_reply(&status, &mut Writer::new(&mut bytes, Protocol::Resp2));
-    assert!(String::from_utf8_lossy(&bytes).contains(" connected 0-16383\n"), "neighbours are one range");
+    let spread = masters(&status, 1000);
+    assert_eq!(spread, masters(&status, 2000), "all connections of a host get one master");
+    assert!(
+        !spread.contains(&3) && (35..=65).contains(&spread.iter().filter(|it| **it == 1).count()),
+        "{spread:?}"
+    );
+    status.nodes[0].not_serving = true;
+    assert_eq!(masters(&status, 1000), [2; 100]);
 }
 
 #[test]
 fn cluster_info_counts_leaderless_slots() {
-    let text = |status: &Status| {
-        let mut bytes = Vec::new();
-        ClusterCommand::Info.write_reply(status, &mut Writer::new(&mut bytes, Protocol::Resp3));
-        String::from_utf8(bytes).expect("text").replace("\r\n", "|")
-    };
+    let text = |status: &Status| reply_for(status, CLIENT, &["info"], Protocol::Resp3).replace("\r\n", "|");
     let mut status = sample_status();
     assert_eq!(
         text(&status),
         "=205|txt:cluster_state:ok|cluster_slots_assigned:16384|cluster_slots_ok:16384|cluster_slots_pfail:0|\
-         cluster_slots_fail:0|cluster_known_nodes:3|cluster_size:2|cluster_current_epoch:3|cluster_my_epoch:3||"
+         cluster_slots_fail:0|cluster_known_nodes:3|cluster_size:1|cluster_current_epoch:3|cluster_my_epoch:3||"
     );
     status.groups[1].leader = None;
     let cut = text(&status);

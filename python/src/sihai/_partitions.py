@@ -81,6 +81,8 @@ def partitions(url: str, splits: int = 1) -> list[Partition]:
         logging.getLogger("sihai").warning("all is read through %s:%d, since the user may not call %s", *entry, right)
     found = []
     for first, last, *nodes in ranges:
+        # The first node is the client's master. It leads the shard unless the metadata of another says so.
+        nodes.sort(key=lambda node: not any(b"leader" in metadata for metadata in node[3:]))
         advertised = {Address(node[0].decode(), node[1]): node[2].decode() for node in nodes}
         # The URL's node comes last: it is reachable even where the advertised addresses aren't.
         leader, *others = dict.fromkeys([*advertised, entry])

@@ -3,6 +3,7 @@
 
 use super::txn::{OccTxn, Origin, Remainder, Stage, TxnKind};
 use crate::commit::CommitOwner;
+use crate::commit::flush_marks::add_flush_marks;
 use crate::coordinator::Coordinator;
 use base::GroupId;
 use bytes::Bytes;
@@ -105,6 +106,7 @@ impl Coordinator {
             parts.iter().map(|(group, part)| (*group, Transaction { epoch, ..part.transaction() })).collect();
         let Some(workspace) = &txn.attempt.workspace else { return };
         shard::op::expect_ranges(&mut parts, workspace.slots());
+        add_flush_marks(io.env, raft, &mut parts);
         // Even without writes it goes through the log: no reply may leave before what it has read commits.
         if txn.attempt.has_read_pending
             && let Some((group, part)) = parts.pop_first()

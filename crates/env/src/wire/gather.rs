@@ -32,6 +32,8 @@ pub enum Topic {
     SlowLog,
     /// Its clients.
     Clients,
+    /// The numbers of keys in its replicas of shards.
+    Keys,
 }
 
 impl Encode for GatherRequest {
@@ -48,6 +50,7 @@ impl Encode for GatherRequest {
             Topic::Transactions => to.u8(3),
             Topic::SlowLog => to.u8(4),
             Topic::Clients => to.u8(5),
+            Topic::Keys => to.u8(6),
         }
     }
 }
@@ -61,6 +64,7 @@ impl Decode for GatherRequest {
             3 => Topic::Transactions,
             4 => Topic::SlowLog,
             5 => Topic::Clients,
+            6 => Topic::Keys,
             _ => return Err(DecodeError::Invalid("the topic of a report")),
         };
         Ok(Self { incarnation, id, sent_at, topic })

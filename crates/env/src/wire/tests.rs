@@ -427,6 +427,7 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
             },
             leak(format!("28 {of_gather} 05 01000000 02000000 6964")),
         ),
+        (PeerMessage::Gather(gather(Topic::Keys)), leak(format!("20 {of_gather} 06"))),
         (PeerMessage::Gather(gather(Topic::SlowLog)), leak(format!("20 {of_gather} 04"))),
         (
             PeerMessage::GatherReply { request: gather(Topic::Clients), report: Bytes::from_static(b"[]") },

@@ -1,7 +1,8 @@
 //! The audit log: log lines for commands that destroy data or change the membership, with the user and the
 //! client's address.
 //!
-//! The gateway node writes the line when the command is submitted, since it may never learn the outcome.
+//! The gateway node writes the line when the command is submitted, since it may never learn the outcome. A
+//! script's flush is known only once the script has run, so its line follows the commit.
 
 use crate::frontend::Frontend;
 use command::{Spec, id};
@@ -32,7 +33,7 @@ impl Frontend<'_> {
     }
 
     /// Logs that a connection's client has submitted `command`.
-    fn log_submitted(&mut self, connection: ConnectionId, command: &str) {
+    pub(crate) fn log_submitted(&mut self, connection: ConnectionId, command: &str) {
         let Some(client) = self.connections.get(connection) else { return };
         let (user, address, database) =
             (quoted(&[client.user().name()]), client.address(), client.database().0);

@@ -8,7 +8,7 @@ use catalog::settings::failover::ClusterEmulation;
 use command::{Spec, id};
 use env::request::ConnectionId;
 use resp::Writer;
-use status::cluster::ClusterCommand;
+use status::cluster::{ClusterCommand, ClusterMap};
 
 impl Frontend<'_> {
     pub(super) fn cluster_command(
@@ -43,15 +43,11 @@ impl Frontend<'_> {
                 self.scatter_slot(connection, of, Some(usize::try_from(count).unwrap_or(usize::MAX)));
             }
             command => {
-                let mut status = self.inspector().status(self.env.now());
+                let status = self.inspector().status(self.env.now());
                 let Some(client) = self.connections.at(connection) else { return Ok(()) };
-                let mut leaders = self.raft.view().shards.iter().map(|it| self.raft.leader_of(self.env, *it));
-                let first = leaders.next().flatten();
-                if client.needs_leaders_only(leaders.any(|it| it != first)) {
-                    status.emulation = ClusterEmulation::Yes;
-                }
+                let map = ClusterMap::new(&status, client.address(), !client.needs_masters_only());
                 let mut bytes = Vec::new();
-                command.write_reply(&status, &mut Writer::new(&mut bytes, client.protocol()));
+                command.write_reply(&map, &mut Writer::new(&mut bytes, client.protocol()));
                 self.reply(connection, |reply| reply.raw(&bytes));
             }
         }

@@ -4,6 +4,7 @@
 use super::{CommandResult, is, lossy, syntax};
 use crate::catalog_change::not_empty_error;
 use crate::catalog_sync::index_in;
+use crate::diagnostics::key_counts::ShardKeys;
 use crate::frontend::Frontend;
 use base::database::Database;
 use base::{DatabaseId, DatabaseIndex};
@@ -29,12 +30,13 @@ impl Frontend<'_> {
     ) -> CommandResult {
         match (spec.short_name(), &args[2..]) {
             ("create", [name, options @ ..]) => self.create_database(connection, name, options, args),
+            ("list", []) | ("info", [_]) if self.gather_key_counts(connection, args) => Ok(()),
             ("list", []) => self.reply_with(connection, |this, reply| {
-                this.list_databases(reply);
+                this.list_databases(None, reply);
                 Ok(())
             }),
             ("info", [name]) => {
-                self.reply_with(connection, |this, reply| this.describe_database(name, reply))
+                self.reply_with(connection, |this, reply| this.describe_database(name, None, reply))
             }
             ("drop", [name]) => self.drop_database(connection, name, false, args),
             ("drop", [name, option]) if is(option, "force") => {
@@ -173,21 +175,26 @@ impl Frontend<'_> {
     }
 
     /// Writes the reply to DATABASE LIST.
-    pub(crate) fn list_databases(&self, reply: &mut Writer<'_>) {
-        let status = self.inspector().status(self.env.now());
-        reply.array(status.databases.len());
-        for database in &status.databases {
+    pub(crate) fn list_databases(&self, counts: Option<&[ShardKeys]>, reply: &mut Writer<'_>) {
+        let databases = self.counted_databases(false, counts);
+        reply.array(databases.len());
+        for database in &databases {
             describe(reply, database, &[], None);
         }
     }
 
     /// Writes the reply to DATABASE INFO.
-    pub(crate) fn describe_database(&self, arg: &[u8], reply: &mut Writer<'_>) -> CommandResult {
+    pub(crate) fn describe_database(
+        &self,
+        arg: &[u8],
+        counts: Option<&[ShardKeys]>,
+        reply: &mut Writer<'_>,
+    ) -> CommandResult {
         let (index, _) = self.find_database(arg)?;
         let meta = self.raft.catalog().ok_or_else(super::scripting::no_catalog)?;
         let waits_for =
             meta.databases().get(&index).map(|record| unacknowledged(meta, record)).unwrap_or_default();
-        let databases = self.inspector().database_statuses(meta, true);
+        let databases = self.counted_databases(true, counts);
         let Some(database) = databases.into_iter().find(|database| database.index == index.0) else {
             return Err("ERR the database has just been dropped".into());
         };

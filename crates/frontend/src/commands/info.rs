@@ -1,6 +1,8 @@
 //! INFO, for clients and for scripts.
 
+use crate::diagnostics::key_counts::ShardKeys;
 use crate::frontend::Frontend;
+use catalog::settings::failover::ClusterEmulation;
 use env::request::ConnectionId;
 use status::Status;
 use status::info::{info, is_requested, sentinel_info};
@@ -11,19 +13,39 @@ use status::sentinel::Port;
 const SAMPLED_KEYS_MAX: u64 = 20_000;
 
 impl Frontend<'_> {
-    pub(super) fn info_command(&mut self, connection: ConnectionId, sections: &[&[u8]]) {
+    pub(super) fn info_command(&mut self, connection: ConnectionId, args: &[&[u8]]) {
+        let (port, sections) = (self.port_of(connection), &args[1..]);
+        let mut counts = None;
+        if port == Port::Client && is_requested(sections, "keyspace") {
+            if self.raft.view().failover.emulation == ClusterEmulation::Yes {
+                // Clients add up the replies of all masters, as they do for DBSIZE.
+                let mut led = self.raft.view().shards.clone();
+                led.retain(|shard| self.raft.leader_of(self.env, *shard) == Some(self.env.me()));
+                counts = Some(self.own_key_counts(&led));
+            } else if self.gather_key_counts(connection, args) {
+                return;
+            }
+        }
         let status = self.status_for(connection);
-        let text = match self.port_of(connection) {
-            Port::Client => self.info_text(status, sections),
+        let text = match port {
+            Port::Client => self.info_text(status, sections, counts.as_deref()),
             Port::Sentinel => sentinel_info(&status, self.env.config(), &self.sentinel_names(), sections),
         };
         self.reply(connection, |reply| reply.verbatim(*b"txt", text.as_bytes()));
     }
 
-    /// The text of these sections.
-    pub(crate) fn info_text(&self, mut status: Status, sections: &[&[u8]]) -> String {
+    /// The text of these sections. Without `counts`, the keys of this node's replicas are counted.
+    pub(crate) fn info_text(
+        &self,
+        mut status: Status,
+        sections: &[&[u8]],
+        counts: Option<&[ShardKeys]>,
+    ) -> String {
         if is_requested(sections, "keysizes") {
             status.key_sizes = self.key_sizes(&status);
+        }
+        if counts.is_some() {
+            status.databases = self.counted_databases(false, counts);
         }
         info(&status, self.env.config(), sections)
     }

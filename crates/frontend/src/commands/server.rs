@@ -29,7 +29,7 @@ impl Frontend<'_> {
         match (spec.name, args) {
             ("info", _) => {
                 self.connections.get(connection).into_iter().for_each(|client| client.record_info());
-                self.info_command(connection, &args[1..]);
+                self.info_command(connection, args);
                 Ok(())
             }
             ("time", _) => {

@@ -27,11 +27,11 @@ impl Client {
         self.is_one_of([NODE_REDIS, GLIDE])
     }
 
-    /// Whether its slot map should leave the followers out. node-redis fails to connect to replicas. glide
-    /// merges the ranges whose master is another's replica, so that some writes are forwarded. That is worth
-    /// it if glide routes by zone, which shows in the INFO of its handshake.
-    pub(crate) fn needs_leaders_only(&self, has_several_leaders: bool) -> bool {
-        self.is_one_of([NODE_REDIS]) || self.is_one_of([GLIDE]) && has_several_leaders && !self.has_sent_info
+    /// Whether its slot map should leave the replicas out. node-redis fails to connect to them. glide adds up
+    /// the replies of all nodes to PUBSUB NUMSUB, although each covers the whole cluster. glide gets replicas
+    /// only if it routes by zone, which shows in the INFO of its handshake.
+    pub(crate) fn needs_masters_only(&self) -> bool {
+        self.is_one_of([NODE_REDIS]) || self.is_one_of([GLIDE]) && !self.has_sent_info
     }
 
     /// Records that it has sent INFO.

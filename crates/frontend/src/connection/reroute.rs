@@ -64,11 +64,6 @@ enum Step {
 }
 
 impl Reroute {
-    /// The database that was selected when the last command on keys was routed.
-    pub(crate) fn database(&self) -> Option<DatabaseId> {
-        self.route.1
-    }
-
     /// Whether commands are being dispatched for the second time.
     #[inline]
     pub(crate) fn has_backlog(&self) -> bool {
@@ -227,15 +222,14 @@ impl Frontend<'_> {
         true
     }
 
-    /// Replies to a request that has committed, and so must not be repeated. A script may return any error.
+    /// Keeps a request that has committed from being repeated for its reply. A script may return any error.
     #[inline]
-    pub(crate) fn reply_executed(&mut self, ticket: ReplyTicket, reply: &[u8]) {
+    pub(crate) fn prevent_reroute(&mut self, ticket: ReplyTicket, reply: &[u8]) {
         if reply.starts_with(b"-TRYAGAIN")
             && let Some(client) = self.connections.of(ticket)
         {
             client.reroute.kept.retain(|kept| kept.sequence != ticket.sequence());
         }
-        self.connections.reply(ticket, reply);
     }
 
     /// Routes a connection's rejected commands again. Returns whether none is left.

@@ -49,8 +49,9 @@ impl Frontend<'_> {
     fn handle_executed(&mut self, owner: OccOwner, mut result: Result<Vec<StepResult>, RequestError>) {
         let ticket = match (owner, &mut result) {
             (OccOwner::Client(ticket), Ok(results)) => {
-                let reply = results.first().map_or(&[][..], |result| &result.reply);
-                self.reply_executed(ticket, reply);
+                let none = StepResult::default();
+                let StepResult { reply, effects, .. } = results.first().unwrap_or(&none);
+                self.reply_executed(ticket, reply, &effects.flushed);
                 ticket
             }
             (OccOwner::Client(ticket), Err(error)) => {

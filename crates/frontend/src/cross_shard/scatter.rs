@@ -271,6 +271,9 @@ impl Frontend<'_> {
             return None;
         };
         let ticket = self.connections.ticket(connection, None);
+        if spec.is_write() {
+            self.begin_flush(ticket, database);
+        }
         // Later commands wait for a command over all shards.
         self.connections.suspend(connection);
         let args = args.iter().map(|arg| arg.to_vec()).collect();
@@ -343,18 +346,18 @@ impl Frontend<'_> {
             vec![scatter.database]
         };
         scatter.waiting = groups.len() * databases.len();
-        let Scatter { spec, epoch, protocol, .. } = *scatter;
+        let Scatter { ticket, spec, database, epoch, protocol, .. } = *scatter;
         let args = scatter.args.clone();
-        if spec.is_write() && groups.len() > 1 {
-            // Atomic across all shards.
-            let Some(Scatter { ticket, database, .. }) = self.state.scatter.active.remove(&id) else {
-                return;
-            };
+        let has_indexes = || is_consistent(database) && databases.iter().any(|it| self.may_have_indexes(*it));
+        if spec.is_write() && (groups.len() > 1 || has_indexes()) {
+            // Only a transaction is atomic across shards, and only a transaction can carry flush marks.
+            self.state.scatter.active.remove(&id);
             let args = args.iter().map(|arg| &arg[..]).collect();
             let invocation =
                 Invocation { spec, database, target: None, epoch, protocol, dialect: Dialect::Redis7, args };
             return self.commit_on_all_shards(ticket, &invocation, &databases);
         }
+        let Some(scatter) = self.state.scatter.active.get(&id) else { return };
         // Only a transaction can state the slots that it expects.
         let may_have_moved = scatter.has_slots() && self.raft.view().slots.has_splits();
         let is_atomic = match scatter.stage {
@@ -364,7 +367,7 @@ impl Frontend<'_> {
         };
         if is_atomic {
             // Read separately, two shards could both show a key that is being renamed, or neither.
-            let (since, database) = (scatter.since(), scatter.database);
+            let since = scatter.since();
             let commands = vec![Invocation {
                 spec,
                 database,

@@ -1,10 +1,11 @@
 //! SIHAI GATHER: collects every node's report on one topic, over the peer links. CLIENT LIST and CLIENT
-//! KILL reach the other nodes in the same way.
+//! KILL reach the other nodes in the same way, and so do the commands that count keys (`key_counts`).
 //!
 //! It needs no quorum and logs nothing. A peer that is out of contact isn't asked, and one that doesn't reply
 //! in time is left out; for the status, its last report stands in, with its age. Peers' reports are spliced
 //! into the reply without being parsed.
 
+use super::key_counts::CountingCommand;
 use crate::frontend::Frontend;
 use base::{Duration, NodeId, Time};
 use bytes::Bytes;
@@ -38,8 +39,18 @@ struct Gather {
     request: GatherRequest,
     awaited: BTreeSet<NodeId>,
     reports: BTreeMap<NodeId, Bytes>,
-    /// For a command other than SIHAI GATHER: how its reply is written, and in which protocol.
-    merge: Option<(Merge, Protocol)>,
+    command: GatherCommand,
+}
+
+/// The command that a gather serves.
+#[derive(Debug)]
+enum GatherCommand {
+    /// SIHAI GATHER.
+    Reports,
+    /// CLIENT LIST or CLIENT KILL: how its reply is written, and in which protocol.
+    Clients(Merge, Protocol),
+    /// A command that counts keys.
+    Keys(CountingCommand),
 }
 
 /// Writes a reply from the nodes' reports, which are in the order of their ids.
@@ -49,7 +60,7 @@ impl Frontend<'_> {
     /// Asks the peers for their reports. The client gets its reply when they have arrived.
     pub(crate) fn begin_gather(&mut self, connection: ConnectionId, topic: Topic) {
         let report = self.report(topic);
-        let gather = self.ask_peers(connection, topic, report, PeerMessage::Gather);
+        let gather = self.ask_peers(connection, topic, report, PeerMessage::Gather, |_| true);
         self.advance_gather(gather);
     }
 
@@ -64,8 +75,22 @@ impl Frontend<'_> {
         let Some(protocol) = self.connections.at(connection).map(|client| client.protocol()) else { return };
         let args: Vec<Bytes> = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         let message = |request| PeerMessage::ClientCommand { request, args: args.clone() };
-        let gather = self.ask_peers(connection, Topic::Clients, report, message);
-        self.advance_gather(Gather { merge: Some((merge, protocol)), ..gather });
+        let gather = self.ask_peers(connection, Topic::Clients, report, message, |_| true);
+        self.advance_gather(Gather { command: GatherCommand::Clients(merge, protocol), ..gather });
+    }
+
+    /// Asks some peers for their numbers of keys. The connection's later commands wait, so that they aren't
+    /// counted.
+    pub(super) fn gather_keys(
+        &mut self,
+        connection: ConnectionId,
+        command: CountingCommand,
+        is_asked: impl Fn(NodeId) -> bool,
+    ) {
+        let gather =
+            self.ask_peers(connection, Topic::Keys, self.key_report(), PeerMessage::Gather, is_asked);
+        self.connections.suspend(connection);
+        self.advance_gather(Gather { command: GatherCommand::Keys(command), ..gather });
     }
 
     fn ask_peers(
@@ -74,18 +99,20 @@ impl Frontend<'_> {
         topic: Topic,
         own_report: Bytes,
         message: impl Fn(GatherRequest) -> PeerMessage,
+        is_asked: impl Fn(NodeId) -> bool,
     ) -> Gather {
         let (incarnation, id) = (self.env.session().incarnation, self.state.next_operation_id());
         let request = GatherRequest { incarnation, id, sent_at: self.env.now(), topic };
         let can_ask = self.env.supports(Feature::Gather);
         let members = self.raft.catalog().into_iter().flat_map(Catalog::active).map(|(node, _)| node);
         let awaited: BTreeSet<NodeId> =
-            members.filter(|node| can_ask && self.env.is_in_contact(*node)).collect();
+            members.filter(|node| can_ask && is_asked(*node) && self.env.is_in_contact(*node)).collect();
         for node in &awaited {
             self.env.send(*node, &message(request));
         }
         let reports = BTreeMap::from([(self.env.me(), own_report)]);
-        Gather { ticket: self.connections.ticket(connection, None), request, awaited, reports, merge: None }
+        let ticket = self.connections.ticket(connection, None);
+        Gather { ticket, request, awaited, reports, command: GatherCommand::Reports }
     }
 
     /// Replies to a peer's request for a report.
@@ -129,11 +156,24 @@ impl Frontend<'_> {
             self.state.gathers.pending.insert(gather.request.id, gather);
             return;
         }
-        if let Some((merge, protocol)) = gather.merge {
-            let mut reply = Vec::new();
-            merge(&gather.reports.into_values().collect::<Vec<_>>(), &mut Writer::new(&mut reply, protocol));
-            return self.connections.reply(gather.ticket, &reply);
+        match gather.command {
+            GatherCommand::Reports => self.reply_with_spliced_reports(&gather),
+            GatherCommand::Clients(merge, protocol) => {
+                let mut reply = Vec::new();
+                merge(
+                    &gather.reports.into_values().collect::<Vec<_>>(),
+                    &mut Writer::new(&mut reply, protocol),
+                );
+                self.connections.reply(gather.ticket, &reply);
+            }
+            GatherCommand::Keys(command) => {
+                self.reply_with_reports(gather.ticket, command, gather.reports.into_values())
+            }
         }
+    }
+
+    /// Replies to SIHAI GATHER.
+    fn reply_with_spliced_reports(&mut self, gather: &Gather) {
         let fresh = gather.reports.iter().map(|(node, report)| (*node, (0, report)));
         let mut reports: BTreeMap<NodeId, (u64, &Bytes)> = fresh.collect();
         if gather.request.topic == Topic::Status {

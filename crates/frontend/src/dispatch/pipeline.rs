@@ -113,7 +113,8 @@ impl Frontend<'_> {
         pipeline.for_each_result(next_reply, |ticket, result| match result {
             RequestResult::Reply { reply, command, parts } => {
                 record_if_slow(self, ticket, command);
-                self.reply_executed(ticket, reply);
+                let own = effects.as_slice().iter().take(parts);
+                self.reply_executed(ticket, reply, &own.flat_map(|it| it.flushed.iter().copied()).collect());
                 effects.by_ref().take(parts).for_each(|own| self.emit_script_effects(Some(ticket), own));
             }
             RequestResult::Queued { spec, reply, command } => {

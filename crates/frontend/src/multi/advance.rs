@@ -5,8 +5,6 @@ use super::QueuedCommands;
 use crate::frontend::Frontend;
 use bytes::Bytes;
 use command::{Spec, id};
-use env::request::ConnectionId;
-use resp::{Protocol, Writer};
 use script::Sha;
 
 /// Whether a command reports the number of keys, among other figures.
@@ -31,27 +29,6 @@ impl QueuedCommands {
 }
 
 impl Frontend<'_> {
-    /// The present reply to a command that `counts_keys`.
-    pub(super) fn reply_in_advance(
-        &mut self,
-        connection: ConnectionId,
-        protocol: Protocol,
-        spec: &Spec,
-        args: &[&[u8]],
-    ) -> Bytes {
-        let mut reply = Vec::new();
-        let mut out = Writer::new(&mut reply, protocol);
-        match spec.id {
-            id::INFO => {
-                let status = self.status_for(connection);
-                out.verbatim(*b"txt", self.info_text(status, &args[1..]).as_bytes());
-            }
-            id::DATABASE_INFO => self.describe_database(args[2], &mut out).unwrap_or_else(|it| out.error(it)),
-            _ => self.list_databases(&mut out),
-        }
-        reply.into()
-    }
-
     /// The scripts that a transaction will add to the cache, if one of its commands could tell.
     pub(super) fn new_scripts(&mut self, queued: &QueuedCommands) -> Vec<Sha> {
         if !queued.inspects_scripts() {

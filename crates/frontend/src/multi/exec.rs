@@ -8,6 +8,7 @@ use base::{DatabaseIndex, GroupId};
 use bytes::Bytes;
 use catalog::Feature;
 use command::{Scope, Spec, id};
+use coordinator::commit::flush_marks::add_flush_marks;
 use coordinator::commit::has_writes;
 use coordinator::commit::pipeline::OPTIMISTIC;
 use coordinator::optimistic::{OccOwner, Plan};
@@ -92,6 +93,7 @@ impl Frontend<'_> {
         if let Some((group, receipt)) = self.swap_receipt_of(connection) {
             shards.entry(group).or_default().receipts.push(receipt);
         }
+        add_flush_marks(self.env, self.raft, &mut shards);
         let only = shards.first_key_value().map(|(group, _)| *group).filter(|_| shards.len() == 1 && !merges);
         let ticket = self.connections.ticket(connection, only);
         if shards.is_empty() {
@@ -151,8 +153,10 @@ impl Frontend<'_> {
         }
         for &position in &ordered.in_advance {
             let ((spec, args), protocol) = (&queued.commands[position], ordered.protocols[position]);
-            parts[position] =
-                ReplyPart::Ready(spec, self.reply_in_advance(connection, protocol, spec, &args_of(args)));
+            parts[position] = ReplyPart::Ready(
+                spec,
+                self.reply_with_key_counts(connection, protocol, spec, &args_of(args), None),
+            );
         }
     }
 

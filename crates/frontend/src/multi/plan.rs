@@ -93,10 +93,13 @@ impl Frontend<'_> {
             routes.push(route_of(spec, &args_of(owned), denied).map_err(|error: String| exec_abort(&error))?);
         }
         if let Some(computes) = routes.iter().position(|route| matches!(route, ExecRoute::Optimistic)) {
-            // A workspace can list the shards' keys.
             let can_list = self.env.supports(Feature::Receipts);
-            let is_listing = |spec: &Spec| can_list && matches!(spec.id, id::DBSIZE | id::KEYS | id::SCAN);
-            let over_all = queued.commands.iter().zip(denied).filter(|((spec, _), _)| !is_listing(spec));
+            let runs_in_workspace = |spec: &Spec| match spec.id {
+                id::DBSIZE | id::KEYS | id::SCAN => can_list,
+                id => matches!(id, id::FLUSHDB | id::FLUSHALL),
+            };
+            let over_all =
+                queued.commands.iter().zip(denied).filter(|((spec, _), _)| !runs_in_workspace(spec));
             let mut over_all =
                 over_all.filter(|((spec, _), denied)| spec.scope == Scope::Cluster && denied.is_none());
             if let Some(((spec, _), _)) = over_all.next() {
@@ -205,8 +208,8 @@ impl Frontend<'_> {
                 .invocation_in(database, protocols[plan.parts.len()], spec, &args)
                 .map_err(|error| exec_abort(&error))?;
             let mut databases = SmallVec::<[_; 1]>::from([invocation.database]);
-            if spec.id == id::FLUSHALL {
-                // FLUSHALL is one operation per database.
+            if spec.id == id::FLUSHALL && !matches!(route, ExecRoute::Optimistic) {
+                // For a shard, FLUSHALL is one operation per database.
                 let others = self.raft.view().databases_like(invocation.database);
                 databases.extend(others.filter(|other| *other != invocation.database));
             }

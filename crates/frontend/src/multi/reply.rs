@@ -151,7 +151,12 @@ impl Frontend<'_> {
 
     /// Emits the effects of scripts whose client won't get their replies.
     fn emit_all_effects(&mut self, ticket: ReplyTicket, effects: Vec<ScriptEffects>) {
-        effects.into_iter().for_each(|own| self.emit_script_effects(Some(ticket), own));
+        for own in effects {
+            if let Some(change) = self.indexes_flushed_by_script(&own.flushed) {
+                self.drop_unawaited(change);
+            }
+            self.emit_script_effects(Some(ticket), own);
+        }
     }
 
     fn finish_exec_with(
@@ -197,7 +202,7 @@ impl Frontend<'_> {
             let may_overlap = matches!(part, ReplyPart::Search(..))
                 || matches!(part, ReplyPart::Node(spec, _) if spec.is_publish());
             let own_effects = matches!(part, ReplyPart::Shard(..)).then(|| assembly.effects.next()).flatten();
-            self.add_exec_part(&assembly, part, &mut replies);
+            self.add_exec_part(&assembly, part, own_effects.as_ref(), &mut replies);
             own_effects.into_iter().for_each(|own| self.emit_script_effects(Some(ticket), own));
             if let Some(client) = self.connections.of(ticket).filter(|it| !may_overlap && it.awaits_part()) {
                 assembly.reply.outlive_command();
@@ -212,7 +217,13 @@ impl Frontend<'_> {
         self.connections.end_parts(assembly.reply);
     }
 
-    fn add_exec_part(&mut self, assembly: &Assembly, part: ReplyPart, replies: &mut Replies<'_>) {
+    fn add_exec_part(
+        &mut self,
+        assembly: &Assembly,
+        part: ReplyPart,
+        effects: Option<&ScriptEffects>,
+        replies: &mut Replies<'_>,
+    ) {
         let (connection, parts) = (assembly.ticket.connection(), &assembly.reply);
         match part {
             ReplyPart::Shard(spec, database, groups, how) => {
@@ -224,12 +235,12 @@ impl Frontend<'_> {
                 let given: SmallVec<[(GroupId, &[u8]); 2]> =
                     groups.iter().map(|group| (*group, replies.next(*group))).collect();
                 if let ([(_, only)], Merge::Same) = (&given[..], &how) {
-                    return self.add_shard_part(assembly, spec, database, only);
+                    return self.add_shard_part(assembly, spec, database, effects, only);
                 }
                 let Some(protocol) = self.connections.at(connection).map(|it| it.protocol()) else { return };
                 let (mut reply, seed) = (Vec::new(), self.env.rng().next_u64());
                 merge(&how, spec, protocol, &given, seed, &mut reply);
-                self.add_shard_part(assembly, spec, database, &reply);
+                self.add_shard_part(assembly, spec, database, effects, &reply);
             }
             ReplyPart::Search(search, groups) => {
                 let pins = groups
@@ -269,21 +280,24 @@ impl Frontend<'_> {
         }
     }
 
-    /// Adds the shards' reply to a command. That to a flush waits until its indexes are dropped.
+    /// Adds the shards' reply to a command. The reply to a flush, or to a script with these `effects`
+    /// that has flushed, waits until the indexes are dropped.
     #[inline]
     fn add_shard_part(
         &mut self,
         assembly: &Assembly,
         spec: &'static Spec,
         database: DatabaseId,
+        effects: Option<&ScriptEffects>,
         reply: &[u8],
     ) {
-        let Some(change) = self.flushed_indexes(database, spec).filter(|_| reply.starts_with(b"+")) else {
+        let change = self.indexes_flushed_by(spec, database, reply);
+        let Some(change) = change.or_else(|| self.indexes_flushed_by_script(&effects?.flushed)) else {
             return self.connections.add_part(&assembly.reply, spec, reply);
         };
         let from = self.connections.begin_part(&assembly.reply, spec);
         let ticket = self.connections.ticket(assembly.ticket.connection(), None);
-        self.drop_after_deletion(ticket, change);
+        self.drop_after_deletion(ticket, change, Some(Bytes::copy_from_slice(reply)));
         self.connections.end_part(&assembly.reply, from);
     }
 

@@ -65,10 +65,13 @@ impl Frontend<'_> {
     /// Emits a script's side effects after its commit. `ticket` is that of its client.
     pub(crate) fn emit_script_effects(&mut self, ticket: Option<ReplyTicket>, effects: ScriptEffects) {
         self.report_script_calls(effects.calls);
-        for (spec, args, denied) in effects.denied {
-            // If the client has left, its connection id may belong to another by now.
-            if let Some(ticket) = ticket.filter(|ticket| self.connections.of(*ticket).is_some()) {
+        // If the client has left, its connection id may belong to another by now.
+        if let Some(ticket) = ticket.filter(|ticket| self.connections.of(*ticket).is_some()) {
+            for (spec, args, denied) in effects.denied {
                 self.log_acl_denial(ticket.connection(), spec, &args_of(&args), denied, Context::Script);
+            }
+            if !effects.flushed.is_empty() {
+                self.log_submitted(ticket.connection(), "a script with FLUSHDB or FLUSHALL");
             }
         }
         for Published { is_sharded, channel, message } in effects.published {

@@ -2,15 +2,14 @@
 
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
-use base::{DatabaseId, DatabaseIndex};
+use base::DatabaseIndex;
 use bytes::Bytes;
 use catalog::Feature;
 use catalog::command::CatalogCommand;
-use catalog::state::databases::is_consistent;
 use catalog::state::indexes::IndexChange;
 use command::args::is;
 use command::{Spec, id};
-use env::request::{ConnectionId, ReplyTicket};
+use env::request::ConnectionId;
 use search::{Schema, shown};
 use shard::errors::OUT_OF_MEMORY;
 use shard::op::args_of;
@@ -158,35 +157,6 @@ impl Frontend<'_> {
             names.iter().for_each(|name| reply.bulk(name));
         });
         Ok(())
-    }
-
-    /// The change that must follow a command, if that is a flush of databases with indexes. Those of a local
-    /// database stay, since the other nodes keep their keys.
-    #[inline]
-    pub(crate) fn flushed_indexes(&self, selected: DatabaseId, spec: &Spec) -> Option<IndexChange> {
-        if !matches!(spec.id, id::FLUSHDB | id::FLUSHALL) || !self.env.supports(Feature::Search) {
-            return None;
-        }
-        // This node may have lost its catalog since the flush began. Any database may have indexes then.
-        let table = self.index_table().ok();
-        let may_be_indexed =
-            |it: &DatabaseId| table.is_none_or(|table| table.all().any(|(of, ..)| of == *it));
-        let is_flushed = |it: &DatabaseId| is_consistent(*it) && (*it == selected || spec.id == id::FLUSHALL);
-        let flushed = self.raft.view().databases_like(selected).filter(is_flushed);
-        let indexed: Vec<u64> = flushed.filter(may_be_indexed).map(|it| it.0).collect();
-        (!indexed.is_empty()).then_some(IndexChange::Clear(indexed))
-    }
-
-    /// Sends a reply. As in Redis, a flush first drops its databases' indexes: programs create them again.
-    #[inline]
-    pub(crate) fn reply_after_flush(&mut self, ticket: ReplyTicket, spec: &Spec, reply: &[u8]) {
-        // Its index may have another database by now.
-        let selected = self.connections.of(ticket).and_then(|client| client.reroute.database());
-        let change = selected.and_then(|selected| self.flushed_indexes(selected, spec));
-        match change.filter(|_| reply.starts_with(b"+")) {
-            Some(change) => self.drop_after_deletion(ticket, change),
-            None => self.connections.reply(ticket, reply),
-        }
     }
 }
 

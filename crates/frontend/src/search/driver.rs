@@ -2,6 +2,7 @@
 
 use super::Prepared;
 use super::cursors::Cursors;
+use super::flushes::Flushes;
 use super::rounds::{Action, Ready, Search, Searcher, error_reply};
 use super::shared_cut::SharedCuts;
 use crate::connection::Batch;
@@ -23,6 +24,7 @@ pub(crate) struct Searches {
     active: BTreeMap<u64, Search>,
     pub(super) cuts: SharedCuts,
     pub(super) cursors: Cursors,
+    pub(super) flushes: Flushes,
 }
 
 impl Searches {
@@ -97,6 +99,7 @@ impl Frontend<'_> {
     }
 
     pub(crate) fn tick_searches(&mut self) {
+        self.finish_abandoned_flushes();
         self.state.searches.cursors.expire(self.env.now(), |database, name| {
             self.raft.catalog().is_none_or(|it| it.indexes().find(database, name).is_some())
         });
@@ -130,7 +133,9 @@ impl Frontend<'_> {
             Action::Reply(output) => {
                 self.state.searches.cursors.open(self.env, &search.prepared, search.protocol, output)
             }
-            Action::DropIndex => return self.drop_after_deletion(ticket, IndexChange::Drop(definition.id)),
+            Action::DropIndex => {
+                return self.drop_after_deletion(ticket, IndexChange::Drop(definition.id), None);
+            }
             Action::Prepare => {
                 match self.prepare_search(ticket.connection(), *index, spec, &args_of(&args.clone())) {
                     Ok(prepared) => {

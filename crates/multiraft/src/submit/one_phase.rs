@@ -20,6 +20,7 @@ pub type Parts = BTreeMap<GroupId, Vec<u8>>;
 /// Whether a part's write set can be logged without the rest of it.
 fn is_plain(part: &Transaction<'_>) -> bool {
     part.listings.is_empty()
+        && part.commands.is_empty()
         && part.receipts.is_empty()
         && part.checkpoint.is_none()
         && part.write_set.iter().flat_map(WriteSet::copied_keys).next().is_none()

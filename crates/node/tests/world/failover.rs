@@ -89,17 +89,14 @@ fn node_redis_cannot_reconnect_to_a_node_that_has_refused_it() {
     world.run_for(SECOND);
     let client = world.connect(1);
     assert_eq!(world.call(client, hello), "+OK\r\n");
-    assert_eq!(world.call(client, "CLUSTER SLOTS").matches("10.0.0.").count(), 4, "only the leaders");
+    assert_eq!(world.call(client, "CLUSTER SLOTS").matches("10.0.0.").count(), 4, "only the master");
 }
 
 #[test]
-fn glide_sees_followers_if_it_routes_by_zone_or_one_node_leads() {
+fn glide_sees_replicas_only_if_it_routes_by_zone() {
     let mut world = cluster("leader-placement primary");
     let client = world.connect(1);
     assert_eq!(world.call(client, "CLIENT SETINFO LIB-NAME GlidePy"), "+OK\r\n");
-    assert_eq!(world.call(client, "CLUSTER SLOTS").matches("10.0.0.").count(), 12);
-    assert_replies(&mut world, client, &[("SIHAI LEADER 1 2", "+OK")]);
-    world.run_for(SECOND * 4);
     assert_eq!(world.call(client, "CLUSTER SLOTS").matches("10.0.0.").count(), 4);
     world.call(client, "INFO server");
     assert_eq!(world.call(client, "CLUSTER SLOTS").matches("10.0.0.").count(), 12);

@@ -60,9 +60,10 @@ fn a_cut_off_node_refuses_lettuce_and_gives_no_map() {
     let (admin, name) = (world.connect(1), "CLIENT SETINFO lib-name Lettuce(spring-data-redis_v4.1.1)");
     assert_replies(&mut world, admin, &[("DATABASE CREATE carts MODE available", ":16")]);
     // Its links stay up, as in a partition that drops packets.
+    assert!(world.call(admin, "CLUSTER NODES").contains("myself,slave"));
     assert_replies(&mut world, admin, &[("DEBUG ISOLATE 1", "+OK")]);
     for _ in 0..50 {
-        assert!(!world.call(admin, "CLUSTER NODES").contains("0-16383"), "it claims all slots");
+        assert!(!world.call(admin, "CLUSTER NODES").contains("myself,master"), "it claims all slots");
         world.run_for(SECOND / 20);
     }
     for client in [world.connect(1), world.connect_to_sentinel(1)] {

@@ -57,6 +57,8 @@ mod error_kinds;
 mod events;
 mod failover;
 mod field_expiry;
+/// Flushes in scripts, and the indexes of interrupted flushes.
+mod flushes;
 mod follower_reads;
 /// SIHAI GATHER and DEBUG DROP.
 mod full_clusters;
@@ -64,6 +66,8 @@ mod gather;
 /// Nodes that run, but not well.
 mod grey_failures;
 mod jobs;
+/// Sums of keys over nodes.
+mod key_counts;
 /// Backpressure on large requests under a memory cap.
 mod large_input;
 /// Writes that are split over several log entries.

@@ -169,7 +169,7 @@ fn a_pipelined_transaction_keeps_its_place_among_the_commands_around_it() {
 }
 
 #[test]
-fn whole_database_command_with_a_cross_shard_command_aborts_the_transaction() {
+fn randomkey_with_a_cross_shard_command_aborts_the_transaction() {
     let mut world = World::with(Config { shards: 16, ..config() });
     let client = world.connect(1);
     assert_replies(
@@ -179,12 +179,12 @@ fn whole_database_command_with_a_cross_shard_command_aborts_the_transaction() {
             ("MULTI", "+OK"),
             ("SET a 1", "+QUEUED"),
             ("LMOVE a b LEFT LEFT", "+QUEUED"),
-            ("FLUSHDB", "+QUEUED"),
+            ("RANDOMKEY", "+QUEUED"),
         ],
     );
     let rejected = world.call(client, "EXEC");
     assert!(
-        rejected.starts_with("-EXECABORT ") && rejected.contains("'flushdb' concerns all keys"),
+        rejected.starts_with("-EXECABORT ") && rejected.contains("'randomkey' concerns all keys"),
         "{rejected}"
     );
     assert_replies(&mut world, client, &[("EXISTS a b", ":0")]);

@@ -6,6 +6,7 @@ use super::{
     Receipt, RequestId, TimeChange, Transaction, Watched, WriteSet,
 };
 use crate::state_machine::fences::FenceAction;
+use crate::state_machine::flush_marks::FlushMark;
 use crate::state_machine::jobs::JobFences;
 use crate::wait::WaitToken;
 use crate::workspace::write_set::Mutation;
@@ -203,7 +204,10 @@ fn encode_transaction(to: &mut Vec<u8>, transaction: &Transaction<'_>) {
         put_varint(to, watched.version.0);
     }
     let write_set = transaction.write_set.as_ref();
-    let parts = transaction.listings.len() + transaction.receipts.len() + transaction.commands.len();
+    let parts = transaction.listings.len()
+        + transaction.receipts.len()
+        + transaction.flush_marks.len()
+        + transaction.commands.len();
     let has_epoch = transaction.epoch != MappingEpoch::FIRST;
     let singles = [
         write_set.is_some(),
@@ -239,6 +243,9 @@ fn encode_transaction(to: &mut Vec<u8>, transaction: &Transaction<'_>) {
         to.push(4);
         encode_request_id(to, receipt.id);
         put_slice(to, receipt.results);
+    }
+    for mark in &transaction.flush_marks {
+        put_opaque(to, 9, &mark.to_bytes());
     }
     for invocation in &transaction.commands {
         encode_invocation(to, invocation);
@@ -408,6 +415,7 @@ fn decode_transaction<'a>(rest: &mut &'a [u8]) -> Result<Transaction<'a>, BadBat
             6 if transaction.last_slot.is_none() => transaction.last_slot = Some(decode_slot(rest)?),
             7 => transaction.epoch = MappingEpoch(varint(rest)?),
             8 if transaction.deadline.is_none() => transaction.deadline = Some(UnixMillis(varint(rest)?)),
+            9 => transaction.flush_marks.push(FlushMark::from_bytes(Bytes::copy_from_slice(slice(rest)?))?),
             _ => return Err(BadBatch("a part of a transaction")),
         }
     }

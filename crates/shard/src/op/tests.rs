@@ -4,6 +4,7 @@ use super::{
     ListingCheck, Op, Receipt, RequestId, Transaction, Watched, WriteSet, decode_op, encode_op,
 };
 use crate::state_machine::fences::FenceAction;
+use crate::state_machine::flush_marks::FlushMark;
 use crate::wait::WaitToken;
 use crate::workspace::write_set::{Action, Mutation};
 use base::compact::{put_varint, varint};
@@ -152,6 +153,8 @@ fn varints_round_trip_and_reject_overflow() {
 
 #[test]
 fn encodings_of_cluster_version_11_are_stable() {
+    let gateway = SessionId { node: NodeId(3), incarnation: 4 };
+    let mark = FlushMark { database: DatabaseId(1), last_index: 2, gateway };
     let id =
         RequestId { session: SessionId { node: NodeId(3), incarnation: 300 }, sequence: 7, watermark: 5 };
     let listings = vec![ListingCheck { command: set(b"k", b"v"), time: UnixMillis(9), digest: 300 }];
@@ -185,6 +188,10 @@ fn encodings_of_cluster_version_11_are_stable() {
         (
             Op::Transaction(Transaction { listings, receipts, ..Transaction::default() }),
             format!("06 00 02 03 {command} 09 ac02 04 03 ac02 07 05 0172"),
+        ),
+        (
+            Op::Transaction(Transaction { flush_marks: vec![mark], ..Transaction::default() }),
+            "06 00 01 09 1c 0100000000000000 0200000000000000 03000000 0400000000000000".into(),
         ),
         (
             Op::Transaction(Transaction { deadline: Some(UnixMillis(300)), ..Transaction::default() }),

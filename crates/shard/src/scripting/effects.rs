@@ -2,11 +2,13 @@
 //! committed.
 
 use super::call_log::{CallLog, Count};
+use base::DatabaseId;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use bytes::Bytes;
 use catalog::acl::permissions::Denied;
 use command::{CommandId, Spec};
 use script::host::LogLevel;
+use std::collections::BTreeSet;
 
 /// The side effects of one script.
 #[derive(Debug, Default)]
@@ -19,6 +21,8 @@ pub struct ScriptEffects {
     pub denied: Vec<(&'static Spec, Vec<Bytes>, Denied)>,
     /// The commands that were called.
     pub calls: CallLog,
+    /// The databases that the script has flushed.
+    pub flushed: BTreeSet<DatabaseId>,
     /// The writes of `redis.emit`, until the job's page has applied them.
     pub(crate) emitted: Vec<crate::workspace::OwnedInvocation>,
 }
@@ -34,7 +38,7 @@ pub struct Published {
     pub message: Bytes,
 }
 
-/// Denials, and the calls for MONITOR and tracking, aren't encoded: a script that has any runs at its
+/// Denials, flushes, and the calls for MONITOR and tracking aren't encoded: a script that has any runs at its
 /// gateway.
 impl Encode for ScriptEffects {
     fn encode(&self, to: &mut Encoder<'_>) {

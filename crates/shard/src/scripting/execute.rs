@@ -4,6 +4,7 @@
 //! a whole request.
 
 use super::ScriptRunner;
+use super::flush::run_flush;
 use super::host::{ScriptContext, ScriptHost};
 use super::step::{Script, Step, StepKind, StepResult};
 use crate::lock_set::BATCH_REPLIES_BYTES_MAX;
@@ -13,6 +14,7 @@ use crate::state_machine::push_args;
 use crate::workspace::needs::{Needs, Replicas, Supplies};
 use crate::workspace::{Halt, OwnedInvocation, Workspace};
 use bytes::Bytes;
+use command::id;
 use coroutine::Yielder;
 use script::{Limits, Outcome, StopReason};
 use std::cell::Cell;
@@ -99,12 +101,9 @@ impl ScriptRunner {
                 StepKind::Rejected(reply) => {
                     Ok(StepResult { reply: reply.to_vec(), ..StepResult::default() })
                 }
-                StepKind::Command => match run_step(&mut workspace, request, None, place, &mut needs) {
-                    Ok(it) if context.is_batch && !fits_batch(&workspace, request, reply_bytes, &it) => {
-                        Err(Halt::TooLong)
-                    }
-                    result => result,
-                },
+                StepKind::Command => {
+                    run_command(&mut workspace, request, (context, reply_bytes), place, &mut needs)
+                }
                 StepKind::Attempt { has_waited } => {
                     run_step(&mut workspace, request, Some(*has_waited), place, &mut needs)
                 }
@@ -196,6 +195,26 @@ fn is_large(context: &ScriptContext, reply_bytes: usize, write_bytes: usize, cop
     reply_bytes + write_bytes > BATCH_BYTES_MAX
         || copied_bytes > BATCH_COPIED_BYTES_MAX
         || context.batch_write_bytes_max.is_some_and(|max| write_bytes as u64 > max)
+}
+
+/// Runs a command that is neither a script nor blocking. The earlier steps have `reply_bytes` of replies.
+fn run_command(
+    workspace: &mut Workspace,
+    request: &OwnedInvocation,
+    (context, reply_bytes): (&ScriptContext, usize),
+    place: &Place,
+    missing: &mut Needs,
+) -> Result<StepResult, Halt> {
+    if matches!(request.spec.id, id::FLUSHDB | id::FLUSHALL) {
+        let mut result = StepResult::default();
+        run_flush(workspace, &request.invocation(), context, &mut result.reply)?;
+        return Ok(result);
+    }
+    let result = run_step(workspace, request, None, place, missing)?;
+    if context.is_batch && !fits_batch(workspace, request, reply_bytes, &result) {
+        return Err(Halt::TooLong);
+    }
+    Ok(result)
 }
 
 /// Runs an ordinary command, or an attempt of a blocking one if `has_waited` is given.

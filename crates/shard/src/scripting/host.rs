@@ -2,6 +2,7 @@
 
 use super::effects::{Published, ScriptEffects};
 use super::execute::Place;
+use super::flush::run_flush;
 use super::read_ahead::ReadAhead;
 use super::step::{CallGuard, Script};
 use crate::errors::{NO_REPLICAS, OUT_OF_MEMORY};
@@ -334,6 +335,12 @@ impl ScriptHost {
             }
         };
         self.check_order(&invocation)?;
+        // A job's page must not flush: the other shards' pages run beside it.
+        if invocation.is_flush() && self.emitted_bytes.is_none() {
+            self.effects.flushed.extend(run_flush(&mut self.workspace, &invocation, &self.context, reply)?);
+            self.has_written = true;
+            return Ok(());
+        }
         let (grew, reply_at) = (self.workspace.grows(), reply.len());
         let reads_ahead = self.workspace.reads_ahead();
         let widen = |needs: &mut Needs| {

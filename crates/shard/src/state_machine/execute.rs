@@ -158,6 +158,7 @@ impl StateMachine {
         };
         if took_effect {
             self.receipts.commit(&transaction.receipts);
+            self.flush_marks.commit(&transaction.flush_marks);
             checkpoint.into_iter().for_each(|checkpoint| self.jobs.commit(checkpoint));
         }
         keyspace.hide_usage(false);

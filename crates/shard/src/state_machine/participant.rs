@@ -2,6 +2,7 @@
 //! logs.
 
 use super::execute::{Attached, run_transaction};
+use super::flush_marks::FlushMarks;
 use super::fork::Fork;
 use super::indexes::is_pin;
 use super::jobs::ShardJobs;
@@ -31,6 +32,7 @@ struct ShardData<'a> {
     indexes: &'a mut search::Indexes,
     sessions: &'a BTreeMap<NodeId, Session>,
     receipts: &'a mut Receipts,
+    flush_marks: &'a mut FlushMarks,
     jobs: &'a mut ShardJobs,
     ready_keys: &'a mut Vec<(DatabaseId, Bytes)>,
     flushed: &'a mut Vec<DatabaseId>,
@@ -63,6 +65,7 @@ impl StateMachine {
             indexes: &mut self.indexes,
             sessions: &self.sessions,
             receipts: &mut self.receipts,
+            flush_marks: &mut self.flush_marks,
             jobs: &mut self.jobs,
             ready_keys: &mut self.ready_keys,
             flushed: &mut self.flushed,
@@ -74,6 +77,7 @@ impl StateMachine {
         };
         let status = self.txns.apply(operation, &mut data);
         self.receipts.resolve(&self.txns);
+        self.flush_marks.resolve(&self.txns);
         self.jobs.resolve(&self.txns);
         Ok(status)
     }
@@ -218,6 +222,7 @@ impl Shard for ShardData<'_> {
             CommitCondition::NoErrors if let Some(error) = first_error(&transaction, &outcome) => error,
             _ => {
                 self.receipts.prepare(id, &transaction.receipts);
+                self.flush_marks.prepare(id, &transaction.flush_marks);
                 checkpoint.into_iter().for_each(|checkpoint| self.jobs.prepare(id, checkpoint));
                 return Ok((outcome.into(), undo));
             }

@@ -1,6 +1,7 @@
 //! Writing a group's state as a chunked snapshot while entries continue to be applied, and loading it. The
 //! format is specified in `docs/formats/snapshot.md`.
 
+use super::flush_marks::FlushMarks;
 use super::jobs::ShardJobs;
 use super::mapping::MappingFences;
 use super::receipts::Receipts;
@@ -20,7 +21,10 @@ use keyspace::cold::{FileId, OpenChunk};
 use std::collections::{BTreeMap, VecDeque};
 use twophase::TxnTable;
 
-const SNAPSHOT_VERSION: u8 = 9;
+const SNAPSHOT_VERSION: u8 = 10;
+
+/// The format version without flush marks.
+const SNAPSHOT_WITHOUT_FLUSH_MARKS: u8 = 9;
 
 /// The format version without fences of swaps, and watches on missing keys.
 const SNAPSHOT_WITHOUT_SWAPS: u8 = 8;
@@ -57,7 +61,8 @@ impl StateMachine {
         let has_uploads = !self.uploads.is_empty();
         let has_uploads = has_uploads && !base::bug!(self.bugs.snapshot_omits_uploads);
         let version = match (has_uploads || !self.receipts.is_empty(), self.fences.is_empty()) {
-            _ if self.has_swaps_or_watches() => SNAPSHOT_VERSION,
+            _ if !self.flush_marks.is_empty() => SNAPSHOT_VERSION,
+            _ if self.has_swaps_or_watches() => SNAPSHOT_WITHOUT_FLUSH_MARKS,
             _ if self.ownership.is_some() => SNAPSHOT_WITHOUT_SWAPS,
             _ if !self.jumps.is_empty() => SNAPSHOT_WITHOUT_SLOTS,
             _ if self.revision_base > 0 => SNAPSHOT_WITHOUT_JUMPS,
@@ -114,6 +119,9 @@ impl StateMachine {
                     to.bool(self.ownership.is_some());
                 }
                 self.ownership.iter().for_each(|ownership| ownership.encode(&mut to));
+                if version > SNAPSHOT_WITHOUT_FLUSH_MARKS {
+                    self.flush_marks.encode(&mut to);
+                }
                 keyspace.begin_snapshot();
             }
             State::Blank => unreachable!("a blank replica has applied nothing and takes no snapshot"),
@@ -213,7 +221,10 @@ impl StateMachine {
             has_slots = from.bool()?;
         }
         let ownership = has_slots.then(|| super::split::Ownership::decode(&mut from)).transpose()?;
+        let has_marks = matches!(state, State::Shard(_)) && version > SNAPSHOT_WITHOUT_FLUSH_MARKS;
+        let flush_marks = if has_marks { FlushMarks::decode(&mut from)? } else { FlushMarks::default() };
         Ok(Self {
+            flush_marks,
             applied,
             jumps,
             ownership,
@@ -298,6 +309,9 @@ impl StateMachine {
         if let Some(keyspace) = self.keyspace().filter(|_| self.has_swaps_or_watches()) {
             self.mapping.encode(&mut to);
             keyspace.absent_keys().encode(&mut to);
+        }
+        if !self.flush_marks.is_empty() {
+            self.flush_marks.encode(&mut to);
         }
         let state = match &self.state {
             State::Catalog(catalog) => catalog.digest(),

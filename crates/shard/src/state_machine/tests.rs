@@ -316,6 +316,31 @@ mod prepared {
     }
 
     #[test]
+    fn the_highest_flush_mark_survives_a_snapshot_of_version_10() {
+        let mut machine = shard();
+        let gateway = base::SessionId { node: base::NodeId(3), incarnation: 4 };
+        let mark = |last_index| crate::state_machine::flush_marks::FlushMark {
+            database: DatabaseId(1),
+            last_index,
+            gateway,
+        };
+        for last_index in [2, 1] {
+            let marked = crate::op::Transaction { flush_marks: vec![mark(last_index)], ..Default::default() };
+            run(&mut machine, &Op::Transaction(marked));
+        }
+        machine.begin_snapshot();
+        let header = machine.next_chunk(100).expect("there is a header");
+        let hex: String = header.iter().map(|byte| format!("{byte:02x}")).collect();
+        let end =
+            "01000000 0100000000000000 0100000000000000 0200000000000000 03000000 0400000000000000 00000000";
+        assert!(hex.starts_with("0a") && hex.ends_with(&end.replace(' ', "")), "{hex}");
+        machine.abandon_snapshot();
+        let read = reloaded(&mut machine);
+        assert_eq!(Vec::from_iter(read.flush_marks().copied()), [mark(2)]);
+        assert_eq!(read.digest(), machine.digest());
+    }
+
+    #[test]
     fn both_halves_of_a_split_have_their_range_in_a_snapshot_of_version_8() {
         let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let slot = |number| base::Slot::new(number).expect("it is a slot");

@@ -8,7 +8,7 @@ use super::needs::{Needs, Question};
 use super::{Halt, OwnedInvocation, SubTransaction, Workspace, needs_whole_shard};
 use crate::errors::RequestError;
 use crate::op::{Evaluation, Invocation, Op, Transaction, args_of, encode_op};
-use crate::whole_shard::Part;
+use crate::whole_shard::{Part, run_alone};
 use base::codec::Decode;
 use base::database::{Database, Kind, ScanPosition};
 use base::{DatabaseId, GroupId, Revision, Slot, UnixMillis};
@@ -37,6 +37,16 @@ impl Workspace {
     /// Runs a command that concerns all keys of a database.
     pub(super) fn run_listing(&mut self, invocation: &Invocation<'_>, out: &mut Vec<u8>) -> Result<(), Halt> {
         let Invocation { spec, database, protocol, ref args, .. } = *invocation;
+        if spec.is_readonly() && self.execution.writes.has_flushed(database) {
+            // All keys that the database has since the flush are in the workspace.
+            run_alone(
+                invocation,
+                &self.execution.keyspace.database(database, self.execution.now),
+                self.seed,
+                out,
+            );
+            return Ok(());
+        }
         let mut reply = Writer::new(out, protocol);
         match spec.id {
             _ if !self.layout.can_ask => return Err(needs_whole_shard(spec)),

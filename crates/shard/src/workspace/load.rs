@@ -180,9 +180,10 @@ impl Workspace {
         Ok(())
     }
 
-    /// Puts a key into the keyspace, if it exists.
+    /// Puts a key into the keyspace, if it exists and the execution hasn't flushed its database.
     pub(super) fn store(&mut self, fetched: &FetchedKey) -> Result<(), Halt> {
-        let Some(content) = &fetched.content else { return Ok(()) };
+        let is_flushed = self.execution.writes.has_flushed(fetched.database);
+        let Some(content) = fetched.content.as_ref().filter(|_| !is_flushed) else { return Ok(()) };
         let mut db = self.execution.keyspace.database(fetched.database, self.execution.now);
         // Only a shard of another release could send a value that can't be decoded.
         put(&mut db, &fetched.key, content).ok_or_else(|| Halt::Failed(RequestError::UnknownReply.to_resp()))

@@ -59,6 +59,8 @@ pub(super) struct RecordingView<'a> {
     /// Whether it made an access that needs all keys of a shard.
     pub(super) needs_whole_shard: Cell<bool>,
     pub(super) writes: &'a mut WriteLog,
+    /// Whether a copy is logged with its value even within one shard.
+    pub(super) logs_copied_values: bool,
 }
 
 impl RecordingView<'_> {
@@ -74,7 +76,7 @@ impl RecordingView<'_> {
 
     #[inline]
     fn track(&self, database: DatabaseId, key: &[u8], needs_value: bool) {
-        let Some(keys) = self.keys else { return };
+        let Some(keys) = self.keys.filter(|_| !self.writes.has_flushed(database)) else { return };
         let loaded = keys.get(database, key).inspect(|loaded| loaded.is_touched.set(true));
         if loaded.is_none_or(|loaded| needs_value && loaded.is_placeholder.get()) {
             self.missing.borrow_mut().add_key((database, Bytes::copy_from_slice(key)), FetchLevel::Value);
@@ -274,12 +276,12 @@ impl Database for RecordingView<'_> {
         }
         self.track_metadata_read(into, to);
         let cross_shard = self.layout.slots.group_of_key(from) != self.layout.slots.group_of_key(to);
-        let cross_shard = cross_shard.then(|| self.serialize(from));
+        let serialized = (cross_shard || self.logs_copied_values).then(|| self.serialize(from));
         if !self.view.copy(from, into, to) {
             return false;
         }
         self.track_overwrite(into, to);
-        match cross_shard {
+        match serialized {
             Some((value, expires_at)) => {
                 self.record_in(into, to, Action::Put { value: &value, expires_at });
             }

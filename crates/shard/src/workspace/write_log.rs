@@ -1,7 +1,7 @@
 //! The mutations that the commands of a workspace have made, and the sub-transactions that carry them to the
 //! shards.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::write_set::Action;
@@ -22,6 +22,8 @@ pub(super) struct WriteLog {
     bytes: Vec<u8>,
     /// The shard of each mutation, and where it ends in `bytes`. One that was dropped is empty.
     ends: Vec<(GroupId, usize)>,
+    /// The last flush of each database, with its position in `ends`, where it is an empty mutation.
+    flushes: BTreeMap<DatabaseId, (usize, OwnedInvocation)>,
     /// The number of mutations that are never dropped.
     kept: usize,
     /// The size of `bytes` at which to compact next.
@@ -37,6 +39,7 @@ impl WriteLog {
         Self {
             bytes: Vec::new(),
             ends: Vec::new(),
+            flushes: BTreeMap::new(),
             kept: 0,
             compaction_bytes: if compacts { COMPACTION_BYTES_MIN } else { usize::MAX },
             dropped_bytes: 0,
@@ -51,6 +54,31 @@ impl WriteLog {
             self.compact();
             self.compaction_bytes = 2 * self.bytes.len() + COMPACTION_BYTES_MIN;
         }
+    }
+
+    /// Records a flush. It counts as one mutation, and replaces the earlier mutations of its database.
+    pub(super) fn push_flush(&mut self, command: OwnedInvocation) {
+        self.flushes.insert(command.database, (self.ends.len(), command));
+        self.ends.push((GroupId::META, self.bytes.len()));
+    }
+
+    /// Whether a database has been flushed.
+    #[inline]
+    pub(super) fn has_flushed(&self, database: DatabaseId) -> bool {
+        self.flushes.contains_key(&database)
+    }
+
+    /// The flush command of each flushed database.
+    pub(super) fn flushes(&self) -> impl Iterator<Item = &OwnedInvocation> {
+        self.flushes.values().map(|(_, command)| command)
+    }
+
+    /// Whether a later flush deletes what the `nth` mutation writes.
+    fn is_undone_by_flush(&self, nth: usize, mut encoded: &[u8]) -> bool {
+        let is_flushed_later = |database| self.flushes.get(&database).is_some_and(|(at, _)| *at > nth);
+        !self.flushes.is_empty()
+            && Mutation::decode(&mut encoded)
+                .is_ok_and(|mutation| mutation.written_keys().any(|(database, _)| is_flushed_later(database)))
     }
 
     /// Makes sure that [`WriteLog::truncate`] can go back to this point.
@@ -111,16 +139,19 @@ impl WriteLog {
     /// Keeps only the first `count` mutations.
     pub(super) fn truncate(&mut self, count: usize) {
         self.ends.truncate(count);
+        self.flushes.retain(|_, (at, _)| *at < count);
         self.kept = self.kept.min(count);
         self.bytes.truncate(self.ends.last().map_or(0, |(_, end)| *end));
         self.oversized_bytes = 0;
     }
 
-    /// Each encoded mutation, with its shard.
+    /// Each encoded mutation that the shards must apply, with its shard.
     pub(super) fn iter(&self) -> impl Iterator<Item = (GroupId, &[u8])> {
         let starts = std::iter::once(0).chain(self.ends.iter().map(|(_, end)| *end));
         let all = starts.zip(&self.ends).map(|(start, (group, end))| (*group, &self.bytes[start..*end]));
-        all.filter(|(_, mutation)| !mutation.is_empty())
+        all.enumerate()
+            .filter(|(nth, (_, mutation))| !mutation.is_empty() && !self.is_undone_by_flush(*nth, mutation))
+            .map(|(_, needed)| needed)
     }
 }
 
@@ -137,7 +168,8 @@ pub struct SubTransaction {
     pub receipts: Vec<(RequestId, Bytes)>,
     /// The encoded checkpoint, if it is a job's page on this shard.
     pub checkpoint: Option<Bytes>,
-    /// The commands that such a page has deferred. Their keys aren't in the read set or the write set.
+    /// The commands that run before the write set is applied: flushes, or the commands that a job's page has
+    /// deferred. The keys of a deferred command aren't in the read set or the write set.
     pub(super) commands: Vec<OwnedInvocation>,
     /// Whether one of the commands is rejected when memory is full (`DENYOOM`).
     pub(super) grows: bool,
@@ -182,6 +214,7 @@ impl SubTransaction {
             epoch: MappingEpoch::FIRST,
             checkpoint: self.checkpoint.as_deref(),
             write_set: self.write_set(),
+            flush_marks: Vec::new(),
         }
     }
 

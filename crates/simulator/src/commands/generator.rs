@@ -129,7 +129,7 @@ impl Generator {
     fn script(&mut self) -> Action {
         let is_callable = |spec: &Spec| {
             !spec.flags.has(Flags::NOSCRIPT)
-                && (spec.scope == Scope::Keys || matches!(spec.id, id::KEYS | id::DBSIZE))
+                && (spec.scope == Scope::Keys || matches!(spec.id, id::KEYS | id::DBSIZE | id::FLUSHDB))
         };
         Action::Script(self.several(|this| this.command(is_callable)))
     }
@@ -143,8 +143,8 @@ impl Generator {
         // EXEC refuses commands on keys behind a swap.
         let swap = actions.iter().position(|action| action.any(&|it| it.spec.id == id::SWAPDB));
         actions.truncate(swap.map_or(usize::MAX, |at| at + 1));
-        // It refuses these beside a script, or a command that combines keys of several shards.
-        if actions.iter().any(|action| action.any(&|it| matches!(it.spec.id, id::FLUSHDB | id::RANDOMKEY))) {
+        // It refuses RANDOMKEY beside a script, or a command that combines keys of several shards.
+        if actions.iter().any(|action| action.any(&|it| it.spec.id == id::RANDOMKEY)) {
             let keys =
                 |it: &Command| it.spec.keys(&it.words()).len() + it.spec.key_patterns(&it.words()).len();
             actions.retain(|action| matches!(action, Action::Plain(it) if keys(it) < 2));

@@ -23,7 +23,7 @@ const NAME_BYTES_MAX: usize = 256;
 const LAG_REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Frontend<'_> {
-    /// The report as JSON.
+    /// The report on a topic. All but the report on keys are JSON.
     pub(super) fn report(&mut self, topic: Topic) -> Bytes {
         Bytes::from(match topic {
             Topic::Status => self.status_report(),
@@ -31,6 +31,7 @@ impl Frontend<'_> {
             Topic::Transactions => to_json(&self.oldest_transactions()),
             Topic::SlowLog => to_json(&self.newest_slow_commands()),
             Topic::Clients => to_json(&self.most_recent_clients()),
+            Topic::Keys => return self.key_report(),
         })
     }
 

@@ -1,0 +1,139 @@
+//! Drops the search indexes of a database that FLUSHDB or FLUSHALL has emptied, as Redis does.
+//!
+//! The keys are in the shards and the indexes' definitions are in the catalog, so a flush takes two steps.
+//! Its gateway takes the second step before it replies, whether or not the client is still connected.
+//!
+//! The first step also leaves a flush mark in one shard. That shard's leader drops any index that a mark
+//! still names, once the gateway is gone or has taken too long.
+
+use crate::frontend::Frontend;
+use base::codec::Encode;
+use base::{DatabaseId, Duration, GroupId, Time};
+use bytes::Bytes;
+use catalog::Feature;
+use catalog::command::CatalogCommand;
+use catalog::state::databases::is_consistent;
+use catalog::state::indexes::IndexChange;
+use command::{Spec, id};
+use env::request::{ReplyTicket, Waiter};
+use shard::op::Op;
+use shard::state_machine::flush_marks::{FlushMark, shard_of_marks};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How long a running gateway has for the second step, and the interval at which a leader repeats that step.
+/// The leader waits at all because an EXEC may use an index in a command before its flush.
+const GRACE_PERIOD: Duration = Duration::from_secs(1);
+
+/// The flushes that this node attends to.
+#[derive(Debug, Default)]
+pub(crate) struct Flushes {
+    /// The flush commands whose shards haven't replied yet, each with the database that it was routed to.
+    submitted: Vec<(ReplyTicket, DatabaseId)>,
+    /// The ids of the marked indexes that the catalog still has, each with the next time to drop it.
+    leftovers: BTreeMap<u64, Time>,
+}
+
+impl Frontend<'_> {
+    /// Records that a client's FLUSHDB or FLUSHALL is being submitted to the shards.
+    pub(crate) fn begin_flush(&mut self, ticket: ReplyTicket, selected: DatabaseId) {
+        self.state.searches.flushes.submitted.push((ticket, selected));
+    }
+
+    /// Sends the shards' reply to a command. A successful flush first drops the indexes of its databases.
+    #[inline]
+    pub(crate) fn reply_after_flush(&mut self, ticket: ReplyTicket, spec: &Spec, reply: &[u8]) {
+        let flush = self.state.searches.flushes.submitted.extract_if(.., |(of, _)| *of == ticket).next();
+        match flush.and_then(|(_, selected)| self.indexes_flushed_by(spec, selected, reply)) {
+            Some(change) => self.drop_after_deletion(ticket, change, None),
+            None => self.connections.reply(ticket, reply),
+        }
+    }
+
+    /// Replies to an optimistic request that has committed. If its scripts have `flushed` databases, their
+    /// indexes are dropped first.
+    #[inline]
+    pub(crate) fn reply_executed(
+        &mut self,
+        ticket: ReplyTicket,
+        reply: &[u8],
+        flushed: &BTreeSet<DatabaseId>,
+    ) {
+        self.prevent_reroute(ticket, reply);
+        match self.indexes_flushed_by_script(flushed) {
+            Some(change) => self.drop_after_deletion(ticket, change, Some(Bytes::copy_from_slice(reply))),
+            None => self.connections.reply(ticket, reply),
+        }
+    }
+
+    /// The catalog change that must follow a command with this reply, if the command is a successful flush of
+    /// databases with indexes. The catalog read barrier before the flush has brought all indexes here.
+    #[inline]
+    pub(crate) fn indexes_flushed_by(
+        &self,
+        spec: &Spec,
+        selected: DatabaseId,
+        reply: &[u8],
+    ) -> Option<IndexChange> {
+        if !matches!(spec.id, id::FLUSHDB | id::FLUSHALL) || !reply.starts_with(b"+") {
+            return None;
+        }
+        let same_mode = self.raft.view().databases_like(selected);
+        let flushed = same_mode.filter(|database| *database == selected || spec.id == id::FLUSHALL);
+        self.clearing(flushed.filter(|database| self.may_have_indexes(*database)))
+    }
+
+    /// The catalog change that must follow a script that has flushed these databases. No read barrier
+    /// precedes a script, so this node's catalog may lack an index, and counts only while the meta group
+    /// can't be asked.
+    #[inline]
+    pub(crate) fn indexes_flushed_by_script(&self, flushed: &BTreeSet<DatabaseId>) -> Option<IndexChange> {
+        if flushed.is_empty() {
+            return None;
+        }
+        let has_majority = !self.raft.lacks_majority(self.env, GroupId::META);
+        self.clearing(flushed.iter().copied().filter(|it| has_majority || self.may_have_indexes(*it)))
+    }
+
+    /// Drops the indexes that flushes have left behind, if this node leads the shard with the marks.
+    pub(super) fn finish_abandoned_flushes(&mut self) {
+        let (now, known) = (self.env.now(), std::mem::take(&mut self.state.searches.flushes.leftovers));
+        for (index, mark) in self.marked_indexes() {
+            let is_gateway_running =
+                mark.gateway == self.env.session() || self.env.is_in_contact(mark.gateway.node);
+            let first = if is_gateway_running { now + GRACE_PERIOD } else { now };
+            let mut due = known.get(&index).copied().unwrap_or(first);
+            if due <= now {
+                self.drop_unawaited(IndexChange::Drop(index));
+                due = now + GRACE_PERIOD;
+            }
+            self.state.searches.flushes.leftovers.insert(index, due);
+        }
+    }
+
+    /// The ids of the indexes that exist although a mark names them, if this node leads the marks' shard.
+    fn marked_indexes(&self) -> Vec<(u64, FlushMark)> {
+        let leader = self.raft.replica(shard_of_marks(&self.raft.view().slots)).filter(|it| it.is_serving());
+        let Some((leader, table)) = leader.zip(self.index_table().ok()) else { return Vec::new() };
+        let marks = BTreeMap::from_iter(leader.machine().flush_marks().map(|mark| (mark.database, *mark)));
+        let marked =
+            table.all().filter_map(|(database, _, record)| Some((record.id, *marks.get(&database)?)));
+        marked.filter(|(index, mark)| *index <= mark.last_index).collect()
+    }
+
+    /// Drops indexes for a flush whose reply nobody awaits.
+    pub(crate) fn drop_unawaited(&mut self, change: IndexChange) {
+        self.write(GroupId::META, Waiter::None, &Op::Catalog(&CatalogCommand::Index(change).to_bytes()));
+    }
+
+    /// Whether a database has an index. A node that has just lost its catalog must assume so.
+    pub(crate) fn may_have_indexes(&self, database: DatabaseId) -> bool {
+        self.index_table().ok().is_none_or(|table| table.all().any(|(of, ..)| of == database))
+    }
+
+    /// The change that drops all indexes of these databases. The indexes of a local database stay, since the
+    /// other nodes keep their keys.
+    fn clearing(&self, databases: impl Iterator<Item = DatabaseId>) -> Option<IndexChange> {
+        let ids: Vec<u64> = databases.filter(|it| is_consistent(*it)).map(|it| it.0).collect();
+        (!ids.is_empty() && self.env.supports(Feature::Search)).then_some(IndexChange::Clear(ids))
+    }
+}

@@ -158,4 +158,6 @@ features! {
     FlushMarks = 27,
     /// A node asks other nodes for the numbers of keys in the shards that it lacks.
     KeyCounts = 27,
+    /// The removal of a node that has a local database needs force.
+    GuardedRemovals = 27,
 }

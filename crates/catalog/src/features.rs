@@ -160,4 +160,8 @@ features! {
     KeyCounts = 27,
     /// The removal of a node that has a local database needs force.
     GuardedRemovals = 27,
+    /// The dialects in which the regular expressions of JSON paths know Unicode.
+    UnicodePatterns = 27,
+    /// Searches and new indexes follow the rules of edition 27.
+    SearchEditions = 27,
 }

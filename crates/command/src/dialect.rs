@@ -18,6 +18,10 @@ pub enum Dialect {
     /// Commands also emit the events `overwritten` and `type_changed`, and name the fields of a hash. A
     /// transaction keeps all its events until it commits, so this is chosen only while they are wanted.
     DetailedEvents,
+    /// The regular expressions of JSON paths know Unicode. The events are the usual ones.
+    UnicodePatterns,
+    /// The regular expressions of `UnicodePatterns`, with the events of `DetailedEvents`.
+    UnicodePatternsAndEvents,
 }
 
 impl Dialect {

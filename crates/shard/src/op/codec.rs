@@ -268,8 +268,15 @@ pub fn begin_transaction(commands: usize, bytes: usize) -> Vec<u8> {
 }
 
 /// The dialects, by their numbers in a command's flags.
-const DIALECTS: [Dialect; 5] =
-    [Dialect::Redis7, Dialect::Redis8, Dialect::Redis8Types, Dialect::Redis8Info, Dialect::DetailedEvents];
+const DIALECTS: [Dialect; 7] = [
+    Dialect::Redis7,
+    Dialect::Redis8,
+    Dialect::Redis8Types,
+    Dialect::Redis8Info,
+    Dialect::DetailedEvents,
+    Dialect::UnicodePatterns,
+    Dialect::UnicodePatternsAndEvents,
+];
 
 /// The flag of a command whose epoch follows its flags.
 pub(crate) const HAS_EPOCH: u8 = 1 << 7;

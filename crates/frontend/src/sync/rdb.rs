@@ -16,6 +16,7 @@ use bytes::Bytes;
 use command::{Spec, id};
 use env::Env;
 use env::api::{ClientId, Effect, Level};
+use env::faults::{Fault, LOCAL_GROUP_DAMAGED};
 use env::request::{ConnectionId, ReplyTicket};
 use env::wal::DiskRead;
 use env::wire::{ChunkId, PeerMessage};
@@ -255,6 +256,9 @@ impl Exporter<'_> {
         }
         if self.raft.database(index).is_none() {
             return Err(self.raft.missing_database_error(index));
+        }
+        if self.env.faults_of(self.env.me()).contains(&Fault::LocalGroupDamaged) {
+            return Err(LOCAL_GROUP_DAMAGED.into());
         }
         // A replica retries every second, so a foreseeable failure must cost no snapshots.
         let fields_expire = self.raft.replicas().any(Replica::fields_expire);

@@ -103,6 +103,7 @@ fn a_single_node_keeps_its_damaged_local_and_available_databases_for_a_recovery(
         await_status(&node, 3, "the local and available databases of node 1 are damaged");
         assert_eq!(read_last_key(&node, "0"), bulk("0-19."));
         ["carts", "own"].iter().for_each(|database| assert_damaged(&read_last_key(&node, database)));
+        expect(ask(&node, &["export", &dir.at("live.rdb")]), 1, "databases are damaged");
         assert!(node.terminate().success());
         assert_eq!(export(), 60);
     }

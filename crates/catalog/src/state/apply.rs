@@ -182,34 +182,58 @@ impl Catalog {
         if remaining == 0 {
             return Err(format!("node {node} is the last one: without it there is no cluster"));
         }
-        let replication = replication::from_catalog(self);
-        match self.group_with_sole_voter(node) {
-            Some(group) if replication.factor > 1 || group.is_meta() => {
-                return Err(format!(
-                    "only node {node} has a vote in {group}: without it what was written would be lost. Remove the other node, or add two first"
-                ));
-            }
-            Some(group) if !force => {
-                return Err(format!(
-                    "{group} is placed only on node {node}, so that must keep running until it exits by itself: force the removal if it will. If a move to it is unfinished, move the shard back"
-                ));
-            }
-            _ => {}
-        }
-        if is_host && remaining < DEFAULT_FACTOR && !force {
+        let factor = replication::from_catalog(self).factor;
+        if let Some(group) = self.group_with_sole_voter(node).filter(|group| factor > 1 || group.is_meta()) {
             return Err(format!(
-                "without node {node} an acknowledged write would be on one disk only: add a node first, or force it"
+                "only node {node} has a vote in {group}: without it what was written would be lost. Remove the other node, or add two first"
             ));
         }
-        let (before, after) = (replication.voters(self.host_count()), replication.voters(remaining));
-        if after < before && !force {
-            return Err(format!(
-                "without node {node} each shard would have {after} replicas instead of {before}: add a node first, or force it"
-            ));
+        // Force accepts both risks, so the operator must learn of both.
+        let risks = [self.loss_of_local_keys(node), self.loss_of_redundancy(node, is_host, remaining)];
+        let risks = Vec::from_iter(risks.into_iter().flatten());
+        if !risks.is_empty() && !force {
+            return Err(risks.join(". Besides, "));
         }
         self.mark_removed(node);
         self.place();
         Ok(CatalogOutcome::Done)
+    }
+
+    /// Describes the local databases of a member and its engines, which a removal doesn't move.
+    fn loss_of_local_keys(&self, node: NodeId) -> Option<String> {
+        let leaves = |home: &NodeId| {
+            self.active_member(*home).is_some() && [*home, self.host_of(*home)].contains(&node)
+        };
+        let copies = Vec::from_iter(self.databases.values().flat_map(|record| {
+            let name = record.name.as_deref().unwrap_or_default();
+            let homes = record.homes().filter(leaves);
+            homes.map(move |home| format!("the keys that node {home} has in the local database '{name}'"))
+        }));
+        (self.supports(Feature::GuardedRemovals) && !copies.is_empty()).then(|| {
+            format!(
+                "{} would be lost: export them through that node, and force the removal",
+                copies.join(", and ")
+            )
+        })
+    }
+
+    /// Describes how a removal that leaves `remaining` hosts would endanger the shards.
+    fn loss_of_redundancy(&self, node: NodeId, is_host: bool, remaining: usize) -> Option<String> {
+        if let Some(group) = self.group_with_sole_voter(node) {
+            return Some(format!(
+                "{group} is placed only on node {node}, so that must keep running until it exits by itself: force the removal if it will. If a move to it is unfinished, move the shard back"
+            ));
+        }
+        if is_host && remaining < DEFAULT_FACTOR {
+            return Some(format!(
+                "without node {node} an acknowledged write would be on one disk only: add a node first, or force it"
+            ));
+        }
+        let replication = replication::from_catalog(self);
+        let (before, after) = (replication.voters(self.host_count()), replication.voters(remaining));
+        (after < before).then(|| {
+            format!("without node {node} each shard would have {after} replicas instead of {before}: add a node first, or force it")
+        })
     }
 
     fn set_addresses(&mut self, node: NodeId, addresses: Addresses) -> Result<CatalogOutcome, String> {

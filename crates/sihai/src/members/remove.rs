@@ -4,6 +4,7 @@
 use super::{Wait, has_removed_voter, is_listening, member, moves};
 use crate::endpoint::Endpoint;
 use crate::query::{fetch_report, gather_peer_reports, leaders_view};
+use catalog::Feature;
 use catalog::state::databases::Mode;
 use client::connection::Credentials;
 use client::human::printable;
@@ -27,7 +28,8 @@ pub(super) fn run(
     let (leaving, staying): (Vec<&Node>, Vec<&Node>) =
         before.nodes.iter().partition(|node| node.id == id || node.host == id);
     let lost = local_keys(&before, &leaving);
-    if !lost.is_empty() && !force {
+    // An older cluster would drop these keys without asking.
+    if !lost.is_empty() && !force && !Feature::GuardedRemovals.is_in(before.cluster_version) {
         let shards = match before.copies_wanted {
             1 => ". Each shard has one copy, so the node must then keep running until it exits by itself",
             _ => "",

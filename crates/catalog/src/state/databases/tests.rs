@@ -159,6 +159,22 @@ fn removed_nodes_need_not_ack() {
 }
 
 #[test]
+fn a_removal_that_loses_a_local_database_needs_force_and_older_logs_replay_without_it() {
+    let remove = |nodes, version, force| {
+        let mut catalog = cluster_of(nodes);
+        create(&mut catalog, "cache", Mode::Local(NodeId(3)), None);
+        catalog.version = version;
+        apply(&mut catalog, CatalogCommand::RemoveNode { node: NodeId(3), force })
+    };
+    let guarded = crate::Feature::GuardedRemovals.version();
+    assert_eq!(remove(4, guarded - 1, false), CatalogOutcome::Done);
+    assert_eq!(remove(4, guarded, true), CatalogOutcome::Done);
+    assert!(format!("{:?}", remove(4, guarded, false)).contains("node 3 has in the local database"));
+    let both = format!("{:?}", remove(3, guarded, false));
+    assert!(both.contains("local database") && both.contains("on one disk only"), "{both}");
+}
+
+#[test]
 fn database_encodings_are_stable() {
     let hex = |bytes: bytes::Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let (id, mode) = (DatabaseId(9), Mode::Local(NodeId(3)));

@@ -22,6 +22,8 @@ fn a_node_with_a_copy_is_removed_only_by_force() {
     let _others = ["3", "4"].map(|name| join(&dir, name, &first, &[]));
     let loss = "the keys that node 2 has in the local database 'cache'";
     assert_says(&expect(1, &format!("node remove 2 {}", addr(&first))), loss);
+    let reply = first.client().call(&["SIHAI", "REMOVE", "NODE", "2"]);
+    assert_says(&reply.error().expect("the server refuses it too"), loss);
     assert_eq!(ask(&mut second.client(), "SELECT cache; DBSIZE"), "OK\n(integer) 3");
     assert_says(&expect(0, &format!("node remove 2 --force {}", addr(&first))), loss);
 }

@@ -85,6 +85,7 @@ impl World {
                 participant::Effect::Reply { reply, .. } => self.client(coordinator::Input::Reply(reply)),
                 participant::Effect::Request { .. }
                 | participant::Effect::Serve { .. }
+                | participant::Effect::Validate { .. }
                 | participant::Effect::LocksReleased => {}
             }
         }
@@ -144,6 +145,8 @@ impl World {
                     ticket: self.ticket,
                     parts,
                     is_costly: self.ticket % 2 == 0,
+                    can_defer: true,
+                    can_validate: true,
                     deadline,
                 });
             }
@@ -177,7 +180,7 @@ impl World {
             Step::Pass => {
                 if let Some(token) = self.barriers.pop_front() {
                     let lease_until = Some(self.now + Duration::from_millis(50));
-                    self.shard(participant::Input::BarrierPassed { token, lease_until });
+                    self.shard(participant::Input::BarrierPassed { token, window: lease_until.map(participant::Window::Leased) });
                 }
             }
             Step::Lead(leads) => {

@@ -62,7 +62,7 @@ pub use crate::core::{Core, Outbox};
 pub use crate::ids::{
     DatabaseId, DatabaseIndex, GroupId, JobId, MappingEpoch, NodeId, ReplicaId, SessionId, Slot,
 };
-pub use crate::log::{ConfigChange, Entry, HardState, Index, Membership, Payload, Term};
+pub use crate::log::{Acknowledgement, ConfigChange, Entry, HardState, Index, Membership, Payload, Term};
 pub use crate::range::{Digest, Range};
 pub use crate::revision::Revision;
 pub use crate::rng::Rng;

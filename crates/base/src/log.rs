@@ -59,6 +59,15 @@ pub enum Payload {
     Config(ConfigChange),
 }
 
+/// A follower's statement that it hasn't voted in a later term so far.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Acknowledgement {
+    /// The follower.
+    pub replica: ReplicaId,
+    /// Its current term.
+    pub term: Term,
+}
+
 /// The Raft state that must survive a restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
@@ -167,7 +176,7 @@ impl Entry {
     }
 }
 
-crate::codec!(ReplicaId { node, generation });
+crate::codec!(ReplicaId { node, generation }, Acknowledgement { replica, term });
 
 crate::codec!(HardState { term, vote, commit });
 

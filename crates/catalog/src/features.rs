@@ -152,6 +152,9 @@ features! {
     HeartbeatBatches = 26,
     /// A former voter tells a candidate what is committed.
     CommitNotices = 26,
+    /// A follower's request confirms its leader, the windows of cross-shard reads can be validated, and
+    /// `lease-reads` can be changed.
+    ClocklessReads = 27,
     /// A leader lowers its shard's time bound before a transfer or a split.
     TimeBoundRelease = 27,
     /// A flush leaves a mark in a shard, by which that shard's leader can drop the database's search indexes.

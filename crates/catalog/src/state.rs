@@ -103,13 +103,11 @@ pub struct Timing {
     pub election_timeout: Duration,
     /// The maximum clock rate difference between nodes, in thousandths.
     pub clock_drift_permille: u32,
-    /// Whether reads may rely on leases.
-    pub lease_reads: bool,
 }
 
 impl Default for Timing {
     fn default() -> Self {
-        Self { election_timeout: Duration::from_millis(300), clock_drift_permille: 50, lease_reads: true }
+        Self { election_timeout: Duration::from_millis(300), clock_drift_permille: 50 }
     }
 }
 
@@ -155,7 +153,7 @@ impl Catalog {
         let settings = [
             (setting::ELECTION_TIMEOUT, initial.timing.election_timeout.as_millis().to_string()),
             (setting::CLOCK_DRIFT, initial.timing.clock_drift_permille.to_string()),
-            (setting::LEASE_READS, if initial.timing.lease_reads { "yes" } else { "no" }.to_string()),
+            (setting::LEASE_READS, "yes".to_string()),
         ];
         let mut catalog = Self {
             cluster,
@@ -349,9 +347,6 @@ impl Catalog {
             clock_drift_permille: number(setting::CLOCK_DRIFT)
                 .and_then(|value| u32::try_from(value).ok())
                 .unwrap_or(defaults.clock_drift_permille),
-            lease_reads: self
-                .setting(setting::LEASE_READS)
-                .map_or(defaults.lease_reads, |value| value == "yes"),
         }
     }
 
@@ -458,8 +453,10 @@ pub mod setting {
     pub const CHANGED_ELECTION_TIMEOUT: &str = "changed-election-timeout";
     /// In thousandths; fixed at bootstrap.
     pub const CLOCK_DRIFT: &str = "clock-drift";
-    /// `yes` or `no`; fixed at bootstrap.
+    /// The name of `CHANGED_LEASE_READS` in CONFIG. Only releases before 0.5.0 read the value under this key.
     pub const LEASE_READS: &str = "lease-reads";
+    /// `yes` if leaders rely on their leases for reads.
+    pub const CHANGED_LEASE_READS: &str = "changed-lease-reads";
     /// The id of the node that Sentinel clients are sent to. CONFIG doesn't show it.
     pub const PRIMARY: &str = "sentinel-primary";
     /// The number of hosts that a new cluster waits for; unset once it has formed. CONFIG doesn't show it.

@@ -30,6 +30,12 @@ pub trait ReplySink {
     /// Whether the client's later commands are held back.
     fn is_suspended(&self, ticket: ReplyTicket) -> bool;
 
+    /// Reports that one of the rounds is confirmed for which the replies behind `ticket` are held.
+    fn confirm_replies(&mut self, ticket: ReplyTicket);
+
+    /// Has the reads behind `ticket` dispatched again, because the leader that executed them was deposed.
+    fn repeat_reads(&mut self, ticket: ReplyTicket);
+
     /// Records that a read which has waited at the local follower goes to the leader after all.
     fn record_forwarded(&mut self, ticket: ReplyTicket, group: base::GroupId);
 

@@ -1,7 +1,7 @@
 //! A request to a Raft group, its outcome, and the `Waiter` that the outcome goes to.
 
 use crate::api::ClientId;
-use base::{GroupId, SessionId, Time};
+use base::{Acknowledgement, GroupId, SessionId, Time};
 use bytes::Bytes;
 use shard::errors::RequestError;
 use shard::workspace::read_set::ReadSet;
@@ -13,6 +13,26 @@ pub enum Request {
     Write(Bytes),
     /// A query for its leader.
     Read(Bytes),
+}
+
+/// How a leader learns that it still leads, before it reveals the result of a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Confirmation {
+    /// By a round of its own, or by its lease.
+    ByLeader,
+    /// The read's gateway follows the leader, and has acknowledged that since the read arrived there. If the
+    /// two are a quorum, the leader needs no round.
+    ByFollower(Acknowledgement),
+    /// It needn't, because the reader validates the result later.
+    Waived,
+}
+
+impl Confirmation {
+    /// The confirmation that a waiter's read needs, if no follower vouches for it.
+    #[inline]
+    pub fn for_waiter(waiter: &Waiter) -> Self {
+        if matches!(waiter, Waiter::Fetch { is_validated: true, .. }) { Self::Waived } else { Self::ByLeader }
+    }
 }
 
 /// The result of a request to a group's leader.
@@ -197,6 +217,8 @@ pub enum Waiter {
         round: u32,
         /// The part within the round.
         part: u32,
+        /// Whether the transaction's commit will validate the result, which may therefore be stale.
+        is_validated: bool,
         /// When the request began.
         since: Time,
     },
@@ -214,8 +236,6 @@ pub enum Waiter {
         /// The request's id within the forwarding session.
         id: u64,
     },
-    /// A follower's request for a point.
-    Grant(base::NodeId, crate::wire::reads::RequestId),
     /// A piece of a large write.
     Piece {
         /// The transfer: the uploads of one write.
@@ -264,7 +284,6 @@ impl Waiter {
             | Waiter::StartupBarrier
             | Waiter::Requeue(_)
             | Waiter::Forwarded { .. }
-            | Waiter::Grant(..)
             | Waiter::Participant(_)
             | Waiter::Fence { .. }
             | Waiter::Jobs

@@ -63,7 +63,6 @@ impl TraceKey {
             Waiter::Join(_)
             | Waiter::Migrate { .. }
             | Waiter::Page { .. }
-            | Waiter::Grant(..)
             | Waiter::Settle { .. }
             | Waiter::CatalogSync(_)
             | Waiter::StartupBarrier

@@ -293,6 +293,8 @@ pub struct ForwardRequest {
     /// The id of its client's previous request. If a lock rejects that, so it does this one, and the gateway
     /// can repeat both in order.
     pub follows: Option<u64>,
+    /// How a read is confirmed. A write has `ByLeader`.
+    pub confirmation: crate::request::Confirmation,
     /// The write or read.
     pub body: ForwardOp,
 }

@@ -29,6 +29,7 @@ use shard::workspace::read_set::WORKSPACE_BYTES_MAX;
 use status::format::split_address;
 
 mod election_timeout;
+mod lease_reads;
 mod replication;
 #[cfg(test)]
 mod tests;
@@ -291,7 +292,8 @@ const PARAMETERS: [Parameter; 55] = [
                 .map(|millis| ConfigChange::LatencyThreshold(Duration::from_millis(millis)))
         },
     ),
-    fixed(setting::LEASE_READS, |_, meta| yes_no(meta.timing().lease_reads)),
+    // `lease_reads` parses a new value.
+    fixed(setting::LEASE_READS, |_, meta| yes_no(settings::reads::from_catalog(meta).uses_leases)),
     fixed("log-bytes-max", |config, _| config.log_bytes_max.to_string()),
     fixed("value-cache-bytes", |config, _| config.value_cache.map_or(0, |it| it.bytes).to_string()),
     fixed("cold-value-bytes-min", |config, _| {
@@ -534,6 +536,10 @@ fn parse_set(arguments: &[&[u8]], config: &Config, catalog: &Catalog) -> Result<
                     Err(why) => return failed(&why),
                 }
             }
+            None if parameter.name == setting::LEASE_READS => match lease_reads::parse(value, catalog) {
+                Ok(change) => changes.extend(change),
+                Err(why) => return failed(&why),
+            },
             None if (parameter.value)(config, catalog).eq_ignore_ascii_case(value) => {}
             None if parameter.name == "databases" && value == DATABASES.to_string() => {}
             // Redis would start listening on the new port.

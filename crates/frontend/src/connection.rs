@@ -27,6 +27,7 @@ mod client;
 mod drain;
 pub(crate) mod eviction;
 mod failure;
+mod held_replies;
 pub(crate) mod info;
 mod input;
 mod libraries;
@@ -282,6 +283,10 @@ impl Connections {
         }
         let at = (ticket.sequence() - client.first) as usize;
         let failed = reply.first() == Some(&b'-');
+        if failed && let Some(reads) = client.discard_run(ticket) {
+            self.reply(ticket, &reply.repeat(reads));
+            return self.release_runs(ticket.connection());
+        }
         if failed && client.take_rejection(ticket, reply)
             || self.admission.drop_reply(client, ticket, reply.len(), self.now)
         {
@@ -446,7 +451,8 @@ impl Connections {
     pub(crate) fn record_traffic(&mut self, connection: ConnectionId, args: &[&[u8]]) {
         let Some(client) = self.clients[connection.index()].as_deref_mut() else { return };
         let (clock, now) = (&self.clock, self.now);
-        let is_pending = matches!(client.queue.back(), Some(QueuedReply::Pending { .. }));
+        let is_pending = matches!(client.queue.back(), Some(QueuedReply::Pending { .. }))
+            && !matches!(client.reply_state, ReplyState::Replied { .. });
         let sequence = is_pending.then(|| client.next_sequence() - 1);
         self.traffic.record_command(client, args, sequence, (now, || clock.read(now)));
     }
@@ -477,6 +483,14 @@ impl ReplySink for Connections {
 
     fn reply(&mut self, ticket: ReplyTicket, reply: &[u8]) {
         Connections::reply(self, ticket, reply);
+    }
+
+    fn confirm_replies(&mut self, ticket: ReplyTicket) {
+        self.confirm_run(ticket);
+    }
+
+    fn repeat_reads(&mut self, ticket: ReplyTicket) {
+        self.repeat_from(ticket);
     }
 
     fn suspend(&mut self, ticket: ReplyTicket) {

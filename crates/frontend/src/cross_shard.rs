@@ -15,7 +15,6 @@ use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
 mod events;
-mod lease_read;
 pub(crate) mod scatter;
 
 /// A script with longer arguments isn't batched.
@@ -29,9 +28,6 @@ impl Frontend<'_> {
         invocation: &Invocation<'_>,
         split: &Split<'_>,
     ) {
-        if !invocation.spec.is_write() && self.read_under_leases(connection, invocation, split) {
-            return;
-        }
         let ticket = self.connections.ticket(connection, None);
         let Invocation { spec, protocol, .. } = *invocation;
         let mut groups = Vec::with_capacity(invocation.args.len().min(self.raft.view().shards.len()));

@@ -30,6 +30,7 @@ mod order;
 mod pipeline;
 mod read;
 pub(crate) mod route;
+mod split_read;
 
 impl Frontend<'_> {
     /// Dispatches a command and records its statistics. Returns false if it must wait and be parsed again.
@@ -183,14 +184,17 @@ impl Frontend<'_> {
         let Some((route, key_slot)) = &routed else {
             return self.sync_and_dispatch_keyless(connection, spec, args, path, may_wait);
         };
+        if path == Path::Collect {
+            self.collect_keyed(connection, spec, args, route);
+        } else if !self.dispatch_keyed(connection, spec, args, route) {
+            self.env.counters_mut().commands -= 1;
+            self.connections.suspend(connection);
+            return false;
+        }
         if !self.state.monitors.is_empty() && !is_repeated {
             self.feed_monitors(connection, spec, args);
         }
         self.count_accesses(index, *key_slot, spec, args);
-        match path {
-            Path::Collect => self.collect_keyed(connection, spec, args, route),
-            _ => self.dispatch_keyed(connection, spec, args, route),
-        }
         true
     }
 
@@ -322,21 +326,25 @@ impl Frontend<'_> {
         }
     }
 
+    /// Returns false if the command is a read that must wait for its connection's held replies.
     fn dispatch_keyed(
         &mut self,
         connection: ConnectionId,
         spec: &'static Spec,
         args: &[&[u8]],
         route: &Route<'_>,
-    ) {
+    ) -> bool {
         let group = match route {
             Route::One(group) => *group,
             Route::Split(split) => return self.dispatch_split(connection, spec, args, split),
-            Route::Optimistic => return self.dispatch_optimistic(connection, spec, args),
+            Route::Optimistic => {
+                self.dispatch_optimistic(connection, spec, args);
+                return true;
+            }
         };
-        let Some(invocation) = self.invocation(connection, spec, args) else { return };
+        let Some(invocation) = self.invocation(connection, spec, args) else { return true };
         if spec.flags.has(command::Flags::BLOCKING) && self.block(connection, &[group], false, &invocation) {
-            return;
+            return true;
         }
         if spec.is_write() {
             self.submit_write(connection, group, &Op::Command(invocation));
@@ -344,15 +352,17 @@ impl Frontend<'_> {
                 let observed = self.observes_changes(group);
                 self.track_write(connection, observed, spec, args);
             }
-        } else if self.state.tracking.is_empty() || !self.track_read(connection, spec, args) {
-            self.submit_read(connection, group, &invocation);
-        } else {
-            self.submit_read(connection, group, &invocation);
+            return true;
+        }
+        let tracked = !self.state.tracking.is_empty() && self.track_read(connection, spec, args);
+        let is_taken = self.submit_read(connection, group, &invocation);
+        if tracked && is_taken {
             self.connections.track_reply(connection);
             if !self.observes_changes(group) {
                 self.invalidate_read(connection, spec, args);
             }
         }
+        is_taken
     }
 
     fn dispatch_split(
@@ -361,12 +371,18 @@ impl Frontend<'_> {
         spec: &'static Spec,
         args: &[&[u8]],
         split: &Split<'_>,
-    ) {
-        let Some(invocation) = self.invocation(connection, spec, args) else { return };
+    ) -> bool {
+        let Some(invocation) = self.invocation(connection, spec, args) else { return true };
         let tracked =
             !self.state.tracking.is_empty() && !spec.is_write() && self.track_read(connection, spec, args);
-        self.commit_split_command(connection, &invocation, split);
+        if spec.is_write() || !self.read_at_local_leaders(connection, &invocation, split) {
+            if self.connections.at(connection).is_some_and(Client::has_held_replies) {
+                return false;
+            }
+            self.commit_split_command(connection, &invocation, split);
+        }
         self.track_cross_shard(connection, spec, args, tracked);
+        true
     }
 
     /// Dispatches a script or function call, or a map-reduce.

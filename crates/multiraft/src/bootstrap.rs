@@ -6,6 +6,7 @@ use bytes::Bytes;
 use catalog::Catalog;
 use catalog::command::CatalogCommand;
 use catalog::member::PeerAddress;
+use catalog::state::setting;
 use env::api::Config;
 use keyspace::Keyspace;
 use shard::StateMachine;
@@ -30,6 +31,9 @@ pub fn bootstrap(config: &Config, cluster: u128) -> Vec<DiskOp> {
     let hash_key = [rng.next_u64(), rng.next_u64()];
     let mut catalog = Catalog::bootstrap(&config.initial_cluster(), cluster, hash_key);
     config.seeds.apply_to(&mut catalog);
+    if config.lease_reads {
+        catalog.apply(CatalogCommand::Set { key: setting::CHANGED_LEASE_READS.into(), value: "yes".into() });
+    }
     if let Some(zone) = config.zone.clone() {
         catalog.apply(CatalogCommand::SetZone { node: NodeId(1), zone });
     }

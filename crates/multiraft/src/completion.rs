@@ -81,6 +81,7 @@ impl MultiRaft {
                 replica.time_out(&mut self.shared.context(io), |waiter, since| {
                     !is_pop(waiter) && is_late(waiter, since)
                 });
+                replica.time_out_held_results(&mut self.shared.context(io), is_late);
             }
             replica.tick_lock_waits(&mut self.shared.context(io), is_late);
         }

@@ -31,7 +31,7 @@ const ACTIVE_TIME: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(crate) struct FollowerReads {
     requests: requests::Requests,
-    cuts: cuts::Cuts,
+    pub(crate) cuts: cuts::Cuts,
     renewals: stale::Renewals,
     /// A superset of the groups with waiting reads or unreported accesses.
     busy: BTreeSet<GroupId>,

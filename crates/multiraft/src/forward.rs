@@ -21,7 +21,7 @@ use base::{Duration, GroupId, NodeId, Time};
 use bytes::Bytes;
 use env::Env;
 use env::api::ClientId;
-use env::request::{Outcome, ReplyTicket, Request, Waiter};
+use env::request::{Confirmation, Outcome, ReplyTicket, Request, Waiter};
 use env::trace::TraceKey;
 use env::trace::propagation::SpanId;
 use env::trace::record::Kind;
@@ -293,6 +293,7 @@ impl Forwarder {
                 id: pending.wire_id(),
                 watermark,
                 follows: predecessors.next().flatten(),
+                confirmation: Confirmation::for_waiter(&pending.waiter),
                 body: pending.body.clone(),
             });
         }

@@ -64,6 +64,8 @@ pub struct MultiRaft {
     pub(crate) active_expire: bool,
     /// `min-replicas-to-write`.
     pub(crate) replicas_min: usize,
+    /// Whether this node was given `--lease-reads yes`, until that is compared with the cluster's setting.
+    was_started_with_leases: bool,
     /// Best eviction candidates sampled so far (approximate LRU/LFU, as in Redis).
     pub(crate) eviction_pools: EvictionPools,
     pub(crate) startup_barrier: StartupBarrier,
@@ -144,6 +146,7 @@ impl MultiRaft {
             view: CatalogView::unknown(),
             active_expire: true,
             replicas_min: 0,
+            was_started_with_leases: std::mem::take(&mut io.env.config_mut().lease_reads),
             eviction_pools: EvictionPools::default(),
             startup_barrier: StartupBarrier::default(),
             start_progress: Default::default(),

@@ -1,6 +1,7 @@
 //! Gives every local replica the search indexes that the catalog defines, and builds them in slices between
 //! the node's other work. Followers build theirs too, so that a new leader can search at once.
 
+use crate::follower_reads::cuts::CutResult;
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Shared;
 use crate::submit::local_leader;
@@ -135,8 +136,8 @@ impl MultiRaft {
         self.parsed_definitions().any(|it| it.database == database && it.schema.covers(key))
     }
 
-    /// Forks an index on all its shards in one step, if this node leads them under leases and none has a
-    /// prepared write. As for a split lease read, the forks then show each transaction whole or not at all.
+    /// Forks an index on all its shards in one step, if this node leads them, needs no round, and no shard
+    /// has a prepared write. As for a split local read, the forks show each transaction whole or not at all.
     pub fn fork_index(
         &mut self,
         io: &mut Io,
@@ -144,12 +145,42 @@ impl MultiRaft {
         epoch: MappingEpoch,
     ) -> Option<Vec<Fork>> {
         let requests = self.fork_requests(definition, epoch);
-        let fork = |(group, request): (GroupId, ForkRequest)| {
-            let replica = local_leader(&mut self.replicas, &self.forwarders, group)?;
+        let is_leased = requests.iter().all(|(group, _)| self.is_leased(io.env, *group));
+        is_leased.then(|| self.fork_at_leaders(io, &requests))?
+    }
+
+    /// Like `fork_index` for several indexes, if their shards need rounds. Returns whether it has forked them.
+    /// The forks come from `poll_cut` once the rounds are confirmed.
+    pub fn fork_and_confirm<'a>(
+        &mut self,
+        io: &mut Io,
+        waiter: Waiter,
+        indexes: impl Iterator<Item = (&'a Definition, MappingEpoch)>,
+    ) -> bool {
+        let requests = Vec::from_iter(indexes.flat_map(|(index, epoch)| self.fork_requests(index, epoch)));
+        let is_led = requests.iter().all(|(group, _)| self.is_serving(*group));
+        let Some(forks) = is_led.then(|| self.fork_at_leaders(io, &requests)).flatten() else { return false };
+        let result = CutResult { forks: forks.into_iter().enumerate().collect(), outcomes: Vec::new() };
+        let confirm = |(group, _): &(GroupId, ForkRequest)| {
+            Some((
+                *group,
+                self.replicas[group.0 as usize].active_mut()?.confirm(&mut self.shared.context(io))?,
+            ))
+        };
+        match &Vec::from_iter(requests.iter().filter_map(confirm))[..] {
+            [] => self.shared.follower_reads.cuts.report(waiter, Some(result)),
+            rounds => self.shared.confirmations.hold_forks(io.env, waiter, result, rounds),
+        }
+        true
+    }
+
+    fn fork_at_leaders(&mut self, io: &mut Io, requests: &[(GroupId, ForkRequest)]) -> Option<Vec<Fork>> {
+        let fork = |(group, request): &(GroupId, ForkRequest)| {
+            let replica = local_leader(&mut self.replicas, &self.forwarders, *group)?;
             let time = replica.read_time(&mut self.shared.context(io), || true)?;
             request.execute(&mut replica.machine, time)
         };
-        requests.into_iter().map(fork).collect()
+        requests.iter().map(fork).collect()
     }
 
     pub(crate) fn fork_requests(

@@ -5,7 +5,7 @@
 //!
 //! # Entry points
 //!
-//! - Requests: [`MultiRaft::write`], [`MultiRaft::read`], [`MultiRaft::lease_read`] and
+//! - Requests: [`MultiRaft::write`], [`MultiRaft::read`], [`MultiRaft::begin_local_read`] and
 //!   [`MultiRaft::commit_one_phase`].
 //! - Inputs: [`MultiRaft::handle_group_message`] and [`MultiRaft::handle_disk_completion`].
 //! - Progress: [`MultiRaft::flush_forwarders`], [`MultiRaft::flush_groups`] and [`MultiRaft::tick`].
@@ -54,6 +54,7 @@
 
 pub mod bootstrap;
 mod completion;
+mod confirmations;
 pub mod disk;
 mod election_timeout;
 mod faults;
@@ -84,5 +85,6 @@ pub use groups::MultiRaft;
 pub use memory::{Growth, Memory};
 pub use peers::leaders::LeaderHint;
 pub use replica::large_reads::{ReadSize, returns_values};
+pub use replica::read_windows::can_validate_windows;
 pub use service::Outage;
-pub use submit::{LeaseRead, Parts, UploadedParts};
+pub use submit::{LocalRead, Parts, UploadedParts};

@@ -2,12 +2,12 @@
 //! completes their waiters.
 //!
 //! Everything that reaches the leader between two flushes becomes one batch, one log entry and one WAL write.
-//! Writes are answered when their entry is applied. Reads are answered from the applied state under the
-//! leader's lease, or after a ReadIndex round without one. A read that follows a write of its own forwarding
+//! Writes are answered when their entry is applied. Reads are answered from the applied state, once
+//! the leadership is confirmed. A read that follows a write of its own forwarding
 //! session waits for that write.
 //!
 //! A write passes `admission` and `locks`, joins the batch here, and is executed in `apply`. `read` serves
-//! reads, `participant` cross-shard transactions, and `wait_queue` and `wakeup` blocking commands. `time`,
+//! reads, `participant` and `read_windows` cross-shard requests, and `wait_queue` and `wakeup` blocking commands. `time`,
 //! `expiry` and `membership` make the leader's own proposals, `upload` checks large writes, and
 //! `long_operations` moves slow ones off the engine's thread. `pause` and `backlog` serve backups, and
 //! `split` divides the shard.
@@ -33,7 +33,7 @@ use env::wal::sync_policy;
 use env::wire::relay::MESSAGE_TIMEOUT;
 use participant::TxnState;
 use raft::{Effect, Raft};
-use read::{PlacedRead, Read};
+use read::PlacedRead;
 use shard::StateMachine;
 use shard::op::{BatchReader, BatchWriter, Op, RequestId, encode_op};
 use shard::state_machine::crdt::CrdtOp;
@@ -62,6 +62,7 @@ mod participant;
 mod pause;
 mod pending;
 pub(crate) mod read;
+pub(crate) mod read_windows;
 mod split;
 mod time;
 mod transfer;
@@ -136,11 +137,6 @@ pub struct Replica {
     pub(crate) values: crate::values::entries::ReplicaValues,
     /// When the fork of the last long write was started.
     forked_at: Time,
-    /// The reads that need a ReadIndex round, by id, until they are served.
-    quorum_reads: BTreeMap<u64, Read>,
-    /// The ids of those whose round has ended, by the index that must be applied first.
-    confirmed_reads: BTreeMap<Index, Vec<u64>>,
-    last_read_id: u64,
     /// The reads that wait for a grant, while it follows.
     pub(crate) read_queue: crate::follower_reads::queue::ReadQueue,
     /// The end of what it has missed before its start, according to the leader of that term.
@@ -221,9 +217,6 @@ impl Replica {
             backlog: backlog::Backlog::default(),
             values: Default::default(),
             forked_at: Time::ZERO,
-            confirmed_reads: BTreeMap::new(),
-            quorum_reads: BTreeMap::new(),
-            last_read_id: 0,
             read_queue: Default::default(),
             catch_up_index: None,
             proposed_fence: base::MappingEpoch::FIRST,
@@ -523,11 +516,8 @@ impl Replica {
             Effect::LoadEntries { first, through, bytes_max } => {
                 cx.env.load_entries(self.group, first, through, bytes_max as u64);
             }
-            Effect::ReadReady { ticket, index } => self.handle_read_index(cx, ticket, index),
-            Effect::ReadRejected { ticket } => {
-                if let Some(read) = self.quorum_reads.remove(&ticket) {
-                    cx.complete(self.group, read.waiter, Outcome::NotLeader(Some(Request::Read(read.query))));
-                }
+            Effect::RoundsEnded { through, is_confirmed } => {
+                self.handle_rounds_ended(cx, through, is_confirmed)
             }
             Effect::RoleChanged { leader, term, .. } => self.handle_role_change(cx, leader, term),
             Effect::TailLost => cx.env.log(Level::Error, format!("{}: {TAIL_LOST}", self.group)),
@@ -565,9 +555,6 @@ impl Replica {
         self.stop_participating(cx);
         // Gateways register their blocked commands again with the next leader.
         self.wait_queue = WaitQueue::default();
-        if !self.raft.is_leader() {
-            self.redirect_reads(cx);
-        }
     }
 
     /// Takes the waiters, reads and barriers of `entry`. Proposals that another leader's entry has
@@ -620,6 +607,7 @@ impl Replica {
 
     /// Completes every waiter before this replica is destroyed, which may happen between two flushes.
     pub(crate) fn shut_down(&mut self, cx: &mut Context) {
+        self.discard_held_results(cx);
         self.close_sessions(cx);
         self.stop_participating(cx);
         if !self.batch.is_empty() {
@@ -632,7 +620,6 @@ impl Replica {
         }
         self.fail_inflight(cx);
         self.forward_all_reads(cx);
-        self.redirect_reads(cx);
     }
 
     // Timeouts and checks.

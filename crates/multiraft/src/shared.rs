@@ -99,6 +99,7 @@ pub(crate) struct Shared {
     pub(crate) skips_backlog: bool,
     pub(crate) established_indexes: crate::indexes::Established,
     pub(crate) values: crate::values::Values,
+    pub(crate) confirmations: crate::confirmations::Confirmations,
     pub(crate) follower_reads: crate::follower_reads::FollowerReads,
     /// The index of the catalog that this node goes by.
     pub(crate) catalog_index: base::Index,
@@ -153,7 +154,6 @@ impl Context<'_> {
     pub(crate) fn complete(&mut self, group: GroupId, waiter: Waiter, outcome: Outcome) {
         match (waiter, outcome) {
             (Waiter::None, _) => {}
-            (Waiter::Grant(node, id), _) => self.shared.send_grant(self.env, node, id, vec![(group, None)]),
             (Waiter::Client(ticket), Outcome::Done(reply)) => self.replies.reply(ticket, &reply),
             // A command can be routed again only once its dispatch has returned.
             (Waiter::Client(ticket), Outcome::Rejected(error)) if error != RequestError::Swapped => {

@@ -1,5 +1,5 @@
 //! The entry points for reads and writes. A request goes to the local replica if that leads, and otherwise to
-//! the group's forwarding session. `lease_read` is the fast path for reads, `one_phase` writes to several
+//! the group's forwarding session. `begin_local_read` is the fast path for reads, `one_phase` writes to several
 //! groups at once, and `upload` splits large writes.
 //!
 //! Invariant: requests to one group stay in the order of their submission, except that later ones overtake a
@@ -12,7 +12,7 @@ use crate::replica::read::shows_time;
 use base::{GroupId, UnixMillis};
 use bytes::Bytes;
 use catalog::Feature;
-use env::request::{Outcome, Request, Waiter};
+use env::request::{Confirmation, Outcome, Request, Waiter};
 use env::{Env, Io};
 use shard::op::{Invocation, Op, encode_op};
 
@@ -23,11 +23,20 @@ pub use one_phase::Parts;
 pub use upload::UploadedParts;
 pub(crate) use upload::Uploads;
 
-/// Permission to read a shard's local state now, under its leader's lease.
-#[derive(Debug)]
-pub struct LeaseRead {
-    group: GroupId,
+/// Permission to read a shard's local state now, at its leader.
+#[derive(Clone, Copy, Debug)]
+pub struct LocalRead {
+    pub(crate) group: GroupId,
     time: UnixMillis,
+    pub(crate) round: Option<raft::Round>,
+}
+
+impl LocalRead {
+    /// Whether its reply may be sent at once. Otherwise it must pass [`MultiRaft::hold_replies`].
+    #[inline]
+    pub fn is_confirmed(&self) -> bool {
+        self.round.is_none()
+    }
 }
 
 impl MultiRaft {
@@ -109,7 +118,13 @@ impl MultiRaft {
     pub fn read(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, query: Bytes, ordered: bool) {
         self.preserve_order(io, group);
         if let Some(replica) = local_leader(&mut self.replicas, &self.forwarders, group) {
-            replica.read(&mut self.shared.context(io), waiter, query, ordered);
+            replica.read(
+                &mut self.shared.context(io),
+                waiter,
+                query,
+                ordered,
+                Confirmation::for_waiter(&waiter),
+            );
         } else {
             self.forward(io.env, group, waiter, Request::Read(query));
             if let Waiter::Client(ticket) = waiter
@@ -123,21 +138,21 @@ impl MultiRaft {
     /// Submits a read to the local replica only, which fails it unless it leads.
     pub fn read_local(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, query: Bytes) {
         if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut) {
-            replica.read(&mut self.shared.context(io), waiter, query, false);
+            replica.read(&mut self.shared.context(io), waiter, query, false, Confirmation::ByLeader);
         }
     }
 
-    /// The fast path for reads. Succeeds if the local replica leads, holds a lease, and nothing blocks the
+    /// The fast path for reads. Succeeds if the local replica leads, and nothing blocks the
     /// read. Sets `yields` if the read must let a woken client go first, or is long: its client's next
     /// commands should then wait for it.
     #[inline]
-    pub fn lease_read(
+    pub fn begin_local_read(
         &mut self,
         io: &mut Io,
         group: GroupId,
         invocation: &Invocation<'_>,
         yields: &mut bool,
-    ) -> Option<LeaseRead> {
+    ) -> Option<LocalRead> {
         let replica = local_leader(&mut self.replicas, &self.forwarders, group)?;
         if replica.blocks_read(invocation) || replica.yields_to_waiter(invocation, yields) {
             return None;
@@ -154,17 +169,17 @@ impl MultiRaft {
             *yields = true;
             return None;
         }
-        replica
-            .read_time(&mut self.shared.context(io), || shows_time(invocation.spec))
-            .map(|time| LeaseRead { group, time })
+        let cx = &mut self.shared.context(io);
+        let time = replica.read_time(cx, || shows_time(invocation.spec))?;
+        Some(LocalRead { group, time, round: replica.confirm(cx) })
     }
 
-    /// Executes a read that `lease_read` has just permitted, and appends its reply to `out`.
+    /// Executes a read that `begin_local_read` has just permitted, and appends its reply to `out`.
     #[inline]
-    pub fn run_lease_read(
+    pub fn run_local_read(
         &mut self,
         env: &mut Env,
-        read: LeaseRead,
+        read: &LocalRead,
         invocation: &Invocation<'_>,
         out: &mut Vec<u8>,
     ) {

@@ -77,7 +77,7 @@ impl Node {
             Waiter::JobResult { id } => {
                 self.coordinator.handle_accumulator(io, &mut self.raft, id, group, reply)
             }
-            Waiter::Piece { .. } | Waiter::Upload { .. } | Waiter::Grant(..) => {}
+            Waiter::Piece { .. } | Waiter::Upload { .. } => {}
             Waiter::Forwarded { .. } | Waiter::StartupBarrier | Waiter::Participant(_) | Waiter::None => {}
         }
     }

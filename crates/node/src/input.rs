@@ -212,7 +212,13 @@ impl Node {
     fn handle_read_message(&mut self, from: NodeId, message: ReadMessage) {
         let (io, raft) = (&mut Io::new(&mut self.env, &mut self.connections), &mut self.raft);
         match message {
-            ReadMessage::GrantRequest(id, groups) => raft.handle_grant_request(io, from, id, &groups),
+            ReadMessage::GrantRequest(id, groups) => raft.handle_grant_request(
+                io,
+                from,
+                id,
+                &Vec::from_iter(groups.into_iter().map(|it| (it, None))),
+            ),
+            ReadMessage::AcknowledgingRequest(id, groups) => raft.handle_grant_request(io, from, id, &groups),
             ReadMessage::Grant(grant) => raft.handle_grant(io, from, grant),
             ReadMessage::Accesses(group, accesses) => raft.handle_accesses(io.env, group, &accesses),
             ReadMessage::Delegation(read) => self.coordinator.handle_delegation(io, raft, from, read),
@@ -266,7 +272,12 @@ fn is_for_handover(message: &PeerMessage) -> bool {
 fn is_client_request(message: &PeerMessage) -> bool {
     match message {
         PeerMessage::Request(request) => !request.group.is_meta(),
-        PeerMessage::Read(read) => matches!(read, ReadMessage::GrantRequest(..) | ReadMessage::Delegation(_)),
+        PeerMessage::Read(read) => matches!(
+            read,
+            ReadMessage::GrantRequest(..)
+                | ReadMessage::AcknowledgingRequest(..)
+                | ReadMessage::Delegation(_)
+        ),
         message => matches!(message, PeerMessage::RunRequest(_)),
     }
 }

@@ -19,4 +19,8 @@ pub struct Bugs {
     pub skip_startup_embargo: bool,
     /// A follower's replies imply the group's first election timeout, whatever its own.
     pub implies_any_promise: bool,
+    /// A read is confirmed by a round that was sent before it.
+    pub read_joins_sent_round: bool,
+    /// One follower's acknowledgement confirms a read, however many voters there are.
+    pub any_follower_confirms: bool,
 }

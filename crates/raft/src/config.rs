@@ -19,7 +19,8 @@ pub struct Config {
     pub heartbeat_interval: Duration,
     /// The maximum difference in clock rate between two nodes. Leases are shortened by it.
     pub clock_drift_permille: u32,
-    /// Whether a leader may serve reads under its lease.
+    /// Whether followers promise not to vote for a while, so that a leader has a lease. Each read decides
+    /// whether it relies on that lease.
     pub lease_reads: bool,
     /// The approximate size limit of one append. It always has room for one entry, however large.
     pub append_bytes_max: usize,

@@ -395,7 +395,6 @@ impl Raft {
         self.uncommitted_bytes = self.log.weight_between(self.commit, last);
         self.sync_progress(now, last.next());
         self.tail.resolve();
-        self.reads.next_round();
         self.next_heartbeat = self.heartbeat_after(now);
         self.append(Payload::Empty);
         if let Some(progress) = self.progress.get_mut(&own) {
@@ -553,16 +552,9 @@ impl Raft {
 
     /// Updates the lease parameters after startup. Starts a vote embargo of the new election timeout, so that
     /// a lease based on the new values also stays safe.
-    pub fn set_timing(
-        &mut self,
-        now: Time,
-        election_timeout: Duration,
-        drift_permille: u32,
-        lease_reads: bool,
-    ) {
+    pub fn set_timing(&mut self, now: Time, election_timeout: Duration, drift_permille: u32) {
         self.config.election_timeout = election_timeout;
         self.config.clock_drift_permille = drift_permille;
-        self.config.lease_reads = lease_reads;
         self.randomize_timeout();
         self.renew_lease();
         if self.config.startup_embargo && !self.was_always_sole_voter() {
@@ -585,9 +577,10 @@ impl Raft {
         let deadline = if self.is_leader() {
             // The leader checks its disk and its quorum at every heartbeat.
             let transfer = self.election.transfer.map_or(Time::MAX, |transfer| transfer.until);
+            let round = self.reads.deadline().unwrap_or(Time::MAX);
             let is_alone = self.progress.len() == 1 && self.durable_index() == self.log.last_index();
             let delay = if is_alone { IDLE_LEADER_DELAY } else { Duration::ZERO };
-            (self.next_heartbeat + delay).min(transfer)
+            (self.next_heartbeat + delay).min(transfer).min(round)
         } else if self.membership.is_voter(self.config.id) {
             self.election.expires()
         } else {

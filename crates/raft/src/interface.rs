@@ -2,6 +2,7 @@
 
 use crate::membership::ConfigError;
 use crate::message::Message;
+use crate::read::Round;
 use alloc::vec::Vec;
 use base::{Entry, HardState, Index, Membership, ReplicaId, Term};
 use bytes::Bytes;
@@ -95,17 +96,12 @@ pub enum Effect {
         /// An approximate size limit. At least one entry must be returned.
         bytes_max: usize,
     },
-    /// A requested read may be served once everything through `index` is applied.
-    ReadReady {
-        /// The ticket passed to `request_read`.
-        ticket: u64,
-        /// The read index.
-        index: Index,
-    },
-    /// A requested read can't be served by this replica.
-    ReadRejected {
-        /// The ticket passed to `request_read`.
-        ticket: u64,
+    /// The rounds that reads wait for have ended, from the last such effect on.
+    RoundsEnded {
+        /// The last of those rounds.
+        through: Round,
+        /// Whether their results may be revealed. Otherwise the reads must be repeated at the next leader.
+        is_confirmed: bool,
     },
     /// Role, term or leader changed.
     RoleChanged {
@@ -163,6 +159,6 @@ pub enum LeaseReadError {
     NotLeader,
     /// The leader hasn't committed an entry of its own term yet.
     NotReady,
-    /// There is no valid lease. Use [`crate::Raft::request_read`].
+    /// There is no valid lease. Use [`crate::Raft::confirm_read`].
     NeedsReadIndex,
 }

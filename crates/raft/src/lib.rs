@@ -93,3 +93,4 @@ pub use message::{AppendResult, Body, Message, VoteResponse};
 pub use progress::{Progress, ProgressState};
 pub use promises::Promises;
 pub use raft::Raft;
+pub use read::Round;

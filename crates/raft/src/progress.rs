@@ -50,7 +50,10 @@ pub struct Progress {
     inflights: Inflights,
     last_contact: Time,
     promised_until: Option<Time>,
+    /// The latest round of heartbeats that the follower has acknowledged.
     pub(crate) acked_round: u64,
+    /// Whether the follower was part of the quorum that confirmed the last round.
+    pub(crate) was_fastest: bool,
     /// An append is due, even an empty one.
     pub(crate) is_due: bool,
     pub(crate) snapshot_sent_at: Time,
@@ -72,6 +75,7 @@ impl Progress {
             last_contact: now,
             promised_until: None,
             acked_round: 0,
+            was_fastest: false,
             is_due: false,
             snapshot_sent_at: Time::ZERO,
         }

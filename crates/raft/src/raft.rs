@@ -405,7 +405,7 @@ impl Raft {
             }
             Body::HeartbeatReply { sent, round } => {
                 if self.accept_follower_reply(now, from, sent) {
-                    self.handle_heartbeat_reply(from, round, out);
+                    self.handle_heartbeat_reply(from, round);
                 }
             }
             Body::Promise { sent, duration } => self.handle_promise(now, from, sent, duration),
@@ -553,13 +553,16 @@ impl Core for Raft {
     }
 
     fn flush(&mut self, now: Time, out: &mut Outbox<Effect>) {
+        // The results of reads leave before those of later writes.
+        self.reads.report(out);
         self.apply(out);
         self.tick_timers(now);
         self.report_role_change(out);
         self.leave_joint_if_due();
         self.persist(now, out);
         self.replicate(now, out);
-        self.flush_reads(now, out);
+        self.flush_reads(now);
+        self.reads.report(out);
         self.tick_heartbeat(now);
         self.tail.flush(out);
         self.send_outgoing(out);

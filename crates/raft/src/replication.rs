@@ -75,6 +75,7 @@ impl Raft {
         self.is_commit_urgent |= self.log.has_config(self.commit.next(), reached);
         self.uncommitted_bytes -= self.log.weight_between(self.commit, reached).min(self.uncommitted_bytes);
         self.commit = reached;
+        self.reads.handle_commit(reached);
     }
 
     /// As leader: makes the next flush send the commit index to the follower on node `to` if it has advanced,
@@ -222,13 +223,13 @@ impl Raft {
         }
     }
 
-    pub(crate) fn handle_heartbeat_reply(&mut self, from: ReplicaId, round: u64, out: &mut Outbox<Effect>) {
+    pub(crate) fn handle_heartbeat_reply(&mut self, from: ReplicaId, round: u64) {
         let last = self.log.last_index();
         let Some(progress) = self.progress.get_mut(&from) else { return };
         progress.resume();
         progress.is_due |= progress.matched() < last || progress.state() == ProgressState::Probe;
         progress.acked_round = progress.acked_round.max(round.min(self.reads.round()));
-        self.maybe_finish_round(out);
+        self.confirm_rounds();
     }
 
     pub(crate) fn handle_unreachable(&mut self, peer: ReplicaId) {
@@ -345,7 +346,7 @@ impl Raft {
     pub(crate) fn tick_heartbeat(&mut self, now: Time) {
         if self.is_leader() && now >= self.next_heartbeat {
             self.next_heartbeat = self.heartbeat_after(now);
-            self.send_heartbeats(now);
+            self.send_heartbeats(now, |_| true);
             self.resend_timeout_now();
         }
     }
@@ -355,10 +356,11 @@ impl Raft {
         Time::from_nanos((now.as_nanos() / interval).saturating_add(1).saturating_mul(interval))
     }
 
-    pub(crate) fn send_heartbeats(&mut self, now: Time) {
+    /// Sends a heartbeat with the latest round to each follower that `is_recipient` selects.
+    pub(crate) fn send_heartbeats(&mut self, now: Time, is_recipient: impl Fn(&Progress) -> bool) {
         let (own, round, committed) = (self.config.id, self.reads.round(), self.commit);
         let mut progress = core::mem::take(&mut self.progress);
-        for (peer, progress) in progress.iter_mut().filter(|(peer, _)| **peer != own) {
+        for (peer, progress) in progress.iter_mut().filter(|(peer, it)| **peer != own && is_recipient(it)) {
             let commit = progress.matched().min(committed);
             progress.record_commit_sent(commit);
             self.send(*peer, Body::Heartbeat { commit, sent: now, round });
@@ -388,6 +390,7 @@ impl Raft {
         }
         self.count_own_log();
         self.advance_commit();
+        self.confirm_rounds();
         self.renew_lease();
     }
 

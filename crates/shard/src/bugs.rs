@@ -167,9 +167,13 @@ pub struct Bugs {
     pub backup_misses_changes: bool,
 }
 
-/// Known bugs of reads at followers.
+/// Known bugs of reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadBugs {
+    /// A leader relies on its lease although `lease-reads` is off.
+    pub always_trusts_lease: bool,
+    /// A connection has reads in flight on several shards at once.
+    pub shards_race: bool,
     /// A read joins a request that was sent before it arrived.
     pub joins_sent_request: bool,
     /// A grant from before a restart answers a new request.

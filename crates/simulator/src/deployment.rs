@@ -11,8 +11,8 @@ use node::api::{AdmissionLimits, Config, PipelineOrder, ValueCache};
 /// Most users have one node or three.
 const HOSTS: [usize; 16] = [1, 1, 1, 2, 3, 3, 3, 3, 3, 3, 4, 4, 5, 5, 6, 7];
 
-/// The cluster versions of the releases 0.1.0, 0.2.0 and 0.3.0.
-const RELEASES: [u32; 3] = [8, 16, 25];
+/// The cluster versions of the releases 0.1.0 to 0.4.0.
+const RELEASES: [u32; 4] = [8, 16, 25, 26];
 
 /// The settings of a seed.
 pub fn draw(seed: u64) -> Settings {

@@ -146,7 +146,7 @@ pub fn settings(seed: u64) -> Settings {
             10 => 0,
             _ => Config::default().inline_work_bytes_max,
         },
-        lease_reads: rng.chance(5, 6),
+        lease_reads: rng.chance(2, 6),
         pipeline_order: match rng.chance(1, 5) {
             true if seed.is_multiple_of(2) => PipelineOrder::Strict,
             true => PipelineOrder::Shard,
@@ -171,6 +171,7 @@ pub fn settings(seed: u64) -> Settings {
         distance: Distance::NONE,
         disk_slowness: 1,
         turn_period: 1,
+        has_still_clocks: seed % 13 > 2,
         engines: if seed % 7 == 5 { [(3, 0), (4, seed as usize % 2)].into() } else { [].into() },
         clients: rng.between(6, 10) as usize,
         workloads: workloads(seed, config.pipeline_order),

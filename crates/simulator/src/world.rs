@@ -107,6 +107,8 @@ pub struct Settings {
     pub disk_slowness: u64,
     /// A node takes a turn at most this often, in nanoseconds. On a busy machine, many inputs meet in one.
     pub turn_period: u64,
+    /// Whether the monotonic clock of a paused host stands still, as in a paused virtual machine.
+    pub has_still_clocks: bool,
     /// What has happened to the cluster before.
     pub past: Past,
     /// The number of base clients.

@@ -35,6 +35,8 @@ pub struct Bugs {
     pub reads_skip_the_barrier: bool,
     /// A cross-shard read is accepted although its windows don't overlap.
     pub windows_not_compared: bool,
+    /// A leader validates a read whose locks it has released already.
+    pub validation_ignores_locks: bool,
     /// A deferred result is accepted although it is from another window than the one that was compared.
     pub tokens_not_compared: bool,
     /// After a shard has refused its part of a read, the others' results count although they are released.

@@ -109,6 +109,8 @@ pub enum Input {
         is_costly: bool,
         /// Whether all nodes know [`ReplyBody::Deferred`].
         can_defer: bool,
+        /// Whether all nodes know [`RequestBody::Validate`].
+        can_validate: bool,
         /// The latest time at which the client gets a reply, unless deferred queries are making progress.
         deadline: Time,
     },
@@ -332,10 +334,10 @@ impl Core for Coordinator {
             Input::Cancel { ticket } => self.cancel(now, ticket, out),
             Input::Renew { ticket, is_long } => self.renew(ticket, is_long, out),
             Input::Unfreeze { ticket } => self.unfreeze(now, ticket, &mut BTreeMap::new(), out),
-            Input::Read { ticket, parts, is_costly, can_defer, deadline } => {
+            Input::Read { ticket, parts, is_costly, can_defer, can_validate, deadline } => {
                 self.counters.reads += 1;
                 let tries = if is_costly { 1 } else { self.config.read_tries };
-                self.begin_read(now, ticket, parts, (tries, can_defer), deadline, out);
+                self.begin_read(now, ticket, parts, (tries, can_defer, can_validate), deadline, out);
             }
             Input::Reply(Reply { from, body }) => match body {
                 ReplyBody::Status { id, round, status } => {
@@ -349,6 +351,7 @@ impl Core for Coordinator {
                 ReplyBody::Deferred { read, hold, token, progress } => {
                     self.handle_served(now, (from, read), hold, Some(token), progress, out)
                 }
+                ReplyBody::Validated { read } => self.handle_validated(now, from, read, out),
                 ReplyBody::ReadRejected { read, rejection } => {
                     self.handle_read_rejected(now, from, read, rejection, out)
                 }

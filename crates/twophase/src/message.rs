@@ -6,7 +6,7 @@ use crate::locks::Locks;
 use crate::operation::{Decision, Prepare};
 use crate::table::{AbortReason, TxnStatus};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{Duration, GroupId, SessionId};
+use base::{Acknowledgement, Duration, GroupId, SessionId};
 use bytes::Bytes;
 
 /// The sender of a request, and so the recipient of its reply.
@@ -81,7 +81,17 @@ pub enum RequestBody {
         /// The read.
         read: ReadId,
     },
-    /// The same for a read whose deferred result isn't wanted any more. There is no reply.
+    /// Release a read's locks, and report whether they have held until now. The reply is
+    /// [`ReplyBody::Validated`] or [`ReplyBody::ReadRejected`].
+    Validate {
+        /// The read.
+        read: ReadId,
+        /// The token of the result that the coordinator has.
+        token: u64,
+        /// Set if the coordinator's node follows the shard. It may spare the leader a round.
+        acknowledgement: Option<Acknowledgement>,
+    },
+    /// Release the locks of a read whose deferred result isn't wanted any more. There is no reply.
     Abandon {
         /// The read.
         read: ReadId,
@@ -143,18 +153,25 @@ pub enum ReplyBody {
         /// The query's result.
         result: Bytes,
     },
-    /// A read's query has taken its state, but needs longer than a window may last.
+    /// A read's query has taken its state. Its result may come later than its window ends, and its window may
+    /// be validated.
     Deferred {
         /// The read.
         read: ReadId,
-        /// How long the locks stay held after the first such reply, by the leader's clock.
+        /// How long the locks stay held after the first such reply, by the leader's clock. It is zero if the
+        /// leader relies on no clock.
         hold: Duration,
         /// Identifies that state. A duplicate of the request may take another.
         token: u64,
         /// How far the query has got.
         progress: Progress,
     },
-    /// A read wasn't served.
+    /// A read's result was still current when [`RequestBody::Validate`] was sent.
+    Validated {
+        /// The read.
+        read: ReadId,
+    },
+    /// A read wasn't served, or its window couldn't be validated.
     ReadRejected {
         /// The read.
         read: ReadId,
@@ -185,12 +202,13 @@ pub enum Rejection {
     Busy,
     /// The timestamp is implausibly far in the future.
     BadTimestamp,
-    /// The leader has no lease to cover a read window.
-    NoLease,
+    /// The leader can't open a window for a read, or the window has ended before its validation.
+    NoWindow,
     /// A long freeze is in the way of these locks, and perhaps of further ones.
     Frozen(Locks),
-    /// The result of a read is large, and earlier ones still wait for the link to its coordinator.
-    LinkFull,
+    /// The result of a read is large, and earlier results for its coordinator still wait for the link or the
+    /// disk.
+    NoRoom,
 }
 
 impl Encode for Requester {
@@ -262,6 +280,12 @@ impl Encode for Request {
                 to.u8(10);
                 read.encode(to);
             }
+            RequestBody::Validate { read, token, acknowledgement } => {
+                to.u8(11);
+                read.encode(to);
+                to.u64(*token);
+                to.option(acknowledgement.as_ref());
+            }
             RequestBody::Renew { id, is_long } => {
                 to.u8(8);
                 id.encode(to);
@@ -298,6 +322,11 @@ impl Decode for Request {
             7 => RequestBody::Release { read: ReadId::decode(from)? },
             8 => RequestBody::Renew { id: TxId::decode(from)?, is_long: from.bool()? },
             10 => RequestBody::Abandon { read: ReadId::decode(from)? },
+            11 => RequestBody::Validate {
+                read: ReadId::decode(from)?,
+                token: from.u64()?,
+                acknowledgement: from.option()?,
+            },
             _ => return Err(DecodeError::Invalid("a request about a transaction")),
         };
         Ok(Self { from: requester, body })
@@ -345,6 +374,10 @@ impl Encode for Reply {
                 to.u64(*token);
                 progress.encode(to);
             }
+            ReplyBody::Validated { read } => {
+                to.u8(8);
+                read.encode(to);
+            }
         }
     }
 }
@@ -373,6 +406,7 @@ impl Decode for Reply {
                 token: from.u64()?,
                 progress: Progress::decode(from)?,
             },
+            8 => ReplyBody::Validated { read: ReadId::decode(from)? },
             _ => return Err(DecodeError::Invalid("a reply about a transaction")),
         };
         Ok(Self { from: group, body })
@@ -460,12 +494,12 @@ impl Encode for Rejection {
             Rejection::LockTimeout => to.u8(2),
             Rejection::Busy => to.u8(3),
             Rejection::BadTimestamp => to.u8(4),
-            Rejection::NoLease => to.u8(5),
+            Rejection::NoWindow => to.u8(5),
             Rejection::Frozen(locks) => {
                 to.u8(6);
                 locks.encode(to);
             }
-            Rejection::LinkFull => to.u8(7),
+            Rejection::NoRoom => to.u8(7),
         }
     }
 }
@@ -477,9 +511,9 @@ impl Decode for Rejection {
             2 => Rejection::LockTimeout,
             3 => Rejection::Busy,
             4 => Rejection::BadTimestamp,
-            5 => Rejection::NoLease,
+            5 => Rejection::NoWindow,
             6 => Rejection::Frozen(Locks::decode(from)?),
-            7 => Rejection::LinkFull,
+            7 => Rejection::NoRoom,
             _ => return Err(DecodeError::Invalid("a rejection reason")),
         })
     }

@@ -19,7 +19,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use base::{DatabaseId, GroupId, Outbox, Time};
 use bytes::Bytes;
-pub use interface::{Counters, Effect, Input};
+pub use interface::{Counters, Effect, Input, Window};
 use reads::Reads;
 use recovery::PreparedTxn;
 use watermarks::Watermarks;
@@ -116,9 +116,7 @@ impl Participant {
                 self.reads.add_blocked_write(locks);
             }
             Input::NotProposed { token } => self.handle_not_proposed(token),
-            Input::BarrierPassed { token, lease_until } => {
-                self.handle_barrier_passed(now, token, lease_until, out)
-            }
+            Input::BarrierPassed { token, window } => self.handle_barrier_passed(now, token, window, out),
         }
     }
 
@@ -237,9 +235,9 @@ impl Participant {
         self.prepared.get(&id).is_some_and(|txn| txn.is_long)
     }
 
-    /// The end of the last open read window. Leadership must not be transferred before then.
+    /// The end of the last leased read window. Leadership must not be transferred before then.
     pub fn windows_until(&self) -> Option<Time> {
-        self.reads.open_until()
+        self.reads.leased_until()
     }
 
     /// Statistics since it became the leader.
@@ -308,6 +306,9 @@ impl Participant {
             }
             RequestBody::Release { read } | RequestBody::Abandon { read } => {
                 self.freed |= self.reads.release(read)
+            }
+            RequestBody::Validate { read, token, acknowledgement } => {
+                self.handle_validate(from, read, token, acknowledgement, out)
             }
             RequestBody::Renew { id, is_long } => self.handle_renew(now, id, is_long),
         }

@@ -1,15 +1,17 @@
-//! Cluster-wide settings of reads at followers.
+//! Cluster-wide settings of reads.
 
 use super::ClusterParameter;
 use super::parse::{boolean, integer, names, yes_no};
 use crate::Feature;
-use crate::state::Catalog;
+use crate::state::{Catalog, setting};
 use base::Duration;
 use base::database::EventClass;
 
 /// Those settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reads {
+    /// `lease-reads`.
+    pub uses_leases: bool,
     /// `follower-reads`.
     pub at_followers: bool,
     /// `stale-read-users`.
@@ -28,7 +30,12 @@ impl Reads {
 
 impl Default for Reads {
     fn default() -> Self {
-        Self { at_followers: true, stale_users: Vec::new(), staleness_max: Duration::from_millis(200) }
+        Self {
+            uses_leases: false,
+            at_followers: true,
+            stale_users: Vec::new(),
+            staleness_max: Duration::from_millis(200),
+        }
     }
 }
 
@@ -62,6 +69,7 @@ pub static PARAMETERS: [ClusterParameter<Reads>; 3] = [
 /// The settings in effect. Only leaders read while misses cause events, or replicas are known to differ.
 pub fn from_catalog(catalog: &Catalog) -> Reads {
     let mut reads = super::from_catalog(&PARAMETERS, catalog);
+    reads.uses_leases = catalog.setting(setting::CHANGED_LEASE_READS) == Some("yes");
     reads.at_followers &= catalog.supports(Feature::FollowerReads)
         && !catalog.events().has(EventClass::KeyMiss)
         && catalog.comparison().is_none_or(|comparison| comparison.differences.is_empty());

@@ -45,6 +45,7 @@ impl Catalog {
             setting::SPREAD_FOR_LOAD,
             setting::LED_ELSEWHERE,
             setting::CHANGED_ELECTION_TIMEOUT,
+            setting::CHANGED_LEASE_READS,
         ];
         let mut settings = self.settings.clone();
         settings.retain(|key, _| {

@@ -197,13 +197,12 @@ fn only_members_can_change_their_addresses() {
 
 #[test]
 fn lease_settings_are_fixed_at_bootstrap() {
-    let timing =
-        Timing { election_timeout: Duration::from_millis(450), clock_drift_permille: 20, lease_reads: false };
+    let timing = Timing { election_timeout: Duration::from_millis(450), clock_drift_permille: 20 };
     let config = InitialCluster { timing, ..InitialCluster::with_shards(4) };
     let mut catalog = Catalog::bootstrap(&config, 1, [0, 0]);
     let timing = catalog.timing();
     assert_eq!(timing.election_timeout, config.timing.election_timeout);
-    assert_eq!((timing.clock_drift_permille, timing.lease_reads), (20, false));
+    assert_eq!(timing.clock_drift_permille, 20);
     for key in setting::IMMUTABLE {
         rejected(&mut catalog, CatalogCommand::Set { key: key.to_string(), value: "1".to_string() });
         rejected(&mut catalog, CatalogCommand::Unset { key: key.to_string() });

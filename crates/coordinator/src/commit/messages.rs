@@ -25,7 +25,10 @@ impl Coordinator {
             let mut effects = std::mem::take(&mut self.commits.effects);
             for effect in effects.drain() {
                 match effect {
-                    Effect::Request { to, request } => {
+                    Effect::Request { to, mut request } => {
+                        if let RequestBody::Validate { acknowledgement, .. } = &mut request.body {
+                            *acknowledgement = raft.acknowledgement(to);
+                        }
                         raft.queue_txn_message(TxnMessage::Request { to, request })
                     }
                     Effect::Done { ticket, outcome } => self.handle_txn_outcome(io, raft, ticket, outcome),

@@ -65,6 +65,8 @@ pub struct Pipeline {
     expected_reply_bytes: u64,
     guessed_values: u64,
     has_push: bool,
+    /// Whether writes wait for it instead of joining it, so that its reads stay out of the log.
+    pub takes_only_reads: bool,
     /// The total size of the messages to publish.
     message_bytes: usize,
     /// The ACL that restricts its scripts, unless the user is unrestricted.

@@ -141,8 +141,12 @@ impl Coordinator {
     }
 
     fn coordinate_read(&mut self, env: &Env, ticket: u64, Read { parts, is_costly, deadline, .. }: Read) {
-        let can_defer = env.supports(Feature::ColdValues);
-        self.step_coordinator(env, Input::Read { ticket, parts, is_costly, can_defer, deadline });
+        let can_validate = multiraft::can_validate_windows(env);
+        let can_defer = can_validate || env.supports(Feature::ColdValues);
+        self.step_coordinator(
+            env,
+            Input::Read { ticket, parts, is_costly, can_defer, can_validate, deadline },
+        );
     }
 }
 

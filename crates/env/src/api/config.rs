@@ -55,8 +55,8 @@ pub struct Config {
     pub link_timeout: Option<Duration>,
     /// The maximum clock rate difference between nodes, in thousandths. Leases are shortened by it.
     pub clock_drift_permille: u32,
-    /// Whether reads may rely on leases. If not, every read uses ReadIndex; meant for machines that get
-    /// paused and resumed.
+    /// Whether a leader answers reads under its lease, without a round. That is safe only if no clock stands
+    /// still. A node starts with the value for a cluster that it creates, and then follows its catalog.
     pub lease_reads: bool,
     /// The maximum offset of this node's wall clock from the majority's. Beyond it, the node neither leads
     /// nor expires keys.
@@ -254,11 +254,11 @@ impl Default for OutputLimits {
 impl Config {
     /// The cluster that this node would bootstrap.
     pub fn initial_cluster(&self) -> InitialCluster {
-        let Self { election_timeout, clock_drift_permille, lease_reads, .. } = *self;
+        let Self { election_timeout, clock_drift_permille, .. } = *self;
         InitialCluster {
             addresses: self.addresses.clone(),
             shards: self.shards,
-            timing: Timing { election_timeout, clock_drift_permille, lease_reads },
+            timing: Timing { election_timeout, clock_drift_permille },
             version: self.cluster_version_max,
         }
     }
@@ -290,7 +290,7 @@ impl Default for Config {
             value_cache: None,
             link_timeout: None,
             clock_drift_permille: timing.clock_drift_permille,
-            lease_reads: timing.lease_reads,
+            lease_reads: false,
             clock_skew_max: Duration::from_millis(500),
             delta_lifetime_max: Duration::from_secs(60),
             handover_time_max: Duration::from_secs(24 * 3600),

@@ -60,7 +60,7 @@ impl SpanId {
             ReplyBody::Served { read, .. }
             | ReplyBody::Deferred { read, .. }
             | ReplyBody::ReadRejected { read, .. } => Some(SpanId::Read(*read)),
-            ReplyBody::Resolved { .. } | ReplyBody::Watermark { .. } => None,
+            ReplyBody::Resolved { .. } | ReplyBody::Watermark { .. } | ReplyBody::Validated { .. } => None,
         }
     }
 }

@@ -14,6 +14,7 @@ use super::{
     TxnMessage,
 };
 use crate::peer::Health;
+use crate::request::Confirmation;
 use crate::trace::propagation::SpanId;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{GroupId, NodeId, ReplicaId, SessionId, Time};
@@ -410,6 +411,11 @@ impl Encode for ForwardRequest {
             to.u8(4);
             to.u64(follows);
         }
+        match self.confirmation {
+            Confirmation::ByLeader => {}
+            Confirmation::ByFollower(acknowledgement) => (5u8, acknowledgement).encode(to),
+            Confirmation::Waived => to.u8(6),
+        }
         match &self.body {
             ForwardOp::Write { sequence, is_retry, op } => {
                 to.u8(1);
@@ -435,6 +441,11 @@ impl Decode for ForwardRequest {
             4 => (Some(from.u64()?), from.u8()?),
             kind => (None, kind),
         };
+        let (confirmation, kind) = match kind {
+            5 => (Confirmation::ByFollower(Decode::decode(from)?), from.u8()?),
+            6 => (Confirmation::Waived, from.u8()?),
+            kind => (Confirmation::ByLeader, kind),
+        };
         let body = match kind {
             1 => ForwardOp::Write { sequence: from.u64()?, is_retry: from.bool()?, op: from.bytes()? },
             2 | 3 => ForwardOp::Read {
@@ -445,7 +456,7 @@ impl Decode for ForwardRequest {
             },
             _ => return Err(DecodeError::Invalid("a request")),
         };
-        Ok(Self { group, session, id, watermark, follows, body })
+        Ok(Self { group, session, id, watermark, follows, confirmation, body })
     }
 }
 

@@ -2,7 +2,7 @@
 //! (`docs/decisions/0058-follower-reads.md`).
 
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{GroupId, Index, Term, UnixMillis};
+use base::{Acknowledgement, GroupId, Index, Term, UnixMillis};
 use bytes::Bytes;
 use keyspace::usage::Access;
 
@@ -11,6 +11,8 @@ use keyspace::usage::Access;
 pub enum ReadMessage {
     /// Asks the leader of these shards for their points.
     GrantRequest(RequestId, Vec<GroupId>),
+    /// Like `GrantRequest`, with the acknowledgement of each shard's follower. It may spare the leader a round.
+    AcknowledgingRequest(RequestId, Vec<(GroupId, Option<Acknowledgement>)>),
     /// The answer, or a part of it.
     Grant(Grant),
     /// The keys that a follower has read, for its leader's eviction.
@@ -90,6 +92,10 @@ impl Encode for ReadMessage {
                 (5u8, *id).encode(to);
                 replies.encode(to);
             }
+            Self::AcknowledgingRequest(id, groups) => {
+                (6u8, *id).encode(to);
+                groups.encode(to);
+            }
         }
     }
 }
@@ -102,6 +108,7 @@ impl Decode for ReadMessage {
             3 => Self::Accesses(Decode::decode(from)?, from.list()?),
             4 => Self::Delegation(Decode::decode(from)?),
             5 => Self::DelegationReply(Decode::decode(from)?, from.option()?),
+            6 => Self::AcknowledgingRequest(Decode::decode(from)?, from.list()?),
             _ => return Err(DecodeError::Invalid("a message about reads")),
         })
     }

@@ -5,6 +5,7 @@ use super::{
 use crate::archive::{ArchiveAction, ArchiveError, ArchiveRequest, Extent, Object};
 use crate::faults::Fault;
 use crate::peer::Health;
+use crate::request::Confirmation;
 use crate::trace::propagation::SpanId;
 use crate::trace::record::{Kind, TraceEvent};
 use crate::wire::backup::{
@@ -50,17 +51,21 @@ fn memory_report() -> MemoryReport {
 
 fn examples() -> Vec<(PeerMessage, &'static str)> {
     let session = SessionId { node: NodeId(3), incarnation: 5 };
-    let following = |follows, body| {
+    let confirmed = |follows, confirmation, body| {
         PeerMessage::Request(ForwardRequest {
             group: GroupId(2),
             session,
             id: 8,
             watermark: 6,
             follows,
+            confirmation,
             body,
         })
     };
+    let following = |follows, body| confirmed(follows, Confirmation::ByLeader, body);
     let request = |body| following(None, body);
+    let follower =
+        base::Acknowledgement { replica: base::ReplicaId { node: NodeId(3), generation: 1 }, term: Term(4) };
     let reply = |result| PeerMessage::Reply(ForwardReply { group: GroupId(2), session, id: 8, result });
     let header = "02000000 03000000 0500000000000000 0800000000000000";
     let leak = |text: String| -> &'static str { Box::leak(text.into_boxed_str()) };
@@ -93,6 +98,24 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
                 active_peers: vec![NodeId(5)],
             }),
             "02 0201000000000000 03000000 01 01000000 02000000 0400000000000000 00 01000000 05000000",
+        ),
+        (
+            confirmed(
+                None,
+                Confirmation::ByFollower(follower),
+                ForwardOp::Read { after: 7, is_retry: false, is_independent: false, query: Bytes::new() },
+            ),
+            leak(format!(
+                "03 {header} 0600000000000000 05 03000000 01000000 0400000000000000 02 0700000000000000 00 00000000"
+            )),
+        ),
+        (
+            confirmed(
+                None,
+                Confirmation::Waived,
+                ForwardOp::Read { after: 7, is_retry: false, is_independent: false, query: Bytes::new() },
+            ),
+            leak(format!("03 {header} 0600000000000000 06 02 0700000000000000 00 00000000")),
         ),
         (
             following(Some(4), ForwardOp::Write { sequence: 7, is_retry: false, op: Bytes::new() }),
@@ -661,6 +684,7 @@ fn read_value_and_heartbeat_encodings_are_stable() {
             "3a 03 03000000 0500000000000000",
         ),
         (ReadMessage::GrantRequest(id, vec![group]).into(), "38 01 ID 01000000 03000000"),
+        (ReadMessage::AcknowledgingRequest(id, vec![(group, None)]).into(), "38 06 ID 01000000 03000000 00"),
         (
             ReadMessage::Grant(Grant { id, catalog: Index(4), points: vec![(group, Some(point))] }).into(),
             "38 02 ID 0400000000000000 01000000 03000000 01 0500000000000000 0600000000000000 0700000000000000 01 00",

@@ -3,6 +3,7 @@
 use super::QueuedReply;
 use super::admission::Share;
 use super::failure::Failure;
+use super::held_replies::Run;
 use super::reroute::Reroute;
 use crate::diagnostics::traffic::Observed;
 use crate::multi::MultiState;
@@ -79,7 +80,7 @@ pub(crate) struct Client {
     pub(super) has_given_up: bool,
     /// It has waited while it wasn't read, so the end of its input may be older than it seems.
     has_waited_unread: bool,
-    /// Parsing waits for the pending commands. Only `order` changes this field and the next four.
+    /// Parsing waits for the pending commands. Only `order` changes this field and the next five.
     suspended: bool,
     /// The batch that orders all pending commands, if their shards don't.
     batch: Option<Batch>,
@@ -87,8 +88,10 @@ pub(crate) struct Client {
     has_more: bool,
     /// Its last pipeline had commands that `Batch::Log` can't take.
     prefers_pipeline: bool,
-    /// A message has had to wait behind `Batch::Reads` since its last pipeline.
+    /// A message has had to wait behind reads since its last pipeline.
     collects_reads: bool,
+    /// Since its last pipeline, its input has named several shards that no single step can read.
+    is_input_spread: bool,
     /// The sequence number of its last write.
     pub(super) last_write: u64,
     pub(super) failure: Option<Box<Failure>>,
@@ -135,7 +138,9 @@ pub(crate) struct Client {
     /// A multipart reply is being assembled, and nothing is sent until it is complete.
     pub(super) assembling: bool,
     pub(super) queue: VecDeque<QueuedReply>,
-    /// The total size of the ready replies in `queue`.
+    /// The entries of `queue` whose replies wait for a confirmation.
+    pub(super) runs: VecDeque<Run>,
+    /// The total size of the ready replies in `queue`, and of the held ones.
     pub(super) queued_bytes: usize,
     /// The sequence number of the first entry in `queue`.
     pub(super) first: u64,
@@ -218,6 +223,7 @@ impl Client {
             has_more: false,
             prefers_pipeline: false,
             collects_reads: false,
+            is_input_spread: false,
             last_write: 0,
             failure: None,
             reroute: Reroute::default(),
@@ -242,6 +248,7 @@ impl Client {
             held_pushes: None,
             assembling: false,
             queue: VecDeque::new(),
+            runs: VecDeque::new(),
             queued_bytes: 0,
             first: 0,
             tracked: 0,
@@ -298,6 +305,7 @@ impl Client {
             + self.transaction.bytes()
             + self.reroute.bytes()
             + waiting
+            + self.held_bytes()
             + self.output_capacity()
             + self.backlog
     }

@@ -127,6 +127,10 @@ impl Frontend<'_> {
         // The client may have connected before the users were known.
         reader
             .set_limits(Limits { unauthenticated: !authenticated && !is_passwordless, ..Limits::default() });
+        // A command that arrives in many fragments isn't scanned repeatedly.
+        if !reader.is_mid_command() {
+            self.look_ahead(connection, data);
+        }
         let (mut at, mut prefetched, mut turn) = (0, 0, Turn::default());
         loop {
             // Prefetch only at the start of a command, so that one that arrives in many fragments isn't

@@ -1,5 +1,5 @@
-//! Dispatches a command again that a shard has rejected because its database was swapped, or a read whose
-//! reply admission has dropped. Both count as rejected.
+//! Dispatches a command again that a shard has rejected because its database was swapped, a read whose
+//! reply admission has dropped, or a read whose leader was deposed. All of them count as rejected.
 //!
 //! A connection keeps its pending commands. A rejected one stays pending until the others are answered and
 //! this node has the new mapping. Then the reply queue is rebuilt in order, before more input is parsed.
@@ -40,6 +40,8 @@ pub(crate) struct Reroute {
     rejected: BTreeMap<u64, Time>,
     /// Whether a shard has rejected one of them.
     is_swapped: bool,
+    /// Whether their timeout goes on. It begins anew after a wait for memory.
+    keeps_timeout: bool,
     /// The part of the old reply queue that isn't rebuilt yet.
     backlog: VecDeque<Step>,
 }
@@ -78,7 +80,7 @@ impl Reroute {
 
     /// Whether the command with this sequence number can be dispatched again.
     pub(super) fn is_kept(&self, sequence: u64) -> bool {
-        self.find(sequence).is_some()
+        !self.find(sequence).is_empty()
     }
 
     /// Keeps the transaction of a pending EXEC.
@@ -106,7 +108,7 @@ impl Reroute {
     /// Forgets the kept commands, and returns the rejected ones.
     fn take_rejected(&mut self) -> BTreeMap<u64, Time> {
         self.clear();
-        self.is_swapped = false;
+        (self.is_swapped, self.keeps_timeout) = (false, false);
         std::mem::take(&mut self.rejected)
     }
 
@@ -116,8 +118,10 @@ impl Reroute {
         self.backlog.push_back(Step::Reply(push));
     }
 
-    fn find(&self, sequence: u64) -> Option<&Kept> {
-        self.kept.binary_search_by_key(&sequence, |kept| kept.sequence).ok().map(|at| &self.kept[at])
+    /// The commands of an entry of the reply queue. Only a run of held replies has several.
+    fn find(&self, sequence: u64) -> &[Kept] {
+        let rest = &self.kept[self.kept.partition_point(|kept| kept.sequence < sequence)..];
+        &rest[..rest.partition_point(|kept| kept.sequence == sequence)]
     }
 }
 
@@ -133,6 +137,12 @@ impl Client {
         {
             return;
         }
+        self.keep_arguments(sequence, args);
+    }
+
+    /// Keeps a command for the entry of the reply queue with this sequence number.
+    #[inline]
+    pub(super) fn keep_arguments(&mut self, sequence: u64, args: &[&[u8]]) {
         let start = self.reroute.args.len();
         args.iter().for_each(|arg| put_slice(&mut self.reroute.args, arg));
         self.reroute.kept.push(Kept {
@@ -163,6 +173,14 @@ impl Client {
         self.suspend();
     }
 
+    /// Has the pending commands with these sequence numbers dispatched again. They have arrived at `since`.
+    #[cold]
+    pub(super) fn repeat_within_timeout(&mut self, sequences: &[u64], since: Time) {
+        self.reroute.rejected.extend(sequences.iter().map(|sequence| (*sequence, since)));
+        self.reroute.keeps_timeout = true;
+        self.suspend();
+    }
+
     /// Exchanges its transaction with that of the backlog's first command, behind which a MULTI may have
     /// begun. A WATCH was the last to be dispatched, and adds to the connection's own.
     fn exchange_transactions(&mut self) {
@@ -181,15 +199,20 @@ impl Client {
                 self.reroute.backlog.push_front(Step::Reply(entry));
                 continue;
             };
-            let kept = self.reroute.find(self.next_sequence()).expect("a rejected command was kept");
-            let (index, args) = (kept.index, self.reroute.args[kept.args.clone()].to_vec());
             if !pushes.is_empty() {
                 self.queued_bytes += pushes.len();
                 let pushes = QueuedReply::Ready { reply: pushes.into(), tracked: false, continues: false };
                 self.reroute.backlog.push_front(Step::Reply(pushes));
             }
-            let transaction = self.reroute.transactions.remove(&self.next_sequence()).unwrap_or_default();
-            self.reroute.backlog.push_front(Step::Command { index, args, spec, muted, transaction });
+            let sequence = self.next_sequence();
+            let commands = self.reroute.find(sequence).iter();
+            let commands =
+                Vec::from_iter(commands.map(|it| (it.index, self.reroute.args[it.args.clone()].to_vec())));
+            base::invariant!("a rejected command was kept", !commands.is_empty());
+            for (index, args) in commands.into_iter().rev() {
+                let transaction = self.reroute.transactions.remove(&sequence).unwrap_or_default();
+                self.reroute.backlog.push_front(Step::Command { index, args, spec, muted, transaction });
+            }
         }
         // Late replies to the old tickets are ignored.
         (self.first, self.tracked) = (end, 0);
@@ -210,7 +233,7 @@ impl Frontend<'_> {
         }
         let route = (self.raft.view().swaps.epoch(), self.raft.database(client.database()));
         if client.pending() > 0 {
-            let are_separate = matches!(client.batch(), None | Some(Batch::Reads));
+            let are_separate = matches!(client.batch(), None | Some(Batch::Reads(_)));
             let may_block =
                 client.batch().is_none() && (spec.flags.has(Flags::BLOCKING) || spec.container() == id::JOB);
             if may_block || route.0 != client.reroute.route.0 || are_separate && route != client.reroute.route
@@ -252,8 +275,9 @@ impl Frontend<'_> {
         }
         self.connections.admission.release_all(client);
         if !client.reroute.is_swapped {
+            let since = if client.reroute.keeps_timeout { since } else { self.env.now() };
             client.detach_queue();
-            client.restart_timeout(self.env.now());
+            client.restart_timeout(since);
             return true;
         }
         let since = self.coordinator.timeout_start_after_swap(client.id, since);

@@ -3,7 +3,7 @@
 //! The invariant is stated with the connection's state, in `connection::client::order`.
 
 use super::route::{Route, is_pipeline_barrier};
-use crate::connection::Batch;
+use crate::connection::{Batch, Client};
 use crate::frontend::Frontend;
 use base::database::EventClass;
 use base::{DatabaseIndex, GroupId};
@@ -12,6 +12,9 @@ use coordinator::commit::pipeline::{BYTES_MAX, takes_elements};
 use coordinator::split::Split;
 use env::api::PipelineOrder;
 use env::request::ConnectionId;
+
+/// The number of commands whose keys tell whether a connection's input is spread.
+const LOOK_AHEAD_MAX: usize = 128;
 
 /// How a command proceeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +47,11 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(connection) else { return Path::Direct };
         let (batch, has_more, has_pending) = (client.batch(), client.has_more(), client.pending() > 0);
         client.isolate_nested_command();
+        if let Some(route) = route.filter(|_| batch == Some(Batch::Held))
+            && self.env.config().pipeline_order == PipelineOrder::Shard
+        {
+            return self.choose_path_behind_held_replies(spec, args, route);
+        }
         let is_open = !self.state.pipeline.is_empty();
         // Without a batch, only messages are pending, and they have left.
         let is_first = !has_pending || is_ordered && batch.is_none();
@@ -61,7 +69,9 @@ impl Frontend<'_> {
         } else if is_ordered && spec.id == id::EXEC {
             // Even as the only request of a pipeline, one with a script can share a batch with other clients.
             let opens = has_more || may_wait && client.transaction.contains(|it| it.scope == Scope::Script);
-            (is_open || is_first && opens) && self.exec_joins_pipeline(connection)
+            (is_open || is_first && opens)
+                && !self.state.pipeline.takes_only_reads
+                && self.exec_joins_pipeline(connection)
         } else if spans_shards && self.env.config().pipeline_order != PipelineOrder::Strict {
             (is_open || is_first && has_more) && self.joins_pipeline(connection, spec, args, route)
         } else if is_ordered && self.join_shared_cut(connection, spec, args, has_more && !has_pending) {
@@ -89,11 +99,17 @@ impl Frontend<'_> {
         args: &[&[u8]],
         route: &Route<'_>,
     ) -> Path {
-        let Some(client) = self.connections.get(connection) else { return Path::Direct };
+        let Some(client) = self.connections.at(connection) else { return Path::Direct };
         let (current, has_more, has_pending) = (client.batch(), client.has_more(), client.pending() > 0);
-        let collects = has_more && client.prefers_pipeline(spec.is_write()) && current.is_none();
-        let is_plain = is_small(args)
-            && !(spec.flags.has(Flags::BLOCKING) && command::blocking::timeout_ms(spec, args).is_some());
+        if current == Some(Batch::Held) {
+            return self.choose_path_behind_held_replies(spec, args, route);
+        }
+        let may_open = has_more && current.is_none();
+        let is_preferred = may_open && client.prefers_pipeline(spec.is_write());
+        let is_spread =
+            may_open && client.is_input_spread() && self.opens_cross_shard_read(client, spec, route);
+        let collects = is_preferred || is_spread;
+        let is_plain = is_plain(spec, args);
         if !self.state.pipeline.is_empty() {
             let index = client.database();
             let joins = is_plain
@@ -101,18 +117,26 @@ impl Frontend<'_> {
                 && self.joins_pipeline(connection, spec, args, Some(route));
             return if joins { Path::Collect } else { Path::Wait };
         }
+        self.state.pipeline.takes_only_reads = is_spread;
         let batch = match *route {
             Route::One(_) if !is_plain || collects => Batch::Pipeline,
             Route::One(group) if group == self.raft.view().local_group => Batch::Log(group),
-            Route::One(group) if !spec.is_write() && current != Some(Batch::Log(group)) => Batch::Reads,
+            Route::One(group) if !spec.is_write() && current != Some(Batch::Log(group)) => {
+                // Nothing would order the reads of different shards.
+                Batch::Reads(if base::bug!(self.env.config().bugs.reads.shards_race) {
+                    GroupId::META
+                } else {
+                    group
+                })
+            }
             // With several shards, the next command might be on another, and would have to wait.
             Route::One(group) if self.raft.is_sole_shard(self.env, group) => Batch::Log(group),
             _ => Batch::Pipeline,
         };
-        let is_lease_read = !spec.is_write()
+        let is_local_read = !spec.is_write()
             && !has_pending
             && matches!(route, Route::Split(split) if split.groups().all(|it| self.raft.is_serving(it)));
-        let opens = batch == Batch::Pipeline && has_more && is_plain && !is_lease_read;
+        let opens = batch == Batch::Pipeline && has_more && is_plain && !is_local_read;
         let path = match current {
             None if opens && self.joins_pipeline(connection, spec, args, Some(route)) => Path::Collect,
             None if has_pending && !matches!(route, Route::One(_)) => Path::Wait,
@@ -120,14 +144,62 @@ impl Frontend<'_> {
             Some(current) if current == batch && batch != Batch::Pipeline => Path::Direct,
             Some(_) => Path::Wait,
         };
-        let Some(client) = self.connections.get(connection).filter(|_| path != Path::Wait) else {
+        self.state.pipeline.takes_only_reads &= path == Path::Collect;
+        let Some(client) = self.connections.get(connection) else { return path };
+        if path == Path::Wait {
+            // `look_ahead` misses inline commands, and local reads that wait for the disk or a lock.
+            if let (Some(Batch::Reads(_)), Batch::Reads(_)) = (current, batch) {
+                client.record_spread_input();
+            }
             return path;
-        };
+        }
         client.join_batch(batch);
         if spec.is_write() {
             client.record_write();
         }
         path
+    }
+
+    /// Only a read that this node's leaders can execute at once may follow held replies.
+    #[inline]
+    fn choose_path_behind_held_replies(&self, spec: &Spec, args: &[&[u8]], route: &Route<'_>) -> Path {
+        let is_local = match route {
+            Route::One(group) => self.raft.is_serving(*group),
+            Route::Split(split) => split.groups().all(|group| self.raft.is_serving(group)),
+            Route::Optimistic => false,
+        };
+        if is_local && !spec.is_write() && is_plain(spec, args) { Path::Direct } else { Path::Wait }
+    }
+
+    /// Records whether a connection's next commands name several shards, of which another node leads one. Reads
+    /// would then wait for a round trip at each change of the shard, unless they form one cross-shard read.
+    #[inline]
+    pub(crate) fn look_ahead(&mut self, connection: ConnectionId, input: &[u8]) {
+        let (view, Some(client)) = (self.raft.view(), self.connections.get(connection)) else { return };
+        if view.shards.len() == 1 || self.env.peers().is_empty() {
+            return;
+        }
+        let keys = resp::request::peek_keys(input).take(LOOK_AHEAD_MAX).filter(|(key, _)| !key.is_empty());
+        let (mut first, mut has_several, mut has_remote) = (None, false, false);
+        let is_spread = keys.map(|(key, _)| view.slots.group_of_key(key)).any(|group| {
+            has_several |= *first.get_or_insert(group) != group;
+            has_remote |= !self.raft.is_serving(group);
+            has_several && has_remote
+        });
+        if is_spread {
+            client.record_spread_input();
+        }
+    }
+
+    /// Whether a command of spread input should open a cross-shard read.
+    fn opens_cross_shard_read(&self, client: &Client, spec: &Spec, route: &Route<'_>) -> bool {
+        let (Route::One(group), view) = (route, self.raft.view()) else { return false };
+        let is_stale =
+            view.reads.accepts_stale(client.user().name()) && self.raft.is_follower_read(*group, spec);
+        !spec.is_write()
+            && *group != view.local_group
+            && !is_stale
+            && !base::bug!(self.env.config().bugs.reads.shards_race)
     }
 
     /// Whether a small command that doesn't block can join the pipeline that is being collected, or open one.
@@ -152,8 +224,12 @@ impl Frontend<'_> {
             |group: GroupId| self.raft.leader_state(group).is_some_and(|hint| hint.missing_since.is_none());
         // A transaction hides the access times that OBJECT reports, and one that writes reports no misses.
         let reports_usage = spec.container() == id::OBJECT
-            || spec.is_readonly() && self.raft.event_classes().has(EventClass::KeyMiss);
+            || spec.is_readonly()
+                && !open.takes_only_reads
+                && self.raft.event_classes().has(EventClass::KeyMiss);
+        let is_plain_read = !spec.is_write() && route.is_some_and(|route| !route.is_optimistic(spec));
         !open.is_full()
+            && (is_plain_read || !open.takes_only_reads)
             && !reports_usage
             && !self.may_pass_blocked_client(index, spec, args)
             && match route.filter(|route| !route.is_optimistic(spec)) {
@@ -223,6 +299,13 @@ impl Frontend<'_> {
 #[inline]
 fn is_small(args: &[&[u8]]) -> bool {
     args.iter().map(|arg| arg.len()).sum::<usize>() <= BYTES_MAX
+}
+
+/// Whether a command is small, and doesn't block.
+#[inline]
+fn is_plain(spec: &Spec, args: &[&[u8]]) -> bool {
+    is_small(args)
+        && !(spec.flags.has(Flags::BLOCKING) && command::blocking::timeout_ms(spec, args).is_some())
 }
 
 /// Whether a command reads or changes anything that other clients see. The others, such as SELECT and MULTI,

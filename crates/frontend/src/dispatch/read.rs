@@ -4,37 +4,48 @@
 //! Invariant: a connection's pending commands on a shard are all at the follower, or the last of them is on
 //! its way to the leader, and the next must follow it.
 
-use crate::connection::Batch;
+use crate::connection::{Batch, Client};
 use crate::frontend::Frontend;
 use base::GroupId;
-use env::Io;
 use env::request::{ConnectionId, Waiter};
 use env::trace::TraceKey;
 use env::trace::record::Kind;
-use multiraft::replica::Replica;
+use env::{Env, Io};
+use multiraft::{LocalRead, MultiRaft};
 use shard::op::{Invocation, encode_invocation};
 
 impl Frontend<'_> {
+    /// Returns false if the read must wait for its connection's held replies.
     pub(super) fn submit_read(
         &mut self,
         connection: ConnectionId,
         group: GroupId,
         invocation: &Invocation<'_>,
-    ) {
-        let ordered = self.connections.get(connection).is_some_and(|client| client.has_pending_at(group));
+    ) -> bool {
+        let Some(client) = self.connections.at(connection) else { return true };
+        let (ordered, is_behind_run) = (client.has_pending_at(group), client.has_held_replies());
         let mut yields = false;
         if !ordered
-            && let Some(read) =
-                self.raft.lease_read(&mut Io::new(self.env, self.connections), group, invocation, &mut yields)
+            && (client.can_hold_reply() || self.raft.is_leased(self.env, group))
+            && let Some(read) = self.raft.begin_local_read(
+                &mut Io::new(self.env, self.connections),
+                group,
+                invocation,
+                &mut yields,
+            )
         {
             self.trace_read(connection, group, Kind::Read, 0);
-            return self
-                .connections
-                .reply_now(connection, |out| self.raft.run_lease_read(self.env, read, invocation, out));
+            self.reply_to_local_read(connection, &invocation.args, &[read], |raft, env, out| {
+                raft.run_local_read(env, &read, invocation, out)
+            });
+            return true;
+        }
+        if is_behind_run {
+            return false;
         }
         if self.raft.is_follower_read(group, invocation.spec) {
             if self.read_at_follower(connection, group, invocation, ordered) {
-                return;
+                return true;
             }
             self.env.counters_mut().follower_read_fallbacks += 1;
         }
@@ -52,11 +63,40 @@ impl Frontend<'_> {
             query.into(),
             ordered,
         );
-        // Later commands must not overtake a read that waits for a ReadIndex round or yields to a woken
-        // client. Behind a long one, they would pile up.
-        let round = self.raft.replica(group).is_some_and(Replica::has_quorum_reads);
-        if let Some(client) = self.connections.get(connection).filter(|_| round || yields) {
+        // Later commands must not overtake a read that yields to a woken client. Behind a long one, they would
+        // pile up. And a connection that always awaits a round would never return to the faster path.
+        let is_stuck = ordered
+            && self.raft.is_serving(group)
+            && !self.raft.is_leased(self.env, group)
+            && !self.raft.has_value_caches();
+        if let Some(client) = self.connections.get(connection)
+            && (yields || is_stuck && !client.has_more() && client.batch() == Some(Batch::Reads(group)))
+        {
             client.suspend_while_pending();
+        }
+        true
+    }
+
+    /// Replies to a command that this node's leaders have permitted with `reads`. The reply is held back until
+    /// those and the connection's earlier reads are confirmed.
+    #[inline]
+    pub(crate) fn reply_to_local_read(
+        &mut self,
+        connection: ConnectionId,
+        args: &[&[u8]],
+        reads: &[LocalRead],
+        write: impl FnOnce(&mut MultiRaft, &mut Env, &mut Vec<u8>),
+    ) {
+        let is_behind_run = self.connections.at(connection).is_some_and(Client::has_held_replies);
+        let write = |out: &mut Vec<u8>| write(self.raft, self.env, out);
+        if !is_behind_run && reads.iter().all(LocalRead::is_confirmed) {
+            return self.connections.reply_now(connection, write);
+        }
+        let Some(ticket) = self.connections.hold_reply(connection, args, write) else { return };
+        for read in reads {
+            if self.raft.hold_replies(self.env, read, ticket) {
+                self.connections.await_round(connection);
+            }
         }
     }
 
@@ -98,7 +138,7 @@ impl Frontend<'_> {
         // A connection that always has a read pending would never return to the faster path.
         if (follows_forwarded || stale.is_some())
             && !client.has_more()
-            && client.batch() == Some(Batch::Reads)
+            && client.batch() == Some(Batch::Reads(group))
         {
             client.suspend();
         }

@@ -149,13 +149,13 @@ impl Searcher<'_> {
 
     /// Begins searches with one cut, which has this id. Unless it `may_follow`, the leaders take it.
     pub(super) fn begin_together(&mut self, id: u64, mut searches: Vec<Search>, may_follow: bool) {
-        if !(may_follow && self.fork_at_followers(id, &mut searches)) {
+        if !(may_follow && self.fork_locally(id, &mut searches)) {
             self.take_cut(id, &mut searches);
         }
         self.active.extend(searches.into_iter().map(|search| (search.id, search)));
     }
 
-    /// Continues a search whose shards this node's followers have forked.
+    /// Continues a search whose shards this node's replicas have forked.
     pub(super) fn handle_forks(&mut self, id: u64, forks: Vec<Fork>) -> Ready {
         let mut search = self.active.remove(&id)?;
         let next = self.search_forks(&mut search, forks);
@@ -312,7 +312,7 @@ impl Searcher<'_> {
         if let Some(fork) = self.fork_stale(search) {
             return self.search_forks(search, vec![fork]);
         }
-        if !self.fork_at_followers(search.id, std::slice::from_mut(search)) {
+        if !self.fork_locally(search.id, std::slice::from_mut(search)) {
             self.take_cut(search.id, std::slice::from_mut(search));
         }
         None
@@ -327,11 +327,13 @@ impl Searcher<'_> {
         Some(fork)
     }
 
-    fn fork_at_followers(&mut self, id: u64, searches: &mut [Search]) -> bool {
+    /// Begins to fork the indexes at this node's leaders or followers. Returns whether it did.
+    fn fork_locally(&mut self, id: u64, searches: &mut [Search]) -> bool {
         searches.iter_mut().for_each(|search| search.begin_round(Round::Cut, 0));
         let waiter = Waiter::Search { id, group: GroupId::META, since: searches[0].since };
         let indexes = searches.iter().map(|it| (&it.prepared.definition, it.prepared.epoch));
-        self.raft.fork_at_followers(self.env, waiter, indexes)
+        self.raft.fork_and_confirm(&mut Io::new(self.env, self.connections), waiter, indexes.clone())
+            || self.raft.fork_at_followers(self.env, waiter, indexes)
     }
 
     /// Searches local forks of all shards.

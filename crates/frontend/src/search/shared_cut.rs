@@ -99,7 +99,7 @@ impl Frontend<'_> {
     fn searches_at_once(&mut self, connection: ConnectionId) -> bool {
         let (view, client) = (self.raft.view(), self.connections.at(connection));
         match view.shards[..] {
-            _ if view.shards.iter().all(|group| self.raft.is_serving(*group)) => true,
+            _ if view.shards.iter().all(|group| self.raft.is_leased(self.env, *group)) => true,
             [only] if client.is_some_and(|it| view.reads.accepts_stale(it.user().name())) => {
                 self.raft.stale_grant(self.env, only).is_some()
             }

@@ -1,7 +1,7 @@
 //! Reads and searches over several shards, at followers.
 //!
 //! A node that leads them all takes their points in one step. If nothing is locked at any, the parts show
-//! each transaction whole or not at all, as in a split lease read. If one part fails, the whole cut does.
+//! each transaction whole or not at all, as in a split local read. If one part fails, the whole cut does.
 
 use super::{is_locked, suits_followers};
 use crate::groups::MultiRaft;
@@ -10,6 +10,7 @@ use crate::replica::Replica;
 use crate::shared::Context;
 use base::{GroupId, MappingEpoch};
 use bytes::Bytes;
+use catalog::Feature;
 use env::Env;
 use env::request::Waiter;
 use env::trace::record::Kind;
@@ -30,7 +31,7 @@ pub struct CutResult {
 
 /// A node's cuts.
 #[derive(Debug, Default)]
-pub(super) struct Cuts {
+pub(crate) struct Cuts {
     last_id: u64,
     active: BTreeMap<u64, Cut>,
     finished: VecDeque<(Waiter, Option<CutResult>)>,
@@ -99,7 +100,12 @@ impl Cuts {
         } else {
             env.counters_mut().follower_read_fallbacks += 1;
         }
-        self.finished.push_back((waiter, is_read.then_some(result)));
+        self.report(waiter, is_read.then_some(result));
+    }
+
+    /// Queues the end of a cut for `MultiRaft::poll_cut`.
+    pub(crate) fn report(&mut self, waiter: Waiter, result: Option<CutResult>) {
+        self.finished.push_back((waiter, result));
     }
 }
 
@@ -146,11 +152,17 @@ impl MultiRaft {
     fn begin_cut(&mut self, env: &mut Env, waiter: Waiter, parts: Vec<(GroupId, Work)>) -> bool {
         let mut leaders = parts.iter().map(|(group, work)| {
             let (replica, leader) = self.granting_leader(env, *group)?;
-            work.is_possible(&replica.machine).then_some(leader)
+            // A leader that needs a round grants each shard by itself.
+            let is_granted_at_once = || {
+                env.config().lease_reads
+                    || env.supports(Feature::ClocklessReads)
+                        && replica.raft.leader().is_some_and(|leader| replica.raft.is_quorum_with(leader))
+            };
+            let has_one_grant = *group == parts[0].0 || is_granted_at_once();
+            (has_one_grant && work.is_possible(&replica.machine)).then_some(leader)
         });
         let may_differ = base::bug!(env.config().bugs.reads.cut_mixes_grants);
-        let first =
-            leaders.next().flatten().filter(|_| env.config().lease_reads || self.view.shards.len() == 1);
+        let first = leaders.next().flatten();
         if first.is_none() || !leaders.all(|leader| leader == first || may_differ) {
             env.counters_mut().follower_read_fallbacks += 1;
             return false;
@@ -169,6 +181,9 @@ impl MultiRaft {
 impl Replica {
     /// Reads a part at the point where this replica is, or fails its cut.
     pub(super) fn end_part(&mut self, cx: &mut Context, part: Part, point: Option<Point>) {
+        // This follower's request has confirmed the leader only up to the time of sending. If it has voted
+        // since, a new leader may have changed this shard before the points of the others were taken.
+        let point = point.filter(|point| point.term == self.raft.term());
         let point = point.filter(|point| match &part.work {
             Work::Operations(it) => decode(it)
                 .is_some_and(|op| self.permits_read(cx.shared, &op, point) && !is_cold(&self.machine, &op)),

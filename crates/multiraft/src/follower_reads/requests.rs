@@ -3,7 +3,8 @@
 use super::queue::{BatchState, SentRequest};
 use super::round_trip;
 use crate::groups::{MultiRaft, ReplicaState};
-use base::{Duration, GroupId, NodeId, Time};
+use base::{Acknowledgement, Duration, GroupId, NodeId, Time};
+use catalog::Feature;
 use env::Io;
 use env::wire::reads::{Grant, ReadMessage, RequestId};
 use std::collections::{BTreeMap, VecDeque};
@@ -60,6 +61,11 @@ impl MultiRaft {
         self.shared.follower_reads.requests.next_number
     }
 
+    /// The local follower's statement that it still follows its leader, for a request that is sent now.
+    pub fn acknowledgement(&self, group: GroupId) -> Option<Acknowledgement> {
+        self.replica(group)?.raft.acknowledgement()
+    }
+
     /// Sends one request to each node that leads a shard with new reads.
     pub(super) fn flush_grant_requests(&mut self, io: &mut Io) {
         let (now, requests) = (io.env.now(), &mut self.shared.follower_reads.requests);
@@ -86,7 +92,14 @@ impl MultiRaft {
                 }
             }
             let id = RequestId { incarnation: io.env.session().incarnation, number };
-            io.env.send(leader, &ReadMessage::GrantRequest(id, groups).into());
+            let message = match io.env.supports(Feature::ClocklessReads) {
+                true => {
+                    let groups = groups.into_iter().map(|group| (group, self.acknowledgement(group)));
+                    ReadMessage::AcknowledgingRequest(id, groups.collect())
+                }
+                false => ReadMessage::GrantRequest(id, groups),
+            };
+            io.env.send(leader, &message.into());
         }
         if has_late {
             self.expire_batches(io);

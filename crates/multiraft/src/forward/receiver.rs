@@ -1,9 +1,7 @@
 //! The leader's side of forwarding: executes each gateway's requests in the order in which they were sent.
 //!
 //! A write is proposed if it is the next of its session, answered from the session table if it was already
-//! executed, and rejected as out of order if an earlier one is missing. While a read of a session is in a
-//! ReadIndex round, the session's later requests wait, so that no command of the same connection overtakes
-//! it.
+//! executed, and rejected as out of order if an earlier one is missing.
 
 use crate::replica::Replica;
 use crate::replica::large_reads::awaits_link;
@@ -11,7 +9,7 @@ use crate::shared::Context;
 use base::{NodeId, SessionId};
 use bytes::Bytes;
 use env::Env;
-use env::request::{Outcome, Waiter};
+use env::request::{Confirmation, Outcome, Waiter};
 use env::trace::record::Kind;
 use env::wire::{ForwardOp, ForwardRequest};
 use shard::errors::RequestError;
@@ -29,7 +27,9 @@ pub(crate) struct SessionState {
     last: u64,
     /// The id of the last read that was not a resend.
     last_read: u64,
-    /// Requests waiting behind a read, for a lock or for the link.
+    /// The last round that one of its reads has waited for.
+    pub(crate) last_round: raft::Round,
+    /// Requests waiting for a lock or for the link.
     queued: VecDeque<ForwardRequest>,
     /// The gateway's highest ack watermark: it no longer waits for any write below it.
     watermark: u64,
@@ -59,6 +59,7 @@ impl Replica {
                 session: request.session,
                 last,
                 last_read: 0,
+                last_round: raft::Round::default(),
                 queued: VecDeque::new(),
                 watermark: 0,
                 rejected: BTreeMap::new(),
@@ -75,7 +76,7 @@ impl Replica {
             && !awaits_link(&mut self.machine, cx.env, &request)
         {
             base::mark!("fetch_bypasses_waiting_session");
-            return self.read(cx, waiter, query.clone(), false);
+            return self.read(cx, waiter, query.clone(), false, request.confirmation);
         }
         let waits = self.queued_of(session).is_some_and(|queued| !queued.is_empty())
             || self.must_wait(cx.env, &request);
@@ -137,7 +138,7 @@ impl Replica {
 
     fn serve_in_order(&mut self, cx: &mut Context, request: ForwardRequest) {
         let ordered = self.needs_log_position(cx.env, &request);
-        let ForwardRequest { session, id, watermark, body, .. } = request;
+        let ForwardRequest { session, id, watermark, confirmation, body, .. } = request;
         let waiter = Waiter::Forwarded { session, id };
         let state = self.sessions.get_mut(&session.node).expect("the session exists");
         state.advance_watermark(watermark);
@@ -203,31 +204,18 @@ impl Replica {
                 if !is_retry {
                     state.last_read = id;
                 }
-                self.read(cx, waiter, query, ordered);
+                self.read(cx, waiter, query, ordered, confirmation);
             }
         }
     }
 
-    /// Whether a session's next request must wait for something else than a lock.
+    /// Whether a session's next request must wait for its link.
     fn must_wait(&mut self, env: &Env, request: &ForwardRequest) -> bool {
-        if awaits_link(&mut self.machine, env, request) {
+        let waits = awaits_link(&mut self.machine, env, request);
+        if waits {
             base::mark!("large_read_waits_for_link");
-            return true;
         }
-        self.would_overtake(env, request)
-    }
-
-    /// Whether `request` would overtake a read of its session that is in a ReadIndex round. Only a read that
-    /// needs such a round itself wouldn't.
-    fn would_overtake(&self, env: &Env, request: &ForwardRequest) -> bool {
-        self.has_quorum_read_from(request.session.node)
-            && match &request.body {
-                ForwardOp::Write { .. } => true,
-                ForwardOp::Read { .. } => {
-                    self.raft.lease_read(env.now()).is_ok()
-                        || !self.is_idle() && self.needs_log_position(env, request)
-                }
-            }
+        waits
     }
 
     /// Whether a read must follow the proposals so far. The applied state of a busy key may never be free of
@@ -258,6 +246,7 @@ impl Replica {
             id,
             watermark: 0,
             follows: None,
+            confirmation: Confirmation::ByLeader,
             body,
         });
     }
@@ -288,7 +277,7 @@ impl Replica {
         })
     }
 
-    /// Resumes the sessions that were blocked by a read, a lock or their link.
+    /// Resumes the sessions that were blocked by a lock or their link.
     pub(crate) fn resume_sessions(&mut self, cx: &mut Context) {
         let nodes: Vec<NodeId> = self
             .sessions

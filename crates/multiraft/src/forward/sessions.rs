@@ -5,8 +5,9 @@ use crate::groups::{MultiRaft, ReplicaState};
 use base::codec::Decode;
 use base::{GroupId, NodeId};
 use bytes::Bytes;
+use catalog::Feature;
 use catalog::command::CatalogCommand;
-use env::request::{Outcome, Request, Waiter};
+use env::request::{Confirmation, Outcome, Request, Waiter};
 use env::wire::{ForwardOp, ForwardReply, ForwardRequest, ForwardResult, PeerMessage};
 use env::{Env, Io};
 use shard::errors::RequestError;
@@ -51,7 +52,15 @@ impl MultiRaft {
             {
                 replica.report_accesses(io.env);
             }
-            for request in due {
+            let acknowledgement = self.acknowledgement(group);
+            for mut request in due {
+                request.confirmation = match (request.confirmation, &request.body, acknowledgement) {
+                    _ if !io.env.supports(Feature::ClocklessReads) => Confirmation::ByLeader,
+                    (Confirmation::ByLeader, ForwardOp::Read { .. }, Some(it)) => {
+                        Confirmation::ByFollower(it)
+                    }
+                    (confirmation, ..) => confirmation,
+                };
                 if leader == Some(io.env.me()) {
                     self.free_memory(io);
                     if let Some(replica) = self.replicas[index].active_mut() {

@@ -9,7 +9,10 @@ use catalog::Catalog;
 use catalog::settings::{durability, encodings, failover, reads};
 use catalog::view::{CatalogView, databases_of, quorums_of};
 use env::Env;
+use env::api::Level;
 use std::sync::Arc;
+
+const LEASES_IGNORED: &str = "--lease-reads yes is ignored: it applies to a new cluster only, and this one has lease-reads no. Change it with CONFIG SET lease-reads";
 
 /// The differences between two catalog views that other layers act on.
 #[derive(Debug)]
@@ -113,6 +116,10 @@ impl MultiRaft {
         env.set_detailed_events(event_classes.has_any(EventClasses::DETAILED));
         (self.shared.encodings, self.shared.memory.limits, self.shared.catalog_index) =
             (encodings, memory, as_of);
+        env.config_mut().lease_reads = reads.uses_leases;
+        if std::mem::take(&mut self.was_started_with_leases) && !reads.uses_leases {
+            env.log(Level::Warn, LEASES_IGNORED);
+        }
         self.replicas_min = durability.replicas_min;
         env.fsync_mut().set_every_second(durability.every_second);
         for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {

@@ -182,7 +182,6 @@ pub(crate) fn make_raft(env: &mut Env, id: ReplicaId, group: GroupId, recovered:
         promises: config.promises,
         heartbeat_interval: config.heartbeat_interval,
         clock_drift_permille: config.clock_drift_permille,
-        lease_reads: config.lease_reads,
         append_bytes_max: config.append_bytes_max,
         inflight_bytes_max: INFLIGHT_BYTES_MAX,
         // A client that changes a setting, user or database may use it through another node right away.

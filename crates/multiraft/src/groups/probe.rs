@@ -1,6 +1,7 @@
 //! Invariant checks, and views of the replicas for the simulator's checkers.
 
 use super::MultiRaft;
+use crate::confirmations::lease_time;
 use crate::replica::Replica;
 use base::{Core, GroupId, Index, ReplicaId, Slot, Term};
 use env::Env;
@@ -96,7 +97,7 @@ impl MultiRaft {
 fn split_probe(replica: &Replica, env: &Env) -> SplitProbe {
     let own = replica.machine.ownership();
     let serves =
-        replica.is_serving() && replica.raft.lease_read(env.now()).is_ok() && !replica.must_apply_first();
+        replica.is_serving() && replica.raft.is_leased(lease_time(env)) && !replica.must_apply_first();
     let last_slot =
         replica.machine.checked_slots().map_or(Slot::of_hash(Slot::COUNT - 1), |slots| slots.last);
     SplitProbe {

@@ -90,7 +90,6 @@ impl Replica {
         }
         // Until then, new values would count as fixed in memory.
         self.machine.keyspace_mut().into_iter().for_each(Keyspace::track_changed_values);
-        self.serve_confirmed_reads(cx);
         // For the meta group too, so that a node that restarts alone still knows its databases and their
         // modes.
         if self.group.is_meta() || has_config_change {

@@ -35,23 +35,34 @@ impl Replica {
         }
     }
 
-    /// Shortens the window of a read at shard time `read_at`, so that none of its keys expires within it.
-    pub(super) fn window_before_expiry(
+    /// A time no later than the first at which a key of a read expires. The read is at shard time `read_at`.
+    /// Its keys are looked up only if any key of the shard expires within its `window`.
+    pub(super) fn first_expiry_of_part(
         &self,
         env: &Env,
         query: &[u8],
         read_at: UnixMillis,
-        mut window: Duration,
-    ) -> Duration {
-        if self.has_expiry_within(env, window)
-            && let Some((_, part)) = lock_set::decode(query)
-        {
-            lock_set::visit_locks(&Op::Transaction(part), &mut |database, key, _| {
-                window = window.min(self.time_left(env, database, key, read_at).unwrap_or(window));
-                true
-            });
+        window: Duration,
+    ) -> Option<UnixMillis> {
+        if !self.has_expiry_within(env, window) {
+            return self
+                .machine
+                .next_expiry()
+                .filter(|_| !base::bug!(self.machine.bugs().expiry_ignores_readers));
         }
-        window
+        let (keyspace, (_, part), mut first) = (self.machine.keyspace()?, lock_set::decode(query)?, None);
+        lock_set::visit_locks(&Op::Transaction(part), &mut |database, key, _| {
+            let deadline = key.and_then(|key| keyspace.first_deadline(database, key, read_at));
+            first = first.into_iter().chain(deadline).min();
+            true
+        });
+        first
+    }
+
+    /// The least time that passes until the shard's time reaches `deadline`.
+    pub(super) fn time_until(&self, env: &Env, deadline: UnixMillis) -> Duration {
+        // The current millisecond may be almost over.
+        Duration::from_millis(self.time(env).plus(1).until(deadline))
     }
 
     fn has_expiry_within(&self, env: &Env, span: Duration) -> bool {
@@ -69,8 +80,6 @@ impl Replica {
         key: Option<&[u8]>,
         read_at: UnixMillis,
     ) -> Option<Duration> {
-        let deadline = self.machine.keyspace()?.first_deadline(database, key?, read_at)?;
-        // The current millisecond may be almost over.
-        Some(Duration::from_millis(self.time(env).plus(1).until(deadline)))
+        Some(self.time_until(env, self.machine.keyspace()?.first_deadline(database, key?, read_at)?))
     }
 }

@@ -1,23 +1,26 @@
-//! The leader's side of reads at followers. It treats a request for a point as a read: it answers under its
-//! lease, or after a ReadIndex round.
+//! The leader's side of reads at followers. It treats a request for a point as a read. The follower's own
+//! acknowledgement or the lease confirms it at once, and otherwise a round does.
 
 use super::Replica;
-use super::read::Read;
+use crate::confirmations::HeldResult;
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::{Context, Shared};
-use base::{GroupId, NodeId};
-use bytes::Bytes;
-use env::request::Waiter;
+use base::{Acknowledgement, GroupId, NodeId};
 use env::wire::reads::{Grant, Point, ReadMessage, RequestId};
 use env::{Env, Io};
-use raft::LeaseReadError;
 
 impl MultiRaft {
-    /// Answers in one step, except for the shards that need a ReadIndex round.
-    pub fn handle_grant_request(&mut self, io: &mut Io, from: NodeId, id: RequestId, groups: &[GroupId]) {
+    /// Answers in one step, except for the shards that need a round.
+    pub fn handle_grant_request(
+        &mut self,
+        io: &mut Io,
+        from: NodeId,
+        id: RequestId,
+        groups: &[(GroupId, Option<Acknowledgement>)],
+    ) {
         let (cx, mut points) = (&mut self.shared.context(io), Vec::with_capacity(groups.len()));
         let is_unchecked = base::bug!(cx.env.config().bugs.reads.grants_unconfirmed);
-        for &group in groups {
+        for &(group, acknowledgement) in groups {
             let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
             let Some(replica) = replica.filter(|it| it.is_shard() && (it.is_serving() || is_unchecked))
             else {
@@ -25,13 +28,12 @@ impl MultiRaft {
                 continue;
             };
             replica.requests += 1;
-            match replica.raft.lease_read(cx.env.now()) {
-                Err(LeaseReadError::NeedsReadIndex) if !is_unchecked => {
-                    let waiter = Waiter::Grant(from, id);
-                    replica.confirm_read(cx, Read { waiter, query: Bytes::new(), deferrals_left: 0 });
+            let is_confirmed = is_unchecked || replica.is_confirmed_by(from, acknowledgement);
+            match (!is_confirmed).then(|| replica.confirm(cx)).flatten() {
+                Some(round) => {
+                    cx.shared.confirmations.hold(cx.env, group, round, HeldResult::Grant(from, id))
                 }
-                Err(_) if !is_unchecked => points.push((group, None)),
-                _ => points.push((group, replica.take_point(cx, from))),
+                None => points.push((group, replica.take_point(cx, from))),
             }
         }
         if !points.is_empty() {
@@ -53,9 +55,19 @@ impl Shared {
 }
 
 impl Replica {
+    /// Whether the acknowledgement in a request of node `from` confirms this leader for that request.
+    pub(super) fn is_confirmed_by(&self, from: NodeId, acknowledgement: Option<Acknowledgement>) -> bool {
+        let is_confirmed =
+            acknowledgement.is_some_and(|it| it.replica.node == from && self.raft.is_confirmed_by(it));
+        if is_confirmed {
+            base::mark!("request_confirms_its_leader");
+        }
+        is_confirmed
+    }
+
     /// The point of a read whose leadership is confirmed, unless that would have to wait. The commit index
     /// follows the grant, so that `follower` reaches the point and doesn't pass it first.
-    pub(super) fn take_point(&mut self, cx: &mut Context, follower: NodeId) -> Option<Point> {
+    pub(crate) fn take_point(&mut self, cx: &mut Context, follower: NodeId) -> Option<Point> {
         // The locks that are being handed over are known only here.
         if self.txns.participant.is_handing_over() {
             return None;

@@ -96,6 +96,6 @@ pub(super) fn refuse_read(
     if !size.is_large(cx.env) || has_room(cx, part.read, window, size.is_cold) {
         return None;
     }
-    base::mark!("read_refused_for_a_full_link");
-    Some(ReplyBody::ReadRejected { read: part.read, rejection: Rejection::LinkFull })
+    base::mark!("read_refused_for_lack_of_room");
+    Some(ReplyBody::ReadRejected { read: part.read, rejection: Rejection::NoRoom })
 }

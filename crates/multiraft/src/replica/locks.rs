@@ -11,7 +11,7 @@ use crate::shared::Context;
 use base::{DatabaseId, Duration, Time};
 use bytes::Bytes;
 use env::Env;
-use env::request::{Outcome, Request, Waiter};
+use env::request::{Confirmation, Outcome, Request, Waiter};
 use env::trace::record::Kind;
 use shard::errors::RequestError;
 use shard::lock_set;
@@ -144,7 +144,7 @@ impl Replica {
             let before = self.txns.parked.len();
             match request {
                 Request::Write(op) => self.write_or_park(cx, waiter, op),
-                Request::Read(query) => self.read(cx, waiter, query, true),
+                Request::Read(query) => self.read(cx, waiter, query, true, Confirmation::for_waiter(&waiter)),
             }
             if self.txns.parked.len() > before
                 && let Some(last) = self.txns.parked.back_mut()

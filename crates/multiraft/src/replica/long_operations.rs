@@ -82,6 +82,7 @@ pub(crate) fn start_long_read(cx: &mut Context, group: GroupId, waiter: Waiter, 
 pub(crate) fn announce_long_read(cx: &mut Context, group: GroupId, waiter: Waiter) -> bool {
     if let Waiter::Forwarded { session, id } = waiter {
         if !cx.shared.long_reads.insert((group, session, without_attempt(id))) {
+            cx.shared.confirmations.forget_attempt(group, waiter);
             return false;
         }
         if cx.env.supports(Feature::Faults) {
@@ -102,10 +103,17 @@ pub(crate) fn end_long_read(cx: &mut Context, group: GroupId, waiter: Waiter, ou
     if let Waiter::Forwarded { session, id } = waiter {
         cx.shared.long_reads.remove(&(group, session, without_attempt(id)));
     }
-    cx.complete(group, waiter, outcome);
+    cx.complete_long_read(group, waiter, outcome);
 }
 
-/// Answers a search's question, on another thread if that takes long.
+/// Whether a search's question is about a pinned fork. Its answer is the same under any leader, so it needs
+/// no confirmation.
+pub(super) fn asks_pinned_fork(question: Bytes) -> bool {
+    Question::from_bytes(question)
+        .is_ok_and(|it| matches!(it.subject, Subject::Statistics(..) | Subject::Rows(..)))
+}
+
+/// Answers a search's question. Returns `None` if that takes long, and another thread does it.
 pub(super) fn answer_search(
     machine: &mut StateMachine,
     cx: &mut Context,
@@ -113,14 +121,15 @@ pub(super) fn answer_search(
     waiter: Waiter,
     question: Bytes,
     time: UnixMillis,
-) {
+) -> Option<Outcome> {
     // The first attempt has taken the pin.
     if matches!(waiter, Waiter::Forwarded { session, id } if cx.shared.long_reads.contains(&(group, session, without_attempt(id))))
     {
-        return;
+        cx.shared.confirmations.forget_attempt(group, waiter);
+        return None;
     }
     let Ok(question) = Question::from_bytes(question) else {
-        return cx.complete(group, waiter, Outcome::Rejected(RequestError::UnknownReply));
+        return Some(Outcome::Rejected(RequestError::UnknownReply));
     };
     let needs_count = matches!(question.subject, Subject::Status(_))
         && cx.shared.established_indexes.includes(question.index);
@@ -130,10 +139,13 @@ pub(super) fn answer_search(
         Ok(answer) => answer.to_bytes(),
         Err(work) => match cx.shared.try_search(cx.env, *work) {
             Ok(answer) => answer,
-            Err(task) => return start_long_read(cx, group, waiter, LongWork::Search(waiter, task)),
+            Err(task) => {
+                start_long_read(cx, group, waiter, LongWork::Search(waiter, task));
+                return None;
+            }
         },
     };
-    cx.complete(group, waiter, Outcome::Done(answer));
+    Some(Outcome::Done(answer))
 }
 
 impl MultiRaft {

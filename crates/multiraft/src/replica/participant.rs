@@ -1,12 +1,12 @@
 //! A shard's side of cross-shard transactions: drives the `twophase` participant at the leader, and executes
 //! the parts of one-phase commits.
 
-use super::large_parts::{is_oversized_batch, refuse_read};
+use super::Replica;
+use super::large_parts::is_oversized_batch;
 use super::locks::Parked;
-use super::{Inflight, Replica};
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Context;
-use crate::values::reads::{ReadPart, Reader, start_if_cold};
+use crate::values::reads::ReadPart;
 use base::codec::Encode;
 use base::{Duration, GroupId, Outbox, SessionId, Time};
 use catalog::Feature;
@@ -24,12 +24,9 @@ use shard::{StateMachine, lock_set};
 use std::collections::VecDeque;
 use twophase::participant::{Effect, Input};
 use twophase::{
-    Operation, Participant, ParticipantConfig, PendingTxn, ReadId, Rejection, Reply, ReplyBody, RequestBody,
-    Requester, TxId, TxnStatus,
+    Operation, Participant, ParticipantConfig, PendingTxn, Reply, ReplyBody, RequestBody, Requester, TxId,
+    TxnStatus,
 };
-
-/// How long no read window may open while a leadership transfer is waiting.
-const WINDOW_EMBARGO: Duration = Duration::from_millis(300);
 
 /// An upper bound on an entry's size beyond its operations.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
@@ -46,8 +43,8 @@ pub struct TxnState {
     pub(super) parked: VecDeque<Parked>,
     /// Barriers that wait for the open batch.
     pub(super) barriers: Vec<u64>,
-    /// No read window opens before this time.
-    embargo_until: Time,
+    /// No leased window opens before this time.
+    pub(super) embargo_until: Time,
 }
 
 impl TxnState {
@@ -245,11 +242,15 @@ impl Replica {
                     self.shard_time(cx, || true);
                     self.barrier(cx, token);
                 }
-                Effect::Serve { to, read, query, shards, hold } => {
-                    if let Some(body) = self.serve_part(cx, (to, read), &query, shards, hold) {
+                Effect::Serve { to, read, query, shards, hold, is_leased } => {
+                    let part = ReadPart { to, read, window: hold, hold: Duration::ZERO, shards, token: 0 };
+                    if let Some(body) = self.serve_part(cx, part, &query, is_leased) {
                         let reply = Reply { from: self.group, body };
                         cx.shared.txn_messages.push_back(TxnMessage::Reply { to, reply });
                     }
+                }
+                Effect::Validate { to, read, expires, acknowledgement } => {
+                    self.validate_window(cx, (to, read), expires, acknowledgement)
                 }
                 Effect::LocksReleased => freed = true,
             }
@@ -265,84 +266,10 @@ impl Replica {
         true
     }
 
-    /// Executes this shard's part of a cross-shard read. Returns the reply, if there is one already.
-    fn serve_part(
-        &mut self,
-        cx: &mut Context,
-        (to, read): (Requester, ReadId),
-        query: &[u8],
-        shards: Option<u32>,
-        hold: Duration,
-    ) -> Option<ReplyBody> {
-        if self.machine.is_part_fenced(query) {
-            // The read is retried through the log, which returns the actual error.
-            return Some(ReplyBody::ReadRejected { read, rejection: Rejection::Busy });
-        }
-        let Some(time) = self.shard_time(cx, || true) else {
-            // Commits are so slow that the time's upper bound has passed by the time they finish. The read
-            // can still go through the log.
-            return Some(ReplyBody::ReadRejected { read, rejection: Rejection::Busy });
-        };
-        let part = ReadPart { to, read, hold, shards, token: 0 };
-        if let Some(refusal) = refuse_read(&mut self.machine, cx, part, query) {
-            return Some(refusal);
-        }
-        self.machine.set_clock(cx.env.wall());
-        cx.shared.wake_if_indexed(self.group, &self.machine);
-        let hold = self.window_before_expiry(cx.env, query, time, hold);
-        let decoded = self.machine.may_have_cold_values().then(|| lock_set::decode(query)).flatten();
-        let is_cold = decoded.filter(|(_, it)| !it.commands.iter().any(|it| it.spec.is_write())).is_some_and(
-            |(_, it)| {
-                let token = cx.env.rng().next_u64();
-                let reader = (self.group, Reader::Coordinator(ReadPart { hold, token, ..part }));
-                start_if_cold(&mut self.machine, cx, reader, &Op::Transaction(it), time)
-            },
-        );
-        let result =
-            if is_cold { None } else { self.machine.read_part(query, time, cx.env.rng().next_u64()) };
-        cx.shared.collect_events(cx.env, &mut self.machine);
-        if cx.env.tracer().is_on() {
-            let key = TraceKey::Span(self.group, SpanId::Read(read));
-            cx.env.trace(key, self.group, Kind::Holds, 0);
-        }
-        let result = result?;
-        cx.shared.served_reads.add(cx.env, read, result.len() as u64);
-        Some(ReplyBody::Served { read, hold, result })
-    }
-
-    /// Notifies the participant once everything proposed so far has been applied.
-    pub(super) fn barrier(&mut self, cx: &mut Context, token: u64) {
-        if !self.batch.is_empty() {
-            self.txns.barriers.push(token);
-        } else if let Some(Inflight { barriers, .. }) = self.inflight.back_mut() {
-            barriers.push(token);
-        } else {
-            self.handle_barrier_passed(cx, token);
-        }
-    }
-
-    pub(super) fn handle_barrier_passed(&mut self, cx: &mut Context, token: u64) {
-        let now = cx.env.now();
-        let open = now >= self.txns.embargo_until && self.is_serving() && !self.is_quiet_for_split(now);
-        let lease_until = self.raft.lease_until().filter(|_| open);
-        self.step_participant(cx, Input::BarrierPassed { token, lease_until });
-    }
-
     #[inline]
     pub(super) fn update_lock_free(&mut self) {
         self.txns.lock_free =
             self.machine.txns().locks().is_empty() && self.txns.participant.holds_no_locks();
-    }
-
-    /// Returns true if leadership may be transferred, because no cross-shard read relies on this leader's
-    /// read window. Otherwise stops new windows from opening until the next attempt.
-    pub(crate) fn close_read_windows(&mut self, now: Time) -> bool {
-        let open = self.txns.participant.windows_until().is_some_and(|until| until > now);
-        if open {
-            base::mark!("leadership_waits_for_a_window");
-            self.txns.embargo_until = now + WINDOW_EMBARGO;
-        }
-        !open
     }
 
     /// Whether an encoded operation, if proposed now, is certain to be executed as soon as the local disk has
@@ -390,7 +317,9 @@ impl MultiRaft {
             RequestBody::Renew { is_long: true, .. } => {
                 self.shared.long_locks_until = io.env.now() + ParticipantConfig::new(group).renewal_lease;
             }
-            RequestBody::Release { read } => self.shared.values.confirm_read(io.env, read),
+            RequestBody::Release { read } | RequestBody::Validate { read, .. } => {
+                self.shared.values.allow_loads(io.env, read)
+            }
             RequestBody::Abandon { read } => self.shared.values.abandon_read(read),
             _ => {}
         }

@@ -1,21 +1,22 @@
-//! Linearizable reads. A read is served at once under the leader's lease, after a ReadIndex round without
-//! one, or at a position in the log if it must follow its client's earlier commands.
+//! Linearizable reads at the leader. A read is executed at once, or at a position in the log if it must
+//! follow its client's earlier commands. `confirmations` then holds its result until the leader knows that it
+//! still led when the read arrived.
 
 use super::Replica;
 use super::entry_bounds::queries_revision;
 use super::large_reads::lacks_memory;
-use super::long_operations::{answer_search, start_long_read};
+use super::long_operations::{answer_search, asks_pinned_fork, start_long_read};
 use super::wakeup::ATTEMPT_REPLY;
 use crate::shared::{Context, DeferredRead};
 use crate::values::reads::{Reader, start_if_cold};
-use base::{GroupId, Index, NodeId, UnixMillis};
+use base::{GroupId, NodeId, UnixMillis};
 use bytes::Bytes;
 use command::{Scope, Spec};
 use env::Env;
 use env::api::LongWork;
-use env::request::{Outcome, Request, Waiter};
+use env::request::{Confirmation, Outcome, Request, Waiter};
 use env::trace::record::Kind;
-use raft::LeaseReadError;
+use raft::Round;
 use shard::StateMachine;
 use shard::errors::RequestError;
 use shard::op::{Op, decode_op};
@@ -36,6 +37,9 @@ pub(super) struct Read {
     pub(super) query: Bytes,
     /// How many more entries the read may be deferred by, to let woken consumers pop first.
     pub(super) deferrals_left: u8,
+    /// The round that confirms it, if it has been taken without a lease.
+    round: Option<Round>,
+    confirmation: Confirmation,
 }
 
 impl Read {
@@ -49,7 +53,7 @@ impl Read {
 }
 
 impl Replica {
-    /// The shard time for an immediate lease read, or `None` if the read must wait. `shows_time` is as for
+    /// The shard time for an immediate read, or `None` if the read must wait. `shows_time` is as for
     /// `shard_time`.
     #[inline]
     pub(crate) fn read_time(
@@ -61,11 +65,9 @@ impl Replica {
             return None;
         }
         // Everything acknowledged in this term is applied here, and everything older precedes the term's
-        // first entry. So under the lease, the applied state is the newest that any client has seen, even if
-        // more is already committed.
-        self.raft.lease_read(cx.env.now()).ok()?;
+        // first entry. So unless a newer leader exists, the applied state is the newest that any client has
+        // seen, even if more is already committed.
         self.requests += 1;
-        cx.env.counters_mut().lease_reads += 1;
         self.shard_time(cx, shows_time)
     }
 
@@ -116,22 +118,41 @@ impl Replica {
 
     /// Submits a read that can't be answered at once. If `ordered`, it executes after the writes in flight,
     /// because some may be its own session's. A read that races with a pop always does.
-    pub(crate) fn read(&mut self, cx: &mut Context, waiter: Waiter, query: Bytes, ordered: bool) {
+    pub(crate) fn read(
+        &mut self,
+        cx: &mut Context,
+        waiter: Waiter,
+        query: Bytes,
+        ordered: bool,
+        confirmation: Confirmation,
+    ) {
+        let mut read = Read { waiter, query, deferrals_left: DEFERRALS_MAX, round: None, confirmation };
         if !self.wait_queue.is_empty()
-            && let Some(reply) = self.answer_probe(cx, &query)
+            && let Some(reply) = self.answer_probe(cx, &read.query)
         {
-            return cx.complete(self.group, waiter, Outcome::Done(Bytes::from_static(reply)));
+            // A deposed leader has missed elements, so the advice to queue needs a confirmation.
+            if reply != ATTEMPT_REPLY {
+                self.confirm_for(cx, &mut read);
+            }
+            if read.round.is_none_or(|round| cx.begin_read(self.group, round, waiter, &read.query)) {
+                cx.complete_read(self.group, waiter, Outcome::Done(Bytes::from_static(reply)));
+            }
+            return;
         }
         if let Some(error) = self.stop_error() {
             return cx.complete(self.group, waiter, Outcome::Rejected(error));
         }
         self.requests += 1;
-        self.submit_read(cx, Read { waiter, query, deferrals_left: DEFERRALS_MAX }, ordered);
+        self.submit_read(cx, read, ordered);
     }
 
     /// Resubmits a deferred read. Another woken consumer may go before it again.
     pub(crate) fn retry_read(&mut self, cx: &mut Context, (waiter, query, deferrals_left): DeferredRead) {
-        self.submit_read(cx, Read { waiter, query, deferrals_left }, false);
+        self.submit_read(
+            cx,
+            Read { waiter, query, deferrals_left, round: None, confirmation: Confirmation::ByLeader },
+            false,
+        );
     }
 
     fn submit_read(&mut self, cx: &mut Context, mut read: Read, ordered: bool) {
@@ -153,23 +174,44 @@ impl Replica {
         } else if self.blocks_query(&read.query, is_placed) {
             self.handle_locked_read(cx, read);
         } else if let Some((entry, pos)) = earlier
-            && self.raft.lease_read(cx.env.now()).is_ok()
             && !queries_revision(&read.query)
         {
             // Place it right after that read, not after everything since, or the reads of a busy session
             // would wait for each other forever.
+            self.confirm_for(cx, &mut read);
             let reads = self.inflight.get_mut(entry).map_or(&mut self.batch_reads, |entry| &mut entry.reads);
             reads.insert(pos + 1, (reads[pos].0, read));
         } else if is_placed {
-            // A read placed in the log needs no lease: its entry commits after the read arrived, so it sees
-            // every earlier write. But an entry already in flight may have committed before the read arrived,
-            // and proves that only while no other replica can lead.
-            if self.batch.is_empty() && self.raft.lease_read(cx.env.now()).is_err() {
-                self.write(cx, Waiter::None, &Op::Tick);
-            }
+            self.confirm_for(cx, &mut read);
             self.place_read(read);
         } else {
-            self.confirm_read(cx, read);
+            self.serve_read(cx, read);
+        }
+    }
+
+    /// Gives a read the round that confirms it, unless it needs none.
+    fn confirm_for(&mut self, cx: &mut Context, read: &mut Read) {
+        let is_confirmed = match (read.confirmation, read.gateway()) {
+            (Confirmation::Waived, _) => true,
+            // The read must not overtake the held results of its session.
+            (Confirmation::ByFollower(acknowledgement), Some(gateway)) => {
+                let last_round = self.sessions.get(&gateway).map(|session| session.last_round);
+                last_round.is_some_and(|round| cx.shared.confirmations.has_ended(self.group, round))
+                    && self.is_confirmed_by(gateway, Some(acknowledgement))
+            }
+            _ => false,
+        };
+        if is_confirmed {
+            return;
+        }
+        read.round = self.confirm(cx);
+        if let Some((round, session)) =
+            read.round.zip(read.gateway().and_then(|it| self.sessions.get_mut(&it)))
+        {
+            session.last_round = round;
+        }
+        if read.round.is_some() && cx.env.tracer().is_on() {
+            cx.env.trace_for(&read.waiter, self.group, Kind::Confirms, 0);
         }
     }
 
@@ -197,38 +239,6 @@ impl Replica {
         })
     }
 
-    /// Whether any read awaits a ReadIndex round, or its index.
-    pub fn has_quorum_reads(&self) -> bool {
-        !self.quorum_reads.is_empty()
-    }
-
-    /// Like `has_quorum_reads`, for the reads that `gateway` has forwarded.
-    pub(crate) fn has_quorum_read_from(&self, gateway: NodeId) -> bool {
-        self.quorum_reads.values().any(|read| read.gateway() == Some(gateway))
-    }
-
-    pub(super) fn confirm_read(&mut self, cx: &mut Context, read: Read) {
-        match self.raft.lease_read(cx.env.now()) {
-            Ok(_) => {
-                cx.env.counters_mut().lease_reads += 1;
-                self.serve_read(cx, read);
-            }
-            Err(LeaseReadError::NeedsReadIndex) => {
-                cx.env.counters_mut().read_index_reads += 1;
-                if cx.env.tracer().is_on() {
-                    cx.env.trace_for(&read.waiter, self.group, Kind::Confirms, 0);
-                }
-                self.last_read_id += 1;
-                self.raft.request_read(self.last_read_id);
-                self.quorum_reads.insert(self.last_read_id, read);
-                cx.shared.dirty.push(self.group);
-            }
-            Err(_) => {
-                cx.complete(self.group, read.waiter, Outcome::NotLeader(Some(Request::Read(read.query))))
-            }
-        }
-    }
-
     /// Parks a local read that met a lock. A forwarded one returns to the head of its session.
     fn handle_locked_read(&mut self, cx: &mut Context, read: Read) {
         match read.waiter {
@@ -237,45 +247,8 @@ impl Replica {
         }
     }
 
-    /// Like `handle_locked_read` for a confirmed read. Its session's later reads, which are being confirmed
-    /// too, must stay behind it.
-    fn handle_locked_confirmed_read(&mut self, cx: &mut Context, read: Read) {
-        let is_later = |other: &Read| read.gateway().is_some() && other.gateway() == read.gateway();
-        let later: Vec<_> = self.quorum_reads.extract_if(.., |_, other| is_later(other)).collect();
-        later.into_iter().rev().for_each(|(_, later)| self.handle_locked_read(cx, later));
-        self.handle_locked_read(cx, read);
-    }
-
-    /// Handles the end of a ReadIndex round: the read may see the state at `index`.
-    pub(super) fn handle_read_index(&mut self, cx: &mut Context, id: u64, index: Index) {
-        if index > self.machine.applied() {
-            self.confirmed_reads.entry(index).or_default().push(id);
-        } else if let Some(read) = self.quorum_reads.remove(&id) {
-            self.serve_read(cx, read);
-            self.resume_sessions(cx);
-        }
-    }
-
-    /// Serves the confirmed reads whose index is applied.
-    #[inline]
-    pub(super) fn serve_confirmed_reads(&mut self, cx: &mut Context) {
-        while let Some(first) =
-            self.confirmed_reads.first_entry().filter(|it| *it.key() <= self.machine.applied())
-        {
-            let (index, ids) = first.remove_entry();
-            ids.into_iter().for_each(|id| self.handle_read_index(cx, id, index));
-        }
-    }
-
-    /// Serves a read that is confirmed to be allowed to see the applied state.
-    pub(super) fn serve_read(&mut self, cx: &mut Context, read: Read) {
-        if let Waiter::Grant(node, id) = read.waiter {
-            let point = self.take_point(cx, node);
-            return cx.shared.send_grant(cx.env, node, id, vec![(self.group, point)]);
-        }
-        if self.blocks_query(&read.query, false) {
-            return self.handle_locked_confirmed_read(cx, read);
-        }
+    /// Serves a read that may see the applied state, and meets no lock there.
+    fn serve_read(&mut self, cx: &mut Context, mut read: Read) {
         let query_shows_time = || match decode_op(&mut &read.query[..]) {
             Ok(Op::Command(command)) => shows_time(command.spec),
             _ => true,
@@ -288,20 +261,13 @@ impl Replica {
                 self.write(cx, Waiter::None, &Op::Tick);
             }
             if self.blocks_query(&read.query, true) {
-                return self.handle_locked_confirmed_read(cx, read);
+                return self.handle_locked_read(cx, read);
             }
-            self.place_read(read);
-            return;
+            self.confirm_for(cx, &mut read);
+            return self.place_read(read);
         };
+        self.confirm_for(cx, &mut read);
         execute_read(&mut self.machine, cx, self.group, read, time);
-    }
-
-    /// Redirects the reads that wait for a quorum, after leadership was lost.
-    pub(super) fn redirect_reads(&mut self, cx: &mut Context) {
-        self.confirmed_reads.clear();
-        for read in std::mem::take(&mut self.quorum_reads).into_values() {
-            cx.complete(self.group, read.waiter, Outcome::NotLeader(Some(Request::Read(read.query))));
-        }
     }
 }
 
@@ -330,16 +296,21 @@ pub(super) fn execute_read(
     read: Read,
     time: UnixMillis,
 ) {
-    if !machine.txns().locks().is_empty()
-        && decode_op(&mut &read.query[..]).is_ok_and(|op| machine.is_locked(&op))
+    let op = decode_op(&mut &read.query[..]);
+    if let Some(round) =
+        read.round.filter(|_| !matches!(op, Ok(Op::Search(it)) if asks_pinned_fork(read.query.slice_ref(it))))
+        && !cx.begin_read(group, round, read.waiter, &read.query)
     {
+        return;
+    }
+    if !machine.txns().locks().is_empty() && op.as_ref().is_ok_and(|op| machine.is_locked(op)) {
         base::mark!("a_placed_read_met_a_lock");
-        return cx.complete(group, read.waiter, Outcome::Rejected(RequestError::Locked));
+        return cx.complete_read(group, read.waiter, Outcome::Rejected(RequestError::Locked));
     }
     if machine.checks_routing()
-        && let Some(error) = decode_op(&mut &read.query[..]).ok().and_then(|op| machine.routing_error(&op))
+        && let Some(error) = op.as_ref().ok().and_then(|op| machine.routing_error(op))
     {
-        return cx.complete(group, read.waiter, Outcome::Rejected(error));
+        return cx.complete_read(group, read.waiter, Outcome::Rejected(error));
     }
     if cx.env.tracer().is_on() {
         cx.env.trace_for(&read.waiter, group, Kind::Read, 0);
@@ -347,60 +318,70 @@ pub(super) fn execute_read(
     cx.shared.record_slow(cx.env, group, read.waiter, &read.query, &[(cx.env.now(), Kind::Read, 0)]);
     machine.set_clock(cx.env.wall());
     cx.shared.wake_if_indexed(group, machine);
-    match decode_op(&mut &read.query[..]) {
-        Ok(op) if lacks_memory(machine, cx, read.waiter, &op) => {
+    if let Some(outcome) = run_query(machine, cx, group, &read, op.ok(), time) {
+        cx.complete_read(group, read.waiter, outcome);
+    }
+    cx.shared.collect_events(cx.env, machine);
+}
+
+/// Runs the query of a read. Returns its outcome, unless another thread computes that.
+fn run_query(
+    machine: &mut StateMachine,
+    cx: &mut Context,
+    group: GroupId,
+    read: &Read,
+    op: Option<Op<'_>>,
+    time: UnixMillis,
+) -> Option<Outcome> {
+    let too_large = || Outcome::Rejected(RequestError::Other(too_large()));
+    Some(match op {
+        Some(op) if lacks_memory(machine, cx, read.waiter, &op) => {
             base::mark!("large_read_is_repeated");
-            cx.complete(group, read.waiter, Outcome::Rejected(RequestError::Locked));
+            Outcome::Rejected(RequestError::Locked)
         }
-        Ok(op) if start_if_cold(machine, cx, (group, Reader::Waiter(read.waiter)), &op, time) => {}
-        Ok(op @ (Op::Command(_) | Op::Transaction(_))) => {
+        Some(op) if start_if_cold(machine, cx, (group, Reader::Waiter(read.waiter)), &op, time) => {
+            return None;
+        }
+        Some(op @ (Op::Command(_) | Op::Transaction(_))) => {
             let (mut reply, seed) = (Vec::new(), cx.env.rng().next_u64());
             let bytes_max = cx.env.config().inline_work_bytes_max;
             if let Some(fork) = machine.fork_read(&op, &read.query, time, seed, bytes_max) {
                 start_long_read(cx, group, read.waiter, LongWork::Read(read.waiter, fork));
-            } else {
-                match &op {
-                    Op::Transaction(transaction) => {
-                        machine.read_transaction(transaction, time, seed, &mut reply)
-                    }
-                    command => machine.read(&command.commands()[0], time, seed, &mut reply),
-                }
-                cx.complete_done(group, read.waiter, &reply);
+                return None;
             }
+            match &op {
+                Op::Transaction(transaction) => machine.read_transaction(transaction, time, seed, &mut reply),
+                command => machine.read(&command.commands()[0], time, seed, &mut reply),
+            }
+            Outcome::Done(reply.into())
         }
         // A probe that found no waiter when it arrived.
-        Ok(Op::Wakeup { invocation, .. }) if invocation.spec.is_write() => {
-            cx.complete_done(group, read.waiter, ATTEMPT_REPLY);
+        Some(Op::Wakeup { invocation, .. }) if invocation.spec.is_write() => {
+            Outcome::Done(Bytes::from_static(ATTEMPT_REPLY))
         }
-        Ok(Op::Wakeup { invocation, .. }) => {
+        Some(Op::Wakeup { invocation, .. }) => {
             let (mut reply, seed) = (Vec::new(), cx.env.rng().next_u64());
             machine.read_blocking(&invocation, true, time, seed, &mut reply);
-            cx.complete_done(group, read.waiter, &reply);
+            Outcome::Done(reply.into())
         }
         // An empty catalog operation queries the applied index.
-        Ok(Op::Catalog(b"")) => cx.complete_done(group, read.waiter, &machine.applied().0.to_le_bytes()),
-        Ok(Op::Scan { database, from }) => match machine.read_page(database, from, time) {
-            Some(page) => cx.complete_done(group, read.waiter, &page),
-            None => cx.complete(group, read.waiter, Outcome::Rejected(RequestError::Other(too_large()))),
-        },
-        Ok(Op::Search(question)) => {
-            answer_search(machine, cx, group, read.waiter, read.query.slice_ref(question), time)
+        Some(Op::Catalog(b"")) => Outcome::Done(Bytes::copy_from_slice(&machine.applied().0.to_le_bytes())),
+        Some(Op::Scan { database, from }) => {
+            machine.read_page(database, from, time).map_or_else(too_large, |page| Outcome::Done(page.into()))
         }
-        Ok(Op::Accumulator(job)) => {
-            cx.complete_done(group, read.waiter, &machine.jobs().encode_accumulator(job))
+        Some(Op::Search(question)) => {
+            answer_search(machine, cx, group, read.waiter, read.query.slice_ref(question), time)?
         }
-        Ok(Op::Evaluate(evaluation)) => {
-            let answer = machine.evaluate(&evaluation, time, cx.shared.encodings, cx.shared.event_classes);
-            cx.complete_done(group, read.waiter, &answer);
+        Some(Op::Accumulator(job)) => Outcome::Done(machine.jobs().encode_accumulator(job).into()),
+        Some(Op::Evaluate(evaluation)) => Outcome::Done(
+            machine.evaluate(&evaluation, time, cx.shared.encodings, cx.shared.event_classes).into(),
+        ),
+        Some(Op::Fetch(wanted, _)) => {
+            machine.fetch(&wanted, time).map_or_else(too_large, |values| Outcome::Fetched(Box::new(values)))
         }
-        Ok(Op::Fetch(wanted, _)) => match machine.fetch(&wanted, time) {
-            Some(values) => cx.complete(group, read.waiter, Outcome::Fetched(Box::new(values))),
-            None => cx.complete(group, read.waiter, Outcome::Rejected(RequestError::Other(too_large()))),
-        },
         _ => {
             let error = Bytes::from_static(b"-ERR a node of another release asked something unknown\r\n");
-            cx.complete(group, read.waiter, Outcome::Rejected(RequestError::Other(error)));
+            Outcome::Rejected(RequestError::Other(error))
         }
-    }
-    cx.shared.collect_events(cx.env, machine);
+    })
 }

@@ -158,13 +158,14 @@ impl Replica {
         Some(if has_elements && env.supports(Feature::QueuedReplies) { QUEUED_REPLY } else { NIL_REPLY })
     }
 
-    /// The reply to `query` if it is a probe: a blocking pop that only asks whether it must queue. Without a
-    /// lease this replica may be deposed, and the attempt will find that out.
+    /// The reply to `query` if it is a probe: a blocking pop that only asks whether it must queue.
     pub(super) fn answer_probe(&mut self, cx: &Context, mut query: &[u8]) -> Option<&'static [u8]> {
         let Ok(Op::Wakeup { invocation, .. }) = decode_op(&mut query) else { return None };
         invocation.spec.is_write().then(|| {
-            let leads = self.is_serving() && self.raft.lease_read(cx.env.now()).is_ok();
-            leads.then(|| self.queueing_reply(cx.env, &invocation)).flatten().unwrap_or(ATTEMPT_REPLY)
+            self.is_serving()
+                .then(|| self.queueing_reply(cx.env, &invocation))
+                .flatten()
+                .unwrap_or(ATTEMPT_REPLY)
         })
     }
 

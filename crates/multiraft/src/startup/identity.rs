@@ -95,27 +95,25 @@ impl MultiRaft {
     /// on. A node's own flags therefore count only when it bootstraps a cluster.
     fn apply_timing(&mut self, env: &mut Env, timing: Timing) {
         self.timing = Some(timing);
-        let Timing { election_timeout, clock_drift_permille, lease_reads } = timing;
+        let Timing { election_timeout, clock_drift_permille } = timing;
         let config = env.config_mut();
-        let configured = (config.election_timeout, config.clock_drift_permille, config.lease_reads);
-        if configured == (election_timeout, clock_drift_permille, lease_reads) {
+        if (config.election_timeout, config.clock_drift_permille) == (election_timeout, clock_drift_permille)
+        {
             return;
         }
-        (config.election_timeout, config.clock_drift_permille, config.lease_reads) =
-            (election_timeout, clock_drift_permille, lease_reads);
+        (config.election_timeout, config.clock_drift_permille) = (election_timeout, clock_drift_permille);
         config.heartbeat_interval = config.heartbeat_interval.min(election_timeout / HEARTBEATS_MIN);
         let now = env.now();
         for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
-            replica.raft.set_timing(now, election_timeout, clock_drift_permille, lease_reads);
+            replica.raft.set_timing(now, election_timeout, clock_drift_permille);
         }
         self.update_timers(env);
         env.log(
             Level::Info,
             format!(
-                "this node uses the timing that its cluster was created with, not its own flags: an election timeout of {} ms, a clock \
-                 drift of {clock_drift_permille} permille, lease reads {}",
+                "this node uses the timing that its cluster was created with, not its own flags: an election timeout of {} ms, and a clock \
+                 drift of {clock_drift_permille} permille",
                 election_timeout.as_millis(),
-                if lease_reads { "on" } else { "off" }
             ),
         );
     }
@@ -131,12 +129,12 @@ impl LocalMetadata {
             to.u32(group.0);
             to.u32(*generation);
         }
-        let unknown =
-            Timing { election_timeout: Duration::ZERO, clock_drift_permille: 0, lease_reads: false };
-        let Timing { election_timeout, clock_drift_permille, lease_reads } = self.timing.unwrap_or(unknown);
+        let unknown = Timing { election_timeout: Duration::ZERO, clock_drift_permille: 0 };
+        let Timing { election_timeout, clock_drift_permille } = self.timing.unwrap_or(unknown);
         to.u64(election_timeout.as_millis() as u64);
         to.u32(clock_drift_permille);
-        to.bool(lease_reads);
+        // Whether followers keep their promises not to vote. They always do.
+        to.bool(self.timing.is_some());
         to.u32(self.peers.len() as u32);
         for PeerAddress { node, address } in &self.peers {
             to.u32(node.0);
@@ -170,8 +168,8 @@ impl LocalMetadata {
         let timing = Timing {
             election_timeout: Duration::from_millis(from.u64()?),
             clock_drift_permille: from.u32()?,
-            lease_reads: from.bool()?,
         };
+        from.bool()?;
         metadata.timing = Some(timing).filter(|timing| !timing.election_timeout.is_zero());
         if from.is_empty() {
             return Ok(metadata);
@@ -208,11 +206,7 @@ mod tests {
     #[test]
     fn local_metadata_encoding_is_stable() {
         let generations = BTreeMap::from([(GroupId(2), 3)]);
-        let timing = Timing {
-            election_timeout: Duration::from_millis(300),
-            clock_drift_permille: 50,
-            lease_reads: true,
-        };
+        let timing = Timing { election_timeout: Duration::from_millis(300), clock_drift_permille: 50 };
         let peers = vec![PeerAddress { node: NodeId(7), address: "b:1".into() }];
         let all = LocalMetadata { generations, timing: Some(timing), peers, ..LocalMetadata::default() };
         let fresh = LocalMetadata { timing: None, generations: BTreeMap::new(), ..all.clone() };

@@ -120,6 +120,7 @@ impl Replica {
             || self.is_applying()
             || !self.wait_queue.is_empty()
             || !self.txns.lock_free
+            || self.raft.has_unconfirmed_reads()
             || self.has_snapshot_work()
             || self.split.is_log_needed
             || self.raft.is_contradicted()

@@ -75,7 +75,7 @@ impl Values {
         }
         self.read_queue.copied_bytes += size.copied_bytes;
         let due_at = match reader {
-            Reader::Coordinator(part) if part.shards.is_some() => env.now() + part.hold,
+            Reader::Coordinator(part) if part.shards.is_some() => env.now() + part.window,
             _ => env.now(),
         };
         self.read_queue.waiting.push_back(Waiting { group, reader, size, since: env.now(), due_at, read });
@@ -85,12 +85,11 @@ impl Values {
         }
     }
 
-    /// Lets the parts of a cross-shard read load, now that its windows have overlapped.
+    /// Lets the parts of a cross-shard read load, now that all its shards have replied.
     #[inline]
-    pub(crate) fn confirm_read(&mut self, env: &mut Env, read: ReadId) {
+    pub(crate) fn allow_loads(&mut self, env: &Env, read: ReadId) {
         let parts = self.read_queue.waiting.iter_mut().filter(|it| it.part_of() == Some(read));
         parts.for_each(|it| it.due_at = env.now());
-        self.start_queued_reads(env);
     }
 
     /// Starts the oldest due reads whose links aren't full, until they fill a window.

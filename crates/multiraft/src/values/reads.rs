@@ -60,6 +60,8 @@ pub(crate) enum Reader {
 pub(crate) struct ReadPart {
     pub(crate) to: Requester,
     pub(crate) read: ReadId,
+    /// How long its locks are held, and how much of that time its coordinator may rely on.
+    pub(crate) window: Duration,
     pub(crate) hold: Duration,
     /// `None` below cluster version 26. The load must then end within the window.
     pub(crate) shards: Option<u32>,

@@ -133,7 +133,11 @@ fn lone_node_without_replicas_knows_database_modes() {
 /// monotonic. Reads never pass a logged upper bound, and a new leader starts from that bound.
 #[test]
 fn expired_key_never_reappears() {
-    let config = node::Config { clock_skew_max: Duration::from_secs(60), ..crate::common::config() };
+    let config = node::Config {
+        clock_skew_max: Duration::from_secs(60),
+        lease_reads: true,
+        ..crate::common::config()
+    };
     let mut world = World::with(config);
     world.join();
     world.join();
@@ -357,6 +361,7 @@ fn rejected_write_is_not_executed_by_a_late_duplicate() {
             id: sequence,
             watermark: 1,
             follows: None,
+            confirmation: env::request::Confirmation::ByLeader,
             body: ask,
         })
         .to_bytes();

@@ -8,7 +8,7 @@ use node::api::Input;
 const SECOND: Duration = Duration::from_secs(1);
 
 fn cluster(shards: u32, settings: &str) -> World {
-    let mut world = World::cluster_with(3, Config { shards, ..config() });
+    let mut world = World::cluster_with(3, Config { shards, lease_reads: true, ..config() });
     world.skips_checks = true;
     set(&mut world, 1, settings);
     world

@@ -28,9 +28,10 @@ mod cluster;
 /// The test cluster.
 mod cold_values;
 mod common;
+/// Commands that read keys of several shards at once.
+mod confirmations;
 /// The cost of a command follows its change.
 mod costs;
-/// Commands that read keys of several shards at once.
 mod cross_shard_commands;
 /// Cross-shard MULTI and split commands.
 mod cross_shard_transactions;

@@ -146,16 +146,16 @@ fn pipelines_of_many_clients_share_one_transaction() {
 }
 
 #[test]
-fn pipelines_on_one_shard_or_of_reads_need_no_transaction() {
+fn pipelines_on_one_shard_or_of_reads_need_no_commit() {
     let (mut world, client, near, far) = two_leaders(PipelineOrder::Connection);
     let before = world.status(2).counters.proposals;
     let pipeline = format!("INCR {far}\r\nSTRLEN {far}\r\nINCR {far}\r\n");
     assert_eq!(words(&mut world, client, &pipeline, 3), ":1 :1 :2");
     assert_eq!(world.status(2).counters.proposals - before, 1);
-    let reads = format!("EXISTS {near}\r\nEXISTS {far}\r\n").repeat(2);
-    assert_eq!(world.exchange(client, reads.as_bytes()), ":0\r\n:1\r\n".repeat(2));
+    let reads = crate::common::pipeline(&format!("EXISTS {near}; EXISTS {far}")).repeat(2);
+    assert_eq!(world.exchange(client, &reads), ":0\r\n:1\r\n".repeat(2));
     let counts = world.status(1).counters.transactions;
-    assert_eq!((counts.begun, counts.reads), (0, 0));
+    assert_eq!((counts.begun, counts.reads), (0, 1));
 }
 
 #[test]

@@ -39,6 +39,11 @@ fn distant(shards: u32) -> (World, [Connection; 2]) {
     (world, clients)
 }
 
+/// Spares the leaders the round that confirms a read.
+fn use_leases(world: &mut World, client: Connection) {
+    assert_eq!(world.call(client, "CONFIG SET lease-reads yes"), "+OK\r\n");
+}
+
 fn send(world: &mut World, client: Connection, count: usize, requests: &str) {
     let all: String = (0..count).map(|nth| requests.replace('#', &nth.to_string()) + "; ").collect();
     world.send(client, &pipeline(&(all + "ECHO end")));
@@ -69,6 +74,7 @@ fn rounds(world: &mut World, client: Connection, count: usize, requests: &str) -
 #[test]
 fn mixed_requests_take_one_round_at_the_leader() {
     let (mut world, [leader, _]) = distant(1);
+    use_leases(&mut world, leader);
     for requests in [EXEC, &format!("{SCRIPT}; GET k#; SET k# 1"), "PUBLISH news m; GET k#"] {
         assert_eq!(rounds(&mut world, leader, 30, requests), 1, "{requests}");
     }
@@ -83,8 +89,13 @@ fn reads_of_spread_shards_take_two_rounds() {
 #[test]
 fn no_pair_of_kinds_takes_a_round_for_each_request() {
     let mut slow = Vec::new();
-    for (shards, limits) in [(1, [2, 4]), (4, [5, 5])] {
+    for (shards, uses_leases, limits) in
+        [(1, true, [2, 4]), (1, false, [3, 4]), (4, true, [5, 5]), (4, false, [6, 6])]
+    {
         let (mut world, clients) = distant(shards);
+        if uses_leases {
+            use_leases(&mut world, clients[0]);
+        }
         for (client, limit) in clients.into_iter().zip(limits) {
             for (first, second) in KINDS.iter().flat_map(|first| KINDS.map(|second| (first, second))) {
                 let taken = rounds(&mut world, client, 20, &format!("{first}; {second}"));
@@ -133,6 +144,7 @@ fn a_read_at_a_follower_passes_the_writes_of_other_clients() {
 #[test]
 fn a_read_of_a_quiet_shard_takes_no_round_until_a_key_expires() {
     let (mut world, [client, _]) = distant(1);
+    use_leases(&mut world, client);
     world.call(client, "DEBUG SET-ACTIVE-EXPIRE 0");
     world.call(client, "SET a 1 EX 10");
     world.run_for(Duration::from_secs(4));
@@ -201,9 +213,9 @@ fn a_writer_of_one_key_slows_no_script() {
 
 #[test]
 fn searches_through_a_follower_share_their_rounds() {
-    for (shards, count) in [(1, 1), (4, 1), (1, 3), (4, 3)] {
+    for (shards, count) in [(1, 1), (4, 1), (1, 3), (4, 4)] {
         let (mut world, [_, client]) = distant(shards);
-        if count == 3 {
+        if count >= 3 {
             world.forward_reads();
         } else {
             rounds(&mut world, client, 1, "CONFIG SET leader-placement primary");

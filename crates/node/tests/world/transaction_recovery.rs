@@ -238,7 +238,7 @@ fn command_on_a_locked_key_waits_for_the_outcome() {
 
 #[test]
 fn read_under_leases_never_sees_a_prepared_transaction() {
-    let _mark = base::marks::expect("cross_shard_read_under_leases");
+    let _mark = base::marks::expect("cross_shard_read_in_one_step");
     let mut world = World::cluster_with(3, Config { shards: 16, ..config() });
     world.run_for(Duration::from_secs(20));
     let places = placements(&world);
@@ -260,8 +260,7 @@ fn read_under_leases_never_sees_a_prepared_transaction() {
 }
 
 #[test]
-fn pipelined_read_waits_for_a_lock_that_is_taken_while_it_is_confirmed() {
-    let _requeued = base::marks::expect("forwarded_read_requeued");
+fn pipelined_read_waits_for_a_lock_that_is_taken_just_before_it() {
     for lease_reads in [false, true] {
         let mut world = World::cluster_with(3, Config { shards: 4, lease_reads, ..config() });
         // Let leader balancing finish.
@@ -274,7 +273,7 @@ fn pipelined_read_waits_for_a_lock_that_is_taken_while_it_is_confirmed() {
             (reader, format!("TTL {key}; GET {{{key}}}n; DEL {{{key}}}n"), ":-1 $-1 :0"),
             (writer, format!("MSET {key} v {other} v"), "+OK"),
         ];
-        // The bound on the shard's time passes, so the confirmed read must follow the Prepare.
+        // The bound on the shard's time passes, so the read must follow the Prepare.
         world.run_for(Duration::from_millis(300));
         for ((client, commands, _), pauses_leader) in sends.iter().zip([true, false]) {
             (1..=3).for_each(|node| world.member(node).paused = (node == leader) == pauses_leader);

@@ -200,7 +200,8 @@ fn cross_shard_reads_and_tracked_ones_are_dropped_too() {
 
 #[test]
 fn an_invalidation_does_not_overtake_a_reply_behind_a_repeated_read() {
-    let (mut world, other) = capped_gateway();
+    // Only in this order does a connection have plain reads in flight on two shards.
+    let (mut world, other) = capped_gateway_with(PipelineOrder::Shard);
     let keys = (0..).map(|number| format!("k{number}"));
     let key = keys.into_iter().find(|key| world.shard_of(key).0 != world.shard_of("large").0).unwrap();
     let a_move = format!("SIHAI MOVE {} 3 {}", world.shard_of(&key).0.0, other.node());
@@ -236,7 +237,7 @@ fn replies_that_could_not_be_dropped_stop_no_fast_client() {
 #[test]
 fn leaders_refuse_cross_shard_reads_while_their_link_is_full() {
     let (mut world, other) = capped_gateway();
-    let _mark = base::marks::expect("read_refused_for_a_full_link");
+    let _mark = base::marks::expect("read_refused_for_lack_of_room");
     let readers = [(); 20].map(|_| reader_of_small_values(&mut world, other.node()));
     readers.iter().for_each(|it| world.client(*it).backlog = None);
     world.undrained_links = Some(Vec::new());

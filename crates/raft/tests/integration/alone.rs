@@ -404,7 +404,7 @@ fn random_messages_never_panic_or_break_invariants() {
                 }
                 5 => {
                     let _ = fixture.raft.propose(Bytes::from_static(b"x"));
-                    fixture.raft.request_read(1);
+                    fixture.raft.confirm_read(None);
                     let id = some_replica(&mut rng);
                     let steps = vec![ConfigStep::AddLearner(id)];
                     let _ = fixture.raft.propose_config(ConfigChange { steps, ..ConfigChange::default() });

@@ -206,7 +206,7 @@ fn failed_transfer_leaves_leader_without_lease() {
     assert_eq!(world.raft(leader).commit_index(), index);
     let now = world.clock(leader);
     assert_eq!(world.raft(leader).lease_read(now), Err(LeaseReadError::NeedsReadIndex));
-    world.with(leader, |raft, _| raft.request_read(5));
+    world.read(leader, 5);
     world.run(ms(20));
     assert_eq!(world.nodes[&leader].reads, [(5, Some(index))], "a round of messages still serves reads");
 }
@@ -373,13 +373,13 @@ fn read_index_requires_a_quorum() {
     let now = world.clock(leader);
     assert_eq!(world.raft(leader).lease_read(now), Err(LeaseReadError::NeedsReadIndex));
     for ticket in 0..10 {
-        world.with(leader, |raft, _| raft.request_read(ticket));
+        world.read(leader, ticket);
     }
     world.run(ms(20));
     let index = world.raft(leader).commit_index();
     assert_eq!(world.nodes[&leader].reads, (0..10).map(|ticket| (ticket, Some(index))).collect::<Vec<_>>());
     world.isolate(leader);
-    world.with(leader, |raft, _| raft.request_read(10));
+    world.read(leader, 10);
     world.run(ms(1_000));
     assert_eq!(world.nodes[&leader].reads.last(), Some(&(10, None)), "refused when it steps down");
 }

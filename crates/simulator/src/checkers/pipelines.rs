@@ -1,6 +1,6 @@
 //! A pipeline takes effect in order: once one of its writes is visible, so are the earlier ones, and none
 //! takes effect behind a command that was rejected. Its reads come after the writes before them, and before
-//! the writes after them.
+//! the writes after them, and they take effect in their own order.
 
 use super::Violation;
 use crate::history::History;
@@ -21,8 +21,10 @@ pub fn check(history: &History) -> Vec<Violation> {
             if let Some(rejected) = pipeline.rejected.iter().find(|position| **position <= found.write.1) {
                 return Some(format!("{found:?}, although command {rejected} of its pipeline was rejected"));
             }
-            let is_later =
-                |missed: &&Observation| missed.write <= found.write && missed.called > found.returned;
+            let is_behind = |missed: &Observation| missed.read.0 == found.read.0 && missed.read > found.read;
+            let is_later = |missed: &&Observation| {
+                missed.write <= found.write && (missed.called > found.returned || is_behind(missed))
+            };
             absent.iter().find(is_later).map(|missed| format!("{found:?}, and later {missed:?}"))
         });
         violations.extend(text.map(|text| Violation::new("pipelines", text)));
@@ -73,6 +75,13 @@ mod tests {
         assert_eq!(violations(Pipeline::default(), &with_miss((0, 0), 6)), 1);
         assert_eq!(violations(Pipeline::default(), &with_miss((0, 0), 4)), 0);
         assert_eq!(violations(Pipeline::default(), &with_miss((0, 2), 6)), 0);
+    }
+
+    #[test]
+    fn reads_of_a_pipeline_must_take_effect_in_order() {
+        let with_miss = |position| [((0, 1), true, (1, 1), 1, 5), ((0, 0), false, (1, position), 1, 5)];
+        assert_eq!(violations(Pipeline::default(), &with_miss(2)), 1);
+        assert_eq!(violations(Pipeline::default(), &with_miss(0)), 0);
     }
 
     #[test]

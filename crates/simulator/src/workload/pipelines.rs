@@ -75,6 +75,10 @@ impl PoolWorkload for Pipelines {
                 self.put_read(write, history, out);
             }
         }
+        // A reader that has found a write must then find the earlier writes of the same pipeline.
+        if let Some((number, end)) = self.recent_command(history, out).filter(|_| !is_writer && keys > 1) {
+            (0..=end).rev().for_each(|position| self.put_read((number, position), history, out));
+        }
         if is_writer && !out.commands.is_empty() {
             self.last[worker] = Some(history.pipelines.sent.len() - 1);
         }

@@ -53,6 +53,11 @@ impl Clock {
         self.ppm = ppm;
     }
 
+    /// Lets the monotonic clock go on from `reading`, at which it has stood still until `now`.
+    pub fn resume_from(&mut self, now: u64, reading: Time) {
+        (self.since, self.reading) = (now, reading.as_nanos());
+    }
+
     /// Reads the wall clock.
     pub fn wall(&self, now: u64) -> UnixMillis {
         UnixMillis((EPOCH_MS + now / 1_000_000).saturating_add_signed(self.wall_error_ms))

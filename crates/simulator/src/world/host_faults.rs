@@ -1,7 +1,7 @@
 //! Faults of a single host: power loss, kill, pause, replacement, clock errors, and disks that are slow,
 //! hung, full, failing or corrupt.
 
-use super::{MILLI, Probe, Program, World};
+use super::{MILLI, Probe, Program, Settings, World};
 use crate::history::LossWindow;
 use base::{GroupId, NodeId, Term};
 use node::api::Input;
@@ -103,6 +103,11 @@ impl<P: Program> World<P> {
         let this = &mut self.hosts[host];
         this.paused_until = Some(until);
         this.pause_after_turn = after_turn;
+        // Leases and bounded staleness are documented to need clocks that go on.
+        let Settings { has_still_clocks, config, workloads, .. } = &self.settings;
+        if *has_still_clocks && !config.lease_reads && !workloads.stale_reads {
+            this.still_reading.get_or_insert(this.clock.monotonic(self.now));
+        }
     }
 
     /// Ends a pause. The inputs that queued up are read in a random order of sockets.
@@ -112,6 +117,7 @@ impl<P: Program> World<P> {
         this.pause_after_turn = false;
         this.stalled_until = self.now;
         self.shuffle_inbox(host);
+        self.hosts[host].restart_still_clock(self.now);
         self.schedule_turn(host, self.now);
     }
 

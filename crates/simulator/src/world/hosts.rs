@@ -59,6 +59,8 @@ pub(super) struct Host<P> {
     pub paused_until: Option<u64>,
     /// Whether the pause falls between a turn and its effects.
     pub pause_after_turn: bool,
+    /// The reading at which its monotonic clock stands still during the pause, if it does.
+    pub still_reading: Option<base::Time>,
     /// The time until which it was last paused or down.
     pub stalled_until: u64,
     /// The cluster version of its program, until it is upgraded.
@@ -139,11 +141,22 @@ impl<P> Host<P> {
             next_target: 0,
             paused_until: None,
             pause_after_turn: false,
+            still_reading: None,
             stalled_until: 0,
             old_version: settings.past.version(),
             disk_state: DiskState { slowness: 1, ..DiskState::default() },
             grey: GreyState::default(),
             rng,
+        }
+    }
+
+    /// Lets a monotonic clock that has stood still go on. The wall clock is set at once, because wall clocks
+    /// that stay wrong are a fault of their own.
+    pub(super) fn restart_still_clock(&mut self, now: u64) {
+        let Some(reading) = self.still_reading.take() else { return };
+        self.clock.resume_from(now, reading);
+        if let Some(process) = &mut self.process {
+            process.inbox.push_front(Input::WallClock(self.clock.wall(now)));
         }
     }
 
@@ -366,6 +379,7 @@ impl<P: Program> World<P> {
         let this = &mut self.hosts[host];
         let Some(process) = &mut this.process else { return Vec::new() };
         let now = this.clock.monotonic(self.now);
+        this.still_reading = this.still_reading.and(Some(now));
         let mut out = Outbox::new();
         let inputs = process.inbox.len() as u64;
         self.trace.turn(self.now, host, now);

@@ -146,6 +146,36 @@ fn lease_kept_across_a_pause_is_detected() {
 
 #[test]
 #[ignore = "second tier"]
+fn lease_under_a_clock_that_stands_still_is_detected() {
+    LEASE_ALWAYS_TRUSTED.assert_detected();
+}
+
+#[test]
+#[ignore = "second tier"]
+fn read_that_an_earlier_round_confirms_is_detected() {
+    READ_JOINS_SENT_ROUND.assert_detected();
+}
+
+#[test]
+#[ignore = "second tier"]
+fn acknowledgement_without_a_quorum_is_detected() {
+    ANY_FOLLOWER_CONFIRMS.assert_detected();
+}
+
+#[test]
+#[ignore = "second tier"]
+fn window_without_a_validation_is_detected() {
+    WINDOWS_NOT_VALIDATED.assert_detected();
+}
+
+#[test]
+#[ignore = "second tier"]
+fn race_between_the_reads_of_a_pipeline_is_detected() {
+    READS_OF_SHARDS_RACE.assert_detected();
+}
+
+#[test]
+#[ignore = "second tier"]
 fn election_timeout_lowered_under_a_lease_is_detected() {
     TIMEOUT_LOWERED_AT_ONCE.assert_detected();
 }

@@ -1,9 +1,11 @@
-//! The coordinator's side of cross-shard reads. If all lock windows overlap, a read takes one round trip and
-//! logs nothing. After several failed attempts it falls back to a transaction with shared locks.
+//! The coordinator's side of cross-shard reads. If all lock windows overlap, a read logs nothing. After
+//! several failed attempts it falls back to a transaction with shared locks.
 //!
-//! Each shard reports how long its window lasts from the time of its reply. The reply is later than the
-//! request, so the window lasts at least that long from the send time, by the coordinator's clock less drift.
-//! If all windows are still open when the last reply arrives, all values read are current at that instant.
+//! The read takes effect when the last shard's reply arrives, so every window must still be open then. The
+//! coordinator *validates* each window, by asking its shard afterwards whether it has held. A leader that
+//! relies on its lease spares that round trip: it reports how long its window lasts from the time of its
+//! reply. The reply is later than the request, so the window lasts at least that long from the send time, by
+//! the coordinator's clock less drift.
 //!
 //! A shard that must load values *defers* its result: it takes the state in its window, and says so at once.
 //! The windows are compared and released as usual, and the result follows under the same token.
@@ -52,9 +54,10 @@ pub(super) struct PendingRead {
     /// The send time of the current attempt.
     sent: Time,
     can_defer: bool,
+    can_validate: bool,
     replies: BTreeMap<GroupId, Window>,
-    /// Whether the windows have overlapped, and are released.
-    has_overlapped: bool,
+    /// Whether all shards have replied, and their windows are released.
+    is_released: bool,
     was_refused: bool,
 }
 
@@ -62,8 +65,10 @@ pub(super) struct PendingRead {
 #[derive(Debug)]
 struct Window {
     until: Time,
-    /// Set if its result is deferred.
+    /// Set if its result is deferred, or the window can be validated.
     token: Option<u64>,
+    /// Whether the shard has been asked to validate the window, and hasn't answered.
+    is_in_doubt: bool,
     result: Option<Bytes>,
     reported_at: Time,
 }
@@ -74,7 +79,7 @@ impl Coordinator {
         now: Time,
         ticket: u64,
         parts: BTreeMap<GroupId, Part>,
-        (tries, can_defer): (u32, bool),
+        (tries, can_defer, can_validate): (u32, bool, bool),
         deadline: Time,
         out: &mut Outbox<Effect>,
     ) {
@@ -96,8 +101,9 @@ impl Coordinator {
             fallback_at,
             sent: now,
             can_defer,
+            can_validate,
             replies,
-            has_overlapped: false,
+            is_released: false,
             was_refused: false,
         };
         self.read_attempts.insert(read, ticket);
@@ -128,6 +134,7 @@ impl Coordinator {
             let (read, locks, query) = (pending.read, part.locks.clone(), part.operations.clone());
             self.send(*group, RequestBody::Read { read, locks, query, shards }, out);
         }
+        self.request_validations(pending, out);
     }
 
     pub(super) fn handle_served(
@@ -149,7 +156,7 @@ impl Coordinator {
         let known = pending.replies.get(&from);
         let is_known = token.is_some() && known.is_some_and(|known| known.token == token);
         // Only the windows that were compared count.
-        if pending.has_overlapped && !is_known && !base::bug!(self.config.bugs.tokens_not_compared) {
+        if pending.is_released && !is_known && !base::bug!(self.config.bugs.tokens_not_compared) {
             return;
         }
         let result = match progress {
@@ -162,29 +169,73 @@ impl Coordinator {
             }
         };
         let until = pending.sent + Duration::from_nanos(safe_nanos);
-        pending.replies.insert(from, Window { until, token, result, reported_at: now });
+        let is_in_doubt = known.is_some_and(|known| known.is_in_doubt);
+        pending.replies.insert(from, Window { until, token, is_in_doubt, result, reported_at: now });
         if pending.replies.len() < pending.parts.len() {
             return;
         }
-        if pending.has_overlapped {
+        if pending.is_released {
             // The shards fail their queries if those make no progress.
             pending.deadline = pending.deadline.max(now + self.config.resend_every * SILENT_INTERVALS_MAX);
-        } else if pending.replies.values().all(|window| now < window.until)
-            || base::bug!(self.config.bugs.windows_not_compared)
-        {
-            pending.has_overlapped = true;
-            self.release_windows(&self.reads[&ticket], out);
-        } else {
+        } else if !self.release_windows(now, ticket, out) {
             base::mark!("windows_do_not_overlap");
             return self.retry_read(now, ticket, false, out);
         }
         self.finish_read(now, ticket, out);
     }
 
-    /// Ends a read whose windows have overlapped, if it has all results.
+    /// Releases the windows of a read that all shards have replied to, and validates those that no lease
+    /// covers. Returns false instead if one of those can't be validated.
+    fn release_windows(&mut self, now: Time, ticket: u64, out: &mut Outbox<Effect>) -> bool {
+        let Some(pending) = self.reads.get_mut(&ticket) else { return false };
+        for window in pending.replies.values_mut() {
+            window.is_in_doubt = now >= window.until && !base::bug!(self.config.bugs.windows_not_compared);
+            if window.is_in_doubt && !(pending.can_validate && window.token.is_some()) {
+                return false;
+            }
+        }
+        // A validation that is repeated fails, so it gets a whole interval.
+        (pending.is_released, pending.next) = (true, (now + self.config.resend_every).min(pending.deadline));
+        self.timers.insert((pending.next, Timer::Read(ticket)));
+        let pending = &self.reads[&ticket];
+        for (group, _) in pending.replies.iter().filter(|(_, window)| !window.is_in_doubt) {
+            self.send(*group, RequestBody::Release { read: pending.read }, out);
+        }
+        self.request_validations(pending, out);
+        true
+    }
+
+    fn request_validations(&self, pending: &PendingRead, out: &mut Outbox<Effect>) {
+        for (group, window) in &pending.replies {
+            if let Some(token) = window.token.filter(|_| window.is_in_doubt) {
+                self.send(
+                    *group,
+                    RequestBody::Validate { read: pending.read, token, acknowledgement: None },
+                    out,
+                );
+            }
+        }
+    }
+
+    pub(super) fn handle_validated(
+        &mut self,
+        now: Time,
+        from: GroupId,
+        read: ReadId,
+        out: &mut Outbox<Effect>,
+    ) {
+        let Some(ticket) = self.read_attempts.get(&read).copied() else { return };
+        let window = self.reads.get_mut(&ticket).and_then(|pending| pending.replies.get_mut(&from));
+        if window.is_some_and(|window| core::mem::take(&mut window.is_in_doubt)) {
+            base::mark!("window_validated");
+            self.finish_read(now, ticket, out);
+        }
+    }
+
+    /// Ends a read whose windows are released, if they have overlapped and it has all results.
     fn finish_read(&mut self, now: Time, ticket: u64, out: &mut Outbox<Effect>) {
-        if self.reads.get(&ticket).is_some_and(|it| it.replies.values().any(|window| window.result.is_none()))
-        {
+        let is_open = |window: &Window| window.result.is_none() || window.is_in_doubt;
+        if self.reads.get(&ticket).is_some_and(|pending| pending.replies.values().any(is_open)) {
             return;
         }
         let Some(PendingRead { replies, was_refused, .. }) = self.end_read(ticket, out) else { return };
@@ -208,7 +259,7 @@ impl Coordinator {
         if !self.reads.get(&ticket).is_some_and(|pending| pending.parts.contains_key(&from)) {
             return;
         }
-        if rejection != Rejection::LinkFull {
+        if rejection != Rejection::NoRoom {
             self.retry_read(now, ticket, rejection == Rejection::LockTimeout, out);
         } else if let Some(mut pending) = self.end_read(ticket, out) {
             let (released, time_left) = (core::mem::take(&mut pending.replies), pending.deadline.since(now));
@@ -269,7 +320,7 @@ impl Coordinator {
         // The request is sent no earlier than this, so windows are never overestimated.
         (pending.next, pending.sent) = (now + backoff, now + backoff);
         pending.replies.clear();
-        pending.has_overlapped = false;
+        pending.is_released = false;
         self.timers.insert((pending.next, Timer::Read(ticket)));
         self.read_attempts.insert(pending.read, ticket);
         self.reads.insert(ticket, pending);
@@ -285,16 +336,10 @@ impl Coordinator {
         for group in pending.parts.keys() {
             if pending.can_defer && pending.replies.get(group).is_none_or(|window| window.result.is_none()) {
                 self.send(*group, RequestBody::Abandon { read }, out);
-            } else if !pending.has_overlapped {
+            } else if !pending.is_released {
                 self.send(*group, RequestBody::Release { read }, out);
             }
         }
         Some(pending)
-    }
-
-    fn release_windows(&self, pending: &PendingRead, out: &mut Outbox<Effect>) {
-        for group in pending.parts.keys() {
-            self.send(*group, RequestBody::Release { read: pending.read }, out);
-        }
     }
 }

@@ -321,8 +321,8 @@ impl Coordinator {
             Rejection::LockTimeout
             | Rejection::Busy
             | Rejection::BadTimestamp
-            | Rejection::NoLease
-            | Rejection::LinkFull => {
+            | Rejection::NoWindow
+            | Rejection::NoRoom => {
                 transaction.backoff = self.config.resend_every;
             }
             Rejection::Frozen(_) => {

@@ -70,6 +70,8 @@ fn request_encoding_is_stable() {
     let (id, participants, coordinator) = (ID, both(), "01 01000000 0200000000000000");
     let from = Requester::Coordinator(SESSION);
     let resolve = RequestBody::Resolve { id, participants, decision: Decision::Abort, has_results: true };
+    let replica = base::ReplicaId { node: base::NodeId(2), generation: 3 };
+    let acknowledgement = base::Acknowledgement { replica, term: base::Term(4) };
     let cases = [
         (RequestBody::Prepare(prepare()), format!("01 {}", prepare_hex())),
         (
@@ -89,6 +91,14 @@ fn request_encoding_is_stable() {
         ),
         (RequestBody::Release { read: READ }, format!("07 {READ_HEX}")),
         (RequestBody::Abandon { read: READ }, format!("0a {READ_HEX}")),
+        (
+            RequestBody::Validate { read: READ, token: 9, acknowledgement: None },
+            format!("0b {READ_HEX} 0900000000000000 00"),
+        ),
+        (
+            RequestBody::Validate { read: READ, token: 9, acknowledgement: Some(acknowledgement) },
+            format!("0b {READ_HEX} 0900000000000000 01 02000000 03000000 0400000000000000"),
+        ),
         (RequestBody::Renew { id: ID, is_long: true }, format!("08 {ID_HEX} 01")),
     ];
     for (body, golden) in cases {
@@ -122,15 +132,16 @@ fn reply_encoding_is_stable() {
         (rejected(Rejection::LockTimeout), rejected_hex("02")),
         (rejected(Rejection::Busy), rejected_hex("03")),
         (rejected(Rejection::BadTimestamp), rejected_hex("04")),
-        (rejected(Rejection::NoLease), rejected_hex("05")),
+        (rejected(Rejection::NoWindow), rejected_hex("05")),
         (rejected(Rejection::Frozen(Locks::default())), rejected_hex("06 00000000")),
-        (rejected(Rejection::LinkFull), rejected_hex("07")),
+        (rejected(Rejection::NoRoom), rejected_hex("07")),
         (ReplyBody::Resolved { id: ID }, format!("03 {ID_HEX}")),
         (ReplyBody::Watermark { watermark: Timestamp(5) }, "04 0500000000000000".into()),
         (
             ReplyBody::Served { read: READ, hold: Duration::from_nanos(7), result: some },
             format!("05 {READ_HEX} 0700000000000000 01000000 72"),
         ),
+        (ReplyBody::Validated { read: READ }, format!("08 {READ_HEX}")),
         (ReplyBody::ReadRejected { read: READ, rejection: Rejection::Busy }, format!("06 {READ_HEX} 03")),
     ];
     let result = Bytes::from_static(b"r");

@@ -1,5 +1,7 @@
 //! The interface between a participant and its node: inputs, effects and counters.
 
+#[cfg(doc)]
+use super::Participant;
 use crate::ids::ReadId;
 use crate::locks::Locks;
 #[cfg(doc)]
@@ -9,7 +11,7 @@ use crate::operation::Operation;
 use crate::table::TxnStatus;
 #[cfg(doc)]
 use crate::table::TxnTable;
-use base::{Duration, GroupId, Time, UnixMillis};
+use base::{Acknowledgement, Duration, GroupId, Time, UnixMillis};
 use bytes::Bytes;
 
 /// An input to a participant.
@@ -43,9 +45,18 @@ pub enum Input {
     BarrierPassed {
         /// The token of [`Effect::Barrier`].
         token: u64,
-        /// The expiry time of the leader's lease, or `None` without a lease.
-        lease_until: Option<Time>,
+        /// The kind of window that the read may open, if any.
+        window: Option<Window>,
     },
+}
+
+/// How a coordinator learns that a read's locks have held until it had all results.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Window {
+    /// It compares clocks. The leader's lease expires at this time.
+    Leased(Time),
+    /// It asks the leader afterwards.
+    Validated,
 }
 
 /// An action that the node must perform for a participant.
@@ -91,6 +102,21 @@ pub enum Effect {
         shards: Option<u32>,
         /// The remaining duration of the read's window.
         hold: Duration,
+        /// Whether the coordinator may rely on that duration. Otherwise the result needs a token, which the
+        /// node passes to [`Participant::record_result`].
+        is_leased: bool,
+    },
+    /// A read's locks have held since its result was taken. Send [`ReplyBody::Validated`] if none of its keys
+    /// has expired, and once it is confirmed that this replica still leads.
+    Validate {
+        /// The recipient.
+        to: Requester,
+        /// The read.
+        read: ReadId,
+        /// As passed to [`Participant::record_result`].
+        expires: Option<UnixMillis>,
+        /// As in the request.
+        acknowledgement: Option<Acknowledgement>,
     },
     /// Locks were released, so blocked commands may be retried.
     LocksReleased,

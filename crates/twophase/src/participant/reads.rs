@@ -1,6 +1,6 @@
 //! The participant's side of cross-shard reads, which bypass the log. Each leader locks the keys in memory
-//! for a time window within its lease. If all windows overlap, the values read were all current at one
-//! instant.
+//! for a time, its *window*. If all windows overlap, the values read were all current at one instant. The
+//! coordinator learns that by validating the windows, or by its clock if they lie within the leaders' leases.
 //!
 //! A window opens only after all of the leader's earlier proposals are applied. Otherwise an in-flight write
 //! could change a value and be acknowledged during the window.
@@ -8,14 +8,14 @@
 //! A read waits for lock holders and earlier arrivals regardless of age, and later transactions wait for it,
 //! or it would starve on a hot key. This can form a wait cycle, so both the wait and the window time out.
 
-use super::{Effect, Participant};
+use super::{Effect, Participant, Window};
 use crate::ids::ReadId;
 use crate::locks::{LockTable, Locks, Mode};
 use crate::message::{Rejection, ReplyBody, Requester};
 use crate::table::TxnTable;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use base::{DatabaseId, Outbox, Time};
+use base::{Acknowledgement, DatabaseId, Outbox, Time, UnixMillis};
 use bytes::Bytes;
 
 /// Waiting reads and open windows.
@@ -46,13 +46,15 @@ struct PendingRead {
     token: Option<u64>,
     /// The timeout of the current stage.
     end: Time,
+    /// The token of each result from its window, and the time at which a key of that result expires.
+    results: Vec<(u64, Option<UnixMillis>)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Waiting,
     Barrier,
-    Open,
+    Open { is_leased: bool },
 }
 
 impl Reads {
@@ -64,8 +66,9 @@ impl Reads {
         self.reads.values().filter(|pending| pending.stage == Stage::Waiting).count()
     }
 
-    pub(super) fn open_until(&self) -> Option<Time> {
-        self.reads.values().filter(|pending| pending.stage == Stage::Open).map(|pending| pending.end).max()
+    pub(super) fn leased_until(&self) -> Option<Time> {
+        let leased = self.reads.values().filter(|pending| pending.stage == Stage::Open { is_leased: true });
+        leased.map(|pending| pending.end).max()
     }
 
     #[inline]
@@ -136,9 +139,11 @@ impl Participant {
         out: &mut Outbox<Effect>,
     ) {
         if let Some(known) = self.reads.reads.get(&read) {
-            if known.stage == Stage::Open && known.end > now {
+            if let Stage::Open { is_leased } = known.stage
+                && known.end > now
+            {
                 let (query, hold) = (known.query.clone(), known.end.since(now));
-                out.push(Effect::Serve { to: from, read, query, shards, hold });
+                out.push(Effect::Serve { to: from, read, query, shards, hold, is_leased });
             }
             return;
         }
@@ -147,10 +152,9 @@ impl Participant {
         }
         let (end, arrival) = (now + self.config.read_wait_max, self.next_arrival());
         self.reads.ends.insert((end, read));
-        self.reads.reads.insert(
-            read,
-            PendingRead { from, locks, query, shards, stage: Stage::Waiting, arrival, token: None, end },
-        );
+        let (stage, results) = (Stage::Waiting, Vec::new());
+        let pending = PendingRead { from, locks, query, shards, stage, arrival, token: None, end, results };
+        self.reads.reads.insert(read, pending);
         if !self.try_open(now, table, read, out) {
             self.reads.wanted.insert(read, &self.reads.reads[&read].locks);
         }
@@ -194,7 +198,7 @@ impl Participant {
             pending.token = Some(token);
         }
         if base::bug!(self.config.bugs.reads_skip_the_barrier) {
-            self.handle_barrier_passed(now, token, Some(Time::MAX), out);
+            self.handle_barrier_passed(now, token, Some(Window::Leased(Time::MAX)), out);
             return true;
         }
         out.push(Effect::Barrier { token });
@@ -206,25 +210,58 @@ impl Participant {
         &mut self,
         now: Time,
         token: u64,
-        lease_until: Option<Time>,
+        window: Option<Window>,
         out: &mut Outbox<Effect>,
     ) {
         let Some(read) = self.reads.by_token.remove(&token) else { return };
-        let until =
-            lease_until.map(|lease| lease.min(now + self.config.read_window)).filter(|until| *until > now);
-        let Some(until) = until else {
+        let (until, is_leased) = match window {
+            Some(Window::Leased(lease_until)) => (lease_until.min(now + self.config.read_window), true),
+            Some(Window::Validated) => (now + self.config.read_window, false),
+            None => (now, false),
+        };
+        if until <= now {
             if let Some(pending) = self.reads.take(read) {
                 self.freed = true;
-                let body = ReplyBody::ReadRejected { read, rejection: Rejection::NoLease };
+                let body = ReplyBody::ReadRejected { read, rejection: Rejection::NoWindow };
                 self.reply(pending.from, body, out);
             }
             return;
-        };
+        }
         self.counters.reads += 1;
-        self.reads.set(read, Stage::Open, until);
+        self.reads.set(read, Stage::Open { is_leased }, until);
         if let Some(pending) = self.reads.reads.get(&read) {
             let (to, query, hold) = (pending.from, pending.query.clone(), until.since(now));
-            out.push(Effect::Serve { to, read, query, shards: pending.shards, hold });
+            out.push(Effect::Serve { to, read, query, shards: pending.shards, hold, is_leased });
+        }
+    }
+
+    /// Records that a read's result was sent with this token, so that the coordinator can validate it.
+    /// `expires` is no later than the first time at which one of its keys expires.
+    pub fn record_result(&mut self, read: ReadId, token: u64, expires: Option<UnixMillis>) {
+        if let Some(pending) = self.reads.reads.get_mut(&read) {
+            pending.results.push((token, expires));
+        }
+    }
+
+    /// Ends a read's window. A duplicate of its request may have opened another window after the first had
+    /// ended, so only the token shows that the locks have held since the coordinator's result was taken.
+    pub(super) fn handle_validate(
+        &mut self,
+        from: Requester,
+        read: ReadId,
+        token: u64,
+        acknowledgement: Option<Acknowledgement>,
+        out: &mut Outbox<Effect>,
+    ) {
+        let pending = self.reads.take(read);
+        self.freed |= pending.is_some();
+        let result = pending.and_then(|it| it.results.into_iter().find(|(own, _)| *own == token));
+        match result.or(base::bug!(self.config.bugs.validation_ignores_locks).then_some((token, None))) {
+            Some((_, expires)) => out.push(Effect::Validate { to: from, read, expires, acknowledgement }),
+            None => {
+                base::mark!("window_ended_before_its_validation");
+                self.reply(from, ReplyBody::ReadRejected { read, rejection: Rejection::NoWindow }, out)
+            }
         }
     }
 
@@ -235,7 +272,7 @@ impl Participant {
         {
             let Some(pending) = self.reads.take(read) else { continue };
             self.freed = true;
-            if pending.stage != Stage::Open {
+            if !matches!(pending.stage, Stage::Open { .. }) {
                 let body = ReplyBody::ReadRejected { read, rejection: Rejection::LockTimeout };
                 self.reply(pending.from, body, out);
             }

@@ -267,6 +267,38 @@ fn deferred_result_is_from_the_window_that_was_compared() {
     assert!(violation(overtaken_result, |_| {}, bugs).is_some());
 }
 
+/// A read's request to B is delayed until its window on A has ended, and A and then B have changed. A
+/// duplicate of the request has opened another window on A by the time of the validation.
+fn reopened_window(world: &mut World) {
+    let is_request = |sent: &Sent, group| matches!(sent, Sent::Request(to, Request { body: RequestBody::Read { .. }, .. }) if *to == shard(group));
+    world.unleased = 1000;
+    world.hold(move |sent| is_request(sent, 2));
+    let reader = world.read(1, BTreeMap::from([(shard(1), read("x")), (shard(2), read("y"))]));
+    world.run(ms(120));
+    for (group, key, value) in [(1, "x", 1), (2, "y", 2)] {
+        let writer = world.single_shard(shard(group), append(key, value));
+        world.run_until("the change is acknowledged", ms(100), |world| world.outcome(writer).is_some());
+        world.run(ms(1));
+    }
+    let is_result = |sent: &Sent| is_deferred_result(sent);
+    world.hold(is_result);
+    let request = world.sent.iter().find(|(_, sent)| is_request(sent, 1));
+    world.deliver(request.unwrap().1.clone());
+    world.run(ms(10));
+    assert_eq!(world.take_back_all(is_result).len(), 1);
+    world.release();
+    world.run(ms(500));
+    assert!(matches!(world.outcome(reader), Some(Outcome::Done(_))));
+}
+
+#[test]
+fn validation_fails_for_a_window_that_has_ended() {
+    let _mark = base::marks::expect("window_ended_before_its_validation");
+    holds(reopened_window);
+    let bugs = Bugs { validation_ignores_locks: true, ..Bugs::default() };
+    assert!(violation(reopened_window, |_| {}, bugs).is_some());
+}
+
 /// DBSIZE must not count a key created by a transaction that will abort, and expiry must not touch that key.
 #[test]
 fn aborted_transaction_leaves_no_phantom_keys() {

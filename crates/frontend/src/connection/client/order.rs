@@ -8,7 +8,8 @@
 //!   until they are answered, and is rejected if one has failed.
 //!
 //! With `pipeline-order shard`, commands on one shard need neither: only that shard orders them.
-//! `has_more`, `prefers_pipeline` and `collects_reads` choose among batches, and affect only speed.
+//! `has_more`, `prefers_pipeline`, `collects_reads` and `is_input_spread` choose among batches, and affect only
+//! speed.
 
 use super::{Client, ReplyState};
 use base::GroupId;
@@ -18,8 +19,10 @@ use base::GroupId;
 pub(crate) enum Batch {
     /// One transaction, or a single command.
     Pipeline,
-    /// Reads, each on one shard.
-    Reads,
+    /// Reads on one shard.
+    Reads(GroupId),
+    /// Reads that this node's leaders have executed, and whose replies wait for a confirmation.
+    Held,
     /// Searches that share a cut.
     Searches,
     /// Commands on a group that has no other member, and so takes them in order.
@@ -85,8 +88,12 @@ impl Client {
     /// Forgets the batch if all its commands are answered.
     #[inline]
     pub(crate) fn end_answered_batch(&mut self) {
-        let has_read = || self.pending_by_group.iter().any(|it| it.count > 0);
-        if self.pending() == 0 || self.batch == Some(Batch::Reads) && !has_read() {
+        let is_answered = || match self.batch {
+            Some(Batch::Reads(_)) => self.pending_by_group.iter().all(|it| it.count == 0),
+            Some(Batch::Held) => !self.has_held_replies(),
+            _ => false,
+        };
+        if self.pending() == 0 || is_answered() {
             self.batch = None;
         }
     }
@@ -118,7 +125,19 @@ impl Client {
     /// Records a message behind pending commands. Only a pipeline orders it behind reads without a wait.
     #[inline]
     pub(crate) fn record_waiting_message(&mut self) {
-        self.collects_reads |= self.batch == Some(Batch::Reads);
+        self.collects_reads |= matches!(self.batch, Some(Batch::Reads(_) | Batch::Held));
+    }
+
+    /// Whether its next reads should form one cross-shard read.
+    #[inline]
+    pub(crate) fn is_input_spread(&self) -> bool {
+        self.is_input_spread
+    }
+
+    /// Records that its next reads should form one cross-shard read.
+    #[inline]
+    pub(crate) fn record_spread_input(&mut self) {
+        self.is_input_spread = true;
     }
 
     /// Records that a command had to wait behind `Batch::Log`, where a pipeline would have taken it.
@@ -130,6 +149,6 @@ impl Client {
     /// Records a submitted pipeline. `is_plain`: `Batch::Log` could have taken all its commands.
     #[inline]
     pub(crate) fn record_pipeline(&mut self, is_plain: bool) {
-        (self.prefers_pipeline, self.collects_reads) = (!is_plain, false);
+        (self.prefers_pipeline, self.collects_reads, self.is_input_spread) = (!is_plain, false, false);
     }
 }

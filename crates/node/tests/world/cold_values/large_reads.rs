@@ -229,7 +229,7 @@ fn a_leader_has_large_reads_repeated_while_too_many_wait_for_its_disk() {
 #[test]
 fn a_leader_refuses_cross_shard_reads_while_their_parts_wait_for_its_disk() {
     let (mut it, _) = sharded_cluster(3, 3);
-    let _marks = ["read_refused_for_a_full_link", "queued_part_abandoned"].map(base::marks::expect);
+    let _marks = ["read_refused_for_lack_of_room", "queued_part_abandoned"].map(base::marks::expect);
     let disk_reads =
         |it: &Cluster| (1..=3).map(|node| it.world.status(node).counters.values.disk_reads).sum::<u64>();
     let (before, readers) = (disk_reads(&it), [(); 20].map(|_| begin_unexpectedly(&mut it, "PING")));

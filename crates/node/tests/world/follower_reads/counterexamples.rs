@@ -179,7 +179,7 @@ fn two_leaders_grants_make_no_cut() {
             it.write("SIHAI LEADER 2 2");
             it.world.run_for(MS * 3_000);
             it.world.holds = Some(|to, it| {
-                to == NodeId(2) && matches!(it, PeerMessage::Read(ReadMessage::GrantRequest(..)))
+                to == NodeId(2) && matches!(it, PeerMessage::Read(ReadMessage::AcknowledgingRequest(..)))
             });
             it.begin("MGET a b");
             it.write("MSET a new b new");

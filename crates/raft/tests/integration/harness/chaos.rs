@@ -46,8 +46,7 @@ pub fn load(world: &mut World, rng: &mut Rng) {
                 let size = rng.below(40) as usize;
                 world.propose(id, vec![b'x'; size]);
             }
-            let ticket = world.commit_max.0;
-            world.with(id, |raft, _| raft.request_read(ticket));
+            world.read(id, world.commit_max.0);
             check_reads(world, id);
         }
     }

@@ -59,6 +59,7 @@ pub struct Node {
     inbox: Vec<Input>,
     pub roles: Vec<(Role, Term, Option<ReplicaId>)>,
     pub reads: Vec<(u64, Option<Index>)>,
+    unconfirmed_reads: Vec<(raft::Round, u64, Index)>,
     pub persists: u64,
     pub is_tail_resolved: bool,
     wake: Option<Time>,
@@ -159,6 +160,7 @@ impl World {
             inbox: Vec::new(),
             roles: Vec::new(),
             reads: Vec::new(),
+            unconfirmed_reads: Vec::new(),
             persists: 0,
             is_tail_resolved: false,
             wake: None,
@@ -207,6 +209,7 @@ impl World {
         node.applied = disk.snapshot.index;
         node.is_tail_resolved = false;
         node.wake = None;
+        node.unconfirmed_reads.clear();
         node.raft = Some(Raft::new(node.config.clone(), recovered, now));
         self.step(id, None);
     }
@@ -255,6 +258,17 @@ impl World {
         let result = call(self.nodes.get_mut(&id).expect("known").raft.as_mut().expect("it runs"), now);
         self.step(id, None);
         result
+    }
+
+    /// Reads the commit index without relying on a lease. The outcome appears in the node's `reads`.
+    pub fn read(&mut self, id: ReplicaId, ticket: u64) {
+        let node = self.node(id);
+        let raft = node.raft.as_mut().expect("it runs");
+        match raft.confirm_read(None) {
+            Some(round) => node.unconfirmed_reads.push((round, ticket, raft.commit_index())),
+            None => node.reads.push((ticket, Some(raft.commit_index()))),
+        }
+        self.step(id, None);
     }
 
     /// The leader of the newest term that is up, if there is one.
@@ -464,8 +478,11 @@ impl World {
                     disk.entries.iter().filter(|entry| range.contains(&entry.index)).cloned().collect();
                 self.input(id, Input::EntriesLoaded { first, entries });
             }
-            Effect::ReadReady { ticket, index } => self.node(id).reads.push((ticket, Some(index))),
-            Effect::ReadRejected { ticket } => self.node(id).reads.push((ticket, None)),
+            Effect::RoundsEnded { through, is_confirmed } => {
+                let Node { reads, unconfirmed_reads, .. } = self.node(id);
+                let ended = unconfirmed_reads.extract_if(.., |(round, ..)| *round <= through);
+                reads.extend(ended.map(|(_, ticket, index)| (ticket, is_confirmed.then_some(index))));
+            }
             Effect::RoleChanged { role, term, leader } => self.role_changed(id, role, term, leader),
             Effect::TailLost => panic!("{id} reports lost entries, but no simulated disk loses any silently"),
             Effect::TailResolved => self.node(id).is_tail_resolved = true,

@@ -307,6 +307,44 @@ pub const LEASE_OVER_PAUSE: Case = Case {
     workloads: BASE_ONLY,
 };
 
+/// Turns leases off, and lets the clocks of paused hosts stand still.
+fn without_clocks(settings: &mut Settings) -> &mut Settings {
+    (settings.config.lease_reads, settings.has_still_clocks) = (false, true);
+    settings.config.link_timeout = Some(settings.config.heartbeat_interval * 2);
+    settings
+}
+
+pub const LEASE_ALWAYS_TRUSTED: Case = Case {
+    bug: |settings| without_clocks(settings).config.bugs.reads.always_trusts_lease = true,
+    ..LEASE_OVER_PAUSE
+};
+
+pub const READ_JOINS_SENT_ROUND: Case = Case {
+    bug: |settings| without_clocks(settings).config.bugs.raft.read_joins_sent_round = true,
+    ..LEASE_OVER_PAUSE
+};
+
+pub const ANY_FOLLOWER_CONFIRMS: Case = Case {
+    faults: Scripted(scripts::pause_the_leader_of_five_beside_one_follower),
+    bug: |settings| {
+        settings.hosts = 5;
+        without_clocks(settings).config.bugs.raft.any_follower_confirms = true;
+    },
+    workloads: BASE_ONLY,
+};
+
+pub const WINDOWS_NOT_VALIDATED: Case = Case {
+    bug: |settings| without_clocks(settings).config.bugs.twophase.windows_not_compared = true,
+    workloads: LIST_APPEND,
+    ..LEASE_OVER_PAUSE
+};
+
+pub const READS_OF_SHARDS_RACE: Case = Case {
+    faults: Scripted(scripts::slow_down_one_leader),
+    bug: |settings| settings.config.bugs.reads.shards_race = true,
+    workloads: WorkloadSet { pipelines: true, ..BASE_ONLY },
+};
+
 pub const TIMEOUT_LOWERED_AT_ONCE: Case = Case {
     faults: Scripted(scripts::lower_the_timeout_behind_a_leaders_back),
     bug: |settings| settings.config.bugs.lowers_timeout_at_once = true,
@@ -826,6 +864,11 @@ pub const ALL: &[(&str, Case)] = &[
     ("forgotten-vote", FORGOTTEN_VOTE),
     ("commit-by-counting", COMMIT_BY_COUNTING),
     ("lease-over-pause", LEASE_OVER_PAUSE),
+    ("lease-always-trusted", LEASE_ALWAYS_TRUSTED),
+    ("read-joins-sent-round", READ_JOINS_SENT_ROUND),
+    ("any-follower-confirms", ANY_FOLLOWER_CONFIRMS),
+    ("windows-not-validated", WINDOWS_NOT_VALIDATED),
+    ("reads-of-shards-race", READS_OF_SHARDS_RACE),
     ("acknowledged-before-fsync", ACKNOWLEDGED_BEFORE_FSYNC),
     ("voted-before-fsync", VOTED_BEFORE_FSYNC),
     ("dropped-entry", DROPPED_ENTRY),

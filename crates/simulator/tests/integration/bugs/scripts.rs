@@ -332,6 +332,29 @@ pub fn pause_the_leader_with_replies_in_flight(world: &mut Cluster) {
     }
 }
 
+/// The leader and one follower are cut off from three other voters, and the leader misses their election.
+pub fn pause_the_leader_of_five_beside_one_follower(world: &mut Cluster) {
+    run_for(world, 2_000);
+    world.start_fault(Fault::Operation(0, "CONFIG SET replication-factor 5".into()), MILLI);
+    run_for(world, 4_000);
+    for round in 0..6 {
+        let Some(leader) = wait_for(world, leader) else { return };
+        let side = vec![leader, (leader + 1 + round % 4) % 5];
+        world.start_fault(Fault::Pause(vec![leader], false), 1_200 * MILLI);
+        world.start_fault(Fault::Partition { side, both: true, breaks: false }, 1_900 * MILLI);
+        run_for(world, 3_000);
+    }
+}
+
+/// Requests reach one shard's leader much later than the other's.
+pub fn slow_down_one_leader(world: &mut Cluster) {
+    for _ in 0..4 {
+        let Some(leader) = wait_for(world, leader) else { return };
+        world.start_fault(Fault::SlowLinks(leader, 60), 4 * SECOND);
+        run_for(world, 4_500);
+    }
+}
+
 /// The isolated leader has a long lease, and doesn't learn of the lower timeout.
 pub fn lower_the_timeout_behind_a_leaders_back(world: &mut Cluster) {
     for _ in 0..3 {

@@ -70,6 +70,7 @@ pub fn chaos(seed: u64, bugs: Bugs) -> World {
         World::with(seed, 3, 3, bugs, configure, if seed.is_multiple_of(3) { hasty } else { patient });
     world.tolerant = bugs != Bugs::default();
     world.deferred = if seed.is_multiple_of(2) { 0 } else { 500 };
+    world.unleased = [0, 500, 1000][(seed % 3) as usize];
     world.refused = if seed.is_multiple_of(5) { 300 } else { 0 };
     world.faults = Faults { lost: 50, duplicated: 100, delay: ms(20), not_proposed: 20 };
     for value in 1..=80 {

@@ -70,8 +70,10 @@ pub struct World {
     pub faults: Faults,
     /// The permille of the queries whose results are deferred.
     pub deferred: u64,
-    /// The permille of those that are refused for a full link.
+    /// The permille of those that are refused for lack of room.
     pub refused: u64,
+    /// The permille of the windows that no lease covers, and that must be validated.
+    pub unleased: u64,
     pub bugs: Bugs,
     pub shards: BTreeMap<GroupId, SimShard>,
     pub coordinators: BTreeMap<NodeId, Coordinator>,
@@ -121,6 +123,7 @@ impl World {
             faults: Faults { lost: 0, duplicated: 0, delay: ms(2), not_proposed: 0 },
             deferred: 0,
             refused: 0,
+            unleased: 0,
             bugs,
             shards: BTreeMap::new(),
             coordinators: BTreeMap::new(),

@@ -8,7 +8,7 @@ use base::{GroupId, Outbox, Time};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use twophase::bugs::Bugs;
-use twophase::participant::{Effect, Input};
+use twophase::participant::{Effect, Input, Window};
 use twophase::{
     Operation, Participant, ParticipantConfig, Reply, ReplyBody, Request, TxId, TxnStatus, TxnTable,
 };
@@ -199,9 +199,9 @@ impl World {
                     count => leader.barriers.push((token, count)),
                 }
             }
-            Effect::Serve { to, read, query, hold, .. } => {
+            Effect::Serve { to, read, query, hold, is_leased, .. } => {
                 if self.refused > 0 && self.rng.chance(self.refused, 1000) {
-                    let body = ReplyBody::ReadRejected { read, rejection: twophase::Rejection::LinkFull };
+                    let body = ReplyBody::ReadRejected { read, rejection: twophase::Rejection::NoRoom };
                     return self.send_reply(to, &Reply { from: group, body });
                 }
                 let shard = &self.shards[&group];
@@ -210,19 +210,33 @@ impl World {
                     Which::Deposed(at) => &shard.deposed[at].2,
                 };
                 let result = store.query(&query);
-                if self.deferred == 0 || !self.rng.chance(self.deferred, 1000) {
+                let is_deferred = self.deferred > 0 && self.rng.chance(self.deferred, 1000);
+                if is_leased && !is_deferred {
                     let body = ReplyBody::Served { read, hold, result };
                     return self.send_reply(to, &Reply { from: group, body });
                 }
                 let (token, delay) = (self.rng.next_u64(), base::Duration::from_millis(self.rng.below(300)));
+                let hold = if is_leased { hold } else { base::Duration::ZERO };
+                let leader = self.shards.get_mut(&group).and_then(|shard| shard.leader.as_mut());
+                if let Some(leader) = leader.filter(|_| which == Which::Leader) {
+                    leader.participant.record_result(read, token, None);
+                }
                 let reply = |progress| Reply {
                     from: group,
                     body: ReplyBody::Deferred { read, hold, token, progress },
                 };
+                if !is_deferred {
+                    return self.send_reply(to, &reply(twophase::Progress::Done(result)));
+                }
                 self.send_reply(to, &reply(twophase::Progress::Pending));
                 let done = reply(twophase::Progress::Done(result));
                 self.call(delay, move |world| world.send_reply(to, &done));
             }
+            // A deposed leader gets no confirmation.
+            Effect::Validate { to, read, .. } if which == Which::Leader => {
+                self.send_reply(to, &Reply { from: group, body: ReplyBody::Validated { read } })
+            }
+            Effect::Validate { .. } => {}
             Effect::LocksReleased => {
                 let Some(leader) = self.shards.get_mut(&group).and_then(|shard| shard.leader.as_mut()) else {
                     return;
@@ -236,8 +250,9 @@ impl World {
 
     fn pass(&mut self, group: GroupId, token: u64) {
         // The lease is renewed continuously, and is shorter than the time until a new leader.
-        let lease_until = Some(self.now + ms(250));
-        self.step_shard(group, Which::Leader, Input::BarrierPassed { token, lease_until });
+        let is_leased = self.unleased == 0 || !self.rng.chance(self.unleased, 1000);
+        let window = Some(if is_leased { Window::Leased(self.now + ms(250)) } else { Window::Validated });
+        self.step_shard(group, Which::Leader, Input::BarrierPassed { token, window });
     }
 
     // The log.

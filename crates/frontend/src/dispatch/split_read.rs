@@ -1,0 +1,60 @@
+//! The fast path for MGET and EXISTS over shards that this node leads.
+//!
+//! All parts are read in one step of the engine, so nothing can be applied between them and no read lock is
+//! needed. The reply waits until every shard's leadership is confirmed.
+//!
+//! A transaction commits only once it is prepared on all its shards, and a
+//! prepared key is locked. So if no key is locked, the read sees each transaction on all its shards or on
+//! none.
+
+use crate::connection::Client;
+use crate::frontend::Frontend;
+use coordinator::split::{Split, merge};
+use env::Io;
+use env::request::ConnectionId;
+use env::trace::record::Kind;
+use shard::op::Invocation;
+use smallvec::SmallVec;
+
+impl Frontend<'_> {
+    /// Executes a read at once if every shard can serve its part now. Returns whether it did. The connection
+    /// must have no pending command, except for held replies.
+    pub(super) fn read_at_local_leaders(
+        &mut self,
+        connection: ConnectionId,
+        invocation: &Invocation<'_>,
+        split: &Split<'_>,
+    ) -> bool {
+        let can_hold = self.connections.at(connection).is_some_and(Client::can_hold_reply);
+        let is_local =
+            |group| if can_hold { self.raft.is_serving(group) } else { self.raft.is_leased(self.env, group) };
+        if !split.groups().all(is_local) {
+            return false;
+        }
+        let mut parts = Vec::with_capacity(invocation.args.len().min(self.raft.view().shards.len()));
+        let mut reads = SmallVec::<[_; 16]>::new();
+        for (group, part) in split.parts(invocation) {
+            let io = &mut Io::new(self.env, self.connections);
+            let Some(read) = self.raft.begin_local_read(io, group, &part, &mut false) else { return false };
+            parts.push((group, part));
+            reads.push(read);
+        }
+        base::mark!("cross_shard_read_in_one_step");
+        self.env.counters_mut().transactions.reads += 1;
+        self.prefetch_keys(invocation.database, &invocation.args[1..]);
+        let (mut output, mut ranges) = (Vec::new(), SmallVec::<[_; 16]>::new());
+        for ((group, part), read) in parts.into_iter().zip(&reads) {
+            let start = output.len();
+            self.raft.run_local_read(self.env, read, &part, &mut output);
+            ranges.push((group, start..output.len()));
+            self.trace_read(connection, group, Kind::Read, 0);
+        }
+        let replies: SmallVec<[_; 16]> =
+            ranges.into_iter().map(|(group, range)| (group, &output[range])).collect();
+        let Invocation { spec, protocol, .. } = *invocation;
+        self.reply_to_local_read(connection, &invocation.args, &reads, |_, _, out| {
+            merge(&split.merge, spec, protocol, &replies, 0, out)
+        });
+        true
+    }
+}

@@ -34,7 +34,7 @@ fuzz_target!(|bytes: &[u8]| {
         _ => (lines, words("FT.SEARCH i red|*")),
     };
     let Ok(schema) = Schema::parse(&definition).map(Arc::new) else { return };
-    let Ok(request) = Request::parse(&schema, &args) else { return };
+    let Ok(request) = Request::parse(&schema, &args, search::Edition::V27) else { return };
 
     let (mut keyspace, mut indexes) = (Keyspace::new([1, 2]), Indexes::default());
     indexes.define(&[Definition { id: 1, database: DATABASE, schema }].into(), &mut keyspace, 16);

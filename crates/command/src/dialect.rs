@@ -26,7 +26,13 @@ pub enum Dialect {
 
 impl Dialect {
     /// The newest, with the usual events.
-    pub const LATEST: Self = Self::Redis8Info;
+    pub const LATEST: Self = Self::UnicodePatterns;
+
+    /// Whether commands emit the detailed keyspace events. Unlike other additions, a later dialect may lack them.
+    #[inline]
+    pub(crate) fn has_detailed_events(self) -> bool {
+        matches!(self, Self::DetailedEvents | Self::UnicodePatternsAndEvents)
+    }
 
     /// The dialect for one command, where XINFO STREAM is to keep its older fields if `is_legacy`.
     #[inline]

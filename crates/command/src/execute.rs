@@ -91,7 +91,7 @@ impl<'a> Context<'a> {
         fields: impl IntoIterator<Item = &'b [u8]>,
     ) {
         self.db.notify(EventClass::Hash, event, self.args[1]);
-        if self.has(Dialect::DetailedEvents) {
+        if self.dialect.has_detailed_events() {
             self.db.notify_fields(event, self.args[1], &fields.into_iter().collect::<Vec<_>>());
         }
     }
@@ -99,7 +99,7 @@ impl<'a> Context<'a> {
     /// The type of the value that is about to be replaced, if `notify_overwrite` needs it.
     #[inline]
     pub(crate) fn overwritten_kind(&self, key: &[u8]) -> Option<Kind> {
-        self.has(Dialect::DetailedEvents).then(|| self.db.kind(key)).flatten()
+        self.dialect.has_detailed_events().then(|| self.db.kind(key)).flatten()
     }
 
     /// Emits the events for the replacement of a value of type `before`, if there was one.

@@ -16,7 +16,7 @@ use command::spec::Group;
 use command::{Dialect, Flags, Scope, Spec, id};
 use env::request::ConnectionId;
 use resp::Protocol;
-use search::{Definition, Request, shown};
+use search::{Definition, Edition, Request, shown};
 use shard::op::{Invocation, args_of};
 use shard::state_machine::indexes::pin_args;
 use std::borrow::Cow;
@@ -136,7 +136,9 @@ impl Frontend<'_> {
                 .ok_or("TRYAGAIN not executed: this node hasn't loaded the index's definition; retry")?,
         );
         self.check_key_permissions(connection, spec, args, &definition.schema)?;
-        let request = (spec.scope == Scope::Cluster).then(|| Request::parse(&definition.schema, args));
+        let edition = self.search_edition();
+        let request =
+            (spec.scope == Scope::Cluster).then(|| Request::parse(&definition.schema, args, edition));
         let request = request.transpose().map_err(|error| error.to_string())?.map(Arc::new);
         if request.as_deref().is_some_and(Request::is_extended) {
             self.env.require(Feature::ExtendedSearch, "WITHCURSOR, HIGHLIGHT and FT.TAGVALS need")?;
@@ -163,6 +165,11 @@ impl Frontend<'_> {
     pub(crate) fn index_prefixes(&self, database: DatabaseId, name: &[u8]) -> Option<&[Vec<u8>]> {
         let (_, record) = self.index_table().ok()?.find(database, name)?;
         Some(self.raft.index_definition(record.id)?.schema.prefixes())
+    }
+
+    /// The newest rules of searches that all nodes know.
+    fn search_edition(&self) -> Edition {
+        if self.env.supports(Feature::SearchEditions) { Edition::V27 } else { Edition::V26 }
     }
 
     /// The definitions, unless this node has lost its replica of the catalog and is still catching up.

@@ -5,19 +5,24 @@
 //! instead of a list.
 
 use base::database::documents::{Json, Node};
-use regex_lite::Regex;
+use pattern::Pattern;
 use std::cmp::Ordering;
 use std::fmt;
 
 /// The grammar.
 mod parse;
+/// Regular expressions.
+mod pattern;
 /// Evaluation.
 mod select;
+
+pub use pattern::Alphabet;
 
 /// A parsed path.
 #[derive(Debug)]
 pub struct Path {
     is_legacy: bool,
+    alphabet: Alphabet,
     segments: Vec<Segment>,
 }
 
@@ -34,7 +39,7 @@ pub struct Match<'a> {
 pub enum BadPath {
     /// It is malformed at this offset, where something else is expected.
     Syntax(usize, &'static str),
-    /// It would visit the document's values too often.
+    /// It would visit the document's values too often, or compile too large regular expressions.
     TooCostly,
 }
 
@@ -76,7 +81,7 @@ enum Condition {
     Unequal(Term, Term),
     Ordered(Term, fn(Ordering) -> bool, Term),
     /// `=~` with a literal pattern.
-    Matches(Term, Regex),
+    Matches(Term, Pattern),
     /// `=~` with patterns from the document.
     MatchesTerm(Term, Term),
 }
@@ -91,10 +96,10 @@ enum Term {
 }
 
 impl Path {
-    /// Parses a path of either kind.
-    pub fn parse(text: &[u8]) -> Result<Self, BadPath> {
+    /// Parses a path of either kind, whose regular expressions know this alphabet.
+    pub fn parse(text: &[u8], alphabet: Alphabet) -> Result<Self, BadPath> {
         let is_legacy = !matches!(text, [b'$'] | [b'$', b'.' | b'[', ..]);
-        Ok(Self { is_legacy, segments: parse::path(text, is_legacy)? })
+        Ok(Self { is_legacy, alphabet, segments: parse::path(text, is_legacy, alphabet)? })
     }
 
     /// Whether it is a legacy path.
@@ -124,17 +129,11 @@ impl Path {
 
     /// The matches in a document, in the order of the path's selectors and of the document.
     pub fn select<'a>(&self, root: &'a dyn Node) -> Result<Vec<Match<'a>>, BadPath> {
-        select::select(&self.segments, root)
+        select::select(&self.segments, root, self.alphabet)
     }
 
     /// The matches of the path without its last segment.
     pub fn select_parents<'a>(&self, root: &'a dyn Node) -> Result<Vec<Match<'a>>, BadPath> {
-        select::select(self.segments.split_last().map_or(&[], |(_, parents)| parents), root)
+        select::select(self.segments.split_last().map_or(&[], |(_, parents)| parents), root, self.alphabet)
     }
-}
-
-/// Compiles a regular expression, if it is valid and of moderate size.
-fn compile(pattern: &[u8]) -> Option<Regex> {
-    const COMPILED_BYTES_MAX: usize = 256 << 10;
-    regex_lite::RegexBuilder::new(str::from_utf8(pattern).ok()?).size_limit(COMPILED_BYTES_MAX).build().ok()
 }

@@ -1,7 +1,7 @@
 //! Tests of text, CBOR and paths. The expected results are those of Redis 8.8.
 
 use crate::parse::parse_within;
-use crate::path::{BadPath, Path};
+use crate::path::{Alphabet, BadPath, Path};
 use crate::{BadJson, Layout, Precision, TooLong, cbor, format, parse, to_text};
 use base::database::documents::{DEPTH_MAX, Json, Node};
 
@@ -14,7 +14,11 @@ fn text(value: &dyn Node) -> String {
 }
 
 fn select(document: &str, path: &str) -> Result<String, BadPath> {
-    let (document, path) = (value(document), Path::parse(path.as_bytes())?);
+    select_in(Alphabet::Unicode, document, path)
+}
+
+fn select_in(alphabet: Alphabet, document: &str, path: &str) -> Result<String, BadPath> {
+    let (document, path) = (value(document), Path::parse(path.as_bytes(), alphabet)?);
     Ok(path.select(&document)?.iter().map(|found| text(found.node)).collect::<Vec<_>>().join(" "))
 }
 
@@ -141,12 +145,51 @@ fn a_malformed_path_is_refused_with_its_position() {
     assert!(select("1", &format!("$[?{}", "(".repeat(100_000))).is_err());
 }
 
-/// The limit counts the bytes of a private type of regex-lite, so another version of that crate or of the
-/// compiler could move it. Replicas would then disagree on whether a logged command is an error.
 #[test]
-fn the_size_limit_of_a_regular_expression_never_moves() {
-    assert_eq!(select(r#"["b"]"#, "$[?(@=~'b{8188}')]").as_deref(), Ok(""));
-    assert!(matches!(select(r#"["b"]"#, "$[?(@=~'b{8189}')]"), Err(BadPath::Syntax(7, _))));
+fn regular_expressions_know_the_characters_of_their_alphabet() {
+    let document = r#"["Émile","émile","中文","١٢","a\u00a0b","x1"]"#;
+    for (pattern, ascii, unicode) in [
+        ("(?i)émile", "émile", "Émile émile"),
+        (r"^\\w+$", "x1", "Émile émile 中文 ١٢ x1"),
+        (r"\\d$", "x1", "١٢ x1"),
+        (r"\\s", "", "a\u{a0}b"),
+        (r"\\bmile", "Émile émile", ""),
+    ] {
+        let path = format!("$[?(@=~'{pattern}')]");
+        let found =
+            [Alphabet::Ascii, Alphabet::Unicode].map(|it| select_in(it, document, &path).expect(pattern));
+        assert_eq!(found.map(|it| it.replace('"', "")), [ascii, unicode], "{pattern}");
+    }
+    assert_eq!(select(document, r"$[?(@=~'\\p{Han}')]").as_deref(), Ok("\"中文\""));
+}
+
+#[test]
+fn a_pattern_from_the_document_is_compiled_once() {
+    let document = format!(r#"{{"p":["^\\d+$","^\\w$"],"l":[{}"é"]}}"#, r#""--","#.repeat(5000));
+    assert_eq!(select(&document, "$.l[?(@=~$.p[*])]").as_deref(), Ok("\"é\""));
+}
+
+/// The limits count the bytes of private types of the libraries, so another version of those or of the compiler
+/// could move them. Replicas would then disagree on whether a logged command is an error.
+#[test]
+fn the_size_limits_of_regular_expressions_never_move() {
+    let is_accepted = |alphabet, patterns: &[String]| {
+        let tests = Vec::from_iter(patterns.iter().map(|pattern| format!("@=~'{pattern}'")));
+        Path::parse(format!("$[?({})]", tests.join("||")).as_bytes(), alphabet).is_ok()
+    };
+    let (letters, words) = (|count| format!("b{{{count}}}"), |count| format!(r"\\w{{{count}}}"));
+    for (alphabet, largest, too_large) in [
+        (Alphabet::Ascii, vec![letters(8188)], vec![letters(8189)]),
+        (Alphabet::Unicode, vec![words(508)], vec![words(509)]),
+        (
+            Alphabet::Unicode,
+            vec![words(400), words(400), letters(112_156)],
+            vec![words(400), words(400), letters(112_157)],
+        ),
+    ] {
+        assert!(is_accepted(alphabet, &largest) && !is_accepted(alphabet, &too_large), "{largest:?}");
+    }
+    assert!(!is_accepted(Alphabet::Unicode, &[r"(?i)[\\S]".repeat(100_000)]));
 }
 
 #[test]

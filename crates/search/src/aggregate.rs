@@ -44,6 +44,8 @@ enum Step {
 struct Arrangement {
     /// Columns, and whether each is in descending order.
     keys: Vec<(usize, bool)>,
+    /// Whether it sorts groups. As in Redis, nil is their least value.
+    is_grouped: bool,
     offset: usize,
     count: usize,
 }
@@ -164,15 +166,19 @@ impl Step {
 }
 
 impl Arrangement {
-    const ALL: Self = Self { keys: Vec::new(), offset: 0, count: usize::MAX };
+    const ALL: Self = Self { keys: Vec::new(), is_grouped: false, offset: 0, count: usize::MAX };
 
     fn end(&self) -> usize {
         self.offset.saturating_add(self.count)
     }
 
     fn order(&self, one: &Row, other: &Row) -> Ordering {
-        let mut orders =
-            self.keys.iter().map(|(at, descends)| one.value(*at).sort_order(other.value(*at), *descends));
+        let is_least = |value: &Value| self.is_grouped && matches!(value, Value::Null);
+        let mut orders = self.keys.iter().map(|(at, descends)| {
+            let (one, other) = (one.value(*at), other.value(*at));
+            let nil_first = if *descends { Ordering::Equal } else { is_least(other).cmp(&is_least(one)) };
+            nil_first.then_with(|| one.sort_order(other, *descends))
+        });
         orders.find(|order| order.is_ne()).unwrap_or_else(|| one.natural_order(other))
     }
 }

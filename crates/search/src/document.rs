@@ -46,7 +46,7 @@ pub(crate) enum Values<'a> {
     Texts(Vec<&'a [u8]>),
     Numbers(SmallVec<[f64; 2]>),
     Points(SmallVec<[Point; 1]>),
-    Vector(Vec<f32>),
+    Vector(Vec<f64>),
 }
 
 /// A term's occurrences in the TEXT fields of a document.

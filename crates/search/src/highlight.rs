@@ -133,6 +133,9 @@ fn patterns_of(clause: &Clause) -> Vec<Pattern> {
         Clause::Phrase { words, terms, .. } => {
             if terms.is_empty() { words } else { terms }.iter().cloned().map(Pattern::Exact).collect()
         }
+        Clause::Span { candidates, .. } => {
+            patterns_of(candidates).into_iter().filter(|it| matches!(it, Pattern::Exact(_))).collect()
+        }
         _ => Vec::new(),
     }
 }

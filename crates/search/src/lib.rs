@@ -12,7 +12,8 @@
 //!
 //! A search travels through:
 //!
-//! 1. [`request`]: the command's options. `query` parses its query, and `aggregate` its pipeline.
+//! 1. [`request`]: the command's options. `query` parses its query, and `aggregate` its pipeline, by the
+//!    rules of an [`Edition`].
 //! 2. [`task`]: the work on forks, which [`wire`] carries between nodes.
 //! 3. `plan`: the matching documents, and their scores. `select` makes a `row` of the best, and `highlight`
 //!    marks its words.
@@ -25,6 +26,7 @@ mod args;
 mod budget;
 pub mod cursor;
 mod document;
+mod edition;
 mod error;
 mod geo;
 mod highlight;
@@ -44,6 +46,7 @@ mod text;
 mod value;
 pub mod wire;
 
+pub use edition::Edition;
 pub use error::{Error, shown};
 pub use replica::{Definition, Fork, Indexes};
 pub use request::Request;

@@ -12,9 +12,9 @@ use crate::index::array::Id;
 use crate::index::numbers::{Numbers, ordered};
 use crate::index::postings::Postings;
 use crate::index::{FieldIndex, Index, distance};
-use crate::query::{Clause, Pattern, PhraseKind, Query};
+use crate::query::{Clause, Pattern, PhraseKind, Query, Span};
 use crate::replica::Fork;
-use crate::text::{Token, word_ranges};
+use crate::text::{IDEOGRAPH_LEADS, Token, has_ideographs, word_ranges};
 use std::borrow::Cow;
 
 pub(crate) mod score;
@@ -43,7 +43,7 @@ enum Operator<'a> {
     Not(Box<Node<'a>>),
     Optional(Box<Node<'a>>),
     Weighted(f64, Box<Node<'a>>),
-    /// Any of these terms. Those of TEXT fields have a number, which is the same on every shard.
+    /// Any of these terms. Those that add to the score have a number, which is the same on every shard.
     Terms {
         terms: Vec<&'a Postings>,
         fields: u64,
@@ -65,13 +65,14 @@ enum Operator<'a> {
 
 struct Binder<'a, 'b, 'c> {
     index: &'a Index,
-    scored: usize,
+    /// The number of the next scored term, or `None` while terms add nothing to the score.
+    scored: Option<usize>,
     budget: &'b mut Budget<'c>,
 }
 
 impl<'a> Plan<'a> {
     pub(crate) fn new(fork: &'a Fork, query: &'a Query, budget: &mut Budget<'_>) -> Result<Self> {
-        let root = Binder { index: &fork.index, scored: 0, budget }.bind(&query.clause)?;
+        let root = Binder { index: &fork.index, scored: Some(0), budget }.bind(&query.clause)?;
         Ok(Self { fork, query, root })
     }
 
@@ -180,6 +181,7 @@ impl<'a> Plan<'a> {
                     budget.spend(document.size.words as usize * (LOOKUP_STEPS / 2 + words.len() / 4))?;
                     self.has_phrase(document, words, *fields, *kind)
                 }
+                Clause::Span { span, fields, .. } => self.has_span(document, span, *fields, budget)?,
                 Clause::Near { field, circle } => match document.values(&index.schema.fields[*field]) {
                     Values::Points(points) => points.into_iter().any(|point| circle.contains(point)),
                     _ => false,
@@ -197,9 +199,29 @@ impl<'a> Plan<'a> {
     }
 
     /// A document's distance from one of the query's vectors, if that is within its radius.
-    pub(crate) fn distance(&self, vector: usize, id: Id) -> Option<f32> {
+    pub(crate) fn distance(&self, vector: usize, id: Id) -> Option<f64> {
         let query = &self.query.vectors[vector];
-        self.fork.index.vectors(query.field)?.distance(id, &query.vector).filter(|it| *it <= query.radius)
+        let ranking = self.fork.index.vectors(query.field)?.distance(id, &query.vector)?;
+        Some(query.space.reported(ranking)).filter(|distance| *distance <= query.radius)
+    }
+
+    fn has_span(
+        &self,
+        document: &Document,
+        span: &Span,
+        fields: u64,
+        budget: &mut Budget<'_>,
+    ) -> Result<bool> {
+        let schema = &self.fork.index.schema;
+        for field in schema.fields.iter().filter(|field| field.text_bit() & fields != 0) {
+            for text in document.values(field).texts() {
+                budget.spend(span.steps(text.len()))?;
+                if span.is_in(text, &schema.tokenizer) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     fn has_phrase(&self, document: &Document, phrase: &[Vec<u8>], fields: u64, kind: PhraseKind) -> bool {
@@ -257,8 +279,12 @@ impl<'a> Binder<'a, '_, '_> {
                 let terms = terms.iter().map(|term| self.text(&Pattern::Exact(term.clone()), *fields));
                 checked(conjunction(terms.collect::<Result<_>>()?), 0)
             }
-            Clause::Tag { field, pattern } => match index.field(*field) {
-                FieldIndex::Tags(tags) => any_of(pattern.expand(index, tags, self.budget)?, u64::MAX, None),
+            Clause::Span { span, candidates, .. } => checked(self.candidates(span, candidates)?, 0),
+            Clause::Tag { field, pattern, is_scored } => match index.field(*field) {
+                FieldIndex::Tags(tags) => {
+                    let scored = if *is_scored { self.next_scored() } else { None };
+                    any_of(pattern.expand(index, tags, self.budget)?, u64::MAX, scored)
+                }
                 _ => any_of(Vec::new(), 0, None),
             },
             Clause::Range { field, min, max } => self.range(*field, (*min, *max)),
@@ -276,12 +302,36 @@ impl<'a> Binder<'a, '_, '_> {
     }
 
     fn text(&mut self, pattern: &Pattern, fields: u64) -> Result<Node<'a>> {
-        self.scored += 1;
-        Ok(any_of(
-            pattern.expand(self.index, self.index.words(), self.budget)?,
-            fields,
-            Some(self.scored - 1),
-        ))
+        Ok(any_of(pattern.expand(self.index, self.index.words(), self.budget)?, fields, self.next_scored()))
+    }
+
+    fn next_scored(&mut self) -> Option<usize> {
+        self.scored.as_mut().map(|next| std::mem::replace(next, *next + 1))
+    }
+
+    /// The documents whose text must be compared with a span.
+    fn candidates(&mut self, span: &Span, candidates: &'a Clause) -> Result<Node<'a>> {
+        if !span.needs_ideographs {
+            return self.bind(candidates);
+        }
+        let (words, mut ideographs) = (self.index.words(), Vec::new());
+        for lead in IDEOGRAPH_LEADS {
+            for term in words.texts().with_prefix(&[lead]) {
+                self.budget.spend(4)?;
+                // The documents of a pair also have its characters.
+                let is_ideograph = term.len() <= char::MAX.len_utf8() && has_ideographs(term);
+                ideographs.extend(is_ideograph.then(|| words.get(term)).flatten());
+            }
+        }
+        let with_ideographs = any_of(ideographs, u64::MAX, None);
+        if with_ideographs.estimate == 0 {
+            return Ok(with_ideographs);
+        }
+        // Only some shards get here, and all must give the same numbers to the scored terms.
+        let scored = self.scored.take();
+        let with_letters = self.bind(candidates)?;
+        self.scored = scored;
+        Ok(std::cmp::min_by_key(with_ideographs, with_letters, |node| node.estimate))
     }
 
     fn range(&self, field: usize, (min, max): (f64, f64)) -> Node<'a> {

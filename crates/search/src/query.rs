@@ -1,13 +1,16 @@
 //! A parsed query, whose fields and parameters are resolved.
 
 use crate::geo::Circle;
+use crate::index::distance::{Space, Word};
 use std::borrow::Cow;
 use std::sync::Arc;
 
 pub(crate) mod parse;
 mod pattern;
+mod span;
 
 pub(crate) use pattern::Pattern;
+pub(crate) use span::Span;
 
 /// The documents that a search selects.
 #[derive(Debug)]
@@ -40,9 +43,16 @@ pub(crate) enum Clause {
         kind: PhraseKind,
         fields: u64,
     },
+    /// The candidates whose text has a run of words that matches the span.
+    Span {
+        span: Span,
+        candidates: Box<Clause>,
+        fields: u64,
+    },
     Tag {
         field: usize,
         pattern: Pattern,
+        is_scored: bool,
     },
     /// Both bounds are included.
     Range {
@@ -81,9 +91,10 @@ pub(crate) enum PhraseKind {
 #[derive(Debug)]
 pub(crate) struct VectorQuery {
     pub(crate) field: usize,
-    pub(crate) vector: Arc<[f32]>,
+    pub(crate) space: Space,
+    pub(crate) vector: Arc<[Word]>,
     /// Infinite for KNN.
-    pub(crate) radius: f32,
+    pub(crate) radius: f64,
     /// The name under which results have their distance.
     pub(crate) alias: Option<Vec<u8>>,
 }
@@ -111,11 +122,15 @@ impl PhraseKind {
 impl Clause {
     pub(crate) const NOTHING: Self = Clause::Or(Vec::new());
 
-    /// Whether words contribute to its score.
-    pub(crate) fn has_text(&self) -> bool {
+    /// Whether its matches can differ in their scores. Tags tell matches apart only as a choice, where some
+    /// matches have a tag and others don't.
+    pub(crate) fn is_ranked(&self, is_choice: bool) -> bool {
         match self {
-            Clause::And(parts) | Clause::Or(parts) => parts.iter().any(Self::has_text),
-            Clause::Optional(part) | Clause::Weighted(_, part) => part.has_text(),
+            Clause::And(parts) => parts.iter().any(|part| part.is_ranked(is_choice)),
+            Clause::Or(parts) => parts.iter().any(|part| part.is_ranked(true)),
+            Clause::Optional(part) => part.is_ranked(true),
+            Clause::Weighted(_, part) => part.is_ranked(is_choice),
+            Clause::Tag { is_scored, .. } => *is_scored && is_choice,
             clause => matches!(clause, Clause::Text { .. } | Clause::Phrase { .. }),
         }
     }

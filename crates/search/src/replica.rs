@@ -259,9 +259,9 @@ impl Indexes {
     ) -> Result<Answer, Box<Work>> {
         self.follow(keyspace);
         let local = self.local(question.index);
-        let (pin, args, statistics) = match (question.subject, local) {
-            (Subject::Statistics(pin, args), _) => (pin, args, None),
-            (Subject::Rows(pin, args, statistics), _) => (pin, args, Some(statistics)),
+        let (pin, args, edition, statistics) = match (question.subject, local) {
+            (Subject::Statistics(pin, args, edition), _) => (pin, args, edition, None),
+            (Subject::Rows(pin, args, edition, statistics), _) => (pin, args, edition, Some(statistics)),
             (_, None) => return Ok(Answer::Retry),
             (Subject::Status(expected) | Subject::Keys(expected), _)
                 if last.is_some_and(|last| last != expected) =>
@@ -280,11 +280,11 @@ impl Indexes {
             let building = local.filter(|local| !local.is_complete());
             return Ok(building.map_or(Answer::Retry, |local| Answer::Status(local.status(keyspace, now))));
         };
-        let request =
-            match Request::parse(&fork.index.schema, &args.iter().map(|arg| &arg[..]).collect::<Vec<_>>()) {
-                Ok(request) => Arc::new(request),
-                Err(error) => return Ok(Answer::Failed(error.to_string())),
-            };
+        let args = Vec::from_iter(args.iter().map(|arg| &arg[..]));
+        let request = match Request::parse(&fork.index.schema, &args, edition) {
+            Ok(request) => Arc::new(request),
+            Err(error) => return Ok(Answer::Failed(error.to_string())),
+        };
         Err(Box::new(match statistics {
             None => Work::Statistics(request, fork),
             Some(statistics) => {

@@ -3,6 +3,7 @@
 use crate::aggregate::{Pipeline, PipelineParser};
 use crate::args::{Args, is, unknown_option};
 use crate::cursor::CursorOptions;
+use crate::edition::Edition;
 use crate::error::{Result, check_limit, rejected, shown, unsupported};
 use crate::geo::Circle;
 use crate::highlight::{Highlight, HighlightOptions};
@@ -34,6 +35,7 @@ const UNSUPPORTED: &[&str] = &[
 #[derive(Debug)]
 pub struct Request {
     pub(crate) schema: Arc<Schema>,
+    pub(crate) edition: Edition,
     pub(crate) query: Query,
     /// `None` if no score is needed.
     pub(crate) scorer: Option<Scorer>,
@@ -89,17 +91,22 @@ struct SearchOptions<'a> {
 
 impl Request {
     /// Parses a whole command: its name, the index, the query and the options.
-    pub fn parse(schema: &Arc<Schema>, args: &[&[u8]]) -> Result<Self> {
+    pub fn parse(schema: &Arc<Schema>, args: &[&[u8]], edition: Edition) -> Result<Self> {
         let [command, _, query, options @ ..] = args else {
             return Err(rejected("No query string provided"));
         };
-        let context = Context::new(schema);
+        let context = Context::new(schema, edition);
         let (common, args) = (Options { context, scorer: Scorer::Bm25, timeout: None }, Args(options));
         match command {
             _ if is(command, "FT.TAGVALS") => Self::tags(schema, query, common),
             _ if is(command, "FT.AGGREGATE") => Self::aggregate(schema, query, common, args),
             _ => Self::search(schema, query, common, args),
         }
+    }
+
+    /// The rules by which every node must parse it.
+    pub fn edition(&self) -> Edition {
+        self.edition
     }
 
     /// Whether the shards must first report their statistics.
@@ -152,7 +159,7 @@ impl Request {
             query.clause = Clause::And(std::mem::take(&mut options.filters));
         }
         let mut columns = Vec::new();
-        let projection = options.resolve(schema, &query, &mut page, &mut columns)?;
+        let projection = options.resolve(&common.context, &query, &mut page, &mut columns)?;
         if let Some((highlight, projection)) = options.highlight.as_ref().zip(projection.as_ref()) {
             if schema.is_json && common.context.dialect > 2 {
                 return Err(unsupported("HIGHLIGHT of JSON beyond DIALECT 2"));
@@ -162,6 +169,7 @@ impl Request {
         let is_ranked = page.sort.is_none() && page.count > 0 && query.knn.is_none();
         Ok(Self {
             schema: Arc::clone(schema),
+            edition: common.context.edition,
             scorer: (page.with_scores || is_ranked).then(|| common.scorer_for(&query)),
             query,
             columns,
@@ -191,6 +199,7 @@ impl Request {
         let (pipeline, columns, projection) = parser.finish(&query, &common.context)?;
         Ok(Self {
             schema: Arc::clone(schema),
+            edition: common.context.edition,
             scorer: columns.iter().any(|it| matches!(it, Source::Score)).then(|| common.scorer_for(&query)),
             query,
             columns,
@@ -248,9 +257,9 @@ impl<'a> Options<'a> {
         Ok(())
     }
 
-    /// Without words, all matches are equally good.
+    /// Without words or a choice of tags, all matches are equally good.
     fn scorer_for(&self, query: &Query) -> Scorer {
-        if query.clause.has_text() { self.scorer } else { Scorer::Document }
+        if query.clause.is_ranked(false) { self.scorer } else { Scorer::Document }
     }
 }
 
@@ -302,15 +311,20 @@ impl<'a> SearchOptions<'a> {
     /// Resolves the names of SORTBY and RETURN.
     fn resolve(
         &self,
-        schema: &Schema,
+        context: &Context<'_>,
         query: &Query,
         page: &mut Page,
         columns: &mut Vec<Source>,
     ) -> Result<Option<Projection>> {
+        let schema = context.schema;
         if let Some((name, is_descending)) = self.sort {
             let unknown = || rejected(format_args!("Property `{}` not loaded nor in schema", shown(name)));
-            columns.push(match Source::named(name, schema, query).ok_or_else(unknown)? {
-                Source::Field(field, _) => Source::Field(field, schema.fields[field].sorts_folded()),
+            // As in Redis, the text of JSON documents keeps its case.
+            let may_fold = !schema.is_json || context.edition < Edition::V27;
+            columns.push(match Source::named(name, context, query).ok_or_else(unknown)? {
+                Source::Field(field, _) => {
+                    Source::Field(field, may_fold && schema.fields[field].sorts_folded())
+                }
                 source => source,
             });
             page.sort = Some((0, is_descending));
@@ -336,7 +350,7 @@ impl<'a> SearchOptions<'a> {
         };
         let mut content = Vec::new();
         for (at, (identifier, name)) in returned.iter().enumerate() {
-            match Source::in_content(identifier, schema, query) {
+            match Source::in_content(identifier, context, query) {
                 _ if returned[..at].iter().any(|(_, earlier)| earlier == name) => {}
                 Some(source @ Source::Distance(_)) => show(name, source),
                 source => content.extend(source.map(|source| (Bytes::copy_from_slice(name), source))),
@@ -348,20 +362,23 @@ impl<'a> SearchOptions<'a> {
 
 impl Source {
     /// The key, a distance, or a field of the schema.
-    pub(crate) fn named(name: &[u8], schema: &Schema, query: &Query) -> Option<Self> {
+    pub(crate) fn named(name: &[u8], context: &Context<'_>, query: &Query) -> Option<Self> {
         let distance = query
             .vectors
             .iter()
             .position(|vector| vector.alias.as_deref() == Some(name))
             .map(Source::Distance);
-        let field = || schema.field(name).map(|field| Source::Field(field, false));
+        let field = || context.schema.field(name).map(|field| Source::Field(field, false));
         distance.or_else(field).or((name == b"__key").then_some(Source::Key))
     }
 
     /// The same, or any field of a hash, or a JSON path.
-    pub(crate) fn in_content(name: &[u8], schema: &Schema, query: &Query) -> Option<Self> {
-        let other = || schema.locator(name).ok().filter(|_| !schema.is_json || name.starts_with(b"$"));
-        Self::named(name, schema, query).or_else(|| other().map(Source::Other))
+    pub(crate) fn in_content(name: &[u8], context: &Context<'_>, query: &Query) -> Option<Self> {
+        let schema = context.schema;
+        let other = || {
+            schema.locator(name, context.edition).ok().filter(|_| !schema.is_json || name.starts_with(b"$"))
+        };
+        Self::named(name, context, query).or_else(|| other().map(Source::Other))
     }
 }
 

@@ -5,12 +5,14 @@
 
 use crate::budget::{Budget, LOOKUP_STEPS};
 use crate::document::{AS_STORED, Document, Values};
+use crate::edition::Edition;
 use crate::error::{Result, check_limit, rejected};
 use crate::index::array::Id;
 use crate::limits::{RESULTS_BYTES_MAX, RESULTS_MAX};
 use crate::plan::Plan;
-use crate::schema::{FieldKind, Locator, Schema};
-use crate::text::lower;
+use crate::request::Request;
+use crate::schema::{FieldKind, Flag, Locator, Schema};
+use crate::text::{fold_fully, lower};
 use crate::value::Value;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::documents::{Content, Node};
@@ -27,8 +29,8 @@ pub(crate) struct Row {
     /// Its key, on another node.
     key: Bytes,
     pub(crate) score: f64,
-    /// From the vector of KNN.
-    pub(crate) distance: f32,
+    /// The ranking distance from the vector of KNN.
+    pub(crate) distance: f64,
     /// By column.
     pub(crate) values: SmallVec<[Value; 2]>,
     /// The returned parts of the content.
@@ -42,8 +44,10 @@ pub(crate) enum Source {
     Score,
     /// From one of the query's vectors.
     Distance(usize),
-    /// A field of the schema, and whether it is folded to lower case.
+    /// A field of the schema, and whether its case is folded.
     Field(usize, bool),
+    /// A field of the schema, only where its value is a JSON array.
+    Array(usize),
     Other(Locator),
     /// APPLY sets it later.
     Computed,
@@ -67,7 +71,7 @@ pub(crate) struct Best<F> {
 }
 
 impl Row {
-    pub(crate) fn new(document: &Arc<Document>, score: f64, distance: f32) -> Self {
+    pub(crate) fn new(document: &Arc<Document>, score: f64, distance: f64) -> Self {
         Self { document: Some(Arc::clone(document)), score, distance, ..Self::default() }
     }
 
@@ -97,24 +101,32 @@ impl Row {
     }
 
     /// Reads the columns of the document with this id.
-    pub(crate) fn read_columns(&mut self, id: Id, columns: &[Source], plan: &Plan<'_>, schema: &Schema) {
-        let Some(document) = &self.document else { return };
+    pub(crate) fn read_columns(&mut self, id: Id, request: &Request, plan: &Plan<'_>) {
+        let (Some(document), Request { schema, columns, edition, as_arrays, .. }) = (&self.document, request)
+        else {
+            return;
+        };
+        // As in Redis, a JSON array is its text, unless the field is SORTABLE or the dialect is at least 3.
+        let value = |locator, is_sortable: bool| match *edition >= Edition::V27 && (is_sortable || *as_arrays)
+        {
+            true => first_element(locator, &document.content),
+            false => first_value(locator, &document.content),
+        };
+        let fold = if *edition >= Edition::V27 { fold_fully } else { lower };
         self.values.extend(columns.iter().map(|source| match source {
             Source::Key => Value::text(&document.key),
             Source::Score => Value::Number(self.score),
-            Source::Distance(vector) => {
-                plan.distance(*vector, id).map_or(Value::Missing, |it| Value::Number(it.into()))
-            }
+            Source::Distance(vector) => plan.distance(*vector, id).map_or(Value::Missing, Value::Number),
             Source::Field(field, is_folded) => {
                 match (&schema.fields[*field], document.values(&schema.fields[*field])) {
                     (_, Values::Numbers(numbers)) => Value::Number(numbers[0]),
-                    (_, Values::Texts(texts)) if *is_folded => Value::text(&lower(texts[0])),
+                    (_, Values::Texts(texts)) if *is_folded => Value::text(&fold(texts[0])),
                     (field, _) if matches!(field.kind, FieldKind::Numeric) => Value::Missing,
-                    (field, _) => first_value(&field.locator, &document.content),
+                    (field, _) => value(&field.locator, field.has(Flag::Sortable)),
                 }
             }
-            Source::Other(locator) => first_value(locator, &document.content),
-            Source::Computed => Value::Missing,
+            Source::Other(locator) => value(locator, false),
+            Source::Array(_) | Source::Computed => Value::Missing,
         }));
     }
 
@@ -136,7 +148,8 @@ impl Row {
         };
         for (name, source) in named {
             let locator = match source {
-                Source::Field(field, _) => &schema.fields[*field].locator,
+                Source::Array(field) if !self.has_array(&schema.fields[*field].locator) => continue,
+                Source::Field(field, _) | Source::Array(field) => &schema.fields[*field].locator,
                 Source::Other(locator) => locator,
                 _ => {
                     self.content.push((name.clone(), Value::text(&document.key)));
@@ -182,6 +195,15 @@ pub(crate) fn check_bytes(bytes: usize) -> Result<()> {
 pub(crate) fn first_value(locator: &Locator, content: &SharedValue) -> Value {
     let in_document = || Some(value_of(*locator.in_document(content).ok()?.first()?));
     locator.in_hash(content).map(Value::text).or_else(in_document).unwrap_or_default()
+}
+
+/// Like `first_value`, but an array stands for its first element.
+fn first_element(locator: &Locator, content: &SharedValue) -> Value {
+    match locator.in_document(content).unwrap_or_default().first() {
+        Some(node) if node.content() == Content::Array => node.child(0).map(value_of).unwrap_or_default(),
+        Some(node) => value_of(*node),
+        None => locator.in_hash(content).map(Value::text).unwrap_or_default(),
+    }
 }
 
 fn value_of(node: &dyn Node) -> Value {
@@ -238,7 +260,7 @@ impl Encode for Row {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.bytes(self.key());
         to.u64(self.score.to_bits());
-        to.u32(self.distance.to_bits());
+        to.u32((self.distance as f32).to_bits());
         to.list(self.values.iter());
         to.u32(self.content.len() as u32);
         for (name, value) in &self.content {
@@ -251,7 +273,7 @@ impl Encode for Row {
 impl Decode for Row {
     fn decode(from: &mut Decoder) -> std::result::Result<Self, DecodeError> {
         let (key, score, distance) =
-            (from.bytes()?, f64::from_bits(from.u64()?), f32::from_bits(from.u32()?));
+            (from.bytes()?, f64::from_bits(from.u64()?), f32::from_bits(from.u32()?).into());
         let values = from.list()?.into();
         let content = (0..from.u32()?).map(|_| Ok((from.bytes()?, Value::decode(from)?)));
         Ok(Self {

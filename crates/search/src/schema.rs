@@ -2,6 +2,7 @@
 //!
 //! The catalog stores the arguments of `FT.CREATE`, so every later release must accept what `parse` accepts.
 
+use crate::edition::Edition;
 use crate::text::{Language, Rules, Tokenizer};
 use json::path::Path;
 
@@ -23,6 +24,8 @@ pub struct Schema {
     pub(crate) fields: Vec<Field>,
     pub(crate) filter: Option<filter::Filter>,
     names_tokenizer: bool,
+    /// The value of `EDITION`, if it is given.
+    edition: Option<Edition>,
 }
 
 /// An indexed field.
@@ -93,7 +96,7 @@ pub(crate) enum Metric {
     InnerProduct,
 }
 
-/// The type of a vector's numbers in keys and queries. The index has all in single precision.
+/// The type of a vector's numbers in keys and queries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Element {
     Float16,
@@ -125,8 +128,25 @@ impl Schema {
     }
 
     /// The arguments that go before those of a new index. Their defaults are those of older indexes.
-    pub fn new_defaults(&self) -> &'static [&'static [u8]] {
-        if self.names_tokenizer { &[] } else { &[b"TOKENIZER", b"unicode"] }
+    pub fn new_defaults(&self, edition: Edition) -> Vec<&'static [u8]> {
+        let mut arguments: Vec<&[u8]> = Vec::new();
+        if !self.names_tokenizer {
+            arguments.extend([&b"TOKENIZER"[..], b"unicode"]);
+        }
+        if self.edition.is_none() && edition >= Edition::V27 {
+            arguments.extend([&b"EDITION"[..], b"27"]);
+        }
+        arguments
+    }
+
+    /// Whether it has the option `EDITION`, which cluster version 26 lacks.
+    pub fn names_edition(&self) -> bool {
+        self.edition.is_some()
+    }
+
+    /// The rules of its paths and its `FILTER`.
+    pub(crate) fn edition(&self) -> Edition {
+        self.edition.unwrap_or(Edition::V26)
     }
 
     /// Whether it covers the same keys as an older one, and begins with its fields.
@@ -166,7 +186,7 @@ impl Field {
         self.flags.contains(&flag)
     }
 
-    /// Whether it is sorted in lower case.
+    /// Whether its options ask for sorting without case.
     pub(crate) fn sorts_folded(&self) -> bool {
         let is_text = matches!(self.kind, FieldKind::Text { .. } | FieldKind::Tag { .. });
         is_text && self.has(Flag::Sortable) && !self.has(Flag::Unnormalized) && !self.has(Flag::CaseSensitive)
@@ -229,20 +249,24 @@ impl Element {
     }
 
     /// A document's number as the index has it, so that it equals the same in a query.
-    pub(crate) fn round(self, number: f64) -> Option<f32> {
-        Some(if self == Element::Float16 { json::Precision::Half.round(number)? } else { number } as f32)
+    pub(crate) fn round(self, number: f64) -> Option<f64> {
+        match self {
+            Element::Float16 => json::Precision::Half.round(number),
+            Element::Float32 => Some((number as f32).into()),
+            Element::Float64 => Some(number),
+        }
     }
 
     /// Decodes little-endian numbers.
-    pub(crate) fn decode(self, bytes: &[u8]) -> Option<Vec<f32>> {
-        fn all<const N: usize>(bytes: &[u8], decode: impl Fn([u8; N]) -> f32) -> Option<Vec<f32>> {
+    pub(crate) fn decode(self, bytes: &[u8]) -> Option<Vec<f64>> {
+        fn all<const N: usize>(bytes: &[u8], decode: impl Fn([u8; N]) -> f64) -> Option<Vec<f64>> {
             let (elements, rest) = bytes.as_chunks();
             rest.is_empty().then(|| elements.iter().copied().map(decode).collect())
         }
         match self {
-            Element::Float16 => all(bytes, |it| json::half_to_f64(u16::from_le_bytes(it)) as f32),
-            Element::Float32 => all(bytes, f32::from_le_bytes),
-            Element::Float64 => all(bytes, |it| f64::from_le_bytes(it) as f32),
+            Element::Float16 => all(bytes, |it| json::half_to_f64(u16::from_le_bytes(it))),
+            Element::Float32 => all(bytes, |it| f32::from_le_bytes(it).into()),
+            Element::Float64 => all(bytes, f64::from_le_bytes),
         }
     }
 }

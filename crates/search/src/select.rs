@@ -5,6 +5,7 @@
 
 use crate::aggregate::group::Groups;
 use crate::budget::{Budget, LOOKUP_STEPS};
+use crate::edition::Edition;
 use crate::error::Result;
 use crate::index::FieldIndex;
 use crate::index::array::Id;
@@ -14,6 +15,8 @@ use crate::replica::Fork;
 use crate::request::{Output, Page, Request};
 use crate::row::{Best, Row, read_contents};
 use crate::value::Value;
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use bytes::Bytes;
 use std::cmp::Ordering;
 
 /// The result of one shard, or of the whole search.
@@ -33,17 +36,17 @@ pub(crate) struct Matches<'a> {
     ids: Vec<Id>,
     /// Each is empty, or has an entry for every id.
     scores: Vec<f64>,
-    distances: Vec<f32>,
+    distances: Vec<f64>,
 }
 
 impl Request {
-    /// Evaluates the search on one fork. KNN needs nothing farther than `bound`.
+    /// Evaluates the search on one fork. KNN needs nothing beyond the ranking distance `bound`.
     pub(crate) fn select(
         &self,
         fork: &Fork,
         plan: &Plan<'_>,
         statistics: &Statistics,
-        bound: f32,
+        bound: f64,
         budget: &mut Budget<'_>,
     ) -> Result<Partial> {
         let is_count = matches!(self.output, Output::Page(Page { count: 0, .. })) && self.query.knn.is_none();
@@ -123,12 +126,39 @@ impl Request {
         }
     }
 
+    /// Encodes a shard's result for the gateway. The rows of KNN have their distances in single precision,
+    /// and from edition 27 their exact ranking distances follow.
+    pub(crate) fn encode_partial(&self, mut part: Partial) -> Bytes {
+        let (mut bytes, mut exact) = (Vec::new(), Vec::new());
+        if let Some(knn) = self.query.knn {
+            for row in &mut part.rows {
+                exact.push(row.distance.to_bits());
+                row.distance = self.query.vectors[knn.vector].space.reported(row.distance);
+            }
+        }
+        let to = &mut Encoder::new(&mut bytes);
+        part.encode(to);
+        if self.edition >= Edition::V27 {
+            to.list(exact.iter());
+        }
+        bytes.into()
+    }
+
+    /// Decodes the output of `encode_partial`.
+    pub(crate) fn decode_partial(&self, bytes: Bytes) -> std::result::Result<Partial, DecodeError> {
+        let from = &mut Decoder::new(bytes);
+        let mut part = Partial::decode(from)?;
+        let exact = if self.edition >= Edition::V27 { from.list()? } else { Vec::new() };
+        part.rows.iter_mut().zip(exact).for_each(|(row, bits)| row.distance = f64::from_bits(bits));
+        if from.is_empty() { Ok(part) } else { Err(DecodeError::Invalid("the end of a shard's rows")) }
+    }
+
     fn matches<'a>(
         &'a self,
         fork: &'a Fork,
         plan: &'a Plan<'a>,
         statistics: &Statistics,
-        bound: f32,
+        bound: f64,
         budget: &mut Budget<'_>,
     ) -> Result<Matches<'a>> {
         let (ids, distances) = match self.query.knn {
@@ -189,7 +219,7 @@ impl Matches<'_> {
             let (score, distance) =
                 (self.scores.get(at).unwrap_or(&schema.score), self.distances.get(at).unwrap_or(&0.0));
             let mut row = Row::new(self.fork.index.document(*id), *score, *distance);
-            row.read_columns(*id, columns, self.plan, schema);
+            row.read_columns(*id, self.request, self.plan);
             budget.spend(row.bytes() / 64)?;
             visit(row, budget)?;
         }

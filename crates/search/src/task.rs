@@ -11,7 +11,7 @@ use crate::replica::{Discarded, Fork};
 use crate::request::Request;
 use crate::select::Partial;
 use crate::wire::{Answer, Statistics};
-use base::codec::{Decode, Encode};
+use base::codec::Encode;
 use bytes::Bytes;
 use resp::{Protocol, Writer};
 use std::sync::Arc;
@@ -37,8 +37,8 @@ pub enum Work {
 pub struct Forks {
     forks: Vec<Fork>,
     results: Vec<Partial>,
-    /// For KNN, the smallest distances in those results, in order.
-    distances: Vec<f32>,
+    /// For KNN, the smallest ranking distances in those results, in order.
+    distances: Vec<f64>,
 }
 
 /// Work that runs on another thread.
@@ -120,8 +120,9 @@ impl Work {
             Work::Merge(request, protocol, parts) => {
                 budget.spend(parts.iter().map(|part| part.len() / 8).sum())?;
                 let unknown = |_| rejected("a node of another release answered something unknown");
-                let parts = parts.iter().map(|part| Partial::from_bytes(part.clone()).map_err(unknown));
-                (request, protocol, parts.collect::<Result<_>>()?)
+                let parts = parts.iter().map(|part| request.decode_partial(part.clone()).map_err(unknown));
+                let parts = parts.collect::<Result<_>>()?;
+                (request, protocol, parts)
             }
             Work::Statistics(request, fork) => {
                 let fork = settled(fork, budget)?;
@@ -134,11 +135,11 @@ impl Work {
                     &fork,
                     &Plan::new(&fork, &request.query, budget)?,
                     statistics,
-                    f32::INFINITY,
+                    f64::INFINITY,
                     budget,
                 )?;
                 request.read_contents(&mut part, budget)?;
-                return Ok(Answer::Rows(part.to_bytes()).to_bytes().into());
+                return Ok(Answer::Rows(request.encode_partial(part)).to_bytes().into());
             }
             Work::Free(_) => return Ok(Vec::new()),
         };
@@ -171,9 +172,9 @@ impl Forks {
             let width = request.knn_width(fork).unwrap_or(0);
             let bound = self.distances.last().filter(|_| self.distances.len() == width);
             let part =
-                request.select(fork, plan, &statistics, bound.map_or(f32::INFINITY, |it| *it), budget)?;
+                request.select(fork, plan, &statistics, bound.map_or(f64::INFINITY, |it| *it), budget)?;
             self.distances.extend(part.rows.iter().take(width).map(|row| row.distance));
-            self.distances.sort_by(f32::total_cmp);
+            self.distances.sort_by(f64::total_cmp);
             self.distances.truncate(width);
             self.results.push(part);
         }

@@ -9,11 +9,11 @@ use frostem::Stemmer;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 mod rules;
 
-pub(crate) use rules::Rules;
+pub(crate) use rules::{Rules, fold_fully};
 
 /// The default stop words of Redis.
 const STOP_WORDS: &str = "a an and are as at be but by for if in into is it no not of on or such that the their \
@@ -272,6 +272,21 @@ pub(crate) fn unescape(text: &[u8]) -> Cow<'_, [u8]> {
         .collect()
 }
 
+/// Removes the backslashes before ASCII punctuation and white space, and keeps the other backslashes.
+pub(crate) fn unescape_punctuation(text: &[u8]) -> Cow<'_, [u8]> {
+    if !text.contains(&b'\\') {
+        return text.into();
+    }
+    let mut bytes = text.iter().copied().peekable();
+    std::iter::from_fn(|| {
+        let byte = bytes.next()?;
+        let is_escaped =
+            |next: &u8| byte == b'\\' && (next.is_ascii_punctuation() || next.is_ascii_whitespace());
+        bytes.next_if(is_escaped).or(Some(byte))
+    })
+    .collect()
+}
+
 /// The text in lower case. Of invalid UTF-8, only ASCII letters change.
 pub(crate) fn lower(text: &[u8]) -> Cow<'_, [u8]> {
     if text.iter().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
@@ -293,6 +308,9 @@ pub(crate) fn has_ideographs(text: &[u8]) -> bool {
 fn has_any(text: &[u8], is_wanted: impl Fn(char) -> bool) -> bool {
     !text.is_ascii() && str::from_utf8(text).is_ok_and(|text| text.contains(is_wanted))
 }
+
+/// The bytes with which an ideograph can begin in UTF-8.
+pub(crate) const IDEOGRAPH_LEADS: RangeInclusive<u8> = 0xe3..=0xf0;
 
 /// Han, kana and Hangul, whose words aren't reliably set apart by spaces.
 fn is_ideograph(character: char) -> bool {

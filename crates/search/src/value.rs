@@ -73,10 +73,11 @@ impl Value {
             }
     }
 
-    /// The order of SORTBY: absent values come last in both directions.
+    /// The order of SORTBY: absent values and NaN come last in both directions.
     pub(crate) fn sort_order(&self, other: &Self, is_descending: bool) -> Ordering {
         let order = if is_descending { other.cmp(self) } else { self.cmp(other) };
-        self.is_absent().cmp(&other.is_absent()).then(order)
+        let is_last = |value: &Self| value.is_absent() || matches!(value, Value::Number(it) if it.is_nan());
+        is_last(self).cmp(&is_last(other)).then(order)
     }
 
     pub(crate) fn write(&self, to: &mut Writer<'_>) {

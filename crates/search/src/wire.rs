@@ -1,5 +1,6 @@
 //! A gateway's questions to a shard's leader, and the answers (`docs/formats/search.md`).
 
+use crate::edition::Edition;
 use crate::info::Status;
 pub use crate::plan::score::Statistics;
 use crate::replica::Pin;
@@ -27,9 +28,9 @@ pub enum Subject {
     /// Some of its keys, from such a shard.
     Keys(Slot),
     /// The statistics of a pinned fork, for the command with these arguments.
-    Statistics(Pin, Vec<Bytes>),
+    Statistics(Pin, Vec<Bytes>, Edition),
     /// Its rows, scored by the statistics of all shards. This ends the pin.
-    Rows(Pin, Vec<Bytes>, Statistics),
+    Rows(Pin, Vec<Bytes>, Edition, Statistics),
 }
 
 /// A shard's answer.
@@ -57,8 +58,13 @@ impl Encode for Question {
                 to.u8(if matches!(self.subject, Subject::Status(_)) { 1 } else { 2 });
                 last.encode(to);
             }
-            Subject::Statistics(pin, args) | Subject::Rows(pin, args, _) => {
-                to.u8(if matches!(self.subject, Subject::Statistics(..)) { 3 } else { 4 });
+            Subject::Statistics(pin, args, edition) | Subject::Rows(pin, args, edition, _) => {
+                to.u8(match (&self.subject, edition) {
+                    (Subject::Statistics(..), Edition::V26) => 3,
+                    (_, Edition::V26) => 4,
+                    (Subject::Statistics(..), Edition::V27) => 5,
+                    (_, Edition::V27) => 6,
+                });
                 to.u64(pin.token);
                 to.u64(pin.stamp);
                 to.list(args.iter());
@@ -77,8 +83,10 @@ impl Decode for Question {
         let subject = match from.u8()? {
             1 => Subject::Status(Slot::decode(from)?),
             2 => Subject::Keys(Slot::decode(from)?),
-            3 => Subject::Statistics(pin(from)?, from.list()?),
-            4 => Subject::Rows(pin(from)?, from.list()?, Statistics::decode(from)?),
+            3 => Subject::Statistics(pin(from)?, from.list()?, Edition::V26),
+            4 => Subject::Rows(pin(from)?, from.list()?, Edition::V26, Statistics::decode(from)?),
+            5 => Subject::Statistics(pin(from)?, from.list()?, Edition::V27),
+            6 => Subject::Rows(pin(from)?, from.list()?, Edition::V27, Statistics::decode(from)?),
             _ => return Err(DecodeError::Invalid("the kind of a search's question")),
         };
         Ok(Self { index, subject })

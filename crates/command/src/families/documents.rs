@@ -10,7 +10,7 @@ use crate::id;
 use crate::spec::{self, Flags as F, Group, KeyFlags as K, Scope, Spec};
 use base::database::{Database, Document};
 use json::BadJson;
-use json::path::{BadPath, Path};
+use json::path::{Alphabet, BadPath, Path};
 
 /// Commands on arrays.
 mod arrays;
@@ -169,7 +169,13 @@ fn expected(what: &str) -> Error {
 
 /// The path in argument `index`; the legacy root if the arguments end before.
 fn path_at(c: &Context<'_>, index: usize) -> Result<Path, Error> {
-    Ok(Path::parse(c.args.get(index).copied().unwrap_or(b"."))?)
+    parse_path(c, c.args.get(index).copied().unwrap_or(b"."))
+}
+
+/// Parses a path as the command's dialect asks.
+fn parse_path(c: &Context<'_>, text: &[u8]) -> Result<Path, Error> {
+    let alphabet = if c.has(Dialect::UnicodePatterns) { Alphabet::Unicode } else { Alphabet::Ascii };
+    Ok(Path::parse(text, alphabet)?)
 }
 
 fn existing<'a>(db: &'a dyn Database, key: &[u8]) -> Result<&'a dyn Document, Error> {
@@ -189,7 +195,8 @@ fn paths_of<'a>(spec: &Spec, args: &'a [&'a [u8]], index: usize) -> &'a [&'a [u8
 
 /// Whether each path of a request has at most one match.
 pub fn has_singular_paths(spec: &Spec, args: &[&[u8]]) -> bool {
-    let is_singular = |path: &&[u8]| Path::parse(path).is_ok_and(|path| path.is_singular());
+    let is_singular =
+        |path: &&[u8]| Path::parse(path, Alphabet::Unicode).is_ok_and(|path| path.is_singular());
     spec.key_refs(args).iter().all(|key| paths_of(spec, args, key.index).iter().all(is_singular))
 }
 
@@ -201,7 +208,7 @@ pub(crate) fn walked_bytes(spec: &Spec, args: &[&[u8]], db: &dyn Database) -> u6
         spec.id,
         id::JSON_GET | id::JSON_MGET | id::JSON_RESP | id::JSON_OBJKEYS | id::JSON_ARRINDEX
     );
-    let of_path = |document: &dyn Document, path: &[u8]| match Path::parse(path) {
+    let of_path = |document: &dyn Document, path: &[u8]| match Path::parse(path, Alphabet::Unicode) {
         Ok(path) if !path.is_singular() => document.size(),
         Ok(path) if visits_matches => {
             path.select(document).iter().flatten().map(|found| found.node.size()).sum()

@@ -222,7 +222,7 @@ fn copy(c: &mut Context<'_>) -> Result<(), Error> {
     if applies {
         c.db.notify_in(into, EventClass::Generic, "copy_to", to);
         c.notify_overwrite(to, before);
-        if other_db.is_some() && taken && c.has(Dialect::DetailedEvents) {
+        if other_db.is_some() && taken && c.dialect.has_detailed_events() {
             c.db.notify_in(into, EventClass::Overwritten, "overwritten", to);
         }
     }

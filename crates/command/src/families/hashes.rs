@@ -1,6 +1,5 @@
 //! Hash commands. Those for field TTLs are in `field_expiry`.
 
-use crate::Dialect;
 use crate::args::integer;
 use crate::error::Error;
 use crate::execute::{Context, check_length};
@@ -196,7 +195,7 @@ fn reply_all(c: &mut Context<'_>, part: for<'a> fn(&'a [u8], &'a [u8]) -> &'a [u
 
 fn hdel(c: &mut Context<'_>) -> Result<(), Error> {
     let (key, now, mut present) = (c.args[1], c.db.now(), Vec::new());
-    if c.has(Dialect::DetailedEvents)
+    if c.dialect.has_detailed_events()
         && let Some(hash) = c.db.hash(key)?
     {
         let mut seen = BTreeSet::new();

@@ -133,3 +133,15 @@ fn only_changes_have_events() {
         ("JSON.DEL d $.t", &["json.del d"]),
     ]);
 }
+
+#[test]
+fn logged_patterns_keep_the_alphabet_of_their_dialect() {
+    for (dialect, deleted) in [(command::Dialect::DetailedEvents, ":1"), (command::Dialect::LATEST, ":2")] {
+        let mut model = Model::new();
+        model.dialect = dialect;
+        model.assert_replies(&[
+            (r#"JSON.SET d $ ["Émile","émile"]"#, "+OK"),
+            ("JSON.DEL d $[?(@=~'(?i)émile')]", deleted),
+        ]);
+    }
+}

@@ -66,7 +66,10 @@ impl Env {
     /// The newest dialect of commands that all nodes understand.
     #[inline]
     pub fn dialect(&self) -> command::Dialect {
+        let has_unicode = self.supports(Feature::UnicodePatterns);
         match self.supports(Feature::Redis8Info) {
+            true if has_unicode && self.has_detailed_events => command::Dialect::UnicodePatternsAndEvents,
+            true if has_unicode => command::Dialect::UnicodePatterns,
             true if self.has_detailed_events => command::Dialect::DetailedEvents,
             true => command::Dialect::Redis8Info,
             false if self.supports(Feature::Redis8Types) => command::Dialect::Redis8Types,

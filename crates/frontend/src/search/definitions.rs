@@ -94,11 +94,14 @@ impl Frontend<'_> {
         if let Some(shortage) = self.raft.index_shortage(self.env, database, |key| schema.covers(key)) {
             return Err(shortage.into());
         }
-        let defaults = if self.env.supports(Feature::ExtendedSearch) { schema.new_defaults() } else { &[] };
+        let defaults = match self.env.supports(Feature::ExtendedSearch) {
+            true => schema.new_defaults(self.search_edition()),
+            false => Vec::new(),
+        };
         Ok(IndexChange::Create(
             database,
             Bytes::copy_from_slice(args[1]),
-            owned(defaults).chain(owned(&args[2..])).collect(),
+            owned(&defaults).chain(owned(&args[2..])).collect(),
         ))
     }
 
@@ -107,6 +110,9 @@ impl Frontend<'_> {
         if schema.is_extended() {
             self.env
                 .require(Feature::ExtendedSearch, "FILTER, TOKENIZER, GEOSHAPE, FLOAT16 and FLOAT64 need")?;
+        }
+        if schema.names_edition() {
+            self.env.require(Feature::SearchEditions, "EDITION needs")?;
         }
         Ok(schema)
     }

@@ -398,10 +398,11 @@ impl Searcher<'_> {
 
     /// Asks every pinned shard for its rows, or for its statistics if those are still needed.
     fn ask_pinned(&mut self, search: &mut Search, statistics: Option<Statistics>) -> Next {
+        let edition = search.prepared.request.as_ref().expect("only searches have pins").edition();
         let subject =
             |(group, pin): (&GroupId, &Pin)| match (search.prepared.args.clone(), statistics.clone()) {
-                (args, Some(statistics)) => (*group, Subject::Rows(*pin, args, statistics)),
-                (args, None) => (*group, Subject::Statistics(*pin, args)),
+                (args, Some(statistics)) => (*group, Subject::Rows(*pin, args, edition, statistics)),
+                (args, None) => (*group, Subject::Statistics(*pin, args, edition)),
             };
         let subjects = search.pins.iter().map(subject).collect();
         self.ask(search, subjects)

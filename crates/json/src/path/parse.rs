@@ -9,7 +9,8 @@
 //! term      := ("@" | "$") [name | "*"] segment* | number | string | "true" | "false" | "null"
 //! ```
 
-use super::{BadPath, Condition, Segment, Selector, Term, compile};
+use super::select::STEPS_MIN;
+use super::{Alphabet, BadPath, Condition, Pattern, Segment, Selector, Term};
 use base::database::documents::Json;
 use std::cmp::Ordering;
 
@@ -21,7 +22,7 @@ const NESTING_MAX: usize = 32;
 const PATTERNS_MAX: usize = 256;
 
 /// Parses a whole path.
-pub(super) fn path(text: &[u8], is_legacy: bool) -> Result<Vec<Segment>, BadPath> {
+pub(super) fn path(text: &[u8], is_legacy: bool, alphabet: Alphabet) -> Result<Vec<Segment>, BadPath> {
     if text == b"." {
         return Ok(Vec::new());
     }
@@ -29,7 +30,14 @@ pub(super) fn path(text: &[u8], is_legacy: bool) -> Result<Vec<Segment>, BadPath
         return Err(BadPath::Syntax(BYTES_MAX, "its end (json-path-bytes-max)"));
     }
     str::from_utf8(text).map_err(|error| BadPath::Syntax(error.valid_up_to(), "UTF-8"))?;
-    let mut parser = Parser { text, at: usize::from(!is_legacy), nesting: 0, patterns: 0 };
+    let mut parser = Parser {
+        text,
+        at: usize::from(!is_legacy),
+        nesting: 0,
+        patterns: 0,
+        alphabet,
+        steps_left: STEPS_MIN,
+    };
     let segments = parser.segments()?;
     if parser.peek().is_some() || is_legacy && segments.is_empty() {
         return Err(parser.expected("'.' or '['"));
@@ -42,6 +50,9 @@ struct Parser<'a> {
     at: usize,
     nesting: usize,
     patterns: usize,
+    alphabet: Alphabet,
+    /// The budget for compiling the regular expressions.
+    steps_left: u64,
 }
 
 impl<'a> Parser<'a> {
@@ -167,13 +178,27 @@ impl<'a> Parser<'a> {
             (_, Term::Literal(Json::String(_))) if self.patterns == PATTERNS_MAX => {
                 return Err(self.expected("fewer regular expressions"));
             }
-            (_, Term::Literal(Json::String(pattern))) => {
-                self.patterns += 1;
-                let invalid = BadPath::Syntax(right_at, "a regular expression without Unicode classes");
-                Condition::Matches(left, compile(&pattern).ok_or(invalid)?)
+            (_, Term::Literal(Json::String(text))) => {
+                Condition::Matches(left, self.pattern(&text, right_at)?)
             }
             (_, right) => Condition::MatchesTerm(left, right),
         })
+    }
+
+    /// Compiles the regular expression that stands at this offset.
+    fn pattern(&mut self, text: &[u8], at: usize) -> Result<Pattern, BadPath> {
+        self.patterns += 1;
+        let charge = |steps: usize| {
+            let left = self.steps_left.checked_sub(steps as u64);
+            self.steps_left =
+                left.ok_or(BadPath::Syntax(at, "simpler regular expressions (json-path-steps-max)"))?;
+            Ok(())
+        };
+        let expected = match self.alphabet {
+            Alphabet::Ascii => "a regular expression without Unicode classes",
+            Alphabet::Unicode => "a valid regular expression of at most 10 MiB when compiled",
+        };
+        Pattern::compile(text, self.alphabet, charge)?.ok_or(BadPath::Syntax(at, expected))
     }
 
     fn term(&mut self) -> Result<Term, BadPath> {

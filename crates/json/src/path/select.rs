@@ -3,14 +3,15 @@
 //! A short path can have exponentially many matches, as `$..*..*..*` has. So all work is charged to a budget
 //! of steps, which grows with the document (`json-path-steps-max`).
 
-use super::{BadPath, Condition, Match, Segment, Selector, Term, compile};
+use super::{Alphabet, BadPath, Condition, Match, Pattern, Segment, Selector, Term};
 use crate::are_equal;
 use base::database::documents::{Content, NODE_BYTES, Node, Number};
-use regex_lite::Regex;
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::rc::Rc;
 
 /// The budget for an empty document.
-const STEPS_MIN: u64 = 1 << 24;
+pub(super) const STEPS_MIN: u64 = 1 << 24;
 /// The further budget for each byte of a document's size.
 const STEPS_PER_BYTE: u64 = 2;
 /// The cost of keeping a match, without its ranks.
@@ -18,12 +19,20 @@ const MATCH_STEPS: usize = 8;
 /// The cost of compiling a pattern from the document, without its length.
 const COMPILE_STEPS: usize = 64;
 
-pub(super) fn select<'a>(segments: &[Segment], root: &'a dyn Node) -> Result<Vec<Match<'a>>, BadPath> {
-    Search { root, steps_left: STEPS_MIN + STEPS_PER_BYTE * root.size() }.follow(segments, root)
+pub(super) fn select<'a>(
+    segments: &[Segment],
+    root: &'a dyn Node,
+    alphabet: Alphabet,
+) -> Result<Vec<Match<'a>>, BadPath> {
+    let steps_left = STEPS_MIN + STEPS_PER_BYTE * root.size();
+    Search { root, alphabet, patterns: BTreeMap::new(), steps_left }.follow(segments, root)
 }
 
 struct Search<'a> {
     root: &'a dyn Node,
+    alphabet: Alphabet,
+    /// The patterns from the document that have been compiled, by their texts.
+    patterns: BTreeMap<Vec<u8>, Option<Rc<Pattern>>>,
     steps_left: u64,
 }
 
@@ -126,8 +135,7 @@ impl<'a> Search<'a> {
                     let Content::String(pattern) = pattern.content() else {
                         return search.charge(1).map(|()| false);
                     };
-                    search.charge(COMPILE_STEPS + pattern.len())?;
-                    compile(pattern).map_or(Ok(false), |pattern| search.is_match(text, &pattern))
+                    search.compile(pattern)?.map_or(Ok(false), |pattern| search.is_match(text, &pattern))
                 })
             }
         }
@@ -162,9 +170,23 @@ impl<'a> Search<'a> {
         Ok(are_equal(one, other, |one, other| compare_numbers(one, other) == Some(Ordering::Equal)))
     }
 
-    fn is_match(&mut self, text: &dyn Node, pattern: &Regex) -> Result<bool, BadPath> {
+    /// Compiles a pattern from the document. As in Redis, an invalid one matches nothing.
+    fn compile(&mut self, text: &[u8]) -> Result<Option<Rc<Pattern>>, BadPath> {
+        self.charge(COMPILE_STEPS + text.len())?;
+        if let Some(known) = self.patterns.get(text) {
+            return Ok(known.clone());
+        }
+        let pattern = Pattern::compile(text, self.alphabet, |steps| self.charge(steps))?.map(Rc::new);
+        // Only these have paid for their memory, so the budget bounds how many are kept.
+        if self.alphabet == Alphabet::Unicode {
+            self.patterns.insert(text.to_vec(), pattern.clone());
+        }
+        Ok(pattern)
+    }
+
+    fn is_match(&mut self, text: &dyn Node, pattern: &Pattern) -> Result<bool, BadPath> {
         let Content::String(text) = text.content() else { return Ok(false) };
-        self.charge(text.len().saturating_mul(1 + pattern.as_str().len() / 256))?;
+        self.charge(text.len().saturating_mul(pattern.steps_per_byte()))?;
         Ok(pattern.is_match(&String::from_utf8_lossy(text)))
     }
 

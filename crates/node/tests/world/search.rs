@@ -395,6 +395,46 @@ fn a_cursor_shows_one_moment_and_ends() {
     }
 }
 
+/// Restarts three nodes without their cap on the cluster version, and connects to the first.
+fn upgrade(world: &mut World) -> Connection {
+    for node in 1..=3 {
+        world.member(node).config.cluster_version_max = config().cluster_version_max;
+        world.kill(node);
+        world.restart(node);
+        world.until_ready();
+    }
+    world.run_for(Duration::from_secs(3));
+    world.connect(1)
+}
+
+#[test]
+fn patterns_and_searches_change_their_rules_with_the_cluster_version() {
+    let mut world = World::cluster_with(3, Config { cluster_version_max: 26, ..config() });
+    let client = world.connect(1);
+    let (delete, filter) = ("JSON.DEL d $[?(@=~'(?i)émile')]", "FT.AGGREGATE tags * FILTER @g=='red'");
+    let commands = [
+        (r#"JSON.SET d $ ["Émile","émile"]"#, "+OK"),
+        (delete, ":1"),
+        (r#"JSON.SET e $ {"t":"x"}"#, "+OK"),
+        ("HSET h g Red", ":1"),
+        ("FT.CREATE tags SCHEMA g TAG SORTABLE", "+OK"),
+        ("FT.CREATE old ON JSON PREFIX 1 e SCHEMA $t AS t TAG", "+OK"),
+        (filter, "*1\r\n:0"),
+    ];
+    assert_replies(&mut world, client, &commands);
+    assert_errors(&mut world, client, &[("FT.CREATE new EDITION 27 SCHEMA t TAG", "cluster version 27")]);
+    let client = upgrade(&mut world);
+    let commands = [
+        // The restarts have replayed the first deletion, which must still spare the capital letter.
+        (delete, ":1"),
+        ("FT.CREATE new ON JSON PREFIX 1 e SCHEMA $t AS t TAG", "+OK"),
+        ("FT.SEARCH old @t:{x} LIMIT 0 0", "*1\r\n:0"),
+        ("FT.SEARCH new @t:{x} LIMIT 0 0", "*1\r\n:1"),
+        (filter, "*2\r\n:1\r\n*2\r\n$1\r\ng\r\n$3\r\nred"),
+    ];
+    assert_replies(&mut world, client, &commands);
+}
+
 #[test]
 fn an_upgraded_cluster_keeps_its_tokenizers_and_its_long_error() {
     let (mut world, client) = indexed(3, Config { cluster_version_max: 25, ..config() }, 1);
@@ -404,14 +444,7 @@ fn an_upgraded_cluster_keeps_its_tokenizers_and_its_long_error() {
         client,
         &[long, ("FT.CREATE new SCHEMA s GEOSHAPE", "26"), ("FT.SEARCH docs * HIGHLIGHT", "26")],
     );
-    for node in 1..=3 {
-        world.member(node).config.cluster_version_max = config().cluster_version_max;
-        world.kill(node);
-        world.restart(node);
-        world.until_ready();
-    }
-    world.run_for(Duration::from_secs(3));
-    let client = world.connect(1);
+    let client = upgrade(&mut world);
     assert_errors(&mut world, client, &[long]);
     assert_replies(
         &mut world,

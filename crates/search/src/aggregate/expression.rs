@@ -170,7 +170,8 @@ impl<'a> Parser<'a> {
             return Ok(Expression::Literal(Value::text(self.context.parameter(name)?)));
         }
         if let Some(quote) = ["'", "\""].into_iter().find(|quote| self.eat(quote)) {
-            let text = Value::text(&unescape(self.take_until(|byte| byte == quote.as_bytes()[0])));
+            let text = self.take_until(|byte| byte == quote.as_bytes()[0]);
+            let text = Value::text(&self.context.edition.unescape_quoted(text));
             return if self.eat(quote) { Ok(Expression::Literal(text)) } else { Err(self.syntax_error()) };
         }
         self.word()
@@ -197,7 +198,7 @@ impl<'a> Parser<'a> {
                     }
                     args.push(self.binary(0)?);
                 }
-                Ok(Expression::Call(Function::named(word, args.len())?, args))
+                Ok(Expression::Call(Function::named(word, args.len(), self.context.edition)?, args))
             }
             None => Err(error),
         }

@@ -2,6 +2,7 @@
 
 use crate::args::is;
 use crate::budget::Budget;
+use crate::edition::Edition;
 use crate::error::{Result, rejected, shown, unsupported};
 use crate::geo::Point;
 use crate::row::check_bytes;
@@ -21,6 +22,8 @@ pub(crate) enum Function {
     /// The form in which the index compares a text.
     Fold(Rules),
     Numeric(fn(f64) -> f64),
+    /// One of the others, which gives nil unless its argument is text.
+    OfText(&'static str),
     Other(&'static str),
 }
 
@@ -63,10 +66,13 @@ const OTHERS: [(&str, RangeInclusive<usize>); 12] = [
 ];
 
 impl Function {
-    pub(super) fn named(name: &[u8], args: usize) -> Result<Self> {
+    pub(super) fn named(name: &[u8], args: usize, edition: Edition) -> Result<Self> {
         let numeric = NUMERIC.into_iter().map(|(name, function)| (name, 1..=1, Function::Numeric(function)));
-        let mut all =
-            numeric.chain(OTHERS.into_iter().map(|(name, arity)| (name, arity, Function::Other(name))));
+        let other = |name| match name {
+            "upper" | "lower" if edition >= Edition::V27 => Function::OfText(name),
+            _ => Function::Other(name),
+        };
+        let mut all = numeric.chain(OTHERS.into_iter().map(|(name, arity)| (name, arity, other(name))));
         match all.find(|(known, ..)| is(name, known)) {
             Some((_, arity, function)) if arity.contains(&args) => Ok(function),
             Some((name, ..)) => {
@@ -93,6 +99,10 @@ impl Function {
             Function::Other("format") => Value::Text(format(&text(0)?, &args[1..])?.into()),
             _ if args.iter().any(Value::is_absent) => Value::Missing,
             Function::Numeric(function) => Value::Number(function(number(&args[0])?)),
+            Function::OfText(name) if matches!(args[0], Value::Text(_)) => {
+                Function::Other(name).call(args, budget)?
+            }
+            Function::OfText(_) => Value::Null,
             Function::Other("upper") => Value::Text(String::from_utf8_lossy(&text(0)?).to_uppercase().into()),
             Function::Fold(rules) => Value::text(&rules.fold(&text(0)?)),
             Function::Other("lower") => Value::text(&lower(&text(0)?)),

@@ -176,6 +176,15 @@ impl Reducer {
         Value::Number(match self.kind {
             ReducerKind::Count => count as f64,
             ReducerKind::CountDistinct => values.len() as f64,
+            // A group without numbers has the same results as in Redis.
+            ReducerKind::Sum if count == 0 => f64::NAN,
+            ReducerKind::Extreme { is_max } if first.is_none() => {
+                if is_max {
+                    f64::NEG_INFINITY
+                } else {
+                    f64::INFINITY
+                }
+            }
             ReducerKind::Sum => sum,
             ReducerKind::Average => sum / count as f64,
             ReducerKind::Deviation => (squares / count.saturating_sub(1).max(1) as f64).sqrt(),
@@ -187,7 +196,7 @@ impl Reducer {
                     rank -= *count as f64;
                     rank > 0.0
                 });
-                return reached.next().map_or(Value::Null, |(value, _)| value);
+                return reached.next().map_or(Value::Number(f64::NAN), |(value, _)| value);
             }
         })
     }

@@ -7,14 +7,16 @@ use super::functions::Function;
 use super::group::{Grouping, Reducer, ReducerKind};
 use super::{Arrangement, Pipeline, Step};
 use crate::args::{Args, bad_value, is};
+use crate::edition::Edition;
 use crate::error::{Result, check_limit, rejected, shown, unsupported};
 use crate::limits::FIELDS_MAX;
 use crate::query::Query;
 use crate::query::parse::Context;
 use crate::request::{limit, named};
 use crate::row::{Projection, Source};
-use crate::schema::Flag;
+use crate::schema::{FieldKind, Flag};
 use bytes::Bytes;
+use json::path::Path;
 
 type List<'a> = &'a [&'a [u8]];
 
@@ -40,11 +42,14 @@ enum Written<'a> {
 struct Columns<'a> {
     query: &'a Query,
     context: &'a Context<'a>,
+    /// A later column hides an earlier one of the same name.
     names: Vec<Bytes>,
     /// Those of the rows before the first GROUPBY.
     sources: Vec<Source>,
     is_grouped: bool,
-    /// The SORTABLE fields of hashes that no LOAD has named. As in Redis, they are grouped in lower case.
+    /// The columns that APPLY has set.
+    computed: Vec<usize>,
+    /// The SORTABLE fields of hashes that no LOAD has named, in edition 26. That folds them only for GROUPBY.
     folded: Vec<usize>,
     /// The JSON paths that are returned as arrays.
     arrays: Vec<(Bytes, Source)>,
@@ -94,6 +99,7 @@ impl<'a> PipelineParser<'a> {
             names,
             sources,
             is_grouped: false,
+            computed: Vec::new(),
             folded: Vec::new(),
             arrays: Vec::new(),
             loads_all: self.loads_all,
@@ -113,6 +119,7 @@ impl<'a> PipelineParser<'a> {
                     let expression = columns.expression(text)?;
                     let column =
                         columns.position(name).map_or_else(|| columns.add(name, Source::Computed), Ok)?;
+                    columns.computed.push(column);
                     columns.folded.retain(|other| *other != column);
                     columns.arrays.retain(|(other, _)| other != name);
                     steps.push(Step::Apply(column, expression));
@@ -144,24 +151,25 @@ impl<'a> PipelineParser<'a> {
                         Some(Step::Arrange(limit)) => limit,
                         _ => Arrangement::ALL,
                     };
-                    arrangement.keys = columns.sort_keys(keys)?;
-                    arrangement.count = max.filter(|max| *max > 0).unwrap_or(arrangement.count);
+                    (arrangement.keys, arrangement.is_grouped) =
+                        (columns.sort_keys(keys)?, columns.is_grouped);
+                    // As in Redis, LIMIT 0 0 asks for no rows, whatever MAX says.
+                    if arrangement.count > 0 || context.edition < Edition::V27 {
+                        arrangement.count = max.filter(|max| *max > 0).unwrap_or(arrangement.count);
+                    }
                     steps.push(Step::Arrange(arrangement));
                 }
                 Written::Limit(offset, count) => match steps.last_mut() {
                     Some(Step::Arrange(sort)) => (sort.offset, sort.count) = (offset, count),
-                    _ => steps.push(Step::Arrange(Arrangement { keys: Vec::new(), offset, count })),
+                    _ => steps.push(Step::Arrange(Arrangement { offset, count, ..Arrangement::ALL })),
                 },
             }
         }
+        let shown = columns.visible();
         let arrays =
             (!columns.arrays.is_empty() && !columns.is_grouped).then_some(Projection::Named(columns.arrays));
         let projection = (self.loads_all && !columns.is_grouped).then_some(Projection::Whole);
-        Ok((
-            Pipeline { steps, arrays, shown: columns.names.into_iter().zip(0..).collect() },
-            columns.sources,
-            projection,
-        ))
+        Ok((Pipeline { steps, arrays, shown }, columns.sources, projection))
     }
 }
 
@@ -174,7 +182,18 @@ fn last_arrangement(steps: &[Step]) -> Option<(usize, &Arrangement)> {
 
 impl Columns<'_> {
     fn position(&self, name: &[u8]) -> Option<usize> {
-        self.names.iter().position(|known| known == name)
+        self.names.iter().rposition(|known| known == name)
+    }
+
+    /// The columns that no later one hides, with their names.
+    fn visible(&self) -> Vec<(Bytes, usize)> {
+        let all = self.names.iter().cloned().zip(0..);
+        all.filter(|(name, column)| self.position(name) == Some(*column)).collect()
+    }
+
+    /// The source of a column, unless a step has replaced its values.
+    fn source(&self, column: usize) -> Option<&Source> {
+        self.sources.get(column).filter(|_| !self.is_grouped && !self.computed.contains(&column))
     }
 
     fn add(&mut self, name: &[u8], source: Source) -> Result<usize> {
@@ -184,17 +203,26 @@ impl Columns<'_> {
         Ok(self.names.len() - 1)
     }
 
-    /// The column of a property. A field of the schema is loaded when it is first named.
+    /// The column of a property. A field of the schema is loaded when it is first named. As in Redis, a
+    /// SORTABLE field of hashes then has its case folded.
     fn find(&mut self, name: &[u8]) -> Result<usize> {
         let name = name.strip_prefix(b"@").unwrap_or(name);
         let resolve = if self.loads_all { Source::in_content } else { Source::named };
-        match (self.position(name), resolve(name, self.context.schema, self.query)) {
+        match (self.position(name), resolve(name, self.context, self.query)) {
             (Some(column), _) => Ok(column),
             (None, Some(source)) if !self.is_grouped => {
                 let schema = self.context.schema;
                 let folds = matches!(source, Source::Field(at, _) if schema.fields[at].sorts_folded());
-                self.folded.extend((folds && !schema.is_json && !self.loads_all).then_some(self.names.len()));
-                self.add(name, source)
+                let folds = folds && !schema.is_json && !self.loads_all;
+                match source {
+                    Source::Field(at, _) if self.context.edition >= Edition::V27 => {
+                        self.add(name, Source::Field(at, folds))
+                    }
+                    source => {
+                        self.folded.extend(folds.then_some(self.names.len()));
+                        self.add(name, source)
+                    }
+                }
             }
             _ => Err(rejected(format_args!("Property `{}` not loaded nor in pipeline", shown(name)))),
         }
@@ -204,24 +232,25 @@ impl Columns<'_> {
         if self.is_grouped {
             return Err(rejected("LOAD cannot be applied after projectors or reducers"));
         }
-        if self.position(name).is_none() {
-            let schema = self.context.schema;
-            let source = || Source::in_content(identifier, schema, self.query).unwrap_or(Source::Computed);
-            // Redis returns a single SORTABLE value by itself.
-            let is_array = schema.is_json
-                && self.context.dialect > 2
-                && match source() {
-                    Source::Field(at, _) => {
-                        let field = &schema.fields[at];
-                        !field.has(Flag::Sortable)
-                            || field.locator.path.as_ref().is_some_and(|it| !it.is_singular())
-                    }
-                    source => matches!(source, Source::Other(_)),
-                };
-            self.arrays.extend(is_array.then(|| (Bytes::copy_from_slice(name), source())));
-            self.add(name, source())?;
+        // LOAD replaces a field that an earlier step has read with its case folded.
+        if self.position(name).is_some_and(|it| !matches!(self.source(it), Some(Source::Field(_, true)))) {
+            return Ok(());
         }
-        Ok(())
+        let schema = self.context.schema;
+        let source = || Source::in_content(identifier, self.context, self.query).unwrap_or(Source::Computed);
+        let array = match source() {
+            _ if !schema.is_json || self.context.dialect <= 2 => None,
+            // Redis returns a single SORTABLE value by itself.
+            Source::Field(at, _)
+                if schema.fields[at].has(Flag::Sortable)
+                    && schema.fields[at].locator.path.as_ref().is_none_or(Path::is_singular) =>
+            {
+                (self.context.edition >= Edition::V27).then_some(Source::Array(at))
+            }
+            source => matches!(source, Source::Field(..) | Source::Other(_)).then_some(source),
+        };
+        self.arrays.extend(array.map(|source| (Bytes::copy_from_slice(name), source)));
+        self.add(name, source()).map(drop)
     }
 
     fn expression(&mut self, text: &[u8]) -> Result<Expression> {
@@ -239,7 +268,7 @@ impl Columns<'_> {
 
     fn group(&mut self, keys: List<'_>, written: Vec<(String, List<'_>, Option<&[u8]>)>) -> Result<Grouping> {
         check_limit(keys.len() + written.len(), FIELDS_MAX, "properties", "search-fields-max")?;
-        let keys: Vec<usize> = keys.iter().map(|key| self.find(key)).collect::<Result<_>>()?;
+        let keys: Vec<usize> = keys.iter().map(|key| self.group_key(key)).collect::<Result<_>>()?;
         let (mut names, mut reducers): (Vec<_>, _) =
             (keys.iter().map(|key| self.names[*key].clone()).collect(), Vec::new());
         for (function, args, alias) in written {
@@ -254,6 +283,23 @@ impl Columns<'_> {
         }
         (self.names, self.is_grouped) = (names, true);
         Ok(Grouping { keys, reducers })
+    }
+
+    /// The column of a key of GROUPBY. The other steps see the first element of a JSON array of numbers. Where
+    /// Redis groups by the array's text, a further column has that text.
+    fn group_key(&mut self, name: &[u8]) -> Result<usize> {
+        let (known, column, context) = (self.names.len(), self.find(name)?, self.context);
+        let Some(Source::Field(at, _)) = self.source(column) else { return Ok(column) };
+        let field = &context.schema.fields[*at];
+        let is_by_text = context.edition >= Edition::V27 && context.schema.is_json && context.dialect < 3;
+        if !is_by_text || !matches!(field.kind, FieldKind::Numeric) || field.has(Flag::Sortable) {
+            return Ok(column);
+        }
+        let name = self.names[column].clone();
+        // No earlier step needs a column that `find` has only just added.
+        self.names.truncate(known);
+        self.sources.truncate(known);
+        self.add(&name, Source::Other(context.schema.locator(&field.locator.text, context.schema.edition())?))
     }
 
     fn reducer(&mut self, function: &str, args: List<'_>) -> Result<Reducer> {

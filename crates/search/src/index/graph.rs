@@ -7,12 +7,12 @@
 //! node with its id; a node without an incoming link on the base layer is listed as unreachable.
 
 use super::array::{Array, BitSet, Id, IdSet};
-use super::distance::steps;
+use super::distance::{Space, Word, steps};
 use super::nearest::{Beam, Neighbor};
 use super::store::Store;
 use crate::budget::Budget;
 use crate::error::Result;
-use crate::schema::{GraphOptions, Metric};
+use crate::schema::GraphOptions;
 use base::Rng;
 use prefetch_index::prefetch_index;
 use std::cmp::Reverse;
@@ -25,7 +25,7 @@ mod sweep;
 #[derive(Clone, Debug)]
 pub(super) struct Graph {
     options: GraphOptions,
-    metric: Metric,
+    space: Space,
     vectors: Store,
     nodes: Array<Node>,
     /// A node on the highest layer.
@@ -60,10 +60,10 @@ impl Node {
 }
 
 impl Graph {
-    pub(super) fn new(options: GraphOptions, metric: Metric, vectors: Store) -> Self {
+    pub(super) fn new(options: GraphOptions, space: Space, vectors: Store) -> Self {
         Self {
             options,
-            metric,
+            space,
             vectors,
             nodes: Array::default(),
             entry: None,
@@ -86,7 +86,7 @@ impl Graph {
     }
 
     /// Sets or removes a document's vector.
-    pub(super) fn set(&mut self, document: Id, vector: Option<&[f32]>) {
+    pub(super) fn set(&mut self, document: Id, vector: Option<&[Word]>) {
         match self.vectors.detach(document) {
             Some(id) if self.nodes.get(id).is_some() => {
                 self.node_mut(id).removed_at = Some(self.sweeps);
@@ -131,7 +131,7 @@ impl Graph {
     /// Accepted documents near `query`. `None` if the search was confined to too small a part of the graph.
     pub(super) fn search(
         &self,
-        query: &[f32],
+        query: &[Word],
         mut beam: Beam,
         accepts: impl Fn(Id) -> bool,
         budget: &mut Budget<'_>,
@@ -152,12 +152,12 @@ impl Graph {
     }
 
     #[inline]
-    fn neighbor(&self, query: &[f32], id: Id) -> Neighbor {
-        Neighbor { distance: self.metric.distance(query, self.vectors.get(id)), id }
+    fn neighbor(&self, query: &[Word], id: Id) -> Neighbor {
+        Neighbor { distance: self.space.distance(query, self.vectors.get(id)), id }
     }
 
     /// Walks greedily through the layers above `layer`, and returns the nearest node.
-    fn descend(&self, query: &[f32], layer: usize) -> Option<Neighbor> {
+    fn descend(&self, query: &[Word], layer: usize) -> Option<Neighbor> {
         let mut best = self.neighbor(query, self.entry?);
         let mut batch = Vec::new();
         for layer in (layer + 1..=self.node(best.id).upper.len()).rev() {
@@ -165,7 +165,7 @@ impl Graph {
             while from.replace(best.id) != Some(best.id) {
                 batch.clear();
                 batch.extend(self.node(best.id).links(layer).iter().map(|id| (*id, self.vectors.get(*id))));
-                self.metric.for_each_distance(query, &batch, |id, distance| {
+                self.space.for_each_distance(query, &batch, |id, distance| {
                     if distance < best.distance {
                         best = Neighbor { distance, id };
                     }
@@ -179,7 +179,7 @@ impl Graph {
     /// before they are computed.
     fn search_layer<E>(
         &self,
-        query: &[f32],
+        query: &[Word],
         (start, layer): (Neighbor, usize),
         beam: &mut Beam,
         accepts: impl Fn(Id) -> bool,
@@ -197,7 +197,7 @@ impl Graph {
             unseen.clear();
             unseen.extend(links.filter(|id| visited.insert(**id)).map(|id| (*id, self.vectors.get(*id))));
             pay(unseen.len())?;
-            self.metric.for_each_distance(query, &unseen, |id, distance| {
+            self.space.for_each_distance(query, &unseen, |id, distance| {
                 if beam.admits(distance) {
                     let found = Neighbor { distance, id };
                     prefetch_index(&self.node(id).base, 0);
@@ -237,7 +237,7 @@ impl Graph {
     }
 
     /// The nearest nodes on each layer from `level` down, and the number of distances.
-    fn candidates(&self, vector: &[f32], level: usize) -> (Vec<Vec<Neighbor>>, usize) {
+    fn candidates(&self, vector: &[Word], level: usize) -> (Vec<Vec<Neighbor>>, usize) {
         let (Some(mut start), mut layers, mut distances) = (self.descend(vector, level), Vec::new(), 1)
         else {
             return (Vec::new(), 1);
@@ -248,7 +248,7 @@ impl Graph {
                 distances += count;
                 Ok::<_, Infallible>(())
             };
-            let mut beam = Beam::new(ef, f32::INFINITY);
+            let mut beam = Beam::new(ef, f64::INFINITY);
             let Ok(()) = self.search_layer(vector, (start, layer), &mut beam, |_| true, count);
             let found = beam.into_vec();
             start = found.first().copied().unwrap_or(start);

@@ -9,10 +9,10 @@ use std::collections::BinaryHeap;
 const NARROWING: usize = 3;
 const NARROW_WIDTH_MIN: usize = 7;
 
-/// A document or a node, ordered by its distance from a query.
+/// A document or a node, ordered by its ranking distance from a query.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Neighbor {
-    pub(crate) distance: f32,
+    pub(crate) distance: f64,
     pub(crate) id: Id,
 }
 
@@ -29,39 +29,39 @@ pub(super) struct Nearest {
 pub(super) struct Beam {
     wide: Nearest,
     narrow: Nearest,
-    bound: f32,
+    bound: f64,
     visited: usize,
 }
 
 impl Beam {
-    pub(super) fn new(width: usize, bound: f32) -> Self {
+    pub(super) fn new(width: usize, bound: f64) -> Self {
         let narrow = Nearest::new(width.div_ceil(NARROWING).max(NARROW_WIDTH_MIN));
         Self { wide: Nearest::new(width), narrow, bound, visited: 0 }
     }
 
     /// Whether a node at this distance is worth following.
     #[inline]
-    pub(super) fn admits(&mut self, distance: f32) -> bool {
+    pub(super) fn admits(&mut self, distance: f64) -> bool {
         self.visited += 1;
         self.wide.admits(distance) && (distance <= self.bound || self.narrow.admits(distance))
     }
 
     /// Whether one that was admitted no longer is.
-    pub(super) fn is_beyond(&self, distance: f32) -> bool {
+    pub(super) fn is_beyond(&self, distance: f64) -> bool {
         self.wide.is_beyond(distance) || distance > self.bound && self.narrow.is_beyond(distance)
     }
 
     #[inline]
     pub(super) fn offer(&mut self, neighbor: Neighbor) {
         self.wide.offer(neighbor);
-        if self.bound < f32::INFINITY {
+        if self.bound < f64::INFINITY {
             self.narrow.offer(neighbor);
         }
     }
 
     /// Whether the search had enough nodes to choose from.
     pub(super) fn is_saturated(&self) -> bool {
-        self.is_beyond(f32::INFINITY) && self.visited + 1 >= self.wide.count_max
+        self.is_beyond(f64::INFINITY) && self.visited + 1 >= self.wide.count_max
     }
 
     /// The nearest first.
@@ -77,13 +77,13 @@ impl Nearest {
 
     /// Whether a neighbor at this distance could be kept.
     #[inline]
-    fn admits(&self, distance: f32) -> bool {
+    fn admits(&self, distance: f64) -> bool {
         self.heap.len() < self.count_max
             || self.heap.peek().is_some_and(|farthest| distance < farthest.distance)
     }
 
     /// Whether all that are kept are nearer, and there is no room for more.
-    fn is_beyond(&self, distance: f32) -> bool {
+    fn is_beyond(&self, distance: f64) -> bool {
         self.heap.len() >= self.count_max
             && self.heap.peek().is_none_or(|farthest| distance > farthest.distance)
     }

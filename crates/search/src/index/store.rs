@@ -2,19 +2,21 @@
 //! graph finds one by its node's id alone, and a write beside a fork copies one block.
 
 use super::array::{Array, Id, Slab};
+use super::distance::Word;
 use std::sync::Arc;
 
-/// A block has at most this many numbers, unless one vector has more.
-const BLOCK_NUMBERS_MAX: usize = 8192;
+/// A block has at most this many words, unless one vector has more.
+const BLOCK_WORDS_MAX: usize = 8192;
 const BLOCK_VECTORS_MAX: usize = 64;
 
-/// The memory of a vector, without its numbers.
+/// The memory of a vector, without its words.
 const OVERHEAD_BYTES: u64 = 24;
 
 /// Vectors by their own ids. One outlives its document for as long as a graph needs it.
 #[derive(Clone, Debug)]
 pub(super) struct Store {
-    dimensions: usize,
+    /// The words of one vector.
+    length: usize,
     /// A block has 2 to this power of vectors.
     block_bits: u32,
     blocks: Array<Block>,
@@ -27,14 +29,14 @@ pub(super) struct Store {
 #[derive(Clone, Debug)]
 struct Block {
     used: usize,
-    numbers: Arc<[f32]>,
+    words: Arc<[Word]>,
 }
 
 impl Store {
-    pub(super) fn new(dimensions: usize) -> Self {
-        let block_bits = (BLOCK_NUMBERS_MAX / dimensions).clamp(1, BLOCK_VECTORS_MAX).ilog2();
+    pub(super) fn new(length: usize) -> Self {
+        let block_bits = (BLOCK_WORDS_MAX / length).clamp(1, BLOCK_VECTORS_MAX).ilog2();
         let (blocks, documents, of_document) = Default::default();
-        Self { dimensions, block_bits, blocks, documents, of_document, stored: 0 }
+        Self { length, block_bits, blocks, documents, of_document, stored: 0 }
     }
 
     /// The number of documents.
@@ -49,13 +51,13 @@ impl Store {
 
     /// As for an allocator, free places don't count: the next vectors fill them.
     pub(super) fn memory_bytes(&self) -> u64 {
-        self.stored * (OVERHEAD_BYTES + (size_of::<f32>() * self.dimensions) as u64)
+        self.stored * (OVERHEAD_BYTES + (size_of::<Word>() * self.length) as u64)
     }
 
     #[inline]
-    pub(super) fn get(&self, id: Id) -> &[f32] {
+    pub(super) fn get(&self, id: Id) -> &[Word] {
         let (block, start) = self.place(id);
-        &self.blocks.get(block).expect("the vector is stored").numbers[start..][..self.dimensions]
+        &self.blocks.get(block).expect("the vector is stored").words[start..][..self.length]
     }
 
     #[inline]
@@ -63,24 +65,24 @@ impl Store {
         self.documents.values.get(id).copied()
     }
 
-    pub(super) fn of_document(&self, document: Id) -> Option<&[f32]> {
+    pub(super) fn of_document(&self, document: Id) -> Option<&[Word]> {
         self.of_document.get(document).map(|id| self.get(*id))
     }
 
     /// The documents with their vectors.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (Id, &[f32])> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Id, &[Word])> {
         self.documents.values.iter().map(|(id, document)| (*document, self.get(id)))
     }
 
     /// Gives a vector to a document that has none, and returns its id.
-    pub(super) fn insert(&mut self, document: Id, vector: &[f32]) -> Id {
+    pub(super) fn insert(&mut self, document: Id, vector: &[Word]) -> Id {
         let id = self.documents.allocate();
         let (number, start) = self.place(id);
         let mut block = self.blocks.set(number, None).unwrap_or_else(|| Block {
             used: 0,
-            numbers: std::iter::repeat_n(0.0, self.dimensions << self.block_bits).collect(),
+            words: std::iter::repeat_n(0, self.length << self.block_bits).collect(),
         });
-        Arc::make_mut(&mut block.numbers)[start..][..self.dimensions].copy_from_slice(vector);
+        Arc::make_mut(&mut block.words)[start..][..self.length].copy_from_slice(vector);
         self.blocks.set(number, Some(Block { used: block.used + 1, ..block }));
         self.documents.values.set(id, Some(document));
         self.of_document.set(document, Some(id));
@@ -105,6 +107,6 @@ impl Store {
     /// A vector's block, and its offset there.
     #[inline]
     fn place(&self, Id(id): Id) -> (Id, usize) {
-        (Id(id >> self.block_bits), (id & ((1 << self.block_bits) - 1)) as usize * self.dimensions)
+        (Id(id >> self.block_bits), (id & ((1 << self.block_bits) - 1)) as usize * self.length)
     }
 }

@@ -3,7 +3,7 @@
 //! Invariant: every vector is a candidate. Those that a graph can't reach are compared one by one.
 
 use super::array::{BitSet, Id};
-use super::distance::steps;
+use super::distance::{Space, Word, steps};
 use super::graph::Graph;
 use super::nearest::{Beam, Nearest, Neighbor};
 use super::store::Store;
@@ -20,6 +20,7 @@ const BATCH: usize = 16;
 #[derive(Clone, Debug)]
 pub(crate) struct Vectors {
     options: VectorOptions,
+    space: Space,
     algorithm: Algorithm,
 }
 
@@ -31,12 +32,13 @@ enum Algorithm {
 
 impl Vectors {
     pub(crate) fn new(options: VectorOptions) -> Self {
-        let store = Store::new(options.dimensions);
+        let space = Space::of(options);
+        let store = Store::new(space.words(options.dimensions));
         let algorithm = match options.graph {
-            Some(graph) => Algorithm::Hnsw(Box::new(Graph::new(graph, options.metric, store))),
+            Some(graph) => Algorithm::Hnsw(Box::new(Graph::new(graph, space, store))),
             None => Algorithm::Flat(store),
         };
-        Self { options, algorithm }
+        Self { options, space, algorithm }
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
@@ -44,8 +46,8 @@ impl Vectors {
     }
 
     /// Sets or removes a document's vector.
-    pub(crate) fn set(&mut self, id: Id, vector: Option<&[f32]>) {
-        let vector = vector.map(|vector| self.options.metric.prepare(vector));
+    pub(crate) fn set(&mut self, id: Id, vector: Option<&[f64]>) {
+        let vector = vector.map(|vector| self.space.prepare(vector));
         match &mut self.algorithm {
             Algorithm::Hnsw(graph) => graph.set(id, vector.as_deref()),
             Algorithm::Flat(store) => {
@@ -69,8 +71,8 @@ impl Vectors {
         if let Algorithm::Hnsw(graph) = &mut self.algorithm { graph.work() } else { 0 }
     }
 
-    pub(crate) fn distance(&self, id: Id, query: &[f32]) -> Option<f32> {
-        Some(self.options.metric.distance(query, self.store().of_document(id)?))
+    pub(crate) fn distance(&self, id: Id, query: &[Word]) -> Option<f64> {
+        Some(self.space.distance(query, self.store().of_document(id)?))
     }
 
     /// The number of neighbors that a search for `k` keeps on its way.
@@ -82,10 +84,10 @@ impl Vectors {
     /// Other shards have that many documents within `bound`, so those beyond it may be left out.
     pub(crate) fn nearest(
         &self,
-        query: &[f32],
+        query: &[Word],
         (k, ef): (usize, Option<usize>),
         among: Option<&[Id]>,
-        bound: f32,
+        bound: f64,
         budget: &mut Budget<'_>,
     ) -> Result<Vec<Neighbor>> {
         let (all, mut nearest) = (self.store().len(), Nearest::new(k));
@@ -131,14 +133,14 @@ impl Vectors {
         if let Algorithm::Hnsw(graph) = &self.algorithm { Some(graph) } else { None }
     }
 
-    fn of(&self, ids: impl Iterator<Item = Id>) -> impl Iterator<Item = (Id, &[f32])> {
+    fn of(&self, ids: impl Iterator<Item = Id>) -> impl Iterator<Item = (Id, &[Word])> {
         ids.filter_map(|id| Some((id, self.store().of_document(id)?)))
     }
 
     fn scan<'a>(
         &self,
-        query: &[f32],
-        mut vectors: impl Iterator<Item = (Id, &'a [f32])>,
+        query: &[Word],
+        mut vectors: impl Iterator<Item = (Id, &'a [Word])>,
         nearest: &mut Nearest,
         budget: &mut Budget<'_>,
     ) -> Result<()> {
@@ -147,8 +149,7 @@ impl Vectors {
             batch.clear();
             batch.extend(vectors.by_ref().take(BATCH));
             budget.spend(batch.len() * steps(query))?;
-            self.options
-                .metric
+            self.space
                 .for_each_distance(query, &batch, |id, distance| nearest.offer(Neighbor { distance, id }));
             if batch.len() < BATCH {
                 return Ok(());

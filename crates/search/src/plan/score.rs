@@ -30,7 +30,7 @@ pub struct Statistics {
     documents: u64,
     /// The sum of their words.
     length: u64,
-    /// For each scored word of the query, the documents that have it.
+    /// For each scored word or tag of the query, the documents that have it.
     frequencies: Vec<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! The grammar of queries: operators here, and their operands in `words`, `fields` and `vectors`.
+//! The grammar of queries: operators here, and their operands in `words`, `patterns`, `fields` and `vectors`.
 //!
 //! The dialects differ in precedence. In dialect 2, `-`, `~` and `@field:` take one operand, and a space
 //! binds tighter than `|`. In dialect 1, `|` binds tighter, consecutive words are one operand, and `-` takes
@@ -7,6 +7,7 @@
 //! A parser returns `None` for an operand that consists of stop words.
 
 use super::{Clause, Query, VectorQuery};
+use crate::edition::Edition;
 use crate::error::{Error, Result, check_limit, rejected, shown};
 use crate::limits::{DEPTH_MAX, QUERY_BYTES_MAX, TERMS_MAX};
 use crate::schema::{Flag, Schema};
@@ -15,6 +16,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 mod fields;
+mod patterns;
 mod vectors;
 mod words;
 
@@ -22,6 +24,7 @@ mod words;
 #[derive(Debug)]
 pub(crate) struct Context<'a> {
     pub(crate) schema: &'a Schema,
+    pub(crate) edition: Edition,
     pub(crate) dialect: usize,
     pub(crate) parameters: BTreeMap<&'a [u8], &'a [u8]>,
     pub(crate) tokenizer: Cow<'a, Tokenizer>,
@@ -46,9 +49,10 @@ type Operand = Result<Option<Clause>>;
 
 impl<'a> Context<'a> {
     /// The defaults.
-    pub(crate) fn new(schema: &'a Schema) -> Self {
+    pub(crate) fn new(schema: &'a Schema, edition: Edition) -> Self {
         Self {
             schema,
+            edition,
             dialect: 1,
             parameters: BTreeMap::new(),
             tokenizer: Cow::Borrowed(&schema.tokenizer),
@@ -221,6 +225,22 @@ impl<'a> Parser<'a> {
         match text {
             [b'$', name @ ..] => self.context.parameter(name).map(Cow::Borrowed),
             literal => Ok(unescape(literal)),
+        }
+    }
+
+    /// Like `resolve`, for a word or a tag, whose parameter may have backslashes too.
+    fn resolve_term(&self, text: &'a [u8]) -> Result<Cow<'a, [u8]>> {
+        match text {
+            [b'$', name @ ..] => Ok(self.context.edition.unescape_parameter(self.context.parameter(name)?)),
+            literal => Ok(unescape(literal)),
+        }
+    }
+
+    /// The pattern after `w'`, with its backslashes.
+    fn wildcard_text(&mut self) -> Result<&'a [u8]> {
+        match self.enclosed(b'\'')? {
+            [b'$', name @ ..] => self.context.parameter(name),
+            pattern => Ok(pattern),
         }
     }
 

@@ -25,6 +25,12 @@ pub(crate) enum Symbol {
     Any,
 }
 
+impl Symbol {
+    pub(crate) fn byte(self) -> Option<u8> {
+        if let Symbol::Byte(byte) = self { Some(byte) } else { None }
+    }
+}
+
 impl Pattern {
     /// A literal, with anything before it, after it, or both.
     pub(crate) fn affix(has_start: bool, literal: &[u8], has_end: bool) -> Self {
@@ -45,6 +51,11 @@ impl Pattern {
         Pattern::Wildcard(std::iter::from_fn(next).collect())
     }
 
+    /// The symbols of a wildcard pattern.
+    pub(crate) fn symbols(&self) -> Option<&[Symbol]> {
+        if let Pattern::Wildcard(symbols) = self { Some(symbols) } else { None }
+    }
+
     /// All its terms in one of an index's dictionaries. Unlike in Redis, no limit cuts them short.
     pub(crate) fn expand<'a>(
         &self,
@@ -55,12 +66,7 @@ impl Pattern {
         let prefix: Vec<u8> = match self {
             Pattern::Exact(text) => return Ok(dictionary.get(text).into_iter().collect()),
             Pattern::Variants(stem) => return Ok(index.variants(stem)),
-            Pattern::Wildcard(symbols) => {
-                let literal = symbols
-                    .iter()
-                    .map_while(|it| if let Symbol::Byte(byte) = it { Some(*byte) } else { None });
-                literal.collect()
-            }
+            Pattern::Wildcard(symbols) => symbols.iter().map_while(|symbol| symbol.byte()).collect(),
             Pattern::Fuzzy(..) => Vec::new(),
         };
         let mut terms = Vec::new();

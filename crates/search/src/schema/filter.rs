@@ -26,12 +26,12 @@ enum Column {
 impl Filter {
     pub(super) fn parse(text: &[u8], schema: &Schema) -> Result<Self> {
         let mut columns = Vec::new();
-        let expression = Expression::parse(text, &Context::new(schema), &mut |name| {
+        let expression = Expression::parse(text, &Context::new(schema, schema.edition()), &mut |name| {
             let field = schema.field(name).map(|at| &schema.fields[at]);
             columns.push(match name {
                 b"__key" => Column::Key,
                 _ => Column::Value {
-                    locator: schema.locator(field.map_or(name, |it| &it.locator.text))?,
+                    locator: schema.locator(field.map_or(name, |it| &it.locator.text), schema.edition())?,
                     is_numeric: field.is_some_and(|it| matches!(it.kind, FieldKind::Numeric)),
                 },
             });

@@ -3,10 +3,10 @@
 use super::filter::Filter;
 use super::{Element, Field, FieldKind, Flag, GraphOptions, Locator, Metric, Schema, VectorOptions};
 use crate::args::{Args, bad_value, is, unknown_option};
+use crate::edition::Edition;
 use crate::error::{Result, check_limit, rejected, shown, unsupported};
 use crate::limits::{DIMENSIONS_MAX, FIELDS_MAX, TEXT_FIELDS_MAX};
 use crate::text::{Language, Rules, Tokenizer};
-use json::path::Path;
 use std::ops::RangeInclusive;
 
 /// Larger parameters of a graph would make one insertion stall its node.
@@ -31,6 +31,7 @@ impl Schema {
             fields: Vec::new(),
             filter: None,
             names_tokenizer: false,
+            edition: None,
         };
         // These depend on options or fields that may follow them.
         let (mut stop_words, mut rules, mut filter) = (None, None, None);
@@ -69,6 +70,7 @@ impl Schema {
                 kind => return Err(bad_value("ON", kind, "HASH or JSON")),
             },
             "PREFIX" => self.prefixes.extend(args.list("PREFIX")?.iter().map(|prefix| prefix.to_vec())),
+            "EDITION" => self.edition = Some(Edition::named(args.value("EDITION")?)?),
             "LANGUAGE" => self.language = Language::named(args.value("LANGUAGE")?)?,
             "SCORE" => match args.number("SCORE")? {
                 score @ 0.0..=1.0 => self.score = score,
@@ -82,7 +84,7 @@ impl Schema {
 
     fn parse_field(&self, identifier: &[u8], args: &mut Args<'_>) -> Result<Field> {
         let name = args.alias()?.unwrap_or(identifier).to_vec();
-        let (locator, field) = (self.locator(identifier)?, shown(&name));
+        let (locator, field) = (self.locator(identifier, self.edition())?, shown(&name));
         let mut kind = match args.keyword().as_deref() {
             Some("TEXT") => {
                 let before = self.text_bits(|_| true).count_ones();
@@ -112,9 +114,9 @@ impl Schema {
     }
 
     /// The place that a field of a hash or a JSON path names.
-    pub(crate) fn locator(&self, text: &[u8]) -> Result<Locator> {
+    pub(crate) fn locator(&self, text: &[u8], edition: Edition) -> Result<Locator> {
         let bad_path = |error| rejected(format_args!("'{}': {error}", shown(text)));
-        let path = self.is_json.then(|| Path::parse(text).map_err(bad_path)).transpose()?;
+        let path = self.is_json.then(|| edition.parse_path(text).map_err(bad_path)).transpose()?;
         Ok(Locator { text: text.to_vec(), path })
     }
 }

@@ -86,6 +86,24 @@ impl Rules {
     }
 }
 
+/// The form in which `SORTABLE` text is sorted and grouped. As in Redis, that is full case folding, which also
+/// expands the letters whose capitals are several letters, such as `ß` to `ss`.
+pub(crate) fn fold_fully(text: &[u8]) -> Cow<'_, [u8]> {
+    let simple = Rules::Unicode { has_dotless_i: false, keeps_invisible: true }.fold(text);
+    let Some(letters) = str::from_utf8(&simple).ok().filter(|text| !text.is_ascii()) else { return simple };
+    let mut full = String::new();
+    for letter in letters.chars() {
+        match unicode_case_mapping::to_uppercase(letter) {
+            [_, 0, _] => full.push(letter),
+            capitals => {
+                let capitals = capitals.into_iter().filter(|it| *it != 0).filter_map(char::from_u32);
+                full.extend(capitals.flat_map(|capital| fold_character(capital, false)).flatten());
+            }
+        }
+    }
+    full.into_bytes().into()
+}
+
 /// Soft hyphens, joiners and variation selectors change only how a word is drawn.
 fn is_invisible(character: char) -> bool {
     matches!(u32::from(character), 0xad | 0x200d | 0x2060 | 0xfe00..=0xfe0f | 0xe0100..=0xe01ef)

@@ -124,3 +124,63 @@ fn dialect_3_loads_all_matches_of_a_path() {
 fn rows_with_an_empty_list_form_the_group_without_a_key() {
     assert_eq!(aggregate("APPLY split('') AS s GROUPBY 1 @s REDUCE COUNT 0 AS n"), "[1 [s Null n 6]]");
 }
+
+#[track_caller]
+fn assert_replies(cluster: &mut Cluster, cases: &[(&str, &str)]) {
+    for (steps, reply) in cases {
+        let command = format!("FT.AGGREGATE index * {steps}");
+        assert_eq!(text(&cluster.call(Protocol::Resp2, &words(&command))), *reply, "{steps}");
+    }
+}
+
+#[test]
+fn every_step_sees_sortable_text_of_hashes_folded_until_it_is_loaded() {
+    let mut cluster = Cluster::new(3, "SCHEMA c TAG SORTABLE");
+    cluster.run("HSET a c Zug; HSET b c Straße; HSET c c STRASSE; HSET d c aue");
+    let cases = [
+        ("FILTER @c=='zug'", "[1 [c zug]]"),
+        ("FILTER @c=='zug' LOAD 1 @c", "[1 [c Zug]]"),
+        ("LOAD 1 @c FILTER @c=='zug'", "[0]"),
+        ("SORTBY 1 @c MAX 1", "[4 [c aue]]"),
+        ("GROUPBY 1 @c REDUCE COUNT 0 AS n", "[3 [c aue n 1] [c strasse n 2] [c zug n 1]]"),
+        ("APPLY substr(@c,0,3) AS p GROUPBY 1 @p", "[3 [p aue] [p str] [p zug]]"),
+        ("GROUPBY 0 REDUCE TOLIST 1 @c AS all", "[1 [all [aue strasse zug]]]"),
+    ];
+    assert_replies(&mut cluster, &cases);
+}
+
+#[test]
+fn arrays_are_grouped_by_their_text_unless_sortable_or_from_dialect_3() {
+    let definition = "ON JSON SCHEMA $.n AS n NUMERIC $.t AS t TAG $.t AS s TAG SORTABLE";
+    let mut cluster = Cluster::new(2, definition);
+    cluster.run(r#"JSON.SET a $ {"n":[4,5],"t":["x","y"]}; JSON.SET b $ {"n":[4,6],"t":["x","z"]}"#);
+    let cases = [
+        ("GROUPBY 1 @n", "[2 [n [4,5]] [n [4,6]]]"),
+        ("APPLY @n+1 AS n GROUPBY 1 @n", "[1 [n 5]]"),
+        ("GROUPBY 1 @n DIALECT 3", "[1 [n 4]]"),
+        ("GROUPBY 1 @t", r#"[2 [t ["x","y"]] [t ["x","z"]]]"#),
+        ("GROUPBY 1 @t DIALECT 3", "[1 [t x]]"),
+        ("LOAD 3 $.t AS p GROUPBY 1 @p DIALECT 3", "[1 [p x]]"),
+        ("GROUPBY 1 @s", "[1 [s x]]"),
+        ("LOAD 1 @s LIMIT 0 1 DIALECT 3", r#"[2 [s [["x","y"]]]]"#),
+    ];
+    assert_replies(&mut cluster, &cases);
+}
+
+#[test]
+fn groups_without_a_key_or_without_values_are_those_of_redis() {
+    let mut cluster = Cluster::new(2, "SCHEMA city TAG n NUMERIC");
+    cluster.run("HSET a city Oslo n 3; HSET b city Rome; HSET c n 1");
+    let cases = [
+        ("GROUPBY 1 @city SORTBY 1 @city MAX 2", "[3 [city Null] [city Oslo]]"),
+        ("GROUPBY 1 @city REDUCE MIN 1 @n AS x FILTER @x>5", "[1 [city Rome x inf]]"),
+        ("GROUPBY 1 @city REDUCE MAX 1 @n AS x FILTER @x<0", "[1 [city Rome x -inf]]"),
+        ("GROUPBY 1 @city REDUCE SUM 1 @n AS x FILTER @x<2", "[1 [city Null x 1]]"),
+        ("GROUPBY 1 @city REDUCE AVG 1 @n AS x SORTBY 2 @x DESC MAX 1", "[3 [city Oslo x 3]]"),
+        ("FILTER @city=='Rome' GROUPBY 0 REDUCE QUANTILE 2 @n 0.5 AS x", "[1 [x nan]]"),
+        ("FILTER @n==1 APPLY upper(@n) AS x", "[1 [n 1 x Null]]"),
+        (r"FILTER @n==1 APPLY 'a\b\'' AS x", r"[1 [n 1 x a\b']]"),
+        ("LIMIT 0 0 SORTBY 1 @n MAX 2", "[3]"),
+    ];
+    assert_replies(&mut cluster, &cases);
+}

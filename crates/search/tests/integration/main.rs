@@ -9,7 +9,7 @@ use routing::SlotRange;
 use search::replica::Pin;
 use search::task::{Task, Work};
 use search::wire::{Answer, Question, Statistics, Subject};
-use search::{Definition, Indexes, Request, Schema};
+use search::{Definition, Edition, Indexes, Request, Schema};
 use std::sync::Arc;
 
 mod aggregates;
@@ -33,6 +33,7 @@ struct Shard {
 struct Cluster {
     shards: Vec<Shard>,
     schema: Arc<Schema>,
+    edition: Edition,
     now: UnixMillis,
     inline_bytes_max: usize,
 }
@@ -46,8 +47,13 @@ impl Cluster {
     fn with_inline_bytes_max(shards: usize, definition: &str, inline_bytes_max: usize) -> Self {
         let slots = SlotRange { first: slot(0), last: slot(Slot::COUNT - 1) };
         let shard = Shard { slots, keyspace: Keyspace::new([1, 2]), indexes: Indexes::default() };
-        let mut cluster =
-            Self { shards: vec![shard], schema: schema(definition), now: UnixMillis(1000), inline_bytes_max };
+        let mut cluster = Self {
+            shards: vec![shard],
+            schema: schema(definition),
+            edition: Edition::V27,
+            now: UnixMillis(1000),
+            inline_bytes_max,
+        };
         cluster.define(INDEX);
         (1..shards).for_each(|shard| cluster.split(shard / 2));
         cluster.finish_work();
@@ -126,7 +132,7 @@ impl Cluster {
 
     /// The reply to a whole command. It must be the same on local forks and over the network.
     fn call(&mut self, protocol: Protocol, args: &[&[u8]]) -> Frame {
-        let request = match Request::parse(&self.schema, args) {
+        let request = match Request::parse(&self.schema, args, self.edition) {
             Ok(request) => Arc::new(request),
             Err(error) => return Frame::Error(error.to_string().into()),
         };
@@ -151,11 +157,11 @@ impl Cluster {
         let (pin, mut statistics, mut rows) = (Pin { token: 1, stamp: 2 }, Statistics::default(), Vec::new());
         let args: Vec<Bytes> = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         self.shards.iter_mut().for_each(|shard| shard.indexes.pin(INDEX, pin, &mut shard.keyspace, self.now));
-        for answer in self.ask(&Subject::Statistics(pin, args.clone())) {
+        for answer in self.ask(&Subject::Statistics(pin, args.clone(), self.edition)) {
             let Answer::Statistics(more) = answer else { panic!("{answer:?}") };
             statistics.add(&more);
         }
-        for answer in self.ask(&Subject::Rows(pin, args, statistics)) {
+        for answer in self.ask(&Subject::Rows(pin, args, self.edition, statistics)) {
             match answer {
                 Answer::Rows(more) => rows.push(more),
                 Answer::Failed(error) => return Frame::Error(error.into()),

@@ -129,3 +129,14 @@ fn an_affix_may_span_several_words() {
         assert_eq!(cluster.keys(query, ""), keys, "{query}");
     }
 }
+
+#[test]
+fn the_paths_of_an_index_keep_the_edition_of_its_definition() {
+    for (edition, keys) in [("", ["", "", "a"]), ("EDITION 27", ["a", "a", ""])] {
+        let fields = "$.l[?(@=~'(?i)^é')] AS l TAG $t AS t TAG";
+        let mut cluster = Cluster::new(1, &format!("{edition} ON JSON SCHEMA {fields}"));
+        cluster.run(r#"JSON.SET a $ {"l":["Émile"],"t":"plain","$t":"dollar"}"#);
+        assert_eq!(["@l:{émile}", "@t:{plain}", "@t:{dollar}"].map(|query| cluster.keys(query, "")), keys);
+        assert_eq!(cluster.search("*", "RETURN 1 $t"), "[1 a [$t plain]]");
+    }
+}

@@ -267,3 +267,78 @@ fn infinity_can_be_excluded_and_any_word_of_a_tag_can_be_a_parameter() {
     let cases = [("@n>inf", ""), ("@n<-inf", ""), ("@n>=inf", "a"), ("@g:{$p y}", "a"), ("@g:{$5 y}", "b")];
     assert_keys(&mut cluster, "DIALECT 2 PARAMS 2 p x", &cases);
 }
+
+#[test]
+fn a_pattern_may_span_several_words() {
+    let mut cluster = Cluster::new(3, "TOKENIZER unicode SCHEMA t TEXT u TEXT");
+    cluster.run(
+        "HSET a t 我爱中华人民共和国; HSET b t `华人 人民` u 中华人民; HSET c t 新iPhone手机; HSET d t l’école;
+         HSET e t pizza🍕time; HSET f t `iphone5s the，end`",
+    );
+    let cases = [
+        ("@t:w'*华人民*'", "a"),
+        ("w'*华人民*'", "a b"),
+        ("w'中华*国'", "a"),
+        ("w'华?民'", "a b"),
+        ("w'华??民'", ""),
+        ("w'*民人*'", ""),
+        ("w'?????????'", "a c"),
+        ("w'iphone??'", "c f"),
+        ("w'*phone手?'", "c"),
+        ("w'phone手?'", ""),
+        ("w'l’éc*'", "d"),
+        ("w'*za🍕t?me'", "e"),
+        ("w'th?，e*'", "f"),
+        ("-w'*华人民*' w'*人*'", ""),
+        ("%中华入民共和国%", "a"),
+        ("%中化入民共和国%", ""),
+        ("%%中化入民共和国%%", "a"),
+        ("%iphome手机%", "c"),
+        ("%l’ecole%", "d"),
+    ];
+    assert_keys(&mut cluster, "DIALECT 2", &cases);
+    assert_eq!(
+        cluster.search("w'*爱中华*'", "HIGHLIGHT TAGS ( ) DIALECT 2"),
+        "[1 a [t 我(爱中华)人民共和国]]"
+    );
+}
+
+#[test]
+fn a_backslash_escapes_only_punctuation_in_tags_and_parameters() {
+    let mut cluster = Cluster::new(2, "SCHEMA g TAG t TEXT");
+    cluster.run(r"HSET a g a@b.org t e\-mail; HSET b g corp\ann; HSET c g corpann; HSET d g a\@b");
+    for (query, value, keys) in [
+        ("@g:{$p}", r"a\@b\.org", "a"),
+        ("@g:{$p}", "a@b.org", "a"),
+        ("@g:{$p}", r"corp\ann", "b"),
+        ("@g:{$p}", r"a\\@b", "d"),
+        ("@t:$p", r"e\-mail", "a"),
+        (r#"@g:{"corp\ann"}"#, "x", "b"),
+        (r"@g:{corp\\ann}", "x", "b"),
+    ] {
+        assert_eq!(cluster.keys(query, &format!("DIALECT 2 PARAMS 2 p {value}")), keys, "{query} {value}");
+    }
+}
+
+#[test]
+fn tags_rank_the_matches_that_they_tell_apart() {
+    let mut cluster = Cluster::new(3, "SCHEMA g TAG t TEXT");
+    cluster.run("HSET a g red t x; HSET b g red t x; HSET c g blue t x; HSET d g red,blue t x");
+    for (query, reply) in [
+        ("@g:{red | blue}", "[4 d c a b]"),
+        ("x ~@g:{blue}", "[4 c d a b]"),
+        ("(@g:{red})=>{$weight: 9} | @g:{blue}", "[4 d a b c]"),
+    ] {
+        assert_eq!(cluster.search(query, "NOCONTENT DIALECT 2"), reply, "{query}");
+    }
+}
+
+#[test]
+fn only_sortable_text_of_hashes_is_sorted_without_case() {
+    let mut hashes = Cluster::new(2, "SCHEMA t TEXT SORTABLE");
+    hashes.run("HSET a t Mast; HSET b t maße; HSET c t MARS");
+    assert_eq!(hashes.search("*", "SORTBY t NOCONTENT"), "[3 c b a]");
+    let mut documents = Cluster::new(2, "ON JSON SCHEMA $.t AS t TEXT SORTABLE");
+    documents.run(r#"JSON.SET a $ {"t":"apple"}; JSON.SET b $ {"t":"Zebra"}"#);
+    assert_eq!(documents.search("*", "SORTBY t NOCONTENT"), "[2 b a]");
+}

@@ -5,10 +5,10 @@ use base::codec::Encode;
 use base::{Duration, Time};
 use bytes::Bytes;
 use resp::Protocol;
-use search::Request;
 use search::replica::Pin;
 use search::task::{Task, Work};
 use search::wire::{Answer, Question, Statistics, Subject};
+use search::{Edition, Request};
 use std::sync::Arc;
 
 fn numbered(count: usize) -> Cluster {
@@ -19,7 +19,7 @@ fn numbered(count: usize) -> Cluster {
 
 /// A search on forks of this moment.
 fn begin(cluster: &mut Cluster, command: &str) -> Work {
-    let request = Request::parse(&cluster.schema, &words(command)).expect("it is valid");
+    let request = Request::parse(&cluster.schema, &words(command), cluster.edition).expect("it is valid");
     let forks =
         cluster.shards.iter_mut().filter_map(|it| it.indexes.fork(INDEX, &mut it.keyspace, cluster.now));
     Work::Whole(Arc::new(request), Protocol::Resp2, forks.collect::<Vec<_>>().into())
@@ -58,8 +58,9 @@ fn a_fork_keeps_the_contents_of_its_moment() {
 fn a_pin_serves_only_its_own_attempt_and_expires() {
     let (mut cluster, pin) = (numbered(1), Pin { token: 1, stamp: 2 });
     let args: Vec<Bytes> = ["FT.SEARCH", "index", "*"].map(Bytes::from).into();
-    let is_served =
-        |cluster: &mut Cluster, pin| cluster.ask(&Subject::Statistics(pin, args.clone())) != [Answer::Retry];
+    let is_served = |cluster: &mut Cluster, pin| {
+        cluster.ask(&Subject::Statistics(pin, args.clone(), Edition::V27)) != [Answer::Retry]
+    };
     let shard = &mut cluster.shards[0];
     shard.indexes.pin(INDEX, pin, &mut shard.keyspace, cluster.now);
     assert!(is_served(&mut cluster, pin) && !is_served(&mut cluster, Pin { stamp: 3, ..pin }));
@@ -133,24 +134,50 @@ fn a_search_that_leaves_its_budget_keeps_the_shards_that_it_has_finished() {
     assert_eq!(search.try_within(steps * 4 / 5), begin(&mut cluster, command).try_within(steps));
 }
 
-#[test]
-fn messages_keep_their_bytes() {
+/// Each question and its answer, as lines of hexadecimal digits. The questions are those of one command.
+fn messages(mut cluster: Cluster, command: &str, edition: Edition) -> String {
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let (mut cluster, pin) = (numbered(1), Pin { token: 2, stamp: 3 });
-    let args: Vec<Bytes> =
-        ["FT.SEARCH", "i", "*", "SORTBY", "n", "RETURN", "1", "id"].map(Bytes::from).into();
+    let (args, pin) =
+        (Vec::from_iter(words(command).into_iter().map(Bytes::copy_from_slice)), Pin { token: 2, stamp: 3 });
     let shard = &mut cluster.shards[0];
     shard.indexes.pin(INDEX, pin, &mut shard.keyspace, cluster.now);
     let subjects = [
         Subject::Keys(slot(5)),
-        Subject::Statistics(pin, args.clone()),
-        Subject::Rows(pin, args, Statistics::default()),
+        Subject::Statistics(pin, args.clone(), edition),
+        Subject::Rows(pin, args, edition, Statistics::default()),
     ];
     let lines = subjects.map(|subject| {
         let answer = cluster.ask(&subject).remove(0).to_bytes();
         format!("{}\n{}\n", hex(&Question { index: INDEX, subject }.to_bytes()), hex(&answer))
     });
-    assert_eq!(lines.concat(), include_str!("messages.hex"));
+    lines.concat()
+}
+
+#[test]
+fn messages_keep_their_bytes() {
+    let sorted = messages(numbered(1), "FT.SEARCH i * SORTBY n RETURN 1 id", Edition::V26);
+    assert_eq!(sorted, include_str!("messages.hex"));
+    let mut cluster = Cluster::new(1, "SCHEMA v VECTOR FLAT 6 TYPE FLOAT64 DIM 1 DISTANCE_METRIC IP");
+    cluster.run("HSET k v @@@@@@@@");
+    let nearest =
+        messages(cluster, "FT.SEARCH i `*=>[KNN 1 @v $q]` NOCONTENT PARAMS 2 q @@@@@@@@", Edition::V27);
+    assert_eq!(nearest, include_str!("messages-27.hex"));
+}
+
+/// Nodes of release 0.4.0 take part in the searches of edition 26, so the others must follow their rules.
+#[test]
+fn edition_26_keeps_the_rules_of_its_release() {
+    let mut cluster = Cluster::new(3, "SCHEMA g TAG SORTABLE");
+    cluster.edition = Edition::V26;
+    cluster.run(r"HSET a g Zug; HSET b g aue; HSET c g zug; HSET d g x\-y");
+    for (command, reply) in [
+        ("FT.AGGREGATE index * SORTBY 1 @g MAX 2", "[4 [g Zug] [g aue]]"),
+        ("FT.AGGREGATE index @g:{zug} GROUPBY 1 @g", "[1 [g zug]]"),
+        ("FT.SEARCH index @g:{zug|aue} NOCONTENT", "[3 a b c]"),
+        (r"FT.SEARCH index @g:{$p} NOCONTENT PARAMS 2 p x\-y", "[1 d]"),
+    ] {
+        assert_eq!(text(&cluster.call(Protocol::Resp2, &words(command))), reply, "{command}");
+    }
 }
 
 #[test]

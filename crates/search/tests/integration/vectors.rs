@@ -163,3 +163,80 @@ fn shards_that_share_a_bound_keep_their_recall() {
         assert!(cluster.recall(filter, rng) > 0.95, "{filter}");
     }
 }
+
+/// A FLAT or HNSW index of two-dimensional JSON vectors, which `k0`, `k1` and so on have in this order.
+fn plane(
+    algorithm: &str,
+    element: &str,
+    metric: &str,
+    points: impl IntoIterator<Item = [f64; 2]>,
+) -> Cluster {
+    let vector = format!("VECTOR {algorithm} 6 TYPE {element} DIM 2 DISTANCE_METRIC {metric}");
+    let mut cluster = Cluster::new(2, &format!("ON JSON SCHEMA $ AS v {vector}"));
+    for (at, [x, y]) in points.into_iter().enumerate() {
+        cluster.run(&format!("JSON.SET k{at} $ [{x:e},{y:e}]"));
+    }
+    cluster.finish_work();
+    cluster
+}
+
+impl Cluster {
+    fn near_point(&mut self, query: &str, (element, point): (&str, [f64; 2]), options: &str) -> String {
+        let bytes = match element {
+            "FLOAT64" => point.map(f64::to_le_bytes).concat(),
+            _ => blob(&point.map(|it| it as f32)),
+        };
+        let command = format!("FT.SEARCH index `{query}` {options} DIALECT 2 PARAMS 2 q");
+        text(&self.call(Protocol::Resp2, &[&words(&command)[..], &[&bytes]].concat()))
+    }
+}
+
+#[test]
+fn float64_vectors_keep_all_their_digits() {
+    let query = ("FLOAT64", [1e9 + 33.0, 0.0]);
+    for algorithm in ["FLAT", "HNSW"] {
+        let mut cluster = plane(algorithm, "FLOAT64", "L2", [[1e9 + 83.0, 0.0], [1e9 + 32.0, 0.0]]);
+        let reply = cluster.near_point("*=>[KNN 2 @v $q AS d]", query, "RETURN 1 d");
+        assert_eq!(reply, "[2 k1 [d 1] k0 [d 2500]]");
+        for (radius, keys) in [("0.999999999999", "[0]"), ("2499.99999999", "[1 k1]"), ("2500", "[2 k0 k1]")]
+        {
+            let range = format!("@v:[VECTOR_RANGE {radius} $q]");
+            assert_eq!(cluster.near_point(&range, query, "NOCONTENT"), keys, "{radius}");
+        }
+    }
+    // The graph is searched only among many vectors.
+    let mut cluster = plane("HNSW", "FLOAT64", "L2", (0..900).map(|at| [1e12 + f64::from(at), 0.0]));
+    let reply =
+        cluster.near_point("*=>[KNN 2 @v $q EF_RUNTIME 10]", ("FLOAT64", [1e12 + 70.7, 0.0]), "NOCONTENT");
+    assert_eq!(reply, "[2 k71 k70]");
+}
+
+#[test]
+fn the_nearest_vector_comes_first_at_every_magnitude() {
+    let singles = [1e-40, 1e-25, 1e-10, 1.0, 1e20, 1e37].map(|scale| ("FLOAT32", scale));
+    let doubles =
+        [1e-310, 1e-200, 1e-151, 1e-50, 1.0, 1e50, 3e149, 1e200, 1e307].map(|scale| ("FLOAT64", scale));
+    for (element, scale) in singles.into_iter().chain(doubles) {
+        for (metric, query) in [("L2", [4.0, 0.0]), ("IP", [1.0, -2.0]), ("COSINE", [1.0, 0.0])] {
+            // Equal distances would give the order of the keys, which is the reverse.
+            let points = (0..5).map(|at| [f64::from(at) * scale, f64::from(4 - at) * scale]);
+            let (mut cluster, query) = (plane("FLAT", element, metric, points), query.map(|it| it * scale));
+            let reply = cluster.near_point("*=>[KNN 4 @v $q AS d]", (element, query), "NOCONTENT SORTBY d");
+            assert_eq!(reply, "[4 k4 k3 k2 k1]", "{element} {metric} {scale:e}");
+        }
+    }
+}
+
+#[test]
+fn small_angles_and_close_distances_are_told_apart() {
+    for (element, metric, points) in [
+        ("FLOAT32", "COSINE", [3e-5, 2e-5, 1e-5].map(|y| [1.0, y])),
+        ("FLOAT64", "COSINE", [3e-12, 2e-12, 1e-12].map(|y| [1.0, y])),
+        ("FLOAT64", "IP", [1.0, 2.0, 3.0].map(|x| [1e12 + x, 0.0])),
+        ("FLOAT64", "L2", [3.0, 2.0, 1.0].map(|x| [1e12 + x, 0.0])),
+    ] {
+        let mut cluster = plane("FLAT", element, metric, points);
+        let reply = cluster.near_point("*=>[KNN 3 @v $q]", (element, [1.0, 0.0]), "NOCONTENT");
+        assert_eq!(reply, "[3 k2 k1 k0]", "{element} {metric}");
+    }
+}

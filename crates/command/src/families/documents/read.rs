@@ -86,7 +86,7 @@ pub(super) fn get(c: &mut Context<'_>) -> Result<(), Error> {
     }
     let (mut selections, mut is_legacy) = (Vec::new(), true);
     for text in &texts {
-        let path = Path::parse(text)?;
+        let path = super::parse_path(c, text)?;
         is_legacy &= path.is_legacy();
         selections.push(Selection::array(&path.select(root)?));
     }

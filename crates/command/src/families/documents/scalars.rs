@@ -5,7 +5,6 @@ use super::{expected, path_at};
 use crate::error::Error;
 use crate::execute::Context;
 use base::database::documents::{Change, Content, Json, Number};
-use json::path::Path;
 use resp::Protocol;
 
 pub(super) fn increment(c: &mut Context<'_>) -> Result<(), Error> {
@@ -92,7 +91,7 @@ pub(super) fn append(c: &mut Context<'_>) -> Result<(), Error> {
         [path, suffix, ..] => (path, suffix),
         _ => (&b"."[..], c.args[2]),
     };
-    let (path, suffix) = (Path::parse(path)?, json::parse(suffix));
+    let (path, suffix) = (super::parse_path(c, path)?, json::parse(suffix));
     let results = plan::update(c, &path, "json.strappend", |node| {
         let Content::String(text) = node.content() else { return Ok(None) };
         let Json::String(suffix) = suffix.as_ref().map_err(Clone::clone)? else {

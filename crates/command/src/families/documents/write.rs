@@ -112,7 +112,8 @@ pub(super) fn mset(c: &mut Context<'_>) -> Result<(), Error> {
     for [key, path, value] in triples {
         let stored = c.db.document(key)?;
         let document = drafts.get(key).map(Box::as_ref).or(stored);
-        let edits = plan_set(document, &Path::parse(path)?, json::parse(value)?, Mode::ReplaceOrAdd)?;
+        let edits =
+            plan_set(document, &super::parse_path(c, path)?, json::parse(value)?, Mode::ReplaceOrAdd)?;
         if repeats[key] > 1 {
             let draft = match drafts.entry(key) {
                 Entry::Occupied(draft) => draft.into_mut(),

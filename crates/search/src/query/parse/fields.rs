@@ -3,6 +3,7 @@
 use super::words::empty_not_indexed;
 use super::{Operand, Parser, join};
 use crate::args::{is, number};
+use crate::edition::Edition;
 use crate::error::{Error, Result, rejected, shown, unsupported};
 use crate::geo::Circle;
 use crate::query::{Clause, Pattern};
@@ -81,6 +82,7 @@ impl<'a> Parser<'a> {
     /// `{a | b}`. Unlike in Redis, punctuation needs no backslash where it can't be misread.
     fn tags(&mut self, name: &[u8]) -> Operand {
         let (found, mut parts) = (self.field(name, "TAG")?, Vec::new());
+        let is_scored = self.context.edition >= Edition::V27;
         loop {
             self.count_term()?;
             let pattern = self.tag(|text| match found.map(|(_, field)| field.kind) {
@@ -91,7 +93,7 @@ impl<'a> Parser<'a> {
                 Some((_, field)) if pattern == Pattern::Exact(Vec::new()) && !field.has(Flag::IndexEmpty) => {
                     return Err(empty_not_indexed());
                 }
-                found => parts.extend(found.map(|(field, _)| Clause::Tag { field, pattern })),
+                found => parts.extend(found.map(|(field, _)| Clause::Tag { field, pattern, is_scored })),
             }
             if !self.eat(b'|') {
                 self.expect(b'}')?;
@@ -103,22 +105,22 @@ impl<'a> Parser<'a> {
     fn tag(&mut self, fold: impl Fn(&[u8]) -> Cow<'_, [u8]>) -> Result<Pattern> {
         self.take_until(|byte| !byte.is_ascii_whitespace());
         if self.eat_adjacent(b"w'") {
-            let pattern = self.enclosed(b'\'')?;
-            let pattern = if pattern.starts_with(b"$") { self.resolve(pattern)? } else { pattern.into() };
-            return Ok(Pattern::wildcard(&fold(&pattern)));
+            return Ok(Pattern::wildcard(&fold(self.wildcard_text()?)));
         }
         let has_start = self.eat_adjacent(b"*");
         let is_parameter = self.rest().starts_with(b"$");
         let text = match self.rest() {
-            [quote @ (b'"' | b'\''), ..] if self.eat_adjacent(&[*quote]) => unescape(self.enclosed(*quote)?),
+            [quote @ (b'"' | b'\''), ..] if self.eat_adjacent(&[*quote]) => {
+                self.context.edition.unescape_quoted(self.enclosed(*quote)?)
+            }
             _ => {
                 let text = self.take_until(|byte| b"|{}*".contains(&byte));
                 match words(text)[..] {
                     [] if !has_start => return Err(self.syntax_error()),
-                    [word] => self.resolve(word)?,
+                    [word] => self.resolve_term(word)?,
                     // Beside other words, `$5` is a price unless PARAMS has that name.
                     ref words => Vec::from_iter(
-                        words.iter().map(|word| self.resolve(word).unwrap_or_else(|_| unescape(word))),
+                        words.iter().map(|word| self.resolve_term(word).unwrap_or_else(|_| unescape(word))),
                     )
                     .join(&b' ')
                     .into(),

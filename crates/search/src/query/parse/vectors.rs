@@ -4,6 +4,7 @@ use super::fields::words;
 use super::{Operand, Parser};
 use crate::args::{bad_value, count, is, number};
 use crate::error::{Result, check_limit, rejected, shown, unsupported};
+use crate::index::distance::Space;
 use crate::limits::{FIELDS_MAX, RESULTS_MAX};
 use crate::query::{Clause, Knn, VectorQuery};
 use crate::schema::FieldKind;
@@ -28,7 +29,7 @@ impl<'a> Parser<'a> {
         let k = count(&self.resolve(k)?, "KNN")?;
         check_limit(k, RESULTS_MAX, "neighbors", "search-results-max")?;
         let field = unescape(field);
-        let mut knn = Knn { vector: self.add_vector(&field, vector, f32::INFINITY)?, k, ef: None };
+        let mut knn = Knn { vector: self.add_vector(&field, vector, f64::INFINITY)?, k, ef: None };
         let mut alias = [b"__", &field[..], b"_score"].concat();
         let option =
             |[name, value]: &[&'a [u8]; 2]| Ok((shown(name).to_ascii_uppercase(), self.resolve(value)?));
@@ -59,7 +60,7 @@ impl<'a> Parser<'a> {
         let radius = number(&text).filter(|radius| *radius >= 0.0);
         let radius =
             radius.ok_or_else(|| bad_value("VECTOR_RANGE", &text, "a radius that isn't negative"))?;
-        Ok(Clause::Within { vector: self.add_vector(field, vector, radius as f32)? })
+        Ok(Clause::Within { vector: self.add_vector(field, vector, radius)? })
     }
 
     /// Applies what follows `=>{` to the operand before it.
@@ -105,7 +106,7 @@ impl<'a> Parser<'a> {
         parts.filter(|part| !part.is_empty()).map(attribute).collect()
     }
 
-    fn add_vector(&mut self, name: &[u8], parameter: &[u8], radius: f32) -> Result<usize> {
+    fn add_vector(&mut self, name: &[u8], parameter: &[u8], radius: f64) -> Result<usize> {
         check_limit(self.vectors.len() + 1, FIELDS_MAX, "vectors in a query", "search-fields-max")?;
         let found = self.field(name, "VECTOR")?.map(|(at, field)| (at, field.kind));
         let Some((field, FieldKind::Vector(options))) = found else { return Err(self.unknown_field(name)) };
@@ -124,12 +125,14 @@ impl<'a> Parser<'a> {
             ))
         })?;
         if !vector.iter().all(|element| element.is_finite()) {
-            return Err(rejected("the query vector has an element that is not a finite FLOAT32 number"));
+            return Err(rejected("the query vector has an element that is not a finite number"));
         }
+        let space = Space::of(options);
         self.vectors.push(VectorQuery {
             field,
-            vector: options.metric.prepare(&vector),
-            radius,
+            space,
+            vector: space.prepare(&vector),
+            radius: space.round(radius),
             alias: None,
         });
         Ok(self.vectors.len() - 1)

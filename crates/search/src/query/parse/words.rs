@@ -1,4 +1,4 @@
-//! The operands that search TEXT fields: words, phrases, affixes, wildcards and fuzzy words.
+//! The operands that search TEXT fields: words, phrases and affixes.
 
 use super::{Operand, Parser, join};
 use crate::error::{Error, Result, rejected};
@@ -7,9 +7,6 @@ use crate::schema::Flag;
 use crate::text::{Token, Tokenizer, has_ideographs, is_separator, unescape};
 use std::borrow::Cow;
 
-/// The most `%` around a fuzzy word.
-const DISTANCE_MAX: usize = 3;
-
 impl<'a> Parser<'a> {
     pub(super) fn text_clause(&mut self) -> Operand {
         self.count_term()?;
@@ -17,9 +14,7 @@ impl<'a> Parser<'a> {
             return self.fuzzy();
         }
         if self.eat_adjacent(b"w'") {
-            let pattern = self.enclosed(b'\'')?;
-            let pattern = if pattern.starts_with(b"$") { self.resolve(pattern)? } else { pattern.into() };
-            return Ok(Some(self.text(Pattern::wildcard(&self.context.tokenizer.rules.fold(&pattern)))));
+            return self.wildcard();
         }
         let has_start = self.eat_adjacent(b"*");
         let is_parameter = self.rest().starts_with(b"$");
@@ -89,16 +84,16 @@ impl<'a> Parser<'a> {
     }
 
     /// A word, or the value of a parameter.
-    fn word(&mut self) -> Result<Cow<'a, [u8]>> {
+    pub(super) fn word(&mut self) -> Result<Cow<'a, [u8]>> {
         let start = self.at;
         self.eat_adjacent(b"$");
         if self.take_until(is_separator).is_empty() {
             return Err(self.syntax_error());
         }
-        self.resolve(&self.text[start..self.at])
+        self.resolve_term(&self.text[start..self.at])
     }
 
-    fn text(&self, pattern: Pattern) -> Clause {
+    pub(super) fn text(&self, pattern: Pattern) -> Clause {
         Clause::Text { pattern, fields: self.fields & self.context.fields }
     }
 
@@ -169,17 +164,6 @@ impl<'a> Parser<'a> {
         terms.extend(indexed.iter().filter_map(word).filter(|word| !(has_pairs && has_ideographs(word))));
         let words = tokens.iter().filter_map(word).collect();
         Clause::Phrase { words, terms, kind, fields: self.fields & self.context.fields }
-    }
-
-    fn fuzzy(&mut self) -> Operand {
-        let distance = (0..DISTANCE_MAX).take_while(|_| self.eat(b'%')).count();
-        self.peek();
-        let word: Vec<char> =
-            String::from_utf8_lossy(&self.context.tokenizer.rules.fold(&self.word()?)).chars().collect();
-        (0..distance).try_for_each(|_| self.expect(b'%'))?;
-        // Such a parameter would match every short word.
-        let is_no_word = word.iter().all(|it| u8::try_from(*it).is_ok_and(is_separator));
-        Ok(Some(if is_no_word { Clause::NOTHING } else { self.text(Pattern::Fuzzy(word, distance)) }))
     }
 }
 

@@ -1,4 +1,4 @@
-"""Reads at a follower beside those at the leader, and the bytes between the nodes."""
+"""Reads at a follower beside those at the leader, reads with and without leases, and the bytes between the nodes."""
 
 import json
 import time
@@ -8,7 +8,7 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
-from harness.nodes import Node, start_cluster, wait_until_settled
+from harness.nodes import Node, start_cluster, wait_until_balanced, wait_until_settled
 from harness.peers import Etcd
 from harness.processes import Process, run
 
@@ -52,6 +52,21 @@ def of_reads(binary: Path, folder: Path, options: Namespace) -> list[str]:
     ]
 
 
+def of_leases(binary: Path, folder: Path, options: Namespace) -> list[str]:
+    say("\nreads with and without leases")
+    rows = []
+    for shards, name in ((1, "one shard"), (6, "6 shards with spread leaders")):
+        with ExitStack() as stack:
+            nodes = start_cluster(stack, folder / str(shards), 3, binary=binary, shards=shards)
+            if shards > 1:
+                wait_until_balanced(nodes)
+            wait_until_settled(nodes)
+            load_keys([Side(name, nodes)], key_count(options.quick))
+            leader = node_that_leads(nodes, True) if shards == 1 else nodes[0]
+            rows += [[f"{load}, {name}", *_lease_rates(leader, load, options)] for load in LOADS]
+    return [*table(["per second", "by default", "with leases", "default ÷ leases"], rows), ""]
+
+
 def of_idle(binary: Path, folder: Path, options: Namespace) -> list[str]:
     say("\nidle clusters")
     with ExitStack() as stack:
@@ -77,6 +92,18 @@ def _rates(leader: Node, follower: Node, name: str, options: Namespace) -> list[
     turns: list[Callable[[], float]] = [load_at(leader), *(partial(measure, load_at(follower), way) for way in SETTINGS)]
     own, *others = in_turns(options.pairs, turns)
     return [*(str(Ratio(rates, own)) for rates in others), median_cell(own)]
+
+
+def _lease_rates(node: Node, name: str, options: Namespace) -> list[str]:
+    command, pipeline = LOADS[name]
+    load = TimedLoad(options.seconds, pipeline, command, [node.port], keys=key_count(options.quick))
+
+    def measure(setting: str) -> float:
+        node.ask("CONFIG", "SET", "lease-reads", setting)
+        return load()
+
+    confirmed, leased = in_turns(options.pairs, [partial(measure, "no"), partial(measure, "yes")])
+    return [median_cell(confirmed), median_cell(leased), str(Ratio(confirmed, leased))]
 
 
 def _fallbacks(leader: Node, follower: Node, pipeline: int, options: Namespace) -> str:

@@ -17,6 +17,8 @@ mod connections;
 mod damage;
 /// A disk that can fake an fsync.
 pub mod disk;
+/// The batches in which a disk serves requests.
+mod disk_batches;
 /// Exports.
 mod exports;
 /// Overload.

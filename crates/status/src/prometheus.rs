@@ -412,7 +412,7 @@ fn system_metrics(page: &mut Page, status: &Status) {
     );
     page.gauge(
         "disk_free_bytes",
-        "Free space on the data directory's file system.",
+        "Free space on the data directory's file system, or the least among the mirrors in use.",
         machine.disk_free_bytes.unwrap_or(0),
     );
     page.gauge("log_bytes", "Bytes of the log on disk.", status.log_bytes);

@@ -18,7 +18,7 @@ use node::api::{
 use shard::scripting::ScriptTask;
 use shard::state_machine::WallClock;
 use std::collections::{BTreeMap, VecDeque};
-use storage::{DiskCompletion, DiskRequest, OpenError, Options, Recovery, Store};
+use storage::{DiskRequest, OpenError, Options, Recovery, Store};
 
 /// The most turns without input that a process may take in one second.
 const IDLE_TURNS_MAX: u32 = 20_000;
@@ -27,10 +27,6 @@ const IDLE_TURNS_MAX: u32 = 20_000;
 /// node's state: in every turn it would take nine tenths of the time, only to detect the same bugs slightly
 /// earlier.
 pub(super) const CHECKED_TURNS: u64 = 100;
-
-/// The longest that one write takes on a slow disk. Two in a row still leave the node time to reply. Anything
-/// longer is a hung disk, which is a separate fault.
-const SLOWEST_WRITE: u64 = 2 * SECOND;
 
 /// A machine.
 pub(super) struct Host<P> {
@@ -93,7 +89,7 @@ pub(super) struct Process<P> {
     pub program: P,
     /// The last reading of the wall clock that it has received.
     wall_clock: WallClock,
-    store: Store<SimDisk>,
+    pub store: Store<SimDisk>,
     inbox: VecDeque<Input>,
     /// The time and token of its next scheduled turn.
     turn: Option<(u64, u64)>,
@@ -101,8 +97,10 @@ pub(super) struct Process<P> {
     /// The time that all its turns have taken.
     cpu_time: u64,
     idle_turns: (u64, u32),
-    disk_queue: Vec<DiskRequest>,
-    batch: Option<(u64, Vec<DiskRequest>)>,
+    /// The requests that wait for the disk.
+    pub disk_queue: Vec<DiskRequest>,
+    /// The id and the requests of the batch that the disk is serving.
+    pub batch: Option<(u64, Vec<DiskRequest>)>,
     /// Effects that a pause holds back.
     held_effects: Vec<Effect>,
     /// The peers that it wants links to, and their hosts.
@@ -554,64 +552,6 @@ impl<P: Program> World<P> {
             self.close_links_of(host, notify);
             self.close_clients_of(host);
         }
-    }
-
-    fn submit_disk(&mut self, host: usize, request: DiskRequest) {
-        self.check_last_copy(host, &request);
-        if let Some(process) = &mut self.hosts[host].process {
-            process.disk_queue.push(request);
-            self.start_batch(host);
-        }
-    }
-
-    /// As in the server's disk thread, all queued requests form one batch as soon as the disk is idle.
-    fn start_batch(&mut self, host: usize) {
-        let id = self.last_id + 1;
-        let this = &mut self.hosts[host];
-        let Some(process) = &mut this.process else { return };
-        if process.batch.is_some() || process.disk_queue.is_empty() {
-            return;
-        }
-        let rng = &mut self.rngs.disk;
-        let usual = rng.between(60, 500) * 1_000 * self.settings.disk_slowness;
-        let tail = if rng.chance(1, 50) { rng.between(1, 30) * MILLI } else { 0 };
-        let took = ((usual + tail) * this.disk_state.slowness).min(SLOWEST_WRITE);
-        let done = (self.now + took).max(this.disk_state.hung_until);
-        process.batch = Some((id, std::mem::take(&mut process.disk_queue)));
-        self.last_id = id;
-        self.queue.schedule(done, Event::DiskDone { host, incarnation: process.incarnation, batch: id });
-    }
-
-    pub(super) fn handle_disk_done(&mut self, host: usize, incarnation: u64, batch: u64) {
-        let hung_until = self.hosts[host].disk_state.hung_until;
-        let now = self.now;
-        let Some(process) = self.process(host, incarnation) else { return };
-        if hung_until > now {
-            // The disk began to hang after the batch had started.
-            return self.queue.schedule(hung_until, Event::DiskDone { host, incarnation, batch });
-        }
-        let Some((_, requests)) = process.batch.take_if(|(id, _)| *id == batch) else { return };
-        let mut done: Vec<DiskCompletion> = Vec::new();
-        process.store.serve(requests, &mut done);
-        for completion in done {
-            self.inject(host, Input::Disk(completion));
-        }
-        self.start_batch(host);
-    }
-
-    /// Interrupts the disk batch in flight at a random operation, as a power loss or kill does.
-    pub(super) fn tear_batch(&mut self, host: usize) {
-        let this = &mut self.hosts[host];
-        let Some(process) = &mut this.process else { return };
-        let Some((_, requests)) = process.batch.take() else { return };
-        let rng = &mut self.rngs.faults;
-        if rng.chance(1, 3) {
-            return;
-        }
-        for device in &this.disks {
-            device.inner.fail_nth(rng.between(1, 8), true);
-        }
-        process.store.serve(requests, &mut Vec::new());
     }
 
     /// Shuffles the inputs that queued up during a pause. Sockets are read in any order, so only the order

@@ -28,7 +28,8 @@ impl Dialect {
     /// The newest, with the usual events.
     pub const LATEST: Self = Self::UnicodePatterns;
 
-    /// Whether commands emit the detailed keyspace events. Unlike other additions, a later dialect may lack them.
+    /// Whether commands emit the detailed keyspace events. Unlike other additions, a later dialect may lack
+    /// them.
     #[inline]
     pub(crate) fn has_detailed_events(self) -> bool {
         matches!(self, Self::DetailedEvents | Self::UnicodePatternsAndEvents)

@@ -169,8 +169,8 @@ fn a_pattern_from_the_document_is_compiled_once() {
     assert_eq!(select(&document, "$.l[?(@=~$.p[*])]").as_deref(), Ok("\"é\""));
 }
 
-/// The limits count the bytes of private types of the libraries, so another version of those or of the compiler
-/// could move them. Replicas would then disagree on whether a logged command is an error.
+/// The limits count the bytes of private types of the libraries, so another version of those or of the
+/// compiler could move them. Replicas would then disagree on whether a logged command is an error.
 #[test]
 fn the_size_limits_of_regular_expressions_never_move() {
     let is_accepted = |alphabet, patterns: &[String]| {

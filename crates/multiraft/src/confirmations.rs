@@ -274,7 +274,8 @@ impl Replica {
         }
     }
 
-    /// Fails the results that have waited too long. A leader keeps its office while its followers are stalled.
+    /// Fails the results that have waited too long. A leader keeps its office while its followers are
+    /// stalled.
     pub(crate) fn time_out_held_results(&mut self, cx: &mut Context, is_late: impl Fn(Waiter, Time) -> bool) {
         let is_late = |held: &Held| match held.result {
             HeldResult::Read { waiter, .. } => is_late(waiter, held.since),

@@ -149,8 +149,8 @@ impl MultiRaft {
         is_leased.then(|| self.fork_at_leaders(io, &requests))?
     }
 
-    /// Like `fork_index` for several indexes, if their shards need rounds. Returns whether it has forked them.
-    /// The forks come from `poll_cut` once the rounds are confirmed.
+    /// Like `fork_index` for several indexes, if their shards need rounds. Returns whether it has forked
+    /// them. The forks come from `poll_cut` once the rounds are confirmed.
     pub fn fork_and_confirm<'a>(
         &mut self,
         io: &mut Io,

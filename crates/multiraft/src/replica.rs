@@ -7,9 +7,9 @@
 //! session waits for that write.
 //!
 //! A write passes `admission` and `locks`, joins the batch here, and is executed in `apply`. `read` serves
-//! reads, `participant` and `read_windows` cross-shard requests, and `wait_queue` and `wakeup` blocking commands. `time`,
-//! `expiry` and `membership` make the leader's own proposals, `upload` checks large writes, and
-//! `long_operations` moves slow ones off the engine's thread. `pause` and `backlog` serve backups, and
+//! reads, `participant` and `read_windows` cross-shard requests, and `wait_queue` and `wakeup` blocking
+//! commands. `time`, `expiry` and `membership` make the leader's own proposals, `upload` checks large writes,
+//! and `long_operations` moves slow ones off the engine's thread. `pause` and `backlog` serve backups, and
 //! `split` divides the shard.
 
 use crate::forward::receiver::SessionState;

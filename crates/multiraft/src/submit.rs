@@ -1,6 +1,6 @@
 //! The entry points for reads and writes. A request goes to the local replica if that leads, and otherwise to
-//! the group's forwarding session. `begin_local_read` is the fast path for reads, `one_phase` writes to several
-//! groups at once, and `upload` splits large writes.
+//! the group's forwarding session. `begin_local_read` is the fast path for reads, `one_phase` writes to
+//! several groups at once, and `upload` splits large writes.
 //!
 //! Invariant: requests to one group stay in the order of their submission, except that later ones overtake a
 //! large write. Its client is suspended meanwhile; any other waiter must itself hold back what has to follow.

@@ -16,8 +16,8 @@ use std::borrow::Cow;
 pub enum Edition {
     /// The rules up to release 0.4.0.
     V26,
-    /// Follows Redis in the case of `SORTABLE` text, in JSON arrays and paths, in backslashes and in the scores of
-    /// tags. Distances travel between nodes in double precision.
+    /// Follows Redis in the case of `SORTABLE` text, in JSON arrays and paths, in backslashes and in the
+    /// scores of tags. Distances travel between nodes in double precision.
     V27,
 }
 

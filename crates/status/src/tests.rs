@@ -197,7 +197,7 @@ fn info_output_is_stable() {
         durability:an acknowledged write is on 2 nodes' disks|db0_mode:consistent|\
         node1:client=10.0.0.1:6379,linked=1,leads=1,copies=3|\
         node2:client=10.0.0.2:6379,linked=1,leads=2,copies=3,clock_ahead_ms=-2|\
-        node3:client=10.0.0.3:6379,linked=0,leads=0,copies=3,clock_ahead_ms=-2|lease_reads:1|\
+        node3:client=10.0.0.3:6379,linked=0,leads=0,copies=3,clock_ahead_ms=-2|lease_reads:0|\
         follower_reads:0|follower_read_fallbacks:0|stale_reads:0|\
         disk_full:0|disk_free_bytes:77|mirrors_degraded:1|mirror_degraded_0:second|";
     let text = info::<&str>(&sample_status(), &Config::default(), &[]);

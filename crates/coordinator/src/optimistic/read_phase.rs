@@ -205,8 +205,8 @@ impl Coordinator {
         queries.splice(..0, peeks.into_iter().map(|(group, keys)| Query::Peek(group, keys)));
         txn.attempt.queries += queries.len();
         let (round, since) = (txn.round, txn.since);
-        // The commit validates all keys if there are several queries. But a stale version of a watched key would
-        // end the transaction before that.
+        // The commit validates all keys if there are several queries. But a stale version of a watched key
+        // would end the transaction before that.
         let validates_keys = txn.attempt.queries > 1 && txn.conditions.watched.is_empty();
         for (part, query) in (0..).zip(&queries) {
             let is_validated = validates_keys && matches!(query, Query::Keys(..));

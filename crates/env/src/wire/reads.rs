@@ -11,7 +11,8 @@ use keyspace::usage::Access;
 pub enum ReadMessage {
     /// Asks the leader of these shards for their points.
     GrantRequest(RequestId, Vec<GroupId>),
-    /// Like `GrantRequest`, with the acknowledgement of each shard's follower. It may spare the leader a round.
+    /// Like `GrantRequest`, with the acknowledgement of each shard's follower. It may spare the leader a
+    /// round.
     AcknowledgingRequest(RequestId, Vec<(GroupId, Option<Acknowledgement>)>),
     /// The answer, or a part of it.
     Grant(Grant),

@@ -187,17 +187,7 @@ impl Frontend<'_> {
                 }
                 Ok(Progress::Incomplete { .. }) => break,
                 Err(error) => {
-                    // The client may turn out to need no password, so it should try again.
-                    let is_early = !self.state.startup.knows_users()
-                        && matches!(
-                            error,
-                            ProtocolError::UnauthenticatedMultibulkLength
-                                | ProtocolError::UnauthenticatedBulkLength
-                        );
-                    let error = if is_early { LOADING.into() } else { format!("ERR {error}") };
-                    self.connections
-                        .reply_now(connection, |out| Writer::new(out, resp::Protocol::Resp2).error(error));
-                    self.close_after_reply(connection);
+                    self.reject_malformed_input(connection, error);
                     at = data.len();
                     break;
                 }
@@ -207,6 +197,20 @@ impl Frontend<'_> {
             client.reader = reader;
         }
         at
+    }
+
+    /// Replies with a protocol error, and closes the connection.
+    #[cold]
+    fn reject_malformed_input(&mut self, connection: ConnectionId, error: ProtocolError) {
+        // The client may turn out to need no password, so it should try again.
+        let is_early = !self.state.startup.knows_users()
+            && matches!(
+                error,
+                ProtocolError::UnauthenticatedMultibulkLength | ProtocolError::UnauthenticatedBulkLength
+            );
+        let error = if is_early { LOADING.into() } else { format!("ERR {error}") };
+        self.connections.reply_now(connection, |out| Writer::new(out, resp::Protocol::Resp2).error(error));
+        self.close_after_reply(connection);
     }
 
     pub(super) fn stop_reading(&mut self, connection: ConnectionId) {

@@ -171,8 +171,9 @@ impl Frontend<'_> {
         if is_local && !spec.is_write() && is_plain(spec, args) { Path::Direct } else { Path::Wait }
     }
 
-    /// Records whether a connection's next commands name several shards, of which another node leads one. Reads
-    /// would then wait for a round trip at each change of the shard, unless they form one cross-shard read.
+    /// Records whether a connection's next commands name several shards, of which another node leads one.
+    /// Reads would then wait for a round trip at each change of the shard, unless they form one cross-shard
+    /// read.
     #[inline]
     pub(crate) fn look_ahead(&mut self, connection: ConnectionId, input: &[u8]) {
         let (view, Some(client)) = (self.raft.view(), self.connections.get(connection)) else { return };

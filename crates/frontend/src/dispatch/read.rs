@@ -63,8 +63,8 @@ impl Frontend<'_> {
             query.into(),
             ordered,
         );
-        // Later commands must not overtake a read that yields to a woken client. Behind a long one, they would
-        // pile up. And a connection that always awaits a round would never return to the faster path.
+        // Later commands must not overtake a read that yields to a woken client. Behind a long one, they
+        // would pile up. And a connection that always awaits a round would never return to the faster path.
         let is_stuck = ordered
             && self.raft.is_serving(group)
             && !self.raft.is_leased(self.env, group)
@@ -77,8 +77,8 @@ impl Frontend<'_> {
         true
     }
 
-    /// Replies to a command that this node's leaders have permitted with `reads`. The reply is held back until
-    /// those and the connection's earlier reads are confirmed.
+    /// Replies to a command that this node's leaders have permitted with `reads`. The reply is held back
+    /// until those and the connection's earlier reads are confirmed.
     #[inline]
     pub(crate) fn reply_to_local_read(
         &mut self,

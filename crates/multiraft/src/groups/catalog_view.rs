@@ -116,10 +116,7 @@ impl MultiRaft {
         env.set_detailed_events(event_classes.has_any(EventClasses::DETAILED));
         (self.shared.encodings, self.shared.memory.limits, self.shared.catalog_index) =
             (encodings, memory, as_of);
-        env.config_mut().lease_reads = reads.uses_leases;
-        if std::mem::take(&mut self.was_started_with_leases) && !reads.uses_leases {
-            env.log(Level::Warn, LEASES_IGNORED);
-        }
+        self.set_lease_reads(env, reads.uses_leases);
         self.replicas_min = durability.replicas_min;
         env.fsync_mut().set_every_second(durability.every_second);
         for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
@@ -159,5 +156,13 @@ impl MultiRaft {
         self.measure_memory(env);
         self.update_timing(env, timing);
         Some(ViewChange { new_shards, databases_changed: swapped })
+    }
+
+    /// Adopts the cluster's `lease-reads`, and warns once if this node's own option asked for leases in vain.
+    fn set_lease_reads(&mut self, env: &mut Env, uses_leases: bool) {
+        env.config_mut().lease_reads = uses_leases;
+        if std::mem::take(&mut self.was_started_with_leases) && !uses_leases {
+            env.log(Level::Warn, LEASES_IGNORED);
+        }
     }
 }

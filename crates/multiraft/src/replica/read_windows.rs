@@ -1,5 +1,5 @@
-//! A shard's side of cross-shard reads: opens a read's window once the earlier proposals are applied, executes
-//! its part, and validates the window afterwards. The `twophase` participant keeps the locks.
+//! A shard's side of cross-shard reads: opens a read's window once the earlier proposals are applied,
+//! executes its part, and validates the window afterwards. The `twophase` participant keeps the locks.
 
 use super::large_parts::refuse_read;
 use super::{Inflight, Replica};

@@ -140,7 +140,8 @@ fn invalidation_does_not_overtake_a_held_reply() {
 /// The replies to `GET flag; GET data`, if the request for the flag arrives only after both have changed.
 fn read_flag_and_data(config: Config) -> String {
     let mut world = World::cluster_with(3, Config { shards: 3, ..config });
-    let (flag, data) = (world.key_led_by(1), world.key_led_by(2));
+    // Node 1 leads every shard until the others have got theirs.
+    let (_, data, flag) = (world.key_led_by(3), world.key_led_by(2), world.key_led_by(1));
     let (reader, writer) = (world.connect(3), world.connect(2));
     assert_eq!(converse(&mut world, writer, &format!("MSET {flag} old {data} old")), "+OK");
     world.holds =

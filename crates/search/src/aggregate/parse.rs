@@ -285,8 +285,8 @@ impl Columns<'_> {
         Ok(Grouping { keys, reducers })
     }
 
-    /// The column of a key of GROUPBY. The other steps see the first element of a JSON array of numbers. Where
-    /// Redis groups by the array's text, a further column has that text.
+    /// The column of a key of GROUPBY. The other steps see the first element of a JSON array of numbers.
+    /// Where Redis groups by the array's text, a further column has that text.
     fn group_key(&mut self, name: &[u8]) -> Result<usize> {
         let (known, column, context) = (self.names.len(), self.find(name)?, self.context);
         let Some(Source::Field(at, _)) = self.source(column) else { return Ok(column) };

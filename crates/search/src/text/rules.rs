@@ -86,8 +86,8 @@ impl Rules {
     }
 }
 
-/// The form in which `SORTABLE` text is sorted and grouped. As in Redis, that is full case folding, which also
-/// expands the letters whose capitals are several letters, such as `ß` to `ss`.
+/// The form in which `SORTABLE` text is sorted and grouped. As in Redis, that is full case folding, which
+/// also expands the letters whose capitals are several letters, such as `ß` to `ss`.
 pub(crate) fn fold_fully(text: &[u8]) -> Cow<'_, [u8]> {
     let simple = Rules::Unicode { has_dotless_i: false, keeps_invisible: true }.fold(text);
     let Some(letters) = str::from_utf8(&simple).ok().filter(|text| !text.is_ascii()) else { return simple };

@@ -228,7 +228,7 @@ fn the_nearest_vector_comes_first_at_every_magnitude() {
 }
 
 #[test]
-fn small_angles_and_close_distances_are_told_apart() {
+fn small_angles_and_close_distances_are_distinguished() {
     for (element, metric, points) in [
         ("FLOAT32", "COSINE", [3e-5, 2e-5, 1e-5].map(|y| [1.0, y])),
         ("FLOAT64", "COSINE", [3e-12, 2e-12, 1e-12].map(|y| [1.0, y])),

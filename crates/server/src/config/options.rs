@@ -139,7 +139,7 @@ pub struct Tuning {
     /// The interval between heartbeats of an idle leader [default: 60ms].
     #[arg(long, value_name = "TIME", env = "SIHAI_HEARTBEAT_INTERVAL")]
     pub heartbeat_interval: Option<Time>,
-    /// Whether a new cluster's leaders answer reads under a lease; safe only if no machine is paused [default: no].
+    /// Whether a new cluster answers reads under leases; safe only if no machine is paused [default: no].
     #[arg(long, value_name = "yes|no", env = "SIHAI_LEASE_READS")]
     pub lease_reads: Option<YesNo>,
     /// The largest difference between clock rates, in thousandths [default: 50].

@@ -5,6 +5,8 @@ mod demo;
 mod jobs;
 mod members;
 mod passwords;
+#[cfg(target_os = "linux")]
+mod reads;
 mod splits;
 mod tls;
 

@@ -8,8 +8,8 @@
 //!   until they are answered, and is rejected if one has failed.
 //!
 //! With `pipeline-order shard`, commands on one shard need neither: only that shard orders them.
-//! `has_more`, `prefers_pipeline`, `collects_reads` and `is_input_spread` choose among batches, and affect only
-//! speed.
+//! `has_more`, `prefers_pipeline`, `collects_reads` and `is_input_spread` choose among batches, and affect
+//! only speed.
 
 use super::{Client, ReplyState};
 use base::GroupId;

@@ -38,6 +38,8 @@ struct Partitions {
     half: BTreeSet<u32>,
     /// Nodes whose messages are held back, while those to them arrive.
     muted: BTreeSet<u32>,
+    /// The senders and receivers between which messages are held back.
+    held_links: BTreeSet<(u32, u32)>,
 }
 
 impl Partitions {
@@ -48,6 +50,7 @@ impl Partitions {
             || self.isolated.contains(&b)
             || self.half.contains(&a) != self.half.contains(&b)
             || self.muted.contains(&a)
+            || self.held_links.contains(&(a, b))
     }
 }
 
@@ -79,6 +82,11 @@ impl Network {
     /// Blocks this node's outgoing messages only.
     pub fn mute(&self, node: u32) {
         self.0.partitions.lock().unwrap_or_else(PoisonError::into_inner).muted.insert(node);
+    }
+
+    /// Blocks the messages from one node to one other.
+    pub fn hold_link(&self, from: u32, to: u32) {
+        self.0.partitions.lock().unwrap_or_else(PoisonError::into_inner).held_links.insert((from, to));
     }
 
     /// Limits the bandwidth of each connection from now on.

@@ -105,6 +105,8 @@ pub struct Bugs {
     pub only_leader_is_asked_for_pin: bool,
     /// Indexes keep the writes of an aborted transaction.
     pub index_misses_aborts: bool,
+    /// A flush whose gateway has failed keeps the database's search indexes.
+    pub flush_marks_are_ignored: bool,
     /// After a split, both halves answer with all documents of the old index.
     pub split_index_unfiltered: bool,
     /// A fetch between two operations of an entry takes the entry's index for its revision.

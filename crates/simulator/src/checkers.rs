@@ -27,6 +27,8 @@ pub mod exactly_once;
 pub mod expiry;
 /// An export holds one moment.
 pub mod exports;
+/// A flush deletes keys and indexes together.
+pub mod flushes;
 /// SIHAI GATHER is answered in time, and its reports are as fresh as they claim.
 pub mod gathers;
 /// No job is lost, and contention is not an error.
@@ -121,6 +123,7 @@ pub fn check_history(history: &History) -> Vec<Violation> {
         backups::check,
         searches::check,
         swaps::check,
+        flushes::check,
         commands::check,
         exports::check,
         attached::check,

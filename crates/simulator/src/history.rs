@@ -15,6 +15,8 @@ pub mod clock_errors;
 pub mod commands;
 /// Exports.
 pub mod exports;
+/// Flushes of databases with a search index.
+pub mod flushes;
 /// SIHAI GATHER.
 pub mod gathers;
 /// Job queues.
@@ -463,6 +465,8 @@ pub struct History {
     pub short_ttl_keys: Vec<TtlKey>,
     /// The errors of the nodes' wall clocks.
     pub clock_errors: clock_errors::ClockErrors,
+    /// The pauses in which a host's monotonic clock may have stood still, in the order of their beginnings.
+    pub still_clocks: Vec<std::ops::Range<u64>>,
     /// The completed SCAN and KEYS iterations.
     pub scans: Vec<Scan>,
     /// The replies to DBSIZE.
@@ -496,6 +500,8 @@ pub struct History {
     pub pubsub: PubSubHistory,
     /// The replies to SIHAI GATHER, in the order of their arrival.
     pub gathers: Vec<gathers::Gather>,
+    /// The flushes of databases with a search index.
+    pub flushes: flushes::Flushes,
     /// The jobs over a database.
     pub keyspace_jobs: keyspace_jobs::KeyspaceJobs,
     /// The pipelines across shards.

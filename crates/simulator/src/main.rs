@@ -127,6 +127,8 @@ enum Only {
     Backups,
     /// Searches, beside transactions across shards.
     Searches,
+    /// Flushes of databases with a search index.
+    Flushes,
     /// Counters in databases that are swapped.
     Swaps,
     /// Short TTLs, and locks with a TTL.
@@ -160,6 +162,7 @@ impl Cli {
             }
             Some(Only::Swaps) => WorkloadSet { swaps: true, ..WorkloadSet::default() },
             Some(Only::Searches) => WorkloadSet { searches: true, ..WorkloadSet::default() },
+            Some(Only::Flushes) => WorkloadSet { flushes: true, ..WorkloadSet::default() },
             Some(Only::Gathers) => WorkloadSet { gathers: true, ..WorkloadSet::default() },
             Some(Only::Subscribers) => WorkloadSet { subscribers: true, ..WorkloadSet::default() },
             Some(Only::Jobs) => WorkloadSet { keyspace_jobs: true, ..WorkloadSet::default() },

@@ -18,6 +18,8 @@ pub mod codec;
 pub mod commands;
 /// What clients ask of the simulation.
 mod effect;
+/// Flushes of databases with a search index.
+pub mod flushes;
 /// Consoles that poll with SIHAI GATHER.
 pub mod gathers;
 /// Generates random string commands.

@@ -96,6 +96,9 @@ impl Frontend<'_> {
 
     /// Drops the indexes that flushes have left behind, if this node leads the shard with the marks.
     pub(super) fn finish_abandoned_flushes(&mut self) {
+        if base::bug!(self.env.config().bugs.flush_marks_are_ignored) {
+            return;
+        }
         let (now, known) = (self.env.now(), std::mem::take(&mut self.state.searches.flushes.leftovers));
         for (index, mark) in self.marked_indexes() {
             let is_gateway_running =

@@ -82,6 +82,34 @@ fn reads_of_a_deposed_leader_are_repeated_at_the_next() {
     }
 }
 
+/// The reply to a read that reaches a deposed leader just before the acknowledgements of its last round.
+fn read_before_late_acknowledgements(config: Config) -> String {
+    let mut world = World::cluster_with(3, Config { shards: 1, ..config });
+    let (early, late, writer) = (world.connect(1), world.connect(1), world.connect(2));
+    assert_eq!(converse(&mut world, early, "SET a old"), "+OK");
+    world.holds = Some(|to, _| to == NodeId(1));
+    world.send(early, &pipeline("GET a"));
+    world.run_until_idle();
+    world.isolate(1);
+    world.member(1).paused = true;
+    world.run_for(MS * 1_500);
+    assert_eq!(converse(&mut world, writer, "SET a new"), "+OK");
+    world.send(late, &pipeline("GET a"));
+    world.release_held();
+    world.member(1).paused = false;
+    world.run_until_idle();
+    world.heal();
+    receive_line(&mut world, late)
+}
+
+#[test]
+fn round_that_was_sent_before_a_read_does_not_confirm_it() {
+    assert_eq!(read_before_late_acknowledgements(config()), "$3 new");
+    let mut joining = config();
+    joining.bugs.raft.read_joins_sent_round = true;
+    assert_eq!(read_before_late_acknowledgements(joining), "$3 old");
+}
+
 #[test]
 fn every_read_at_the_leader_takes_one_round_trip() {
     let (mut world, client) = cluster();

@@ -2,7 +2,8 @@
 //! any other node. A status is from the node that it is listed under, and no older than it claims.
 //!
 //! Wall clocks may be wrong, so ages are checked by uptimes: between two reports of a node, its uptime grows
-//! by the time that has passed, unless it has restarted in that time.
+//! by the time that has passed, unless it has restarted in that time. Neither an uptime nor an age counts the
+//! time in which its node's clock stood still.
 
 use super::Violation;
 use crate::history::History;
@@ -12,6 +13,7 @@ use serde::de::DeserializeOwned;
 use status::gather::{self, Clients, Gathered, SlowCommand, Transaction};
 use status::json::Report;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// The longest wait in a healthy cluster: the 300 ms for a peer's lost reply, a tick, and the round trip.
 const HEALTHY_REPLY_MAX: u64 = 500 * MILLI;
@@ -38,7 +40,7 @@ pub fn check(history: &History) -> Vec<Violation> {
         let is_healthy = history.healthy_since.is_some_and(|since| since <= called);
         let result = match topic {
             _ if is_healthy && returned - called > HEALTHY_REPLY_MAX => Err("the reply is late".into()),
-            Topic::Status => check_status(gather, &mut newest),
+            Topic::Status => check_status(gather, &history.still_clocks, &mut newest),
             Topic::History => parse::<gather::History>(gather).and_then(|all| check_order(&all)),
             Topic::Transactions => parse::<Vec<Transaction>>(gather).map(drop),
             Topic::SlowLog => parse::<Vec<SlowCommand>>(gather).map(drop),
@@ -67,17 +69,24 @@ fn parse<T: DeserializeOwned>(gather: &Gather) -> Result<Gathered<T>, String> {
 }
 
 /// `newest` has each node's last fresh report.
-fn check_status(gather: &Gather, newest: &mut BTreeMap<u32, Reading>) -> Result<(), String> {
+fn check_status(
+    gather: &Gather,
+    pauses: &[Range<u64>],
+    newest: &mut BTreeMap<u32, Reading>,
+) -> Result<(), String> {
     for gather::NodeReport { node, age_ms, report } in parse::<Report>(gather)?.reports {
         if report.node != node {
             return Err(format!("the report of node {} is listed under node {node}", report.node));
         }
-        let reading = Reading {
+        let mut reading = Reading {
             uptime_ms: report.uptime_ms as f64,
-            from_ms: gather.called as f64 / MILLI as f64 - age_ms as f64 * DRIFT,
-            to_ms: gather.returned as f64 / MILLI as f64,
+            from_ms: milliseconds(gather.called) - age_ms as f64 * DRIFT,
+            to_ms: milliseconds(gather.returned),
         };
-        if let Some(earlier) = newest.get(&node).filter(|earlier| !reading.can_follow(earlier)) {
+        if age_ms > 0 {
+            reading.allow_for_pauses_of_its_holder(pauses);
+        }
+        if let Some(earlier) = newest.get(&node).filter(|earlier| !reading.can_follow(earlier, pauses)) {
             return Err(format!("node {node}'s report is older than {age_ms} ms: {reading:?}, {earlier:?}"));
         }
         if age_ms == 0 {
@@ -87,10 +96,27 @@ fn check_status(gather: &Gather, newest: &mut BTreeMap<u32, Reading>) -> Result<
     Ok(())
 }
 
+fn milliseconds(time: u64) -> f64 {
+    time as f64 / MILLI as f64
+}
+
 impl Reading {
-    fn can_follow(&self, earlier: &Self) -> bool {
+    /// Moves the earliest time back by the pauses that the age of a cached report may lack.
+    fn allow_for_pauses_of_its_holder(&mut self, pauses: &[Range<u64>]) {
+        for pause in pauses.iter().rev() {
+            if milliseconds(pause.start) < self.to_ms && milliseconds(pause.end) > self.from_ms {
+                self.from_ms -= milliseconds(pause.end - pause.start);
+            }
+        }
+    }
+
+    fn can_follow(&self, earlier: &Self, pauses: &[Range<u64>]) -> bool {
+        let overlap_ms = |pause: &Range<u64>| {
+            (milliseconds(pause.end).min(self.to_ms) - milliseconds(pause.start).max(earlier.from_ms))
+                .max(0.0)
+        };
         // It is negative if this reading may have been the first of the two.
-        let passed_ms_min = self.from_ms - earlier.to_ms;
+        let passed_ms_min = self.from_ms - earlier.to_ms - pauses.iter().map(overlap_ms).sum::<f64>();
         let growth_ms_min = (passed_ms_min / DRIFT).min(passed_ms_min * DRIFT) - ROUNDING_MS;
         let may_have_restarted = self.uptime_ms <= (self.to_ms - earlier.from_ms) * DRIFT + ROUNDING_MS;
         self.uptime_ms >= earlier.uptime_ms + growth_ms_min || may_have_restarted

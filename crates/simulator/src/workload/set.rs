@@ -2,9 +2,9 @@
 
 use super::pool::PoolWorkload;
 use super::{
-    accounts, available, backups, batches, commands, gathers, jobs, keyspace_jobs, leases, list_append,
-    locks, long_scripts, patterns, pipelines, queues, searches, short_ttls, stale_reads, subscribers, swaps,
-    users,
+    accounts, available, backups, batches, commands, flushes, gathers, jobs, keyspace_jobs, leases,
+    list_append, locks, long_scripts, patterns, pipelines, queues, searches, short_ttls, stale_reads,
+    subscribers, swaps, users,
 };
 
 /// The workloads that run in addition to the base clients.
@@ -46,6 +46,8 @@ pub struct WorkloadSet {
     pub searches: bool,
     /// Counters in two databases that are swapped.
     pub swaps: bool,
+    /// Flushes of databases with a search index. Each makes an attached Redis start again.
+    pub flushes: bool,
     /// All commands, in all forms.
     pub commands: bool,
     /// True if their databases have a small memory limit, with any eviction policy.
@@ -97,6 +99,7 @@ impl WorkloadSet {
             &mut set.backups,
             &mut set.searches,
             &mut set.swaps,
+            &mut set.flushes,
             &mut set.users,
             &mut set.long_scripts,
             &mut set.stale_reads,
@@ -108,7 +111,7 @@ impl WorkloadSet {
 
     /// The enabled workloads, each with the cluster version that its commands and guarantees need.
     pub(super) fn workloads(self, hosts: usize) -> impl Iterator<Item = (Box<dyn PoolWorkload>, u32)> {
-        let kinds: [(bool, Box<dyn PoolWorkload>, u32); 22] = [
+        let kinds: [(bool, Box<dyn PoolWorkload>, u32); 23] = [
             (self.queues, Box::new(queues::Queues { cross_shard: self.cross_shard_queues }), 8),
             (self.accounts, Box::new(accounts::Accounts::default()), 8),
             (self.cross_shard_accounts, Box::new(accounts::Accounts::cross_shard()), 8),
@@ -126,6 +129,7 @@ impl WorkloadSet {
             (self.available && self.patterns, Box::new(patterns::Patterns::default()), 26),
             (self.searches, Box::new(searches::Searches::default()), 25),
             (self.swaps, Box::new(swaps::Swaps::default()), 26),
+            (self.flushes && !self.attached, Box::new(flushes::Flushes::default()), 27),
             (self.commands, Box::new(commands::Commands::new(self)), 26),
             (self.users, Box::new(users::Users::default()), 8),
             (self.long_scripts, Box::new(long_scripts::LongScripts), 26),

@@ -107,6 +107,7 @@ impl<P: Program> World<P> {
         let Settings { has_still_clocks, config, workloads, .. } = &self.settings;
         if *has_still_clocks && !config.lease_reads && !workloads.stale_reads {
             this.still_reading.get_or_insert(this.clock.monotonic(self.now));
+            self.workload.history.still_clocks.push(self.now..until);
         }
     }
 

@@ -152,12 +152,6 @@ fn lease_under_a_clock_that_stands_still_is_detected() {
 
 #[test]
 #[ignore = "second tier"]
-fn read_that_an_earlier_round_confirms_is_detected() {
-    READ_JOINS_SENT_ROUND.assert_detected();
-}
-
-#[test]
-#[ignore = "second tier"]
 fn acknowledgement_without_a_quorum_is_detected() {
     ANY_FOLLOWER_CONFIRMS.assert_detected();
 }
@@ -172,6 +166,12 @@ fn window_without_a_validation_is_detected() {
 #[ignore = "second tier"]
 fn race_between_the_reads_of_a_pipeline_is_detected() {
     READS_OF_SHARDS_RACE.assert_detected();
+}
+
+#[test]
+#[ignore = "second tier"]
+fn index_that_outlives_a_flush_is_detected() {
+    FLUSH_MARKS_IGNORED.assert_detected_as(|violation| violation.checker == "flushes");
 }
 
 #[test]

@@ -71,6 +71,7 @@ cases! {
     long_scripts: |it| it.long_scripts.values.len(),
     stale_reads: |it| it.stale_reads.len(),
     short_ttls: |it| it.short_ttl_keys.iter().map(|key| key.reads.len()).sum(),
+    flushes: |it| it.flushes.remains.len(),
     swaps: |it| it.swaps.len(),
 }
 

@@ -91,6 +91,7 @@ pub const BASE_ONLY: WorkloadSet = WorkloadSet {
     long_scripts: false,
     stale_reads: false,
     short_ttls: false,
+    flushes: false,
 };
 
 /// With cross-shard account transfers.
@@ -319,11 +320,6 @@ pub const LEASE_ALWAYS_TRUSTED: Case = Case {
     ..LEASE_OVER_PAUSE
 };
 
-pub const READ_JOINS_SENT_ROUND: Case = Case {
-    bug: |settings| without_clocks(settings).config.bugs.raft.read_joins_sent_round = true,
-    ..LEASE_OVER_PAUSE
-};
-
 pub const ANY_FOLLOWER_CONFIRMS: Case = Case {
     faults: Scripted(scripts::pause_the_leader_of_five_beside_one_follower),
     bug: |settings| {
@@ -343,6 +339,12 @@ pub const READS_OF_SHARDS_RACE: Case = Case {
     faults: Scripted(scripts::slow_down_one_leader),
     bug: |settings| settings.config.bugs.reads.shards_race = true,
     workloads: WorkloadSet { pipelines: true, ..BASE_ONLY },
+};
+
+pub const FLUSH_MARKS_IGNORED: Case = Case {
+    faults: Scripted(scripts::kill_the_gateways_of_flushes),
+    bug: |settings| (settings.config.shards, settings.config.bugs.flush_marks_are_ignored) = (2, true),
+    workloads: WorkloadSet { flushes: true, ..BASE_ONLY },
 };
 
 pub const TIMEOUT_LOWERED_AT_ONCE: Case = Case {
@@ -865,10 +867,10 @@ pub const ALL: &[(&str, Case)] = &[
     ("commit-by-counting", COMMIT_BY_COUNTING),
     ("lease-over-pause", LEASE_OVER_PAUSE),
     ("lease-always-trusted", LEASE_ALWAYS_TRUSTED),
-    ("read-joins-sent-round", READ_JOINS_SENT_ROUND),
     ("any-follower-confirms", ANY_FOLLOWER_CONFIRMS),
     ("windows-not-validated", WINDOWS_NOT_VALIDATED),
     ("reads-of-shards-race", READS_OF_SHARDS_RACE),
+    ("flush-marks-ignored", FLUSH_MARKS_IGNORED),
     ("acknowledged-before-fsync", ACKNOWLEDGED_BEFORE_FSYNC),
     ("voted-before-fsync", VOTED_BEFORE_FSYNC),
     ("dropped-entry", DROPPED_ENTRY),

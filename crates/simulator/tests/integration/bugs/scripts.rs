@@ -346,6 +346,16 @@ pub fn pause_the_leader_of_five_beside_one_follower(world: &mut Cluster) {
     }
 }
 
+/// A flush's gateway is killed at ever later moments, one of which falls between the keys and the indexes.
+pub fn kill_the_gateways_of_flushes(world: &mut Cluster) {
+    for delay_ms in 1..=8 {
+        let Some(gateway) = wait_for(world, |world| world.workload.history.flushes.gateway) else { return };
+        run_for(world, delay_ms);
+        world.start_fault(Fault::Kill(vec![gateway]), 100 * MILLI);
+        run_for(world, 1_500);
+    }
+}
+
 /// Requests reach one shard's leader much later than the other's.
 pub fn slow_down_one_leader(world: &mut Cluster) {
     for _ in 0..4 {

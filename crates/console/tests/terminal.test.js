@@ -70,6 +70,18 @@ test("Stop keeps the database, and ends the pasted block", async (t) => {
   assert.equal(await node.call(["SELECT", 3], ["EXISTS", "skipped"]), 0);
 });
 
+test("a transaction doesn't run without the WATCH that Stop has ended", async (t) => {
+  const page = await openTerminal(t);
+  await block(page, "WATCH guarded\nBLPOP nothing 0");
+  await page.click("#stop");
+  await untilIdle(page);
+  await node.call(["SET", "guarded", "theirs"]);
+  await enter(page, "MULTI\nSET guarded mine\nEXEC");
+  await sees(page, "#log", "without WATCH");
+  assert.equal(await node.call(["GET", "guarded"]), "theirs");
+  await assertWritesTo(page, "›", 0);
+});
+
 for (const [cause, lines] of [
   ["a mistyped SELECT", "SELECT ordrs\nDEL precious"],
   ["a mistyped SELECT in a transaction", "MULTI\nSELECT ordrs\nDEL precious\nEXEC"],

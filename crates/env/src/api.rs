@@ -5,7 +5,7 @@
 
 pub use crate::archive::{ArchiveAction, ArchiveError, ArchiveRequest, Extent, Object};
 pub use crate::fatal::Fatal;
-pub use crate::faults::LOCAL_SET_ASIDE_PREFIX;
+pub use crate::faults::{LOCAL_SET_ASIDE_PREFIX, set_aside_warning};
 use crate::request::Waiter;
 pub use crate::value_cache::ValueCache;
 use base::{Duration, GroupId, Index, NodeId, UnixMillis};

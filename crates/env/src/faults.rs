@@ -11,6 +11,14 @@ pub const LOCAL_GROUP_DAMAGED: &str =
 /// The beginning of the name of a subdirectory with the files of a damaged local group that was replaced.
 pub const LOCAL_SET_ASIDE_PREFIX: &str = "set-aside-local-";
 
+/// The warning about such a subdirectory, which lasts until an operator has deleted it.
+pub fn set_aside_warning(path: &str) -> String {
+    format!(
+        "its local and available databases were damaged, and {path} may hold the only copy of some of their \
+         writes. Save those with 'sihai export --dir', and then delete that directory"
+    )
+}
+
 /// A fault of a running node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
@@ -38,7 +46,7 @@ pub enum Fault {
     ShardStopped(GroupId),
     /// Its replica of this group, and perhaps of later ones, is corrupt on its disk.
     ReplicaDamaged(GroupId),
-    /// Its local group is corrupt on its disk, and holds the only copy of a database.
+    /// Its local group is corrupt on its disk, and may hold the only copy of a database.
     LocalGroupDamaged,
     /// A kind that a later release reports.
     Other,

@@ -24,6 +24,10 @@ pub const HOLD_TIMEOUT: Duration = Duration::from_secs(3);
 /// The error of a node that doesn't serve yet.
 pub(crate) const LOADING: &str = "LOADING Sihai is starting: its shards don't serve yet. Retry in a moment";
 
+/// The error of a node that can't even tell its status, because it doesn't know its users.
+const AWAITS_CATALOG: &str =
+    "LOADING this node's catalog is damaged on its disk: start the other nodes, which rebuild it";
+
 /// Why a node with a new or changed password file doesn't serve yet.
 pub(crate) const AWAITS_PASSWORD: &str =
     "--requirepass-file is new or has changed: this node serves once the cluster has stored that password";
@@ -118,7 +122,8 @@ impl Frontend<'_> {
             // After an error, some clients ask no other sentinel.
             self.reply(connection, |reply| reply.null_array());
         } else {
-            self.reply_error(connection, LOADING);
+            let is_damaged = self.raft.is_damaged(GroupId::META);
+            self.reply_error(connection, if is_damaged { AWAITS_CATALOG } else { LOADING });
             self.connections.get(connection).into_iter().for_each(Client::record_loading);
         }
         self.skip_command_stats(connection);

@@ -74,6 +74,11 @@ pub struct AdoptedDatabase {
 }
 
 impl Plan {
+    /// Whether a part of the catalog is unreadable, which may have set a password or removed a user.
+    pub fn may_lack_access_rules(&self) -> bool {
+        self.meta.as_ref().is_none_or(ReplicaReport::is_damaged)
+    }
+
     /// The number of open transactions that are committed, and that are rolled back.
     pub fn open_transactions(&self) -> (usize, usize) {
         let commits = self.decisions.values().filter(|decision| **decision == Decision::Commit).count();

@@ -8,7 +8,7 @@ use crate::tls::NodeTls;
 pub use memory_cap::{fit_to_memory_cap, fit_value_cache, memory_cap};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
-use node::api::{LOCAL_SET_ASIDE_PREFIX, SystemStats};
+use node::api::{LOCAL_SET_ASIDE_PREFIX, SystemStats, set_aside_warning};
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
@@ -41,13 +41,9 @@ pub fn measure(dirs: &[PathBuf], failed: &[String], tls: Option<&NodeTls>) -> Sy
 /// of some writes.
 fn set_aside_warnings(dirs: &[PathBuf]) -> impl Iterator<Item = String> {
     let files = dirs.iter().filter_map(|dir| std::fs::read_dir(dir).ok()).flatten().flatten();
-    files.filter(|file| file.file_name().to_string_lossy().starts_with(LOCAL_SET_ASIDE_PREFIX)).map(|file| {
-        format!(
-            "its local and available databases were damaged, and {} may hold the only copy of some of their \
-             writes. Save those with 'sihai export --dir', and then delete that directory",
-            file.path().display()
-        )
-    })
+    files
+        .filter(|file| file.file_name().to_string_lossy().starts_with(LOCAL_SET_ASIDE_PREFIX))
+        .map(|file| set_aside_warning(&file.path().to_string_lossy()))
 }
 
 /// The least free space among the mirrors in use, since each gets every write.

@@ -11,6 +11,7 @@ pub(crate) mod report;
 use self::arguments::{Recover, Sources};
 use self::read_only::ReadOnlyDisk;
 use base::{GroupId, NodeId};
+use catalog::acl::password::PasswordDigest;
 use client::human;
 use recovery::{Error, Options, Plan, Survivors};
 use server::disk::{self, RealDisk};
@@ -37,18 +38,25 @@ pub fn run(arguments: &Recover) -> Result<(), String> {
             return Ok(());
         }
     }
-    let (survivors, plan) = read(dirs, sources).map_err(|why| format!("{why}\nNothing was changed."))?;
+    let (survivors, mut plan) = read(dirs, sources).map_err(|why| format!("{why}\nNothing was changed."))?;
     // A node that has run since may be an old copy, and needs a new cluster id and higher revisions.
     if sources.survivor.is_empty() && is_recovered(&plan) && !survivors.has_run() {
         println!("This node was recovered already, and is whole. Nothing was changed.");
         println!("{}", report::next_steps(&[], Some(&plan)));
         return Ok(());
     }
-    let text = report::plan(&plan);
+    let mut text = report::plan(&plan);
     println!("{text}");
     if !accept_data_loss {
         println!("{}", report::HOW_TO_PROCEED);
         return Ok(());
+    }
+    if plan.may_lack_access_rules() {
+        let password = format!("{:032x}", random::u128());
+        plan.catalog.lock_users(PasswordDigest::of(password.as_bytes()));
+        let line = format!("The default user's new password is {password}\n");
+        println!("{line}");
+        text += &line;
     }
     let cluster = random::u128();
     let node = build(dirs, &survivors, &plan, cluster).map_err(|why| {

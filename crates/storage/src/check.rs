@@ -92,7 +92,9 @@ pub fn check<D: Disk>(disks: Vec<D>) -> Result<CheckReport, OpenError> {
     }
     for (id, group) in &replay.contents.groups {
         if let Some(why) = &group.damaged {
-            faults.push(Warning(format!("{id} can't be trusted: {why}")));
+            let name =
+                if group.replica.is_local() { "the local and available databases" } else { &id.to_string() };
+            faults.push(Warning(format!("{name} can't be trusted: {why}")));
         }
         let mut found = GroupReport {
             replica: group.replica,

@@ -5,6 +5,8 @@ use super::databases::{DatabaseRecord, DatabaseState, Mode, number_of};
 use super::topology::Topology;
 use super::{Catalog, Member, MemberState, setting};
 use crate::Feature;
+use crate::acl::password::PasswordDigest;
+use crate::acl::{DEFAULT, User};
 use crate::backup::StoppedBackup;
 use crate::password_file::record_key;
 use crate::settings::upgrade::setting_to_keep;
@@ -36,6 +38,14 @@ impl Catalog {
         let record = DatabaseRecord { mode, name: Some(name.clone()), ..DatabaseRecord::undeclared(id) };
         self.databases.insert(index, record);
         Some((index, name))
+    }
+
+    /// Lets only the holder of `password` log in, as the default user with all rights. The other users keep
+    /// their rules, and are turned off.
+    pub fn lock_users(&mut self, password: PasswordDigest) {
+        self.users.values_mut().for_each(|user| user.enabled = false);
+        let owner = User { any_password: false, passwords: vec![password], ..User::unrestricted() };
+        self.users.insert(DEFAULT.into(), owner);
     }
 
     /// Makes this the catalog of a new cluster with one new member, and returns its id. That member takes the

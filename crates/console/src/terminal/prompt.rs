@@ -1,7 +1,7 @@
 //! The state of a command line that its user sees: the database, and whether a transaction is open.
 //!
-//! The prompt follows the replies to SELECT, MULTI, EXEC and DISCARD. It can't be wrong about the database,
-//! because the session selects the prompt's database again before each command.
+//! The prompt follows the replies to SELECT, WATCH, MULTI, EXEC and DISCARD. It can't be wrong about the
+//! database, because the session selects the prompt's database again before each command.
 
 use crate::format;
 use maud::{Markup, html};
@@ -15,6 +15,8 @@ pub(super) struct Prompt {
     pub(super) database: Option<Vec<u8>>,
     /// Inside MULTI, an item for each queued command: the database that it selects, if it is a SELECT.
     queued: Option<Vec<Option<Vec<u8>>>>,
+    /// Whether the connection watches a key.
+    pub(super) is_watching: bool,
     /// A reply is outstanding, or messages may come.
     pub(super) is_waiting: bool,
     /// The last command has failed, so the rest of a pasted block must not run.
@@ -55,7 +57,8 @@ impl Prompt {
             ("exec", ..) => self.handle_exec_reply(reply),
             (_, Some(_), _) => {}
             ("multi", ..) => self.queued = Some(Vec::new()),
-            ("discard", ..) => self.queued = None,
+            ("discard", ..) => (self.queued, self.is_watching) = (None, false),
+            ("watch" | "unwatch", _, None) => self.is_watching = name == "watch",
             (.., Some(queued)) if *reply == Frame::Simple(b"QUEUED".into()) => {
                 // An EXEC whose outcome is unknown may have changed the database, so it is selected again.
                 if selected.is_some() {
@@ -71,6 +74,7 @@ impl Prompt {
     fn handle_exec_reply(&mut self, reply: &Frame) {
         // A transaction that WATCH has aborted replies with nil.
         self.has_failed = reply.elements().is_none_or(|all| all.iter().any(|it| it.error().is_some()));
+        self.is_watching &= !self.is_in_multi();
         let queued = self.queued.take().unwrap_or_default();
         for (selected, reply) in queued.into_iter().zip(reply.elements().unwrap_or_default()) {
             if selected.is_some() && reply.error().is_none() {

@@ -52,7 +52,7 @@ pub(super) async fn run(viewer: Viewer, Form(request): Form<Request>) -> Handled
         match answer(&viewer, &request).await {
             Ok(response) => Ok(response),
             Err(Error::LoginRequired) => Err(LoginRequired),
-            Err(error) => Ok(final_response(failure(&viewer, &error), &request.prompt())),
+            Err(error) => Ok(final_response(failure(&viewer, &error), &request.prompt(), "")),
         }
     });
     task.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic())).map(layout::respond)
@@ -106,7 +106,10 @@ async fn answer(viewer: &Viewer, request: &Request) -> Result<Markup, Error> {
         result => {
             terminals.close(viewer, &id);
             let log = result.unwrap_or_else(|error| failure(viewer, &error));
-            return Ok(final_response(html! { (echo) (log) }, session.prompt()));
+            // The page keeps the id of a session whose WATCH is lost, so that its next command is refused.
+            let has_lost_watch = request.line.is_none() && session.prompt().is_watching;
+            let lost = if has_lost_watch { id.as_str() } else { "" };
+            return Ok(final_response(html! { (echo) (log) }, session.prompt(), lost));
         }
     };
     dialog.responses += 1;
@@ -149,8 +152,8 @@ fn response(log: Markup, prompt: Markup) -> Markup {
 }
 
 /// The response after which there is no session. The prompt keeps only its database.
-fn final_response(log: Markup, prompt: &Prompt) -> Markup {
-    response(log, Prompt::new(prompt.database.clone()).render("", 0))
+fn final_response(log: Markup, prompt: &Prompt, lost_session: &str) -> Markup {
+    response(log, Prompt::new(prompt.database.clone()).render(lost_session, 0))
 }
 
 fn failure(viewer: &Viewer, error: &Error) -> Markup {

@@ -8,7 +8,7 @@ use base::{GroupId, Term, Time};
 use catalog::Catalog;
 use catalog::backup::RESTORE_KEY;
 use catalog::settings::{balance, upgrade};
-use catalog::state::databases::is_available;
+use catalog::state::databases::{DatabaseRecord, is_available};
 use catalog::state::swaps::Pair;
 use coordinator::Coordinator;
 use env::Env;
@@ -89,6 +89,7 @@ impl<'a> Inspector<'a> {
         };
         let Some(meta) = self.raft.catalog() else {
             status.not_ready.push("this node has not heard from its cluster yet".into());
+            status.not_ready.extend(self.grave_faults());
             return status;
         };
         status.cluster = meta.cluster();
@@ -365,7 +366,7 @@ impl<'a> Inspector<'a> {
                 listed.then(|| DatabaseStatus {
                     index: index.0,
                     name: record.name.clone().unwrap_or_default(),
-                    state: if record.closing().is_some() { "closing" } else { "open" },
+                    state: self.database_state(record),
                     home: record
                         .is_local_to(me)
                         .then_some(me)
@@ -381,6 +382,15 @@ impl<'a> Inspector<'a> {
                 })
             })
             .collect()
+    }
+
+    fn database_state(&self, record: &DatabaseRecord) -> &'static str {
+        let is_in_local_group = is_available(record.id) || record.is_local_to(self.env.me());
+        match record.closing() {
+            Some(_) => "closing",
+            None if is_in_local_group && self.raft.is_damaged(self.raft.view().local_group) => "damaged",
+            None => "open",
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use super::{MultiRaft, ReplicaState};
 use base::{Duration, GroupId, ReplicaId, Time};
 use catalog::state::databases::Mode;
 use env::api::Level;
-use env::faults::{Fault, LOCAL_GROUP_DAMAGED};
+use env::faults::{Fault, LOCAL_GROUP_DAMAGED, set_aside_warning};
 use env::wire::PeerMessage;
 use env::{Env, Io};
 use shard::errors::RequestError;
@@ -28,11 +28,11 @@ pub(super) struct SetAside {
 enum LocalRemedy {
     /// It stores no database, so it is replaced by an empty one.
     Discard,
-    /// It stores only available databases, which other members restore. Its files are set aside first, since
-    /// they may have writes that no other member has received.
+    /// It stores only available databases, and another member can restore them. Its files are set aside
+    /// first, since they may have writes that no other member has received.
     SetAside,
-    /// It is the only copy of a database. An empty group would answer that the keys don't exist, so it stays
-    /// out of service until an operator decides.
+    /// It may be the only copy of a database. An empty group would answer that the keys don't exist, so it
+    /// stays out of service until an operator decides, or a member with a sound copy appears.
     AwaitOperator,
 }
 
@@ -156,6 +156,10 @@ impl MultiRaft {
     /// Replaces the damaged local group, whose files are in `path`, by an empty one.
     pub fn give_up_local_group(&mut self, env: &mut Env, path: &str) {
         base::mark!("damaged_local_group_set_aside");
+        // The next measurement of the machine finds the directory too. Until then, all would seem well.
+        let mut stats = env.system_stats().clone();
+        stats.warnings.push(set_aside_warning(path));
+        env.set_system_stats(stats);
         let consequence = format!(
             "its local databases are empty, and its available ones are restored from the other nodes, if there are any. \
              The old files are in {path}"
@@ -177,10 +181,16 @@ impl MultiRaft {
         let catalog = self.catalog().filter(|_| is_damaged)?;
         let has_local = catalog.databases().values().any(|record| record.is_local_to(env.me()));
         let has_available = catalog.databases().values().any(|record| record.mode == Mode::Available);
-        let has_peer = catalog.active().any(|(node, _)| node != env.me());
+        // A node that is still starting may not have reported its own damage yet.
+        let has_sound_copy = |node| {
+            node != env.me()
+                && env.is_in_contact(node)
+                && env.is_peer_serving(node)
+                && !env.faults_of(node).contains(&Fault::LocalGroupDamaged)
+        };
         Some(match (has_local, has_available) {
             (false, false) => LocalRemedy::Discard,
-            (false, true) if has_peer => LocalRemedy::SetAside,
+            (false, true) if catalog.active().any(|(node, _)| has_sound_copy(node)) => LocalRemedy::SetAside,
             _ => LocalRemedy::AwaitOperator,
         })
     }

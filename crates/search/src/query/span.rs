@@ -88,11 +88,16 @@ impl Span {
                     costs[at + 1] = costs[at + 1].min(costs[at] + usize::from(*glyph != Glyph::Any));
                 }
             }
-            let mut diagonal = costs[0];
-            costs[0] += 1;
+            let (mut diagonal, is_separator) = (costs[0], rules.separates(character));
+            costs[0] += if is_separator { self.distance_max + 1 } else { 1 };
             for (at, glyph) in self.glyphs.iter().enumerate() {
                 let skipped = costs[at].min(costs[at + 1]);
                 let cost = match glyph {
+                    // No wildcard and no edit stands for punctuation or a space.
+                    _ if is_separator && *glyph != Glyph::Literal(character) => {
+                        costs[at] + usize::from(*glyph != Glyph::Any)
+                    }
+                    _ if is_separator => diagonal.min(costs[at] + 1),
                     Glyph::Any => skipped,
                     Glyph::Literal(wanted) if *wanted != character => skipped.min(diagonal) + 1,
                     Glyph::Literal(_) | Glyph::One => diagonal.min(skipped + 1),

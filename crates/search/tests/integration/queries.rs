@@ -273,7 +273,7 @@ fn a_pattern_may_span_several_words() {
     let mut cluster = Cluster::new(3, "TOKENIZER unicode SCHEMA t TEXT u TEXT");
     cluster.run(
         "HSET a t 我爱中华人民共和国; HSET b t `华人 人民` u 中华人民; HSET c t 新iPhone手机; HSET d t l’école;
-         HSET e t pizza🍕time; HSET f t `iphone5s the，end`",
+         HSET e t pizza🍕time; HSET f t `iphone5s the，end`; HSET g t 北京，大学。",
     );
     let cases = [
         ("@t:w'*华人民*'", "a"),
@@ -288,6 +288,9 @@ fn a_pattern_may_span_several_words() {
         ("w'phone手?'", ""),
         ("w'l’éc*'", "d"),
         ("w'*za🍕t?me'", "e"),
+        ("w'北京*'", "g"),
+        ("w'京?' | w'北京?大学' | w'北*学' | %北京大学%", ""),
+        ("w'北?，*学'", "g"),
         ("w'th?，e*'", "f"),
         ("-w'*华人民*' w'*人*'", ""),
         ("%中华入民共和国%", "a"),

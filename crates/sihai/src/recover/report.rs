@@ -82,7 +82,7 @@ pub fn losses(plan: &Plan) -> Vec<String> {
     match &plan.meta {
         None => lost.push(
             "The catalog is unreadable: users, passwords, functions, settings and the names of databases are \
-             lost. The default user has NO PASSWORD."
+             lost."
                 .into(),
         ),
         Some(meta) => lost.extend(damage(plan, "The catalog (users, databases, functions, settings)", meta)),
@@ -274,6 +274,11 @@ fn changes(plan: &Plan) -> Vec<String> {
         "The node becomes a new cluster of one node with one engine. Old members are refused.".to_string(),
         "Key revisions jump above all that the old cluster can have issued.".to_string(),
     ];
+    lines.extend(plan.may_lack_access_rules().then(|| {
+        "The lost part of the catalog may have changed who can log in. So the default user gets all rights and a \
+         new password, and all other users are turned off."
+            .into()
+    }));
     let (commits, aborts) = plan.open_transactions();
     if commits + aborts > 0 {
         lines.push(format!("Of the open transactions, {commits} are committed and {aborts} rolled back."));

@@ -12,6 +12,7 @@ use base::{GroupId, Index, ReplicaId};
 use catalog::Catalog;
 use catalog::settings::replication;
 use catalog::state::placement::Placement;
+use env::faults::Fault;
 use env::peer::disk_warning;
 use multiraft::replica::Replica;
 
@@ -124,8 +125,7 @@ impl Inspector<'_> {
         if meta.drained_incarnation(self.env.me()).is_some() && !self.raft.is_draining() {
             reasons.push("the catalog still counts this node as drained".into());
         }
-        let faults = self.env.faults_of(self.env.me()).iter().filter(|fault| fault.is_grave());
-        reasons.extend(faults.map(|fault| fault.describe(self.env.me())));
+        reasons.extend(self.grave_faults());
         if self.env.disk().lacks_space() && !self.env.disk().is_directory_gone() {
             reasons.push(disk_warning(self.env.me()));
         }
@@ -134,8 +134,16 @@ impl Inspector<'_> {
                 "this node was isolated from its peers by DEBUG ISOLATE 1; DEBUG ISOLATE 0 ends that".into(),
             );
         }
-        reasons.extend(self.available_reasons().map(String::from));
+        if !self.env.faults_of(self.env.me()).contains(&Fault::LocalGroupDamaged) {
+            reasons.extend(self.available_reasons().map(String::from));
+        }
         reasons
+    }
+
+    /// Describes the faults with which this node isn't ready.
+    pub(super) fn grave_faults(&self) -> impl Iterator<Item = String> {
+        let me = self.env.me();
+        self.env.faults_of(me).iter().filter(|fault| fault.is_grave()).map(move |fault| fault.describe(me))
     }
 
     /// A missing leader, and whether it has been missing for longer than a transfer or an election takes.

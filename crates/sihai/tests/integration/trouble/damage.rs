@@ -3,8 +3,8 @@
 use super::recovery::{expect, exported_keys, start, succeed};
 use crate::common::timing::Timing;
 use crate::common::{
-    Dir, Node, Ports, RunOutput, bulk, cluster_with, copy_directory, exclusive, run, run_command, sihai,
-    wait_for, wait_voters,
+    Dir, Node, Ports, RunOutput, bulk, cluster_with, copy_directory, error_code, exclusive, run, run_command,
+    sihai, wait_for, wait_voters,
 };
 use resp::Frame;
 use std::fs;
@@ -137,6 +137,68 @@ fn a_single_node_names_its_damaged_shard_or_catalog() {
 }
 
 #[test]
+fn a_recovery_from_a_damaged_catalog_lets_in_only_the_operator() {
+    let (dir, ports) = (Dir::new("damaged-users"), Ports::free());
+    let data = dir.at("data");
+    let flags = ["--dir", &data, "--shards", "1"];
+    let mut node = start(ports, &flags);
+    let before = ["SET secret kept", "ACL SETUSER former on >known ~* +@all", "ACL SETUSER someone-or-other"];
+    succeed(
+        &mut node.client(),
+        &[&before[..], &["ACL DELUSER former", "CONFIG SET requirepass set"]].concat(),
+    );
+    assert!(node.terminate().success());
+    corrupt(&data, "log-", "someone-or-other");
+
+    let printed = run(&["recover", "--dir", &data, "--accept-data-loss"]).out;
+    node = start(ports, &flags);
+    let mut client = node.client();
+    assert_eq!(error_code(&client.call(&["GET", "secret"])).as_deref(), Some("NOAUTH"));
+    assert_eq!(error_code(&client.call(&["AUTH", "former", "known"])).as_deref(), Some("WRONGPASS"));
+    let password = printed.lines().find_map(|line| line.strip_prefix("The default user's new password is "));
+    let login = format!("AUTH {}", password.expect("the password is printed"));
+    assert_eq!(succeed(&mut client, &[&login, "GET secret"]), bulk("kept"));
+}
+
+#[test]
+fn nodes_name_their_damage_while_no_other_can_repair_it() {
+    let (_exclusive, dir) = (exclusive(), Dir::new("damaged-everywhere"));
+    let flags = [&Timing::SlowElections.flags()[..], &["--shards", "1", "--segment-bytes", "1mb"]].concat();
+    let mut nodes = cluster_with(&dir, 3, &flags, |_| {});
+    nodes.iter().for_each(|node| wait_voters(node, 3));
+    succeed(
+        &mut nodes[0].client(),
+        &["ACL SETUSER someone-or-other", "DATABASE CREATE carts MODE available"],
+    );
+    write_keys(&nodes[0], "carts");
+    for node in &nodes {
+        wait_for("it has the keys", || (read_last_key(node, "carts") == bulk("carts-19.")).then_some(()));
+    }
+    nodes.iter_mut().for_each(|node| assert!(node.terminate().success()));
+    let dirs = ["0", "1", "2"].map(|name| dir.at(name));
+    dirs.iter().for_each(|data| corrupt(data, "log-", "carts-10."));
+    corrupt(&dirs[0], "log-", "someone-or-other");
+
+    for (at, data) in dirs.iter().enumerate() {
+        nodes[at] = Node::start(nodes[at].ports, &["--dir", data, "--segment-bytes", "1mb"]);
+        if at == 0 {
+            wait_for("the probe names it", || {
+                nodes[0].http("/readyz").filter(|it| it.1.contains("is damaged"))
+            });
+            expect(ask(&nodes[0], &["status"]), 1, "catalog is damaged");
+        }
+    }
+    for node in &nodes {
+        wait_for("it has started", || node.client().call(&["DBSIZE"]).error().is_none().then_some(()));
+    }
+    for (at, node) in nodes.iter().enumerate() {
+        await_status(node, 3, &format!("the local and available databases of node {} are damaged", at + 1));
+        assert_damaged(&read_last_key(node, "carts"));
+        expect(ask(node, &["database", "list"]), 0, "damaged");
+    }
+}
+
+#[test]
 fn a_cluster_restores_available_databases_and_leaves_local_ones_to_the_operator() {
     let (_exclusive, dir) = (exclusive(), Dir::new("damaged-member"));
     let (data, file) = (dir.at("2"), dir.at("dump.rdb"));
@@ -178,6 +240,7 @@ fn a_cluster_restores_available_databases_and_leaves_local_ones_to_the_operator(
     wait_for("it has started", || nodes[2].client().call(&["DBSIZE"]).error().is_none().then_some(()));
     assert_damaged(&read_last_key(&nodes[2], "own"));
     expect(ask(&nodes[0], &rebuild), 0, "set-aside-local-");
+    expect(ask(&nodes[0], &["status", "--check"]), 3, "node 3");
     export_and_delete(&nodes[0], "21 key-17");
     assert_eq!((read_last_key(&nodes[2], "own"), has_last_key(&nodes[2])), (Frame::Null, Some(())));
 }

@@ -467,6 +467,9 @@ pub struct History {
     pub clock_errors: clock_errors::ClockErrors,
     /// The pauses in which a host's monotonic clock may have stood still, in the order of their beginnings.
     pub still_clocks: Vec<std::ops::Range<u64>>,
+    /// Whether a few bytes fill a node's window for input. Any command that arrives in two segments may then
+    /// wait for other clients' commands.
+    pub has_tiny_windows: bool,
     /// The completed SCAN and KEYS iterations.
     pub scans: Vec<Scan>,
     /// The replies to DBSIZE.

@@ -315,6 +315,7 @@ impl<P: Program> World<P> {
             workload.reply_max = crate::workload::SPLIT_REPLY_MAX;
         }
         workload.history.pubsub.is_lossy = settings.lossy;
+        workload.history.has_tiny_windows = settings.config.reply_window_bytes.is_some_and(|it| it < 100);
         workload.history.old_version = settings.past.version();
         let mut world = Self {
             now: 0,

@@ -37,9 +37,10 @@ pub fn check(history: &History) -> Vec<Violation> {
     let mut newest = BTreeMap::new();
     let violation = |gather: &Gather| {
         let Gather { topic, called, returned, .. } = *gather;
-        let is_healthy = history.healthy_since.is_some_and(|since| since <= called);
+        let is_prompt =
+            !history.has_tiny_windows && history.healthy_since.is_some_and(|since| since <= called);
         let result = match topic {
-            _ if is_healthy && returned - called > HEALTHY_REPLY_MAX => Err("the reply is late".into()),
+            _ if is_prompt && returned - called > HEALTHY_REPLY_MAX => Err("the reply is late".into()),
             Topic::Status => check_status(gather, &history.still_clocks, &mut newest),
             Topic::History => parse::<gather::History>(gather).and_then(|all| check_order(&all)),
             Topic::Transactions => parse::<Vec<Transaction>>(gather).map(drop),

@@ -37,7 +37,12 @@ pub(crate) struct Collection {
     /// When the step began, and when the next may.
     since: Time,
     next_at: Time,
-    absent: BTreeMap<NodeId, Absence>,
+    /// The absent members, each with the time at which it first missed a round.
+    absent: BTreeMap<NodeId, Time>,
+    /// The last time at which an absent member may have received updates.
+    reached_at: UnixMillis,
+    /// When this node last checked that.
+    watched_at: Time,
     /// The keys with earlier deadlines are collected, or kept for the absent members.
     scanned_until: UnixMillis,
     has_given_up: bool,
@@ -55,14 +60,6 @@ enum Step {
     Collecting { stable: Stable, work: VecDeque<Garbage>, is_applying: bool, is_partial: bool },
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Absence {
-    /// When it first missed a round.
-    since: Time,
-    /// When it was last seen to receive updates, or else first missed a round.
-    seen_at: (Time, UnixMillis),
-}
-
 impl Collection {
     /// Records that the last operation was applied.
     pub(crate) fn handle_collected(&mut self) {
@@ -73,7 +70,27 @@ impl Collection {
 
     /// The time from which on the absent members know no generation.
     fn absent_since(&self) -> Option<UnixMillis> {
-        self.absent.values().map(|absence| absence.seen_at.1).max().filter(|_| !self.has_given_up)
+        (!self.absent.is_empty() && !self.has_given_up).then_some(self.reached_at)
+    }
+
+    /// Notes the time, unless the absent members are certainly out of reach. Only an unbroken contact with
+    /// all other members shows that, since any of those could pass updates on.
+    fn watch_absent_members(&mut self, env: &Env, members: &[NodeId]) {
+        let was_stalled =
+            env.now().since(std::mem::replace(&mut self.watched_at, env.now())) > env.silence_timeout();
+        let is_relayed =
+            |node| env.active_peers().any(|peer| env.peers()[&peer].active_peers().contains(node));
+        let is_as_recorded = |node| match self.absent.contains_key(node) {
+            true => !env.is_in_contact(*node) && !is_relayed(node),
+            false => *node == env.me() || env.is_in_contact(*node),
+        };
+        if !self.absent.is_empty() && (was_stalled || !members.iter().all(is_as_recorded)) {
+            self.record_reached(env);
+        }
+    }
+
+    fn record_reached(&mut self, env: &Env) {
+        self.reached_at = env.agreed_wall().plus(env.config().clock_skew_max.as_millis() as u64);
     }
 
     fn first_deadline(&self) -> UnixMillis {
@@ -86,6 +103,7 @@ impl Replicator {
     /// Takes the next step of the garbage collection.
     pub(crate) fn tick_collection(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         let now = io.env.now();
+        self.collection.watch_absent_members(io.env, &raft.view().gossip_members);
         let has_store = local_store(raft).is_some_and(|store| store.is_enabled(Rule::Generations));
         if !has_store || raft.view().gossip_members.is_empty() || self.is_committing_repair(raft) {
             return;
@@ -157,25 +175,16 @@ impl Replicator {
     }
 
     fn record_absences(&mut self, env: &mut Env, raft: &MultiRaft, missing: &BTreeSet<NodeId>) {
-        let (now, skew_ms) = (env.now(), env.config().clock_skew_max.as_millis() as u64);
-        let seen_at = (now, env.agreed_wall().plus(skew_ms));
-        let mut absent = std::mem::take(&mut self.collection.absent);
+        let (now, mut absent) = (env.now(), std::mem::take(&mut self.collection.absent));
         if !absent.keys().eq(missing) {
             self.collection.scanned_until = UnixMillis(0);
+            self.collection.record_reached(env);
         }
         absent.retain(|node, _| missing.contains(node));
-        for node in missing {
-            let absence = absent.entry(*node).or_insert(Absence { since: now, seen_at });
-            let is_relayed = |peer: NodeId| env.peers()[&peer].active_peers().contains(node);
-            if self.peer_state(*node).is_some_and(|it| it.at > absence.seen_at.0)
-                || env.active_peers().any(is_relayed)
-            {
-                absence.seen_at = seen_at;
-            }
-        }
+        missing.iter().for_each(|node| _ = absent.entry(*node).or_insert(now));
         // A minority must not: its deletions would undo the extensions of the majority.
         let is_majority = 2 * absent.len() < raft.view().gossip_members.len();
-        let is_long = |absence: &Absence| now.since(absence.since) > env.config().absence_max;
+        let is_long = |since: &Time| now.since(*since) > env.config().absence_max;
         let is_needed =
             self.collection.has_given_up || absent.values().all(is_long) || raft.memory().is_short();
         let gives_up = is_majority && is_needed && !absent.is_empty();

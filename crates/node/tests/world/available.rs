@@ -487,6 +487,27 @@ fn a_node_that_was_cut_off_when_all_clocks_went_back_soon_has_the_new_value() {
 }
 
 #[test]
+fn a_ttl_is_kept_for_an_absent_node_that_was_back_while_the_collector_was_cut_off() {
+    let (mut world, clients) = world(3);
+    world.isolate(3);
+    assert_eq!(world.call(clients[0], "SET garbage v PX 100"), "+OK\r\n");
+    world.run_for(Duration::from_secs(4));
+    world.isolate(1);
+    world.run_for(Duration::from_secs(2));
+    assert_eq!(world.call(clients[1], "INCR k"), ":1\r\n");
+    assert_converges(&mut world, &clients[1..], "GET k", "$1\r\n1\r\n");
+    world.cut_link(2, 3);
+    assert_eq!(world.call(clients[1], "PEXPIRE k 400"), ":1\r\n");
+    world.run_for(Duration::from_secs(2));
+    world.isolate(3);
+    world.run_for(Duration::from_secs(4));
+    assert_eq!(world.call(clients[2], "INCR k"), ":2\r\n");
+    world.heal();
+    world.run_for(Duration::from_secs(5));
+    assert_converges(&mut world, &clients, "PTTL k", ":-2\r\n");
+}
+
+#[test]
 fn the_others_collect_and_report_the_share_of_a_node_with_a_wrong_clock() {
     let (mut world, clients) = world(3);
     world.member(3).clock_ahead_ms = 2_000;

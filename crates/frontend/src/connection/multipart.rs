@@ -234,6 +234,9 @@ impl Client {
     }
 }
 
+/// The push that invalidates all keys.
+const INVALIDATE_ALL: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
+
 impl QueuedReply {
     /// The heap memory that this entry uses.
     pub(super) fn bytes(&self) -> usize {
@@ -261,8 +264,8 @@ impl QueuedReply {
     /// Appends pushes to the reply. Returns the growth of `queued_bytes`, which is 0 for a pending reply.
     pub(super) fn append(&mut self, bytes: &[u8]) -> usize {
         match self {
-            // One FLUSHDB causes the same invalidation for each shard.
-            QueuedReply::Pending { pushes, .. } if pushes == bytes => 0,
+            // One FLUSHDB causes the same invalidation for each shard. Equal messages all count.
+            QueuedReply::Pending { pushes, .. } if pushes == bytes && bytes == INVALIDATE_ALL => 0,
             QueuedReply::Pending { pushes, .. } => {
                 pushes.extend_from_slice(bytes);
                 0

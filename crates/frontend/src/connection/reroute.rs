@@ -201,7 +201,8 @@ impl Client {
             };
             if !pushes.is_empty() {
                 self.queued_bytes += pushes.len();
-                let pushes = QueuedReply::Ready { reply: pushes.into(), tracked: false, continues: false };
+                // As tracked, they keep later pushes behind them.
+                let pushes = QueuedReply::Ready { reply: pushes.into(), tracked: true, continues: false };
                 self.reroute.backlog.push_front(Step::Reply(pushes));
             }
             let sequence = self.next_sequence();

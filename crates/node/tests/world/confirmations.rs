@@ -165,6 +165,57 @@ fn invalidation_does_not_overtake_a_held_reply() {
     assert_eq!(world.take(reader), "$3\r\nold\r\n>2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\na\r\n");
 }
 
+/// A client of node 1 that subscribes and caches, and whose read awaits a round.
+fn subscriber_with_a_held_reply(world: &mut World) -> Connection {
+    let reader = world.connect(1);
+    converse(world, reader, "HELLO 3; CLIENT TRACKING ON; SUBSCRIBE news");
+    world.isolate(1);
+    world.send(reader, &pipeline("GET a"));
+    world.run_until_idle();
+    reader
+}
+
+/// The payloads of the messages that a subscriber has received.
+fn messages(world: &mut World, reader: Connection) -> Vec<String> {
+    let received = world.take(reader);
+    received.split("news\r\n$1\r\n").skip(1).map(|rest| rest[..1].into()).collect()
+}
+
+#[test]
+fn equal_messages_behind_a_held_reply_all_arrive() {
+    let (mut world, publisher) = cluster();
+    let reader = subscriber_with_a_held_reply(&mut world);
+    world.send(publisher, &pipeline("PUBLISH news x; PUBLISH news x"));
+    world.run_until_idle();
+    world.heal();
+    world.run_for(MS * 500);
+    assert_eq!(messages(&mut world, reader), ["x", "x"]);
+}
+
+#[test]
+fn messages_keep_their_order_behind_a_repeated_read() {
+    let _mark = base::marks::expect("unconfirmed_read_repeated");
+    let (mut world, publisher) = cluster();
+    let reader = subscriber_with_a_held_reply(&mut world);
+    world.send(publisher, &pipeline("PUBLISH news 1"));
+    world.run_until_idle();
+    world.member(1).paused = true;
+    world.run_for(MS * 1_500);
+    world.member(1).drop_peer_frames();
+    world.member(1).paused = false;
+    world.holds = Some(|to, message| {
+        to == NodeId(1) && matches!(message, PeerMessage::Reply(_) | PeerMessage::Read(_))
+    });
+    world.heal();
+    world.run_for(MS * 300);
+    let publisher = world.connect(1);
+    world.send(publisher, &pipeline("PUBLISH news 2"));
+    world.run_until_idle();
+    world.release_held();
+    world.run_for(MS * 1_000);
+    assert_eq!(messages(&mut world, reader), ["1", "2"]);
+}
+
 /// The replies to `GET flag; GET data`, if the request for the flag arrives only after both have changed.
 fn read_flag_and_data(config: Config) -> String {
     let mut world = World::cluster_with(3, Config { shards: 3, ..config });

@@ -254,6 +254,10 @@ impl PoolWorkload for Commands {
         let was_refused = std::mem::take(&mut worker.was_refused);
         call.outcome = match kind {
             Some(ErrorKind::Unknown) => Outcome::Unknown,
+            // A SWAPDB that is alone in its transaction has its own error.
+            None if matches!(frame.elements(), Some([only]) if only.error_kind() == Some(ErrorKind::Unknown)) => {
+                Outcome::Unknown
+            }
             Some(kind) if kind.is_retryable() || was_refused || is_full => Outcome::Rejected,
             None if frame == Frame::NullArray && call.watch.is_some() => Outcome::Rejected,
             _ => Outcome::Done(now, call.request.action.normalize(&frame)),

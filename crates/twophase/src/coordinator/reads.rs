@@ -45,6 +45,8 @@ pub(super) struct PendingRead {
     read: ReadId,
     parts: BTreeMap<GroupId, Part>,
     deadline: Time,
+    /// The deferred results of the current attempt are awaited until then, also beyond the deadline.
+    loading_until: Time,
     next: Time,
     /// The number of attempts that timed out on locks. Other failures use up `tries_left`.
     waits: u32,
@@ -59,6 +61,14 @@ pub(super) struct PendingRead {
     /// Whether all shards have replied, and their windows are released.
     is_released: bool,
     was_refused: bool,
+}
+
+impl PendingRead {
+    /// The time at which the read is given up.
+    fn end(&self) -> Time {
+        let is_loading = self.is_released && self.replies.values().any(|window| window.result.is_none());
+        if is_loading { self.deadline.max(self.loading_until) } else { self.deadline }
+    }
 }
 
 /// The window and the result that a shard has reported.
@@ -95,6 +105,7 @@ impl Coordinator {
             read,
             parts,
             deadline,
+            loading_until: now,
             next: now,
             waits: 0,
             tries_left: tries,
@@ -116,7 +127,7 @@ impl Coordinator {
         if pending.next > now {
             return;
         }
-        if now >= pending.deadline {
+        if now >= pending.end() {
             self.end_read(ticket, out);
             return out.push(Effect::Done { ticket, outcome: Outcome::TryAgain });
         }
@@ -126,7 +137,7 @@ impl Coordinator {
             base::mark!("deferred_read_is_lost");
             return self.retry_read(now, ticket, false, out);
         }
-        pending.next = (now + self.config.resend_every).min(pending.deadline);
+        pending.next = (now + self.config.resend_every).min(pending.end());
         self.timers.insert((pending.next, Timer::Read(ticket)));
         let pending = &self.reads[&ticket];
         let shards = pending.can_defer.then_some(pending.parts.len() as u32);
@@ -176,7 +187,7 @@ impl Coordinator {
         }
         if pending.is_released {
             // The shards fail their queries if those make no progress.
-            pending.deadline = pending.deadline.max(now + self.config.resend_every * SILENT_INTERVALS_MAX);
+            pending.loading_until = now + self.config.resend_every * SILENT_INTERVALS_MAX;
         } else if !self.release_windows(now, ticket, out) {
             base::mark!("windows_do_not_overlap");
             return self.retry_read(now, ticket, false, out);

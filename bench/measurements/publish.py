@@ -17,7 +17,9 @@ from .tables import Ratio, median_cell, say, table
 PAGE = ROOT / "docs/performance.md"
 SECTIONS = ("run", "one node", "three nodes", "latency", "etcd", "memory", "failover")
 # The parts that fill the rest of the page, after those sections.
-PAGE_PARTS = ("zones", "reads", "idle", "cold", "threads", "search-writes", "search-builds", "search-scale", "search-vectors")
+PAGE_PARTS = (
+    "zones", "reads", "leases", "idle", "cold", "threads", "search-writes", "search-builds", "search-scale", "search-vectors"
+)
 # The loads that the READMEs repeat.
 HEADLINES = ("SET", "SET, pipelines of 16", "GET", "GET, pipelines of 16", "script", "MGET of 10 keys", BULLMQ)
 READMES = {

@@ -38,8 +38,12 @@ mod remap;
 mod report;
 /// Reads an RDB stream and sends its keys.
 mod run;
+/// The origin's settings and users that the target lacks.
+mod settings;
 /// Saved progress.
 mod state;
+/// Compares a running server with its copy.
+mod verify;
 
 use self::arguments::Import;
 use crate::Exit;

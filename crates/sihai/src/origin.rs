@@ -153,6 +153,13 @@ impl Origin {
     }
 }
 
+/// Whether the server at the other end has a replica that announces no port, as an import does.
+pub fn is_followed(connection: &mut Connection) -> Result<bool, Failure> {
+    let reply = connection.execute(&[b"INFO", b"replication"])?;
+    let text = String::from_utf8_lossy(reply.as_bytes().unwrap_or_default());
+    Ok(text.lines().any(|line| line.starts_with("slave") && line.contains(",port=0,")))
+}
+
 /// The value of a field in INFO output.
 fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))

@@ -120,6 +120,10 @@ const MAGIC_VALKEY_COMPRESSED: &[u8; 3] = b"VCS";
 
 /// Opcodes share the first byte of an item with the value types, which are far lower.
 pub(super) mod opcodes {
+    /// Redis Enterprise's access time of the next key in memory.
+    pub const ENTERPRISE_ACCESS: u8 = 107;
+    /// Redis Enterprise's slot of the following keys.
+    pub const ENTERPRISE_SLOT: u8 = 121;
     /// The definition of a hash template; only in files of Redis.
     pub const TEMPLATE: u8 = 242;
     /// A command that arrived during a forkless sync; only in files of Valkey.

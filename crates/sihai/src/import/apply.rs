@@ -1,7 +1,7 @@
 //! Applies one origin's replication stream to the target, in order.
 //!
-//! Transactions and scripts arrive as their individual commands, and each is applied separately. If one can't
-//! be applied, following ends, because the copy would be inexact.
+//! The commands of a transaction or script are applied one by one, but only once all have arrived. If a
+//! command can't be applied, following ends, because the copy would be inexact.
 
 use super::DbMapping;
 use super::cluster::{self, Master};
@@ -9,6 +9,7 @@ use super::deadlines::{Change, Deadlines, Pass};
 use super::dialect::{Dialect, field_args};
 use super::list_move::ListMove;
 use super::remap::{number, remap};
+use super::report::inexact;
 use crate::load::plan::{Command, RestorePlan, to_command};
 use crate::load::sender::Target;
 use base::UnixMillis;
@@ -24,8 +25,6 @@ use std::ops::Range;
 /// How many expiry times are read or set in one round trip, and how many keys one SCAN asks for.
 const BATCH_KEYS: usize = 1000;
 
-const INEXACT: &str = "The copy is no longer exact: start over with --replace";
-
 /// The state that the initial copy passes on to following.
 #[derive(Debug, Default)]
 pub struct Tracking {
@@ -35,6 +34,9 @@ pub struct Tracking {
     pub dialect: Dialect,
     /// The target's databases that were written to.
     pub databases: BTreeSet<u64>,
+    /// The database that is selected when the origin's stream begins. A replica passes its master's stream
+    /// on, and sends no SELECT of its own.
+    pub first_database: u64,
     /// How far the target's clock is ahead of this machine's.
     ahead_ms: u64,
 }
@@ -62,8 +64,8 @@ pub struct Applier<'a> {
     pub applied: u64,
     /// Lines that name skipped keys, until the caller takes them.
     pub skipped: Vec<String>,
-    /// Whether the stream is between MULTI and EXEC.
-    pub is_in_transaction: bool,
+    /// The commands since a MULTI whose EXEC hasn't arrived yet.
+    transaction: Option<Vec<Command>>,
     target: &'a Target,
     /// Opened when it is first needed, and again after an error.
     connection: Option<Connection>,
@@ -87,15 +89,15 @@ impl<'a> Applier<'a> {
     ) -> Self {
         tracking.deadlines.begin_following();
         Self {
+            database: tracking.first_database,
             tracking,
             applied: 0,
             skipped: Vec::new(),
-            is_in_transaction: false,
+            transaction: None,
             target,
             connection: None,
             mapping,
             master,
-            database: 0,
             selected: None,
             queued: Vec::new(),
         }
@@ -111,11 +113,16 @@ impl<'a> Applier<'a> {
             let Some((frame, taken)) = found else { break };
             at += taken;
             let args = frame.elements().unwrap_or_default().iter().filter_map(Frame::as_bytes);
-            translated = self.translate(args.map(<[u8]>::to_vec).collect());
+            translated = self.receive(args.map(<[u8]>::to_vec).collect());
         }
         self.flush()?;
         self.check_lapse()?;
         translated.map(|()| at)
+    }
+
+    /// Whether the stream is between MULTI and EXEC.
+    pub fn is_in_transaction(&self) -> bool {
+        self.transaction.is_some()
     }
 
     /// Advances the running pass over the expiry times.
@@ -136,9 +143,21 @@ impl<'a> Applier<'a> {
     fn check_lapse(&self) -> Result<(), String> {
         if self.tracking.deadlines.has_lapsed(self.tracking.now()) {
             let address = &self.target.address;
-            return Err(format!(
-                "the import was held up for minutes, so keys may have expired at {address} that the origin has kept. {INEXACT}"
-            ));
+            return Err(inexact(format!(
+                "the import was held up for minutes, so keys may have expired at {address} that the origin has kept"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Takes the origin's next command. That of a transaction is kept until its EXEC.
+    fn receive(&mut self, command: Command) -> Result<(), String> {
+        let is = |name: &[u8]| command.first().is_some_and(|first| first.eq_ignore_ascii_case(name));
+        match &mut self.transaction {
+            None if is(b"MULTI") => self.transaction = Some(Vec::new()),
+            None => self.translate(command)?,
+            Some(commands) if !is(b"EXEC") => commands.push(command),
+            Some(_) => self.transaction.take().into_iter().flatten().try_for_each(|it| self.translate(it))?,
         }
         Ok(())
     }
@@ -151,10 +170,8 @@ impl<'a> Applier<'a> {
                 self.database = command.get(1).and_then(|arg| number(arg)).unwrap_or(self.database);
                 return Ok(());
             }
-            (b"MULTI", _) => self.is_in_transaction = true,
-            (b"EXEC", _) => self.is_in_transaction = false,
             (b"RESTORE-ASKING", Some(master)) => {
-                return Err(format!("{}. {INEXACT}", cluster::resharded(&master.origin.address)));
+                return Err(inexact(cluster::resharded(&master.origin.address)));
             }
             _ => {}
         }
@@ -162,7 +179,7 @@ impl<'a> Applier<'a> {
         for command in commands {
             let now = self.tracking.now();
             let translated = self.tracking.dialect.translate(self.database, command, now);
-            let translated = translated.map_err(|error| format!("{error}. {INEXACT}"))?;
+            let translated = translated.map_err(inexact)?;
             self.skipped.extend(translated.skipped);
             for command in translated.commands {
                 self.queue(database, command, now)?;
@@ -216,7 +233,7 @@ impl<'a> Applier<'a> {
     /// A dump may hold expiry times of fields, and be larger than one write.
     fn queue_restore(&mut self, database: u64, mut command: Command, now: UnixMillis) -> Result<(), String> {
         let value = keyspace::rdb::read_any_dump(&command[3])
-            .map_err(|error| format!("RESTORE {} can't be read: {error}. {INEXACT}", quoted(&command[1])))?;
+            .map_err(|error| inexact(format!("RESTORE {} can't be read: {error}", quoted(&command[1]))))?;
         let expires_at = number(&command[2]).filter(|at| *at > 0).map(UnixMillis);
         let mut key =
             Key { database, key: command.swap_remove(1), value, expires_at, idle_s: None, frequency: None };
@@ -274,7 +291,7 @@ impl<'a> Applier<'a> {
                 true,
             )?;
             let Some([Frame::Bulk(next), Frame::Array(keys)]) = page[0].elements() else {
-                return Err(format!("{} gave no page of keys for SCAN. {INEXACT}", self.target.address));
+                return Err(inexact(format!("{} gave no page of keys for SCAN", self.target.address)));
             };
             for key in keys
                 .iter()
@@ -338,9 +355,9 @@ impl<'a> Applier<'a> {
         retry(|deadline| {
             let left = &commands[replies.len()..];
             let mut received = connection.call_all(left).map_err(|error| {
-                Failure::permanent(format!(
-                    "the connection to {address} broke while changes were applied: {error}. {INEXACT}"
-                ))
+                Failure::permanent(inexact(format!(
+                    "the connection to {address} broke while changes were applied: {error}"
+                )))
             })?;
             let failure = left.iter().zip(&received).enumerate().find_map(|(at, (command, reply))| {
                 Some((at, reply.error().filter(|error| !is_harmless(command, error))?))
@@ -353,7 +370,7 @@ impl<'a> Applier<'a> {
             let repeatable = idempotent && ErrorKind::of(&error).is_transient()
                 || received[at..].iter().all(is_unexecuted);
             let command = quoted(&left[at][..left[at].len().min(2)].join(&b' '));
-            let message = format!("{command} was refused by {address}: {error}. {INEXACT}");
+            let message = inexact(format!("{command} was refused by {address}: {error}"));
             if at > 0 {
                 deadline.renew();
             }

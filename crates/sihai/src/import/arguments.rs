@@ -11,7 +11,8 @@ Examples:
   sihai import /var/lib/redis/appendonlydir
   redis-cli -h 10.0.0.9 --rdb - | sihai import -
   sihai import --from redis://10.0.0.9:6379
-  sihai import --from redis://10.0.0.9:6379/3 --into 0 --follow";
+  sihai import --from redis://10.0.0.9:6379/3 --into 0 --follow
+  sihai import --from redis://10.0.0.9:6379 --verify";
 
 /// Imports the keys of a Redis file, or of a running Redis or Redis Cluster, while the cluster serves.
 ///
@@ -54,6 +55,10 @@ pub struct Import {
     /// short TTL reads as up to 10 minutes; the true times are set at the end.
     #[arg(long, requires = "from", conflicts_with = "dry_run")]
     pub follow: bool,
+    /// Copy nothing, but compare the keys of the origin and the target while both serve. The exit status is 3
+    /// if they differ.
+    #[arg(long, requires = "from", conflicts_with_all = ["follow", "dry_run", "replace", "skip_existing"])]
+    pub verify: bool,
     /// The node to connect to, and the credentials.
     #[command(flatten)]
     pub asked: NodeArgs,

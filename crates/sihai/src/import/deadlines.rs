@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 /// How far expiry times are postponed during the initial copy, when no pass runs.
-const COPY_POSTPONE_MS: u64 = 24 * 3_600_000;
+pub const COPY_POSTPONE_MS: u64 = 24 * 3_600_000;
 /// How far they are postponed while changes are followed.
 const POSTPONE_MS: u64 = 10 * 60_000;
 /// A pass postpones a time that is nearer than this.

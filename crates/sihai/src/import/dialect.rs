@@ -39,6 +39,8 @@ const FOREIGN_WRITES: [&[u8]; 14] = [
 pub struct Dialect {
     /// Names of keys that were skipped, in any database. A name may hold an ordinary value by now.
     skipped: BTreeSet<Vec<u8>>,
+    /// The databases and keys of the filters whose changes are skipped.
+    named_filters: BTreeSet<(u64, Vec<u8>)>,
     /// Whether the user has been told that the messages of IDMPAUTO aren't remembered.
     has_warned_of_digests: bool,
 }
@@ -78,6 +80,25 @@ impl Dialect {
             (name, [key, ..]) if FOREIGN_WRITES.contains(&name) || is_of_other_module(name) => {
                 let reason = format!("written by {}, a command that Sihai lacks", quoted(name));
                 return Ok(Translated { commands: Vec::new(), skipped: self.skip(database, key, &reason) });
+            }
+            // Valkey's filters hash differently, and it doesn't pass on the items that one seems to have. A
+            // copy would lack those.
+            (name, [key, options @ ..])
+                if name.starts_with(b"BF.")
+                    && (self.skipped.contains(key) || is_seeded_insert(name, options)) =>
+            {
+                self.skipped.insert(key.clone());
+                let skipped = self.named_filters.insert((database, key.clone())).then(|| {
+                    format!(
+                        "NOT taken: {} of database {database}, a Bloom filter that can't be copied",
+                        quoted(key)
+                    )
+                });
+                return Ok(Translated { commands: Vec::new(), skipped });
+            }
+            // Only Valkey has this option.
+            (b"MOVE", [key, into, replace]) if replace.eq_ignore_ascii_case(b"replace") => {
+                vec![to_command(&[b"COPY", key, key, b"DB", into, b"REPLACE"]), to_command(&[b"DEL", key])]
             }
             (b"RESTORE" | b"RESTORE-ASKING", [key, _, dump, ..])
                 if let Some(reason) = rdb::unsupported_value(dump) =>
@@ -235,6 +256,12 @@ fn restore(mut command: Command, now: UnixMillis) -> Command {
 
 fn is_of_other_module(name: &[u8]) -> bool {
     name.contains(&b'.') && !name.starts_with(b"JSON.") && !name.starts_with(b"BF.")
+}
+
+/// Whether this is the command with which Valkey replicates the creation of a Bloom filter.
+fn is_seeded_insert(name: &[u8], arguments: &[Vec<u8>]) -> bool {
+    let mut options = arguments.iter().take_while(|it| !it.eq_ignore_ascii_case(b"items"));
+    name == b"BF.INSERT" && options.any(|it| it.eq_ignore_ascii_case(b"seed"))
 }
 
 /// FUNCTION RESTORE becomes FUNCTION LOAD, which doesn't depend on the version of a dump.

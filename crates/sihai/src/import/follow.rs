@@ -6,6 +6,7 @@
 use super::apply::Applier;
 use super::deadlines::{PASS_EVERY_MS, Pass};
 use super::live::Shared;
+use super::report::inexact;
 use crate::origin::{FullSync, Origin};
 use crate::progress::Progress;
 use client::human::grouped;
@@ -123,17 +124,16 @@ impl Stream<'_, '_> {
     /// Applies the changes that arrive within the read timeout, and one step of a running pass. Returns
     /// whether none arrived.
     fn advance(&mut self) -> Result<bool, String> {
-        let broke = |error| format!("the connection to the origin broke: {error}");
+        let broke = |error| inexact(format!("the connection to the origin broke: {error}"));
         let is_in_pass = self.applier.tracking.deadlines.is_in_pass();
         let timeout = if is_in_pass { READ_TIMEOUT_IN_PASS } else { READ_TIMEOUT };
         self.sync.connection.set_read_timeout(timeout).map_err(broke)?;
         let is_idle = match self.sync.connection.receive_some(&mut self.chunk) {
             Ok(0) => {
-                return Err(format!(
-                    "the origin hung up at offset {}; all that it had sent is applied ({} commands)",
-                    self.offset,
-                    grouped(self.applier.applied)
-                ));
+                let (offset, applied) = (self.offset, grouped(self.applier.applied));
+                return Err(inexact(format!(
+                    "the origin hung up at offset {offset}; its complete transactions are applied ({applied} commands)"
+                )));
             }
             Ok(count) => {
                 self.input.extend_from_slice(&self.chunk[..count]);
@@ -181,7 +181,7 @@ impl Stream<'_, '_> {
                         && (1..BACKLOG_BYTES_MIN).contains(&(self.offset - before))
                 }
             };
-            if is_done && !self.applier.is_in_transaction {
+            if is_done && !self.applier.is_in_transaction() {
                 break;
             }
             if is_idle && self.received_at.max(began).elapsed() > RETRY_TIMEOUT {

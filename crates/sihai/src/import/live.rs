@@ -8,7 +8,9 @@ use super::arguments::Import;
 use super::cluster::{self, Master};
 use super::follow::{self, Acknowledger};
 use super::modes::AvailableTargets;
+use super::report::START_OVER;
 use super::run::Run;
+use super::{settings, verify};
 use crate::Exit;
 use crate::load::Counts;
 use crate::load::sender::Target;
@@ -104,6 +106,9 @@ impl Shared {
 pub fn import(arguments: &Import, target: &Target, url: &str) -> Result<Exit, String> {
     let origin = origin_of(arguments, url)?;
     let mapping = DbMapping { only: arguments.db.or(origin.database), into: arguments.into };
+    if arguments.verify {
+        return verify::run(&origin, target, mapping);
+    }
     // Without a target, this fails before an origin is made to fork.
     let available = if arguments.dry_run { None } else { AvailableTargets::of(target, mapping)? };
     let mut connection = origin.connect()?;
@@ -111,6 +116,8 @@ pub fn import(arguments: &Import, target: &Target, url: &str) -> Result<Exit, St
     if masters.is_none() {
         super::report::warn_of_cluster_detection((!arguments.dry_run).then_some(target));
     }
+    let master_count = masters.as_ref().map_or(1, Vec::len);
+    settings::report(&origin, &mut connection, master_count, (!arguments.dry_run).then_some(target))?;
     if let Some(available) = available.filter(AvailableTargets::are_likely) {
         let origins = masters.iter().flatten().map(|master| &master.origin);
         for origin in origins.chain(masters.is_none().then_some(&origin)) {
@@ -121,7 +128,7 @@ pub fn import(arguments: &Import, target: &Target, url: &str) -> Result<Exit, St
         // The origin may have closed the idle one.
         connection = origin.connect()?;
     }
-    let shared = Shared::new(masters.as_ref().map_or(1, Vec::len));
+    let shared = Shared::new(master_count);
     let import = LiveImport { arguments, target, mapping, shared: &shared };
     match &masters {
         None => import.copy(&origin, connection, None).unwrap_or_else(|error| shared.fail(error)),
@@ -181,7 +188,7 @@ impl LiveImport<'_> {
             eprintln!("NOT taken: any keys of the {slots} slots for which that node knows no master");
             self.shared.mark_incomplete();
         }
-        let moved = |change| self.shared.fail(format!("{change}.\nNOT complete: start over with --replace"));
+        let moved = |change| self.shared.fail(format!("{change}.\nNOT complete: {START_OVER}"));
         std::thread::scope(|scope| {
             // The channel closes when the last copy has ended.
             let (running, ended) = channel::<()>();

@@ -22,7 +22,7 @@ pub fn remap(mapping: DbMapping, from: u64, command: Command) -> Result<(u64, Ve
         _ if target.is_none() => Vec::new(),
         b"flushdb" if mapping.merges() => {
             return Err(format!(
-                "The origin has flushed its database {from}, and --into has put the keys of several databases into one, where they can't be told apart. Start over with --replace, and name one database with --db"
+                "The origin has flushed its database {from}, and --into has put the keys of several databases into one, where they can't be told apart. Empty the copy, and import one database with --db"
             ));
         }
         // The keys may be on several shards, and each can be handled separately.

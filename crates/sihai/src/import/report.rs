@@ -11,6 +11,15 @@ const INDEX_MODULE: &str = "ft_index0";
 /// The advice for an index that wasn't imported.
 pub const CREATE_INDEXES: &str = "Send FT.CREATE and FT.ALIASADD again: Sihai indexes the imported keys";
 
+/// The advice after a copy of a running server has failed. `--replace` would keep the keys that the origin
+/// has deleted meanwhile.
+pub const START_OVER: &str = "empty the copied databases of the target with FLUSHDB, and import again";
+
+/// The error for a copy that no longer equals its origin, for this reason.
+pub fn inexact(reason: impl std::fmt::Display) -> String {
+    format!("{reason}. The copy is no longer exact: {START_OVER}")
+}
+
 /// The line that names a skipped item of a file.
 pub fn skipped_line(skipped: &Skipped) -> String {
     let what = match skipped {

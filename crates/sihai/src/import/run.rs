@@ -3,7 +3,8 @@
 
 use super::apply::Tracking;
 use super::live::Shared;
-use super::report::{skipped_line, unreadable};
+use super::remap::number;
+use super::report::{START_OVER, skipped_line, unreadable};
 use super::state::{Fingerprint, State};
 use super::{DbMapping, limit};
 use crate::load::Counts;
@@ -212,7 +213,11 @@ impl<'a> Run<'a> {
                 "The source has left out the messages that idempotent XADD remembers, in {} of its streams",
                 client::human::printable(&String::from_utf8_lossy(&value))
             ),
-            Item::Aux { .. } => {}
+            Item::Aux { name, value } => {
+                if let Some(tracking) = self.tracking.as_mut().filter(|_| name == b"repl-stream-db") {
+                    tracking.first_database = number(&value).unwrap_or(0);
+                }
+            }
             Item::Function(source) => self.load_library(&source)?,
             Item::Skipped(skipped) => {
                 match skipped.key() {
@@ -429,7 +434,7 @@ impl<'a> Run<'a> {
             _ if self.is_source_bad => "",
             (_, Some(_), _) => " Run the same command again to resume.",
             (_, None, None) => " Progress isn't saved for a pipe without --state: start over with --replace.",
-            (_, None, Some(_)) => " A copy of a running Redis can't be resumed: start over with --replace.",
+            (_, None, Some(_)) => &format!(" A copy of a running Redis can't be resumed: {START_OVER}."),
         };
         format!("{message}.\nNOT complete: {}{more}.{advice}{unsaved}", self.counts.describe())
     }

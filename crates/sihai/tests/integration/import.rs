@@ -7,6 +7,7 @@ mod following;
 mod newest;
 mod restoring;
 mod sending;
+mod verifying;
 
 use crate::common;
 use crate::common::{Dir, Node, Ports, RunOutput, run};

@@ -276,6 +276,7 @@ fn read_step(state: State, templates: &Templates, from: &mut &[u8]) -> Result<St
             }
             Step::Hint
         }
+        opcodes::ENTERPRISE_ACCESS | opcodes::ENTERPRISE_SLOT => read_number(from).map(|_| Step::Hint)?,
         opcodes::SIZES => {
             for _ in 0..2 {
                 read_number(from)?;

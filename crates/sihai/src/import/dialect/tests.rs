@@ -55,6 +55,22 @@ fn a_skipped_key_is_named_once_and_replaces_the_key_it_is_renamed_to() {
 }
 
 #[test]
+fn no_empty_filter_takes_the_place_of_a_skipped_one() {
+    let mut dialect = Dialect::default();
+    let named =
+        |key| Some(format!("NOT taken: \"{key}\" of database 0, a Bloom filter that can't be copied"));
+    let creation = "BF.INSERT new CAPACITY 100 ERROR 0.01 TIGHTENING 0.5 SEED s EXPANSION 2 ITEMS a";
+    assert_eq!(translate(&mut dialect, creation), Ok((String::new(), named("new"))));
+    assert_eq!(translate(&mut dialect, "BF.ADD new b"), Ok((String::new(), None)));
+    dialect.mark_skipped(b"old");
+    assert_eq!(translate(&mut dialect, "BF.MADD old b"), Ok((String::new(), named("old"))));
+    assert_eq!(
+        translate(&mut dialect, "BF.INSERT own ITEMS seed"),
+        Ok(("BF.INSERT own ITEMS seed".into(), None))
+    );
+}
+
+#[test]
 fn a_search_index_is_reported_and_is_no_key() {
     let mut dialect = Dialect::default();
     let (commands, line) = translate(&mut dialect, "_FT._CREATEIFNX a SCHEMA b TEXT").expect("it is valid");

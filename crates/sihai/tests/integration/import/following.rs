@@ -170,6 +170,52 @@ fn a_redis_is_copied_and_followed() {
     assert_eq!(fixture.call_in(3, &["DBSIZE"]), Frame::Integer(2), "the long list, and the new set");
 }
 
+/// Puts raw items behind the header of an RDB file, whose checksum is then left out.
+fn with_items(file: &[u8], items: &[u8]) -> Vec<u8> {
+    [&file[..9], items, &file[9..file.len() - 8], &[0; 8]].concat()
+}
+
+#[test]
+fn the_stream_of_a_replica_begins_in_the_database_that_its_snapshot_names() {
+    let fixture = Fixture::new("follow-replica");
+    let file = with_items(&file_of(&[key(0, "k", string("zero"))]), b"\xfa\x0erepl-stream-db\xc0\x03");
+    let (url, served) = origin(|| file, |replica| replica.send(&["SET k three"]), None);
+    fixture.import(&["--from", &url, "--follow"]);
+    served.join().expect("it served");
+    assert_eq!(
+        [0, 3].map(|database| fixture.call_in(database, &["GET", "k"])),
+        [bulk("zero"), bulk("three")]
+    );
+}
+
+#[test]
+fn the_hints_of_redis_enterprise_are_passed_over() {
+    let fixture = Fixture::new("import-enterprise");
+    let path =
+        fixture.file("dump.rdb", &with_items(&file_of(&[key(0, "k", string("v"))]), &[121, 0x41, 7, 107, 9]));
+    assert_eq!((fixture.import(&[&path]).code, fixture.call(&["GET", "k"])), (Some(0), bulk("v")));
+}
+
+#[test]
+fn nothing_of_a_transaction_is_applied_if_the_link_is_cut_inside_it() {
+    let fixture = Fixture::new("follow-cut");
+    let keys = [key(0, "a", string("100")), key(0, "b", string("100"))];
+    let changes = ["MULTI", "DECRBY a 1", "INCRBY b 1", "EXEC", "MULTI", "DECRBY a 10"];
+    let output = follow(&fixture, &keys, &changes, &[]);
+    assert!(output.contains("no longer exact"), "{output}");
+    assert_eq!(fixture.call(&["MGET", "a", "b"]), Frame::Array(vec![bulk("99"), bulk("101")]));
+}
+
+#[test]
+fn a_move_that_replaces_its_destination_is_followed() {
+    let (fixture, soon) = (Fixture::new("follow-move"), in_a_minute());
+    let keys =
+        [Key { expires_at: Some(soon), ..key(0, "k", string("moved")) }, key(2, "k", string("replaced"))];
+    follow(&fixture, &keys, &["MOVE k 2 REPLACE"], &[]);
+    assert_eq!([0, 2].map(|database| fixture.call_in(database, &["GET", "k"])), [Frame::Null, bulk("moved")]);
+    assert_eq!(fixture.call_in(2, &["PEXPIRETIME", "k"]), integer(soon));
+}
+
 #[test]
 fn a_followed_flushall_empties_the_copied_databases_of_all_modes_and_no_others() {
     let fixture = Fixture::new("follow-flushall");

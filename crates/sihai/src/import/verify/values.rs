@@ -1,0 +1,94 @@
+//! Decides whether the origin's version of a key and the target's are equal.
+//!
+//! Two servers encode one value differently, so the values are compared after parsing. What each server keeps
+//! for itself doesn't count: the order of a hash or set, the times of a stream's consumers, and the cached
+//! estimate of a HyperLogLog.
+
+use super::side::Version;
+use crate::import::deadlines::COPY_POSTPONE_MS;
+use base::UnixMillis;
+use keyspace::rdb::{Value, read_any_dump};
+use std::ops::{Range, RangeInclusive};
+
+/// The first bytes of a HyperLogLog, and the place of its cached estimate.
+const HYPERLOGLOG_MAGIC: &[u8] = b"HYLL";
+const CACHED_ESTIMATE: Range<usize> = 8..16;
+
+/// How far a server's TIME and PTTL may disagree on the present time.
+const TOLERANCE_MS: u64 = 250;
+
+/// The result of comparing a key once.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The versions are equal.
+    Equal,
+    /// They differ, for this reason. The checksum changes whenever one of the two values does.
+    Differs { checksum: u32, reason: &'static str },
+}
+
+/// Compares two versions. If the origin `is_followed`, the copy's expiry times may be postponed.
+pub fn compare(original: &Version, copy: &Version, is_followed: bool) -> Verdict {
+    let postponed_max = is_followed.then_some(copy.read_at + COPY_POSTPONE_MS);
+    let Err(reason) = check(original, copy, postponed_max) else { return Verdict::Equal };
+    let dumps = [original, copy].into_iter().filter_map(|version| version.dump.as_ref());
+    Verdict::Differs { checksum: dumps.fold(0, |sum, dump| crc32c::crc32c_append(sum, dump)), reason }
+}
+
+fn check(original: &Version, copy: &Version, postponed_max: Option<u64>) -> Result<(), &'static str> {
+    let (one, other) = match (&original.dump, &copy.dump) {
+        (None, None) => return Ok(()),
+        (Some(_), None) => return Err("which the target lacks"),
+        (None, Some(_)) => return Err("which only the target has"),
+        (Some(one), Some(other)) => (read_any_dump(one), read_any_dump(other)),
+    };
+    let (Ok(mut one), Ok(mut other)) = (one, other) else { return Err("whose value Sihai can't hold") };
+    let field_times = normalize(&mut one).into_iter().zip(normalize(&mut other));
+    if one != other {
+        return Err("whose value differs");
+    }
+    let exactly = |time: Option<UnixMillis>| time.map(|at| at.0..=at.0);
+    let mut times = field_times.map(|(one, other)| (exactly(one), exactly(other)));
+    if !times.all(|(one, other)| is_same_time(one, other, postponed_max)) {
+        return Err("whose fields have other expiry times");
+    }
+    match is_same_time(original.expires_within.clone(), copy.expires_within.clone(), postponed_max) {
+        true => Ok(()),
+        false => Err("whose expiry time differs"),
+    }
+}
+
+/// Whether the copy's expiry time is the original's, or is postponed to at most `postponed_max`.
+fn is_same_time(
+    original: Option<RangeInclusive<u64>>,
+    copy: Option<RangeInclusive<u64>>,
+    postponed_max: Option<u64>,
+) -> bool {
+    let (Some(original), Some(copy)) = (&original, &copy) else { return original == copy };
+    let latest = postponed_max.unwrap_or(0).max(*original.end());
+    *original.start() <= copy.end() + TOLERANCE_MS && *copy.start() <= latest + TOLERANCE_MS
+}
+
+/// Removes what may differ between equal values. Returns the expiry times of a hash's fields, in their order.
+fn normalize(value: &mut Value) -> Vec<Option<UnixMillis>> {
+    match value {
+        Value::String(bytes) if bytes.starts_with(HYPERLOGLOG_MAGIC) => {
+            bytes.get_mut(CACHED_ESTIMATE).unwrap_or_default().fill(0)
+        }
+        Value::Set(members) => members.sort_unstable(),
+        Value::Hash(fields) => {
+            fields.sort_unstable_by(|one, other| one.field.cmp(&other.field));
+            return fields.iter_mut().map(|field| field.expires_at.take()).collect();
+        }
+        Value::Stream(stream) => {
+            (stream.deduplication, stream.recorded) = Default::default();
+            for group in &mut stream.groups {
+                // Redis 7.0 doesn't replicate this counter, so its own replicas differ in it too.
+                group.info.entries_read = None;
+                group.consumers.iter_mut().for_each(|it| (it.seen_at, it.active_at) = (UnixMillis(0), None));
+                group.pending.iter_mut().for_each(|(_, entry)| entry.delivered_at = UnixMillis(0));
+            }
+        }
+        Value::String(_) | Value::List(_) | Value::SortedSet(_) | Value::Json(_) | Value::Bloom(_) => {}
+    }
+    Vec::new()
+}

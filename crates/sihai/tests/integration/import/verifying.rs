@@ -1,0 +1,105 @@
+//! `--verify` finds every difference, and an import names the settings and users that it leaves behind.
+
+use super::following::spawn_follower;
+use super::{Fixture, file_of, mixed};
+use crate::common::{RunOutput, bulk, ok, wait_for};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Sends commands whose arguments have no spaces.
+fn send(fixture: &Fixture, database: u64, commands: &[&str]) {
+    for command in commands {
+        let reply = fixture.call_in(database, &Vec::from_iter(command.split(' ')));
+        assert_eq!(reply.error(), None, "{command}");
+    }
+}
+
+fn import_from(target: &Fixture, origin: &Fixture, flags: &[&str]) -> RunOutput {
+    target.import(&[&["--from", &format!("redis://{}", origin.address)], flags].concat())
+}
+
+#[test]
+fn a_verification_names_each_kind_of_difference() {
+    let (origin, target) = (Fixture::new("verified"), Fixture::new("verified-copy"));
+    assert_eq!(origin.import(&[&origin.file("dump.rdb", &file_of(&mixed()))]).code, Some(0));
+    send(
+        &origin,
+        0,
+        &["XADD x 1-1 f v", "XGROUP CREATE x g 0", "XREADGROUP GROUP g c STREAMS x >", "PFADD p a"],
+    );
+    assert_eq!(import_from(&target, &origin, &[]).code, Some(0));
+    // These change only what each server keeps for itself.
+    send(&target, 0, &["PFCOUNT p", "XREADGROUP GROUP g c STREAMS x >", "SREM set a", "SADD set a"]);
+    let equal = import_from(&target, &origin, &["--verify"]);
+    assert_eq!((equal.code, equal.out.trim()), (Some(0), "The copy equals the origin, which has 9 keys."));
+
+    send(&target, 0, &["DEL string", "PEXPIREAT volatile 33318451209000", "RPUSH list c", "XACK x g 1-1"]);
+    send(&target, 3, &["HPERSIST hash FIELDS 1 f"]);
+    send(&target, 7, &["SET extra 1"]);
+    let different = import_from(&target, &origin, &["--verify"]);
+    assert_eq!((different.code, different.out.trim()), (Some(3), "The origin has 9 keys. Different: 6."));
+    for line in [
+        r#""string" of database 0, which the target lacks"#,
+        r#""volatile" of database 0, whose expiry time differs"#,
+        r#""list" of database 0, whose value differs"#,
+        r#""x" of database 0, whose value differs"#,
+        r#""hash" of database 3, whose fields have other expiry times"#,
+        r#""extra" of database 7, which only the target has"#,
+    ] {
+        assert!(different.err.contains(&format!("DIFFERENT: {line}")), "{line}: {}", different.err);
+    }
+
+    let mapping = ["--db", "3", "--into", "5"];
+    assert_eq!(import_from(&target, &origin, &mapping).code, Some(0));
+    assert_eq!(import_from(&target, &origin, &[&mapping[..], &["--verify"]].concat()).code, Some(0));
+}
+
+#[test]
+fn a_key_that_is_being_followed_is_never_called_different() {
+    let (origin, target) = (Fixture::new("verified-live"), Fixture::new("verified-follower"));
+    send(&origin, 0, &["SET session user EX 100"]);
+    let mut follower = spawn_follower(&target, &format!("redis://{}", origin.address));
+    wait_for("the key is copied", || (target.call(&["GET", "session"]) == bulk("user")).then_some(()));
+    let is_done = AtomicBool::new(false);
+    let output = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let mut client = origin.node.client();
+            while !is_done.load(Ordering::Relaxed) {
+                client.call(&["INCR", "hits"]);
+                std::thread::sleep(std::time::Duration::from_millis(20));
+            }
+        });
+        let output = import_from(&target, &origin, &["--verify"]);
+        is_done.store(true, Ordering::Relaxed);
+        output
+    });
+    follower.kill().and_then(|()| follower.wait()).expect("it runs");
+    assert!(
+        !output.err.contains("DIFFERENT") && output.out.contains("An import follows"),
+        "{}{}",
+        output.out,
+        output.err
+    );
+}
+
+#[test]
+fn an_import_prints_the_commands_for_the_settings_and_users_that_the_target_lacks() {
+    let (origin, target) = (Fixture::new("configured"), Fixture::new("unconfigured"));
+    let setup = [
+        "CONFIG SET maxmemory-policy allkeys-lru notify-keyspace-events Ex",
+        "ACL SETUSER app on >secret ~app:* +get",
+    ];
+    send(&origin, 0, &setup);
+    let advice = |flags: &[&str]| -> Vec<String> {
+        let printed = import_from(&target, &origin, flags).err;
+        printed.lines().filter_map(|line| line.strip_prefix("  ")).map(String::from).collect()
+    };
+    let commands = advice(&[]);
+    assert_eq!((commands.len(), &advice(&["--dry-run"])), (3, &commands));
+    send(&target, 0, &Vec::from_iter(commands.iter().map(String::as_str)));
+    assert_eq!(target.call(&["AUTH", "app", "secret"]), ok());
+    assert_eq!(
+        target.call(&["CONFIG", "GET", "maxmemory-policy"]),
+        origin.call(&["CONFIG", "GET", "maxmemory-policy"])
+    );
+    assert_eq!(advice(&[]), Vec::<String>::new());
+}

@@ -22,6 +22,8 @@ mod deadlines;
 mod dialect;
 /// Reads an origin's replication stream.
 mod follow;
+/// The keys that an import has written.
+mod imported_keys;
 /// Files, pipes and gzip.
 mod input;
 /// The rate limit.

@@ -7,6 +7,7 @@ use super::DbMapping;
 use super::cluster::{self, Master};
 use super::deadlines::{Change, Deadlines, Pass};
 use super::dialect::{Dialect, field_args};
+use super::imported_keys::ImportedKeys;
 use super::list_move::ListMove;
 use super::remap::{number, remap};
 use super::report::inexact;
@@ -19,7 +20,6 @@ use client::retry::{Failure, retry};
 use keyspace::rdb::file::Key;
 use resp::{ErrorKind, Frame};
 use server::clock;
-use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// How many expiry times are read or set in one round trip, and how many keys one SCAN asks for.
@@ -32,8 +32,8 @@ pub struct Tracking {
     pub deadlines: Deadlines,
     /// Tracks the keys that were skipped.
     pub dialect: Dialect,
-    /// The target's databases that were written to.
-    pub databases: BTreeSet<u64>,
+    /// The keys that were written.
+    pub keys: ImportedKeys,
     /// The database that is selected when the origin's stream begins. A replica passes its master's stream
     /// on, and sends no SELECT of its own.
     pub first_database: u64,
@@ -191,19 +191,16 @@ impl<'a> Applier<'a> {
 
     fn queue(&mut self, database: u64, mut command: Command, now: UnixMillis) -> Result<(), String> {
         self.select(database);
-        if !matches!(&command[0][..], b"FLUSHALL" | b"FUNCTION" | b"PUBLISH" | b"SPUBLISH") {
-            self.tracking.databases.insert(database);
-        }
+        self.tracking.keys.track(database, &command);
         match (&command[0][..], &command[1..], self.master) {
-            (b"FLUSHDB", _, Some(master)) => return self.delete_keys_of(master, database),
-            // The target's FLUSHALL would empty its own databases too, and only those of one mode.
+            (b"FLUSHDB", ..) => return self.delete_imported_keys(database),
             (b"FLUSHALL", ..) => {
-                let mut databases = self.tracking.databases.clone().into_iter();
-                return databases
-                    .try_for_each(|database| self.queue(database, to_command(&[b"FLUSHDB"]), now));
-            }
-            (b"SWAPDB", others, _) | (b"MOVE", [_, others @ ..], _) | (b"COPY", [_, _, others @ ..], _) => {
-                self.tracking.databases.extend(others.iter().filter_map(|arg| number(arg)));
+                return self
+                    .tracking
+                    .keys
+                    .databases()
+                    .into_iter()
+                    .try_for_each(|it| self.delete_imported_keys(it));
             }
             // Every master gets its own copy of these, and the target has one set of libraries.
             (b"FUNCTION", [load, source], Some(_)) if load == b"LOAD" => {
@@ -213,7 +210,9 @@ impl<'a> Applier<'a> {
             (b"LMOVEM", ..) if let Some(block) = ListMove::parse(&command) => {
                 self.flush()?;
                 let replies = self.send(&[block.query()], true)?;
-                self.queued.extend(block.writes(&replies[0]));
+                let writes = block.writes(&replies[0]);
+                writes.iter().for_each(|write| self.tracking.keys.track(database, write));
+                self.queued.extend(writes);
                 return Ok(());
             }
             // The condition held at the origin, or the command wouldn't have been sent. The target has other
@@ -278,8 +277,8 @@ impl<'a> Applier<'a> {
         Ok((!fields.is_empty()).then(|| [command, fields].concat()))
     }
 
-    /// A flush of one master must leave the keys of the others.
-    fn delete_keys_of(&mut self, master: &Master, database: u64) -> Result<(), String> {
+    /// Applies a flush. It must leave the target's own keys, and those of a Redis Cluster's other masters.
+    fn delete_imported_keys(&mut self, database: u64) -> Result<(), String> {
         self.select(database);
         let mut cursor = b"0".to_vec();
         loop {
@@ -293,14 +292,13 @@ impl<'a> Applier<'a> {
             let Some([Frame::Bulk(next), Frame::Array(keys)]) = page[0].elements() else {
                 return Err(inexact(format!("{} gave no page of keys for SCAN", self.target.address)));
             };
-            for key in keys
-                .iter()
-                .filter_map(Frame::as_bytes)
-                .filter(|key| master.slots.contains(base::slot_of(key)))
-            {
-                self.queue(database, to_command(&[b"DEL", key]), self.tracking.now())?;
+            for key in keys.iter().filter_map(Frame::as_bytes) {
+                if self.tracking.keys.contains(database, key) {
+                    self.queue(database, to_command(&[b"DEL", key]), self.tracking.now())?;
+                }
             }
             if next == b"0" {
+                self.tracking.keys.clear(database);
                 return Ok(());
             }
             cursor.clone_from(next);

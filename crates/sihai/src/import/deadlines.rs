@@ -259,7 +259,6 @@ impl Deadlines {
                 let db_key = here(key);
                 fields.iter().for_each(|field| self.forget(&db_key, Some(field)));
             }
-            (b"FLUSHDB", _) => self.records.retain(|(of, _), _| *of != database),
             (b"RENAME" | b"RENAMENX", [from, to]) => self.transfer(&here(from), here(to), false),
             (b"COPY", [from, to, options @ ..]) => {
                 let named = options.iter().position(|arg| arg.eq_ignore_ascii_case(b"db"));

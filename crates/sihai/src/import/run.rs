@@ -244,7 +244,7 @@ impl<'a> Run<'a> {
                     super::report::warn_of_cluster_detection(self.pool.is_some().then_some(self.target));
                 }
                 if let Some(tracking) = &mut self.tracking {
-                    tracking.databases.insert(database);
+                    tracking.keys.insert(database, &key.key);
                     tracking.deadlines.postpone_key(tracking.now(), database, &mut key);
                 }
                 if key.expires_at.is_some_and(|at| at <= clock::wall()) {

@@ -217,13 +217,18 @@ fn a_move_that_replaces_its_destination_is_followed() {
 }
 
 #[test]
-fn a_followed_flushall_empties_the_copied_databases_of_all_modes_and_no_others() {
+fn a_followed_flushall_deletes_the_copied_keys_of_all_modes_and_no_others() {
     let fixture = Fixture::new("follow-flushall");
     fixture.call(&["DATABASE", "CREATE", "cache", "MODE", "available", "INDEX", "16"]);
-    fixture.call_in(9, &["SET", "own", "1"]);
+    [2, 9].into_iter().for_each(|database| _ = fixture.call_in(database, &["SET", "own", "1"]));
     let keys = [key(0, "a", string("v")), key(0, "b", string("v")), key(16, "c", string("v"))];
-    follow(&fixture, &keys, &["MOVE a 2", "COPY b b DB 3", "SWAPDB 0 4", "SELECT 9", "flushall"], &[]);
-    for (database, size) in [(0, 0), (2, 0), (3, 0), (4, 0), (16, 0), (9, 1)] {
+    follow(
+        &fixture,
+        &keys,
+        &["SADD s 1", "SUNIONSTORE u s", "MOVE a 2", "COPY b b DB 3", "SWAPDB 0 4", "SELECT 9", "flushall"],
+        &[],
+    );
+    for (database, size) in [(0, 0), (2, 1), (3, 0), (4, 0), (16, 0), (9, 1)] {
         assert_eq!(fixture.call_in(database, &["DBSIZE"]), Frame::Integer(size), "database {database}");
     }
 }

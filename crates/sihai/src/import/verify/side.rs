@@ -7,6 +7,9 @@ use client::retry::{Failure, retry};
 use resp::Frame;
 use std::ops::RangeInclusive;
 
+/// The next cursor unless the scan has ended, and the keys of one page.
+type Page = (Option<Vec<u8>>, Vec<Vec<u8>>);
+
 /// A connection to one server.
 pub struct Side {
     connection: Connection,
@@ -44,13 +47,8 @@ impl Side {
         Ok(reply.map_err(|error| Failure::broken(&self.address, &error))?.error().is_none())
     }
 
-    /// One page of a scan, and the next cursor unless the scan has ended.
-    pub fn scan(
-        &mut self,
-        database: u64,
-        cursor: &[u8],
-        options: &[&[u8]],
-    ) -> Result<(Option<Vec<u8>>, Vec<Vec<u8>>), String> {
+    /// Reads one page of a scan.
+    pub fn scan(&mut self, database: u64, cursor: &[u8], options: &[&[u8]]) -> Result<Page, String> {
         let scan = to_command(&[&[&b"SCAN"[..], cursor, b"COUNT", b"1000"], options].concat());
         let replies = self.query(database, vec![scan])?;
         let Some([Frame::Bulk(next), Frame::Array(keys)]) = replies[0].elements() else {

@@ -19,9 +19,12 @@ class NodeWithSentinelPort(Node):
 
 @contextlib.contextmanager
 def cluster(
-    directory: Path, settings: Mapping[str, str], shards: int, *, sentinel_ports: bool = False
+    directory: Path, settings: Mapping[str, str], shards: int, *, sentinel_ports: bool = False, in_cluster_mode: bool = False
 ) -> Iterator[list[Node]]:
-    """Three nodes with `settings` applied by CONFIG SET. The first leads a shard, and Sentinel names it."""
+    """Three nodes with `settings` applied by CONFIG SET. The first leads a shard, and Sentinel names it.
+
+    For applications `in_cluster_mode`, the first is a master of the slot map instead.
+    """
     with contextlib.ExitStack() as stack:
         if sentinel_ports:
             nodes = _start_with_sentinel_ports(stack, directory, shards)
@@ -33,6 +36,8 @@ def cluster(
         if shards > 1:
             wait_until_balanced(nodes)
         _, port = nodes[0].ask("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "sihai")
+        if in_cluster_mode:
+            port = nodes[0].ask("CLUSTER", "SLOTS")[0][2][1]
         yield sorted(nodes, key=lambda node: node.port != int(port))
 
 

@@ -4,7 +4,7 @@
 //! Every source becomes an RDB stream: a file (`input`), a replayed append-only file (`aof`), or a server's
 //! full sync to a replica (`live`, `cluster`). `run` reads it and hands its keys to `load`, and progress is
 //! saved next to a file (`state`). With `--follow`, the origin's replication stream comes next (`follow`,
-//! `apply`).
+//! `apply`, `link`).
 //!
 //! An import never overwrites a key unless asked to, and never exits with status 0 while data are missing.
 
@@ -20,6 +20,8 @@ mod cluster;
 mod deadlines;
 /// Commands of Redis and Valkey in one form.
 mod dialect;
+/// The memory that a dry run predicts.
+mod estimate;
 /// Reads an origin's replication stream.
 mod follow;
 /// The keys that an import has written.
@@ -28,11 +30,15 @@ mod imported_keys;
 mod input;
 /// The rate limit.
 mod limit;
+/// The connection that applies changes exactly once.
+mod link;
 /// LMOVEM of Redis 8.10.
 mod list_move;
 /// Copies running servers.
 mod live;
-/// Keys that available databases can't hold.
+/// The key that records an import's progress in the target.
+mod marker;
+/// The modes of the target's databases.
 mod modes;
 /// Rewrites commands for `--db` and `--into`.
 mod remap;
@@ -54,8 +60,9 @@ use crate::gateways::Gateways;
 use crate::load::evictions::Evictions;
 use crate::load::sender::{Existing, Target};
 use crate::progress::Progress;
+use estimate::Estimate;
 use input::Input;
-use modes::AvailableTargets;
+use modes::{AvailableTargets, Databases};
 use run::Run;
 use serde::{Deserialize, Serialize};
 use state::State;
@@ -84,36 +91,83 @@ impl DbMapping {
     }
 }
 
-/// Runs the import.
-pub fn run(arguments: &Import) -> Result<Exit, String> {
-    let (address, credentials) = (arguments.asked.addr.clone(), arguments.asked.credentials()?);
-    // A dry run needs no target.
-    let endpoint = if arguments.dry_run {
-        Endpoint::unchecked(&address)
-    } else {
-        Endpoint::discover(&address, &credentials)
-    };
-    let target = Target {
-        address,
-        gateways: Gateways::only(endpoint),
-        credentials,
-        existing: match (arguments.replace, arguments.skip_existing) {
+/// What an import of any source works with.
+struct Context<'a> {
+    arguments: &'a Import,
+    mapping: DbMapping,
+    target: Target,
+    /// Empty in a dry run.
+    databases: Databases,
+    /// Set in a dry run.
+    estimate: Option<Estimate>,
+}
+
+impl<'a> Context<'a> {
+    /// Asks the target about itself. Unless this is a dry run, it fails without a target, before any long
+    /// work.
+    fn new(arguments: &'a Import, mapping: DbMapping) -> Result<Self, String> {
+        let (address, credentials) = (arguments.asked.addr.clone(), arguments.asked.credentials()?);
+        let report = crate::query::fetch_report(&address, &credentials);
+        // A user may be allowed to write, but not to read the status.
+        let named = report
+            .as_ref()
+            .map_or_else(|_| Endpoint::unchecked(&address), |it| Endpoint::named(&address, it));
+        let existing = match (arguments.replace, arguments.skip_existing) {
             (true, _) => Existing::Replace,
             (false, true) => Existing::Keep,
             (false, false) => Existing::Fail,
-        },
-        resumed: false,
-    };
+        };
+        let mut target = Target {
+            address,
+            gateways: Gateways::only(named.clone()),
+            credentials,
+            existing,
+            resumed: false,
+        };
+        let databases = match arguments.dry_run {
+            true => Databases::default(),
+            false => Databases::of(&mut target.connect()?).map_err(|error| target.failed(&error))?,
+        };
+        if databases.allow_any_node(mapping) && !arguments.verify {
+            target.gateways = Gateways::of_cluster(&named, &target.credentials);
+        }
+        Ok(Self {
+            arguments,
+            mapping,
+            target,
+            databases,
+            estimate: arguments.dry_run.then(|| Estimate::new(report)),
+        })
+    }
+
+    /// The target, unless this is a dry run without one.
+    fn reachable_target(&self) -> Option<&Target> {
+        self.estimate.as_ref().is_none_or(Estimate::has_target).then_some(&self.target)
+    }
+}
+
+/// Runs the import.
+pub fn run(arguments: &Import) -> Result<Exit, String> {
+    if arguments.file.as_deref().is_some_and(client::url::is_url) {
+        return Err("FILE is a URL: to copy a running Redis, give it with --from".into());
+    }
+    let origin = arguments.from.as_ref().map(|url| live::origin_of(arguments, url)).transpose()?;
+    let only = arguments.db.or(origin.as_ref().and_then(|origin| origin.database));
+    let context = Context::new(arguments, DbMapping { only, into: arguments.into })?;
+    let target = &context.target;
     let evictions = || match arguments.dry_run {
         true => Evictions::default(),
         false => Evictions::count(target.gateways.current(), &target.credentials),
     };
     let before = evictions();
-    let exit = match (&arguments.file, &arguments.from) {
-        (Some(path), _) => import_file(arguments, target.clone(), path),
-        (None, Some(url)) => live::import(arguments, &target, url),
+    let exit = match (&arguments.file, &origin) {
+        (Some(path), _) => import_file(&context, path),
+        (None, Some(origin)) => live::import(&context, origin),
         (None, None) => Err("name a file, or a running Redis with --from".into()),
     }?;
+    if let Some(estimate) = context.estimate {
+        return Ok(if estimate.print(target) { exit } else { Exit::WithExceptions });
+    }
     let evicted @ 1.. = evictions().since(&before) else { return Ok(exit) };
     let keys = client::human::keys(evicted);
     println!(
@@ -122,16 +176,11 @@ pub fn run(arguments: &Import) -> Result<Exit, String> {
     Ok(if matches!(exit, Exit::Success) { Exit::WithExceptions } else { exit })
 }
 
-fn import_file(arguments: &Import, mut target: Target, path: &Path) -> Result<Exit, String> {
-    if client::url::is_url(path) {
-        return Err("FILE is a URL: to copy a running Redis, give it with --from".into());
-    }
+fn import_file(context: &Context<'_>, path: &Path) -> Result<Exit, String> {
+    let (arguments, mapping, mut target) = (context.arguments, context.mapping, context.target.clone());
     let began = Instant::now();
-    let mapping = DbMapping { only: arguments.db, into: arguments.into };
-    // This fails early without a target: replaying an append-only file takes long.
-    let available = if arguments.dry_run { None } else { AvailableTargets::of(&target, mapping)? };
     let mut input = Input::open(path, arguments.state.as_deref(), mapping)?;
-    match available {
+    match AvailableTargets::of(&context.databases, mapping) {
         Some(available) if input.is_stored_rdb => {
             available.check(&mut Input::open(path, None, mapping)?.bytes, input.total_bytes)?;
         }
@@ -150,8 +199,8 @@ fn import_file(arguments: &Import, mut target: Target, path: &Path) -> Result<Ex
         let done = client::human::keys(state.counts.imported);
         progress.print_line(&format!("going on where an earlier import stopped: {done} were in"));
     }
-    let connections = (!arguments.dry_run).then_some(usize::from(arguments.connections));
-    let mut run = Run::new(&target, mapping, connections, progress)?;
+    let mut run =
+        Run::new(&target, mapping, arguments.connections.into(), context.estimate.as_ref(), progress)?;
     if let Some(path) = state_path {
         run.save_state_to(path, input.stored_bytes, earlier);
     }

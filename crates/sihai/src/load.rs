@@ -3,6 +3,7 @@
 
 pub(crate) mod available;
 mod counts;
+pub(crate) mod demand;
 pub(crate) mod evictions;
 pub mod plan;
 mod room;

@@ -1,4 +1,5 @@
-//! The replication handshake: requests a full sync from a running Redis, as a new replica does.
+//! The replication handshake: requests a full sync from a running Redis as a new replica does, or the rest of
+//! its stream after an interruption.
 
 use client::connection::{Connection, Credentials};
 use client::retry::Failure;
@@ -51,39 +52,44 @@ impl Origin {
     }
 
     /// An authenticated connection.
-    pub fn connect(&self) -> Result<Connection, String> {
+    pub fn connect(&self) -> Result<Connection, Failure> {
         let address = &self.address;
         // A version is only requested from a Sihai node.
         let (kind, flag) = match self.version {
             Some(_) => ("node", "--password-file FILE, or SIHAI_AUTH"),
             None => ("Redis", "--from-password-file FILE, or SIHAI_FROM_AUTH"),
         };
-        let broke = |error: io::Error| self.connection_error(&error);
+        let broke = |error: io::Error| Failure::broken(address, &error);
         let mut connection =
             Connection::open(address, self.credentials.tls.as_ref(), TIMEOUT).map_err(|error| match error
                 .kind()
             {
-                io::ErrorKind::InvalidData => {
-                    format!("no TLS connection to {address}: {error} (see the --from-tls- flags)")
-                }
-                _ => format!("no {kind} answers at {address}: {error}"),
+                io::ErrorKind::InvalidData => Failure::permanent(format!(
+                    "no TLS connection to {address}: {error} (see the --from-tls- flags)"
+                )),
+                _ => Failure::transient(format!("no {kind} answers at {address}: {error}")),
             })?;
         if let Some(error) = connection.authenticate(&self.credentials).map_err(broke)? {
-            return Err(format!("{address} doesn't accept the password: {error}"));
+            return Err(Failure::permanent(format!("{address} doesn't accept the password: {error}")));
         }
         let pong = connection.call(&[b"PING"]).map_err(broke)?;
         if let Some(error) = pong.error() {
             return Err(match ErrorKind::of(&error) == ErrorKind::NoAuth {
-                true => format!("{address} wants a password: {flag} in the environment"),
-                false => format!("{address} answers: {error}"),
+                true => Failure::permanent(format!("{address} wants a password: {flag} in the environment")),
+                false => refusal(&format!("{address} answers"), &error),
             });
         }
         Ok(connection)
     }
 
-    /// Requests a full sync on a connection from [`Origin::connect`]. With `follow`, the replication stream
-    /// comes after it.
-    pub fn sync(&self, mut connection: Connection, follow: bool) -> Result<FullSync, Failure> {
+    /// Introduces itself as a replica, and returns the reply to `PSYNC replid next`.
+    fn psync(
+        &self,
+        connection: &mut Connection,
+        follow: bool,
+        replid: &str,
+        next: &str,
+    ) -> Result<String, Failure> {
         let address = &self.address;
         let broke = |error: io::Error| Failure::broken(address, &error);
         // An older Redis may reject some of these, which is harmless.
@@ -105,21 +111,44 @@ impl Origin {
             }
         }
         let mut request = Vec::new();
-        resp::push_command(&mut request, &[&b"PSYNC"[..], b"?", b"-1"]);
+        resp::push_command(&mut request, &["PSYNC", replid, next]);
         connection.send(&request).map_err(broke)?;
-        let line = first_line(&mut connection).map_err(broke)?;
+        let line = first_line(connection).map_err(broke)?;
+        match line.strip_prefix('-') {
+            Some(error) => Err(refusal(&format!("{address} gives no copy of its data"), error)),
+            None => Ok(line),
+        }
+    }
+
+    /// Replaces the connection of `sync` by one on which the stream continues from `offset`.
+    pub fn resume(&self, sync: &mut FullSync, offset: u64) -> Result<(), Failure> {
+        let mut connection = self.connect()?;
+        let line = self.psync(&mut connection, true, &sync.replid, &(offset + 1).to_string())?;
+        let Some(replid) = line.strip_prefix("+CONTINUE") else {
+            return Err(Failure::permanent(format!(
+                "{} no longer has the changes since then. Unless it has restarted, raise its repl-backlog-size, and the \
+                 replica class of its client-output-buffer-limit",
+                self.address
+            )));
+        };
+        // The id changes when the origin has restarted, or has become a master.
+        if !replid.is_empty() {
+            sync.replid = replid.trim().into();
+        }
+        (sync.connection, sync.offset) = (connection, offset);
+        Ok(())
+    }
+
+    /// Requests a full sync on a connection from [`Origin::connect`]. With `follow`, the replication stream
+    /// comes after it.
+    pub fn sync(&self, mut connection: Connection, follow: bool) -> Result<FullSync, Failure> {
+        let address = &self.address;
+        let broke = |error: io::Error| Failure::broken(address, &error);
+        let line = self.psync(&mut connection, follow, "?", "-1")?;
         let Some(position) = line.strip_prefix("+FULLRESYNC ") else {
-            let reply_text = line.trim_start_matches('-');
-            let kind = ErrorKind::of(reply_text);
-            let advice = match kind.is_denied() || kind == ErrorKind::Unsupported {
-                true => {
-                    ". The user needs the right to PSYNC and REPLCONF, and managed services often allow neither: then take \
-                     a file from there"
-                }
-                false => "",
-            };
-            let message = format!("{address} gives no copy of its data: {reply_text}{advice}");
-            return Err(Failure { is_transient: kind.is_transient(), kind: Some(kind), message });
+            return Err(Failure::permanent(format!(
+                "{address} answers PSYNC in a way that isn't known: {line}"
+            )));
         };
         let (replid, offset) = position.split_once(' ').unwrap_or((position, ""));
         let (replid, offset) = (replid.to_string(), offset.parse().unwrap_or(0));
@@ -141,15 +170,49 @@ impl Origin {
     /// The origin's current offset in the replication stream `replid`. `None` for a Sihai node, which has no
     /// such offset, or if the user may not ask.
     pub fn offset(&self, replid: &str) -> Option<u64> {
+        let info = self.replication_info()?;
+        field(&info, "master_repl_offset")?
+            .parse()
+            .ok()
+            .filter(|_| field(&info, "master_replid") == Some(replid))
+    }
+
+    /// Whether the origin reports that it is a replica whose link is down.
+    pub fn has_lost_its_master(&self) -> bool {
+        self.replication_info().is_some_and(|info| field(&info, "master_link_status") == Some("down"))
+    }
+
+    fn replication_info(&self) -> Option<String> {
         let mut connection =
             Connection::open(&self.address, self.credentials.tls.as_ref(), OFFSET_TIMEOUT).ok()?;
         connection.authenticate(&self.credentials).ok()?;
         let reply = connection.call(&[b"INFO", b"replication"]).ok()?;
-        let text = std::str::from_utf8(reply.as_bytes()?).ok()?;
-        field(text, "master_repl_offset")?
-            .parse()
-            .ok()
-            .filter(|_| field(text, "master_replid") == Some(replid))
+        Some(String::from_utf8_lossy(reply.as_bytes()?).into_owned())
+    }
+}
+
+/// The failure for an error reply of the origin, with its remedy. `what` says what the origin has refused.
+fn refusal(what: &str, error: &str) -> Failure {
+    let kind = ErrorKind::of(error);
+    let (will_pass, remedy) = match error.split(' ').next().unwrap_or_default() {
+        "LOADING" => (true, ". Wait until it has loaded its data"),
+        "BUSY" => (true, ". Wait until its script has ended"),
+        "NOMASTERLINK" | "MASTERDOWN" => {
+            (true, ". It is a replica without a link: name its master, or wait for the link")
+        }
+        "MISCONF" => (false, ". Repair its disk, or send it CONFIG SET stop-writes-on-bgsave-error no"),
+        "DENIED" => (false, ". Give it a password, or import from its own machine"),
+        _ if kind.is_denied() || kind == ErrorKind::Unsupported => (
+            false,
+            ". The user needs the right to PING, PSYNC and REPLCONF. A Sentinel or a proxy has no PSYNC: name the server \
+             itself. Managed services often forbid PSYNC: import a file from there",
+        ),
+        _ => (kind.is_transient(), ""),
+    };
+    Failure {
+        is_transient: will_pass,
+        kind: Some(kind),
+        message: format!("{what}: {}{remedy}", error.trim_end_matches('.')),
     }
 }
 

@@ -1,29 +1,29 @@
 //! Applies one origin's replication stream to the target, in order.
 //!
-//! The commands of a transaction or script are applied one by one, but only once all have arrived. If a
-//! command can't be applied, following ends, because the copy would be inexact.
+//! The commands of a transaction or script are applied only once all have arrived. If a command can't be
+//! applied, following ends, because the copy would be inexact.
 
 use super::DbMapping;
 use super::cluster::{self, Master};
 use super::deadlines::{Change, Deadlines, Pass};
 use super::dialect::{Dialect, field_args};
 use super::imported_keys::ImportedKeys;
+use super::link::{Link, Write};
 use super::list_move::ListMove;
 use super::remap::{number, remap};
 use super::report::inexact;
 use crate::load::plan::{Command, RestorePlan, to_command};
 use crate::load::sender::Target;
 use base::UnixMillis;
-use client::connection::Connection;
 use client::human::quoted;
-use client::retry::{Failure, retry};
 use keyspace::rdb::file::Key;
-use resp::{ErrorKind, Frame};
+use resp::Frame;
 use server::clock;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// How many expiry times are read or set in one round trip, and how many keys one SCAN asks for.
-const BATCH_KEYS: usize = 1000;
+/// How many keys one SCAN asks for.
+const SCAN_KEYS: usize = 1000;
 
 /// The state that the initial copy passes on to following.
 #[derive(Debug, Default)]
@@ -34,6 +34,9 @@ pub struct Tracking {
     pub dialect: Dialect,
     /// The keys that were written.
     pub keys: ImportedKeys,
+    /// The keys of writes whose replies were lost. Such a write may have failed within its batch, and an
+    /// abandoned attempt of the initial copy may have overwritten a later change.
+    pub unconfirmed: BTreeSet<Vec<u8>>,
     /// The database that is selected when the origin's stream begins. A replica passes its master's stream
     /// on, and sends no SELECT of its own.
     pub first_database: u64,
@@ -56,7 +59,7 @@ impl Tracking {
     }
 }
 
-/// One connection to the target.
+/// Translates an origin's commands, and sends them to the target.
 pub struct Applier<'a> {
     /// Expiry times and skipped keys.
     pub tracking: Tracking,
@@ -66,23 +69,19 @@ pub struct Applier<'a> {
     pub skipped: Vec<String>,
     /// The commands since a MULTI whose EXEC hasn't arrived yet.
     transaction: Option<Vec<Command>>,
-    target: &'a Target,
-    /// Opened when it is first needed, and again after an error.
-    connection: Option<Connection>,
+    link: Link<'a>,
     mapping: DbMapping,
     /// The origin, if it is one master of a cluster.
     master: Option<&'a Master>,
     /// The origin's currently selected database.
     database: u64,
-    /// The database that is selected at the target once `queued` is sent.
-    selected: Option<u64>,
-    queued: Vec<Command>,
+    queued: Vec<Write>,
 }
 
 impl<'a> Applier<'a> {
     /// Continues where the initial copy has left `tracking`.
     pub fn new(
-        target: &'a Target,
+        link: Link<'a>,
         mapping: DbMapping,
         master: Option<&'a Master>,
         mut tracking: Tracking,
@@ -94,11 +93,9 @@ impl<'a> Applier<'a> {
             applied: 0,
             skipped: Vec::new(),
             transaction: None,
-            target,
-            connection: None,
+            link,
             mapping,
             master,
-            selected: None,
             queued: Vec::new(),
         }
     }
@@ -142,10 +139,9 @@ impl<'a> Applier<'a> {
 
     fn check_lapse(&self) -> Result<(), String> {
         if self.tracking.deadlines.has_lapsed(self.tracking.now()) {
-            let address = &self.target.address;
-            return Err(inexact(format!(
-                "the import was held up for minutes, so keys may have expired at {address} that the origin has kept"
-            )));
+            return Err(inexact(
+                "the import was held up for minutes, so the target may have expired keys that the origin has kept",
+            ));
         }
         Ok(())
     }
@@ -190,7 +186,6 @@ impl<'a> Applier<'a> {
     }
 
     fn queue(&mut self, database: u64, mut command: Command, now: UnixMillis) -> Result<(), String> {
-        self.select(database);
         self.tracking.keys.track(database, &command);
         match (&command[0][..], &command[1..], self.master) {
             (b"FLUSHDB", ..) => return self.delete_imported_keys(database),
@@ -202,17 +197,22 @@ impl<'a> Applier<'a> {
                     .into_iter()
                     .try_for_each(|it| self.delete_imported_keys(it));
             }
+            // The target's own libraries stay.
+            (b"FUNCTION", [flush, ..], _) if flush == b"FLUSH" => {
+                let names = self.tracking.keys.take_libraries().into_iter();
+                self.queued
+                    .extend(names.map(|name| (database, to_command(&[b"FUNCTION", b"DELETE", &name]))));
+                return Ok(());
+            }
             // Every master gets its own copy of these, and the target has one set of libraries.
             (b"FUNCTION", [load, source], Some(_)) if load == b"LOAD" => {
                 command = to_command(&[b"FUNCTION", b"LOAD", b"REPLACE", source]);
             }
             (b"RESTORE", [_, _, _, ..], _) => return self.queue_restore(database, command, now),
             (b"LMOVEM", ..) if let Some(block) = ListMove::parse(&command) => {
-                self.flush()?;
-                let replies = self.send(&[block.query()], true)?;
-                let writes = block.writes(&replies[0]);
+                let writes = block.writes(&self.read(database, block.query())?);
                 writes.iter().for_each(|write| self.tracking.keys.track(database, write));
-                self.queued.extend(writes);
+                self.queued.extend(writes.into_iter().map(|write| (database, write)));
                 return Ok(());
             }
             // The condition held at the origin, or the command wouldn't have been sent. The target has other
@@ -225,7 +225,7 @@ impl<'a> Applier<'a> {
             _ => {}
         }
         self.tracking.deadlines.postpone_command(now, database, &mut command);
-        self.queued.push(command);
+        self.queued.push((database, command));
         Ok(())
     }
 
@@ -238,8 +238,7 @@ impl<'a> Applier<'a> {
             Key { database, key: command.swap_remove(1), value, expires_at, idle_s: None, frequency: None };
         self.tracking.deadlines.postpone_key(now, database, &mut key);
         let plan = RestorePlan::new(&key, true);
-        self.queued.push(plan.first);
-        self.queued.extend(plan.rest);
+        self.queued.extend([plan.first].into_iter().chain(plan.rest).map(|command| (database, command)));
         Ok(())
     }
 
@@ -257,10 +256,9 @@ impl<'a> Applier<'a> {
         if end == 7 {
             return Ok(Some(command));
         }
-        self.flush()?;
         let query = [&to_command(&[b"HPEXPIRETIME", &command[1]]), &command[3..]].concat();
-        let times = self.send(&[query], true)?;
-        let fields = command.split_off(5).into_iter().zip(times[0].elements().unwrap_or_default());
+        let times = self.read(database, query)?;
+        let fields = command.split_off(5).into_iter().zip(times.elements().unwrap_or_default());
         let fields = fields.filter_map(|(field, time)| {
             let old = parse_expiry(time)
                 .map(|at| self.tracking.deadlines.origin_time(database, &command[1], &field, at).0);
@@ -279,18 +277,14 @@ impl<'a> Applier<'a> {
 
     /// Applies a flush. It must leave the target's own keys, and those of a Redis Cluster's other masters.
     fn delete_imported_keys(&mut self, database: u64) -> Result<(), String> {
-        self.select(database);
         let mut cursor = b"0".to_vec();
         loop {
-            self.flush()?;
             // With SLOTS, a scan covers all shards under any `cluster-emulation`.
-            let count = BATCH_KEYS.to_string();
-            let page = self.send(
-                &[to_command(&[b"SCAN", &cursor, b"COUNT", count.as_bytes(), b"SLOTS", b"0", b"16383"])],
-                true,
-            )?;
-            let Some([Frame::Bulk(next), Frame::Array(keys)]) = page[0].elements() else {
-                return Err(inexact(format!("{} gave no page of keys for SCAN", self.target.address)));
+            let count = SCAN_KEYS.to_string();
+            let scan = to_command(&[b"SCAN", &cursor, b"COUNT", count.as_bytes(), b"SLOTS", b"0", b"16383"]);
+            let page = self.read(database, scan)?;
+            let Some([Frame::Bulk(next), Frame::Array(keys)]) = page.elements() else {
+                return Err(inexact("the target gave no page of keys for SCAN"));
             };
             for key in keys.iter().filter_map(Frame::as_bytes) {
                 if self.tracking.keys.contains(database, key) {
@@ -305,107 +299,53 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// One step of the running pass: reads times back, and changes those that are still as the import set
-    /// them.
+    /// One step of the running pass: changes the times of the keys and fields that still have one.
     fn change_times(&mut self) -> Result<(), String> {
         let changes = self.tracking.deadlines.step(self.tracking.now());
-        let by_database = changes.chunk_by(|one, next| one.database == next.database);
-        for changes in by_database.flat_map(|changes| changes.chunks(BATCH_KEYS)) {
-            self.select(changes[0].database);
-            self.flush()?;
-            let queries: Vec<_> =
-                changes.iter().map(|change| expiry_command(change, b"PEXPIRETIME", None)).collect();
-            let times = self.send(&queries, true)?;
-            let is_ours = |(change, time): &(&Change, &Frame)| parse_expiry(time) == Some(change.from);
-            let updates = changes.iter().zip(&times).filter(is_ours);
-            let updates: Vec<_> =
-                updates.map(|(change, _)| expiry_command(change, b"PEXPIREAT", Some(change.to))).collect();
-            self.send(&updates, true)?;
-            for outcome in changes.iter().zip(&times) {
-                self.tracking.deadlines.complete_change(outcome.0.clone(), is_ours(&outcome));
-            }
+        let writes = Vec::from_iter(changes.iter().map(|change| (change.database, expiry_command(change))));
+        let replies = self.link.write(&writes).map_err(inexact)?;
+        for (change, reply) in changes.into_iter().zip(replies) {
+            self.tracking.deadlines.complete_change(change, reply.as_ref().is_none_or(has_set_expiry));
         }
         Ok(())
     }
 
-    fn select(&mut self, database: u64) {
-        if self.selected.replace(database) != Some(database) {
-            self.queued.push(to_command(&[b"SELECT", database.to_string().as_bytes()]));
-        }
+    /// Sends the queued writes, and then a read.
+    fn read(&mut self, database: u64, command: Command) -> Result<Frame, String> {
+        self.flush()?;
+        self.link.read(database, command).map_err(inexact)
     }
 
     fn flush(&mut self) -> Result<(), String> {
-        let queued = std::mem::take(&mut self.queued);
-        self.send(&queued, false).map(drop)
-    }
-
-    /// Executes commands in order and returns the replies. A command that fails transiently is retried, but
-    /// not after a later one has taken effect, unless the commands are `idempotent` and independent.
-    fn send(&mut self, commands: &[Command], idempotent: bool) -> Result<Vec<Frame>, String> {
-        if commands.is_empty() {
-            return Ok(Vec::new());
+        let writes = std::mem::take(&mut self.queued);
+        let replies = self.link.write(&writes).map_err(inexact)?;
+        for ((_, command), _) in writes.iter().zip(replies).filter(|(_, reply)| reply.is_none()) {
+            let args = Vec::from_iter(command.iter().map(Vec::as_slice));
+            let keys = command::resolve(&args).ok().into_iter().flat_map(|spec| spec.keys(&args));
+            self.tracking.unconfirmed.extend(keys.map(<[u8]>::to_vec));
         }
-        // After an error the connection is dropped, and with it the selected database.
-        let selected = self.selected.take();
-        let mut connection = self.connection.take().map_or_else(|| self.target.connect(), Ok)?;
-        let address = &self.target.address;
-        let mut replies = Vec::with_capacity(commands.len());
-        retry(|deadline| {
-            let left = &commands[replies.len()..];
-            let mut received = connection.call_all(left).map_err(|error| {
-                Failure::permanent(inexact(format!(
-                    "the connection to {address} broke while changes were applied: {error}"
-                )))
-            })?;
-            let failure = left.iter().zip(&received).enumerate().find_map(|(at, (command, reply))| {
-                Some((at, reply.error().filter(|error| !is_harmless(command, error))?))
-            });
-            let Some((at, error)) = failure else {
-                replies.append(&mut received);
-                return Ok(());
-            };
-            let is_unexecuted = |reply: &Frame| reply.error_kind().is_some_and(ErrorKind::is_retryable);
-            let repeatable = idempotent && ErrorKind::of(&error).is_transient()
-                || received[at..].iter().all(is_unexecuted);
-            let command = quoted(&left[at][..left[at].len().min(2)].join(&b' '));
-            let message = inexact(format!("{command} was refused by {address}: {error}"));
-            if at > 0 {
-                deadline.renew();
-            }
-            replies.extend(received.drain(..at));
-            Err(if repeatable { Failure::transient(message) } else { Failure::permanent(message) })
-        })?;
-        (self.connection, self.selected) = (Some(connection), selected);
-        Ok(replies)
+        Ok(())
     }
 }
 
-/// Whether an error leaves the copy as the command would have.
-fn is_harmless(command: &[Vec<u8>], error: &str) -> bool {
-    match (&command[0][..], command.get(1).map(Vec::as_slice)) {
-        // The key holds another type by now, so the field's time is gone.
-        (b"HPEXPIRETIME", _) => ErrorKind::of(error) == ErrorKind::WrongType,
-        // Another master of the cluster has deleted it first.
-        (b"FUNCTION", Some(b"DELETE")) => ErrorKind::of(error) == ErrorKind::NoSuchLibrary,
-        _ => false,
+/// The command that makes a change, unless the key or field has lost its expiry time.
+fn expiry_command(change: &Change) -> Command {
+    let at = change.to.0.max(1).to_string();
+    match &change.field {
+        None => to_command(&[b"PEXPIREAT", &change.key, at.as_bytes(), b"XX"]),
+        Some(field) => {
+            to_command(&[b"HPEXPIREAT", &change.key, at.as_bytes(), b"XX", b"FIELDS", b"1", field])
+        }
     }
 }
 
-/// The command `name` on the key of `change`, or its counterpart on the field.
-fn expiry_command(change: &Change, name: &[u8], time: Option<UnixMillis>) -> Command {
-    let mut command = to_command(&[name, &change.key]);
-    command.extend(time.map(|at| at.0.max(1).to_string().into_bytes()));
-    if let Some(field) = &change.field {
-        command[0].insert(0, b'H');
-        command.extend(to_command(&[b"FIELDS", b"1", field]));
-    }
-    command
+/// Whether the reply to an [`expiry_command`] shows that it took effect.
+fn has_set_expiry(reply: &Frame) -> bool {
+    matches!(reply.elements().and_then(<[Frame]>::first).unwrap_or(reply), Frame::Integer(1..))
 }
 
-/// The time in a reply of PEXPIRETIME, or of HPEXPIRETIME for one field.
+/// The time of one field in a reply of HPEXPIRETIME.
 fn parse_expiry(reply: &Frame) -> Option<UnixMillis> {
-    match reply {
-        Frame::Integer(at) => u64::try_from(*at).ok().map(UnixMillis),
-        _ => parse_expiry(reply.elements()?.first()?),
-    }
+    let Frame::Integer(at) = reply else { return None };
+    u64::try_from(*at).ok().map(UnixMillis)
 }

@@ -82,7 +82,8 @@ pub struct Import {
     /// Start over, ignoring the saved progress of an earlier import.
     #[arg(long, conflicts_with = "from")]
     pub restart: bool,
-    /// Read and check everything, but send nothing.
+    /// Read and check everything, but send nothing. Estimates the memory on each node of the target, if that
+    /// answers. The exit status is 3 if the keys don't fit.
     #[arg(long)]
     pub dry_run: bool,
     /// The number of connections to the target.

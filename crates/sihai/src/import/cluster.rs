@@ -96,7 +96,7 @@ impl Master {
         let address = &self.origin.address;
         let query_failed =
             |error| format!("a master of the Redis Cluster can't be asked for its slots: {error}");
-        let mut connection = self.origin.connect().map_err(query_failed)?;
+        let mut connection = self.origin.connect().map_err(|failure| query_failed(failure.message))?;
         let lines = nodes(&self.origin, &mut connection).map_err(query_failed)?;
         let lines = lines.map_err(|rejection| query_failed(format!("{address} answers: {rejection}")))?;
         Ok(match lines.iter().find(|line| line.is_myself && line.is_master && line.id == self.id) {

@@ -5,8 +5,8 @@
 //! and recorded here, periodic passes postpone it again, and a last pass sets the origin's time when
 //! following ends. If the importer is killed, keys outlive their time by no more than the postponement.
 //!
-//! Every command that sets a time passes through here. Commands that clear one needn't: a pass first reads
-//! the time back from the target, and drops a record that doesn't match.
+//! Every command that sets a time passes through here. Commands that clear one needn't: a pass changes only
+//! a time that still exists, and otherwise drops its record.
 
 use super::dialect::{field_args, pair_args, time_index};
 use super::remap::number;
@@ -49,8 +49,6 @@ pub struct Change {
     pub key: Vec<u8>,
     /// The hash field, unless it is the key's own time.
     pub field: Option<Vec<u8>>,
-    /// The time that the target should have now.
-    pub from: UnixMillis,
     /// The time to give it.
     pub to: UnixMillis,
 }
@@ -182,7 +180,7 @@ impl Deadlines {
                 self.earliest_in_pass = self.earliest_in_pass.min(to);
                 if to != target {
                     let (database, key) = db_key.clone();
-                    changes.push(Change { database, key, field: field.cloned(), from: target, to });
+                    changes.push(Change { database, key, field: field.cloned(), to });
                 }
             }
             last = Some(db_key);

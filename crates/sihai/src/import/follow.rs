@@ -1,5 +1,7 @@
 //! Reads an origin's replication stream after the initial copy, until a signal or an error ends it.
 //!
+//! After a broken link, the origin is asked to continue where the stream has stopped.
+//!
 //! After a signal, the changes that the origin had made by then are still applied: one of them may extend a
 //! TTL.
 
@@ -10,7 +12,7 @@ use super::report::inexact;
 use crate::origin::{FullSync, Origin};
 use crate::progress::Progress;
 use client::human::grouped;
-use client::retry::RETRY_TIMEOUT;
+use client::retry::{Failure, RETRY_TIMEOUT, retry};
 use resp::push_command;
 use std::io::{ErrorKind, Write};
 use std::sync::Arc;
@@ -30,6 +32,10 @@ const READ_TIMEOUT_IN_PASS: Duration = Duration::from_millis(1);
 /// until one read yields fewer than this many bytes, which shows that no backlog is left.
 const DRAIN_WITHOUT_OFFSET: Duration = Duration::from_secs(2);
 const BACKLOG_BYTES_MIN: u64 = 32 << 10;
+/// A master sends a PING every ten seconds, so a link that is silent for this long counts as broken.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// After a signal, a broken link is tried again for only this long.
+const RECONNECT_TIMEOUT_WHEN_STOPPING: Duration = Duration::from_secs(5);
 /// The read buffer size. The commands of one read are applied together.
 const CHUNK_BYTES: usize = 256 << 10;
 
@@ -72,7 +78,7 @@ impl Acknowledger {
 pub fn follow(
     sync: &mut FullSync,
     origin: &Origin,
-    acknowledger: &Acknowledger,
+    acknowledger: Acknowledger,
     applier: &mut Applier<'_>,
     progress: &mut Progress,
     shared: &Shared,
@@ -80,7 +86,7 @@ pub fn follow(
     let (input, chunk) = (Vec::new(), vec![0; CHUNK_BYTES]);
     let (offset, received_at) = (sync.offset, Instant::now());
     let mut stream =
-        Stream { sync, acknowledger, applier, progress, shared, input, chunk, offset, received_at };
+        Stream { sync, origin, acknowledger, applier, progress, shared, input, chunk, offset, received_at };
     let mut catch_up = CatchUp::default();
     let (mut is_caught_up, mut is_announced) = (false, false);
     let mut pass_at = stream.applier.tracking.now().plus(PASS_EVERY_MS);
@@ -101,14 +107,15 @@ pub fn follow(
             stream.progress.print_line("caught up with the origin; following until Ctrl-C");
         }
     }
-    stream.drain(origin, catch_up.goal.is_some())?;
+    stream.drain(catch_up.goal.is_some())?;
     Ok(stream.offset)
 }
 
 /// The replication stream and its consumer.
 struct Stream<'a, 'b> {
     sync: &'a mut FullSync,
-    acknowledger: &'a Acknowledger,
+    origin: &'a Origin,
+    acknowledger: Acknowledger,
     applier: &'a mut Applier<'b>,
     progress: &'a mut Progress,
     shared: &'a Shared,
@@ -124,25 +131,9 @@ impl Stream<'_, '_> {
     /// Applies the changes that arrive within the read timeout, and one step of a running pass. Returns
     /// whether none arrived.
     fn advance(&mut self) -> Result<bool, String> {
-        let broke = |error| inexact(format!("the connection to the origin broke: {error}"));
-        let is_in_pass = self.applier.tracking.deadlines.is_in_pass();
-        let timeout = if is_in_pass { READ_TIMEOUT_IN_PASS } else { READ_TIMEOUT };
-        self.sync.connection.set_read_timeout(timeout).map_err(broke)?;
-        let is_idle = match self.sync.connection.receive_some(&mut self.chunk) {
-            Ok(0) => {
-                let (offset, applied) = (self.offset, grouped(self.applier.applied));
-                return Err(inexact(format!(
-                    "the origin hung up at offset {offset}; its complete transactions are applied ({applied} commands)"
-                )));
-            }
-            Ok(count) => {
-                self.input.extend_from_slice(&self.chunk[..count]);
-                self.received_at = Instant::now();
-                false
-            }
-            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => true,
-            Err(error) if error.kind() == ErrorKind::Interrupted => false,
-            Err(error) => return Err(broke(error)),
+        let is_idle = match self.receive() {
+            Ok(is_idle) => is_idle,
+            Err(cause) => self.reconnect(&cause).map(|()| false)?,
         };
         let applied = self.applier.apply(if is_idle { &[] } else { &self.input });
         for line in self.applier.skipped.drain(..) {
@@ -158,11 +149,58 @@ impl Stream<'_, '_> {
         Ok(is_idle)
     }
 
+    /// Appends the bytes that arrive within the read timeout to `input`. Returns whether none arrived. The
+    /// error says how the link has broken.
+    fn receive(&mut self) -> Result<bool, String> {
+        let broke = |error| format!("the connection to the origin broke ({error})");
+        let is_in_pass = self.applier.tracking.deadlines.is_in_pass();
+        let timeout = if is_in_pass { READ_TIMEOUT_IN_PASS } else { READ_TIMEOUT };
+        self.sync.connection.set_read_timeout(timeout).map_err(broke)?;
+        match self.sync.connection.receive_some(&mut self.chunk) {
+            Ok(0) => Err("the origin hung up".into()),
+            Ok(count) => {
+                self.input.extend_from_slice(&self.chunk[..count]);
+                self.received_at = Instant::now();
+                Ok(false)
+            }
+            Err(error) if error.kind() == ErrorKind::Interrupted => Ok(false),
+            Err(error) if !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
+                Err(broke(error))
+            }
+            Err(_) if self.received_at.elapsed() >= SILENCE_MAX => Err("the origin fell silent".into()),
+            Err(_) => Ok(true),
+        }
+    }
+
+    /// Continues the stream on a new connection, after the link has broken for this `cause`.
+    fn reconnect(&mut self, cause: &str) -> Result<(), String> {
+        let (offset, began) = (self.offset + self.input.len() as u64, Instant::now());
+        self.progress.print_line(&format!("{cause} at offset {offset}; asking it to continue"));
+        let continued = retry(|_| {
+            self.origin.resume(self.sync, offset).map_err(|failure| {
+                let is_given_up =
+                    self.shared.is_stopping() && began.elapsed() >= RECONNECT_TIMEOUT_WHEN_STOPPING;
+                Failure { is_transient: failure.is_transient && !is_given_up, ..failure }
+            })
+        });
+        continued.map_err(|failure| {
+            let applied = grouped(self.applier.applied);
+            inexact(format!(
+                "{cause}, and only its complete transactions are applied ({applied} commands): {failure}"
+            ))
+        })?;
+        (self.acknowledger, self.received_at) = (Acknowledger::new(self.sync)?, Instant::now());
+        self.progress.print_line("the origin continues, and no change is lost");
+        Ok(())
+    }
+
     /// Applies the changes that the origin has made by now. `reports_offset` is true if it has reported its
     /// offset before.
-    fn drain(&mut self, origin: &Origin, reports_offset: bool) -> Result<(), String> {
+    fn drain(&mut self, reports_offset: bool) -> Result<(), String> {
         let began = Instant::now();
-        let goal = origin.offset(&self.sync.replid);
+        // A read finds a broken link, whose origin may continue under another replication id.
+        self.advance()?;
+        let goal = self.origin.offset(&self.sync.replid);
         if let Some(behind) = goal.and_then(|goal| goal.checked_sub(self.offset)).filter(|behind| *behind > 0)
         {
             let behind = client::human::bytes(behind);
@@ -185,17 +223,22 @@ impl Stream<'_, '_> {
                 break;
             }
             if is_idle && self.received_at.max(began).elapsed() > RETRY_TIMEOUT {
-                return Err(format!(
-                    "the origin has sent nothing after offset {}, though it has more changes",
-                    self.offset
-                ));
+                let offset = self.offset;
+                return Err(inexact(format!(
+                    "the origin has sent nothing after offset {offset}, though it has more changes"
+                )));
             }
         }
-        if goal.is_none() && reports_offset {
-            return Err(format!(
-                "the origin no longer answers, so changes after offset {} may be missing",
-                self.offset
+        if self.origin.has_lost_its_master() {
+            return Err(inexact(
+                "the origin is a replica that has lost its master, so the last changes may be missing",
             ));
+        }
+        if goal.is_none() && reports_offset {
+            let offset = self.offset;
+            return Err(inexact(format!(
+                "the origin no longer answers, so changes after offset {offset} may be missing"
+            )));
         }
         Ok(())
     }

@@ -1,9 +1,10 @@
-//! The keys that an import has written, so that a flush at the origin deletes no other keys of the target.
+//! The keys that an import has written, and its function libraries, so that a flush at the origin deletes
+//! nothing else in the target.
 //!
 //! A key is remembered by a 64-bit hash of its name, which takes far less memory than the name.
 
 use super::remap::number;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
 /// The imported keys of each of the target's databases. Some may no longer exist.
@@ -11,6 +12,8 @@ use std::hash::{BuildHasher, RandomState};
 pub struct ImportedKeys {
     hasher: RandomState,
     databases: BTreeMap<u64, HashSet<u64>>,
+    /// The names of the imported function libraries.
+    libraries: BTreeSet<Vec<u8>>,
 }
 
 impl ImportedKeys {
@@ -34,6 +37,18 @@ impl ImportedKeys {
         self.databases.remove(&database);
     }
 
+    /// Records that a function library with this source is loaded.
+    pub fn insert_library(&mut self, source: &[u8]) {
+        let first_line = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        let name = first_line.split(u8::is_ascii_whitespace).find_map(|word| word.strip_prefix(b"name="));
+        self.libraries.extend(name.map(<[u8]>::to_vec));
+    }
+
+    /// Forgets the imported function libraries, and returns their names.
+    pub fn take_libraries(&mut self) -> BTreeSet<Vec<u8>> {
+        std::mem::take(&mut self.libraries)
+    }
+
     /// Records the keys that a command writes or deletes. Its name must be in upper case.
     pub fn track(&mut self, database: u64, command: &[Vec<u8>]) {
         let args = Vec::from_iter(command.iter().map(Vec::as_slice));
@@ -42,6 +57,7 @@ impl ImportedKeys {
                 let Some(known) = self.databases.get_mut(&database) else { return };
                 keys.iter().for_each(|key| _ = known.remove(&self.hasher.hash_one(key)));
             }
+            [b"FUNCTION", b"LOAD", .., source] => self.insert_library(source),
             [b"MOVE", key, into] => self.insert(number(into).unwrap_or(database), key),
             [b"COPY", _, key, ref options @ ..] => {
                 let mut named = options.iter().skip_while(|option| !option.eq_ignore_ascii_case(b"db"));

@@ -2,18 +2,19 @@
 //!
 //! The threads share only [`Shared`]. The first failure stops them all.
 
-use super::DbMapping;
+use super::Context;
 use super::apply::{Applier, Tracking};
 use super::arguments::Import;
 use super::cluster::{self, Master};
 use super::follow::{self, Acknowledger};
+use super::link::Link;
+use super::marker::{self, Marker};
 use super::modes::AvailableTargets;
 use super::report::START_OVER;
 use super::run::Run;
 use super::{settings, verify};
 use crate::Exit;
 use crate::load::Counts;
-use crate::load::sender::Target;
 use crate::origin::Origin;
 use crate::progress::Progress;
 use client::connection::{Connection, Credentials};
@@ -102,25 +103,22 @@ impl Shared {
     }
 }
 
-/// Copies what `url` names, and follows it if that is asked for.
-pub fn import(arguments: &Import, target: &Target, url: &str) -> Result<Exit, String> {
-    let origin = origin_of(arguments, url)?;
-    let mapping = DbMapping { only: arguments.db.or(origin.database), into: arguments.into };
+/// Copies the origin, and follows it if that is asked for.
+pub(super) fn import(context: &Context<'_>, origin: &Origin) -> Result<Exit, String> {
+    let Context { arguments, mapping, ref target, ref databases, .. } = *context;
     if arguments.verify {
-        return verify::run(&origin, target, mapping);
+        return verify::run(origin, target, mapping);
     }
-    // Without a target, this fails before an origin is made to fork.
-    let available = if arguments.dry_run { None } else { AvailableTargets::of(target, mapping)? };
     let mut connection = origin.connect()?;
-    let masters = cluster::masters(&origin, &mut connection)?;
+    let masters = cluster::masters(origin, &mut connection)?;
     if masters.is_none() {
-        super::report::warn_of_cluster_detection((!arguments.dry_run).then_some(target));
+        super::report::warn_of_cluster_detection(context.reachable_target());
     }
     let master_count = masters.as_ref().map_or(1, Vec::len);
-    settings::report(&origin, &mut connection, master_count, (!arguments.dry_run).then_some(target))?;
-    if let Some(available) = available.filter(AvailableTargets::are_likely) {
+    settings::report(origin, &mut connection, master_count, context.reachable_target())?;
+    if let Some(available) = AvailableTargets::of(databases, mapping).filter(AvailableTargets::are_likely) {
         let origins = masters.iter().flatten().map(|master| &master.origin);
-        for origin in origins.chain(masters.is_none().then_some(&origin)) {
+        for origin in origins.chain(masters.is_none().then_some(origin)) {
             let mut sync = origin.sync(origin.connect()?, false)?;
             let total_bytes = sync.total_bytes();
             available.check(&mut sync, total_bytes)?;
@@ -128,23 +126,33 @@ pub fn import(arguments: &Import, target: &Target, url: &str) -> Result<Exit, St
         // The origin may have closed the idle one.
         connection = origin.connect()?;
     }
+    let markers = Marker::all_of(&origin.address, master_count, mapping, databases);
+    let is_stale = marker::has_stale_copy(target, &markers, &databases.written_by(mapping));
+    if is_stale {
+        eprintln!(
+            "NOT exact: an earlier import from {} didn't complete, and the target wasn't emptied since. Keys that the origin \
+             has deleted meanwhile stay in the target. --verify names them. For an exact copy, {START_OVER}",
+            origin.address
+        );
+    }
     let shared = Shared::new(master_count);
-    let import = LiveImport { arguments, target, mapping, shared: &shared };
+    let import = LiveImport { context, markers: &markers, shared: &shared };
     match &masters {
-        None => import.copy(&origin, connection, None).unwrap_or_else(|error| shared.fail(error)),
+        None => import.copy(origin, connection, None).unwrap_or_else(|error| shared.fail(error)),
         Some(masters) => {
             drop(connection);
             import.copy_cluster(masters);
         }
     }
-    match shared.failure.into_inner() {
-        Some(error) => Err(error),
-        None if shared.is_incomplete.into_inner() => Ok(Exit::WithExceptions),
-        None => Ok(Exit::Success),
+    if let Some(error) = shared.failure.into_inner() {
+        return Err(error);
     }
+    marker::remove(target, &markers);
+    Ok(if is_stale || shared.is_incomplete.into_inner() { Exit::WithExceptions } else { Exit::Success })
 }
 
-fn origin_of(arguments: &Import, url: &str) -> Result<Origin, String> {
+/// The server that `url` names, with its credentials.
+pub(super) fn origin_of(arguments: &Import, url: &str) -> Result<Origin, String> {
     let tls = ConnectorOptions {
         ca_file: arguments.from_tls_ca_file.clone(),
         cert_file: arguments.from_tls_cert_file.clone(),
@@ -172,13 +180,13 @@ fn origin_of(arguments: &Import, url: &str) -> Result<Origin, String> {
 /// The parameters of all copies.
 #[derive(Clone, Copy)]
 struct LiveImport<'a> {
-    arguments: &'a Import,
-    target: &'a Target,
-    mapping: DbMapping,
+    context: &'a Context<'a>,
+    /// One for each origin, or none.
+    markers: &'a [Marker],
     shared: &'a Shared,
 }
 
-impl LiveImport<'_> {
+impl<'a> LiveImport<'a> {
     fn copy_cluster(self, masters: &[Master]) {
         let addresses: Vec<&str> = masters.iter().map(|master| master.origin.address.as_str()).collect();
         eprintln!("copying all masters of a Redis Cluster: {}", addresses.join(", "));
@@ -192,12 +200,14 @@ impl LiveImport<'_> {
         std::thread::scope(|scope| {
             // The channel closes when the last copy has ended.
             let (running, ended) = channel::<()>();
-            for master in masters {
+            for (number, master) in masters.iter().enumerate() {
                 let running = running.clone();
                 scope.spawn(move || {
                     let origin = &master.origin;
-                    if let Err(error) =
-                        origin.connect().and_then(|connection| self.copy(origin, connection, Some(master)))
+                    if let Err(error) = origin
+                        .connect()
+                        .map_err(String::from)
+                        .and_then(|connection| self.copy(origin, connection, Some((number, master))))
                     {
                         self.shared.fail(format!("master {}: {error}", origin.address));
                     }
@@ -215,13 +225,37 @@ impl LiveImport<'_> {
         }
     }
 
-    fn copy(self, origin: &Origin, connection: Connection, master: Option<&Master>) -> Result<(), String> {
-        let Self { arguments, target, mapping, shared } = self;
+    /// The link for the changes of the origin with this number, once its marker is in the target.
+    fn open_link(self, number: usize) -> Link<'a> {
+        let Context { arguments, target, databases, .. } = self.context;
+        let mut link = Link::new(target);
+        let marked = match self.markers.get(number) {
+            Some(marker) => link.set_marker(marker.clone(), databases.not_consistent()).map_err(String::from),
+            None => Err("its user may not list the databases".into()),
+        };
+        if let (Err(why), true) = (marked, arguments.follow) {
+            eprintln!(
+                "Following will end if a connection to the target breaks, because its progress can't be recorded there: {why}"
+            );
+        }
+        link
+    }
+
+    /// Copies one server. A `master` of a cluster comes with its number.
+    fn copy(
+        self,
+        origin: &Origin,
+        connection: Connection,
+        master: Option<(usize, &Master)>,
+    ) -> Result<(), String> {
+        let Context { arguments, mapping, ref target, ref estimate, .. } = *self.context;
+        let (shared, (number, master)) = (self.shared, master.unzip());
         let label = master.map(|master| master.origin.address.as_str());
         let mut sync = origin.sync(connection, arguments.follow)?;
+        let link = self.open_link(number.unwrap_or(0));
         let connections = usize::from(arguments.connections).div_ceil(shared.origins);
         let progress = Progress::new(0, sync.total_bytes()).labelled(label);
-        let mut run = Run::new(target, mapping, (!arguments.dry_run).then_some(connections), progress)?;
+        let mut run = Run::new(target, mapping, connections, estimate.as_ref(), progress)?;
         run.shared = Some(shared);
         if arguments.follow {
             run.tracking = Some(Tracking::new(target)?);
@@ -239,11 +273,11 @@ impl LiveImport<'_> {
         }
         let Some(tracking) = run.tracking.take() else { return copied.map(drop) };
         drop(run);
-        let mut applier = Applier::new(target, mapping, master, tracking);
+        let mut applier = Applier::new(link, mapping, master, tracking);
         let mut progress = Progress::new(sync.offset, None).labelled(label);
         let followed = copied.and_then(|acknowledger| {
             let acknowledger = acknowledger.expect("an origin that is followed is acknowledged");
-            follow::follow(&mut sync, origin, &acknowledger, &mut applier, &mut progress, shared)
+            follow::follow(&mut sync, origin, acknowledger, &mut applier, &mut progress, shared)
         });
         progress.end();
         // The origin needn't keep changes for this replica while the times are set.
@@ -256,7 +290,23 @@ impl LiveImport<'_> {
         };
         let label = label.map(|address| format!("{address}: ")).unwrap_or_default();
         println!("{label}stopped at offset {offset}: {} commands were applied", grouped(applier.applied));
+        self.confirm_keys(origin, &Vec::from_iter(applier.tracking.unconfirmed));
         Ok(())
+    }
+
+    /// Compares the keys of writes whose replies were lost. The import isn't exact unless they are equal.
+    fn confirm_keys(self, origin: &Origin, unconfirmed: &[Vec<u8>]) {
+        if unconfirmed.is_empty() {
+            return;
+        }
+        let keys = client::human::keys(unconfirmed.len() as u64);
+        eprintln!("comparing the {keys} whose writes were in flight when a connection to the target broke");
+        match verify::compare_keys(origin, &self.context.target, self.context.mapping, unconfirmed) {
+            Ok(true) => return,
+            Ok(false) => eprintln!("NOT exact, unless the origin is still being written to: {START_OVER}"),
+            Err(why) => eprintln!("NOT compared: {why}. Run --verify before you switch"),
+        }
+        self.shared.mark_incomplete();
     }
 }
 

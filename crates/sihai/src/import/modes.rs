@@ -1,21 +1,66 @@
-//! Finds a key that its available database can't hold, before any key is sent. That takes a pass of its own
-//! over the source.
+//! The modes of the target's databases. An import looks for a key that its available database can't hold
+//! before any key is sent, which takes a pass of its own over the source.
 
 use super::DbMapping;
 use crate::load::available;
-use crate::load::sender::Target;
 use crate::progress::Progress;
 use crate::query::field;
 use catalog::state::databases::{DATABASES, Mode};
+use client::connection::Connection;
 use client::uninterrupted::Uninterrupted;
 use keyspace::rdb::file::{Item, Key, Reader};
 use resp::Frame;
 use server::clock;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 
 /// The read buffer size.
 const CHUNK_BYTES: usize = 1 << 20;
+
+/// The databases that the target lists, as far as the user may ask for them.
+#[derive(Debug, Default)]
+pub struct Databases {
+    /// The name and the mode of each database, by number. `None` if they aren't known.
+    listed: Option<BTreeMap<u64, (String, String)>>,
+}
+
+impl Databases {
+    /// Asks the target.
+    pub fn of(connection: &mut Connection) -> std::io::Result<Self> {
+        let entry = |database: &Frame| {
+            let text = |name| Some(String::from_utf8_lossy(field(database, name)?.as_bytes()?).into_owned());
+            let Frame::Integer(index) = *field(database, "index")? else { return None };
+            Some((index as u64, (text("name").unwrap_or_default(), text("mode")?)))
+        };
+        let list = connection.call(&[b"DATABASE", b"LIST"])?;
+        Ok(Self { listed: list.elements().map(|all| all.iter().filter_map(entry).collect()) })
+    }
+
+    /// The numbers of the available and the local databases.
+    pub fn not_consistent(&self) -> BTreeSet<u64> {
+        let all = self.listed.iter().flatten();
+        all.filter(|(_, (_, mode))| mode != Mode::Consistent.name()).map(|(index, _)| *index).collect()
+    }
+
+    /// The consistent database with the highest number below 16.
+    pub fn last_consistent(&self) -> Option<u64> {
+        let others = self.not_consistent();
+        (0..DATABASES.into()).rfind(|index| self.listed.is_some() && !others.contains(index))
+    }
+
+    /// The databases that an import with this mapping may write to.
+    pub fn written_by(&self, mapping: DbMapping) -> Vec<u64> {
+        let all = (0..DATABASES.into()).chain(self.listed.iter().flatten().map(|(index, _)| *index));
+        let named = mapping.into.or(mapping.only);
+        named.map_or_else(|| BTreeSet::from_iter(all).into_iter().collect(), |index| vec![index])
+    }
+
+    /// Whether every node would take the writes of an import alike, so that it may go on through any of them.
+    pub fn allow_any_node(&self, mapping: DbMapping) -> bool {
+        let others = self.not_consistent();
+        self.listed.is_some() && self.written_by(mapping).iter().all(|index| !others.contains(index))
+    }
+}
 
 /// The available databases that an import may write to.
 pub(super) struct AvailableTargets {
@@ -26,17 +71,13 @@ pub(super) struct AvailableTargets {
 
 impl AvailableTargets {
     /// `None` if there are none, or if the user may not list them.
-    pub(super) fn of(target: &Target, mapping: DbMapping) -> Result<Option<Self>, String> {
-        let list = target.connect()?.call(&[b"DATABASE", b"LIST"]).map_err(|error| target.failed(&error))?;
-        let available = |database: &Frame| {
-            let text = |name| Some(String::from_utf8_lossy(field(database, name)?.as_bytes()?).into_owned());
-            let Frame::Integer(index) = *field(database, "index")? else { return None };
-            (text("mode")? == Mode::Available.name()).then_some((index as u64, text("name")?))
-        };
-        let mut names: BTreeMap<_, _> =
-            list.elements().unwrap_or_default().iter().filter_map(available).collect();
-        names.retain(|index, _| mapping.into.or(mapping.only).is_none_or(|only| only == *index));
-        Ok((!names.is_empty()).then_some(Self { mapping, names }))
+    pub(super) fn of(databases: &Databases, mapping: DbMapping) -> Option<Self> {
+        let written = databases.written_by(mapping);
+        let all = databases.listed.iter().flatten();
+        let available =
+            all.filter(|(index, (_, mode))| mode == Mode::Available.name() && written.contains(index));
+        let names = BTreeMap::from_iter(available.map(|(index, (name, _))| (*index, name.clone())));
+        (!names.is_empty()).then_some(Self { mapping, names })
     }
 
     /// Whether one was named, or has a number that Redis has by default. Only then is the pass worth a second

@@ -2,6 +2,7 @@
 //! the origin's databases, or several merged into one.
 
 use super::DbMapping;
+use super::report::inexact;
 use crate::load::plan::{Command, to_command};
 use client::human::quoted;
 
@@ -78,11 +79,10 @@ fn remap_move_or_copy(mapping: DbMapping, from: u64, mut command: Command) -> Re
 }
 
 fn unmapped_source_error(command: &[Vec<u8>]) -> String {
-    format!(
-        "The origin has executed {}, which brings in keys of a database which isn't copied, so they aren't known here. Start over with \
-         --replace",
-        quoted(&command.join(&b' '))
-    )
+    let command = quoted(&command.join(&b' '));
+    inexact(format!(
+        "the origin has executed {command}, which brings in keys of a database which isn't copied"
+    ))
 }
 
 /// Parses an unsigned integer argument.

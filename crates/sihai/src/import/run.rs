@@ -2,6 +2,7 @@
 //! acknowledged.
 
 use super::apply::Tracking;
+use super::estimate::Estimate;
 use super::live::Shared;
 use super::remap::number;
 use super::report::{START_OVER, skipped_line, unreadable};
@@ -62,6 +63,8 @@ pub struct Run<'a> {
     mapping: DbMapping,
     /// `None` in a dry run.
     pool: Option<SenderPool>,
+    /// Gets the keys in a dry run.
+    estimate: Option<&'a Estimate>,
     keys: Vec<Key>,
     database: u64,
     /// The source position at which the open batch starts.
@@ -89,15 +92,16 @@ pub struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    /// Opens this many `connections` to the target; `None` is a dry run.
+    /// Opens this many `connections` to the target, unless the keys go to the `estimate` of a dry run.
     pub fn new(
         target: &'a Target,
         mapping: DbMapping,
-        connections: Option<usize>,
+        connections: usize,
+        estimate: Option<&'a Estimate>,
         progress: Progress,
     ) -> Result<Self, String> {
         let mut fingerprint = Fingerprint::default();
-        let pool = if let Some(connections) = connections {
+        let pool = if estimate.is_none() {
             // Fail before reading anything if the target is unreachable.
             fingerprint = Fingerprint::of(&mut target.connect()?).map_err(|error| target.failed(&error))?;
             Some(
@@ -111,6 +115,7 @@ impl<'a> Run<'a> {
             target,
             mapping,
             pool,
+            estimate,
             keys: Vec::new(),
             database: 0,
             first_byte: 0,
@@ -289,9 +294,17 @@ impl<'a> Run<'a> {
     }
 
     fn load_library(&mut self, source: &[u8]) -> Result<(), String> {
-        if self.pool.is_none() || self.shared.is_some_and(|shared| !shared.claim_library(source)) {
-            return Ok(());
+        let is_claimed = self.pool.is_some() && self.shared.is_none_or(|shared| shared.claim_library(source));
+        if (!is_claimed || self.send_library(source)?)
+            && let Some(tracking) = &mut self.tracking
+        {
+            tracking.keys.insert_library(source);
         }
+        Ok(())
+    }
+
+    /// Returns whether the target has taken the library.
+    fn send_library(&mut self, source: &[u8]) -> Result<bool, String> {
         let mut args: Vec<&[u8]> = vec![b"FUNCTION", b"LOAD"];
         if self.target.existing == Existing::Replace {
             args.push(b"REPLACE");
@@ -304,7 +317,7 @@ impl<'a> Run<'a> {
             let first = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
             self.report_skipped(&format!("NOT taken: the library of functions {}: {error}", quoted(first)));
         }
-        Ok(())
+        Ok(reply.error().is_none())
     }
 
     /// Prints a line about a skipped item, up to `SKIPPED_LINES_MAX` of them.
@@ -328,6 +341,9 @@ impl<'a> Run<'a> {
         match &self.pool {
             None => {
                 pending.counts.imported += keys.len() as u64;
+                if let Some(estimate) = self.estimate {
+                    estimate.add(self.database, keys);
+                }
                 pending.done = true;
                 self.pending.push_back(pending);
             }
@@ -351,6 +367,9 @@ impl<'a> Run<'a> {
     fn handle_result(&mut self, done: BatchResult) -> Result<(), String> {
         let counts =
             done.outcome.inspect_err(|it| self.needs_consistency |= it.is(ErrorKind::NeedsConsistency))?;
+        if let Some(tracking) = &mut self.tracking {
+            tracking.unconfirmed.extend(done.resent);
+        }
         if let Some(pending) = self.pending.iter_mut().find(|pending| pending.number == done.number) {
             pending.counts.add(&counts);
             pending.done = true;

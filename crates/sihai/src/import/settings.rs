@@ -26,7 +26,7 @@ struct Setup {
 }
 
 /// Prints the commands that would make the target behave like the origin, which has this many `masters`. A
-/// dry run has no `target`, and compares with a new cluster.
+/// dry run without a `target` compares with a new cluster.
 pub fn report(
     origin: &Origin,
     connection: &mut Connection,

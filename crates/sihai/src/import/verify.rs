@@ -68,29 +68,14 @@ struct Comparison {
 pub fn run(origin: &Origin, target: &Target, mapping: DbMapping) -> Result<Exit, String> {
     let mut connection = origin.connect()?;
     let is_followed = origin::is_followed(&mut connection)?;
-    let open = |origin: &Origin, slots| {
-        Ok::<_, String>(Master { side: Side::new(origin.connect()?, &origin.address), slots })
-    };
     let cluster = cluster::masters(origin, &mut connection)?;
     let masters = match &cluster {
         Some(all) => {
-            all.iter().map(|it| open(&it.origin, Some(it.slots.clone()))).collect::<Result<_, _>>()?
+            all.iter().map(|it| Master::open(&it.origin, Some(it.slots.clone()))).collect::<Result<_, _>>()?
         }
-        None => vec![open(origin, None)?],
+        None => vec![Master::open(origin, None)?],
     };
-    let mut comparison = Comparison {
-        masters,
-        target: Side::new(target.connect()?, &target.address),
-        mapping,
-        is_followed,
-        suspects: BTreeMap::new(),
-        suspect_count: 0,
-        compared: 0,
-        compared_bytes: 0,
-        different: 0,
-        unsettled: 0,
-        progress: Progress::new(0, None),
-    };
+    let mut comparison = Comparison { is_followed, ..Comparison::new(masters, target, mapping)? };
     let result = comparison.compare_all();
     comparison.progress.end();
     result?;
@@ -99,7 +84,46 @@ pub fn run(origin: &Origin, target: &Target, mapping: DbMapping) -> Result<Exit,
     Ok(if comparison.different + comparison.unsettled == 0 { Exit::Success } else { Exit::WithExceptions })
 }
 
+/// Compares the keys with these names in all copied databases of one server, once following has ended. Prints
+/// the keys that differ, and returns whether all are equal.
+pub fn compare_keys(
+    origin: &Origin,
+    target: &Target,
+    mapping: DbMapping,
+    keys: &[Vec<u8>],
+) -> Result<bool, String> {
+    let mut comparison = Comparison::new(vec![Master::open(origin, None)?], target, mapping)?;
+    for (database, _) in comparison.databases()? {
+        comparison.compare((0, database), keys)?;
+    }
+    comparison.settle_suspects()?;
+    comparison.progress.end();
+    Ok(comparison.different + comparison.unsettled == 0)
+}
+
+impl Master {
+    fn open(origin: &Origin, slots: Option<cluster::Slots>) -> Result<Self, String> {
+        Ok(Self { side: Side::new(origin.connect()?, &origin.address), slots })
+    }
+}
+
 impl Comparison {
+    fn new(masters: Vec<Master>, target: &Target, mapping: DbMapping) -> Result<Self, String> {
+        Ok(Self {
+            masters,
+            target: Side::new(target.connect()?, &target.address),
+            mapping,
+            is_followed: false,
+            suspects: BTreeMap::new(),
+            suspect_count: 0,
+            compared: 0,
+            compared_bytes: 0,
+            different: 0,
+            unsettled: 0,
+            progress: Progress::new(0, None),
+        })
+    }
+
     fn compare_all(&mut self) -> Result<(), String> {
         for (database, copy) in self.databases()? {
             for master in 0..self.masters.len() {
@@ -148,6 +172,7 @@ impl Comparison {
             let mut page;
             // With SLOTS, a scan covers all shards under any `cluster-emulation`.
             (cursor, page) = self.target.scan(copy, &at, &[b"SLOTS", b"0", b"16383"])?;
+            page.retain(|key| !super::marker::is_marker(key));
             for master in 0..self.masters.len() {
                 let Master { side, slots } = &mut self.masters[master];
                 let is_own =

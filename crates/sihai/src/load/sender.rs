@@ -23,7 +23,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 /// The timeout for one reply. By default a node replies within five seconds.
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// Queued batches per connection.
 const QUEUED_BATCHES: usize = 2;
 
@@ -85,6 +85,8 @@ pub struct BatchResult {
     pub number: u64,
     /// The counts of its keys, or an error message.
     pub outcome: Result<Counts, Failure>,
+    /// The keys that were sent again after an unknown outcome. The first attempt may still take effect.
+    pub resent: Vec<Vec<u8>>,
 }
 
 /// The pool of connections.
@@ -110,6 +112,7 @@ impl SenderPool {
                 database: None,
                 stop: stop.clone(),
                 request: Vec::new(),
+                resent: Vec::new(),
             };
             let (waiting, room, results) = (waiting.clone(), room.clone(), results.clone());
             std::thread::Builder::new()
@@ -165,6 +168,8 @@ struct Worker {
     database: Option<u64>,
     stop: Arc<AtomicBool>,
     request: Vec<u8>,
+    /// [`BatchResult::resent`] of the current batch.
+    resent: Vec<Vec<u8>>,
 }
 
 /// A key that isn't confirmed yet.
@@ -190,7 +195,8 @@ impl Worker {
             let Ok(mut room) = room.lock() else { return };
             let _alone = (!room.reserve(&self.target, bytes as u64)).then_some(room);
             let outcome = if batch.as_mset { self.deliver_mset(&batch) } else { self.deliver(&batch) };
-            if results.send(BatchResult { number: batch.number, outcome }).is_err() {
+            let resent = std::mem::take(&mut self.resent);
+            if results.send(BatchResult { number: batch.number, outcome, resent }).is_err() {
                 return;
             }
         }
@@ -277,6 +283,7 @@ impl Worker {
                 items.push(PendingKey { maybe_sent: true, ..item });
                 continue;
             };
+            self.resent.extend(item.maybe_sent.then(|| batch.keys[item.at].key.clone()));
             match self.handle_reply(batch, &mut item, &reply) {
                 Ok(true) => counts.imported += 1,
                 Ok(false) if self.target.existing == Existing::Keep => counts.kept += 1,

@@ -7,21 +7,16 @@
 
 use super::cluster::Cluster;
 use super::databases::Destination;
+use crate::load::demand::{Demand, shortage_in};
 use backup::AssembledKey;
-use base::codec::Encode;
-use base::{DatabaseId, DatabaseIndex};
+use base::DatabaseIndex;
 use catalog::Catalog;
-use catalog::forecast::Addition;
-use client::human::printable;
 use shard::sizing::Sizer;
-use std::collections::BTreeMap;
 
 /// The number of slices in which the keys are written.
 const SLICES: u64 = 256;
 /// A slice has at least this many bytes, so that a small restore isn't slowed by its checks.
 const SLICE_BYTES_MIN: u64 = 4 << 10;
-/// One part in this many is added to the measured size: a leader also makes room for the writes in flight.
-const MARGIN_SHARE: u64 = 10;
 /// Before each slice, one part in this many of all keys must still fit. That is less than the margin, so a
 /// restore that was measured right never stops, and it is far more than a slice.
 const RESERVE_SHARE: u64 = 12;
@@ -29,34 +24,19 @@ const RESERVE_SHARE: u64 = 12;
 const OVERRIDE: &str = "With --overcommit the restore goes ahead, and full nodes evict keys or refuse writes";
 
 /// The memory that the keys of a restore need.
-pub(super) struct Demand {
-    sizer: Sizer,
-    /// By the databases' ids in the backup.
-    additions: BTreeMap<DatabaseId, Addition>,
-    keys: u64,
-    bytes: u64,
+pub(super) struct Fit {
+    demand: Demand,
 }
 
-impl Demand {
+impl Fit {
     /// An empty demand for a backup with this catalog.
     pub(super) fn new(catalog: &Catalog) -> Self {
-        Self { sizer: Sizer::new(catalog), additions: BTreeMap::new(), keys: 0, bytes: 0 }
+        Self { demand: Demand::new(Sizer::new(catalog)) }
     }
 
     /// Measures a key that will be written.
     pub(super) fn add(&mut self, destination: &Destination, cluster: &Cluster, key: AssembledKey) {
-        let addition = self.additions.entry(destination.id).or_insert_with(|| Addition {
-            database: destination.index.map(DatabaseIndex),
-            mode: cluster.mode_of(destination),
-            slot_bytes: BTreeMap::new(),
-        });
-        let slot = base::slot_of(&key.key);
-        let bytes = match destination.is_available {
-            true => self.sizer.available_bytes_of(key),
-            false => self.sizer.bytes_of(key),
-        };
-        *addition.slot_bytes.entry(slot).or_default() += bytes + bytes / MARGIN_SHARE;
-        (self.keys, self.bytes) = (self.keys + 1, self.bytes + bytes);
+        self.demand.add(destination.index.map(DatabaseIndex), cluster.mode_of(destination), key);
     }
 
     /// Fails unless all keys fit.
@@ -76,8 +56,8 @@ impl Demand {
 
     /// Whether a slice ends once this many keys are sent.
     pub(super) fn is_slice_end(&self, sent: u64) -> bool {
-        let slices = (self.bytes / SLICE_BYTES_MIN).clamp(1, SLICES);
-        sent > 0 && sent.is_multiple_of(self.keys.div_ceil(slices))
+        let slices = (self.demand.bytes / SLICE_BYTES_MIN).clamp(1, SLICES);
+        sent > 0 && sent.is_multiple_of(self.demand.keys.div_ceil(slices))
     }
 
     /// Fails unless there is ample room for a further slice.
@@ -92,11 +72,7 @@ impl Demand {
 
     /// Describes the limits that one part in `parts` of the keys would exceed.
     fn shortage(&self, parts: u64, cluster: &mut Cluster) -> Result<Option<String>, String> {
-        let mut additions = Vec::from_iter(self.additions.values().cloned());
-        for bytes in additions.iter_mut().flat_map(|addition| addition.slot_bytes.values_mut()) {
-            *bytes = bytes.div_ceil(parts);
-        }
-        let reply = cluster.call(&[b"SIHAI", b"RESTORE", b"FIT", &additions.to_bytes()])?;
-        Ok(reply.as_bytes().map(|figures| printable(&String::from_utf8_lossy(figures)).into_owned()))
+        let command = self.demand.fit_command(parts);
+        Ok(shortage_in(&cluster.call(&Vec::from_iter(command.iter().map(Vec::as_slice)))?))
     }
 }

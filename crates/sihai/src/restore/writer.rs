@@ -2,7 +2,7 @@
 
 use super::cluster::Cluster;
 use super::databases::{Contents, Destination};
-use super::fit::Demand;
+use super::fit::Fit;
 use super::keys::KeySender;
 use super::metered::Metered;
 use super::record::{Record, Source, Tally};
@@ -51,7 +51,7 @@ pub(super) struct Writer<'a> {
     holders: BTreeMap<u32, Gateways>,
     totals: Totals,
     /// The memory that the keys need, if they must fit beside live data.
-    demand: Option<Demand>,
+    fit: Option<Fit>,
     /// Whether a record has gone, so that the same command would be refused.
     has_lost_record: bool,
 }
@@ -73,7 +73,7 @@ impl<'a> Writer<'a> {
             holders: held().map(|(database, _)| (database.index, database.gateways.clone())).collect(),
             source,
             totals: Totals::default(),
-            demand: None,
+            fit: None,
             has_lost_record: false,
         }
     }
@@ -109,18 +109,18 @@ impl<'a> Writer<'a> {
         contents: &[Contents],
         cluster: &mut Cluster,
     ) -> Result<(), String> {
-        let (archive, mut demand) = (self.archive, Demand::new(catalog));
+        let (archive, mut fit) = (self.archive, Fit::new(catalog));
         // An interrupted restore has written the first keys of each database, and they take no more memory.
         let mut written = BTreeMap::from_iter(contents.iter().map(|it| (Some(it.index), it.keys)));
         archive.checking(|| {
             self.read_all(destinations, cluster.now(), |destination, key| {
                 match written.get_mut(&destination.index) {
                     Some(count @ 1..) => *count -= 1,
-                    _ => demand.add(destination, cluster, key),
+                    _ => fit.add(destination, cluster, key),
                 }
             })
         })?;
-        self.demand.insert(demand).check_all(cluster)
+        self.fit.insert(fit).check_all(cluster)
     }
 
     /// Reads and counts all keys, without writing any.
@@ -164,10 +164,10 @@ impl<'a> Writer<'a> {
             let due: Vec<&Destination> = destinations.iter().filter(is_due).collect();
             let mut sender = KeySender::new(cluster.credentials());
             self.read_part(part, due.clone(), cluster.now(), &mut |writer, destination, key| {
-                if let Some(demand) = writer.demand.as_ref().filter(|it| it.is_slice_end(sent)) {
+                if let Some(fit) = writer.fit.as_ref().filter(|it| it.is_slice_end(sent)) {
                     // The cluster must have the earlier keys, or it wouldn't count them.
                     sender.flush()?;
-                    demand.check_slice(cluster)?;
+                    fit.check_slice(cluster)?;
                 }
                 sent += 1;
                 if !writer.records.contains_key(&destination.number()) {

@@ -4,7 +4,9 @@
 mod clusters;
 mod files;
 mod following;
+mod interruptions;
 mod newest;
+mod planning;
 mod restoring;
 mod sending;
 mod verifying;

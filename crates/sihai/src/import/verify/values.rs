@@ -84,7 +84,9 @@ fn normalize(value: &mut Value) -> Vec<Option<UnixMillis>> {
             for group in &mut stream.groups {
                 // Redis 7.0 doesn't replicate this counter, so its own replicas differ in it too.
                 group.info.entries_read = None;
-                group.consumers.iter_mut().for_each(|it| (it.seen_at, it.active_at) = (UnixMillis(0), None));
+                // An origin doesn't always replicate a consumer that has received nothing. Each pending entry
+                // names its own consumer.
+                group.consumers.clear();
                 group.pending.iter_mut().for_each(|(_, entry)| entry.delivered_at = UnixMillis(0));
             }
         }

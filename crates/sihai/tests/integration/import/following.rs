@@ -217,6 +217,24 @@ fn a_move_that_replaces_its_destination_is_followed() {
 }
 
 #[test]
+fn a_followed_function_flush_deletes_only_the_copied_libraries() {
+    let fixture = Fixture::new("follow-functions");
+    let library =
+        |name: &str| format!("#!lua name={name}\nredis.register_function('{name}', function() return 1 end)");
+    fixture.call(&["FUNCTION", "LOAD", &library("own")]);
+    let mut changes = Vec::new();
+    push_command(&mut changes, &["FUNCTION", "LOAD", &library("copied")]);
+    push_command(&mut changes, &["FUNCTION", "FLUSH"]);
+    let (url, _) =
+        origin(|| file_of(&[]), move |replica| replica.stream.write_all(&changes).expect("it is open"), None);
+    fixture.import(&["--from", &url, "--follow"]);
+    assert_eq!(
+        ["own", "copied"].map(|name| fixture.call(&["FCALL", name, "0"]).error().is_none()),
+        [true, false]
+    );
+}
+
+#[test]
 fn a_followed_flushall_deletes_the_copied_keys_of_all_modes_and_no_others() {
     let fixture = Fixture::new("follow-flushall");
     fixture.call(&["DATABASE", "CREATE", "cache", "MODE", "available", "INDEX", "16"]);
@@ -299,7 +317,7 @@ fn following_catches_up_with_a_constantly_busy_origin() {
 }
 
 /// Reads the follower's standard error up to a line with this text.
-fn wait_stderr(follower: &mut Child, text: &str) {
+pub fn wait_stderr(follower: &mut Child, text: &str) {
     let lines = BufReader::new(follower.stderr.as_mut().expect("it is piped")).lines();
     assert!(lines.map_while(Result::ok).any(|line| line.contains(text)), "it ended without {text:?}");
 }

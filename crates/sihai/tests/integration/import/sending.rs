@@ -145,17 +145,14 @@ fn a_long_stream_keeps_pending_entries_that_were_trimmed_or_deleted() {
 
 #[test]
 fn transient_errors_do_not_end_following() {
-    let until = Arc::new(Mutex::new(String::new()));
     let received = Arc::new(Mutex::new(Vec::new()));
     let (recorded, failures) = (received.clone(), AtomicU64::new(0));
     let address = mock_node(move |args| {
         recorded.lock().expect("nobody panics with it").push(args.join(" "));
         match &args[0][..] {
-            "RESTORE" => until.lock().expect("nobody panics with it").clone_from(&args[2]),
-            "PEXPIRETIME" if failures.fetch_add(1, Ordering::SeqCst) == 0 => {
+            "PEXPIREAT" if failures.fetch_add(1, Ordering::SeqCst) == 0 => {
                 return "-TRYAGAIN the shard has just got another leader\r\n".into();
             }
-            "PEXPIRETIME" => return format!(":{}\r\n", until.lock().expect("nobody panics with it")),
             _ => {}
         }
         "+OK\r\n".into()
@@ -166,8 +163,8 @@ fn transient_errors_do_not_end_following() {
     let output = run(&["import", "--addr", &address, "--from", &url, "--follow"]);
     served.join().expect("it served");
     let received = received.lock().expect("nobody panics with it");
-    let given = format!("PEXPIREAT lock {}", soon.0);
-    assert!(received.contains(&given), "{received:?}\n{}", output.err);
+    let given = format!("PEXPIREAT lock {} XX", soon.0);
+    assert_eq!(received.iter().filter(|it| **it == given).count(), 2, "{received:?}\n{}", output.err);
 }
 
 #[test]

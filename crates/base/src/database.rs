@@ -97,10 +97,30 @@ impl Kind {
         }
     }
 
+    /// The module that a Redis server needs for values of this type.
+    pub const fn extension(self) -> Option<Extension> {
+        match self {
+            Kind::Json => Some(Extension::Json),
+            Kind::Bloom => Some(Extension::Bloom),
+            Kind::String | Kind::List | Kind::Set | Kind::Hash | Kind::SortedSet | Kind::Stream => None,
+        }
+    }
+
     /// Whether concurrent changes of such a value can be merged, so that available databases may hold it.
     pub const fn is_mergeable(self) -> bool {
         matches!(self, Kind::String | Kind::Set | Kind::Hash | Kind::SortedSet)
     }
+}
+
+/// A kind of data that Redis 7.0 without modules can't hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Extension {
+    /// Expiry times of hash fields.
+    FieldExpiry,
+    /// JSON documents.
+    Json,
+    /// Bloom filters.
+    Bloom,
 }
 
 /// The key holds a different type than the command expects.

@@ -3,6 +3,7 @@
 
 use crate::state::Catalog;
 
+pub mod attached;
 pub mod balance;
 pub mod durability;
 pub mod encodings;

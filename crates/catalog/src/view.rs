@@ -1,6 +1,7 @@
 //! `CatalogView`: the facts that every command needs, extracted from the catalog whenever it changes.
 
 use crate::member::PeerAddress;
+use crate::settings::attached::AttachedReplicas;
 use crate::settings::failover::Failover;
 use crate::settings::reads::Reads;
 use crate::state::Catalog;
@@ -58,6 +59,8 @@ pub struct CatalogView {
     pub failover: Failover,
     /// The settings of reads at followers.
     pub reads: Reads,
+    /// The settings of attached Redis replicas.
+    pub attached: AttachedReplicas,
 }
 
 impl CatalogView {
@@ -83,6 +86,7 @@ impl CatalogView {
             leaders: Leaders::default(),
             failover: Failover::default(),
             reads: Reads { at_followers: false, ..Reads::default() },
+            attached: AttachedReplicas::default(),
         }
     }
 

@@ -126,7 +126,11 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("pfadd", "`hll-sparse-max-bytes` is fixed at 3000."),
     ("pfcount", "Never caches the cardinality in the value."),
     ("pfdebug", "`GETREG` doesn't change the encoding."),
-    ("psync", "Like `SYNC`. Always a full resynchronization."),
+    (
+        "psync",
+        "Like `SYNC`. A replica continues only at the same node, with the id of its `FULLRESYNC` reply, which differs \
+         from `master_replid`.",
+    ),
     ("readonly", "Accepted, and changes nothing: reads stay linearizable."),
     (
         "replconf",
@@ -154,7 +158,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     (
         "sync",
         "Sends an RDB file of all shards and then, if the node has a replica of each, a stream of changes: \
-         see [export](export.md#attach-a-replica). After `REPLCONF rdb-only 1`, only the file. Without \
+         see [export](export.md). After `REPLCONF rdb-only 1`, only the file. Without \
          `REPLCONF capa eof`, the file is limited to 64 MiB.",
     ),
     (

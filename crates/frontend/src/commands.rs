@@ -67,7 +67,7 @@ impl Frontend<'_> {
             "save" | "bgsave" | "bgrewriteaof" | "lastsave" | "role" | "replicaof" | "slaveof"
             | "failover" | "shutdown" | "module" | "pfselftest" => self.admin_command(connection, spec, args),
             "migrate" => self.migrate(connection, spec, args).map_err(Cow::Owned),
-            "sync" | "psync" => self.sync_command(connection, spec),
+            "sync" | "psync" => self.sync_command(connection, spec, args),
             "replconf" => self.replconf_command(connection, args),
             "object" | "xgroup" | "xinfo" | "json.debug" => self.reply_help(connection, container),
             _ => self.connection_command(connection, spec, args),

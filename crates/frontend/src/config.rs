@@ -566,6 +566,7 @@ fn parse_cluster_setting(
         .or_else(|| settings::parse(&settings::replication::PARAMETERS, name, &text))
         .or_else(|| settings::parse(&settings::balance::PARAMETERS, name, &text))
         .or_else(|| settings::parse(&settings::reads::PARAMETERS, name, &text))
+        .or_else(|| settings::parse(&settings::attached::PARAMETERS, name, &text))
         .or_else(|| settings::parse(&failover::PARAMETERS, name, &text))
         .or_else(|| settings::parse(&ignored::PARAMETERS, name, &text))
 }
@@ -596,6 +597,7 @@ pub(crate) fn get<A: AsRef<[u8]>>(
     failover.extend(settings::show(&settings::replication::PARAMETERS, catalog));
     failover.extend(settings::show(&settings::balance::PARAMETERS, catalog));
     failover.extend(settings::show(&settings::reads::PARAMETERS, catalog));
+    failover.extend(settings::show(&settings::attached::PARAMETERS, catalog));
     let ignored = settings::show(&ignored::PARAMETERS, catalog);
     let of_cluster = [encodings, memory, durability, upgrade, failover, ignored].into_iter().flatten();
     let mut found: Vec<_> = found.chain(of_cluster.filter(|(name, _)| wanted(name))).collect();

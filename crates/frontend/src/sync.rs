@@ -1,18 +1,19 @@
 //! `SYNC` and `PSYNC`: an RDB file of all shards (`rdb`), followed by the replication stream (`stream`).
-//! `replconf` is the handshake before them.
+//! `replconf` is the handshake before them, and `needs` decides whether a server can take them.
 
 use crate::connection::Connections;
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
-use command::Spec;
+use command::{Spec, id};
 use coordinator::Coordinator;
 use env::Env;
 use env::api::ClientId;
 use env::request::ConnectionId;
 use multiraft::MultiRaft;
 use std::collections::BTreeMap;
-use stream::ReplicationStream;
+use stream::{Address, ReplicationStream};
 
+mod needs;
 mod rdb;
 mod replconf;
 mod stream;
@@ -57,10 +58,24 @@ impl Frontend<'_> {
         Exporter { exports, stream, connections, env, raft, coordinator }
     }
 
-    pub(crate) fn sync_command(&mut self, connection: ConnectionId, spec: &Spec) -> CommandResult {
-        let Some(client) = self.connections.at(connection).map(|client| client.id()) else { return Ok(()) };
-        let export_id = self.state.next_operation_id();
-        self.exporter().begin_export(export_id, connection, spec)?;
+    pub(crate) fn sync_command(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
+        let Some(client) = self.connections.at(connection) else { return Ok(()) };
+        let (client, replconf, address) =
+            (client.id(), client.replconf, Address::of(client.address(), client.replconf));
+        if self.state.sync.serves(client) {
+            // As in Redis, a repeated request gets no reply, which would land in the replication stream.
+            return Ok(());
+        }
+        let may_continue = spec.id == id::PSYNC && !replconf.rdb_only;
+        if !(may_continue && self.exporter().continue_follower(client, &address, replconf, args)) {
+            let export_id = self.state.next_operation_id();
+            self.exporter().begin_export(export_id, connection, spec, address)?;
+        }
         // An invalidation would land in the middle of the file.
         self.disable_tracking(client);
         Ok(())

@@ -1,5 +1,6 @@
 //! Annotated strings (`base::database::annotations`). They require `Keyspace::order_by_hash`.
 
+use crate::journal::values;
 use crate::keyspace::Keyspace;
 use crate::position::Position;
 use crate::prefetch::prefetch_record;
@@ -76,7 +77,9 @@ impl Annotated for View<'_> {
     }
 
     fn put_annotated(&mut self, hash: u64, key: &[u8], value: &[u8], expiry: Expiry, annotation: &[u8]) {
+        let translation = self.translate(|view| values::put_string(view, key, value, expiry));
         self.any_change().put_string(Position::of_hash(hash), key, (value, annotation), expiry);
+        self.record(key, translation);
     }
 
     fn set_annotation(&mut self, hash: u64, key: &[u8], annotation: &[u8]) {

@@ -6,20 +6,8 @@
 pub enum ChangedKey {
     /// The value, TTL or existence of this key changed.
     One(Box<[u8]>),
-    /// Like `One`, but the old value had expired and wasn't removed yet, so none of it survives.
-    AfterExpiry(Box<[u8]>),
     /// A database was flushed.
     All,
-}
-
-impl ChangedKey {
-    /// The key, unless this is `All`.
-    pub fn name(&self) -> Option<&[u8]> {
-        match self {
-            Self::One(key) | Self::AfterExpiry(key) => Some(key),
-            Self::All => None,
-        }
-    }
 }
 
 /// The changes since the last `take`.
@@ -41,17 +29,8 @@ impl ChangedKeys {
     /// Records a changed key. Consecutive changes of one key are recorded once.
     #[inline]
     pub(crate) fn record(&mut self, key: &[u8]) {
-        if self.is_enabled
-            && !matches!(self.keys.last(), Some(ChangedKey::One(last) | ChangedKey::AfterExpiry(last)) if **last == *key)
-        {
+        if self.is_enabled && !matches!(self.keys.last(), Some(ChangedKey::One(last)) if **last == *key) {
             self.keys.push(ChangedKey::One(Box::from(key)));
-        }
-    }
-
-    /// Records a change of a key whose old value had expired.
-    pub(crate) fn record_after_expiry(&mut self, key: &[u8]) {
-        if self.is_enabled {
-            self.keys.push(ChangedKey::AfterExpiry(Box::from(key)));
         }
     }
 

@@ -1,8 +1,8 @@
 //! Forks: a few keys of a shard as a keyspace of their own, on which a long operation can run on another
 //! thread. Collections are shared copy-on-write.
 //!
-//! Invariant: writing to a fork and joining it leaves the same state, events and changed keys as writing to
-//! the shard, provided that the shard hasn't changed in between.
+//! Invariant: writing to a fork and joining it leaves the same state, events, changed keys and journal as
+//! writing to the shard, provided that the shard hasn't changed in between.
 
 use crate::changed::ChangedKey;
 use crate::keyspace::Keyspace;
@@ -43,20 +43,23 @@ impl Keyspace {
         is_new
     }
 
-    /// Takes over a fork's values of the keys that it may have `written`, and its events and changed keys.
+    /// Takes over a fork's values of the keys that it may have `written`, and its events, changed keys and
+    /// journal.
     pub fn join<'a>(&mut self, mut fork: Self, written: impl IntoIterator<Item = (DatabaseId, &'a [u8])>) {
         let is_dirty = self.dirty || fork.dirty;
+        let mut written_database = None;
         for (database, key) in written {
+            written_database = Some(database);
             self.put_stored(database, key, fork.clone_stored(database, key));
             self.join_watch(&fork, database, key);
         }
         self.dirty = is_dirty;
+        written_database.into_iter().for_each(|database| self.adopt_journal(database, fork.journal.take()));
         let listening = self.listening;
         self.events.extend(fork.take_events().into_iter().filter(|event| listening.has(event.class)));
         for changed in fork.take_changed() {
             match changed {
                 ChangedKey::One(key) => self.changed.record(&key),
-                ChangedKey::AfterExpiry(key) => self.changed.record_after_expiry(&key),
                 ChangedKey::All => self.changed.record_all(),
             }
         }

@@ -5,6 +5,7 @@ use crate::absent::AbsentKeys;
 use crate::changed::{ChangedKey, ChangedKeys};
 use crate::cold::ValueCache;
 use crate::encodings::Encodings;
+use crate::journal::{self, Journal};
 use crate::lazy_free::LazyFree;
 use crate::mutators::{Change, Store};
 use crate::position::Placement;
@@ -53,6 +54,8 @@ pub struct Keyspace {
     pub(crate) events: Vec<Event>,
     pub(crate) changed: ChangedKeys,
     pub(crate) touched: TouchedKeys,
+    /// Set while writes are recorded for an attached Redis.
+    pub(crate) journal: Option<Box<Journal>>,
     pub(crate) absent: AbsentKeys,
     /// Whether anything has changed since the last `take_dirty`.
     pub(crate) dirty: bool,
@@ -120,6 +123,7 @@ impl Keyspace {
             events: Vec::new(),
             changed: ChangedKeys::default(),
             touched: TouchedKeys::default(),
+            journal: None,
             absent: AbsentKeys::default(),
             dirty: false,
             cache: None,
@@ -220,7 +224,7 @@ impl Keyspace {
         let Some(index) = self.store(id) else { return false };
         let Some(entry) = self.stores[index].table.get(position, key) else { return false };
         let has_due_fields = entry.record.field_expiry().first.is_some_and(|at| at <= now);
-        let needs_names = has_due_fields && self.listening.has(EventClass::Fields);
+        let needs_names = has_due_fields && (self.listening.has(EventClass::Fields) || self.is_journaled());
         let hash = needs_names.then(|| self.stores[index].table.collection(&entry.record)).flatten();
         let names = hash.and_then(HashValue::of).map(|hash| hash.expired_names(now)).unwrap_or_default();
         let names: Vec<&[u8]> = names.iter().map(|name| &name[..]).collect();
@@ -230,6 +234,9 @@ impl Keyspace {
                 let mut change = self.change(index, now);
                 change.edit(position, key, false, |hash: &mut HashValue, _, _| {
                     (hash.remove_expired(now), true)
+                });
+                self.record_in_journal(id, || {
+                    journal::Record::Command(journal::collections::hash_remove(key, &names))
                 });
                 self.emit_event(id, EventClass::Hash, "hexpired", key);
                 self.emit_full_event(id, EventClass::Fields, "hexpired", key, &names);
@@ -452,6 +459,7 @@ impl Keyspace {
             lazy_free: &mut self.lazy_free,
             changed: &mut self.changed,
             touched: &mut self.touched,
+            journal: self.journal.as_deref_mut(),
             absent: &mut self.absent,
             is_undoable: self.undo_scope.is_some(),
             usage: &mut self.usage,
@@ -464,6 +472,7 @@ impl Keyspace {
     /// Deletes all keys of a database. A running snapshot that still needs the table takes it over.
     pub(crate) fn clear(&mut self, store: usize) {
         self.touched.record_all(self.stores[store].id, Touched::Flushed);
+        self.record_in_journal(self.stores[store].id, || journal::Record::Flush);
         if self.undo_scope.is_some() {
             return self.flush_undoable(store);
         }

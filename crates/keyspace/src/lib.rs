@@ -5,7 +5,7 @@
 //! format ([`rdb`]).
 //!
 //! Keys are stored in `table`, `slot` and `record`, and collections in `types`, `packed` and `tree`. Writes
-//! go through `mutators`.
+//! go through `mutators`, and reach an attached Redis through the [`journal`].
 //!
 //! The crate is deterministic: it reads no clock, uses only seeded randomness, and iterates only in orders
 //! that are part of the state. Replicas that apply the same commands at the same logged times are equal, byte
@@ -17,6 +17,8 @@ pub mod absent;
 pub mod cold;
 /// Sampling and removal of eviction candidates.
 pub mod eviction;
+/// Writes as commands for an attached Redis.
+pub mod journal;
 /// The `Keyspace` type: a shard's databases, expiry, events and snapshots.
 pub mod keyspace;
 /// Cache prefetching for upcoming lookups.

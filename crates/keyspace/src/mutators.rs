@@ -6,6 +6,7 @@ use crate::absent::AbsentKeys;
 use crate::changed::ChangedKeys;
 use crate::cold::residency::Residency;
 use crate::deadlines::Deadlines;
+use crate::journal::Journal;
 use crate::keyspace::Event;
 use crate::lazy_free::LazyFree;
 use crate::page_bytes::PageBytes;
@@ -68,6 +69,8 @@ pub(crate) struct Change<'a> {
     pub(crate) lazy_free: &'a mut LazyFree,
     pub(crate) changed: &'a mut ChangedKeys,
     pub(crate) touched: &'a mut TouchedKeys,
+    /// Receives the removals. The view records all other changes.
+    pub(crate) journal: Option<&'a mut Journal>,
     pub(crate) absent: &'a mut AbsentKeys,
     pub(crate) is_undoable: bool,
     pub(crate) usage: &'a mut Usage,
@@ -285,22 +288,27 @@ impl Change<'_> {
         }
     }
 
-    /// Records a changed key, and emits the expiry events if its old value had expired.
+    /// Records a changed key, and the removal of its old value if that had expired.
     #[inline]
     fn record_change(&mut self, position: Position, key: &[u8], before: Prior) {
         self.store.record_changed_value(position);
         self.touched.record(self.store.id, key);
+        self.changed.record(key);
         match before {
-            Prior::Live | Prior::Absent => self.changed.record(key),
-            Prior::Expired { by_key_ttl } => {
-                self.changed.record_after_expiry(key);
-                if by_key_ttl {
-                    self.emit_event(EventClass::Expired, "expired", key);
-                } else {
-                    self.emit_event(EventClass::Hash, "hexpired", key);
-                    self.emit_event(EventClass::Generic, "del", key);
-                }
+            Prior::Live | Prior::Absent => return,
+            Prior::Expired { by_key_ttl: true } => self.emit_event(EventClass::Expired, "expired", key),
+            Prior::Expired { by_key_ttl: false } => {
+                self.emit_event(EventClass::Hash, "hexpired", key);
+                self.emit_event(EventClass::Generic, "del", key);
             }
+        }
+        self.record_removal(key);
+    }
+
+    #[inline]
+    fn record_removal(&mut self, key: &[u8]) {
+        if let Some(journal) = &mut self.journal {
+            journal.push_removal(self.store.id, key);
         }
     }
 
@@ -566,6 +574,9 @@ impl Change<'_> {
         let Some(Entry { record, .. }) = self.store.table.remove(position, key) else { return false };
         let before = Prior::of(&record, self.now);
         self.record_change(position, key, before);
+        if before == Prior::Live {
+            self.record_removal(key);
+        }
         self.store.memory_bytes.change(page_of(position), record.cost(), 0);
         self.store.unindex(&record, position);
         self.release(position, record);

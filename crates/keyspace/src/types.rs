@@ -4,6 +4,7 @@
 
 use crate::chunk::BadChunk;
 use crate::encodings::Encodings;
+use crate::journal::Translation;
 use crate::lazy_free::LazyFree;
 use crate::part::Cursor;
 use crate::position::MemberOrder;
@@ -237,15 +238,24 @@ impl View<'_> {
     }
 
     /// Changes the collection of `key`. A missing key starts as an empty collection if `creates`; otherwise
-    /// nothing happens. `change` returns its result and whether it changed anything.
-    pub(crate) fn edit<T: Typed, R>(
+    /// nothing happens. `translate` describes the change for the journal, from the state before it. `change`
+    /// returns its result and whether it changed anything.
+    pub(crate) fn edit<T: Typed, R, D: Into<Translation>>(
         &mut self,
         key: &[u8],
         creates: bool,
+        translate: impl FnOnce(&Self) -> D,
         change: impl FnOnce(&mut T, MemberOrder, &mut LazyFree) -> (R, bool),
     ) -> Result<Option<R>, WrongType> {
         self.typed::<T>(key)?;
+        let (translation, mut has_changed) = (self.translate(|view| translate(view).into()), false);
         let (position, mut mutation) = self.change(key);
-        Ok(mutation.edit(position, key, creates, change))
+        let result = mutation.edit(position, key, creates, |value, order, lazy_free| {
+            let result;
+            (result, has_changed) = change(value, order, lazy_free);
+            (result, has_changed)
+        });
+        self.record(key, translation.filter(|_| has_changed));
+        Ok(result)
     }
 }

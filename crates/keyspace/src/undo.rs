@@ -1,11 +1,12 @@
 //! Undo logs, for the writes that a cross-shard transaction makes before its outcome is known. Writes are
 //! made in place, between `begin_undoable` and `end_undoable`, and are later committed or rolled back. Saving
 //! the old values is cheap: collections and long strings are copy-on-write, and a flushed database is moved
-//! aside whole. Events are held back until commit.
+//! aside whole. Events and the journal's records are held back until commit.
 //!
 //! The caller must keep all other readers and writers away from these keys until commit or rollback.
 
 use crate::changed::ChangedKeys;
+use crate::journal::Journal;
 use crate::keyspace::{Event, Keyspace};
 use crate::mutators::Store;
 use crate::rdb::{self, Value};
@@ -30,6 +31,8 @@ pub struct UndoLog {
     /// The old state of flushed databases, in the order of the flushes.
     pub(crate) flushed: Vec<Store>,
     events: Vec<Event>,
+    /// The records of the writes, if the journal was on. Snapshots don't store them.
+    journal: Option<Box<Journal>>,
 }
 
 /// The old value of one key.
@@ -64,10 +67,11 @@ impl OldValue {
 #[derive(Debug)]
 pub(crate) struct UndoScope {
     undo: UndoLog,
-    /// The keyspace's own event and tracking state, restored at the end.
+    /// The keyspace's own events, changed keys and journal, restored at the end.
     listening: EventClasses,
     events: Vec<Event>,
     changed: ChangedKeys,
+    journal: Journal,
 }
 
 impl UndoLog {
@@ -116,11 +120,13 @@ impl Keyspace {
     pub fn begin_undoable<'a>(&mut self, keys: impl IntoIterator<Item = (DatabaseId, &'a [u8])>) {
         base::invariant!("undo scopes aren't nested", self.undo_scope.is_none());
         let keys = keys.into_iter().map(|(database, key)| self.undo_entry(database, key)).collect();
+        let journal = self.take_journal();
         self.undo_scope = Some(Box::new(UndoScope {
             undo: UndoLog { keys, ..UndoLog::default() },
             listening: std::mem::replace(&mut self.listening, EventClasses::EVERY),
             events: std::mem::take(&mut self.events),
             changed: std::mem::take(&mut self.changed),
+            journal,
         }));
     }
 
@@ -128,17 +134,22 @@ impl Keyspace {
     pub fn end_undoable(&mut self) -> UndoLog {
         let scope = self.undo_scope.take().map(|scope| *scope);
         base::invariant!("an undo scope was begun", scope.is_some());
-        let Some(UndoScope { mut undo, listening, events, changed }) = scope else {
+        let Some(UndoScope { mut undo, listening, events, changed, journal }) = scope else {
             return UndoLog::default();
         };
         (self.listening, self.changed) = (listening, changed);
         undo.events = std::mem::replace(&mut self.events, events);
+        undo.journal = self.journal.as_deref_mut().map(|own| Box::new(std::mem::replace(own, journal)));
         undo
     }
 
     /// Commits undoable writes and emits their events. Returns the keys that may have changed.
     pub fn commit(&mut self, undo: UndoLog) -> Vec<(DatabaseId, Box<[u8]>)> {
         let mut changed = Vec::new();
+        let written = undo.keys.first().map(|entry| entry.database).or(undo.flushed().next());
+        if let Some(database) = written {
+            self.adopt_journal(database, undo.journal);
+        }
         for entry in undo.keys {
             self.resolve_creation(entry.database, &entry.key, true);
             let exists = |index: usize| {

@@ -1,6 +1,7 @@
 //! The `Database` implementation: one database at one point in time. Reads hide expired data, and writes go
 //! through `mutators`.
 
+use crate::journal::{self, Command, values};
 use crate::keyspace::Keyspace;
 use crate::mutators::{Change, Store};
 use crate::pick::pick;
@@ -37,6 +38,10 @@ impl<'a> View<'a> {
     }
 
     pub(crate) fn keyspace(&self) -> &Keyspace {
+        self.keyspace
+    }
+
+    pub(crate) fn keyspace_mut(&mut self) -> &mut Keyspace {
         self.keyspace
     }
 
@@ -105,6 +110,7 @@ impl View<'_> {
             Repr::Collection(collection) => {
                 let (position, mut change) = self.change(key);
                 change.put_collection(position, key, collection, expires_at);
+                self.record_value(key);
             }
         }
     }
@@ -123,6 +129,7 @@ impl View<'_> {
         let collection = Collection::of_value(value, self.keyspace.placement.members()).ok_or(BadDump)?;
         let (position, mut change) = self.change(key);
         change.put_collection(position, key, collection, expires_at);
+        self.record_value(key);
         Ok(())
     }
 
@@ -262,7 +269,9 @@ impl Database for View<'_> {
 
     fn put_string(&mut self, key: &[u8], value: &[u8], expiry: Expiry) {
         let position = self.keyspace.placement.of(key);
+        let translation = self.translate(|view| values::put_string(view, key, value, expiry));
         self.any_change().put_string(position, key, (value, &[]), expiry);
+        self.record(key, translation);
     }
 
     /// An empty `part` changes nothing and creates no key.
@@ -276,15 +285,13 @@ impl Database for View<'_> {
             return Ok(length.unwrap_or(0));
         }
         let mut change = self.any_change();
-        if length.is_some() {
-            return Ok(change.splice(position, key, offset, part));
+        match length {
+            Some(_) => _ = change.splice(position, key, offset, part),
+            None if offset == 0 => change.put_string(position, key, (part, &[]), Expiry::Clear),
+            None => change.put_padded(position, key, offset, part),
         }
-        if offset == 0 {
-            change.put_string(position, key, (part, &[]), Expiry::Clear);
-        } else {
-            change.put_padded(position, key, offset, part);
-        }
-        Ok(offset + part.len())
+        self.record(key, self.translate(|_| values::splice(key, offset, part).into()));
+        Ok(length.unwrap_or(0).max(offset + part.len()))
     }
 
     fn remove(&mut self, key: &[u8]) -> bool {
@@ -294,7 +301,10 @@ impl Database for View<'_> {
 
     fn set_expiry(&mut self, key: &[u8], at: Option<UnixMillis>) -> bool {
         let position = self.keyspace.placement.of(key);
-        self.any_change().set_expiry(position, key, at)
+        let translation = self.translate(|view| values::set_expiry(view, key, at));
+        let exists = self.any_change().set_expiry(position, key, at);
+        self.record(key, translation);
+        exists
     }
 
     fn touch(&mut self, key: &[u8]) -> bool {
@@ -329,6 +339,8 @@ impl Database for View<'_> {
         let mut change = self.any_change();
         if exists {
             change.rename(old, from, new, to);
+            let rename = || journal::Record::Command(Command::new(&[b"RENAME", from, to]));
+            self.keyspace.record_in_journal(self.store().id, rename);
         } else {
             change.remove(old, from);
         }
@@ -341,7 +353,7 @@ impl Database for View<'_> {
         if from == to && into == self.store().id {
             return true;
         }
-        let expires_at = record.expires_at();
+        let (kind, expires_at) = (record.kind(), record.expires_at());
         let collection = self.store().table.collection(record).cloned();
         let value = if collection.is_none() { record.value().to_vec() } else { Vec::new() };
         let own = self.store().id;
@@ -352,6 +364,7 @@ impl Database for View<'_> {
             Some(collection) => change.put_collection(new, to, collection, expires_at),
             None => change.put_copy(new, to, &value, expires_at),
         }
+        self.record_copy(kind, from, into, to);
         true
     }
 

@@ -11,7 +11,7 @@ use env::Env;
 use env::request::ReplyTicket;
 use env::trace::record::TraceEvent;
 use shard::StateMachine;
-use shard::change_stream::applied::AppliedChange;
+use shard::change_stream::AppliedChange;
 
 pub(crate) mod commit_notify;
 pub(crate) mod slow_ops;

@@ -17,7 +17,7 @@ use env::trace::propagation::SpanId;
 use env::trace::record::TraceEvent;
 use env::wire::{ForwardReply, ForwardResult, PeerMessage, REPLY_BYTES_MAX, TxnMessage};
 use env::{Env, Io, ReplySink};
-use shard::change_stream::applied::AppliedChange;
+use shard::change_stream::AppliedChange;
 use shard::errors::RequestError;
 use shard::workspace::read_set;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -137,6 +137,8 @@ pub struct Bugs {
     pub export_reuses_snapshot: bool,
     /// An attached Redis misses the changes that were applied while its snapshot was written.
     pub stream_drops_backlog: bool,
+    /// An attached Redis that continues after an interruption misses the changes during its absence.
+    pub stream_pauses_without_followers: bool,
     /// Bugs in reads at followers.
     pub reads: ReadBugs,
     /// Bugs in the value cache.

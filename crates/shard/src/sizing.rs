@@ -1,5 +1,6 @@
 //! Predicts the memory that keys will take in a cluster, with their entries in search indexes.
-//! `sihai restore` uses it to learn whether a backup fits, before it writes anything.
+//! `sihai restore` and `sihai import --dry-run` use it to learn whether their keys fit, before any is
+//! written.
 //!
 //! Each key is put into a scratch keyspace, so the figure comes from the accounting that enforces the limits.
 
@@ -26,6 +27,13 @@ pub struct Sizer {
     definitions: Arc<[Definition]>,
     keyspace: Keyspace,
     indexes: Indexes,
+}
+
+/// A sizer for databases without search indexes.
+impl Default for Sizer {
+    fn default() -> Self {
+        Self::empty(Arc::default())
+    }
 }
 
 impl Sizer {

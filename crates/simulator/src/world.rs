@@ -286,8 +286,8 @@ pub struct World<P: Program> {
     /// Whether replicas were made to differ, so that their digests may.
     is_tampered: bool,
     export: Option<exports::PendingExport>,
-    /// The connection of the attached Redis.
-    attached: Option<operator::Request>,
+    /// The attached Redis.
+    attached: attached::Attached,
     /// The former cluster's keys, until they are compared.
     former_keys: Option<former::FormerKeys>,
     restore: Option<restore::Restore>,
@@ -340,7 +340,7 @@ impl<P: Program> World<P> {
             digests: Digests::default(),
             is_tampered: false,
             export: None,
-            attached: None,
+            attached: attached::Attached::default(),
             former_keys: None,
             restore: None,
             floods: Vec::new(),

@@ -7,7 +7,7 @@ use crate::format::{
 };
 use crate::model::{PeerLag, Status};
 use crate::prometheus::{transaction_counters, transaction_gauges};
-use crate::replication::FollowerStatus;
+use crate::replication::{FollowerStatus, StoppedFollower};
 use crate::sentinel::{Port, other_sentinels, primary_address};
 use crate::value_cache::{self, ValueCacheStatus};
 use catalog::settings::failover::ClusterEmulation;
@@ -338,6 +338,14 @@ fn replication(fields: &mut Fields, status: &Status, _: &Config) {
         fields.field(
             format_args!("slave{number}"),
             format_args!("ip={host},port={port},state={state},offset={offset},lag={lag_s}"),
+        );
+    }
+    for (number, StoppedFollower { host, port, reason }) in replication.stopped.iter().enumerate() {
+        // A comma would begin another field.
+        let reason = reason.replace(',', " ").replace("  ", " ");
+        fields.field(
+            format_args!("stopped_slave{number}"),
+            format_args!("ip={host},port={port},reason={reason}"),
         );
     }
     // The offset begins again with every incarnation.

@@ -15,21 +15,44 @@ pub struct FollowerStatus {
     pub lag_s: u64,
 }
 
+/// A Redis replica that is refused, because it isn't known to support a feature of the data.
+#[derive(Clone, Debug)]
+pub struct StoppedFollower {
+    /// Its host.
+    pub host: String,
+    /// Its listening port.
+    pub port: u16,
+    /// The feature, and the remedy.
+    pub reason: String,
+}
+
+impl StoppedFollower {
+    /// A sentence for the operator.
+    pub fn warning(&self) -> String {
+        format!(
+            "the attached replica {}:{} is stopped, and its data is out of date: {}",
+            self.host, self.port, self.reason
+        )
+    }
+}
+
 /// The data of `INFO replication`.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicationStatus {
     /// The clients that are attached as replicas.
     pub followers: Vec<FollowerStatus>,
-    /// The sum of the applied indexes when the stream began.
-    pub base_offset: u64,
+    /// The replicas that can't follow.
+    pub stopped: Vec<StoppedFollower>,
+    /// The sum of the applied indexes when the stream began, if it is running.
+    pub base_offset: Option<u64>,
     /// The bytes that the stream has carried.
     pub streamed_bytes: u64,
 }
 
 impl ReplicationStatus {
-    /// `master_repl_offset`, which never goes back: it counts the stream's bytes while there are followers,
+    /// `master_repl_offset`, which never goes back: it counts the stream's bytes while the stream runs,
     /// and log entries otherwise.
     pub fn offset(&self, applied_entries: u64) -> u64 {
-        self.streamed_bytes + if self.followers.is_empty() { applied_entries } else { self.base_offset }
+        self.streamed_bytes + self.base_offset.unwrap_or(applied_entries)
     }
 }

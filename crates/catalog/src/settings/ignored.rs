@@ -81,7 +81,7 @@ const INT_MAX: u64 = i32::MAX as u64;
 const LONG_MAX: u64 = i64::MAX as u64;
 
 /// The parameters that have no effect.
-pub static PARAMETERS: [ClusterParameter<Ignored>; 58] = [
+pub static PARAMETERS: [ClusterParameter<Ignored>; 56] = [
     number!("active-defrag-cycle-max", "", "25", 1, 99),
     number!("active-defrag-cycle-min", "", "1", 1, 99),
     bytes!("active-defrag-ignore-bytes", "104857600"),
@@ -117,8 +117,6 @@ pub static PARAMETERS: [ClusterParameter<Ignored>; 58] = [
     number!("rdb-key-save-delay", "", "0", 0, INT_MAX),
     flag!("rdb-save-incremental-fsync", "", "yes"),
     flag!("rdbcompression", "", "yes"),
-    bytes!("repl-backlog-size", "1048576"),
-    number!("repl-backlog-ttl", "", "3600", 0, LONG_MAX),
     flag!("repl-disable-tcp-nodelay", "", "no"),
     word!("repl-diskless-load", "disabled", ["disabled", "on-empty-db", "swapdb", "flushdb"]),
     flag!("repl-diskless-sync", "", "yes"),

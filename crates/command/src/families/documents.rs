@@ -193,13 +193,6 @@ fn paths_of<'a>(spec: &Spec, args: &'a [&'a [u8]], index: usize) -> &'a [&'a [u8
     paths.filter(|paths| !paths.is_empty()).unwrap_or(&[b"."])
 }
 
-/// Whether each path of a request has at most one match.
-pub fn has_singular_paths(spec: &Spec, args: &[&[u8]]) -> bool {
-    let is_singular =
-        |path: &&[u8]| Path::parse(path, Alphabet::Unicode).is_ok_and(|path| path.is_singular());
-    spec.key_refs(args).iter().all(|key| paths_of(spec, args, key.index).iter().all(is_singular))
-}
-
 /// About how many bytes of documents and arguments a request would visit.
 pub(crate) fn walked_bytes(spec: &Spec, args: &[&[u8]], db: &dyn Database) -> u64 {
     /// For a smaller document, parsing its paths twice would cost more than a good estimate saves.

@@ -30,12 +30,9 @@ mod references;
 /// XNACK.
 mod release;
 
-pub use ids::exists as has_entry;
 pub(crate) use ids::newest;
 pub use read::blocking_args;
 pub(crate) use read::{block_ms, claim_idle_ms, wait_conditions};
-pub use references::deleted_ids;
-pub use release::released_ids;
 
 const fn stream(id: u16, name: &'static str, arity: i32) -> Spec {
     Spec::new(id, name, arity, Group::Stream, Scope::Keys)

@@ -113,6 +113,7 @@ impl<'a> Inspector<'a> {
         status
             .warnings
             .extend(status.system.warnings.iter().map(|text| format!("node {}: {text}", status.me)));
+        status.warnings.extend(status.replication.stopped.iter().map(|stopped| stopped.warning()));
         status.backup = meta.backup().map(|backup| BackupStatus::of(backup, meta, self.env.agreed_wall()));
         status.stopped_backup = meta.stopped_backup().map(StoppedBackupStatus::of);
         status.warnings.extend(status.backup.iter().flat_map(BackupStatus::warnings));

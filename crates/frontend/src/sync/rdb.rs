@@ -9,8 +9,11 @@
 //! Invariants: an incomplete file never gets its end mark, and every wait has a timeout (see `Stall`).
 
 use crate::connection::reply::CommandResult;
+use crate::sync::needs::Needs;
+use crate::sync::stream::{Address, ReplicationId};
 use crate::sync::{Exporter, ReplConf};
 use barrier::Barrier;
+use base::database::Extension;
 use base::{DatabaseId, Duration, GroupId, Index, NodeId, Time, UnixMillis};
 use bytes::Bytes;
 use command::{Spec, id};
@@ -63,13 +66,13 @@ pub(super) struct Export {
     /// The whole file so far, for a client that needs its length first.
     buffered: Option<Vec<u8>>,
     /// The replication id, for PSYNC.
-    replid: Option<Vec<u8>>,
+    replid: Option<ReplicationId>,
     /// The `+FULLRESYNC` line before the file.
     preamble: Vec<u8>,
     /// The index of each database at the barrier.
     databases: BTreeMap<DatabaseId, u64>,
-    /// The highest database index with an exported key.
-    database_max: u64,
+    /// The optional features in the file so far.
+    needs: Needs,
     barrier: Barrier,
     /// How often it has begun again, because a snapshot was lost.
     restarts: u32,
@@ -213,7 +216,7 @@ impl Export {
             if self.replconf.rdb_only && found.expires_at.is_some_and(|at| at <= now) {
                 return;
             }
-            self.database_max = self.database_max.max(database);
+            self.needs.add(database as usize, found.value.kind().extension());
             let keyspace::AssembledKey { key, value, expires_at, .. } = found;
             let key = Key { database, key, value, expires_at, idle_s: None, frequency: None };
             failure = failure.or(writer.key(&key).err());
@@ -247,10 +250,10 @@ impl Exporter<'_> {
         export_id: u64,
         connection: ConnectionId,
         spec: &Spec,
+        address: Address,
     ) -> CommandResult {
         let Some(client) = self.connections.get(connection) else { return Ok(()) };
-        let (id, replconf, index, address) =
-            (client.id(), client.replconf, client.database(), client.address().to_string());
+        let (id, replconf, index) = (client.id(), client.replconf, client.database());
         if replconf.functions_only {
             return self.export_functions(connection, spec.id == id::SYNC && replconf.rdb_only);
         }
@@ -261,16 +264,13 @@ impl Exporter<'_> {
             return Err(LOCAL_GROUP_DAMAGED.into());
         }
         // A replica retries every second, so a foreseeable failure must cost no snapshots.
-        let fields_expire = self.raft.replicas().any(Replica::fields_expire);
-        choose_version(replconf, fields_expire)
-            .map_err(|why| format!("ERR the data can't be given: {why}"))?;
-        if fields_expire && self.has_failed_to_load(&address, replconf) {
-            return Err("ERR the data can't be given: fields of hashes expire, which needs Redis 7.4, Valkey 9 or later, and this \
-                        replica didn't load the last snapshot"
-                .into());
+        if replconf.rdb_only {
+            choose_version(replconf, self.raft.replicas().any(Replica::fields_expire))
+                .map_err(|why| format!("ERR the data can't be given: {why}"))?;
+        } else {
+            self.admit_follower(&address, replconf)?;
         }
         let eof_mark = self.random_mark();
-        // Every stream has its own replication id, since partial resynchronization isn't supported.
         let replid = (spec.id == id::PSYNC).then(|| self.random_mark());
         let ticket = self.connections.ticket(connection, None);
         self.connections.suspend(connection);
@@ -282,10 +282,10 @@ impl Exporter<'_> {
             writer: None,
             eof_mark,
             buffered: (!replconf.capa_eof).then(Vec::new),
-            replid,
+            replid: replid.clone(),
             preamble: Vec::new(),
             databases: BTreeMap::new(),
-            database_max: 0,
+            needs: Needs::default(),
             barrier: Barrier::default(),
             restarts: 0,
             stall: Stall::new(self.env.now()),
@@ -300,7 +300,7 @@ impl Exporter<'_> {
         };
         self.exports.insert(export_id, export);
         if !replconf.rdb_only {
-            self.add_follower(id, &address, replconf);
+            self.add_follower(id, address, replconf, replid);
         }
         Ok(())
     }
@@ -373,7 +373,13 @@ impl Exporter<'_> {
         if !is_readable || export.reading || waiting >= READ_AHEAD_BYTES {
             return Ok(());
         }
-        if !export.has_begun() {
+        // A replica deletes its data only once it has received the whole file.
+        let (client, has_begun, mut needs) = (export.client(), export.has_begun(), export.needs.clone());
+        needs.add(0, export.parts.iter().any(|part| part.fields_expire).then_some(Extension::FieldExpiry));
+        if self.stop_unless_supported(client, &needs) {
+            return Ok(());
+        }
+        if !has_begun {
             self.open_export(export_id)?;
         }
         let Some(export) = self.exports.get_mut(&export_id) else { return Ok(()) };
@@ -421,7 +427,7 @@ impl Exporter<'_> {
         let mut writer = Writer::for_version(version).ok_or("this RDB version isn't written")?;
         let indexes: Vec<(GroupId, Index)> =
             export.parts.iter().filter_map(ExportPart::snapshot_index).collect();
-        let offset = self.start_follower_snapshot(export.client(), version, &indexes)?;
+        let Some(offset) = self.start_follower_snapshot(export.client(), &indexes)? else { return Ok(()) };
         writer.aux(b"sihai-ver", self.env.config().version.as_bytes());
         for database in self.omitted_databases() {
             writer.aux(OMITTED_FIELD, database.as_bytes());
@@ -537,7 +543,7 @@ impl Exporter<'_> {
         self.connections.reply(export.ticket, &bytes);
         match export.replconf.rdb_only {
             true => self.connections.close_after_reply(connection),
-            false => self.finish_follower_snapshot(client, export.database_max as usize),
+            false => self.finish_follower_snapshot(client),
         }
     }
 

@@ -23,6 +23,13 @@ pub(crate) struct ReplConf {
     pub(super) version: Option<u16>,
 }
 
+impl ReplConf {
+    /// Whether the client is a Redis or Valkey server. Only those announce a listening port.
+    pub(super) fn is_server(self) -> bool {
+        self.port.is_some_and(|port| port != 0)
+    }
+}
+
 impl Frontend<'_> {
     pub(crate) fn replconf_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let (pairs, []) = args[1..].as_chunks::<2>() else {
@@ -48,7 +55,7 @@ impl Frontend<'_> {
             } else if is(option, "version") {
                 // `sihai import` and `sihai export` also send this, for compatibility with Valkey, but
                 // announce no port.
-                if client.replconf.port.is_some_and(|port| port != 0) {
+                if client.replconf.is_server() {
                     client.replconf.version = client.replconf.version.or(rdb_version_of_valkey(value));
                 }
             } else if is(option, "rdb-only") {

@@ -2,45 +2,50 @@
 //! PSYNC). They are called followers here, since a replica in Sihai is a member of a Raft group.
 //!
 //! A follower gets an RDB export, then the changes that this node has applied since its snapshot, then the
-//! live stream (`flush_replication_stream`). The source is this node's own replicas, so a leader change
-//! doesn't matter. Each shard's changes come in log order; a cross-shard transaction comes shard by shard.
+//! live stream (`flush_replication_stream`). After an interruption it continues from the `backlog`. The
+//! source is this node's own replicas, so a leader change doesn't matter. Each shard's changes come in log
+//! order; a cross-shard transaction comes shard by shard.
 //!
 //! Invariants:
-//! - A follower never diverges with its link up. A change that can't be expressed as commands, or that this
-//!   follower can't execute, drops the link with a logged reason; the follower then resynchronizes, as after
-//!   any loss of its master.
+//! - A follower never diverges with its link up. After a change that can't be expressed as commands, it
+//!   resynchronizes in full. Before a change that it may be unable to execute, it is `stopped`.
 //! - All followers get the same live bytes at the same offsets, so their ACKs compare with
 //!   `master_repl_offset`.
 
 use crate::connection::Connections;
 use crate::sync::{Exporter, ReplConf, rdb};
-use base::{DatabaseId, Duration, GroupId, Index, Time};
+use backlog::Backlog;
+pub(super) use backlog::ReplicationId;
+use base::{Duration, GroupId, Index, Time};
 use bytes::Bytes;
 use env::api::{ClientId, Level};
+pub(super) use follower::Address;
 use follower::{Follower, State};
+use keyspace::journal::Command;
 use output::Output;
-use shard::change_stream::applied::AppliedChange;
-use shard::change_stream::{Argv, Propagation, argv};
-use status::format::split_address;
-use status::replication::ReplicationStatus;
+use shard::change_stream::AppliedChange;
+use status::replication::{ReplicationStatus, StoppedFollower};
 use std::collections::BTreeMap;
+use stopped::Stopped;
 
+mod backlog;
+mod encode;
 mod follower;
 mod output;
+mod stopped;
 
 /// An idle stream carries a PING this often.
 const PING_PERIOD: Duration = Duration::from_secs(10);
-
-/// A server that failed to load a snapshot with field expiry isn't offered another for this long. It retries
-/// every second, and each attempt would cost a snapshot of every shard.
-const REJECT_PERIOD: Duration = Duration::from_secs(60);
 
 /// The stream and its followers.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationStream {
     followers: BTreeMap<ClientId, Follower>,
-    /// The number of log entries that this node had applied when the first of the current followers attached.
-    base_offset: u64,
+    backlog: Backlog,
+    stopped: BTreeMap<Address, Stopped>,
+    /// The number of log entries that this node had applied when the stream began. `None` while no follower
+    /// is attached or may continue; no change is recorded then.
+    base_offset: Option<u64>,
     /// Bytes streamed since the node started.
     streamed_bytes: u64,
     /// The database that the stream selected last.
@@ -49,8 +54,6 @@ pub(crate) struct ReplicationStream {
     /// The function libraries as last streamed; `libraries_index` is the catalog index that they reflect.
     libraries: BTreeMap<String, Bytes>,
     libraries_index: Index,
-    /// Servers that failed to load a snapshot with field expiry, by host and listening port, and when.
-    failed_loads: BTreeMap<(String, u16), Time>,
 }
 
 impl ReplicationStream {
@@ -60,7 +63,7 @@ impl ReplicationStream {
     }
 
     fn offset(&self) -> u64 {
-        self.base_offset + self.streamed_bytes
+        self.base_offset.unwrap_or(0) + self.streamed_bytes
     }
 
     /// The data of `INFO replication`.
@@ -68,8 +71,14 @@ impl ReplicationStream {
         let followers = connections
             .iter()
             .filter_map(|client| Some(self.followers.get(&client.id())?.status(client.replconf.port, now)));
+        let stopped = self.stopped.iter().map(|(Address { host, port }, stopped)| StoppedFollower {
+            host: host.clone(),
+            port: *port,
+            reason: stopped.reason.clone(),
+        });
         ReplicationStatus {
             followers: followers.collect(),
+            stopped: stopped.collect(),
             base_offset: self.base_offset,
             streamed_bytes: self.streamed_bytes,
         }
@@ -78,40 +87,67 @@ impl ReplicationStream {
 
 impl Exporter<'_> {
     /// Registers a client that has requested a snapshot and the changes after it.
-    pub(super) fn add_follower(&mut self, client: ClientId, address: &str, replconf: ReplConf) {
+    pub(super) fn add_follower(
+        &mut self,
+        client: ClientId,
+        address: Address,
+        replconf: ReplConf,
+        id: Option<ReplicationId>,
+    ) {
         self.flush_replication_stream();
-        if self.stream.followers.is_empty() {
+        if self.stream.base_offset.is_none() {
             let groups = std::iter::once(&GroupId::META).chain(&self.raft.view().shards);
             let replicas = groups.filter_map(|group| self.raft.replica(*group));
-            self.stream.base_offset = replicas.map(|replica| replica.applied().0).sum();
+            self.stream.base_offset = Some(replicas.map(|replica| replica.applied().0).sum());
             self.stream.streamed_at = self.env.now();
             // The snapshot will contain the libraries, so only record them.
             self.library_changes();
         }
-        // Forces a SELECT, so that the stream from here on is at least as long as the new follower's backlog,
-        // whose length is subtracted from the offset.
+        // Forces a SELECT, so that the stream from here on is at least as long as the new follower's own
+        // changes, whose length is subtracted from the offset.
         self.stream.selected = None;
-        let (host, port) = split_address(address);
-        self.stream.followers.insert(client, Follower::new(host, port, replconf, self.env.now()));
+        self.stream.followers.insert(client, Follower::new(address, replconf, id, self.env.now()));
         self.raft.set_streaming(true);
     }
 
-    /// Whether this server has just failed to load a snapshot with field expiry.
-    pub(super) fn has_failed_to_load(&self, address: &str, replconf: ReplConf) -> bool {
-        let host = split_address(address).0.to_string();
-        replconf.port.is_some_and(|port| self.stream.failed_loads.contains_key(&(host, port)))
+    /// Answers `PSYNC id offset` with the rest of the stream, if the backlog has it. Returns whether it did.
+    pub(super) fn continue_follower(
+        &mut self,
+        client: ClientId,
+        address: &Address,
+        replconf: ReplConf,
+        args: &[&[u8]],
+    ) -> bool {
+        self.flush_replication_stream();
+        let [_, id, next, ..] = args else { return false };
+        // The argument is the offset of the first missing byte, counted from 1.
+        let from =
+            resp::number::parse_integer(next).and_then(|next| u64::try_from(next).ok()?.checked_sub(1));
+        let Some(from) = from else { return false };
+        let rest = self.stream.backlog.since(id, from, self.stream.offset());
+        let rest = rest.filter(|(_, needs)| needs.check(replconf, &self.raft.view().attached).is_ok());
+        let (Some(([front, back], _)), Some(connection)) = (rest, self.connections.find_open(client)) else {
+            return false;
+        };
+        let bytes = front.len() + back.len();
+        let mut follower = Follower::new(address.clone(), replconf, Some(id.to_vec()), self.env.now());
+        follower.start_snapshot([front, back].concat(), from);
+        follower.acked_offset = from;
+        self.connections.push(connection, |to| to.extend([b"+CONTINUE ", *id, b"\r\n"].concat()));
+        self.stream.followers.insert(client, follower);
+        self.put_online(client, &format!("continues after an interruption, {bytes} bytes behind"));
+        true
     }
 
-    /// Called before a follower's snapshot is sent, with its RDB version and each shard's log index. Returns
-    /// the snapshot's stream offset. `flush_replication_stream` must have been called since the last
-    /// entry was applied.
+    /// Called before a follower's snapshot is sent, with each shard's log index. Returns the snapshot's
+    /// stream offset, or `None` if the follower was stopped. `flush_replication_stream` must have been called
+    /// since the last entry was applied.
     pub(super) fn start_follower_snapshot(
         &mut self,
         client: ClientId,
-        version: u16,
         parts: &[(GroupId, Index)],
-    ) -> Result<u64, &'static str> {
-        let Some(follower) = self.stream.followers.get_mut(&client) else { return Ok(0) };
+    ) -> Result<Option<u64>, &'static str> {
+        let Some(follower) = self.stream.followers.get_mut(&client) else { return Ok(Some(0)) };
         let is_newer = |change: &&AppliedChange| {
             // A shard without a part was split off since.
             parts
@@ -119,29 +155,34 @@ impl Exporter<'_> {
                 .find(|(group, _)| *group == change.group)
                 .is_none_or(|(_, index)| change.index > *index)
         };
-        let mut backlog = follower.take_backlog();
+        let mut changes = follower.take_changes();
         if base::bug!(self.env.config().bugs.stream_drops_backlog) {
-            backlog.clear();
+            changes.clear();
         }
         let mut output = Output::new(None);
-        for change in backlog.iter().filter(is_newer) {
+        for change in changes.iter().filter(is_newer) {
             self.encode_change(change, &mut output)?;
         }
-        let offset = self.stream.offset().saturating_sub(output.bytes.len() as u64);
+        if self.stop_unless_supported(client, &output.needs) {
+            return Ok(None);
+        }
+        let shared_from = self.stream.offset();
+        let offset = shared_from.saturating_sub(output.bytes.len() as u64);
         self.stream.selected = None;
         if let Some(follower) = self.stream.followers.get_mut(&client) {
-            follower.start_snapshot(version, output);
+            follower.start_snapshot(output.bytes, shared_from);
         }
-        Ok(offset)
+        Ok(Some(offset))
     }
 
-    /// A follower has been sent its whole snapshot, whose highest database with a key is `database_max`.
-    pub(super) fn finish_follower_snapshot(&mut self, client: ClientId, database_max: usize) {
+    /// A follower has been sent its whole snapshot.
+    pub(super) fn finish_follower_snapshot(&mut self, client: ClientId) {
         let Some(follower) = self.stream.followers.get_mut(&client) else { return };
-        match follower.finish_snapshot(database_max) {
-            Err(why) => self.drop_follower(client, &why),
-            Ok(()) if follower.must_acknowledge_snapshot => {}
-            Ok(()) => self.put_online(client),
+        follower.state = State::Loading;
+        // Redis looks for the EOF mark only at the end of the received data, or discards the data beyond the
+        // mark. So nothing may follow the mark until the first ACK.
+        if !follower.replconf.capa_eof {
+            self.finish_full_sync(client);
         }
     }
 
@@ -150,124 +191,110 @@ impl Exporter<'_> {
         let Some(follower) = self.stream.followers.get_mut(&client) else { return };
         (follower.acked_offset, follower.acked_at) = (offset, self.env.now());
         if matches!(follower.state, State::Loading) {
-            self.put_online(client);
+            self.finish_full_sync(client);
         }
     }
 
-    fn put_online(&mut self, client: ClientId) {
+    fn finish_full_sync(&mut self, client: ClientId) {
+        let attached = (self.env.now(), self.stream.offset());
+        if let Some(Follower { id: Some(id), shared_from, .. }) = self.stream.followers.get(&client) {
+            self.stream.backlog.add_history(id.clone(), *shared_from, attached);
+        }
+        self.put_online(client, "has its snapshot and is online");
+    }
+
+    fn put_online(&mut self, client: ClientId, news: &str) {
         let Some(follower) = self.stream.followers.get_mut(&client) else { return };
         let buffered = follower.put_online(self.env.now());
-        let text = format!("replica {} has its snapshot and is online", follower.name());
-        self.env.log(Level::Info, text);
+        self.stream.stopped.remove(&follower.address);
+        self.env.log(Level::Info, format!("replica {} {news}", follower.address));
         if let Some(connection) = self.connections.find_open(client) {
-            self.connections.push(connection, |to| to.extend_from_slice(&buffered));
             if let Some(client) = self.connections.get(connection) {
                 client.mark_as_replica();
             }
+            self.connections.push(connection, |to| to.extend_from_slice(&buffered));
         }
     }
 
     /// Streams everything that this node has applied since the last call.
     pub(crate) fn flush_replication_stream(&mut self) {
-        if self.stream.followers.is_empty() {
+        if self.stream.base_offset.is_none() {
             return;
         }
         let mut output = Output::new(self.stream.selected);
-        let changes = self.library_changes();
-        output.push(&changes.iter().map(|line| (None, line)).collect::<Vec<_>>());
+        output.push(&Vec::from_iter(self.library_changes().into_iter().map(|command| (None, command))));
         let applied = self.raft.take_stream_changes();
-        let encoded = applied.iter().try_for_each(|applied| self.encode_change(applied, &mut output));
-        self.append_to_stream(&output, &applied);
-        if let Err(why) = encoded {
-            for client in self.stream.followers.keys().copied().collect::<Vec<ClientId>>() {
-                self.drop_follower(client, why);
-            }
+        let failures = applied.iter().filter_map(|change| self.encode_change(change, &mut output).err());
+        if let Some(why) = failures.reduce(|first, _| first) {
+            // A snapshot that hasn't begun may contain the change of a shard, but not that of the whole node.
+            let is_of_node = applied.iter().any(|change| change.records.is_err());
+            self.break_stream(why, is_of_node);
         }
+        self.append_to_stream(&output, &applied);
+    }
+
+    /// Makes the followers resynchronize in full. Unless `drops_all`, those without a snapshot go on.
+    fn break_stream(&mut self, why: &str, drops_all: bool) {
+        self.stream.backlog = Backlog::default();
+        let affected = self.stream.followers.iter().filter(|(_, it)| drops_all || !it.awaits_snapshot());
+        for client in Vec::from_iter(affected.map(|(client, _)| *client)) {
+            self.drop_follower(client, why);
+        }
+        self.end_unless_needed();
     }
 
     /// Streams a published message. Keyspace events are left out, since a follower makes its own.
     pub(crate) fn stream_published(&mut self, sharded: bool, channel: &Bytes, message: &Bytes) {
         let is_event = channel.starts_with(b"__keyspace@") || channel.starts_with(b"__keyevent@");
-        if !is_event && !self.stream.followers.is_empty() {
-            let command: &[u8] = if sharded { b"SPUBLISH" } else { b"PUBLISH" };
-            self.stream_command(&vec![Bytes::from_static(command), channel.clone(), message.clone()]);
+        if !is_event && self.stream.base_offset.is_some() {
+            self.stream_command(&[if sharded { b"SPUBLISH" } else { b"PUBLISH" }, channel, message]);
         }
     }
 
-    /// The commands that bring the followers' function libraries up to date.
-    fn library_changes(&mut self) -> Vec<Argv> {
-        let Some(machine) = self.raft.replica(GroupId::META).map(|meta| meta.machine()) else {
-            return Vec::new();
-        };
-        let Some(meta) = machine.catalog().filter(|_| machine.applied() != self.stream.libraries_index)
-        else {
-            return Vec::new();
-        };
-        self.stream.libraries_index = machine.applied();
-        let new = meta.scripts().libraries().map(|library| (library.name.clone(), library.code.clone()));
-        let old = std::mem::replace(&mut self.stream.libraries, new.collect());
-        let new = &self.stream.libraries;
-        // Deletions come first, also of replaced libraries: a function may have moved from one library to
-        // another.
-        let deleted = old.iter().filter(|(name, code)| new.get(*name) != Some(code));
-        let loaded = new.iter().filter(|(name, code)| old.get(*name) != Some(code));
-        let deleted = deleted.map(|(name, _)| argv(&[b"FUNCTION", b"DELETE", name.as_bytes()]));
-        deleted.chain(loaded.map(|(_, code)| argv(&[b"FUNCTION", b"LOAD", b"REPLACE", code]))).collect()
-    }
-
-    /// Appends one operation's commands. The error says why it can't be expressed as commands.
-    fn encode_change(&self, change: &AppliedChange, output: &mut Output) -> Result<(), &'static str> {
-        let (emptied, lines) = match &change.effect {
-            Propagation::Commands { flushed, commands } => (flushed, commands),
-            Propagation::Lost(why) => return Err(why),
-        };
-        let is_split =
-            || self.raft.replica(change.group).is_some_and(|it| it.machine().ownership().is_some());
-        if emptied.iter().any(|id| self.raft.view().groups_of(*id).len() > 1 || is_split()) {
-            return Err("a database was emptied, shard by shard");
-        }
-        let flush = if emptied.is_empty() { Argv::new() } else { argv(&[b"FLUSHDB"]) };
-        let flushes = emptied.iter().map(|id| (*id, &flush));
-        let all = flushes.chain(lines.iter().map(|(id, line)| (*id, line)));
-        // A dropped database has no index.
-        let number = |id: DatabaseId| self.raft.view().databases.iter().position(|known| *known == Some(id));
-        output.push(&all.filter_map(|(id, line)| Some((Some(number(id)?), line))).collect::<Vec<_>>());
-        Ok(())
-    }
-
-    fn stream_command(&mut self, line: &Argv) {
+    fn stream_command(&mut self, words: &[&[u8]]) {
         let mut output = Output::new(self.stream.selected);
-        output.push(&[(None, line)]);
+        output.push(&[(None, Command::new(words))]);
         self.append_to_stream(&output, &[]);
     }
 
     /// Appends to the stream. `applied` are the changes that `output` encodes.
     fn append_to_stream(&mut self, output: &Output, applied: &[AppliedChange]) {
-        if output.bytes.is_empty() {
+        if self.stream.base_offset.is_none() || output.bytes.is_empty() && applied.is_empty() {
+            return;
+        }
+        if base::bug!(self.env.config().bugs.stream_pauses_without_followers)
+            && self.stream.followers.is_empty()
+        {
             return;
         }
         self.stream.streamed_bytes += output.bytes.len() as u64;
         (self.stream.selected, self.stream.streamed_at) = (output.selected, self.env.now());
-        let mut failed = Vec::new();
-        for (client, follower) in &mut self.stream.followers {
-            if let Err(why) = follower.accept(output, applied) {
-                failed.push((*client, why));
+        self.stream.backlog.append(output, self.raft.view().attached.backlog_bytes);
+        for client in Vec::from_iter(self.stream.followers.keys().copied()) {
+            let has_snapshot = self.stream.followers.get(&client).is_some_and(|it| !it.awaits_snapshot());
+            if has_snapshot && self.stop_unless_supported(client, &output.needs) {
+                continue;
+            }
+            let Some(follower) = self.stream.followers.get_mut(&client) else { continue };
+            if let Err(why) = follower.buffer(output, applied) {
+                self.drop_follower(client, &why);
             } else if matches!(follower.state, State::Online)
-                && let Some(connection) = self.connections.find_open(*client)
+                && let Some(connection) = self.connections.find_open(client)
             {
                 self.connections.push(connection, |to| to.extend_from_slice(&output.bytes));
             }
         }
-        for (client, why) in failed {
-            self.drop_follower(client, &why);
-        }
     }
 
-    /// Ends a follower's link, and logs why.
+    /// Ends the link of a follower that needs a new snapshot, and logs why.
     fn drop_follower(&mut self, client: ClientId, why: &str) {
         let Some(follower) = self.stream.followers.get(&client) else { return };
-        let text = format!("replica {} is disconnected and must resynchronize: {why}", follower.name());
+        let text = format!("replica {} is disconnected and must resynchronize: {why}", follower.address);
         self.env.log(Level::Warn, text);
+        self.disconnect_follower(client, why);
+    }
+
+    fn disconnect_follower(&mut self, client: ClientId, why: &str) {
         self.remove_follower(client);
         if let Some(export_id) = self.export_of(client) {
             self.abort_export(export_id, &rdb::sync_error(why));
@@ -280,34 +307,44 @@ impl Exporter<'_> {
     /// Removes a follower whose connection has closed.
     pub(crate) fn forget_follower(&mut self, client: ClientId) {
         let Some(follower) = self.stream.followers.get(&client) else { return };
-        let name = follower.name();
-        if follower.may_have_failed_to_load() {
-            self.stream.failed_loads.insert((follower.host.clone(), follower.port), self.env.now());
-            let text = format!(
-                "replica {name} closed the connection without loading its snapshot. Hash fields have expiry times, which needs Redis \
-                 7.4, Valkey 9 or later; while any has, this replica is refused for {} s",
-                REJECT_PERIOD.as_millis() / 1000
-            );
-            self.env.log(Level::Warn, text);
-        } else {
-            self.env.log(Level::Info, format!("the connection to replica {name} is closed"));
-        }
+        self.env.log(Level::Info, format!("the connection to replica {} is closed", follower.address));
         self.remove_follower(client);
     }
 
     /// Takes a client off the stream.
     pub(super) fn remove_follower(&mut self, client: ClientId) {
-        if self.stream.followers.remove(&client).is_some() && self.stream.followers.is_empty() {
+        self.mark_attached();
+        self.stream.followers.remove(&client);
+        self.end_unless_needed();
+    }
+
+    fn mark_attached(&mut self) {
+        let attached = (self.env.now(), self.stream.offset());
+        for id in self.stream.followers.values().filter_map(|follower| follower.id.as_ref()) {
+            self.stream.backlog.mark_attached(id, attached);
+        }
+    }
+
+    /// Stops recording changes once no follower is attached or may continue.
+    fn end_unless_needed(&mut self) {
+        if self.stream.followers.is_empty() && !self.stream.backlog.is_needed() {
+            (self.stream.base_offset, self.stream.backlog) = (None, Backlog::default());
             self.raft.set_streaming(false);
         }
     }
 
-    /// Periodic work: pings, and the expiry of `failed_loads`.
+    /// Periodic work: pings, and forgetting the replicas that have gone.
     pub(crate) fn tick_followers(&mut self) {
         let now = self.env.now();
-        self.stream.failed_loads.retain(|_, at| now.since(*at) < REJECT_PERIOD);
-        if !self.stream.followers.is_empty() && now.since(self.stream.streamed_at) >= PING_PERIOD {
-            self.stream_command(&argv(&[b"PING"]));
+        self.stream.stopped.retain(|_, stopped| stopped.is_asking(now));
+        if self.stream.base_offset.is_none() {
+            return;
         }
+        if !self.stream.followers.is_empty() && now.since(self.stream.streamed_at) >= PING_PERIOD {
+            self.stream_command(&[b"PING"]);
+        }
+        self.mark_attached();
+        self.stream.backlog.expire((now, self.stream.offset()), self.raft.view().attached.backlog_ttl);
+        self.end_unless_needed();
     }
 }

@@ -209,7 +209,7 @@ impl Frontend<'_> {
                     flushed = true;
                     self.invalidate_all();
                 }
-                ChangedKey::One(key) | ChangedKey::AfterExpiry(key) => {
+                ChangedKey::One(key) => {
                     flushed = false;
                     let key = Bytes::from(key);
                     self.invalidate_key(&key, change.author);

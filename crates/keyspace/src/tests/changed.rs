@@ -21,7 +21,7 @@ fn taken(keyspace: &mut Keyspace) -> (BTreeSet<Vec<u8>>, bool) {
     let changed = keyspace.take_changed();
     let all = changed.contains(&ChangedKey::All);
     let keys = changed.into_iter().filter_map(|changed| match changed {
-        ChangedKey::One(key) | ChangedKey::AfterExpiry(key) => Some(key.to_vec()),
+        ChangedKey::One(key) => Some(key.to_vec()),
         ChangedKey::All => None,
     });
     (keys.collect(), all)

@@ -5,6 +5,7 @@ use super::{Collection, Contents, OTHER_TYPE, Typed, digest_bytes};
 use crate::blob::Blob;
 use crate::chunk::BadChunk;
 use crate::encodings::Encodings;
+use crate::journal::modules;
 use crate::part::Cursor;
 use crate::position::MemberOrder;
 use crate::rdb::Value;
@@ -58,6 +59,15 @@ impl Stored {
 
     fn string(text: &[u8]) -> Self {
         Stored::String(Blob::new(text), u32::try_from(text_size(text)).unwrap_or(u32::MAX))
+    }
+
+    /// The child at `rank`, with its name if it is a member of an object.
+    pub(crate) fn named_child(&self, rank: usize) -> Option<(Option<&[u8]>, &Stored)> {
+        match self {
+            Stored::Array(elements) => Some((None, elements.get(rank)?)),
+            Stored::Object(object) => object.get(rank).map(|(name, value)| (Some(name), value)),
+            _ => None,
+        }
     }
 
     /// Changes the child at `rank`, if there is one.
@@ -141,11 +151,7 @@ impl Node for Stored {
     }
 
     fn child(&self, rank: usize) -> Option<&dyn Node> {
-        match self {
-            Stored::Array(elements) => Some(elements.get(rank)?),
-            Stored::Object(object) => Some(object.get(rank)?),
-            _ => None,
-        }
+        Some(self.named_child(rank)?.1)
     }
 
     fn member(&self, name: &[u8]) -> Option<(usize, &dyn Node)> {
@@ -256,7 +262,8 @@ impl Documents for View<'_> {
 
     fn document_edit(&mut self, key: &[u8], edit: &Edit) -> Result<bool, WrongType> {
         let is_whole = edit.at.is_empty() && matches!(edit.change, Change::Put(_));
-        let fits = self.edit(key, is_whole, |document: &mut Stored, _, lazy_free| {
+        let translate = |view: &Self| modules::edit_document(view, key, edit);
+        let fits = self.edit(key, is_whole, translate, |document: &mut Stored, _, lazy_free| {
             if is_whole {
                 std::mem::take(document).into_collection().release(lazy_free);
             }

@@ -4,6 +4,7 @@
 use super::{COLLECTION_BYTES, Collection, Contents, OTHER_TYPE, Typed, digest_bytes};
 use crate::chunk::BadChunk;
 use crate::encodings::Encodings;
+use crate::journal::modules;
 use crate::paged::PagedBytes;
 use crate::part::Cursor;
 use crate::position::MemberOrder;
@@ -210,7 +211,8 @@ impl Filters for View<'_> {
         key: &[u8],
         edit: FilterEdit<'_>,
     ) -> Result<Result<(), FilterError>, WrongType> {
-        let changed = self.edit(key, false, |filter: &mut FilterValue, _, _| {
+        let translate = |_: &Self| modules::edit_filter(key, edit);
+        let changed = self.edit(key, false, translate, |filter: &mut FilterValue, _, _| {
             let result = match edit {
                 FilterEdit::Create(_) => Err(FilterError::Exists),
                 FilterEdit::Add(item) => filter.add(item),
@@ -226,7 +228,14 @@ impl Filters for View<'_> {
             }
             (None, _) => Err(FilterError::Missing),
         };
-        let (position, mut change) = self.change(key);
-        Ok(created.map(|filter| change.put_collection(position, key, filter.into_collection(), None)))
+        Ok(created.map(|created| {
+            let header = |_: &Self| {
+                modules::edit_filter(key, FilterEdit::Load(1, &filter::write_header(&created.info)))
+            };
+            let translation = self.translate(header);
+            let (position, mut change) = self.change(key);
+            change.put_collection(position, key, created.into_collection(), None);
+            self.record(key, translation);
+        }))
     }
 }

@@ -7,6 +7,7 @@ use super::{Collection, FieldExpiry, OTHER_TYPE, Typed, digest_bytes};
 use crate::blob::Blob;
 use crate::chunk::BadChunk;
 use crate::encodings::Encodings;
+use crate::journal::collections;
 use crate::packed::FieldRow;
 use crate::position::MemberOrder;
 use crate::rdb::{HashField, Value};
@@ -445,7 +446,8 @@ impl Hashes for View<'_> {
         expiry: Expiry,
     ) -> Result<usize, WrongType> {
         let now = self.now();
-        let set = self.edit(key, true, |hash: &mut HashValue, order, _| {
+        let translate = |view: &Self| collections::hash_set(view, key, fields, expiry);
+        let set = self.edit(key, true, translate, |hash: &mut HashValue, order, _| {
             if fields.len() >= BULK_MIN
                 && !matches!(expiry, Expiry::At(_))
                 && hash.field_expiry().first.is_none()
@@ -474,7 +476,8 @@ impl Hashes for View<'_> {
 
     fn hash_remove(&mut self, key: &[u8], fields: &[&[u8]]) -> Result<usize, WrongType> {
         let now = self.now();
-        let removed = self.edit(key, false, |hash: &mut HashValue, _, _| {
+        let translate = |_: &Self| collections::hash_remove(key, fields);
+        let removed = self.edit(key, false, translate, |hash: &mut HashValue, _, _| {
             let before = hash.count();
             let gone = fields.iter().filter(|field| hash.remove(field, now)).count();
             // Removing an expired field is a change too.
@@ -490,7 +493,8 @@ impl Hashes for View<'_> {
         at: Option<UnixMillis>,
     ) -> Result<bool, WrongType> {
         let now = self.now();
-        let set = self.edit(key, false, |hash: &mut HashValue, order, _| {
+        let translate = |view: &Self| collections::hash_set_expiry(view, key, field, at);
+        let set = self.edit(key, false, translate, |hash: &mut HashValue, order, _| {
             let Some(found) = hash.live(field, now) else { return (false, false) };
             if at.is_some_and(|at| at <= now) {
                 hash.remove(field, now);

@@ -5,6 +5,7 @@ use super::{Collection, OTHER_TYPE, Typed, digest_bytes};
 use crate::blob::Blob;
 use crate::chunk::BadChunk;
 use crate::encodings::Encodings;
+use crate::journal::collections;
 use crate::position::MemberOrder;
 use crate::rdb::Value;
 use crate::tree::{BULK_MIN, Element, Tree, slot_bytes};
@@ -193,7 +194,8 @@ impl Lists for View<'_> {
     }
 
     fn list_insert(&mut self, key: &[u8], at: usize, elements: &[&[u8]]) -> Result<usize, WrongType> {
-        let inserted = self.edit(key, true, |list: &mut ListValue, order, _| {
+        let translate = |view: &Self| collections::list_insert(view, key, at, elements);
+        let inserted = self.edit(key, true, translate, |list: &mut ListValue, order, _| {
             assert!(at <= list.count(), "the insertion index is within the list");
             if elements.len() >= BULK_MIN {
                 list.insert_all(at, elements, order);
@@ -206,7 +208,8 @@ impl Lists for View<'_> {
     }
 
     fn list_remove(&mut self, key: &[u8], from: usize, count: usize) -> Result<(), WrongType> {
-        self.edit(key, false, |list: &mut ListValue, _, lazy_free| {
+        let translate = |view: &Self| collections::list_remove(view, key, from, count);
+        self.edit(key, false, translate, |list: &mut ListValue, _, lazy_free| {
             let before = list.count();
             match list {
                 Form::Packed(packed) => _ = packed.replace::<&[u8]>(packed.span::<&[u8]>(from, count), &[]),
@@ -223,7 +226,8 @@ impl Lists for View<'_> {
     }
 
     fn list_replace(&mut self, key: &[u8], at: usize, element: &[u8]) -> Result<bool, WrongType> {
-        let replaced = self.edit(key, false, |list: &mut ListValue, order, _| {
+        let translate = |_: &Self| collections::list_replace(key, at, element);
+        let replaced = self.edit(key, false, translate, |list: &mut ListValue, order, _| {
             let exists = at < list.count();
             if exists {
                 list.replace(at, element, order);

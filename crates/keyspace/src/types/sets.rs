@@ -6,6 +6,7 @@ use super::{Collection, OTHER_TYPE, Typed, digest_bytes};
 use crate::blob::Blob;
 use crate::chunk::BadChunk;
 use crate::encodings::Encodings;
+use crate::journal::{Command, collections};
 use crate::position::MemberOrder;
 use crate::rdb::{self, Value};
 use crate::tree::{BULK_MIN, Element, slot_bytes};
@@ -244,7 +245,8 @@ impl Sets for View<'_> {
     }
 
     fn set_add(&mut self, key: &[u8], members: &[&[u8]]) -> Result<usize, WrongType> {
-        let added = self.edit(key, true, |set: &mut SetValue, order, _| {
+        let translate = |_: &Self| Command::variadic(&[b"SADD", key], members);
+        let added = self.edit(key, true, translate, |set: &mut SetValue, order, _| {
             let new = set.add_all(members, order);
             (new, new > 0)
         })?;
@@ -264,14 +266,22 @@ impl Sets for View<'_> {
         };
         let result = SetTree::combine(operation, sources.iter().map(tree_of).collect::<Option<_>>()?, order);
         let count = result.len();
+        let translation = self.translate(|view| collections::set_store(view, target, operation, sources));
+        // The target may be a source too, so a replica must not delete it first.
+        let journal = self.keyspace_mut().journal.take_if(|_| count > 0);
         let existed = self.remove(target);
         let (position, mut change) = self.change(target);
         change.put_collection(position, target, Form::Tree(Box::new(result)).into_collection(), None);
+        if journal.is_some() {
+            self.keyspace_mut().journal = journal;
+            self.record(target, translation);
+        }
         Some((count, existed))
     }
 
     fn set_remove(&mut self, key: &[u8], members: &[&[u8]]) -> Result<usize, WrongType> {
-        let removed = self.edit(key, false, |set: &mut SetValue, _, _| {
+        let translate = |_: &Self| Command::variadic(&[b"SREM", key], members);
+        let removed = self.edit(key, false, translate, |set: &mut SetValue, _, _| {
             let gone = members.iter().filter(|member| set.remove(member)).count();
             (gone, gone > 0)
         })?;

@@ -7,6 +7,7 @@ use super::{Collection, OTHER_TYPE, Typed, digest_bytes};
 use crate::blob::Blob;
 use crate::chunk::BadChunk;
 use crate::encodings::Encodings;
+use crate::journal::collections;
 use crate::packed::ScoredRow;
 use crate::position::MemberOrder;
 use crate::prefetch::PREFETCH_BATCH_MAX;
@@ -375,12 +376,15 @@ impl SortedSets for View<'_> {
 
     fn sorted_set_put(&mut self, key: &[u8], members: &[(&[u8], f64)]) -> Result<usize, WrongType> {
         assert!(members.iter().all(|(_, score)| !score.is_nan()), "a score is a number");
-        let put = self.edit(key, true, |set: &mut SortedSetValue, order, _| set.put_all(members, order))?;
+        let translate = |_: &Self| collections::sorted_set_put(key, members);
+        let put = self
+            .edit(key, true, translate, |set: &mut SortedSetValue, order, _| set.put_all(members, order))?;
         Ok(put.unwrap_or(0))
     }
 
     fn sorted_set_remove(&mut self, key: &[u8], members: &[&[u8]]) -> Result<usize, WrongType> {
-        let removed = self.edit(key, false, |set: &mut SortedSetValue, _, _| {
+        let translate = |view: &Self| collections::sorted_set_remove(view, key, members);
+        let removed = self.edit(key, false, translate, |set: &mut SortedSetValue, _, _| {
             let gone = members.iter().filter(|member| set.remove(member)).count();
             (gone, gone > 0)
         })?;

@@ -4,6 +4,7 @@ use super::{COLLECTION_BYTES, Collection, Contents, OTHER_TYPE, Typed};
 use crate::blob::Blob;
 use crate::chunk::BadChunk;
 use crate::encodings::Encodings;
+use crate::journal::{Command, Translation, streams};
 use crate::part::Cursor;
 use crate::position::MemberOrder;
 use crate::rdb::Value;
@@ -273,19 +274,14 @@ impl Stream for StreamValue {
 }
 
 impl View<'_> {
-    /// The highest id that this replica has seen idempotent XADD return for a duplicate. An XADD that has
-    /// just returned a higher one has added its entry.
-    pub fn newest_duplicate(&self, key: &[u8]) -> Option<StreamId> {
-        self.typed::<StreamValue>(key).ok()??.producers.as_ref()?.newest_duplicate
-    }
-
-    fn edit_group<R: Default>(
+    fn edit_group<R: Default, D: Into<Translation>>(
         &mut self,
         key: &[u8],
         group: &[u8],
+        translate: impl FnOnce(&Self) -> D,
         change: impl FnOnce(&mut Group) -> (R, bool),
     ) -> Result<R, WrongType> {
-        let changed = self.edit(key, false, |stream: &mut StreamValue, _, _| {
+        let changed = self.edit(key, false, translate, |stream: &mut StreamValue, _, _| {
             stream.with_group(group, change).unwrap_or_default()
         })?;
         Ok(changed.unwrap_or_default())
@@ -301,12 +297,14 @@ impl Streams for View<'_> {
         if self.stream(key)?.is_some() {
             return Ok(false);
         }
-        self.edit(key, true, |_: &mut StreamValue, _, _| ((), true))?;
+        let translate = |_: &Self| Translation::WholeValue;
+        self.edit(key, true, translate, |_: &mut StreamValue, _, _| ((), true))?;
         Ok(true)
     }
 
     fn stream_append(&mut self, key: &[u8], id: StreamId, fields: Fields<'_>) -> Result<(), WrongType> {
-        self.edit(key, true, |stream: &mut StreamValue, _, _| {
+        let translate = |_: &Self| streams::append(key, id, fields);
+        self.edit(key, true, translate, |stream: &mut StreamValue, _, _| {
             assert!(id > stream.info.last_id, "ids only grow");
             stream.entries.push(Entry { id, fields: Blob::new(fields.bytes()) });
             stream.info.last_id = id;
@@ -317,7 +315,8 @@ impl Streams for View<'_> {
     }
 
     fn stream_remove(&mut self, key: &[u8], ids: &[StreamId]) -> Result<usize, WrongType> {
-        let removed = self.edit(key, false, |stream: &mut StreamValue, _, _| {
+        let translate = |_: &Self| streams::remove(key, ids);
+        let removed = self.edit(key, false, translate, |stream: &mut StreamValue, _, _| {
             let gone = ids.iter().filter(|id| stream.remove(**id)).count();
             (gone, gone > 0)
         })?;
@@ -325,7 +324,8 @@ impl Streams for View<'_> {
     }
 
     fn stream_trim(&mut self, key: &[u8], count: usize) -> Result<(), WrongType> {
-        self.edit(key, false, |stream: &mut StreamValue, _, lazy_free| {
+        let translate = |view: &Self| streams::trim(view, key, count);
+        self.edit(key, false, translate, |stream: &mut StreamValue, _, lazy_free| {
             let entries = stream.entries.remove_range(0, count);
             let changed = !entries.is_empty();
             StreamValue { entries, ..StreamValue::default() }.into_collection().release(lazy_free);
@@ -335,7 +335,8 @@ impl Streams for View<'_> {
     }
 
     fn stream_set_info(&mut self, key: &[u8], info: StreamInfo) -> Result<bool, WrongType> {
-        let set = self.edit(key, false, |stream: &mut StreamValue, _, _| {
+        let translate = |view: &Self| streams::set_info(view, key, info);
+        let set = self.edit(key, false, translate, |stream: &mut StreamValue, _, _| {
             // The last id never falls below that of an existing entry.
             let newest = stream.entries.last().map_or(StreamId::MIN, |entry| entry.id);
             stream.info = StreamInfo { last_id: info.last_id.max(newest), ..info };
@@ -345,7 +346,9 @@ impl Streams for View<'_> {
     }
 
     fn stream_deduplicate(&mut self, key: &[u8], edit: DeduplicationEdit<'_>) -> Result<bool, WrongType> {
-        let exists = self.edit(key, false, |stream: &mut StreamValue, _, _| {
+        // Redis 7.0 and Valkey don't know idempotent XADD.
+        let translate = |_: &Self| Translation::NONE;
+        let exists = self.edit(key, false, translate, |stream: &mut StreamValue, _, _| {
             stream.producers.get_or_insert_default().edit(edit);
             ((), true)
         })?;
@@ -353,7 +356,8 @@ impl Streams for View<'_> {
     }
 
     fn group_put(&mut self, key: &[u8], group: &[u8], info: GroupInfo) -> Result<bool, WrongType> {
-        let put = self.edit(key, false, |stream: &mut StreamValue, _, _| {
+        let translate = |view: &Self| streams::put_group(view, key, group, info);
+        let put = self.edit(key, false, translate, |stream: &mut StreamValue, _, _| {
             stream.put_group(group, info);
             (true, true)
         })?;
@@ -361,7 +365,8 @@ impl Streams for View<'_> {
     }
 
     fn group_remove(&mut self, key: &[u8], group: &[u8]) -> Result<bool, WrongType> {
-        let removed = self.edit(key, false, |stream: &mut StreamValue, _, lazy_free| {
+        let translate = |_: &Self| Command::new(&[b"XGROUP", b"DESTROY", key, group]);
+        let removed = self.edit(key, false, translate, |stream: &mut StreamValue, _, lazy_free| {
             let Ok(rank) = stream.locate_group(group) else { return (false, false) };
             let groups = stream.groups.remove_range(rank, 1);
             StreamValue { groups, ..StreamValue::default() }.into_collection().release(lazy_free);
@@ -377,7 +382,8 @@ impl Streams for View<'_> {
         consumer: &[u8],
         info: ConsumerInfo,
     ) -> Result<bool, WrongType> {
-        self.edit_group(key, group, |group| {
+        let translate = |view: &Self| streams::put_consumer(view, key, group, consumer);
+        self.edit_group(key, group, translate, |group| {
             group.put_consumer(consumer, info);
             (true, true)
         })
@@ -389,7 +395,8 @@ impl Streams for View<'_> {
         group: &[u8],
         consumer: &[u8],
     ) -> Result<Option<usize>, WrongType> {
-        self.edit_group(key, group, |group| {
+        let translate = |_: &Self| Command::new(&[b"XGROUP", b"DELCONSUMER", key, group, consumer]);
+        self.edit_group(key, group, translate, |group| {
             let pending = group.remove_consumer(consumer);
             (pending, pending.is_some())
         })
@@ -402,14 +409,16 @@ impl Streams for View<'_> {
         id: StreamId,
         pending: PendingEntry,
     ) -> Result<bool, WrongType> {
-        self.edit_group(key, group, |group| {
+        let translate = |view: &Self| streams::put_pending(view, key, group, id, &pending);
+        self.edit_group(key, group, translate, |group| {
             let added = group.put_pending(id, &pending);
             (added, added)
         })
     }
 
     fn pending_remove(&mut self, key: &[u8], group: &[u8], id: StreamId) -> Result<bool, WrongType> {
-        self.edit_group(key, group, |group| {
+        let translate = |_: &Self| streams::remove_pending(key, group, id);
+        self.edit_group(key, group, translate, |group| {
             let removed = group.remove_pending(id);
             (removed, removed)
         })

@@ -6,7 +6,7 @@ use crate::key_changes::KeyChange;
 use base::database::EventClasses;
 use base::{DatabaseId, DatabaseIndex, GroupId, Index, MappingEpoch, NodeId};
 use catalog::Catalog;
-use catalog::settings::{durability, encodings, failover, reads};
+use catalog::settings::{attached, durability, encodings, failover, reads};
 use catalog::view::{CatalogView, databases_of, quorums_of};
 use env::Env;
 use env::api::Level;
@@ -91,6 +91,7 @@ impl MultiRaft {
         let memory =
             catalog::settings::memory::from_catalog(catalog).per_engine(catalog.engines_with(env.me()));
         let (durability, reads) = (durability::from_catalog(catalog), reads::from_catalog(catalog));
+        let attached = attached::from_catalog(catalog);
         let (failover, leaders) = (failover::from_catalog(catalog), catalog.leaders());
         let removed = self.removal_noticed_at.is_some() || catalog.is_removed(env.me());
         let any_removed =
@@ -148,6 +149,7 @@ impl MultiRaft {
             leaders,
             failover,
             reads,
+            attached,
         };
         self.ensure_local_group(env);
         self.refresh_indexes(env);

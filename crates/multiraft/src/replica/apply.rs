@@ -11,8 +11,7 @@ use env::request::{Outcome, Waiter};
 use env::trace::record::Kind;
 use keyspace::Keyspace;
 use raft::Input;
-use shard::change_stream::Propagator;
-use shard::change_stream::applied::AppliedChange;
+use shard::change_stream::AppliedChange;
 use shard::state_machine::ApplyResult;
 use std::collections::VecDeque;
 
@@ -38,7 +37,8 @@ impl Replica {
             // A former leader may be the only one to apply its last proposals with their pins.
             indexes.ignore_pins(leader_term.is_none() && self.inflight.is_empty());
             keyspace.set_encodings(cx.shared.encodings);
-            keyspace.watch_changes(cx.shared.is_tracking || cx.shared.is_streaming);
+            keyspace.watch_changes(cx.shared.is_tracking);
+            keyspace.set_journaled(cx.shared.is_streaming);
             keyspace.set_lfu(cx.shared.memory.limits.lfu);
         }
         // A replica that restarts without knowing of a membership change may need votes from old members that
@@ -134,19 +134,16 @@ impl Replica {
         let has_waiters = !self.wait_queue.is_empty();
         let txns = &mut self.txns;
         let mut results = Vec::new();
-        let mut propagator = if cx.shared.is_streaming { Propagator::new(batch) } else { None };
         let applied = self.machine.apply(index, batch, |machine, pos, from, outcome| {
             let waiter = waiters.get(pos).copied().unwrap_or(Waiter::None);
-            if cx.shared.is_tracking || cx.shared.is_streaming {
+            if cx.shared.is_streaming
+                && let Some(keyspace) = machine.keyspace_mut()
+            {
+                cx.shared.stream_changes.extend(AppliedChange::take(group, index, keyspace));
+            }
+            if cx.shared.is_tracking {
                 let changed = machine.keyspace_mut().map(Keyspace::take_changed).unwrap_or_default();
-                if let Some(propagator) = &mut propagator {
-                    cx.shared
-                        .stream_changes
-                        .extend(AppliedChange::of(propagator, group, machine, &changed, &outcome));
-                }
-                if cx.shared.is_tracking {
-                    record_changes(cx, group, from, waiter, changed);
-                }
+                record_changes(cx, group, from, waiter, changed);
             }
             if cx.env.tracer().is_on() {
                 cx.env.trace_for(&waiter, group, Kind::Applied, 0);

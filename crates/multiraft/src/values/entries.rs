@@ -12,7 +12,6 @@ use env::Env;
 use env::api::Level;
 use keyspace::Keyspace;
 use keyspace::cold::{ColdValue, Load};
-use shard::state_machine::cold::EntryUse;
 use shard::state_machine::cold::task::ValueTask;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -63,13 +62,6 @@ impl ReplicaValues {
     }
 }
 
-fn entry_use(cx: &Context) -> EntryUse {
-    EntryUse {
-        is_streamed: cx.shared.is_streaming,
-        inline_work_bytes_max: cx.env.config().inline_work_bytes_max,
-    }
-}
-
 impl Replica {
     /// Whether `entry` can't be applied yet. If so, the replica is resumed later.
     #[inline]
@@ -85,7 +77,7 @@ impl Replica {
             self.values.wait = Some(Wait::Room);
             return true;
         }
-        let values = self.machine.cold_values_of(entry, entry_use(cx));
+        let values = self.machine.cold_values_of(entry, cx.env.config().inline_work_bytes_max);
         if values.is_empty() {
             self.machine.keyspace_mut().into_iter().for_each(Keyspace::unpin_values);
             self.raft.set_needs_snapshot(false);
@@ -101,7 +93,7 @@ impl Replica {
         base::mark!("entry_waits_for_values");
         self.values.wait = before.filter(|it| matches!(it, Wait::Repair(_))).or(Some(Wait::Loads));
         if !base::bug!(cx.env.config().bugs.values.skips_pins) {
-            self.machine.pin_values_of(entry, entry_use(cx));
+            self.machine.pin_values_of(entry, cx.env.config().inline_work_bytes_max);
         }
         if !self.values.is_loading(Some(entry.index)) {
             self.load_for(cx, entry.index, values);
@@ -122,7 +114,7 @@ impl Replica {
             }
             if entry.index > self.values.prefetched.max(self.machine.applied()) {
                 self.values.prefetched = entry.index;
-                let values = self.machine.cold_values_of(entry, entry_use(cx));
+                let values = self.machine.cold_values_of(entry, cx.env.config().inline_work_bytes_max);
                 self.load_for(cx, entry.index, values);
             }
         }

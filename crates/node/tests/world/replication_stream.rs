@@ -1,8 +1,12 @@
 //! The Redis replication stream (SYNC, PSYNC): a snapshot followed by changes as commands. Replaying both
 //! must reproduce the data, whichever command or node made the changes.
 
+/// The size of small changes to large values.
+mod costs;
 /// Exports that meet a full disk or a shard that can't serve.
 mod exports;
+/// Replicas that continue after an interruption.
+mod interruptions;
 /// Clients that attach as Redis and Valkey servers do.
 mod servers;
 
@@ -60,10 +64,12 @@ fn changes_are_streamed_as_deterministic_commands() {
         ("GETEX a PERSIST", "PERSIST a"),
         ("INCRBYFLOAT n 1.5", "SET n 1.5 KEEPTTL"),
         ("SADD s x", "SADD s x"),
-        ("SPOP s", "SREM s x"),
+        ("SADD s y", "SADD s y"),
+        ("SREM s y", "SREM s y"),
+        ("SPOP s", "DEL s"),
         ("RPUSH l 1 2 3", "RPUSH l 1 2 3"),
         ("LMPOP 2 {l}none l RIGHT COUNT 2", "RPOP l 2"),
-        ("BLPOP l 0", "LPOP l"),
+        ("BLPOP l 0", "DEL l"),
         ("XADD x 5-1 f v", "XADD x 5-1 f v"),
         ("EVAL redis.call('INCR',KEYS[1]) 1 i", "SET i 1 KEEPTTL"),
         ("EVAL redis.call('HSET',KEYS[1],'f','v') 1 h", "HSET h f v"),
@@ -163,11 +169,22 @@ const COMMANDS: &[&str] = &[
     "EVAL return{redis.pcall('JSON.NUMINCRBY',KEYS[1],'$.n',1),redis.pcall('BF.ADD',KEYS[2],1)} 2 K K",
     "BF.INSERT K CAPACITY 2 ITEMS V V V",
     "BF.ADD K V",
+    "LREM K -1 V",
+    "ZREMRANGEBYLEX K - [v3",
+    "XAUTOCLAIM K g V 0 0 COUNT 2",
+    "XTRIM K MAXLEN 1 ACKED",
+    "XGROUP DELCONSUMER K g V",
+    "HPERSIST K FIELDS 1 V",
+    "JSON.ARRINSERT K $.a 1 5 6",
+    "JSON.CLEAR K $.b",
 ];
 
 /// Sends a random one of `commands`, on a small set of keys.
 fn send_one_of(world: &mut World, client: Connection, commands: &[&str], rng: &mut Rng) {
-    let command = commands[rng.below(commands.len() as u64) as usize];
+    let mut command = commands[rng.below(commands.len() as u64) as usize].to_string();
+    if !command.starts_with("EVAL") && command != "FLUSHDB" && rng.chance(1, 3) {
+        command = format!("EVAL return{{redis.pcall(unpack(ARGV))}} 0 {command}");
+    }
     let mut arg = |arg: &str| match arg {
         "K" => format!("k{}", rng.below(9)),
         "V" => format!("v{}", rng.below(5)),
@@ -350,10 +367,10 @@ fn snapshot_is_a_consistent_cut_of_all_shards() {
     }
 }
 
-/// A Redis replica never expires a key by itself, so a write that replaces an expired key must be streamed by
-/// value.
+/// A Redis replica never expires a key by itself, so a write that replaces an expired key must delete it
+/// first.
 #[test]
-fn write_over_an_expired_key_is_streamed_by_value() {
+fn write_over_an_expired_key_deletes_it_first() {
     let mut world = World::single();
     let client = world.connect(1);
     world.call(client, "DEBUG SET-ACTIVE-EXPIRE 0");
@@ -366,10 +383,8 @@ fn write_over_an_expired_key_is_streamed_by_value() {
     assert_eq!(world.call(client, "INCR {t}n"), ":1\r\n");
     assert_eq!(world.call(client, "SUNIONSTORE {t}to {t}s"), ":0\r\n");
     assert_eq!(world.call(client, "SADD {t}s y"), ":1\r\n");
-    let lines = streamed_commands(&mut world, replica);
-    let begins = |start: &str| lines.iter().any(|line| line.starts_with(start));
-    assert!(begins("RESTORE {t}n 0") && begins("RESTORE {t}s 0"), "{lines:?}");
-    assert!(!begins("INCR") && !begins("SADD"), "{lines:?}");
+    let lines = streamed_commands(&mut world, replica).join("; ");
+    assert_eq!(lines, "MULTI; DEL {t}n; SET {t}n 1 KEEPTTL; EXEC; MULTI; DEL {t}s; SADD {t}s y; EXEC");
 }
 
 /// A replica needn't send anything, and doesn't count as an idle client.
@@ -463,7 +478,7 @@ fn replica_that_does_not_read_is_disconnected_at_the_limit_of_its_class() {
 }
 
 #[test]
-fn xreadgroup_is_streamed_beside_a_command_that_is_sent_by_value() {
+fn xreadgroup_is_streamed_beside_a_command_without_effect() {
     let mut world = World::single();
     let client = world.connect(1);
     converse(&mut world, client, "XADD {k}s 1-0 f v; XGROUP CREATE {k}s g 0");

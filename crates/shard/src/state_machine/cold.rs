@@ -15,8 +15,8 @@ use base::{DatabaseId, Entry, Payload};
 use bytes::Bytes;
 use command::spec::Group;
 use command::{Scope, Spec, id};
+use keyspace::Keyspace;
 use keyspace::cold::{ColdValue, Load};
-use keyspace::{Keyspace, UndoLog};
 use std::collections::BTreeSet;
 use twophase::{Mode, Operation};
 
@@ -26,15 +26,6 @@ pub mod read;
 pub mod task;
 
 type Visit<'v> = &'v mut dyn FnMut(DatabaseId, &[u8]);
-
-/// What a replica does with an entry besides applying it.
-#[derive(Clone, Copy, Debug)]
-pub struct EntryUse {
-    /// Its changes go to an attached Redis, which is sent the keys of a cross-shard commit by value.
-    pub is_streamed: bool,
-    /// An operation with more work is forked, and its written keys are then replaced by their copies.
-    pub inline_work_bytes_max: u64,
-}
 
 /// Whether a command may use more of a string, hash or document than its type, size and TTL.
 #[inline]
@@ -76,17 +67,18 @@ impl StateMachine {
         is_cold
     }
 
-    /// The cold values that an entry needs in the present state, each once.
-    pub fn cold_values_of(&mut self, entry: &Entry, uses: EntryUse) -> Vec<ColdValue> {
+    /// The cold values that an entry needs in the present state, each once. An operation with more work than
+    /// `inline_bytes_max` is forked, and its written keys are then replaced by their copies.
+    pub fn cold_values_of(&mut self, entry: &Entry, inline_bytes_max: u64) -> Vec<ColdValue> {
         let (mut values, mut seen) = (Vec::new(), BTreeSet::new());
         if !self.may_have_cold_values() {
             return values;
         }
-        let is_forked = self.is_forked(entry, uses);
+        let is_forked = self.is_forked(entry, inline_bytes_max);
         let Some(keyspace) = self.keyspace() else { return values };
         // The entry may abort these before it uses their keys.
         let flushes = Vec::from_iter(self.txns.undos().filter(|undo| undo.flushed().next().is_some()));
-        self.visit_entry(entry, uses.is_streamed, is_forked, &mut |database, key| {
+        self.visit_entry(entry, is_forked, &mut |database, key| {
             let aside = flushes.iter().flat_map(|undo| keyspace.cold_values_aside(undo, database, key));
             let all = keyspace.cold_value(database, key).into_iter().chain(aside);
             values.extend(all.filter(|it| seen.insert((database, it.key.clone(), it.checksum()))));
@@ -95,11 +87,9 @@ impl StateMachine {
     }
 
     /// Keeps the values that an entry needs in memory, until `Keyspace::unpin_values`.
-    pub fn pin_values_of(&mut self, entry: &Entry, uses: EntryUse) {
-        let (is_forked, mut keys) = (self.is_forked(entry, uses), Vec::new());
-        self.visit_entry(entry, uses.is_streamed, is_forked, &mut |database, key| {
-            keys.push((database, key.to_vec()))
-        });
+    pub fn pin_values_of(&mut self, entry: &Entry, inline_bytes_max: u64) {
+        let (is_forked, mut keys) = (self.is_forked(entry, inline_bytes_max), Vec::new());
+        self.visit_entry(entry, is_forked, &mut |database, key| keys.push((database, key.to_vec())));
         if let Some(keyspace) = self.keyspace_mut() {
             keys.iter().for_each(|(database, key)| keyspace.pin_value(*database, key));
         }
@@ -112,18 +102,13 @@ impl StateMachine {
         self.txns.undos_mut().for_each(|undo| undo.install(keyspace, load));
     }
 
-    fn is_forked(&mut self, entry: &Entry, uses: EntryUse) -> bool {
-        ops_of(entry).next().is_some_and(|op| self.is_long_write(&op, uses.inline_work_bytes_max))
+    fn is_forked(&mut self, entry: &Entry, inline_bytes_max: u64) -> bool {
+        ops_of(entry).next().is_some_and(|op| self.is_long_write(&op, inline_bytes_max))
     }
 
-    fn visit_entry(&self, entry: &Entry, is_streamed: bool, is_forked: bool, visit: Visit<'_>) {
-        let mut has_txn = false;
+    fn visit_entry(&self, entry: &Entry, is_forked: bool, visit: Visit<'_>) {
         for (position, op) in ops_of(entry).enumerate() {
-            has_txn |= matches!(op, Op::Txn(_));
             self.visit_needed_keys(&op, is_forked && position == 0, visit);
-        }
-        if has_txn && is_streamed {
-            self.txns.undos().flat_map(UndoLog::keys).for_each(|(database, key)| visit(database, key));
         }
     }
 

@@ -4,6 +4,7 @@ use super::fork::Fork;
 use super::indexes::{is_pin, run_pin};
 use super::read::push_version;
 use super::{State, StateMachine};
+use crate::change_stream::{may_be_sent_verbatim, record_verbatim};
 use crate::keyspace_events::record_lookups;
 use crate::op::{Evicted, Invocation, ListingCheck, Op, Transaction, seed_of};
 use crate::prefetch::{prefetch_command, prefetch_transaction};
@@ -182,13 +183,19 @@ pub(super) fn run_command(
         return available.run(keyspace, invocation, now, seed, to);
     }
     prefetch_command(keyspace, invocation);
-    let mut view = keyspace.database(database, now);
-    let mut context = command::Context { has_waited, ..invocation.context(&mut view, seed, to) };
-    let result = command::run(spec, &mut context);
-    if spec.is_readonly() {
-        record_lookups(&mut view, spec, args);
+    let mut run = |keyspace: &mut Keyspace| {
+        let mut view = keyspace.database(database, now);
+        let mut context = command::Context { has_waited, ..invocation.context(&mut view, seed, to) };
+        let result = command::run(spec, &mut context);
+        if spec.is_readonly() {
+            record_lookups(&mut view, spec, args);
+        }
+        result
+    };
+    if keyspace.is_journaled() && may_be_sent_verbatim(invocation) {
+        return record_verbatim(keyspace, invocation, now, run);
     }
-    result
+    run(keyspace)
 }
 
 /// The state beside a keyspace that a transaction may use.

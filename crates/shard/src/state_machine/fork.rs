@@ -55,8 +55,9 @@ impl Fork {
             Ok(Op::Digest(_)) => page.keys = keyspace.key_digests(),
             _ => unreachable!("no other operation is forked"),
         }
-        // Freeing takes long too.
+        // Serializing and freeing take long too.
         if *is_write {
+            keyspace.serialize_journal();
             while keyspace.reclaim(1 << 16) {}
         } else {
             *keyspace = Keyspace::new(keyspace.hash_key());
@@ -211,7 +212,8 @@ impl StateMachine {
     ) -> Option<Box<Fork>> {
         let shard = self.keyspace()?;
         let keys = keys_of(&decode_op(&mut &op[..]).ok()?, |_| true)?;
-        let keyspace = shard.fork(keys, revision.unwrap_or(shard.revision()));
+        let mut keyspace = shard.fork(keys, revision.unwrap_or(shard.revision()));
+        keyspace.set_journaled(shard.is_journaled());
         let (output, page) = Default::default();
         Some(Box::new(Fork { op, keyspace, time, seed, is_write: revision.is_some(), output, page }))
     }

@@ -90,11 +90,6 @@ impl Uploads {
         decode_part(self.content(id)?.clone()).ok()
     }
 
-    /// The operation that the current entry has executed last, encoded.
-    pub(crate) fn last_executed(&self) -> Option<Bytes> {
-        self.executed.last().cloned()
-    }
-
     /// Begins an entry: drops the abandoned uploads, and returns the complete ones.
     #[inline]
     pub(super) fn begin_entry(&mut self, now: UnixMillis) -> CompleteUploads {

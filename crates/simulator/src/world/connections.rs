@@ -266,7 +266,7 @@ impl<P: Program> World<P> {
 
     /// The node closes the connection.
     pub(super) fn close_client(&mut self, client: ClientId) {
-        self.attached.take_if(|link| link.client() == client);
+        self.attached.link.take_if(|link| link.client() == client);
         let Some(this) = self.connections.open.get(&client.0).map(|this| this.client) else { return };
         let at = self.arrival(client.0, 1);
         self.queue.schedule(at, Event::ClientClosed { client: this, connection: client.0 });
@@ -274,7 +274,7 @@ impl<P: Program> World<P> {
 
     /// Closes all client connections of a process that has ended.
     pub(super) fn close_clients_of(&mut self, host: usize) {
-        self.attached.take_if(|link| link.host == host);
+        self.attached.link.take_if(|link| link.host == host);
         let left: Vec<(u64, usize)> = self
             .connections
             .open

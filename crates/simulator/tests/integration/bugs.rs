@@ -638,6 +638,12 @@ fn change_that_an_attached_redis_misses_is_detected() {
 
 #[test]
 #[ignore = "second tier"]
+fn change_during_the_absence_of_an_attached_redis_is_detected() {
+    ABSENCE_NOT_STREAMED.assert_detected_as(|violation| violation.checker == "attached");
+}
+
+#[test]
+#[ignore = "second tier"]
 fn read_under_an_earlier_request_is_detected() {
     SENT_REQUEST_JOINED.assert_detected();
 }

@@ -19,7 +19,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("resp", &["base"]),
     ("json", &["base"]),
     ("command", &["base", "resp", "json"]),
-    ("keyspace", &["base", "json", "command"]),
+    ("keyspace", &["base", "resp", "json", "command"]),
     ("routing", &["base"]),
     ("raft", &["base"]),
     ("twophase", &["base"]),

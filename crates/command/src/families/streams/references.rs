@@ -72,10 +72,13 @@ pub(super) fn trim(
         }
         !is_beyond && chosen.len() < count
     });
+    let are_oldest = chosen.last().is_none_or(|last| stream.count_below(*last) + 1 == chosen.len());
     if references == References::Delete {
         chosen.iter().try_for_each(|id| groups.forget(db, key, *id))?;
     }
-    if !chosen.is_empty() {
+    if are_oldest {
+        db.stream_trim(key, chosen.len())?;
+    } else {
         db.stream_remove(key, &chosen)?;
         // Trimming doesn't count as a deletion.
         db.stream_set_info(key, info)?;
@@ -100,12 +103,6 @@ fn parse<'a, 'b>(mut args: &'b [&'a [u8]]) -> Result<(References, &'b [&'a [u8]]
         };
     }
     Ok((references.unwrap_or(References::Keep), all.ok_or(Error::Other("ERR IDS option is required"))?))
-}
-
-/// The ids that a valid XDELEX or XACKDEL names.
-pub fn deleted_ids(args: &[&[u8]]) -> Option<Vec<StreamId>> {
-    let (_, all) = parse(args.get(if is(args[0], "xackdel") { 3 } else { 2 }..)?).ok()?;
-    all.iter().map(|arg| ids::exact(arg, 0).ok()).collect()
 }
 
 pub(super) fn xdelex(c: &mut Context<'_>) -> Result<(), Error> {

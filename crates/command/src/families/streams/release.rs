@@ -61,11 +61,6 @@ impl Options {
     }
 }
 
-/// The ids that a valid XNACK names.
-pub fn released_ids(args: &[&[u8]]) -> Option<Vec<StreamId>> {
-    Options::parse(args).ok().map(|options| options.ids)
-}
-
 pub(super) fn xnack(c: &mut Context<'_>) -> Result<(), Error> {
     let (key, group) = (c.args[1], c.args[2]);
     expect_group(c, key, group)?;

@@ -73,8 +73,8 @@ impl Object {
         self.members.bytes()
     }
 
-    pub(super) fn get(&self, rank: usize) -> Option<&Stored> {
-        self.members.get(rank).map(|member| &member.value)
+    pub(super) fn get(&self, rank: usize) -> Option<(&[u8], &Stored)> {
+        self.members.get(rank).map(|member| (member.name.text.bytes(), &member.value))
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], &Stored)> {

@@ -10,8 +10,6 @@ use std::ops::Range;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Producers {
     pub(super) state: Deduplication,
-    /// Not replicated, and not saved: see `View::newest_duplicate`.
-    pub(super) newest_duplicate: Option<StreamId>,
     /// One tree for each of `ORDERS`.
     trees: [Tree<Message>; 3],
 }
@@ -102,8 +100,7 @@ impl Producers {
                 self.state.added = self.state.added.saturating_add(1);
             }
             DeduplicationEdit::Forget(key) => self.remove(key),
-            DeduplicationEdit::CountDuplicate(id) => {
-                self.newest_duplicate = self.newest_duplicate.max(Some(id));
+            DeduplicationEdit::CountDuplicate(_) => {
                 self.state.duplicates = self.state.duplicates.saturating_add(1);
             }
         }

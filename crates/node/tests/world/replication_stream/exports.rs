@@ -65,7 +65,7 @@ fn replica_attaches_while_the_disk_hangs_and_gets_the_pending_write() {
     world.send(client, &request(&["INCR", "waiting"]));
     let replica = attach_replica(&mut world, 1);
     world.resume_disk(1);
-    assert!(streamed_commands(&mut world, replica).contains(&"INCR waiting".to_string()));
+    assert!(streamed_commands(&mut world, replica).contains(&"SET waiting 1 KEEPTTL".to_string()));
 }
 
 fn error_within_20_s(world: &mut World, client: Connection) -> String {

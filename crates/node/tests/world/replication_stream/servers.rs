@@ -7,7 +7,7 @@ use base::Duration;
 use keyspace::rdb::{self, Value};
 use node::Config;
 
-const REDIS_7: &str = "REPLCONF capa eof capa psync2";
+pub(super) const REDIS_7: &str = "REPLCONF capa eof capa psync2";
 const REDIS_8: &str = "REPLCONF capa eof capa psync2 capa rdb-channel-repl";
 const VALKEY_9: &str = "REPLCONF capa eof capa psync2 version 9.1.0";
 
@@ -15,23 +15,28 @@ const VALKEY_9: &str = "REPLCONF capa eof capa psync2 version 9.1.0";
 const MARK_BYTES: usize = 40;
 
 /// A replica that has received its snapshot.
-struct Replica {
-    link: Connection,
+pub(super) struct Replica {
+    pub link: Connection,
     snapshot: Vec<u8>,
-    offset: usize,
+    pub id: String,
+    pub offset: usize,
 }
 
 fn send_psync(world: &mut World, handshake: &str) -> Connection {
+    ask_to_continue(world, handshake, "?", -1)
+}
+
+pub(super) fn ask_to_continue(world: &mut World, handshake: &str, id: &str, next: i64) -> Connection {
     let link = world.connect(1);
     for command in ["REPLCONF listening-port 6380", handshake] {
         assert_eq!(world.call(link, command), "+OK\r\n");
     }
-    world.send(link, &request(&["PSYNC", "?", "-1"]));
+    world.send(link, &request(&["PSYNC", id, &next.to_string()]));
     link
 }
 
 /// Takes the snapshot if it has arrived completely, and leaves the bytes behind it.
-fn take_snapshot(world: &mut World, link: Connection) -> Option<Replica> {
+pub(super) fn take_snapshot(world: &mut World, link: Connection) -> Option<Replica> {
     let bytes = &mut world.client(link).bytes;
     let announced = bytes.windows(5).position(|window| window == b"$EOF:")?;
     let mark = bytes[announced + 5..][..MARK_BYTES].to_vec();
@@ -39,9 +44,10 @@ fn take_snapshot(world: &mut World, link: Connection) -> Option<Replica> {
     let end = start + bytes[start..].windows(MARK_BYTES).position(|window| window == mark)?;
     let greeting = String::from_utf8_lossy(&bytes[..announced]).into_owned();
     let offset = greeting.split_whitespace().last()?.parse().expect("FULLRESYNC ends with an offset");
+    let id = greeting.split_whitespace().nth(1)?.to_string();
     let snapshot = bytes[start..end].to_vec();
     bytes.drain(..end + MARK_BYTES);
-    Some(Replica { link, snapshot, offset })
+    Some(Replica { link, snapshot, id, offset })
 }
 
 fn receive_snapshot(world: &mut World, handshake: &str) -> Replica {
@@ -50,18 +56,18 @@ fn receive_snapshot(world: &mut World, handshake: &str) -> Replica {
     take_snapshot(world, link).expect("the snapshot has arrived")
 }
 
-fn acknowledge(world: &mut World, replica: &Replica) {
+pub(super) fn acknowledge(world: &mut World, replica: &Replica) {
     world.send(replica.link, &request(&["REPLCONF", "ACK", &replica.offset.to_string()]));
     world.run_until_idle();
 }
 
-fn attach(world: &mut World, handshake: &str) -> Replica {
+pub(super) fn attach(world: &mut World, handshake: &str) -> Replica {
     let replica = receive_snapshot(world, handshake);
     acknowledge(world, &replica);
     replica
 }
 
-fn has_logged(world: &mut World, text: &str) -> bool {
+pub(super) fn has_logged(world: &mut World, text: &str) -> bool {
     world.member(1).logs.iter().any(|(_, line)| line.contains(text))
 }
 
@@ -98,7 +104,8 @@ fn nothing_follows_the_end_mark_until_the_first_ack_and_no_write_is_lost() {
             in_snapshot = String::from_utf8_lossy(&count).parse().expect("it is a number");
         }
     }
-    let streamed = streamed_commands(&mut world, link).iter().filter(|line| *line == "INCR counter").count();
+    let streamed =
+        streamed_commands(&mut world, link).iter().filter(|line| line.starts_with("SET counter")).count();
     assert!(streamed > 0);
     assert_eq!(in_snapshot + streamed, 50);
 }
@@ -157,26 +164,26 @@ fn newer_commands_and_dumps_are_streamed_as_redis_7_0_reads_them() {
     world.call(client, "ZADD z 1 a 2 b 3 c");
     let link = attach(&mut world, REDIS_7).link;
     let dump = rdb::write_dump(&Value::Set(vec![b"member".to_vec()]));
-    let commands = [
-        request(&["BITOP", "DIFF", "{t}c", "{t}a", "{t}b"]),
-        request_of(&[b"RESTORE", b"set", b"0", &dump]),
-        request(&["ZREMRANGEBYLEX", "z", "-", "[b"]),
-        request(&["MSETEX", "1", "k", "v", "EX", "100"]),
-    ];
-    for command in commands {
-        world.send(client, &command);
-        world.run_for(Duration::from_millis(100));
-        let stream = std::mem::take(&mut world.client(link).bytes);
-        let restore = stream.strip_suffix(b"\r\n$6\r\nABSTTL\r\n").expect("it is sent by value");
-        let restore = restore.strip_suffix(b"\r\n$7\r\nREPLACE").unwrap_or(restore);
-        assert_eq!(restore[restore.len() - rdb::DUMP_FOOTER_BYTES..][..2], [10, 0], "the dump's version");
+    world.send(client, &request_of(&[b"RESTORE", b"set", b"0", &dump]));
+    world.run_for(Duration::from_millis(100));
+    world.take(client);
+    let stream = std::mem::take(&mut world.client(link).bytes);
+    let restore = stream.strip_suffix(b"\r\n$7\r\nREPLACE\r\n$6\r\nABSTTL\r\n").expect("it is sent by value");
+    assert_eq!(restore[restore.len() - rdb::DUMP_FOOTER_BYTES..][..2], [10, 0], "the dump's version");
+    for command in ["BITOP ONE {t}c {t}b {t}none", "ZREMRANGEBYLEX z - [b", "MSETEX 1 k v PXAT 9000000000000"]
+    {
+        world.call(client, command);
     }
+    assert_eq!(
+        streamed_commands(&mut world, link),
+        ["SET {t}c b", "ZREM z a b", "SET k v PXAT 9000000000000"]
+    );
     world.call(client, "HSETEX h FIELDS 1 f v");
     assert_eq!(streamed_commands(&mut world, link), ["HSET h f v"]);
 }
 
 #[test]
-fn field_expiry_reaches_servers_that_have_it_and_drops_the_others() {
+fn field_expiry_reaches_servers_that_have_it_and_stops_the_others() {
     let mut world = World::single();
     let client = world.connect(1);
     let [old, redis, valkey] = [REDIS_7, REDIS_8, VALKEY_9].map(|handshake| attach(&mut world, handshake));
@@ -190,26 +197,55 @@ fn field_expiry_reaches_servers_that_have_it_and_drops_the_others() {
         assert_eq!(streamed_commands(&mut world, link), wanted);
     }
     assert!(world.client(old.link).closed && world.take(old.link).is_empty());
-    assert!(has_logged(
-        &mut world,
-        ":6380 is disconnected and must resynchronize: a hash field got an expiry"
-    ));
+    assert!(has_logged(&mut world, ":6380 is stopped, and keeps its data: hash fields have expiry times"));
 
-    // Redis 7.4 has the same handshake. Its ACK shows that it could load the snapshot.
-    let newer = attach(&mut world, REDIS_7);
-    assert!(newer.snapshot.starts_with(b"REDIS0012"));
-    world.call(client, "HEXPIRE h 100 FIELDS 1 f");
-    assert!(streamed_commands(&mut world, newer.link).iter().any(|line| line.starts_with("HPEXPIREAT h ")));
-
-    // Redis 7.0 disconnects instead, and would request another snapshot every second.
-    let failing = receive_snapshot(&mut world, REDIS_7);
-    world.half_close(failing.link);
-    world.until_closed(failing.link);
-    world.run_until_idle();
-    for handshake in [REDIS_7, "REPLCONF capa eof version 8.1.0"] {
+    // Redis 7.0 would delete its data before it found that it can't load the snapshot.
+    for handshake in ["REPLCONF capa eof version 8.1.0", REDIS_7] {
         let rejected = send_psync(&mut world, handshake);
         world.run_until_idle();
-        assert!(world.take(rejected).starts_with("-ERR the data can't be given: fields of hashes expire"));
+        assert!(world.take(rejected).starts_with("-NOMASTERLINK this replica can't follow: hash fields"));
+    }
+    let remedy = "CONFIG SET attached-replica-features field-expiry";
+    assert!(info_field(&mut world, client, "stopped_slave0").ends_with(remedy));
+    assert!(world.call(client, "INFO sihai").contains(":6380 is stopped, and its data is out of date"));
+
+    // Redis 7.4 has the same handshake, and continues where it has stopped.
+    assert_eq!(world.call(client, remedy), "+OK\r\n");
+    let newer = ask_to_continue(&mut world, REDIS_7, &old.id, old.offset as i64 + 1);
+    world.run_until_idle();
+    let stream = world.take(newer);
+    assert!(stream.starts_with("+CONTINUE ") && stream.contains("HPEXPIREAT"), "{stream}");
+    assert!(!world.call(client, "INFO").contains("stopped"));
+}
+
+#[test]
+fn a_server_gets_neither_the_command_nor_the_whole_snapshot_of_a_feature_that_is_not_declared() {
+    for (write, remedy) in [
+        ("JSON.SET k $ 1", "CONFIG SET attached-replica-features json"),
+        ("BF.ADD k item", "CONFIG SET attached-replica-features bloom"),
+        ("COPY source k DB 16", "CONFIG SET attached-replica-databases 17"),
+    ] {
+        let mut world = World::single();
+        let client = world.connect(1);
+        assert_eq!(world.call(client, "DATABASE CREATE more MODE consistent"), ":16\r\n");
+        world.call(client, "SET source 1");
+        let first = attach(&mut world, REDIS_8).link;
+        world.call(client, write);
+        world.until_closed(first);
+        assert_eq!(world.take(first), "");
+        assert!(info_field(&mut world, client, "stopped_slave0").ends_with(remedy));
+
+        world.run_for(Duration::from_secs(70));
+        assert!(!world.call(client, "INFO").contains("stopped"), "a replica that has gone isn't reported");
+        let second = send_psync(&mut world, REDIS_8);
+        world.until_closed(second);
+        assert!(take_snapshot(&mut world, second).is_none());
+        let third = send_psync(&mut world, REDIS_8);
+        world.run_until_idle();
+        assert!(world.take(third).trim_end().ends_with(remedy));
+
+        assert_eq!(world.call(client, remedy), "+OK\r\n");
+        attach(&mut world, REDIS_8);
     }
 }
 
@@ -226,23 +262,6 @@ fn increment_of_an_expired_field_is_streamed_as_its_result() {
     assert_eq!(streamed_commands(&mut world, link), ["SELECT 0", "HSET h n 1"]);
 }
 
-/// Redis ignores a failed SELECT and writes to the previously selected database.
-#[test]
-fn a_database_beyond_the_first_sixteen_is_streamed_only_to_a_server_that_has_loaded_it() {
-    let mut world = World::single();
-    let client = world.connect(1);
-    assert_eq!(world.call(client, "DATABASE CREATE more MODE consistent"), ":16\r\n");
-    let first = attach(&mut world, REDIS_7).link;
-    world.call(client, "SELECT 16");
-    world.call(client, "SET a 1");
-    world.until_closed(first);
-    assert_eq!(world.take(first), "");
-    assert!(has_logged(&mut world, "it needs 'databases 17' or more"));
-    let second = attach(&mut world, REDIS_7).link;
-    world.call(client, "SET a 2");
-    assert_eq!(streamed_commands(&mut world, second), ["SELECT 16", "SET a 2"]);
-}
-
 #[test]
 fn flush_is_streamed_atomically_or_drops_the_link() {
     let mut world = World::with(Config { shards: 1, ..config() });
@@ -257,7 +276,7 @@ fn flush_is_streamed_atomically_or_drops_the_link() {
     }
     let lines = streamed_commands(&mut world, link);
     assert_eq!(lines.iter().filter(|line| *line == "FLUSHDB").count(), 16, "{lines:?}");
-    assert!(lines[lines.len() - 2].starts_with("RESTORE c 0 "), "{lines:?}");
+    assert!(lines[lines.len() - 2] == "SET c 1", "{lines:?}");
 
     // On several nodes a flush is a two-phase commit.
     let mut world = World::cluster(3);
@@ -273,15 +292,15 @@ fn flush_is_streamed_atomically_or_drops_the_link() {
 fn small_changes_of_a_script_are_streamed_as_small_commands() {
     let mut world = World::single();
     let client = world.connect(1);
-    for command in ["SET s abc", "RPUSH l a b c", "HSET h n 1", "XADD x 1 f 1", "RPUSH {l}other a b c"] {
+    for command in ["SET s abc", "RPUSH l a b c", "HSET h n 1", "XADD x 1 f 1"] {
         world.call(client, command);
     }
     let link = attach(&mut world, REDIS_7).link;
     for (calls, expected) in [
         ("'APPEND','s','d'", &["SETRANGE s 3 d"][..]),
         ("'LPUSH','l',1,2", &["LPUSH l 1 2"]),
-        ("'RPOP','l'),redis.call('RPUSH','l',3", &["MULTI", "LTRIM l 0 3", "RPUSH l 3", "EXEC"]),
-        ("'LPOP','l',2", &["LTRIM l 2 -1"]),
+        ("'RPOP','l'),redis.call('RPUSH','l',3", &["MULTI", "RPOP l 1", "RPUSH l 3", "EXEC"]),
+        ("'LPOP','l',2", &["LPOP l 2"]),
         ("'HINCRBY','h','n',1", &["HSET h n 2"]),
         ("'XADD','x','MAXLEN',1,2,'f',2", &["MULTI", "XADD x 2-0 f 2", "XTRIM x MAXLEN = 1", "EXEC"]),
     ] {
@@ -290,9 +309,4 @@ fn small_changes_of_a_script_are_streamed_as_small_commands() {
         commands.retain(|command| !command.starts_with("SELECT") && command != "PING");
         assert_eq!(commands, expected);
     }
-    // Only the key whose change has no command is sent by value.
-    world.call(client, "EVAL return{redis.call('LREM','{l}other',1,'b'),redis.call('RPUSH','l',4)} 0");
-    world.run_for(Duration::from_millis(100));
-    let stream = String::from_utf8_lossy(&world.client(link).bytes).into_owned();
-    assert_eq!([stream.matches("RESTORE").count(), stream.matches("RPUSH").count()], [1, 1]);
 }

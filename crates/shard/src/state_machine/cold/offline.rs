@@ -1,6 +1,5 @@
 //! A value cache for a restore or a recovery, which may wait for a disk. Its spill files are temporary.
 
-use super::EntryUse;
 use crate::state_machine::StateMachine;
 use base::Entry;
 use base::value_file::ValueFile;
@@ -60,8 +59,7 @@ impl OfflineCache {
     /// Call it before an entry is applied.
     pub fn prepare(&self, machine: &mut StateMachine, entry: &Entry) -> Result<(), String> {
         self.trim(machine);
-        let values =
-            machine.cold_values_of(entry, EntryUse { is_streamed: false, inline_work_bytes_max: u64::MAX });
+        let values = machine.cold_values_of(entry, u64::MAX);
         let Some(mut load) = machine.keyspace().map(|keyspace| keyspace.new_load(values)) else {
             return Ok(());
         };

@@ -187,6 +187,8 @@ pub fn reported_names(binary: &Binary, release: Release, is_complete: impl Fn(&N
         binary.succeed(&["backup", "start", &dir.at("backup"), &addr(&nodes[0])]);
         reply_fields(&mut nodes[0].client(), release, &mut names);
     }
+    // Earlier releases refuse this setting, and don't need it.
+    call(&mut client, "CONFIG SET attached-replica-databases 17");
     let mut replica = nodes[0].client();
     succeed(&mut replica, "REPLCONF listening-port 6380 capa eof capa psync2");
     replica.send(&request(&["PSYNC", "?", "-1"])).expect("it is open");

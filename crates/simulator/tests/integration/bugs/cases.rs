@@ -823,6 +823,12 @@ pub const BACKLOG_NOT_STREAMED: Case = Case {
     workloads: WorkloadSet { attached: true, ..BASE_ONLY },
 };
 
+pub const ABSENCE_NOT_STREAMED: Case = Case {
+    faults: Scripted(scripts::delay_the_followers),
+    bug: |settings| settings.config.bugs.stream_pauses_without_followers = true,
+    workloads: WorkloadSet { attached: true, ..BASE_ONLY },
+};
+
 pub const SENT_REQUEST_JOINED: Case = Case {
     faults: Scripted(scripts::delay_the_followers),
     bug: |settings| {

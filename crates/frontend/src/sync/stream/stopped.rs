@@ -1,0 +1,72 @@
+//! Replicas that are stopped, because the data has a feature that they aren't known to support. A stopped
+//! replica keeps its data and asks again every second, and the node's status names the reason.
+
+use super::follower::Address;
+use crate::sync::needs::Needs;
+use crate::sync::{Exporter, ReplConf};
+use base::database::Extension;
+use base::{Duration, Time};
+use env::api::{ClientId, Level};
+use multiraft::replica::Replica;
+
+/// Only a snapshot shows whether documents or filters are gone, so one is tried this often. A replica that
+/// hasn't asked for this long is no longer reported.
+const RETRY_PERIOD: Duration = Duration::from_secs(60);
+
+#[derive(Debug)]
+pub(super) struct Stopped {
+    pub(super) reason: String,
+    /// The features that a snapshot or the stream was found to need, at `found_at`.
+    needs: Needs,
+    found_at: Time,
+    asked_at: Time,
+}
+
+impl Stopped {
+    /// Whether the replica still tries to attach.
+    pub(super) fn is_asking(&self, now: Time) -> bool {
+        now.since(self.asked_at) < RETRY_PERIOD
+    }
+}
+
+impl Exporter<'_> {
+    /// Refuses a snapshot to a replica that is known not to be able to load it, with the error reply.
+    pub(in crate::sync) fn admit_follower(
+        &mut self,
+        address: &Address,
+        replconf: ReplConf,
+    ) -> Result<(), String> {
+        let now = self.env.now();
+        let stopped = self.stream.stopped.get(address).filter(|it| now.since(it.found_at) < RETRY_PERIOD);
+        let (mut needs, found_at) =
+            stopped.map_or((Needs::default(), now), |it| (it.needs.clone(), it.found_at));
+        needs.extensions.retain(|extension| *extension != Extension::FieldExpiry);
+        needs.add(0, self.raft.replicas().any(Replica::fields_expire).then_some(Extension::FieldExpiry));
+        needs.check(replconf, &self.raft.view().attached).map_err(|reason| {
+            // After any other error, Redis forgets its replication id.
+            let error = format!("NOMASTERLINK this replica can't follow: {reason}");
+            self.record_stop(address.clone(), Stopped { reason, needs, found_at, asked_at: now });
+            error
+        })
+    }
+
+    /// Ends the link of a follower that isn't known to support these features. Returns whether it did.
+    pub(in crate::sync) fn stop_unless_supported(&mut self, client: ClientId, needs: &Needs) -> bool {
+        let Some(follower) = self.stream.followers.get(&client) else { return false };
+        let Err(reason) = needs.check(follower.replconf, &self.raft.view().attached) else { return false };
+        let (address, now) = (follower.address.clone(), self.env.now());
+        self.disconnect_follower(client, &reason);
+        self.record_stop(address, Stopped { reason, needs: needs.clone(), found_at: now, asked_at: now });
+        true
+    }
+
+    fn record_stop(&mut self, address: Address, stopped: Stopped) {
+        if self.stream.stopped.get(&address).is_none_or(|known| known.reason != stopped.reason) {
+            self.env.log(
+                Level::Warn,
+                format!("replica {address} is stopped, and keeps its data: {}", stopped.reason),
+            );
+        }
+        self.stream.stopped.insert(address, stopped);
+    }
+}

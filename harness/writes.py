@@ -48,12 +48,16 @@ HSETEX H EX 1000 FIELDS 2 V N V N; HSETEX H FXX KEEPTTL FIELDS 1 V N; HSETEX H P
 EVAL "redis.call('HSETEX',KEYS[1],'EX',1000,'FIELDS',1,ARGV[1],1)" 1 H V
 """
 # J stands for a document and B for a filter.
-MODULE_COMMANDS = """
+MODULE_COMMANDS = r"""
 JSON.SET J $ '{"a":[1,2,3],"b":{"a":[0.1],"s":"x"},"t":true,"n":2}'; JSON.SET J $..n N; JSON.MSET J $.m [] J $.n N; JSON.DEL J $.b.s
 JSON.MERGE J $ '{"b":{"s":"y"},"m":null}'; JSON.FORGET J $.a[0,2]; JSON.CLEAR J $.b.a; JSON.TOGGLE J $.t; JSON.STRAPPEND J $..s '"z"'
 JSON.NUMINCRBY J $.a[0] 0.1; JSON.NUMMULTBY J $..a[*] N; JSON.NUMPOWBY J $.n 0.5; JSON.ARRAPPEND J $..a N; JSON.ARRINSERT J .a 0 N
 JSON.ARRPOP J $.a; JSON.ARRTRIM J $.a 1 5; BF.RESERVE B 0.01 2; BF.ADD B V; BF.MADD B V N; BF.INSERT B CAPACITY 1 ITEMS N V; DEL B
 BF.LOADCHUNK B 9 12345678; EVAL "redis.call('BF.ADD',KEYS[1],'s') redis.pcall('JSON.ARRAPPEND',KEYS[2],'$.a',1)" 2 B J
+JSON.SET J $.o '{"":[1],"*":[2],"a.b":[3],"é中":[4],"q\"":[5],"b\\":[6],"\u0027":[7],"]":[8]}'; JSON.ARRAPPEND J $.o.* N; JSON.DEL J $.o.*[1]
+JSON.DEL J $.o[?(@[0]>5)]; JSON.MERGE J $.o '{"*":null,"new":[1e30,-0.0,2.0]}'; JSON.CLEAR J $.o; JSON.SET J $.a [1,2,3,4,5,6,7,8.5]
+JSON.DEL J $.a[2:5]; JSON.ARRPOP J $.a 1; JSON.ARRPOP J $.a 0; JSON.ARRINSERT J $.a 2 '"é\n"' {}; JSON.ARRTRIM J $.a 9 1; JSON.DEL J $
+BF.RESERVE B 0.001 3 NONSCALING; BF.INSERT B ERROR 0.1 CAPACITY 2 EXPANSION 3 ITEMS V V N; RENAME J J; RENAME B B; COPY J J REPLACE; EXPIRE B 900
 """
 # Runs its arguments as a command.
 SCRIPT = "return redis.call(unpack(ARGV))"

@@ -52,7 +52,7 @@ pub struct Import {
     #[arg(long, requires = "from_tls_ca_file")]
     pub from_tls_any_name: bool,
     /// Then applies the origin's changes until Ctrl-C. Meanwhile the origin decides when keys expire, so a
-    /// short TTL reads as up to 10 minutes; the true times are set at the end.
+    /// short TTL reads as a few minutes; the true times are set at the end.
     #[arg(long, requires = "from", conflicts_with = "dry_run")]
     pub follow: bool,
     /// Copy nothing, but compare the keys of the origin and the target while both serve. The exit status is 3

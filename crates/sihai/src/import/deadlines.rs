@@ -18,12 +18,13 @@ use std::ops::Bound;
 
 /// How far expiry times are postponed during the initial copy, when no pass runs.
 pub const COPY_POSTPONE_MS: u64 = 24 * 3_600_000;
-/// How far they are postponed while changes are followed.
-const POSTPONE_MS: u64 = 10 * 60_000;
-/// A pass postpones a time that is nearer than this.
-const RENEW_WITHIN_MS: u64 = 5 * 60_000;
+/// How far they are postponed at least while changes are followed. Two thirds of this outlast a pause between
+/// passes and a reconnection. A longer time would leave more keys for the last pass, which delays the switch.
+const POSTPONE_MS: u64 = 3 * 60_000;
+/// A pass takes longer with more keys, so the postponement grows by a millisecond for this many.
+const KEYS_PER_POSTPONED_MS: u64 = 50;
 /// The pause between passes.
-pub const PASS_EVERY_MS: u64 = 60_000;
+pub const PASS_EVERY_MS: u64 = 20_000;
 /// One step of a pass ends after this many keys, or after it has found this many times to change.
 const STEP_KEYS_MAX: usize = 65_536;
 const STEP_CHANGES_MAX: usize = 8192;
@@ -100,7 +101,7 @@ impl Default for Deadlines {
 impl Deadlines {
     /// The initial copy is done, and passes will run from now on.
     pub fn begin_following(&mut self) {
-        self.postpone_ms = POSTPONE_MS;
+        self.postpone_ms = self.needed_postponement_ms();
     }
 
     /// Records the times of a whole key that goes to `database`, and postpones the near ones.
@@ -155,6 +156,7 @@ impl Deadlines {
     /// Starts a pass over all times, in place of a running one.
     pub fn begin_pass(&mut self, pass: Pass) {
         self.pass = Some((pass, Bound::Unbounded));
+        self.postpone_ms = self.postpone_ms.max(self.needed_postponement_ms());
         self.earliest_in_pass = NEVER;
     }
 
@@ -168,13 +170,13 @@ impl Deadlines {
     pub fn step(&mut self, now: UnixMillis) -> Vec<Change> {
         let Some((pass, from)) = self.pass.take() else { return Vec::new() };
         let mut changes = Vec::new();
-        let mut last = None;
+        let (mut last, near) = (None, now.plus(self.postpone_ms / 3 * 2));
         for (db_key, record) in self.records.range((from, Bound::Unbounded)).take(STEP_KEYS_MAX) {
             for (field, Deadline { origin, target }) in record.deadlines() {
-                let postponed = origin.max(now.plus(POSTPONE_MS));
+                let postponed = origin.max(now.plus(self.postpone_ms));
                 let to = match pass {
                     Pass::Release => origin,
-                    Pass::Renew if target > postponed || target < now.plus(RENEW_WITHIN_MS) => postponed,
+                    Pass::Renew if target > postponed || target < near => postponed,
                     Pass::Renew => target,
                 };
                 self.earliest_in_pass = self.earliest_in_pass.min(to);
@@ -209,6 +211,10 @@ impl Deadlines {
             deadline.target = change.to;
         }
         self.update_earliest(change.to);
+    }
+
+    fn needed_postponement_ms(&self) -> u64 {
+        POSTPONE_MS + self.records.len() as u64 / KEYS_PER_POSTPONED_MS
     }
 
     fn postpone(

@@ -3,6 +3,7 @@
 use super::*;
 
 const START: UnixMillis = UnixMillis(1_000_000);
+const RENEW_WITHIN_MS: u64 = POSTPONE_MS / 3 * 2;
 
 fn following() -> Deadlines {
     let mut deadlines = Deadlines::default();
@@ -77,8 +78,9 @@ fn initial_postponement_is_shortened_in_steps() {
     deadlines.begin_following();
     let changes = pass(&mut deadlines, Pass::Renew, START);
     assert_eq!(changes.len(), count);
-    assert!(changes.iter().all(|line| line.ends_with(&format!(" {}", START.plus(POSTPONE_MS).0))));
-    assert!(deadlines.has_lapsed(START.plus(POSTPONE_MS)));
+    let postponed = START.plus(POSTPONE_MS + count as u64 / KEYS_PER_POSTPONED_MS);
+    assert!(changes.iter().all(|line| line.ends_with(&format!(" {}", postponed.0))));
+    assert!(deadlines.has_lapsed(postponed));
 }
 
 #[test]

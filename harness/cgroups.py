@@ -1,7 +1,8 @@
-"""Memory caps that the kernel enforces, and that include the page cache. They need root."""
+"""Memory caps that the kernel enforces: cgroups, which include the page cache and need root, and `ulimit -d`."""
 
 import os
 import tempfile
+from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -9,6 +10,9 @@ from .checks import require
 
 ROOT = Path("/sys/fs/cgroup")
 NEEDS = "it needs a cgroup below which it may set memory limits: its own, or with version 2 an empty one in CGROUP_PARENT"
+
+# A way to enforce a cap of so many bytes. It returns the prefix that runs a command under the cap.
+Enforcer = Callable[[ExitStack, int], list[str]]
 
 
 def parent() -> Path | None:
@@ -35,3 +39,8 @@ def capped(stack: ExitStack, cap_bytes: int) -> list[str]:
     if (group / swap).exists():
         (group / swap).write_text("0")
     return ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(group / "cgroup.procs")]
+
+
+def data_limited(_stack: ExitStack, cap_bytes: int) -> list[str]:
+    """Returns the prefix that runs a command under `ulimit -d`, where an allocation beyond the cap fails."""
+    return ["sh", "-c", 'ulimit -c 0 && ulimit -d "$0" && exec "$@"', str(cap_bytes >> 10)]

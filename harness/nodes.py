@@ -7,7 +7,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from . import web
-from .cgroups import capped
+from .cgroups import Enforcer, capped
 from .checks import DEADLINE_S, wait_until
 from .network import Host
 from .ports import free_port
@@ -45,6 +45,7 @@ class Node(Server):
             if not secret.exists():
                 secret.write_text(os.urandom(32).hex())
             flags = [*flags, f"--bind={host.address}", f"--cluster-secret-file={secret}", "--protected-mode=no"]
+        self.prefix = prefix
         self.ports = ports or [free_port() for _ in range(3)]
         port, self.peer_port, self.http_port = self.ports
         addresses = [f"--port={port}", f"--peer-port={self.peer_port}", f"--http-port={self.http_port}"]
@@ -69,6 +70,7 @@ def start_cluster(
     password: str | None = None,
     shards: int | None = SHARDS,
     cap_bytes: int | None = None,
+    enforcer: Enforcer = capped,
     timeout_s: float = DEADLINE_S,
 ) -> list[Node]:
     """Starts nodes in turn, in `directory/node-N`, and waits until all are ready. Each may have a memory cap."""
@@ -80,7 +82,7 @@ def start_cluster(
     nodes: list[Node] = []
     for number in range(1, count + 1):
         own = [nodes[0].join_flag] if nodes else []
-        prefix = capped(stack, cap_bytes) if cap_bytes else []
+        prefix = enforcer(stack, cap_bytes) if cap_bytes else []
         nodes.append(Node(stack, directory / f"node-{number}", [*flags, *own], binary=binary, prefix=prefix, shards=shards))
         nodes[-1].password = password
         wait_until_ready(nodes, timeout_s)
@@ -117,8 +119,13 @@ def wait_until_settled(nodes: Sequence[Node]) -> None:
 
 def sum_of_terms(node: Node) -> int:
     """It rises with every election."""
-    lines = web.fetch(node.http_port, "/metrics", host=node.address).splitlines()
-    found = [int(line.split()[-1]) for line in lines if line.startswith(b"sihai_group_term{")]
+    return sum_of_metric(node, "sihai_group_term")
+
+
+def sum_of_metric(node: Node, name: str) -> int:
+    """The sum of an integer metric over all its labels."""
+    lines = web.fetch(node.http_port, "/metrics", host=node.address).decode().splitlines()
+    found = [int(line.split()[-1]) for line in lines if line.startswith((f"{name}{{", f"{name} "))]
     assert found
     return sum(found)
 

@@ -1,0 +1,329 @@
+"""The cases of `.ci/long.d/memory`: loads that need more memory than a capped node has.
+
+A case starts the nodes of its trial and sends its load. The caller then judges the trial. To add a case, add a row to
+`CASES`. A case uses one node if replicas would add nothing to it. Sizes leave a wide margin, so that a faulty node
+fails every time.
+"""
+
+import operator
+import os
+import random
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+from . import recipes
+from .checks import Failure, expect, wait_until
+from .nodes import sum_of_metric
+from .recipes import OK, PIECE, Recipe
+from .resp import Client, encode
+from .survival import CAP_BYTES, MIB, PATIENCE_S, Request, Trial
+
+Case = Callable[[Trial], None]
+T = TypeVar("T")
+
+MB = 1_000_000
+SMALL_CAP_BYTES, TINY_CAP_BYTES = 192 * MIB, 80 * MIB
+MIX_CLIENTS, MIX_KEYS_PER_CLIENT = 24, 2
+
+
+def single(nodes: int, recipe: Recipe, size: int, trial: Trial) -> None:
+    """The recipe's data must fit, and its last request may be refused."""
+    trial.start(nodes)
+    *data, request = recipe("key", size)
+    trial.prepare(data)
+    trial.send(request)
+
+
+def then_snapshot(case: Case, trial: Trial) -> None:
+    """Runs the case, and makes the judge's restart load a snapshot.
+
+    Untouched zeros and shared copies take no memory at first, but they do once a node has loaded them from a snapshot.
+    """
+    case(trial)
+
+    def snapshots() -> list[int]:
+        return [sum_of_metric(node, "sihai_snapshots_taken_total") for node in trial.nodes]
+
+    def log_more() -> bool:
+        # A long log causes a snapshot. Even a full node accepts a deletion, and logs its long key names.
+        trial.ask("DEL", *[PIECE] * 4)
+        return all(map(operator.gt, snapshots(), before))
+
+    before = snapshots()
+    wait_until("every node takes a snapshot", log_more, PATIENCE_S, interval_s=0.01)
+
+
+def pipelined_copies(recipe: Callable[[str, int, str], list[Request]], count: int, trial: Trial) -> None:
+    """Each copy of a sorted set would fit alone, but the whole pipeline does not."""
+    trial.start(3)
+    trial.prepare(recipes.sorted_set("key", 20 * MB))
+    trial.send(*(recipe("key", 20 * MB, f"copy-{number}")[-1] for number in range(count)))
+
+
+def lcs_behind_mset(trial: Trial) -> None:
+    """The texts don't exist yet when LCS arrives, so no check at its arrival can know its size."""
+    trial.start(3)
+    trial.send(*recipes.lcs("key", 4 * 11_000**2))
+
+
+def setbits_in_multi(trial: Trial) -> None:
+    trial.start(3)
+    trial.send(*(recipes.setbit(f"key-{number}", 100 * MB)[0] for number in range(5)), in_multi=True)
+
+
+def unacknowledged_entries(trial: Trial) -> None:
+    """The stream is small, but the pending entries of ever more consumer groups grow on a node that is full."""
+    trial.start(1, cap_bytes=SMALL_CAP_BYTES)
+    count = 10_000
+    with trial.connect() as client:
+        client.pipeline(["XADD", "key", number, "field", ""] for number in range(1, count + 1))
+    # All groups are created first, because a full node refuses new groups but lets consumers read.
+    groups = [f"group-{number}" for number in range(500)]
+    trial.prepare(recipes.create_group("key", group) for group in groups)
+    fill(trial, len(PIECE) // 2)
+    trial.send_until_refused(recipes.read_group("key", group, count, b"") for group in groups)
+
+
+def hget_from_many_clients(trial: Trial) -> None:
+    trial.start(3)
+    value, count = b"v" * 4 * MIB, 360
+    trial.prepare([Request(["HSET", "key", "field", value], 1)])
+    for node in range(3):
+        in_parallel(count, partial(send_one, trial, Request(["HGET", "key", "field"], value), node))
+
+
+def send_one(trial: Trial, request: Request, node: int, _client: int) -> None:
+    trial.send(request, node=node)
+
+
+def in_parallel(count: int, client: Callable[[int], None]) -> None:
+    """Runs `count` clients at once, each with its number, and raises the error of the first one that has failed."""
+    with ThreadPoolExecutor(count) as pool:
+        list(pool.map(client, range(count)))
+
+
+def subscribe(trial: Trial, count: int) -> list[Client]:
+    subscribers = [trial.stack.enter_context(trial.connect()) for _ in range(count)]
+    for subscriber in subscribers:
+        subscriber("SUBSCRIBE", "channel")
+    return subscribers
+
+
+def many_subscribers(trial: Trial) -> None:
+    trial.start(1)
+    subscribers, message = subscribe(trial, 600), b"v" * MIB
+    if trial.send(Request(["PUBLISH", "channel", message], len(subscribers))):
+        for subscriber in subscribers:
+            expect("a subscriber's message", subscriber.read(), [b"message", b"channel", message])
+
+
+def stalled_subscribers(trial: Trial) -> None:
+    """The subscribers read nothing, so the node may disconnect any number of them."""
+    trial.start(1)
+    count = len(subscribe(trial, 20))
+    for _ in recipes.pieces(30 * MB):
+        trial.send(Request(["PUBLISH", "channel", PIECE], lambda receivers: 0 <= receivers <= count))
+
+
+def write_documents(trial: Trial, count: int, text: Callable[[int], str]) -> None:
+    with trial.connect() as client:
+        client.pipeline(["HSET", f"document:{number}", "text", text(number)] for number in range(count))
+
+
+def create_index(trial: Trial, *schema: str) -> bool:
+    """Creates an index of the documents, and waits until its build ends or stalls. Returns false if it was refused."""
+    if not trial.send(Request(["FT.CREATE", "index", "PREFIX", 1, "document:", "SCHEMA", *schema], OK)):
+        return False
+    settled(partial(trial.ask, "FT.INFO", "index"), 1)
+    return True
+
+
+def settled(measure: Callable[[], T], interval_s: float) -> T:
+    """The result of `measure`, once it has stayed the same for that long."""
+    deadline, previous = time.monotonic() + PATIENCE_S, measure()
+    while time.monotonic() < deadline:
+        time.sleep(interval_s)
+        if (current := measure()) == previous:
+            return current
+        previous = current
+    raise Failure(f"a measurement keeps changing: {previous!r:.200}")
+
+
+def index_of_ids(trial: Trial) -> None:
+    """Every word of the 28 MB is unique, so the index is many times larger than the documents."""
+    trial.start(1)
+    write_documents(trial, 3500, lambda document: " ".join(f"{document * 1000 + n:07x}" for n in range(1000)))
+    if create_index(trial, "text", "TEXT"):
+        trial.restart()
+        trial.ask("FT.DROPINDEX", "index")
+
+
+def search_cursors(count: int, size: int, trial: Trial) -> None:
+    """Each cursor keeps the rows of all documents, and no client reads beyond the first row."""
+    trial.start(1)
+    text = "v" * 1000
+    write_documents(trial, size // len(text), lambda _: text)
+    expect("the index was created", create_index(trial, "other", "TAG"), True)
+    request = Request(
+        ["FT.AGGREGATE", "index", "*", "LOAD", 1, "@text", "WITHCURSOR", "COUNT", 1],
+        lambda reply: reply[0][1:] == [[b"text", text.encode()]] and reply[1] != 0,
+    )
+    for _ in range(count):
+        trial.send(request)
+
+
+def fill(trial: Trial, value_bytes: int) -> list[list[str]]:
+    """Writes values of one size until the node refuses more. Returns the keys of each MSET that was served."""
+    value, batches = b"v" * value_bytes, list[list[str]]()
+    for batch in recipes.pieces(2 * CAP_BYTES):
+        keys = [f"{value_bytes}:{batch}:{number}" for number in range(len(PIECE) // value_bytes)]
+        words = [word for key in keys for word in (key, value)]
+        if not trial.send(Request(["MSET", *words], OK, ["EXISTS", keys[0], keys[-1]], 2)):
+            return batches
+        batches.append(keys)
+    raise Failure("the node has accepted twice its cap")
+
+
+def large_hgetall(trial: Trial) -> None:
+    """Other keys take the rest of the room for data, so the reply can't use that room."""
+    trial.start(1)
+    *data, request = recipes.hgetall("key", 80 * MB)
+    trial.prepare(data)
+    fill(trial, len(PIECE) // 2)
+    trial.send(request)
+
+
+def high_maxmemory(trial: Trial) -> None:
+    """Users of Redis are advised to set `maxmemory` to 80 % of the machine's memory."""
+    trial.start(1, f"--maxmemory={CAP_BYTES * 8 // 10}")
+    fill(trial, 1100)
+
+
+def growing_values(trial: Trial) -> None:
+    """Every eighth value stays, so the allocator's pages for the former sizes are sparse but never free."""
+    trial.start(1)
+    for value_bytes in (500, 1500, 4500, 13_500):
+        for keys in fill(trial, value_bytes):
+            trial.delete(*(key for number, key in enumerate(keys) if number % 8 != 1))
+
+
+def smaller_cap(trial: Trial) -> None:
+    """The data is only 2 MB, but the writes that have replaced it fill a log segment that exceeds the new cap."""
+    trial.start(1, "--segment-bytes=256mb", "--log-bytes-max=256mb")
+    trial.prepare(recipes.large_set(f"key-{number % 8}", len(PIECE))[0] for number in recipes.pieces(250 * MB))
+    trial.restart(TINY_CAP_BYTES)
+
+
+def disk_after_flushall(trial: Trial) -> None:
+    trial.start(1, cap_bytes=1024 * MIB)
+    directory, size = trial.nodes[0].directory, 180 * MB
+    # The judge needs its own small keys, so they are written again after FLUSHALL.
+    kept = {key: trial.ask("GET", key) for key in trial.ask("KEYS", "*")}
+    trial.nodes[0].call.pipeline(["SET", number, PIECE] for number in recipes.pieces(size))
+    # A FLUSHALL that meets a long log causes a snapshot anyway, so the node must first finish compacting its log.
+    target_bytes = settled(partial(disk_bytes, directory), 3) - size // 2
+    trial.nodes[0].call.pipeline([["FLUSHALL"], *(["SET", key, value] for key, value in kept.items())])
+    wait_until("the disk use follows the data down", lambda: disk_bytes(directory) < target_bytes, 10)
+    trial.restart(SMALL_CAP_BYTES)
+
+
+def disk_bytes(directory: Path) -> int:
+    total = 0
+    for path in directory.rglob("*"):
+        # The node may delete a file meanwhile.
+        with suppress(FileNotFoundError):
+            total += path.stat().st_blocks * 512
+    return total
+
+
+def export_stream(trial: Trial) -> None:
+    trial.start(1)
+    trial.prepare(recipes.stream("key", 100 * MB))
+    trial.run_subcommand("export", str(trial.directory / "dump.rdb"))
+
+
+def restore_beside_node(trial: Trial) -> None:
+    """`sihai restore` runs in the node's cgroup, as it does in the node's pod."""
+    trial.start(1)
+    trial.prepare(recipes.stream("key", 100 * MB))
+    backups = str(trial.directory / "backups")
+    trial.run_subcommand("backup", "create", backups)
+    trial.ask("FLUSHALL")
+    trial.run_subcommand("restore", backups, prefix=trial.nodes[0].prefix)
+
+
+def blocked_client_leaves(trial: Trial) -> None:
+    """The client's disconnection is queued behind more input than the node buffers for a blocked client."""
+    trial.start(1)
+    with trial.connect() as client:
+        client.send("BLPOP", "key", 0)
+        wait_until("the client blocks", lambda: b"blocked_clients:1" in trial.ask("INFO", "clients"), PATIENCE_S)
+        client.socket.settimeout(2)
+        # The node may stop reading, or close the connection.
+        with suppress(OSError):
+            client.socket.sendall(encode("ECHO", PIECE) * len(recipes.pieces(100 * MB)))
+    # The node gets a moment to notice the disconnection.
+    time.sleep(1)
+    trial.prepare([Request(["RPUSH", "key", "element"], 1, ["LLEN", "key"], 1)])
+
+
+def random_mix(trial: Trial) -> None:
+    """Many clients send random recipes to random nodes. Each client has its own keys, so it knows the right replies."""
+    seed, seconds = os.environ.get("MEMORY_SEED", "1"), float(os.environ.get("MEMORY_SECONDS", "60"))
+    trial.start(4, shards=4)
+    deadline = time.monotonic() + seconds
+
+    def run_client(number: int) -> None:
+        nonlocal deadline
+        draw = random.Random(f"{seed}:{number}")
+        try:
+            while time.monotonic() < deadline:
+                key, node = f"key-{number}-{draw.randrange(MIX_KEYS_PER_CLIENT)}", draw.randrange(len(trial.nodes))
+                recipe = draw.choice(recipes.ALL)
+                # Sizes range from 64 KiB to 64 MiB, and to 512 MiB if the client need not send that much.
+                size = int(2 ** draw.uniform(16, 29 if recipe in recipes.AMPLIFYING else 26))
+                trial.delete(key, recipes.sibling(key), node=node)
+                trial.send_until_refused(recipe(key, size), node)
+        finally:
+            # A client that fails stops all the others.
+            deadline = 0
+
+    in_parallel(MIX_CLIENTS, run_client)
+
+
+CASES: dict[str, Case] = {
+    "xreadgroup-backlog": partial(single, 1, recipes.xreadgroup, 130 * MB),
+    "lpop-backlog": partial(single, 1, recipes.lpop, 130 * MB),
+    "unacknowledged-entries": unacknowledged_entries,
+    "json-small-objects": partial(single, 3, recipes.json_objects, 21 * MB),
+    "json-many-matches": partial(single, 3, recipes.json_matches, 500 * MB),
+    "pipelined-zunionstore": partial(pipelined_copies, recipes.zunionstore, 24),
+    "pipelined-copy": partial(then_snapshot, partial(pipelined_copies, recipes.copy, 24)),
+    "lcs-behind-mset": lcs_behind_mset,
+    "index-of-ids": index_of_ids,
+    "high-maxmemory": high_maxmemory,
+    "bloom-filter": partial(then_snapshot, partial(single, 1, recipes.bloom_filter, 480 * MB)),
+    "setbits-in-multi": partial(then_snapshot, setbits_in_multi),
+    "smaller-cap": smaller_cap,
+    "large-hgetall": large_hgetall,
+    "large-set": partial(single, 3, recipes.large_set, 130 * MIB),
+    "export-stream": export_stream,
+    "hget-from-many-clients": hget_from_many_clients,
+    "many-subscribers": many_subscribers,
+    "stalled-subscribers": stalled_subscribers,
+    "few-large-cursors": partial(search_cursors, 4, 80 * MB),
+    "many-cursors": partial(search_cursors, 30, 20 * MB),
+    "script-writes-80mb": partial(single, 3, recipes.script_writes, 80 * MB),
+    "script-writes-180mb": partial(single, 1, recipes.script_writes, 180 * MB),
+    "script-setbit": partial(then_snapshot, partial(single, 1, recipes.script_setbit, 512 * MIB)),
+    "growing-values": growing_values,
+    "restore-beside-node": restore_beside_node,
+    "disk-after-flushall": disk_after_flushall,
+    "blocked-client-leaves": blocked_client_leaves,
+    "random-mix": random_mix,
+}

@@ -386,7 +386,7 @@ impl Keyspace {
     /// Begins a snapshot of the current state, to be written by `Keyspace::next_chunk`.
     ///
     /// # Panics
-    /// If a snapshot is running.
+    /// If a snapshot is running. No undo log may hold a flushed database.
     pub fn begin_snapshot(&mut self) {
         base::invariant!("one snapshot of a shard at a time", self.snapshot.is_none());
         self.snapshot = Some(Snapshot::new(self.revision));
@@ -401,6 +401,11 @@ impl Keyspace {
     /// With a value cache, use [`Keyspace::next_open_chunk`].
     pub fn next_chunk(&mut self, budget_bytes: usize) -> Option<Vec<u8>> {
         self.next_open_chunk(budget_bytes, None).map(|mut chunk| chunk.finish())
+    }
+
+    /// Whether a split has aborted the running snapshot since the last call.
+    pub fn take_snapshot_aborted(&mut self) -> bool {
+        std::mem::take(&mut self.snapshot_aborted)
     }
 
     /// Abandons the running snapshot.

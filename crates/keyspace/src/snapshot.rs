@@ -45,6 +45,9 @@ pub(crate) struct Snapshot {
     /// Records that a rollback restored with their old revision. They are skipped: each was preserved when it
     /// first changed, or doesn't belong to the snapshot.
     restored: BTreeSet<(DatabaseId, Position, Box<[u8]>)>,
+    /// The number of flushed tables that are in undo logs. The snapshot pauses until each has been restored
+    /// or preserved.
+    pub(crate) tables_aside: usize,
 }
 
 /// A preserved record, with its collection and the progress on it.
@@ -76,6 +79,7 @@ impl Snapshot {
             preserved_bytes: 0,
             long: BTreeMap::new(),
             restored: BTreeSet::new(),
+            tables_aside: 0,
         }
     }
 
@@ -158,6 +162,7 @@ impl Snapshot {
         lazy_free: &mut LazyFree,
         budget_bytes: usize,
     ) -> Option<(Vec<u8>, Vec<Hole>)> {
+        base::invariant!("a snapshot pauses during a prepared flush", self.tables_aside == 0);
         let mut chunk = Writer::new(self.revision, budget_bytes);
         while !chunk.is_full()
             && (self.write_preserved(lazy_free, &mut chunk) || self.write_long(stores, &mut chunk))

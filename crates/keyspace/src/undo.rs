@@ -165,8 +165,12 @@ impl Keyspace {
                 collection.release(&mut self.lazy_free);
             }
         }
-        for store in undo.flushed {
+        for mut store in undo.flushed {
             self.changed.record_all();
+            if let Some(snapshot) = &mut self.snapshot {
+                snapshot.tables_aside -= 1;
+                store.table = snapshot.preserve_table(store.id, store.table).unwrap_or_default();
+            }
             self.free_store(store);
         }
         let listening = self.listening;
@@ -178,6 +182,7 @@ impl Keyspace {
     pub fn rollback(&mut self, undo: UndoLog) -> Vec<(DatabaseId, Box<[u8]>)> {
         let mut changed = Vec::new();
         for store in undo.flushed.into_iter().rev() {
+            self.snapshot.iter_mut().for_each(|snapshot| snapshot.tables_aside -= 1);
             self.touched.record_all(store.id, Touched::Restored);
             let index = self.store_or_new(store.id);
             let filled = std::mem::replace(&mut self.stores[index], store);
@@ -211,18 +216,15 @@ impl Keyspace {
             })
     }
 
-    /// Whether an undoable flush has aborted the running snapshot since the last call.
-    pub fn take_snapshot_aborted(&mut self) -> bool {
-        std::mem::take(&mut self.snapshot_aborted)
+    /// Whether the running snapshot must wait for the outcome of an undoable flush before its next chunk.
+    pub fn is_snapshot_paused(&self) -> bool {
+        self.snapshot.as_ref().is_some_and(|snapshot| snapshot.tables_aside > 0)
     }
 
-    /// Flushes a database by moving its state to the undo log. Aborts a running snapshot, because both would
-    /// need to own the table.
+    /// Flushes a database by moving its state to the undo log. That pauses a running snapshot, which may
+    /// still need the table.
     pub(crate) fn flush_undoable(&mut self, store: usize) {
-        if self.snapshot.is_some() {
-            self.abandon_snapshot();
-            self.snapshot_aborted = true;
-        }
+        self.snapshot.iter_mut().for_each(|snapshot| snapshot.tables_aside += 1);
         let id = self.stores[store].id;
         let full = std::mem::replace(&mut self.stores[store], Store::new(id, self.cache.is_some()));
         if let Some(scope) = &mut self.undo_scope {

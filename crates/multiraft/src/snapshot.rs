@@ -40,7 +40,7 @@ pub(crate) struct Snapshots {
     bytes: u64,
     /// The state's memory use when that snapshot was recorded.
     memory_bytes: u64,
-    /// The most that it has used under a memory limit since the last snapshot began.
+    /// The most that it has used since the last snapshot began.
     peak_bytes: u64,
     /// Fetches replacements for corrupt chunks of that snapshot.
     repair: Option<ChunkFetcher>,

@@ -149,13 +149,40 @@ fn rollback_restores_a_flushed_database() {
     view.put_string(b"a", b"after", Expiry::Clear);
     view.clear();
     let undo = keyspace.end_undoable();
-    assert!(keyspace.take_snapshot_aborted(), "it can't hold what is set aside");
-    assert!(!keyspace.take_snapshot_aborted() && !keyspace.snapshot_running());
+    assert!(keyspace.is_snapshot_paused());
     assert_eq!((keyspace.len(ONE), undo.snapshot_bytes()), (0, None));
     assert!(keyspace.has_changed_key_set(&undo, ONE) && !keyspace.has_changed_key_set(&undo, TWO));
     keyspace.rollback(undo);
     keyspace.check();
     assert_eq!((keyspace.digest(), keyspace.memory_bytes()), (before, memory));
+}
+
+#[test]
+fn a_running_snapshot_outlasts_an_undoable_flush_with_either_outcome() {
+    for seed in 0..200 {
+        let (mut keyspace, mut copy, mut rng) = (shard(), shard(), Rng::new(seed));
+        (0..200).for_each(|_| change(&mut keyspace, &mut rng));
+        let before = keyspace.digest();
+        keyspace.begin_snapshot();
+        for revision in 2.. {
+            keyspace.set_revision(Revision(revision));
+            keyspace.begin_undoable(all_keys());
+            change(&mut keyspace, &mut rng);
+            for _ in 0..rng.below(3) {
+                keyspace.database(if rng.chance(1, 2) { ONE } else { TWO }, NOW).clear();
+                change(&mut keyspace, &mut rng);
+            }
+            let undo = keyspace.end_undoable();
+            if rng.chance(1, 4) {
+                keyspace.commit(undo)
+            } else {
+                keyspace.rollback(undo)
+            };
+            let Some(chunk) = keyspace.next_chunk(40) else { break };
+            copy.load_chunk(&chunk).expect("it was written a moment ago");
+        }
+        assert_eq!(copy.digest(), before, "seed {seed}");
+    }
 }
 
 #[test]

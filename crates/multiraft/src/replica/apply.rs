@@ -30,6 +30,7 @@ impl Replica {
     }
 
     pub(super) fn apply(&mut self, cx: &mut Context, mut entries: VecDeque<Entry>) {
+        self.record_peak();
         let leader_term = self.raft.is_leader().then(|| self.raft.term());
         let mut has_events = leader_term.is_some();
         let is_serving = self.is_serving();
@@ -96,9 +97,7 @@ impl Replica {
             self.raft.persist_commit_index();
         }
         self.count_evicted(cx.env);
-        if cx.shared.memory.is_limited() {
-            self.record_peak();
-        }
+        self.record_peak();
         if !is_serving && let Some(keyspace) = self.machine.keyspace_mut() {
             // Discard the hit and miss counts: the replica that served the commands has counted them.
             keyspace.take_lookups();

@@ -33,6 +33,9 @@ const LARGE_CHUNK_FACTOR: usize = 4;
 const ENTRIES_MIN: u64 = 256 << 10;
 const BYTES_PER_ENTRY: u64 = 4 << 10;
 
+/// A state that has shrunk by less than this fraction of the longest log isn't worth a snapshot.
+const SHRUNK_PER_LOG: u64 = 4;
+
 /// For this long after contact with a follower that is catching up, the current snapshot isn't replaced,
 /// unless the log grows too large.
 pub(super) const CATCH_UP_GRACE: Duration = Duration::from_secs(2);
@@ -72,8 +75,9 @@ impl Replica {
         log_bytes_max: u64,
         pinned: bool,
     ) -> bool {
-        let long =
-            self.log_bytes > log_bytes_max.max(self.snapshots.bytes) || self.has_cache_garbage(log_bytes_max);
+        let long = self.log_bytes > log_bytes_max.max(self.snapshots.bytes)
+            || self.has_shrunk(log_bytes_max)
+            || self.has_cache_garbage(log_bytes_max);
         // A follower that needs the current snapshot and the log after it must be able to finish, or it would
         // never catch up.
         let feeds_follower = cx.env.now().since(self.snapshots.chunk_served_at) < CATCH_UP_GRACE
@@ -95,6 +99,12 @@ impl Replica {
             self.advance_snapshot(cx);
         }
         due
+    }
+
+    /// Whether most of the data that a start would load has been deleted since. A new snapshot then frees
+    /// disk space, and lets the node start with less memory.
+    fn has_shrunk(&self, log_bytes_max: u64) -> bool {
+        self.replay_excess_bytes() > self.machine.data_bytes().max(log_bytes_max / SHRUNK_PER_LOG)
     }
 
     /// Whether its spill files, its deleted values or its log's index are worth a snapshot.
@@ -192,12 +202,17 @@ impl Replica {
         ) else {
             return;
         };
+        let is_paused = self.machine.keyspace().is_some_and(Keyspace::is_snapshot_paused);
         let is_slow = writer.bytes < 2 * self.log_bytes;
         let chunks_max = writer.file.map_or(WRITES_MAX, |_| COLD_CHUNKS_MAX[usize::from(is_slow)]);
         // The window opens gradually, so that no step walks over many chunks.
         for _ in 0..2 {
             let (begun, in_flight) = (writer.chunks.len() + queue.len(), writer.writing.len() + queue.len());
-            if writer.complete || in_flight >= chunks_max || begun - in_flight < writer.large_chunk_end {
+            if writer.complete
+                || is_paused
+                || in_flight >= chunks_max
+                || begun - in_flight < writer.large_chunk_end
+            {
                 break;
             }
             let (bytes, target) =

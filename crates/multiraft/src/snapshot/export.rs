@@ -130,11 +130,11 @@ impl MultiRaft {
     }
 
     /// The next chunk of a snapshot in memory, or `None` after its last. It is pending while its cold values
-    /// are read.
+    /// are read, or while a flush awaits its outcome.
     pub fn poll_diskless_chunk(&mut self, env: &mut Env, group: GroupId) -> Poll<Option<Filled>> {
         let Some(replica) = self.replicas[group.0 as usize].active_mut() else { return Poll::Ready(None) };
         let (queue, bytes) = (&mut replica.snapshots.queue, env.config().snapshot_chunk_bytes);
-        if queue.len() == 0 {
+        if queue.len() == 0 && !replica.machine.keyspace().is_some_and(Keyspace::is_snapshot_paused) {
             let chunk = replica.machine.keyspace_mut().and_then(|it| it.next_open_chunk(bytes, None));
             let Some(chunk) = chunk else { return Poll::Ready(None) };
             queue.push(env, &mut self.shared.values, group, chunk);

@@ -99,7 +99,6 @@ fn an_export_through_a_node_whose_disk_hangs_names_the_disk() {
 
 #[test]
 fn export_outlasts_a_flush_or_another_export_at_any_of_its_steps() {
-    let _mark = base::marks::expect("export_restarted");
     let mut world = World::cluster_with(
         3,
         node::Config { shards: 2, snapshot_chunk_bytes: 60_000, ..crate::common::config() },

@@ -28,6 +28,8 @@ mod follow;
 mod imported_keys;
 /// Files, pipes and gzip.
 mod input;
+/// The function libraries of a server.
+mod libraries;
 /// The rate limit.
 mod limit;
 /// The connection that applies changes exactly once.
@@ -40,6 +42,8 @@ mod live;
 mod marker;
 /// The modes of the target's databases.
 mod modes;
+/// The keys that the target had before an import.
+mod own_keys;
 /// Rewrites commands for `--db` and `--into`.
 mod remap;
 /// Messages about items that can't be taken.
@@ -96,7 +100,7 @@ struct Context<'a> {
     arguments: &'a Import,
     mapping: DbMapping,
     target: Target,
-    /// Empty in a dry run.
+    /// Empty in a dry run without a target.
     databases: Databases,
     /// Set in a dry run.
     estimate: Option<Estimate>,
@@ -124,9 +128,9 @@ impl<'a> Context<'a> {
             existing,
             resumed: false,
         };
-        let databases = match arguments.dry_run {
+        let databases = match arguments.dry_run && report.is_err() {
             true => Databases::default(),
-            false => Databases::of(&mut target.connect()?).map_err(|error| target.failed(&error))?,
+            false => Databases::of(&target)?,
         };
         if databases.allow_any_node(mapping) && !arguments.verify {
             target.gateways = Gateways::of_cluster(&named, &target.credentials);
@@ -152,7 +156,11 @@ pub fn run(arguments: &Import) -> Result<Exit, String> {
         return Err("FILE is a URL: to copy a running Redis, give it with --from".into());
     }
     let origin = arguments.from.as_ref().map(|url| live::origin_of(arguments, url)).transpose()?;
-    let only = arguments.db.or(origin.as_ref().and_then(|origin| origin.database));
+    let named = origin.as_ref().and_then(|origin| origin.database);
+    if arguments.db.zip(named).is_some_and(|(one, other)| one != other) {
+        return Err("--db and the URL of --from name different databases: give only one".into());
+    }
+    let only = arguments.db.or(named);
     let context = Context::new(arguments, DbMapping { only, into: arguments.into })?;
     let target = &context.target;
     let evictions = || match arguments.dry_run {

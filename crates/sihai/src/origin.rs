@@ -6,6 +6,7 @@ use client::retry::Failure;
 use client::tls::{Connector, ConnectorOptions};
 use client::url::Url;
 use resp::ErrorKind;
+use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::time::Duration;
 
@@ -70,7 +71,9 @@ impl Origin {
                 _ => Failure::transient(format!("no {kind} answers at {address}: {error}")),
             })?;
         if let Some(error) = connection.authenticate(&self.credentials).map_err(broke)? {
-            return Err(Failure::permanent(format!("{address} doesn't accept the password: {error}")));
+            return Err(Failure::permanent(format!(
+                "{address} doesn't accept the password, which comes from {flag} in the environment: {error}"
+            )));
         }
         let pong = connection.call(&[b"PING"]).map_err(broke)?;
         if let Some(error) = pong.error() {
@@ -170,23 +173,30 @@ impl Origin {
     /// The origin's current offset in the replication stream `replid`. `None` for a Sihai node, which has no
     /// such offset, or if the user may not ask.
     pub fn offset(&self, replid: &str) -> Option<u64> {
-        let info = self.replication_info()?;
-        field(&info, "master_repl_offset")?
-            .parse()
-            .ok()
-            .filter(|_| field(&info, "master_replid") == Some(replid))
+        offset_in(&self.info(b"replication")?, replid)
+    }
+
+    /// The origin's offset as [`Origin::offset`] gives it, and the number of keys in each database at that
+    /// offset.
+    pub fn key_counts(&self, replid: &str) -> Option<(u64, BTreeMap<u64, u64>)> {
+        let info = self.info(b"default")?;
+        let count = |line: &str| {
+            let (database, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
+            Some((database.parse().ok()?, rest.split(',').next()?.parse().ok()?))
+        };
+        Some((offset_in(&info, replid)?, info.lines().filter_map(count).collect()))
     }
 
     /// Whether the origin reports that it is a replica whose link is down.
     pub fn has_lost_its_master(&self) -> bool {
-        self.replication_info().is_some_and(|info| field(&info, "master_link_status") == Some("down"))
+        self.info(b"replication").is_some_and(|info| field(&info, "master_link_status") == Some("down"))
     }
 
-    fn replication_info(&self) -> Option<String> {
+    fn info(&self, section: &[u8]) -> Option<String> {
         let mut connection =
             Connection::open(&self.address, self.credentials.tls.as_ref(), OFFSET_TIMEOUT).ok()?;
         connection.authenticate(&self.credentials).ok()?;
-        let reply = connection.call(&[b"INFO", b"replication"]).ok()?;
+        let reply = connection.call(&[b"INFO", section]).ok()?;
         Some(String::from_utf8_lossy(reply.as_bytes()?).into_owned())
     }
 }
@@ -223,8 +233,13 @@ pub fn is_followed(connection: &mut Connection) -> Result<bool, Failure> {
     Ok(text.lines().any(|line| line.starts_with("slave") && line.contains(",port=0,")))
 }
 
+/// The offset in the replication stream `replid`, from INFO output.
+fn offset_in(info: &str, replid: &str) -> Option<u64> {
+    field(info, "master_repl_offset")?.parse().ok().filter(|_| field(info, "master_replid") == Some(replid))
+}
+
 /// The value of a field in INFO output.
-fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+pub(crate) fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }
 

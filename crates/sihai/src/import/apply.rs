@@ -3,6 +3,8 @@
 //! The commands of a transaction or script are applied only once all have arrived. If a command can't be
 //! applied, following ends, because the copy would be inexact.
 
+use super::own_keys::OwnKeys;
+
 use super::DbMapping;
 use super::cluster::{self, Master};
 use super::deadlines::{Change, Deadlines, Pass};
@@ -19,11 +21,8 @@ use client::human::quoted;
 use keyspace::rdb::file::Key;
 use resp::Frame;
 use server::clock;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-
-/// How many keys one SCAN asks for.
-const SCAN_KEYS: usize = 1000;
 
 /// The state that the initial copy passes on to following.
 #[derive(Debug, Default)]
@@ -34,8 +33,9 @@ pub struct Tracking {
     pub dialect: Dialect,
     /// The keys that were written.
     pub keys: ImportedKeys,
-    /// The keys of writes whose replies were lost. Such a write may have failed within its batch, and an
-    /// abandoned attempt of the initial copy may have overwritten a later change.
+    /// The keys that must be compared with the origin at the end. A write whose reply was lost may have
+    /// failed within its batch, an abandoned attempt of the initial copy may have overwritten a later change,
+    /// and SORT may have broken ties in another order.
     pub unconfirmed: BTreeSet<Vec<u8>>,
     /// The database that is selected when the origin's stream begins. A replica passes its master's stream
     /// on, and sends no SELECT of its own.
@@ -70,6 +70,7 @@ pub struct Applier<'a> {
     /// The commands since a MULTI whose EXEC hasn't arrived yet.
     transaction: Option<Vec<Command>>,
     link: Link<'a>,
+    own: &'a OwnKeys,
     mapping: DbMapping,
     /// The origin, if it is one master of a cluster.
     master: Option<&'a Master>,
@@ -82,6 +83,7 @@ impl<'a> Applier<'a> {
     /// Continues where the initial copy has left `tracking`.
     pub fn new(
         link: Link<'a>,
+        own: &'a OwnKeys,
         mapping: DbMapping,
         master: Option<&'a Master>,
         mut tracking: Tracking,
@@ -94,6 +96,7 @@ impl<'a> Applier<'a> {
             skipped: Vec::new(),
             transaction: None,
             link,
+            own,
             mapping,
             master,
             queued: Vec::new(),
@@ -126,6 +129,36 @@ impl<'a> Applier<'a> {
     pub fn step_pass(&mut self) -> Result<(), String> {
         self.change_times()?;
         self.check_lapse()
+    }
+
+    /// Names the databases of the target that have fewer keys than the origin. `counts` are the least numbers
+    /// of keys that the origin's databases have.
+    pub fn report_missing_keys(&mut self, counts: &BTreeMap<u64, u64>) -> Result<Vec<String>, String> {
+        let mut wanted = BTreeMap::<u64, u64>::new();
+        for (database, count) in counts {
+            self.mapping
+                .target_of(*database)
+                .into_iter()
+                .for_each(|it| *wanted.entry(it).or_default() += count);
+        }
+        let mut lines = Vec::new();
+        for (database, wanted) in wanted {
+            // A user who may not count the keys leaves them unchecked.
+            let Ok(Frame::Integer(size)) = self.link.read(database, to_command(&[b"DBSIZE"])) else {
+                continue;
+            };
+            let mut count = size as u64;
+            // Under `cluster-emulation yes`, DBSIZE counts only one node's shards.
+            if count < wanted {
+                count = 0;
+                self.link.scan(database, |page| count += page.len() as u64)?;
+            }
+            if count < wanted {
+                lines.push(format!("NOT exact: database {database} of the target has {count} keys, and the origin has {wanted} for it. \
+                     --verify names the others"));
+            }
+        }
+        Ok(lines)
     }
 
     /// Gives all keys and fields the origin's expiry times.
@@ -166,7 +199,11 @@ impl<'a> Applier<'a> {
                 self.database = command.get(1).and_then(|arg| number(arg)).unwrap_or(self.database);
                 return Ok(());
             }
-            (b"RESTORE-ASKING", Some(master)) => {
+            (b"SET", _) if self.link.is_echo(&command) => {
+                return Err("the origin is the target, or a replica of it, so each change would be applied again and again. \
+                            Send the origin REPLICAOF NO ONE first".into());
+            }
+            (b"RESTORE-ASKING" | b"CLUSTER", Some(master)) => {
                 return Err(inexact(cluster::resharded(&master.origin.address)));
             }
             _ => {}
@@ -178,7 +215,9 @@ impl<'a> Applier<'a> {
             let translated = translated.map_err(inexact)?;
             self.skipped.extend(translated.skipped);
             for command in translated.commands {
-                self.queue(database, command, now)?;
+                for command in self.own.guard(database, command).map_err(inexact)? {
+                    self.queue(database, command, now)?;
+                }
                 self.applied += 1;
             }
         }
@@ -214,6 +253,9 @@ impl<'a> Applier<'a> {
                 writes.iter().for_each(|write| self.tracking.keys.track(database, write));
                 self.queued.extend(writes.into_iter().map(|write| (database, write)));
                 return Ok(());
+            }
+            (b"SORT", options, _) if options.iter().any(|option| option.eq_ignore_ascii_case(b"by")) => {
+                self.confirm_later(&command)
             }
             // The condition held at the origin, or the command wouldn't have been sent. The target has other
             // times to compare.
@@ -277,26 +319,17 @@ impl<'a> Applier<'a> {
 
     /// Applies a flush. It must leave the target's own keys, and those of a Redis Cluster's other masters.
     fn delete_imported_keys(&mut self, database: u64) -> Result<(), String> {
-        let mut cursor = b"0".to_vec();
-        loop {
-            // With SLOTS, a scan covers all shards under any `cluster-emulation`.
-            let count = SCAN_KEYS.to_string();
-            let scan = to_command(&[b"SCAN", &cursor, b"COUNT", count.as_bytes(), b"SLOTS", b"0", b"16383"]);
-            let page = self.read(database, scan)?;
-            let Some([Frame::Bulk(next), Frame::Array(keys)]) = page.elements() else {
-                return Err(inexact("the target gave no page of keys for SCAN"));
-            };
-            for key in keys.iter().filter_map(Frame::as_bytes) {
-                if self.tracking.keys.contains(database, key) {
-                    self.queue(database, to_command(&[b"DEL", key]), self.tracking.now())?;
-                }
-            }
-            if next == b"0" {
-                self.tracking.keys.clear(database);
-                return Ok(());
-            }
-            cursor.clone_from(next);
+        self.flush()?;
+        let (imported, mut keys) = (&self.tracking.keys, Vec::new());
+        let scanned = self.link.scan(database, |page| {
+            keys.extend(page.into_iter().filter(|key| imported.contains(database, key)).map(<[u8]>::to_vec))
+        });
+        scanned.map_err(inexact)?;
+        for key in keys {
+            self.queue(database, to_command(&[b"DEL", &key]), self.tracking.now())?;
         }
+        self.tracking.keys.clear(database);
+        Ok(())
     }
 
     /// One step of the running pass: changes the times of the keys and fields that still have one.
@@ -320,11 +353,16 @@ impl<'a> Applier<'a> {
         let writes = std::mem::take(&mut self.queued);
         let replies = self.link.write(&writes).map_err(inexact)?;
         for ((_, command), _) in writes.iter().zip(replies).filter(|(_, reply)| reply.is_none()) {
-            let args = Vec::from_iter(command.iter().map(Vec::as_slice));
-            let keys = command::resolve(&args).ok().into_iter().flat_map(|spec| spec.keys(&args));
-            self.tracking.unconfirmed.extend(keys.map(<[u8]>::to_vec));
+            self.confirm_later(command);
         }
         Ok(())
+    }
+
+    /// Has the keys of a command compared with the origin at the end.
+    fn confirm_later(&mut self, command: &Command) {
+        let args = Vec::from_iter(command.iter().map(Vec::as_slice));
+        let keys = command::resolve(&args).ok().into_iter().flat_map(|spec| spec.keys(&args));
+        self.tracking.unconfirmed.extend(keys.map(<[u8]>::to_vec));
     }
 }
 

@@ -32,6 +32,11 @@ impl Estimate {
         self.report.is_ok()
     }
 
+    /// The size of one copy of the keys so far.
+    pub fn bytes(&self) -> u64 {
+        self.demand.lock().unwrap_or_else(PoisonError::into_inner).bytes
+    }
+
     /// Measures keys that would go to this database of the target.
     pub fn add(&self, database: u64, keys: Vec<Key>) {
         let (index, mode) = (u32::try_from(database).ok().map(DatabaseIndex), self.mode_of(database));

@@ -36,6 +36,8 @@ const BACKLOG_BYTES_MIN: u64 = 32 << 10;
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// After a signal, a broken link is tried again for only this long.
 const RECONNECT_TIMEOUT_WHEN_STOPPING: Duration = Duration::from_secs(5);
+/// The creation of a key takes at least this many bytes of the stream.
+const NEW_KEY_BYTES_MIN: u64 = 12;
 /// The read buffer size. The commands of one read are applied together.
 const CHUNK_BYTES: usize = 256 << 10;
 
@@ -108,6 +110,7 @@ pub fn follow(
         }
     }
     stream.drain(catch_up.goal.is_some())?;
+    stream.check_key_counts()?;
     Ok(stream.offset)
 }
 
@@ -191,6 +194,22 @@ impl Stream<'_, '_> {
         })?;
         (self.acknowledger, self.received_at) = (Acknowledger::new(self.sync)?, Instant::now());
         self.progress.print_line("the origin continues, and no change is lost");
+        Ok(())
+    }
+
+    /// Reports keys that were lost beside the stream: by a flush of the target, by merging databases, or by
+    /// writes to an origin that is a replica. The target hasn't expired any key yet.
+    fn check_key_counts(&mut self) -> Result<(), String> {
+        let Some((offset, mut counts)) = self.origin.key_counts(&self.sync.replid) else { return Ok(()) };
+        let newer_keys_max = offset.abs_diff(self.offset) / NEW_KEY_BYTES_MIN;
+        counts.values_mut().for_each(|count| *count = count.saturating_sub(newer_keys_max));
+        // Skipped keys are missing too, and have been named.
+        if !self.shared.is_incomplete() {
+            for line in self.applier.report_missing_keys(&counts)? {
+                self.progress.print_line(&line);
+                self.shared.mark_incomplete();
+            }
+        }
         Ok(())
     }
 

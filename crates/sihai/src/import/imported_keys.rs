@@ -22,6 +22,14 @@ impl ImportedKeys {
         self.databases.entry(database).or_default().insert(self.hasher.hash_one(key));
     }
 
+    /// Forgets a key.
+    pub fn remove(&mut self, database: u64, key: &[u8]) {
+        self.databases
+            .get_mut(&database)
+            .into_iter()
+            .for_each(|keys| _ = keys.remove(&self.hasher.hash_one(key)));
+    }
+
     /// Whether a key was written, and hasn't been deleted since.
     pub fn contains(&self, database: u64, key: &[u8]) -> bool {
         self.databases.get(&database).is_some_and(|keys| keys.contains(&self.hasher.hash_one(key)))
@@ -53,10 +61,7 @@ impl ImportedKeys {
     pub fn track(&mut self, database: u64, command: &[Vec<u8>]) {
         let args = Vec::from_iter(command.iter().map(Vec::as_slice));
         match args[..] {
-            [b"DEL" | b"UNLINK", ref keys @ ..] => {
-                let Some(known) = self.databases.get_mut(&database) else { return };
-                keys.iter().for_each(|key| _ = known.remove(&self.hasher.hash_one(key)));
-            }
+            [b"DEL" | b"UNLINK", ref keys @ ..] => keys.iter().for_each(|key| self.remove(database, key)),
             [b"FUNCTION", b"LOAD", .., source] => self.insert_library(source),
             [b"MOVE", key, into] => self.insert(number(into).unwrap_or(database), key),
             [b"COPY", _, key, ref options @ ..] => {

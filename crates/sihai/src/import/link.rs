@@ -68,6 +68,32 @@ impl<'a> Link<'a> {
         self.retry(|link| Ok(link.exchange_checked(&commands)?.remove(1)))
     }
 
+    /// Visits all keys of a database, page by page.
+    pub fn scan(&mut self, database: u64, mut visit: impl FnMut(Vec<&[u8]>)) -> Result<(), Failure> {
+        let mut cursor = b"0".to_vec();
+        loop {
+            // With SLOTS, a scan covers all shards under any `cluster-emulation`.
+            let page = self.read(
+                database,
+                to_command(&[b"SCAN", &cursor, b"COUNT", b"1000", b"SLOTS", b"0", b"16383"]),
+            )?;
+            let Some([Frame::Bulk(next), Frame::Array(keys)]) = page.elements() else {
+                return Err(Failure::permanent("the target gave no page of keys for SCAN".into()));
+            };
+            visit(keys.iter().filter_map(Frame::as_bytes).collect());
+            if next == b"0" {
+                return Ok(());
+            }
+            cursor.clone_from(next);
+        }
+    }
+
+    /// Whether a command of the origin writes this link's marker. The origin then replicates from the target.
+    pub fn is_echo(&self, command: &Command) -> bool {
+        let Some(marker) = &self.marker else { return false };
+        matches!(&command[..], [_, key, value, ..] if *key == marker.key && *value == marker.value(0))
+    }
+
     /// Executes writes in order, and returns their replies. A reply is `None` if a broken connection has lost
     /// it.
     pub fn write(&mut self, writes: &[Write]) -> Result<Vec<Option<Frame>>, Failure> {
@@ -115,7 +141,7 @@ impl<'a> Link<'a> {
                     }
                     None if is_in_doubt => {
                         let why = format!(
-                            "a connection broke, and the key {} was deleted or evicted",
+                            "the outcome of a write is unknown, because the key {} was deleted or evicted. If the target is at maxmemory, raise that",
                             quoted(&marker.key)
                         );
                         return Err(Failure::permanent(why));

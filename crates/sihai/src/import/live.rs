@@ -6,12 +6,15 @@ use super::Context;
 use super::apply::{Applier, Tracking};
 use super::arguments::Import;
 use super::cluster::{self, Master};
+use super::estimate::Estimate;
 use super::follow::{self, Acknowledger};
 use super::link::Link;
 use super::marker::{self, Marker};
 use super::modes::AvailableTargets;
+use super::own_keys::OwnKeys;
 use super::report::START_OVER;
 use super::run::Run;
+use super::settings::MemoryLimit;
 use super::{settings, verify};
 use crate::Exit;
 use crate::load::Counts;
@@ -84,8 +87,13 @@ impl Shared {
         self.is_incomplete.store(true, Ordering::Relaxed);
     }
 
-    /// Adds one origin's counts, and prints the sum after the last.
-    fn add_copied(&self, counts: &Counts, dry_run: bool) {
+    /// Whether an item was skipped.
+    pub fn is_incomplete(&self) -> bool {
+        self.is_incomplete.load(Ordering::Relaxed)
+    }
+
+    /// Adds one origin's counts, and prints the sum after the last. Returns whether this was the last.
+    fn add_copied(&self, counts: &Counts, dry_run: bool) -> bool {
         let (origins, sum) = &mut *self.copied.lock().unwrap_or_else(PoisonError::into_inner);
         *origins += 1;
         sum.add(counts);
@@ -95,6 +103,7 @@ impl Shared {
         if counts.is_incomplete() {
             self.mark_incomplete();
         }
+        *origins == self.origins
     }
 
     fn fail(&self, error: String) {
@@ -115,7 +124,8 @@ pub(super) fn import(context: &Context<'_>, origin: &Origin) -> Result<Exit, Str
         super::report::warn_of_cluster_detection(context.reachable_target());
     }
     let master_count = masters.as_ref().map_or(1, Vec::len);
-    settings::report(origin, &mut connection, master_count, context.reachable_target())?;
+    settings::report(origin, &mut connection, context.reachable_target())?;
+    let memory_limit = MemoryLimit::of(&mut connection, master_count);
     if let Some(available) = AvailableTargets::of(databases, mapping).filter(AvailableTargets::are_likely) {
         let origins = masters.iter().flatten().map(|master| &master.origin);
         for origin in origins.chain(masters.is_none().then_some(origin)) {
@@ -126,7 +136,13 @@ pub(super) fn import(context: &Context<'_>, origin: &Origin) -> Result<Exit, Str
         // The origin may have closed the idle one.
         connection = origin.connect()?;
     }
-    let markers = Marker::all_of(&origin.address, master_count, mapping, databases);
+    let markers = if arguments.dry_run {
+        Vec::new()
+    } else {
+        Marker::all_of(&origin.address, master_count, mapping, databases)
+    };
+    let meets_own_keys = !arguments.dry_run && (arguments.follow || arguments.replace);
+    let own = OwnKeys::scan(target, &if meets_own_keys { databases.written_by(mapping) } else { Vec::new() });
     let is_stale = marker::has_stale_copy(target, &markers, &databases.written_by(mapping));
     if is_stale {
         eprintln!(
@@ -136,7 +152,7 @@ pub(super) fn import(context: &Context<'_>, origin: &Origin) -> Result<Exit, Str
         );
     }
     let shared = Shared::new(master_count);
-    let import = LiveImport { context, markers: &markers, shared: &shared };
+    let import = LiveImport { context, markers: &markers, shared: &shared, own: &own, memory_limit };
     match &masters {
         None => import.copy(origin, connection, None).unwrap_or_else(|error| shared.fail(error)),
         Some(masters) => {
@@ -144,11 +160,19 @@ pub(super) fn import(context: &Context<'_>, origin: &Origin) -> Result<Exit, Str
             import.copy_cluster(masters);
         }
     }
-    if let Some(error) = shared.failure.into_inner() {
-        return Err(error);
+    if let Some(error) = shared.failure.get() {
+        return Err(error.clone());
+    }
+    if let (left @ 1.., false) = (own.left_beside_replaced(), is_stale) {
+        let keys = client::human::keys(left);
+        eprintln!(
+            "NOT exact: beside the replaced keys, the target has {keys} that the origin lacks. --verify names them. \
+             If they are left from an earlier import, {START_OVER}"
+        );
+        shared.mark_incomplete();
     }
     marker::remove(target, &markers);
-    Ok(if is_stale || shared.is_incomplete.into_inner() { Exit::WithExceptions } else { Exit::Success })
+    Ok(if is_stale || shared.is_incomplete() { Exit::WithExceptions } else { Exit::Success })
 }
 
 /// The server that `url` names, with its credentials.
@@ -184,6 +208,8 @@ struct LiveImport<'a> {
     /// One for each origin, or none.
     markers: &'a [Marker],
     shared: &'a Shared,
+    own: &'a OwnKeys,
+    memory_limit: Option<MemoryLimit>,
 }
 
 impl<'a> LiveImport<'a> {
@@ -256,7 +282,7 @@ impl<'a> LiveImport<'a> {
         let connections = usize::from(arguments.connections).div_ceil(shared.origins);
         let progress = Progress::new(0, sync.total_bytes()).labelled(label);
         let mut run = Run::new(target, mapping, connections, estimate.as_ref(), progress)?;
-        run.shared = Some(shared);
+        (run.shared, run.own) = (Some(shared), Some(self.own));
         if arguments.follow {
             run.tracking = Some(Tracking::new(target)?);
             shared.signals.get_or_init(|| stop_at_signal(shared.stop.clone())).clone()?;
@@ -268,12 +294,12 @@ impl<'a> LiveImport<'a> {
             Ok(acknowledger)
         });
         let copied = copied.map_err(|error| run.failed(&error));
-        if copied.is_ok() {
-            shared.add_copied(&run.counts, arguments.dry_run);
+        if copied.is_ok() && shared.add_copied(&run.counts, arguments.dry_run) {
+            self.report_memory_limit();
         }
         let Some(tracking) = run.tracking.take() else { return copied.map(drop) };
         drop(run);
-        let mut applier = Applier::new(link, mapping, master, tracking);
+        let mut applier = Applier::new(link, self.own, mapping, master, tracking);
         let mut progress = Progress::new(sync.offset, None).labelled(label);
         let followed = copied.and_then(|acknowledger| {
             let acknowledger = acknowledger.expect("an origin that is followed is acknowledged");
@@ -294,13 +320,29 @@ impl<'a> LiveImport<'a> {
         Ok(())
     }
 
-    /// Compares the keys of writes whose replies were lost. The import isn't exact unless they are equal.
+    /// Prints the target's equivalent of the origin's `maxmemory`, once the size of the copy is known.
+    fn report_memory_limit(self) {
+        let (Some(limit), Context { target, estimate, .. }) = (self.memory_limit, self.context) else {
+            return;
+        };
+        let report =
+            || crate::query::fetch_report(&target.gateways.current().address, &target.credentials).ok();
+        let measured = || report()?.nodes.iter().filter_map(|node| node.data_bytes).max();
+        match estimate.as_ref().map(Estimate::bytes).or_else(measured) {
+            Some(copy_bytes) => limit.report(copy_bytes, self.context.reachable_target()),
+            None => eprintln!(
+                "The origin has a maxmemory. --dry-run computes the limit that the target needs for as many keys"
+            ),
+        }
+    }
+
+    /// Compares the keys that may differ from the origin's. The import isn't exact unless they are equal.
     fn confirm_keys(self, origin: &Origin, unconfirmed: &[Vec<u8>]) {
         if unconfirmed.is_empty() {
             return;
         }
         let keys = client::human::keys(unconfirmed.len() as u64);
-        eprintln!("comparing the {keys} whose writes were in flight when a connection to the target broke");
+        eprintln!("comparing {keys}, for a connection to the target that broke or for a SORT … BY");
         match verify::compare_keys(origin, &self.context.target, self.context.mapping, unconfirmed) {
             Ok(true) => return,
             Ok(false) => eprintln!("NOT exact, unless the origin is still being written to: {START_OVER}"),

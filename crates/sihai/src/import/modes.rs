@@ -3,13 +3,14 @@
 
 use super::DbMapping;
 use crate::load::available;
+use crate::load::sender::Target;
 use crate::progress::Progress;
 use crate::query::field;
 use catalog::state::databases::{DATABASES, Mode};
-use client::connection::Connection;
+
 use client::uninterrupted::Uninterrupted;
 use keyspace::rdb::file::{Item, Key, Reader};
-use resp::Frame;
+use resp::{ErrorKind, Frame};
 use server::clock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -25,14 +26,20 @@ pub struct Databases {
 }
 
 impl Databases {
-    /// Asks the target.
-    pub fn of(connection: &mut Connection) -> std::io::Result<Self> {
+    /// Asks the target. Fails if that is another server than Sihai.
+    pub fn of(target: &Target) -> Result<Self, String> {
         let entry = |database: &Frame| {
             let text = |name| Some(String::from_utf8_lossy(field(database, name)?.as_bytes()?).into_owned());
             let Frame::Integer(index) = *field(database, "index")? else { return None };
             Some((index as u64, (text("name").unwrap_or_default(), text("mode")?)))
         };
-        let list = connection.call(&[b"DATABASE", b"LIST"])?;
+        let list = target.connect()?.call(&[b"DATABASE", b"LIST"]).map_err(|error| target.failed(&error))?;
+        if list.error_kind() == Some(ErrorKind::Unsupported) {
+            return Err(format!(
+                "{} is no Sihai node: --addr names the target, and --from the Redis",
+                target.address
+            ));
+        }
         Ok(Self { listed: list.elements().map(|all| all.iter().filter_map(entry).collect()) })
     }
 

@@ -3,7 +3,9 @@
 
 use super::apply::Tracking;
 use super::estimate::Estimate;
+use super::libraries;
 use super::live::Shared;
+use super::own_keys::OwnKeys;
 use super::remap::number;
 use super::report::{START_OVER, skipped_line, unreadable};
 use super::state::{Fingerprint, State};
@@ -89,6 +91,8 @@ pub struct Run<'a> {
     pub tracking: Option<Tracking>,
     /// Set if the source is a running server.
     pub shared: Option<&'a Shared>,
+    /// The target's own keys, if they were scanned.
+    pub own: Option<&'a OwnKeys>,
 }
 
 impl<'a> Run<'a> {
@@ -132,6 +136,7 @@ impl<'a> Run<'a> {
             state_file: None,
             tracking: None,
             shared: None,
+            own: None,
         })
     }
 
@@ -248,6 +253,10 @@ impl<'a> Run<'a> {
                 if key.key == b"nextinode" {
                     super::report::warn_of_cluster_detection(self.pool.is_some().then_some(self.target));
                 }
+                if self.own.is_some_and(|own| own.keeps(database, &key.key)) {
+                    self.found.kept += 1;
+                    return Ok(());
+                }
                 if let Some(tracking) = &mut self.tracking {
                     tracking.keys.insert(database, &key.key);
                     tracking.deadlines.postpone_key(tracking.now(), database, &mut key);
@@ -310,12 +319,21 @@ impl<'a> Run<'a> {
             args.push(b"REPLACE");
         }
         args.push(source);
-        let reply = self.target.connect()?.call(&args);
-        let reply = reply.map_err(|error| self.target.failed(&error))?;
+        let mut connection = self.target.connect()?;
+        let reply = connection.call(&args).map_err(|error| self.target.failed(&error))?;
+        // An earlier import may have loaded the same library.
+        if reply.error().is_some()
+            && libraries::sources(&mut connection).is_some_and(|all| all.contains(source))
+        {
+            return Ok(true);
+        }
         if let Some(error) = reply.error() {
             self.found.left_out += 1;
             let first = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
-            self.report_skipped(&format!("NOT taken: the library of functions {}: {error}", quoted(first)));
+            self.report_skipped(&format!(
+                "NOT taken: the library of functions {}: {error}. --replace replaces a library",
+                quoted(first)
+            ));
         }
         Ok(reply.error().is_none())
     }

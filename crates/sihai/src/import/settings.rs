@@ -4,19 +4,16 @@
 use super::remap::number;
 use crate::load::sender::Target;
 use crate::origin::Origin;
+use crate::origin::field;
 use client::connection::Connection;
-use client::human::printable;
+use client::human::{bytes, printable};
 use resp::Frame;
 use std::collections::BTreeMap;
 use std::io;
 
 /// The settings that applications notice, each with the value of a new cluster.
-const SETTINGS: [(&str, &str); 4] = [
-    ("maxmemory", "0"),
-    ("maxmemory-policy", "noeviction"),
-    ("notify-keyspace-events", ""),
-    ("timeout", "0"),
-];
+const SETTINGS: [(&str, &str); 3] =
+    [("maxmemory-policy", "noeviction"), ("notify-keyspace-events", ""), ("timeout", "0")];
 
 /// The values of `SETTINGS`, and the rules of each user, as far as a server shows them.
 #[derive(Debug, Default)]
@@ -25,19 +22,11 @@ struct Setup {
     users: Option<BTreeMap<String, String>>,
 }
 
-/// Prints the commands that would make the target behave like the origin, which has this many `masters`. A
+/// Prints the commands that would make the target behave like the origin, apart from its memory limit. A
 /// dry run without a `target` compares with a new cluster.
-pub fn report(
-    origin: &Origin,
-    connection: &mut Connection,
-    masters: usize,
-    target: Option<&Target>,
-) -> Result<(), String> {
-    let mut wanted = Setup::read(connection).map_err(|error| origin.connection_error(&error))?;
-    // Each master of a Redis Cluster has its own limit, and a node may hold the keys of all.
-    if let Some(limit) = wanted.settings.get_mut("maxmemory") {
-        *limit = number(limit.as_bytes()).unwrap_or(0).saturating_mul(masters as u64).to_string();
-    }
+pub fn report(origin: &Origin, connection: &mut Connection, target: Option<&Target>) -> Result<(), String> {
+    let wanted = Setup::read(connection).map_err(|error| origin.connection_error(&error))?;
+
     let present = match target {
         Some(target) => Setup::read(&mut target.connect()?).map_err(|error| target.failed(&error))?,
         None => Setup::default(),
@@ -56,6 +45,43 @@ pub fn report(
         commands.iter().for_each(|command| eprintln!("  {}", printable(command)));
     }
     Ok(())
+}
+
+/// A server's `maxmemory`, and the memory that it uses.
+#[derive(Clone, Copy, Debug)]
+pub struct MemoryLimit {
+    limit_bytes: u64,
+    used_bytes: u64,
+}
+
+impl MemoryLimit {
+    /// The limit of a server, if it reports one. It stands for this many `masters` of a Redis Cluster.
+    pub fn of(connection: &mut Connection, masters: usize) -> Option<Self> {
+        let reply = connection.call(&[b"INFO", b"memory"]).ok()?;
+        let info = String::from_utf8_lossy(reply.as_bytes()?);
+        let read = |name| {
+            Some(number(field(&info, name)?.as_bytes())?.saturating_mul(masters as u64))
+                .filter(|bytes| *bytes > 0)
+        };
+        Some(Self { limit_bytes: read("maxmemory")?, used_bytes: read("used_memory")? })
+    }
+
+    /// Prints the command that lets the target hold as many keys as the origin can. The same keys take
+    /// another amount of memory there: `copy_bytes` on the fullest node.
+    pub fn report(self, copy_bytes: u64, target: Option<&Target>) {
+        let scaled = u128::from(copy_bytes) * u128::from(self.limit_bytes)
+            / u128::from(self.used_bytes.min(self.limit_bytes));
+        let needed = self.limit_bytes.max(u64::try_from(scaled).unwrap_or(u64::MAX));
+        let present = target.and_then(|target| Self::of(&mut target.connect().ok()?, 1));
+        if present.is_none_or(|present| present.limit_bytes < needed) {
+            let (limit, used, copy) = (bytes(self.limit_bytes), bytes(self.used_bytes), bytes(copy_bytes));
+            eprintln!(
+                "The origin uses {used} of its maxmemory of {limit}, and the copy takes {copy}. This limit \
+                 would hold as many keys, if the nodes have the memory:"
+            );
+            eprintln!("  CONFIG SET maxmemory {}", needed.saturating_add(needed / 10));
+        }
+    }
 }
 
 impl Setup {

@@ -9,7 +9,7 @@ mod side;
 /// Whether two versions of a key are equal.
 mod values;
 
-use super::{DbMapping, cluster};
+use super::{DbMapping, cluster, libraries};
 use crate::Exit;
 use crate::load::sender::Target;
 use crate::origin::{self, Origin};
@@ -32,6 +32,9 @@ const SUSPECTS_MAX: usize = 100_000;
 const BATCH_KEYS: usize = 100;
 /// The number of differences that are named.
 const LINES_MAX: u64 = 50;
+
+/// Why a key whose DUMP was refused isn't compared.
+const TOO_LARGE: &str = "whose DUMP doesn't fit under a node's memory cap";
 
 /// A key whose two versions have differed.
 struct Suspect {
@@ -76,6 +79,15 @@ pub fn run(origin: &Origin, target: &Target, mapping: DbMapping) -> Result<Exit,
         None => vec![Master::open(origin, None)?],
     };
     let mut comparison = Comparison { is_followed, ..Comparison::new(masters, target, mapping)? };
+    let wanted = libraries::sources(&mut connection).zip(libraries::sources(&mut target.connect()?));
+    for source in wanted.iter().flat_map(|(wanted, present)| wanted.difference(present)) {
+        comparison.different += 1;
+        let first_line = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        comparison.print(&format!(
+            "DIFFERENT: the library {}, which the target lacks or has with other code",
+            quoted(first_line)
+        ));
+    }
     let result = comparison.compare_all();
     comparison.progress.end();
     result?;
@@ -191,7 +203,9 @@ impl Comparison {
     fn compare(&mut self, place: (usize, u64), keys: &[Vec<u8>]) -> Result<(), String> {
         for batch in keys.chunks(BATCH_KEYS) {
             for (key, verdict) in batch.iter().zip(self.read_verdicts(place, batch)?) {
-                if let Verdict::Differs { checksum, .. } = verdict {
+                if matches!(verdict, Verdict::TooLarge) {
+                    self.record_unsettled(place.1, key, TOO_LARGE);
+                } else if let Verdict::Differs { checksum, .. } = verdict {
                     let suspect = Suspect { checksum, since: Instant::now() };
                     self.suspects.entry(place).or_default().insert(key.clone(), suspect);
                     self.suspect_count += 1;
@@ -248,20 +262,28 @@ impl Comparison {
         verdict: Verdict,
         is_last: bool,
     ) {
-        let Verdict::Differs { checksum, reason } = verdict else { return };
+        let (checksum, reason) = match verdict {
+            Verdict::Equal => return,
+            Verdict::TooLarge => return self.record_unsettled(place.1, key, TOO_LARGE),
+            Verdict::Differs { checksum, reason } => (checksum, reason),
+        };
         let since = if checksum == suspect.checksum { suspect.since } else { Instant::now() };
         if since.elapsed() >= SETTLE_TIME {
             self.record_difference(place.1, key, reason);
         } else if is_last {
-            self.unsettled += 1;
-            self.print(&format!(
-                "NOT compared: {} of database {}, which keeps changing",
-                quoted(key),
-                place.1
-            ));
+            self.record_unsettled(
+                place.1,
+                key,
+                "which keeps changing. Verify again once the writers have stopped",
+            );
         } else {
             self.suspects.entry(place).or_default().insert(key.to_vec(), Suspect { checksum, since });
         }
+    }
+
+    fn record_unsettled(&mut self, database: u64, key: &[u8], reason: &str) {
+        self.unsettled += 1;
+        self.print(&format!("NOT compared: {} of database {database}, {reason}", quoted(key)));
     }
 
     fn record_difference(&mut self, database: u64, key: &[u8], reason: &str) {
@@ -286,9 +308,7 @@ impl Comparison {
         };
         if self.unsettled > 0 {
             let count = grouped(self.unsettled);
-            text += &format!(
-                " Changing too fast to be compared: {count}. Verify again once the writers have stopped."
-            );
+            text += &format!(" Not compared: {count}.");
         }
         if self.is_followed {
             text +=

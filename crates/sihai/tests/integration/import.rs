@@ -6,6 +6,7 @@ mod files;
 mod following;
 mod interruptions;
 mod newest;
+mod own_keys;
 mod planning;
 mod restoring;
 mod sending;

@@ -21,6 +21,8 @@ pub struct Side {
 pub struct Version {
     /// Its DUMP payload, if it exists.
     pub dump: Option<Vec<u8>>,
+    /// Whether DUMP was refused for lack of memory.
+    pub is_too_large: bool,
     /// Its expiry time in Unix milliseconds, if it has one. Old servers tell only the time that is left, so
     /// it is known only as a range.
     pub expires_within: Option<RangeInclusive<u64>>,
@@ -81,6 +83,7 @@ impl Side {
             return Err(format!("{} gave no time for TIME", self.address));
         };
         let version = |(dump, left): (Frame, &Frame)| Version {
+            is_too_large: dump.error().is_some(),
             dump: if let Frame::Bulk(dump) = dump { Some(dump) } else { None },
             expires_within: match left {
                 Frame::Integer(left @ 0..) => Some(before + *left as u64..=after + *left as u64),
@@ -98,7 +101,8 @@ impl Side {
         Ok(retry(|_| {
             let broken = |error| Failure::permanent(Failure::broken(address, &error).message);
             let mut replies = connection.call_all(&commands).map_err(broken)?;
-            match replies.iter().find_map(Frame::error) {
+            // A refused DUMP concerns only its key.
+            match replies.iter().filter_map(Frame::error).find(|error| !error.starts_with("OOM ")) {
                 Some(error) => Err(Failure::answered(address, &error)),
                 None => Ok(replies.split_off(1)),
             }

@@ -22,12 +22,17 @@ const TOLERANCE_MS: u64 = 250;
 pub enum Verdict {
     /// The versions are equal.
     Equal,
+    /// A side has refused to give its value.
+    TooLarge,
     /// They differ, for this reason. The checksum changes whenever one of the two values does.
     Differs { checksum: u32, reason: &'static str },
 }
 
 /// Compares two versions. If the origin `is_followed`, the copy's expiry times may be postponed.
 pub fn compare(original: &Version, copy: &Version, is_followed: bool) -> Verdict {
+    if original.is_too_large || copy.is_too_large {
+        return Verdict::TooLarge;
+    }
     let postponed_max = is_followed.then_some(copy.read_at + COPY_POSTPONE_MS);
     let Err(reason) = check(original, copy, postponed_max) else { return Verdict::Equal };
     let dumps = [original, copy].into_iter().filter_map(|version| version.dump.as_ref());

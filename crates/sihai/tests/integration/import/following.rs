@@ -44,7 +44,7 @@ impl Replica {
 
 /// Starts a mock Redis that sends `data` with an end mark, runs `then` at the first acknowledgement, and
 /// disconnects. Its thread returns the commands it received. Other connections get `reported_offset` from
-/// INFO, if it is set.
+/// INFO, if it is set, and a count of one key.
 pub fn origin(
     data: impl FnOnce() -> Vec<u8> + Send + 'static,
     then: impl FnOnce(&mut Replica) + Send + 'static,
@@ -59,7 +59,10 @@ pub fn origin(
                 reported_offset.as_ref().map(|reported_offset| reported_offset.load(Ordering::SeqCst));
             match (&args[0][..], offset) {
                 ("INFO", Some(offset)) => {
-                    let text = format!("master_replid:{}\r\nmaster_repl_offset:{offset}\r\n", "a".repeat(40));
+                    let text = format!(
+                        "master_replid:{}\r\nmaster_repl_offset:{offset}\r\ndb0:keys=1\r\n",
+                        "a".repeat(40)
+                    );
                     format!("${}\r\n{text}\r\n", text.len())
                 }
                 _ => "-NOPERM this user can't\r\n".into(),
@@ -423,6 +426,7 @@ fn keys_have_their_times_when_following_is_ended_before_it_has_caught_up() {
         wait_for("a change", || (fixture.call(&["GET", "beat"]) == bulk(&name)).then_some(()));
         assert_stops_cleanly(follower, signal);
         assert_eq!(fixture.call(&["PEXPIRETIME", &name]), integer(soon));
+        fixture.call(&["DEL", "beat"]);
     }
 }
 

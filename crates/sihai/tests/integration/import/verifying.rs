@@ -103,3 +103,44 @@ fn an_import_prints_the_commands_for_the_settings_and_users_that_the_target_lack
     );
     assert_eq!(advice(&[]), Vec::<String>::new());
 }
+
+#[test]
+fn the_advised_memory_limit_holds_the_copy() {
+    let target = Fixture::new("advised");
+    let file = file_of(&Vec::from_iter(
+        (0..2000).map(|number| super::key(0, &format!("k{number}"), super::string("v"))),
+    ));
+    // This origin stores the keys in far less memory than the target needs.
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let url = format!("redis://{}", listener.local_addr().expect("it is bound"));
+    std::thread::spawn(move || {
+        let mut stream = listener.accept().expect("the importer comes").0;
+        let mut reader = std::io::BufReader::new(stream.try_clone().expect("it is open"));
+        while let Some(args) = super::sending::command(&mut reader) {
+            let info = "used_memory:10000\r\nmaxmemory:20000\r\n";
+            let reply = match &args[0][..] {
+                "INFO" => format!("${}\r\n{info}\r\n", info.len()).into_bytes(),
+                "PSYNC" => [format!("+FULLRESYNC a 0\r\n${}\r\n", file.len()).as_bytes(), &file].concat(),
+                "CLUSTER" => b"-ERR This instance has cluster support disabled\r\n".into(),
+                _ => b"+OK\r\n".into(),
+            };
+            std::io::Write::write_all(&mut stream, &reply).expect("it is open");
+        }
+    });
+    let printed = target.import(&["--from", &url]).err;
+    let advice =
+        printed.lines().find_map(|line| line.strip_prefix("  ")).unwrap_or_else(|| panic!("{printed}"));
+    send(&target, 0, &[advice, "SET more 1"]);
+}
+
+#[test]
+fn libraries_are_compared_and_an_equal_one_counts_as_imported() {
+    let (origin, target) = (Fixture::new("library-origin"), Fixture::new("library-copy"));
+    origin.call(&[
+        "FUNCTION",
+        "LOAD",
+        "#!lua name=lib\nredis.register_function('f', function() return 1 end)",
+    ]);
+    let flags: [&[&str]; 4] = [&["--verify"], &[], &[], &["--verify"]];
+    assert_eq!(flags.map(|flags| import_from(&target, &origin, flags).code), [3, 0, 0, 0].map(Some));
+}

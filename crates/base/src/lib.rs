@@ -4,7 +4,7 @@
 //! - Replication: Raft log types ([`log`]); dots, causal contexts and range digests for CRDTs ([`causal`],
 //!   [`range`]).
 //! - Serialization: [`mod@codec`], [`compact`].
-//! - The interface through which commands access data: [`database`].
+//! - The interface through which commands access data: [`database`]. Their use of memory: [`meter`].
 //! - The sans-IO state machine trait of the protocols: [`core`].
 //! - Checking and simulation: [`mod@invariant`], [`marks`], [`bugs`], [`rng`].
 //!
@@ -42,6 +42,8 @@ pub mod invariant;
 pub mod log;
 /// Coverage marks, which tie a subtle branch to the test that must reach it.
 pub mod marks;
+/// Keeps a request within its memory allowance.
+pub mod meter;
 /// MurmurHash64A.
 pub mod murmur;
 /// Ranges and digests for anti-entropy.

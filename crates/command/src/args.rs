@@ -2,7 +2,9 @@
 
 use crate::error::Error;
 use base::DatabaseIndex;
+use base::database::StringRef;
 use resp::number::parse_integer;
+use std::borrow::Cow;
 
 /// Parses an integer in canonical form.
 #[inline]
@@ -65,4 +67,9 @@ pub fn database_index(arg: &[u8]) -> Result<DatabaseIndex, Error> {
 #[inline]
 pub fn is(arg: &[u8], option: &str) -> bool {
     arg.eq_ignore_ascii_case(option.as_bytes())
+}
+
+/// The start of a stored string, which is all of it if it can be a number. A long string isn't copied.
+pub(crate) fn number_text(value: StringRef<'_>) -> Cow<'_, [u8]> {
+    value.slice(0..crate::long_double::CHARS_MAX)
 }

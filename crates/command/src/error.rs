@@ -2,6 +2,7 @@
 //! nothing.
 
 use base::database::WrongType;
+use base::meter::Overdraft;
 use std::borrow::Cow;
 use std::fmt;
 
@@ -53,6 +54,8 @@ pub enum Error {
     BadDump,
     /// The reply would exceed `REPLY_BYTES_MAX`.
     ReplyTooLong,
+    /// The command needs more memory than its allowance.
+    Overdraft(Overdraft),
     /// Source and target are the same key.
     SameObject,
     /// No data is available yet, and the command may block. Carries the reply for when it can't block: after
@@ -113,6 +116,7 @@ impl Error {
             Error::ReplyTooLong => {
                 "ERR the reply would be longer than 512 MB, nothing was done: request fewer elements"
             }
+            Error::Overdraft(overdraft) => return Cow::Owned(format!("OOM {overdraft}")),
             Error::WouldBlock(_) => "ERR there is nothing yet, and the command can't block here",
             Error::SameObject => "ERR source and destination objects are the same",
             Error::DatabaseIndex => "ERR DB index is out of range",
@@ -149,6 +153,12 @@ impl fmt::Display for Error {
 }
 
 impl std::error::Error for Error {}
+
+impl From<Overdraft> for Error {
+    fn from(overdraft: Overdraft) -> Self {
+        Self::Overdraft(overdraft)
+    }
+}
 
 impl From<WrongType> for Error {
     fn from(_: WrongType) -> Self {

@@ -5,18 +5,23 @@ use crate::error::{Error, NilReply};
 use crate::spec::Spec;
 use base::DatabaseId;
 use base::database::{Database, EventClass, Kind};
+use base::meter::Meter;
 use resp::Writer;
 
 /// Size limit of replies that a count argument alone can inflate, such as HRANDFIELD with a negative count.
 pub const REPLY_BYTES_MAX: usize = 512 * 1024 * 1024;
 
-/// Rejects a reply larger than [`REPLY_BYTES_MAX`].
-pub(crate) fn check_length(bytes: usize) -> Result<(), Error> {
-    if bytes > REPLY_BYTES_MAX { Err(Error::ReplyTooLong) } else { Ok(()) }
+/// Rejects a reply larger than [`REPLY_BYTES_MAX`], or than its allowance.
+pub(crate) fn check_length(bytes: usize, meter: Meter<'_>) -> Result<(), Error> {
+    if bytes > REPLY_BYTES_MAX { Err(Error::ReplyTooLong) } else { Ok(meter.check()?) }
 }
 
 /// A command handler. It either writes exactly one reply, or fails without having written or changed
 /// anything.
+///
+/// A handler charges [`Context::meter`] before any allocation that its arguments don't limit, and a write
+/// makes all its charges before its first change. [`run`] charges the reply of a read, but a write must
+/// charge the stored data that it returns.
 pub type Execute = fn(&mut Context<'_>) -> Result<(), Error>;
 
 /// All inputs and outputs of a handler. The handler is a deterministic function of these.
@@ -34,6 +39,8 @@ pub struct Context<'a> {
     pub dialect: Dialect,
     /// The output for the reply.
     pub reply: Writer<'a>,
+    /// Keeps the command within its memory allowance.
+    pub meter: Meter<'a>,
     /// Seeds the command's random choices. It is logged with the command.
     pub seed: u64,
     /// True on a retry after blocking. Keys of the wrong type then count as empty instead of raising
@@ -44,8 +51,8 @@ pub struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    /// The context of a command that comes from no log: in the latest dialect, with seed 0 and no target. A
-    /// logged command must run in the dialect of its entry.
+    /// The context of a command that comes from no log: in the latest dialect, with seed 0, no target and no
+    /// meter. A logged command must run in the dialect of its entry.
     pub fn new(
         db: &'a mut dyn Database,
         database: DatabaseId,
@@ -60,6 +67,7 @@ impl<'a> Context<'a> {
             args,
             dialect,
             reply,
+            meter: Meter::NONE,
             seed: 0,
             has_waited: false,
             in_script: false,
@@ -123,7 +131,8 @@ pub fn run(spec: &Spec, context: &mut Context<'_>) -> Result<(), Error> {
         return Err(error);
     };
     let start = context.reply.position();
-    execute(context).inspect_err(|error| {
+    let result = if context.meter.is_on() { run_metered(spec, execute, context) } else { execute(context) };
+    result.inspect_err(|error| {
         context.reply.truncate(start);
         match error {
             // The reply for a caller that can't block. One that can block checks the returned error.
@@ -132,4 +141,20 @@ pub fn run(spec: &Spec, context: &mut Context<'_>) -> Result<(), Error> {
             error => context.reply.error(error),
         }
     })
+}
+
+/// Calls a handler that has an allowance. Its work is released when it ends, so each command of a pipeline
+/// has the whole allowance.
+fn run_metered(spec: &Spec, execute: Execute, context: &mut Context<'_>) -> Result<(), Error> {
+    let (meter, work_bytes) = (context.meter, context.meter.work_bytes());
+    let result = if spec.is_write() {
+        execute(context)
+    } else {
+        context.reply.set_meter(meter);
+        let result = execute(context).and_then(|()| Ok(meter.check()?));
+        context.reply.set_meter(Meter::NONE);
+        result
+    };
+    meter.release_work_to(work_bytes);
+    result
 }

@@ -19,6 +19,8 @@ pub mod args;
 pub mod blocking;
 /// ACL command categories.
 pub mod categories;
+/// The charges for values and elements.
+mod charges;
 /// Generates the table of differences in `docs/compatibility.md`.
 pub mod compatibility;
 /// Copies of the elements that a command stores.

@@ -18,7 +18,7 @@ const DECIMAL_UNIT: u128 = 100_000_000_000_000_000;
 /// underflows before this limit too.
 const POWER_MAX: i64 = 4_960;
 /// Length limit of the parsed text.
-const CHARS_MAX: usize = 5 * 1024;
+pub(crate) const CHARS_MAX: usize = 5 * 1024;
 
 /// A finite number in the 80-bit format, or an infinity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! The limits that depend on the cluster version or on the memory cap.
 
 use crate::environment::Env;
+use base::meter::Allowance;
 use catalog::Feature;
 
 /// An operation is split if it is larger than this many pieces. A smaller one isn't worth the extra round,
@@ -13,6 +14,16 @@ const BASE_MEMORY_BYTES: u64 = 64 << 20;
 /// The percentage of the remaining memory that data may take. The rest is for the log, buffers, scripts and
 /// fragmentation.
 pub const DATA_PERCENT: u64 = 50;
+
+/// The percentage that the data and one request may take together, and the one that a request may always
+/// take.
+const REQUEST_PERCENT: (u64, u64) = (70, 10);
+
+/// The room that a request has under any cap. It is part of the margin in `BASE_MEMORY_BYTES`.
+const REQUEST_ROOM_BYTES_MIN: u64 = 4 << 20;
+
+/// The most real memory that one charged byte of growth takes, and one of work.
+const BYTES_PER_CHARGE: (u64, u64) = (2, 4);
 
 /// Transactions may always copy this fraction of a cap, also if a `maxmemory` leaves them less.
 const COPIES_PER_CAP: u64 = 8;
@@ -28,6 +39,21 @@ impl crate::api::Config {
     /// The bytes of data that fit into memory under the cap, if there is one.
     pub fn data_bytes_max(&self) -> Option<u64> {
         self.usable_bytes().map(|bytes| bytes / 100 * DATA_PERCENT)
+    }
+
+    /// The memory that one request may use beside this much data, if there is a cap. A request may use the
+    /// room of the other engines too.
+    #[inline]
+    pub fn allowance(&self, data_bytes: impl FnOnce() -> u64) -> Option<Allowance> {
+        let percent = self.usable_bytes()? / 100;
+        let room =
+            (percent * REQUEST_PERCENT.0).saturating_sub(data_bytes()).max(percent * REQUEST_PERCENT.1)
+                * self.memory_cap_shares;
+        let room = room.max(REQUEST_ROOM_BYTES_MIN);
+        Some(Allowance {
+            growth_bytes: (room / BYTES_PER_CHARGE.0) as usize,
+            work_bytes: (room / BYTES_PER_CHARGE.1) as usize,
+        })
     }
 
     /// The bytes that transactions can copy beside this much data.

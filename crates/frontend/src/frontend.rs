@@ -225,9 +225,18 @@ impl<'a> Frontend<'a> {
     pub fn flush_replies(&mut self, out: &mut Outbox<Effect>) {
         self.schedule_refused_clients();
         self.env.counters_mut().clients = self.connections.len() as u64;
+        let mut limits = self.env.config().output_limits;
+        if let Some(allowance) = self
+            .raft
+            .allowance(self.env)
+            .filter(|it| !(1..it.work_bytes).contains(&limits.replica.hard_bytes))
+        {
+            // Writers don't wait for an attached replica, so its output must fit under the memory cap.
+            limits.replica.hard_bytes = allowance.work_bytes;
+        }
         let sent = self.connections.flush(
             self.env.config().client_output_bytes_max,
-            &self.env.config().output_limits,
+            &limits,
             self.raft.next_grant_request(),
             out,
         );

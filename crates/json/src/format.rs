@@ -44,7 +44,10 @@ impl Formatter<'_> {
             Content::Number(Number::Integer(number)) => self.display(number),
             Content::Number(Number::Large(number)) => self.display(number),
             Content::Number(Number::Float(number)) => self.display(ryu::Buffer::new().format(number)),
-            Content::String(text) => self.string(text),
+            Content::String(text) => {
+                self.check_room(text.len())?;
+                self.string(text)
+            }
             Content::Array => self.container(*b"[]", node.children(), depth)?,
             Content::Object => self.container(*b"{}", node.children(), depth)?,
         }

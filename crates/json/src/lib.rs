@@ -17,10 +17,11 @@ pub mod path;
 mod precision;
 
 pub use format::{Layout, TooLong, format, to_text};
-pub use parse::parse;
+pub use parse::{parse, parse_metered};
 pub use precision::{Precision, half_to_f64};
 
 use base::database::documents::{Content, DEPTH_MAX, DOCUMENT_BYTES_MAX, Node, Number};
+use base::meter::Overdraft;
 use std::fmt;
 
 /// Why a value is refused.
@@ -32,12 +33,15 @@ pub enum BadJson {
     TooDeep,
     /// It exceeds [`DOCUMENT_BYTES_MAX`].
     TooLarge,
+    /// It exceeds its request's allowance.
+    Overdraft(Overdraft),
 }
 
 impl fmt::Display for BadJson {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             BadJson::Syntax(text) => f.write_str(text),
+            BadJson::Overdraft(overdraft) => overdraft.fmt(f),
             BadJson::TooDeep => write!(
                 f,
                 "recursion limit exceeded: a document may nest {DEPTH_MAX} arrays and objects (json-depth-max)"

@@ -4,6 +4,7 @@ use crate::BadJson;
 use base::database::documents::{
     CONTAINER_BYTES, DEPTH_MAX, DOCUMENT_BYTES_MAX, Json, NODE_BYTES, Number, text_size,
 };
+use base::meter::Meter;
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -11,14 +12,20 @@ use std::fmt;
 
 /// Parses one value. Of members with the same name, the last counts.
 pub fn parse(text: &[u8]) -> Result<Json, BadJson> {
-    parse_within(text, DOCUMENT_BYTES_MAX)
+    parse_metered(text, Meter::NONE)
 }
 
-pub(crate) fn parse_within(text: &[u8], size_max: u64) -> Result<Json, BadJson> {
+/// Parses a value, and charges its size as temporary data.
+pub fn parse_metered(text: &[u8], meter: Meter<'_>) -> Result<Json, BadJson> {
+    parse_within(text, DOCUMENT_BYTES_MAX, meter)
+}
+
+pub(crate) fn parse_within(text: &[u8], size_max: u64, meter: Meter<'_>) -> Result<Json, BadJson> {
     let (size_left, exceeded) = (Cell::new(size_max), Cell::new(None));
     let mut from = serde_json::Deserializer::from_slice(text);
     from.disable_recursion_limit();
-    let value = Builder { depth: 0, size_left: &size_left, exceeded: &exceeded }.deserialize(&mut from);
+    let value =
+        Builder { depth: 0, size_left: &size_left, exceeded: &exceeded, meter }.deserialize(&mut from);
     let value = value.and_then(|value| from.end().map(|()| value));
     value.map_err(|error| exceeded.take().unwrap_or_else(|| BadJson::Syntax(error.to_string())))
 }
@@ -45,6 +52,7 @@ struct Builder<'a> {
     size_left: &'a Cell<u64>,
     /// The limit that has stopped the parser, if one has.
     exceeded: &'a Cell<Option<BadJson>>,
+    meter: Meter<'a>,
 }
 
 impl Builder<'_> {
@@ -56,7 +64,7 @@ impl Builder<'_> {
     fn charge<E: de::Error>(self, size: u64) -> Result<(), E> {
         let left = self.size_left.get().checked_sub(size).ok_or_else(|| self.stop(BadJson::TooLarge))?;
         self.size_left.set(left);
-        Ok(())
+        self.meter.charge_work(size as usize).map_err(|overdraft| self.stop(BadJson::Overdraft(overdraft)))
     }
 
     fn scalar<E: de::Error>(self, value: Json) -> Result<Json, E> {

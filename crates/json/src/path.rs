@@ -5,6 +5,7 @@
 //! instead of a list.
 
 use base::database::documents::{Json, Node};
+use base::meter::{Meter, Overdraft};
 use pattern::Pattern;
 use std::cmp::Ordering;
 use std::fmt;
@@ -41,6 +42,8 @@ pub enum BadPath {
     Syntax(usize, &'static str),
     /// It would visit the document's values too often, or compile too large regular expressions.
     TooCostly,
+    /// Its matches exceed the request's allowance.
+    Overdraft(Overdraft),
 }
 
 impl fmt::Display for BadPath {
@@ -49,6 +52,7 @@ impl fmt::Display for BadPath {
             BadPath::Syntax(at, expected) => {
                 write!(f, "invalid JSON path: expected {expected} at position {at}")
             }
+            BadPath::Overdraft(overdraft) => overdraft.fmt(f),
             BadPath::TooCostly => {
                 write!(f, "the path visits the document's values too often (json-path-steps-max)")
             }
@@ -129,11 +133,25 @@ impl Path {
 
     /// The matches in a document, in the order of the path's selectors and of the document.
     pub fn select<'a>(&self, root: &'a dyn Node) -> Result<Vec<Match<'a>>, BadPath> {
-        select::select(&self.segments, root, self.alphabet)
+        self.select_metered(root, Meter::NONE)
+    }
+
+    /// The matches of [`Path::select`], which are charged as temporary data.
+    pub fn select_metered<'a>(
+        &self,
+        root: &'a dyn Node,
+        meter: Meter<'_>,
+    ) -> Result<Vec<Match<'a>>, BadPath> {
+        select::select(&self.segments, root, self.alphabet, meter)
     }
 
     /// The matches of the path without its last segment.
     pub fn select_parents<'a>(&self, root: &'a dyn Node) -> Result<Vec<Match<'a>>, BadPath> {
-        select::select(self.segments.split_last().map_or(&[], |(_, parents)| parents), root, self.alphabet)
+        select::select(
+            self.segments.split_last().map_or(&[], |(_, parents)| parents),
+            root,
+            self.alphabet,
+            Meter::NONE,
+        )
     }
 }

@@ -4,6 +4,7 @@ use crate::parse::parse_within;
 use crate::path::{Alphabet, BadPath, Path};
 use crate::{BadJson, Layout, Precision, TooLong, cbor, format, parse, to_text};
 use base::database::documents::{DEPTH_MAX, Json, Node};
+use base::meter::Meter;
 
 fn value(text: &str) -> Json {
     parse(text.as_bytes()).expect(text)
@@ -53,8 +54,8 @@ fn the_limits_are_exact() {
     assert_eq!(parse(nested(1_000_000).as_bytes()), Err(BadJson::TooDeep));
     let document = r#"{"a\n":[1,"\u0000",{}]}"#;
     let size = value(document).size();
-    assert_eq!(parse_within(document.as_bytes(), size), Ok(value(document)));
-    assert_eq!(parse_within(document.as_bytes(), size - 1), Err(BadJson::TooLarge));
+    assert_eq!(parse_within(document.as_bytes(), size, Meter::NONE), Ok(value(document)));
+    assert_eq!(parse_within(document.as_bytes(), size - 1, Meter::NONE), Err(BadJson::TooLarge));
 }
 
 #[test]

@@ -4,7 +4,8 @@
 
 use crate::chunk::{BadChunk, Body, Head, Reader};
 use crate::rdb::{FilterPart, GroupValue, StreamValue, Value};
-use base::database::documents::Json;
+use base::database::documents::{Json, Node};
+use base::meter::STORED_ELEMENT_BYTES;
 use base::{DatabaseId, UnixMillis};
 use std::collections::BTreeMap;
 
@@ -27,6 +28,8 @@ pub struct AssembledKey {
 #[derive(Debug, Default)]
 pub struct Assembler {
     partial: BTreeMap<(DatabaseId, Vec<u8>), Value>,
+    /// The logical size of each incomplete value.
+    sizes: BTreeMap<(DatabaseId, Vec<u8>), usize>,
 }
 
 impl Assembler {
@@ -38,9 +41,11 @@ impl Assembler {
                 Body::Whole(value) => Some(value),
                 Body::Annotated(value, _) => Some(Value::String(value)),
                 Body::Fragment { length, offset, bytes } => {
+                    self.add_size(&head, bytes.len());
                     self.push_fragment(&head, length, offset, bytes)?
                 }
                 Body::Part(part, value) => {
+                    self.add_size(&head, logical_bytes(&value));
                     let is_list = matches!(value, Value::List(_));
                     let partial = self.partial.entry((head.database, head.key.to_vec()));
                     let count = join(partial.or_insert_with(|| empty_like(&value)), value)?;
@@ -61,7 +66,18 @@ impl Assembler {
         self.partial.is_empty()
     }
 
+    /// The logical size of all incomplete values, and the key of the largest one, if there is any.
+    pub fn incomplete(&self) -> Option<(usize, &[u8])> {
+        let ((_, key), _) = self.sizes.iter().max_by_key(|(_, bytes)| **bytes)?;
+        Some((self.sizes.values().sum(), key))
+    }
+
+    fn add_size(&mut self, head: &Head<'_>, bytes: usize) {
+        *self.sizes.entry((head.database, head.key.to_vec())).or_default() += bytes;
+    }
+
     fn close(&mut self, head: &Head<'_>) -> Option<Value> {
+        self.sizes.remove(&(head.database, head.key.to_vec()));
         self.partial.remove(&(head.database, head.key.to_vec()))
     }
 
@@ -82,6 +98,24 @@ impl Assembler {
         value.extend_from_slice(bytes);
         let is_complete = value.len() == length;
         Ok(is_complete.then(|| self.close(head)).flatten())
+    }
+}
+
+/// The bytes of a part's elements, plus a constant for each element.
+fn logical_bytes(part: &Value) -> usize {
+    let sum = |lengths: &mut dyn Iterator<Item = usize>| {
+        lengths.map(|length| length + STORED_ELEMENT_BYTES / 2).sum()
+    };
+    match part {
+        Value::String(bytes) | Value::Bloom(FilterPart { bits: bytes, .. }) => bytes.len(),
+        Value::List(elements) | Value::Set(elements) => sum(&mut elements.iter().map(Vec::len)),
+        Value::Hash(fields) => sum(&mut fields.iter().map(|it| it.field.len() + it.value.len())),
+        Value::SortedSet(members) => sum(&mut members.iter().map(|(member, _)| member.len())),
+        Value::Stream(stream) => {
+            let pending = stream.groups.iter().map(|group| group.pending.len() * STORED_ELEMENT_BYTES);
+            sum(&mut stream.entries.iter().map(|(_, fields)| fields.len()).chain(pending))
+        }
+        Value::Json(document) => document.size() as usize,
     }
 }
 

@@ -15,6 +15,7 @@ use catalog::Feature;
 use env::request::{Confirmation, Outcome, Request, Waiter};
 use env::{Env, Io};
 use shard::op::{Invocation, Op, encode_op};
+use shard::state_machine::ReadInput;
 
 mod one_phase;
 mod upload;
@@ -187,7 +188,11 @@ impl MultiRaft {
             self.replicas[read.group.0 as usize].active_mut().expect("the replica has granted the read");
         let seed = if invocation.spec.is_write() { 0 } else { env.rng().next_u64() };
         replica.machine.set_clock(env.wall());
-        replica.machine.read(invocation, read.time, seed, out);
+        replica.machine.read(
+            invocation,
+            ReadInput { time: read.time, seed, allowance: self.shared.allowance(env) },
+            out,
+        );
         self.shared.collect_events(env, &mut replica.machine);
     }
 }

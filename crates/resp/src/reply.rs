@@ -5,6 +5,7 @@ use crate::Frame;
 use crate::number::{push_double, push_integer};
 use alloc::string::String;
 use alloc::vec::Vec;
+use base::meter::Meter;
 use core::fmt::{self, Display, Write};
 
 /// The protocol version that a client chose with HELLO.
@@ -17,17 +18,33 @@ pub enum Protocol {
     Resp3,
 }
 
-/// Appends replies to a connection's output.
+/// Enough for the type, the length and the line ends of one string.
+const FRAMING_BYTES: usize = 16;
+
+/// Appends replies to a connection's output. With a meter, it charges each element first. Once the meter has
+/// refused an element, the writer only counts the rest, and its caller must discard the incomplete reply.
 #[derive(Debug)]
 pub struct Writer<'a> {
     to: &'a mut Vec<u8>,
     protocol: Protocol,
+    meter: Meter<'a>,
 }
 
 impl<'a> Writer<'a> {
     /// Appends to `to`.
     pub fn new(to: &'a mut Vec<u8>, protocol: Protocol) -> Self {
-        Self { to, protocol }
+        Self { to, protocol, meter: Meter::NONE }
+    }
+
+    /// Charges all further elements to `meter`.
+    #[inline]
+    pub fn set_meter(&mut self, meter: Meter<'a>) {
+        self.meter = meter;
+    }
+
+    /// The meter that the elements are charged to.
+    pub fn meter(&self) -> Meter<'a> {
+        self.meter
     }
 
     /// The protocol version being written.
@@ -44,10 +61,11 @@ impl<'a> Writer<'a> {
     /// by step would leave as much garbage again.
     #[inline]
     pub fn reserve_strings(&mut self, count: usize, bytes: usize) {
-        /// Enough for the type, the length and the line ends of one.
-        const FRAMING_BYTES: usize = 16;
-        // It is only a hint.
-        let _ = self.to.try_reserve(bytes + (count + 1) * FRAMING_BYTES);
+        let bytes = bytes + (count + 1) * FRAMING_BYTES;
+        if bytes <= self.meter.work_bytes_left() {
+            // It is only a hint.
+            let _ = self.to.try_reserve(bytes);
+        }
     }
 
     /// Discards everything after `position`, as when a command fails halfway.
@@ -57,13 +75,13 @@ impl<'a> Writer<'a> {
 
     /// A writer to the same buffer, for a helper that takes one by value.
     pub fn reborrow(&mut self) -> Writer<'_> {
-        Writer { to: self.to, protocol: self.protocol }
+        Writer { to: self.to, protocol: self.protocol, meter: self.meter }
     }
 
     /// `+OK`.
     #[inline]
     pub fn ok(&mut self) {
-        self.to.extend_from_slice(b"+OK\r\n");
+        self.raw(b"+OK\r\n");
     }
 
     /// A simple string. Line breaks become spaces.
@@ -79,7 +97,7 @@ impl<'a> Writer<'a> {
     /// An integer.
     #[inline]
     pub fn integer(&mut self, value: i64) {
-        self.header(b':', value);
+        self.element(b':', value);
     }
 
     /// An unsigned integer, saturated to `i64::MAX`.
@@ -91,7 +109,10 @@ impl<'a> Writer<'a> {
     /// A bulk string.
     #[inline]
     pub fn bulk(&mut self, value: &[u8]) {
-        self.to.reserve(value.len() + 16);
+        if !self.charge(value.len()) {
+            return;
+        }
+        self.to.reserve(value.len() + FRAMING_BYTES);
         self.header(b'$', value.len() as i64);
         self.to.extend_from_slice(value);
         self.to.extend_from_slice(b"\r\n");
@@ -99,7 +120,10 @@ impl<'a> Writer<'a> {
 
     /// A bulk string of `length` bytes, which come in pieces.
     pub fn bulk_of_pieces<'p>(&mut self, length: usize, pieces: impl Iterator<Item = &'p [u8]>) {
-        self.to.reserve(length + 16);
+        if !self.charge(length) {
+            return;
+        }
+        self.to.reserve(length + FRAMING_BYTES);
         self.header(b'$', length as i64);
         pieces.for_each(|piece| self.to.extend_from_slice(piece));
         self.to.extend_from_slice(b"\r\n");
@@ -122,7 +146,7 @@ impl<'a> Writer<'a> {
     /// Null; in RESP2, a null bulk string.
     #[inline]
     pub fn null(&mut self) {
-        self.to.extend_from_slice(match self.protocol {
+        self.raw(match self.protocol {
             Protocol::Resp2 => b"$-1\r\n".as_slice(),
             Protocol::Resp3 => b"_\r\n",
         });
@@ -130,7 +154,7 @@ impl<'a> Writer<'a> {
 
     /// Null; in RESP2, a null array.
     pub fn null_array(&mut self) {
-        self.to.extend_from_slice(match self.protocol {
+        self.raw(match self.protocol {
             Protocol::Resp2 => b"*-1\r\n".as_slice(),
             Protocol::Resp3 => b"_\r\n",
         });
@@ -139,29 +163,32 @@ impl<'a> Writer<'a> {
     /// An array header. `count` elements must follow.
     #[inline]
     pub fn array(&mut self, count: usize) {
-        self.header(b'*', count as i64);
+        self.element(b'*', count as i64);
     }
 
     /// A map header. `pairs` keys must follow, each with its value. In RESP2, a flat array.
     pub fn map(&mut self, pairs: usize) {
         match self.protocol {
-            Protocol::Resp2 => self.header(b'*', 2 * pairs as i64),
-            Protocol::Resp3 => self.header(b'%', pairs as i64),
+            Protocol::Resp2 => self.element(b'*', 2 * pairs as i64),
+            Protocol::Resp3 => self.element(b'%', pairs as i64),
         }
     }
 
     /// A set header for `count` elements; in RESP2, an array.
     pub fn set(&mut self, count: usize) {
-        self.header(if self.protocol == Protocol::Resp2 { b'*' } else { b'~' }, count as i64);
+        self.element(if self.protocol == Protocol::Resp2 { b'*' } else { b'~' }, count as i64);
     }
 
     /// A push header for `count` elements; in RESP2, an array.
     pub fn push(&mut self, count: usize) {
-        self.header(if self.protocol == Protocol::Resp2 { b'*' } else { b'>' }, count as i64);
+        self.element(if self.protocol == Protocol::Resp2 { b'*' } else { b'>' }, count as i64);
     }
 
     /// A double; in RESP2, a bulk string.
     pub fn double(&mut self, value: f64) {
+        if !self.charge(FRAMING_BYTES) {
+            return;
+        }
         match self.protocol {
             Protocol::Resp3 => {
                 self.to.push(b',');
@@ -185,7 +212,7 @@ impl<'a> Writer<'a> {
 
     /// A boolean; in RESP2, 1 or 0.
     pub fn bool(&mut self, value: bool) {
-        self.to.extend_from_slice(match (self.protocol, value) {
+        self.raw(match (self.protocol, value) {
             (Protocol::Resp2, false) => b":0\r\n",
             (Protocol::Resp2, true) => b":1\r\n",
             (Protocol::Resp3, false) => b"#f\r\n",
@@ -205,6 +232,7 @@ impl<'a> Writer<'a> {
     pub fn verbatim(&mut self, format: [u8; 3], text: &[u8]) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text),
+            Protocol::Resp3 if !self.charge(text.len()) => {}
             Protocol::Resp3 => {
                 self.header(b'=', text.len() as i64 + 4);
                 self.to.extend_from_slice(&format);
@@ -216,8 +244,11 @@ impl<'a> Writer<'a> {
     }
 
     /// Replies already encoded in this protocol version, such as those from another node or a cache.
+    #[inline]
     pub fn raw(&mut self, replies: &[u8]) {
-        self.to.extend_from_slice(replies);
+        if self.charge(replies.len()) {
+            self.to.extend_from_slice(replies);
+        }
     }
 
     /// A parsed value, in this writer's protocol.
@@ -249,6 +280,20 @@ impl<'a> Writer<'a> {
         }
     }
 
+    /// Charges an element with this many bytes of content. Returns whether it may be written.
+    #[inline]
+    fn charge(&self, bytes: usize) -> bool {
+        self.meter.charge_work(bytes + FRAMING_BYTES).is_ok()
+    }
+
+    /// An element that consists of its header.
+    #[inline(always)]
+    fn element(&mut self, kind: u8, value: i64) {
+        if self.charge(0) {
+            self.header(kind, value);
+        }
+    }
+
     #[inline(always)]
     fn header(&mut self, kind: u8, value: i64) {
         // Most lengths are small, and a slice of fixed size is copied with a single store.
@@ -269,6 +314,9 @@ impl<'a> Writer<'a> {
     }
 
     fn line(&mut self, kind: u8, text: impl Display) {
+        if !self.charge(0) {
+            return;
+        }
         self.to.push(kind);
         // `OneLine` never fails. If the `Display` impl does, the text is just shorter.
         let _ = write!(OneLine(self.to), "{text}");

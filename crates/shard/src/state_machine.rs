@@ -54,7 +54,7 @@ mod tests;
 mod time;
 pub mod uploads;
 
-pub use read::push_args;
+pub use read::{ReadInput, push_args};
 
 /// How far the logged time bound is ahead of a batch's time, in milliseconds. Reads never use a later time,
 /// and a new leader starts at the bound, so an expired key never comes back. The new leader serves only once

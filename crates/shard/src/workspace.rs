@@ -17,6 +17,7 @@ use crate::lock_set::DatabaseKey;
 use crate::op::{FetchLevel, Invocation, seed_of};
 use base::database::EventClass;
 use base::database::{Database, EventClasses};
+use base::meter::{Account, Allowance, Meter};
 use base::{DatabaseId, GroupId, Revision, UnixMillis};
 use bytes::Bytes;
 use catalog::modes;
@@ -100,6 +101,8 @@ struct ExecutionState {
     /// The number of SCANs among them.
     scans: u64,
     grows: bool,
+    /// The growth that its commands were charged.
+    grown_bytes: usize,
     /// Whether nothing that follows counts, because it builds on a guess or on a command that lacked keys.
     is_spoiled: bool,
 }
@@ -128,6 +131,8 @@ pub struct Layout {
     pub inline_bytes_max: u64,
     /// An execution guesses no further key once it has this many, which wouldn't fit into memory.
     pub keys_max: usize,
+    /// The growth that all commands of an execution may cause together, and the work that each may take.
+    pub allowance: Option<Allowance>,
     /// Whether it asks for values that only later commands may need.
     pub reads_ahead: bool,
     /// Whether it also does so for numbered keys. A wrong guess may wait for a lock or for a shard's leader,
@@ -176,6 +181,7 @@ impl ExecutionState {
             commands: 0,
             scans: 0,
             grows: false,
+            grown_bytes: 0,
             is_spoiled: false,
         }
     }
@@ -357,6 +363,11 @@ impl Workspace {
     ) -> Result<bool, Halt> {
         let Invocation { spec, database, .. } = *invocation;
         let (reply_at, writes_before) = (out.len(), self.execution.writes.count());
+        let grown_bytes = self.execution.grown_bytes;
+        let account = self.layout.allowance.map(Account::new);
+        let meter = Meter::of(&account);
+        // The earlier commands were allowed this much.
+        _ = meter.charge_growth(grown_bytes);
         let mut db = RecordingView {
             view: self.execution.keyspace.database(database, self.execution.now),
             database,
@@ -370,15 +381,21 @@ impl Workspace {
         let mut context = command::Context {
             has_waited,
             in_script: self.in_script,
+            meter,
             ..invocation.context(&mut db, seed, out)
         };
-        // The reply carries any error.
-        let _: Result<(), Error> = command::run(spec, &mut context);
+        let result = command::run(spec, &mut context);
         if db.needs_whole_shard.get() {
             return Err(needs_whole_shard(spec));
         }
         let missing = db.missing.into_inner();
         if missing.is_empty() {
+            // The reply carries any other error. An overdraft ends the whole execution, which then has no
+            // effect.
+            if let Err(error @ Error::Overdraft(_)) = result {
+                return Err(Halt::Failed(format!("-{error}\r\n").into()));
+            }
+            self.execution.grown_bytes = account.map_or(0, |account| account.needed().growth_bytes);
             return Ok(true);
         }
         out.truncate(reply_at);

@@ -6,6 +6,8 @@ use alloc::vec::Vec;
 
 /// The most bytes of bits in one filter (`bloom-bytes-max`).
 pub const FILTER_BYTES_MAX: u64 = 512 << 20;
+/// The most bytes in a chunk of BF.SCANDUMP.
+pub const CHUNK_BYTES_MAX: u64 = 16 << 20;
 
 /// The parameters of a new filter.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -223,8 +223,10 @@ fn bitfield(c: &mut Context<'_>, reads_only: bool) -> Result<(), Error> {
         return Err(Error::Other("ERR BITFIELD_RO only supports the GET subcommand"));
     }
     // As in Redis, the string grows for every write, even one that then fails on overflow.
-    let grows = c.db.string(key)?.map_or(0, StringRef::len) < end;
+    let added = end.saturating_sub(c.db.string(key)?.map_or(0, StringRef::len));
+    let grows = added > 0;
     if grows {
+        c.meter.charge_growth(added)?;
         c.db.set_bits(key, end - 1, &[0], &[0])?;
     }
     c.reply.array(steps.len());

@@ -1,5 +1,6 @@
 //! Bit operations on strings. Bit 0 is the most significant bit of the first byte.
 
+use crate::charges::contiguous;
 use std::borrow::Cow;
 
 use crate::Dialect;
@@ -75,6 +76,7 @@ fn setbit(c: &mut Context<'_>) -> Result<(), Error> {
     let (before, byte) = bit_at(value, at);
     let is_changed = before != on || at / 8 >= value.len();
     let byte = if on { byte | mask(at) } else { byte & !mask(at) };
+    c.meter.charge_growth((at / 8).saturating_sub(value.len()))?;
     c.db.set_bits(key, at / 8, &[byte], &[mask(at)])?;
     if is_changed {
         c.db.notify(EventClass::String, "setbit", key);
@@ -282,9 +284,10 @@ fn bitop(c: &mut Context<'_>) -> Result<(), Error> {
     op.check(keys.len())?;
     let sources: Vec<Cow<'_, [u8]>> = keys
         .iter()
-        .map(|key| Ok(c.db.string(key)?.unwrap_or_default().bytes()))
+        .map(|key| Ok(contiguous(c.db.string(key)?.unwrap_or_default(), c.meter)?))
         .collect::<Result<_, Error>>()?;
     let length = sources.iter().map(|source| source.len()).max().unwrap_or(0);
+    c.meter.charge_growth(length)?;
     // Shorter sources are padded with zeros.
     let at = |source: &[u8], at: usize| source.get(at).copied().unwrap_or(0);
     let result: Vec<u8> = (0..length)

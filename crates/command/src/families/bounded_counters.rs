@@ -3,6 +3,7 @@
 use super::expiry::set_and_notify;
 use super::strings::TtlOption;
 use crate::Dialect;
+use crate::args::number_text;
 use crate::args::{integer, is};
 use crate::error::Error;
 use crate::execute::Context;
@@ -86,7 +87,7 @@ impl<'a> Options<'a> {
         if lower > upper {
             return Err(CROSSED_BOUNDS);
         }
-        let before = i128::from(c.db.string(c.args[1])?.map_or(Ok(0), |value| integer(&value.bytes()))?);
+        let before = i128::from(c.db.string(c.args[1])?.map_or(Ok(0), |value| integer(&number_text(value)))?);
         let bounded = (before + by).clamp(lower, upper);
         let is_refused = bounded != before + by && !self.saturates;
         let after = if is_refused { before } else { bounded };

@@ -4,11 +4,13 @@
 use super::strings::{SetOptions, put};
 use crate::Dialect;
 use crate::args::{integer, is};
+use crate::charges::contiguous;
 use crate::error::Error;
 use crate::execute::Context;
 use crate::spec::{self, Flags as F, Group, KeyFlags as K, Scope, Spec};
 use base::database::EventClass;
 use base::database::StringRef;
+use base::meter::Meter;
 use twox_hash::XxHash3_64;
 
 const fn string(id: u16, name: &'static str, arity: i32) -> Spec {
@@ -90,11 +92,13 @@ impl<'a> Comparison<'a> {
     }
 
     /// A missing value equals nothing.
-    pub(super) fn holds(self, value: Option<StringRef<'_>>) -> Result<bool, Error> {
+    pub(super) fn holds(self, value: Option<StringRef<'_>>, meter: Meter<'_>) -> Result<bool, Error> {
         let is_equal = match value {
             None => false,
             Some(_) if self.by_digest && self.operand.len() != DIGEST_DIGITS => return Err(BAD_DIGEST),
-            Some(value) if self.by_digest => digest_of(&value.bytes()).eq_ignore_ascii_case(self.operand),
+            Some(value) if self.by_digest => {
+                digest_of(&contiguous(value, meter)?).eq_ignore_ascii_case(self.operand)
+            }
             Some(value) => value == self.operand.into(),
         };
         Ok(is_equal == self.wants_equal)
@@ -113,7 +117,7 @@ fn delex(c: &mut Context<'_>) -> Result<(), Error> {
             if comparison.by_digest && !is_digest && !c.has(Dialect::Redis8) {
                 return Err(BAD_DIGEST);
             }
-            value.is_some() && comparison.holds(value)?
+            value.is_some() && comparison.holds(value, c.meter)?
         }
         _ => return Err(Error::Arity("delex")),
     };
@@ -135,7 +139,10 @@ fn delete_if(c: &mut Context<'_>, applies: bool) -> Result<(), Error> {
 }
 
 fn digest(c: &mut Context<'_>) -> Result<(), Error> {
-    let digest = c.db.string(c.args[1])?.map(|value| digest_of(&value.bytes()));
+    let digest =
+        c.db.string(c.args[1])?
+            .map(|value| contiguous(value, c.meter).map(|bytes| digest_of(&bytes)))
+            .transpose()?;
     c.reply.bulk_or_null(digest.as_ref().map(|digest| &digest[..]));
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! INCR, DECR and their variants: strings as numbers.
 
 use crate::args::integer;
+use crate::args::number_text;
 use crate::error::Error;
 use crate::execute::Context;
 use crate::long_double::LongDouble;
@@ -32,7 +33,7 @@ pub(crate) const SPECS: &[Spec] = &[
 
 fn add(c: &mut Context<'_>, by: i64) -> Result<(), Error> {
     let key = c.args[1];
-    let before = c.db.string(key)?.map_or(Ok(0), |value| integer(&value.bytes()))?;
+    let before = c.db.string(key)?.map_or(Ok(0), |value| integer(&number_text(value)))?;
     let after = before.checked_add(by).ok_or(Error::Overflow)?;
     c.db.add_to_string(key, IntegerText::new(after).as_bytes());
     c.db.notify(EventClass::String, "incrby", key);
@@ -43,7 +44,7 @@ fn add(c: &mut Context<'_>, by: i64) -> Result<(), Error> {
 fn add_float(c: &mut Context<'_>) -> Result<(), Error> {
     let key = c.args[1];
     let before = match c.db.string(key)? {
-        Some(value) => LongDouble::parse(&value.bytes()).ok_or(Error::NotAFloat)?,
+        Some(value) => LongDouble::parse(&number_text(value)).ok_or(Error::NotAFloat)?,
         None => LongDouble::ZERO,
     };
     let by = LongDouble::parse(c.args[2]).ok_or(Error::NotAFloat)?;

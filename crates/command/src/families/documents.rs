@@ -147,13 +147,19 @@ const NO_PATH: Error = Error::Other("ERR Path does not exist");
 
 impl From<BadJson> for Error {
     fn from(error: BadJson) -> Self {
-        Error::Formatted(format!("ERR {error}").into())
+        match error {
+            BadJson::Overdraft(overdraft) => overdraft.into(),
+            error => Error::Formatted(format!("ERR {error}").into()),
+        }
     }
 }
 
 impl From<BadPath> for Error {
     fn from(error: BadPath) -> Self {
-        Error::Formatted(format!("ERR {error}").into())
+        match error {
+            BadPath::Overdraft(overdraft) => overdraft.into(),
+            error => Error::Formatted(format!("ERR {error}").into()),
+        }
     }
 }
 

@@ -165,6 +165,9 @@ fn expire(c: &mut Context<'_>, unit: Unit, from: TimeBase, command: &'static str
     let until = parse_expiry(c.args[2], unit, from, now, command)?;
     let (condition, rest) = Condition::take(&c.args[3..]);
     let fields = fields(rest, "ERR Parameter `numFields` should be greater than 0")?;
+    if until > now {
+        charge_values(c, fields)?;
+    }
     c.reply.array(fields.len());
     let (mut changed, is_past) = (Vec::new(), until <= now);
     for field in fields {
@@ -199,6 +202,7 @@ fn hpersist(c: &mut Context<'_>) -> Result<(), Error> {
     let now = c.db.now();
     c.db.hash(key)?;
     let fields = fields(&c.args[2..], NO_POSITIVE_COUNT)?;
+    charge_values(c, fields)?;
     c.reply.array(fields.len());
     let mut changed = Vec::new();
     for field in fields {
@@ -243,6 +247,7 @@ fn hgetdel(c: &mut Context<'_>) -> Result<(), Error> {
     c.db.hash(key)?;
     let fields = fields(&c.args[2..], NO_POSITIVE_COUNT)?;
     let now = c.db.now();
+    charge_values(c, fields)?;
     c.reply.array(fields.len());
     let mut removed = Vec::new();
     for field in fields {
@@ -254,6 +259,13 @@ fn hgetdel(c: &mut Context<'_>) -> Result<(), Error> {
     }
     notify(c, "hdel", removed);
     Ok(())
+}
+
+/// Charges the values of the fields that a write returns, or copies to change their expiry times.
+fn charge_values(c: &Context<'_>, fields: &[&[u8]]) -> Result<(), Error> {
+    let Some(hash) = c.db.hash(c.args[1])?.filter(|_| c.meter.is_on()) else { return Ok(()) };
+    let values = fields.iter().filter_map(|field| hash.get(field, c.db.now()));
+    Ok(c.meter.charge_work(values.map(<[u8]>::len).sum())?)
 }
 
 /// The TTL option of HGETEX and HSETEX.
@@ -296,6 +308,7 @@ fn hgetex(c: &mut Context<'_>) -> Result<(), Error> {
         TtlOption::Until(until) => Some(until),
         _ => None,
     };
+    charge_values(c, fields)?;
     c.reply.array(fields.len());
     let mut changed = Vec::new();
     for field in fields {

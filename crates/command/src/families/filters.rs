@@ -5,6 +5,8 @@ use crate::args::{float, integer, is};
 use crate::error::Error;
 use crate::execute::Context;
 use crate::spec::{self, Flags as F, Group, Scope, Spec};
+use base::database::filters::CHUNK_BYTES_MAX;
+use base::database::filters::FilterInfo;
 use base::database::filters::{FILTER_BYTES_MAX, FilterEdit, FilterError, FilterOptions};
 use base::database::{Database, Filter};
 use resp::{Protocol, Writer};
@@ -128,6 +130,7 @@ fn reserve(c: &mut Context<'_>) -> Result<(), Error> {
             return Err(Error::Other("ERR Nonscaling filters cannot expand"));
         }
     }
+    charge_layers(c, Some(options), 0)?;
     c.db.filter_edit(c.args[1], FilterEdit::Create(options))??;
     c.reply.ok();
     Ok(())
@@ -156,7 +159,38 @@ fn add_item(db: &mut dyn Database, key: &[u8], item: &[u8]) -> Result<bool, Erro
     }
 }
 
+/// Charges the layers that the command's filter gains if it takes this many new items. A missing filter would
+/// be created with `options`.
+fn charge_layers(c: &Context<'_>, options: Option<FilterOptions>, items: usize) -> Result<(), Error> {
+    if !c.meter.is_on() {
+        return Ok(());
+    }
+    // Each halving of the error rate takes about 1.5 bits for each item.
+    let charge = |layer: &FilterOptions| {
+        let halvings = 1 + u64::from(libm::ilogb(layer.error_rate).unsigned_abs());
+        c.meter.charge_growth((layer.capacity.saturating_mul(3 * halvings) / 16) as usize)
+    };
+    let info = c.db.filter(c.args[1])?.map(Filter::info);
+    let (mut layer, count) = match (info.zip(info.and_then(|info| info.layers.last())), options) {
+        (Some((&FilterInfo { expansion, is_scaling, .. }, last)), _) => (
+            FilterOptions { error_rate: last.error_rate, capacity: last.capacity, expansion, is_scaling },
+            last.count,
+        ),
+        (None, Some(options)) => charge(&options).map(|()| (options, 0))?,
+        (None, None) => return Ok(()),
+    };
+    let mut room = layer.capacity.saturating_sub(count);
+    while layer.is_scaling && room < items as u64 {
+        layer.capacity = layer.capacity.saturating_mul(layer.expansion.into()).max(1);
+        layer.error_rate /= 2.0;
+        charge(&layer)?;
+        room = room.saturating_add(layer.capacity);
+    }
+    Ok(())
+}
+
 fn add(c: &mut Context<'_>) -> Result<(), Error> {
+    charge_layers(c, Some(DEFAULTS), 1)?;
     open(c.db, c.args[1], Some(DEFAULTS))?;
     let is_new = add_item(c.db, c.args[1], c.args[2])?;
     write_bool(&mut c.reply, is_new);
@@ -169,6 +203,7 @@ fn add_many(c: &mut Context<'_>) -> Result<(), Error> {
 
 /// Adds items until one doesn't fit. That one's error is the last element of the reply.
 fn add_items(c: &mut Context<'_>, options: Option<FilterOptions>, items: &[&[u8]]) -> Result<(), Error> {
+    charge_layers(c, options, items.len())?;
     open(c.db, c.args[1], options)?;
     let mut results = Vec::with_capacity(items.len());
     let error =
@@ -277,7 +312,9 @@ fn chunk_cursor(arg: &[u8]) -> Result<u64, Error> {
 }
 
 fn scan_dump(c: &mut Context<'_>) -> Result<(), Error> {
-    let (next, chunk) = existing(c.db, c.args[1])?.chunk(chunk_cursor(c.args[2])?);
+    let (filter, cursor) = (existing(c.db, c.args[1])?, chunk_cursor(c.args[2])?);
+    c.meter.within(|| c.meter.charge_work(filter.info().bytes().min(CHUNK_BYTES_MAX) as usize))?;
+    let (next, chunk) = filter.chunk(cursor);
     c.reply.array(2);
     c.reply.count(next);
     c.reply.bulk(&chunk);

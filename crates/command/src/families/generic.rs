@@ -2,6 +2,7 @@
 
 use crate::Dialect;
 use crate::args::{database_index, integer, is};
+use crate::charges::value_bytes;
 use crate::error::Error;
 use crate::execute::Context;
 use crate::spec::{self, Categories, Flags as F, Group, KeyFlags as K, KeySpec, Scope, Spec};
@@ -218,6 +219,10 @@ fn copy(c: &mut Context<'_>) -> Result<(), Error> {
     };
     let (into, before) =
         (other_db.unwrap_or(c.database), other_db.map_or_else(|| c.overwritten_kind(to), |_| None));
+    // The copy shares its memory with the source only until one of them is changed or loaded again.
+    if c.meter.is_on() && (options.replace || !taken) {
+        c.meter.charge_growth(value_bytes(c.db, from)?)?;
+    }
     let applies = (options.replace || !taken) && c.db.copy(from, into, to);
     if applies {
         c.db.notify_in(into, EventClass::Generic, "copy_to", to);
@@ -255,6 +260,9 @@ fn touch(c: &mut Context<'_>) -> Result<(), Error> {
 }
 
 fn dump(c: &mut Context<'_>) -> Result<(), Error> {
+    if c.meter.is_on() {
+        c.meter.within(|| Ok::<_, Error>(c.meter.charge_work(value_bytes(c.db, c.args[1])?)?))?;
+    }
     c.reply.bulk_or_null(c.db.dump(c.args[1]).as_deref());
     Ok(())
 }

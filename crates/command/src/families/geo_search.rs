@@ -12,6 +12,7 @@ use crate::geohash::{Area, Point, Shape};
 use crate::spec::{self, Begin, Find, Flags as F, KeyFlags as K, KeySpec, Spec};
 use crate::table;
 use base::database::{Direction, SortedSet};
+use base::meter::{Meter, Overdraft};
 use std::ops::Range;
 
 /// The key spec of a destination key that follows `keyword`.
@@ -310,7 +311,8 @@ fn find(
     ranges: &[Range<f64>],
     distance_m: impl Fn(Point) -> Option<f64>,
     request: &Request,
-) -> Vec<Match> {
+    meter: Meter<'_>,
+) -> Result<Vec<Match>, Overdraft> {
     let enough = if request.any { request.count.unwrap_or(usize::MAX) } else { usize::MAX };
     let mut all = Vec::new();
     for scores in ranges {
@@ -322,12 +324,15 @@ fn find(
                 return false;
             }
             let point = Point::from_score(score);
-            if let Some(distance_m) = distance_m(point) {
+            if let Some(distance_m) = distance_m(point)
+                && meter.charge_copy(member.len() + 4 * size_of::<f64>()).is_ok()
+            {
                 all.push(Match { member: member.to_vec(), score, point, distance_m });
             }
             all.len() < enough
         });
     }
+    meter.check()?;
     // COUNT without an order returns the nearest.
     let order = request.order.or((request.count.is_some() && !request.any).then_some(Direction::Forward));
     match order {
@@ -336,7 +341,7 @@ fn find(
         None => {}
     }
     all.truncate(request.count.unwrap_or(usize::MAX));
-    all
+    Ok(all)
 }
 
 fn search(c: &mut Context<'_>, variant: Variant) -> Result<(), Error> {
@@ -346,10 +351,10 @@ fn search(c: &mut Context<'_>, variant: Variant) -> Result<(), Error> {
     let found = match (set, request.center.zip(request.shape), &request.polygon) {
         (Some(set), Some((center, shape)), _) => {
             let area = Area { center, shape };
-            find(set, &area.score_ranges(), |point| area.distance_m(point), &request)
+            find(set, &area.score_ranges(), |point| area.distance_m(point), &request, c.meter)?
         }
         (Some(set), _, Some(polygon)) => {
-            find(set, &polygon.score_ranges(), |point| polygon.distance_m(point), &request)
+            find(set, &polygon.score_ranges(), |point| polygon.distance_m(point), &request, c.meter)?
         }
         _ => Vec::new(),
     };

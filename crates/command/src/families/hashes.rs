@@ -276,7 +276,7 @@ fn hrandfield(c: &mut Context<'_>) -> Result<(), Error> {
         return Ok(());
     };
     let nested = c.reply.protocol() == Protocol::Resp3;
-    let picks = Sample::new(&request, hash.len(now), c.seed)?;
+    let picks = Sample::new(&request, hash.len(now), c.seed, c.meter)?;
     let start = c.reply.position();
     request.reply_header(picks.len(), &mut c.reply);
     let field_at = hash.indexed(now);
@@ -289,7 +289,7 @@ fn hrandfield(c: &mut Context<'_>) -> Result<(), Error> {
         if request.with_values {
             c.reply.bulk(value);
         }
-        check_length(c.reply.position() - start)?;
+        check_length(c.reply.position() - start, c.meter)?;
     }
     Ok(())
 }
@@ -304,7 +304,7 @@ fn hscan(c: &mut Context<'_>) -> Result<(), Error> {
     let (scan, only_fields) = ElementScan::parse_with(&c.args[3..], "novalues")?;
     let mut items = Vec::new();
     let next = hash.scan(cursor, scan.count, now, &mut |field, value| {
-        if scan.matches(field) {
+        if scan.takes(field, if only_fields { b"" } else { value }, c.meter) {
             items.push(field.to_vec());
             if !only_fields {
                 items.push(value.to_vec());

@@ -4,6 +4,7 @@
 //! an imported string is trusted until the next change.
 
 use crate::args::is;
+use crate::charges::contiguous;
 use crate::error::Error;
 use crate::execute::Context;
 use crate::spec::{self, Flags as F, Group, KeyFlags as K, Scope, Spec};
@@ -58,7 +59,7 @@ pub(crate) const SPECS: &[Spec] = &[
 
 /// The sketch at `key`, if it exists.
 fn sketch(c: &Context<'_>, key: &[u8]) -> Result<Option<Sketch>, Error> {
-    c.db.string(key)?.map(|value| Sketch::read(&value.bytes())).transpose()
+    c.db.string(key)?.map(|value| c.meter.within(|| Sketch::read(&contiguous(value, c.meter)?))).transpose()
 }
 
 fn pfadd(c: &mut Context<'_>) -> Result<(), Error> {

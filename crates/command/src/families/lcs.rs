@@ -1,10 +1,12 @@
 //! LCS: the longest common subsequence of two strings, by the textbook dynamic program.
 
 use crate::args::{integer, is};
+use crate::charges::contiguous;
 use crate::error::Error;
 use crate::execute::Context;
 use crate::families::strings::STRING_BYTES_MAX;
 use crate::spec::{self, Flags as F, Group, KeyFlags as K, Scope, Spec};
+use base::meter::Meter;
 
 /// This family's entries in the command table.
 pub(crate) const SPECS: &[Spec] = &[Spec::new(40, "lcs", -3, Group::String, Scope::Keys)
@@ -61,13 +63,13 @@ impl Options {
 fn lcs(c: &mut Context<'_>) -> Result<(), Error> {
     let string = |key| {
         c.db.string(key)
-            .map(|value| value.unwrap_or_default().bytes())
+            .map(Option::unwrap_or_default)
             .map_err(|_| Error::Other("ERR The specified keys must contain string values"))
     };
     let (a, b) = (string(c.args[1])?, string(c.args[2])?);
-    let (a, b) = (&*a, &*b);
+    let (a, b) = (&*contiguous(a, c.meter)?, &*contiguous(b, c.meter)?);
     let options = Options::parse(&c.args[3..])?;
-    let table = Table::new(a, b)?;
+    let table = Table::new(a, b, c.meter)?;
     if options.length {
         c.reply.count(u64::from(table.length()));
     } else if options.index {
@@ -110,7 +112,7 @@ struct Match {
 }
 
 impl Table {
-    fn new(a: &[u8], b: &[u8]) -> Result<Self, Error> {
+    fn new(a: &[u8], b: &[u8], meter: Meter<'_>) -> Result<Self, Error> {
         const TOO_LARGE: Error =
             Error::Other("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len");
         let width = b.len() + 1;
@@ -118,6 +120,7 @@ impl Table {
         if cells > STRING_BYTES_MAX / size_of::<u32>() {
             return Err(TOO_LARGE);
         }
+        meter.charge_work(cells * size_of::<u32>())?;
         let mut lengths = vec![0; cells];
         for (row, byte) in a.iter().enumerate() {
             let (above, below) = lengths[row * width..(row + 2) * width].split_at_mut(width);
@@ -182,7 +185,7 @@ mod tests {
     #[test]
     fn oversized_table_is_rejected_before_allocation() {
         let long = vec![b'x'; 1 << 16];
-        assert!(Table::new(&long, &long).is_err());
+        assert!(Table::new(&long, &long, Meter::NONE).is_err());
     }
 
     fn is_subsequence(part: &[u8], of: &[u8]) -> bool {
@@ -194,7 +197,7 @@ mod tests {
         #[test]
         fn sequence_is_longest_and_equals_the_matches(a in "[abc]{0,12}", b in "[abc]{0,12}") {
             let (a, b) = (a.as_bytes(), b.as_bytes());
-            let table = Table::new(a, b).expect("small");
+            let table = Table::new(a, b, Meter::NONE).expect("small");
             let sequence = table.sequence(a, b);
             prop_assert_eq!(sequence.len(), table.length() as usize);
             prop_assert!(is_subsequence(&sequence, a) && is_subsequence(&sequence, b));

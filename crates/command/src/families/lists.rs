@@ -287,14 +287,19 @@ fn take(c: &mut Context<'_>, key: &[u8], end: End, count: Option<usize>) -> Resu
         End::Right => (length - 1, Direction::Backward, length - taken),
     };
     if taken == 1 {
-        c.reply.bulk_or_null(list.get(from));
+        let element = list.get(from);
+        c.meter.charge_copy(element.map_or(0, <[u8]>::len))?;
+        c.reply.bulk_or_null(element);
     } else {
         let mut left = taken;
         list.walk(from, direction, &mut |_, element| {
-            c.reply.bulk(element);
+            if c.meter.charge_copy(element.len()).is_ok() {
+                c.reply.bulk(element);
+            }
             left -= 1;
             left > 0
         });
+        c.meter.check()?;
     }
     c.db.list_remove(key, first, taken)?;
     c.notify_removal(EventClass::List, end.pop_event(), key);
@@ -387,11 +392,12 @@ fn lrem(c: &mut Context<'_>) -> Result<(), Error> {
     let most = if count == 0 { u64::MAX } else { count.unsigned_abs() };
     let mut found = Vec::new();
     list.walk(from, direction, &mut |index, element| {
-        if element == wanted {
+        if element == wanted && c.meter.charge_work(size_of::<u64>()).is_ok() {
             found.push(index);
         }
         (found.len() as u64) < most
     });
+    c.meter.check()?;
     // Remove from the back so that earlier indexes stay valid, and adjacent elements together.
     found.sort_unstable();
     for run in found.chunk_by(|a, b| a + 1 == *b).rev() {
@@ -475,7 +481,7 @@ fn lpos(c: &mut Context<'_>) -> Result<(), Error> {
             if element == wanted {
                 match to_skip.checked_sub(1) {
                     Some(rest) => to_skip = rest,
-                    None => found.push(index),
+                    None => found.extend(c.meter.charge_work(size_of::<u64>()).is_ok().then_some(index)),
                 }
             }
             left -= 1;
@@ -511,7 +517,9 @@ fn move_element(c: &mut Context<'_>, from: End, to: End, block: Option<NilReply>
     };
     let target_length = c.db.list(target)?.map_or(0, |list| list.len());
     let index = if from == End::Left { 0 } else { list.len() - 1 };
-    let element = list.get(index).unwrap_or_default().to_vec();
+    let element = list.get(index).unwrap_or_default();
+    c.meter.charge_copy(element.len())?;
+    let element = element.to_vec();
     // Insert first: rotating a single-element list must not delete the key and lose its TTL.
     let at = if to == End::Left { 0 } else { target_length };
     c.db.list_insert(target, at, &[&element])?;

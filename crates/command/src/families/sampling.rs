@@ -8,6 +8,7 @@ use crate::args::{integer, is};
 use crate::error::Error;
 use crate::execute::REPLY_BYTES_MAX;
 use base::Rng;
+use base::meter::Meter;
 use resp::{Protocol, Writer};
 use std::collections::BTreeSet;
 
@@ -83,7 +84,12 @@ const ELEMENT_BYTES_MIN: u64 = 6;
 
 impl Sample {
     /// Samples as `request` specifies from `length` elements; `length` must not be zero.
-    pub(crate) fn new(request: &SampleRequest, length: usize, seed: u64) -> Result<Self, Error> {
+    pub(crate) fn new(
+        request: &SampleRequest,
+        length: usize,
+        seed: u64,
+        meter: Meter<'_>,
+    ) -> Result<Self, Error> {
         let rng = Rng::new(seed);
         match request.count {
             None => Ok(Sample::Repeated { rng, length: length as u64, left: 1 }),
@@ -95,7 +101,10 @@ impl Sample {
                 Ok(Sample::Repeated { rng, length: length as u64, left: picks as usize })
             }
             Some(count) => Ok(match usize::try_from(count) {
-                Ok(count) if count < length => Sample::Distinct(distinct(rng, count, length).into_iter()),
+                Ok(count) if count < length => {
+                    meter.charge_elements(count)?;
+                    Sample::Distinct(distinct(rng, count, length).into_iter())
+                }
                 _ => Sample::All(0..length),
             }),
         }
@@ -142,7 +151,7 @@ mod tests {
 
     fn picks(count: i64, length: usize, seed: u64) -> Vec<usize> {
         let request = SampleRequest { count: Some(count), with_values: false };
-        Sample::new(&request, length, seed).expect("it is no huge count").collect()
+        Sample::new(&request, length, seed, Meter::NONE).expect("it is no huge count").collect()
     }
 
     #[test]
@@ -170,6 +179,6 @@ mod tests {
     #[test]
     fn oversized_count_is_rejected_before_sampling() {
         let request = SampleRequest { count: Some(-1_000_000_000), with_values: false };
-        assert!(matches!(Sample::new(&request, 3, 1), Err(Error::ReplyTooLong)));
+        assert!(matches!(Sample::new(&request, 3, 1, Meter::NONE), Err(Error::ReplyTooLong)));
     }
 }

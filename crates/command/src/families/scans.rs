@@ -4,6 +4,7 @@ use crate::args::{integer, is};
 use crate::error::Error;
 use crate::glob;
 use crate::scatter::{SCAN_COUNT, SCAN_COUNT_MAX, reply_keys};
+use base::meter::Meter;
 use resp::Writer;
 use resp::number::IntegerText;
 
@@ -60,9 +61,10 @@ impl<'a> ElementScan<'a> {
         }
     }
 
-    /// True if the element passes MATCH.
-    pub(crate) fn matches(&self, element: &[u8]) -> bool {
+    /// Whether an element passes MATCH, and `meter` allows a copy of it and of its value.
+    pub(crate) fn takes(&self, element: &[u8], value: &[u8], meter: Meter<'_>) -> bool {
         self.pattern.is_none_or(|pattern| glob::matches(pattern, element))
+            && meter.charge_copy(element.len() + value.len()).is_ok()
     }
 }
 

@@ -5,6 +5,7 @@
 //! return the same member.
 
 use crate::args::{at_least, is};
+use crate::charges::charge_stored;
 use crate::copies::Copies;
 use crate::error::Error;
 use crate::execute::{Context, check_length};
@@ -13,6 +14,7 @@ use crate::families::scans::{ElementScan, reply_page};
 use crate::spec::{self, Flags as F, Group, KeyFlags as K, KeySpec, Scope, Spec};
 use base::database::sets::SetOperation;
 use base::database::{Database, EventClass, Set, WrongType};
+use base::meter::{Meter, Overdraft};
 use resp::Writer;
 use resp::number::parse_integer;
 
@@ -140,6 +142,9 @@ pub(crate) const SPECS: &[Spec] = &[
         .handler(sscan),
 ];
 
+/// The result of an operation on sets, which is charged as temporary data.
+type Members<'a> = Result<Vec<&'a [u8]>, Overdraft>;
+
 fn sadd(c: &mut Context<'_>) -> Result<(), Error> {
     let added = c.db.set_add(c.args[1], &c.args[2..])?;
     if added > 0 {
@@ -230,9 +235,9 @@ fn spop(c: &mut Context<'_>) -> Result<(), Error> {
         }
         return Ok(());
     };
-    let picks = Sample::new(&SampleRequest { count, with_values: false }, set.len(), c.seed)?;
-    let members: Vec<Vec<u8>> = picks.filter_map(|index| set.get(index)).map(<[u8]>::to_vec).collect();
-    let members: Vec<&[u8]> = members.iter().map(|member| &member[..]).collect();
+    let picks = Sample::new(&SampleRequest { count, with_values: false }, set.len(), c.seed, c.meter)?;
+    let members = Copies::of(picks.filter_map(|index| set.get(index)), c.meter)?;
+    let members: Vec<&[u8]> = members.iter().collect();
     if count.is_some() {
         c.reply.set(members.len());
     }
@@ -253,11 +258,11 @@ fn srandmember(c: &mut Context<'_>) -> Result<(), Error> {
         return Ok(());
     };
     let start = c.reply.position();
-    let picks = Sample::new(&request, set.len(), c.seed)?;
+    let picks = Sample::new(&request, set.len(), c.seed, c.meter)?;
     request.reply_header(picks.len(), &mut c.reply);
     for member in picks.filter_map(|index| set.get(index)) {
         c.reply.bulk(member);
-        check_length(c.reply.position() - start)?;
+        check_length(c.reply.position() - start, c.meter)?;
     }
     Ok(())
 }
@@ -282,26 +287,27 @@ fn smove(c: &mut Context<'_>) -> Result<(), Error> {
 }
 
 /// The result of a set operation. Missing keys count as empty sets.
-fn result<'a>(operation: SetOperation, sets: &[Option<&'a dyn Set>]) -> Vec<&'a [u8]> {
+fn result<'a>(operation: SetOperation, sets: &[Option<&'a dyn Set>], meter: Meter<'_>) -> Members<'a> {
     match operation {
-        SetOperation::Union => union(sets),
-        SetOperation::Intersection => intersection(sets, usize::MAX),
-        SetOperation::Difference => difference(sets),
+        SetOperation::Union => union(sets, meter),
+        SetOperation::Intersection => intersection(sets, usize::MAX, meter),
+        SetOperation::Difference => difference(sets, meter),
     }
 }
 
 /// The first `limit` members of the intersection.
-fn intersection<'a>(sets: &[Option<&'a dyn Set>], limit: usize) -> Vec<&'a [u8]> {
-    let Some(mut sets) = sets.iter().copied().collect::<Option<Vec<_>>>() else { return Vec::new() };
+fn intersection<'a>(sets: &[Option<&'a dyn Set>], limit: usize, meter: Meter<'_>) -> Members<'a> {
+    let Some(mut sets) = sets.iter().copied().collect::<Option<Vec<_>>>() else { return Ok(Vec::new()) };
     sets.sort_by_key(|set| set.len());
-    let Some((smallest, others)) = sets.split_first() else { return Vec::new() };
-    select(*smallest, limit, |member| others.iter().all(|set| set.contains(member)))
+    let Some((smallest, others)) = sets.split_first() else { return Ok(Vec::new()) };
+    select(*smallest, limit, meter, |member| others.iter().all(|set| set.contains(member)))
 }
 
-fn union<'a>(sets: &[Option<&'a dyn Set>]) -> Vec<&'a [u8]> {
+fn union<'a>(sets: &[Option<&'a dyn Set>], meter: Meter<'_>) -> Members<'a> {
     let mut distinct = Vec::new();
     let mut compact_at = 0;
     for (index, set) in sets.iter().enumerate() {
+        meter.within(|| meter.charge_elements(distinct.len() + set.map_or(0, Set::len)))?;
         distinct.extend(set.map(Set::members).unwrap_or_default());
         // Not only at the end, so that memory follows the result even if a key is given many times.
         if distinct.len() > compact_at || index + 1 == sets.len() {
@@ -310,25 +316,26 @@ fn union<'a>(sets: &[Option<&'a dyn Set>]) -> Vec<&'a [u8]> {
             compact_at = 2 * distinct.len();
         }
     }
-    distinct
+    meter.charge_elements(distinct.len()).map(|()| distinct)
 }
 
-fn difference<'a>(sets: &[Option<&'a dyn Set>]) -> Vec<&'a [u8]> {
-    let Some((Some(first), others)) = sets.split_first() else { return Vec::new() };
-    select(*first, usize::MAX, |member| !others.iter().flatten().any(|set| set.contains(member)))
+fn difference<'a>(sets: &[Option<&'a dyn Set>], meter: Meter<'_>) -> Members<'a> {
+    let Some((Some(first), others)) = sets.split_first() else { return Ok(Vec::new()) };
+    select(*first, usize::MAX, meter, |member| !others.iter().flatten().any(|set| set.contains(member)))
 }
 
 /// The first `limit` members that satisfy `keep`.
-fn select(set: &dyn Set, limit: usize, keep: impl Fn(&[u8]) -> bool) -> Vec<&[u8]> {
+fn select<'a>(set: &'a dyn Set, limit: usize, meter: Meter<'_>, keep: impl Fn(&[u8]) -> bool) -> Members<'a> {
     let (mut at, mut kept) = (0, Vec::new());
     set.walk(&mut |member| {
-        if keep(member) {
+        if keep(member) && meter.charge_elements(1).is_ok() {
             kept.push(at);
         }
         at += 1;
         kept.len() < limit
     });
-    kept.into_iter().filter_map(|index| set.get(index)).collect()
+    meter.check()?;
+    Ok(kept.into_iter().filter_map(|index| set.get(index)).collect())
 }
 
 /// The sets at `keys`. Every key is type-checked before anything is computed.
@@ -338,7 +345,7 @@ fn sets_at<'a>(db: &'a dyn Database, keys: &[&[u8]]) -> Result<Vec<Option<&'a dy
 
 /// Replies with the result of a set operation.
 fn combine(c: &mut Context<'_>, operation: SetOperation) -> Result<(), Error> {
-    let members = result(operation, &sets_at(c.db, &c.args[1..])?);
+    let members = result(operation, &sets_at(c.db, &c.args[1..])?, c.meter)?;
     c.reply.set(members.len());
     let walk = |visit: &mut dyn FnMut(&[u8]) -> bool| {
         members.iter().all(|member| visit(member));
@@ -354,15 +361,19 @@ fn store(c: &mut Context<'_>, operation: SetOperation, event: &'static str) -> R
     let (target, sources) = (c.args[1], &c.args[2..]);
     let before = c.overwritten_kind(target);
     let sets = sets_at(c.db, sources)?;
+    if c.meter.is_on() {
+        c.meter.within(|| charge_stored(result(operation, &sets, c.meter)?.into_iter(), c.meter))?;
+    }
     let (count, replaced) =
         if sets.iter().flatten().map(|set| set.len()).sum::<usize>() < COMBINED_IN_PLACE_MIN {
-            let members = result(operation, &sets).into_iter().collect();
+            let members = Copies::of(result(operation, &sets, c.meter)?.into_iter(), c.meter)?;
             replace(c.db, target, &members)?
         } else {
             match c.db.set_store(target, operation, sources) {
                 Some(stored) => stored,
                 None => {
-                    let members = result(operation, &sets_at(c.db, sources)?).into_iter().collect();
+                    let members = result(operation, &sets_at(c.db, sources)?, c.meter)?;
+                    let members = Copies::of(members.into_iter(), c.meter)?;
                     replace(c.db, target, &members)?
                 }
             }
@@ -406,7 +417,7 @@ fn sintercard(c: &mut Context<'_>) -> Result<(), Error> {
         return Err(Error::Syntax);
     }
     let limit = if limit == 0 { usize::MAX } else { limit };
-    let count = intersection(&sets_at(c.db, keys)?, limit).len();
+    let count = intersection(&sets_at(c.db, keys)?, limit, c.meter)?.len();
     c.reply.count(count as u64);
     Ok(())
 }
@@ -420,7 +431,7 @@ fn sscan(c: &mut Context<'_>) -> Result<(), Error> {
     let scan = ElementScan::parse(&c.args[3..])?;
     let mut found = Vec::new();
     let next = set.scan(cursor, scan.count, &mut |member| {
-        if scan.matches(member) {
+        if scan.takes(member, b"", c.meter) {
             found.push(member.to_vec());
         }
     });

@@ -4,14 +4,18 @@
 //! before the command runs, and the handler reads only the database in its context. So the gateway sends the
 //! command to a single shard only if all keys that the patterns can name lie there.
 
+use crate::families::strings::write_string;
+use base::meter::Meter;
+
 use crate::args::{float, integer, is};
+use crate::charges::{charge_stored, contiguous};
 use crate::copies::Copies;
 use crate::error::Error;
 use crate::execute::{Context, check_length};
 use crate::spec::{self, Begin, Categories, Flags as F, Group, KeyFlags as K, KeySpec, Keys, Scope, Spec};
 use base::database::StringRef;
 use base::database::{Database, EventClass, Kind, List, Set, SortedSet};
-use std::borrow::Cow;
+
 use std::cmp::Ordering;
 
 const fn sort(id: u16, name: &'static str, keys: &'static [KeySpec]) -> Spec {
@@ -129,7 +133,7 @@ pub(crate) fn external_key_option(args: &[&[u8]]) -> Option<&'static str> {
 
 /// Resolves `pattern` for `element`: the element itself for `#`, otherwise the string at the substituted key,
 /// or the hash field after `->`. A pattern without `*` yields `None`.
-fn look_up<'a>(db: &'a dyn Database, pattern: &[u8], element: &'a [u8]) -> Option<Cow<'a, [u8]>> {
+fn look_up<'a>(db: &'a dyn Database, pattern: &[u8], element: &'a [u8]) -> Option<StringRef<'a>> {
     if pattern == b"#" {
         return Some(element.into());
     }
@@ -143,8 +147,8 @@ fn look_up<'a>(db: &'a dyn Database, pattern: &[u8], element: &'a [u8]) -> Optio
     let key = [prefix, element, suffix].concat();
     // A key of another type counts as missing.
     match field {
-        Some(field) => db.hash(&key).ok()??.get(field, db.now()).map(Cow::from),
-        None => db.string(&key).ok()?.map(StringRef::bytes),
+        Some(field) => db.hash(&key).ok()??.get(field, db.now()).map(StringRef::from),
+        None => db.string(&key).ok()?,
     }
 }
 
@@ -208,16 +212,24 @@ impl<'a> Source<'a> {
 }
 
 /// Sorts bytewise, by the elements or by their BY values. Missing values sort first.
-fn sort_by_bytes(db: &dyn Database, elements: &mut [&[u8]], by: Option<&[u8]>, descending: bool) {
+fn sort_by_bytes(
+    db: &dyn Database,
+    elements: &mut [&[u8]],
+    by: Option<&[u8]>,
+    descending: bool,
+    meter: Meter<'_>,
+) -> Result<(), Error> {
     match by {
         None => elements.sort_unstable_by(|a, b| directed(a.cmp(b), descending)),
         Some(by) => {
-            let mut keyed: Vec<_> =
-                elements.iter().map(|element| (look_up(db, by, element), *element)).collect();
+            let key_of = |element| look_up(db, by, element).map(|key| contiguous(key, meter)).transpose();
+            let keyed = elements.iter().map(|element| key_of(element).map(|key| (key, *element)));
+            let mut keyed = keyed.collect::<Result<Vec<_>, _>>()?;
             keyed.sort_by(|(a, _), (b, _)| directed(a.cmp(b), descending));
             keyed.iter().zip(elements).for_each(|((_, element), slot)| *slot = element);
         }
     }
+    Ok(())
 }
 
 /// Sorts numerically, by the elements or by their BY values. Missing values count as zero, and ties are
@@ -227,12 +239,16 @@ fn sort_by_number(
     elements: &mut [&[u8]],
     by: Option<&[u8]>,
     descending: bool,
+    meter: Meter<'_>,
 ) -> Result<(), Error> {
     let score = |element: &[u8]| match by {
         None => number(element),
-        Some(by) => look_up(db, by, element).map_or(Some(0.0), |text| number(&text)),
+        Some(by) => look_up(db, by, element).map_or(Some(0.0), |text| {
+            meter.within(|| contiguous(text, meter).map(|text| number(&text))).ok()?
+        }),
     };
     let scored: Option<Vec<_>> = elements.iter().map(|element| Some((score(element)?, *element))).collect();
+    meter.check()?;
     let mut scored = scored.ok_or(NOT_NUMBERS)?;
     scored.sort_by(|(a, left), (b, right)| {
         let order = a.partial_cmp(b).unwrap_or(Ordering::Equal);
@@ -252,6 +268,7 @@ fn results<'a>(
     key: &[u8],
     options: &Options<'_>,
     in_script: bool,
+    meter: Meter<'_>,
 ) -> Result<Vec<&'a [u8]>, Error> {
     let source = Source::new(db, key)?;
     let length = source.len();
@@ -263,15 +280,17 @@ fn results<'a>(
     if !options.sorts() && !is_unordered {
         let backward = options.descending && matches!(source, Source::SortedSet(_) | Source::List(_));
         let index = |at: usize| if backward { length - 1 - at } else { at };
+        meter.charge_elements(window.len())?;
         return Ok(window.filter_map(|at| source.get(index(at))).collect());
     }
+    meter.charge_elements(length)?;
     let mut elements = source.elements();
     if is_unordered {
-        sort_by_bytes(db, &mut elements, None, options.descending);
+        sort_by_bytes(db, &mut elements, None, options.descending, meter)?;
     } else if options.alpha {
-        sort_by_bytes(db, &mut elements, options.by, options.descending);
+        sort_by_bytes(db, &mut elements, options.by, options.descending, meter)?;
     } else {
-        sort_by_number(db, &mut elements, options.by, options.descending)?;
+        sort_by_number(db, &mut elements, options.by, options.descending, meter)?;
     }
     elements.truncate(window.end);
     Ok(elements.split_off(window.start))
@@ -280,7 +299,7 @@ fn results<'a>(
 fn run(c: &mut Context<'_>, may_store: bool) -> Result<(), Error> {
     let options = Options::parse(c.args, may_store)?;
     let db: &dyn Database = c.db;
-    let elements = results(db, c.args[1], &options, c.in_script)?;
+    let elements = results(db, c.args[1], &options, c.in_script, c.meter)?;
     let get = if options.get.is_empty() { &[&b"#"[..]] } else { &options.get[..] };
     let found = elements.iter().flat_map(|element| get.iter().map(|pattern| look_up(db, pattern, element)));
     match options.store {
@@ -288,8 +307,8 @@ fn run(c: &mut Context<'_>, may_store: bool) -> Result<(), Error> {
             let start = c.reply.position();
             c.reply.array(elements.len() * get.len());
             for value in found {
-                c.reply.bulk_or_null(value.as_deref());
-                check_length(c.reply.position() - start)?;
+                write_string(&mut c.reply, value);
+                check_length(c.reply.position() - start, c.meter)?;
             }
             Ok(())
         }
@@ -297,10 +316,10 @@ fn run(c: &mut Context<'_>, may_store: bool) -> Result<(), Error> {
             let mut bytes = 0;
             let mut values = Copies::default();
             for value in found {
-                let value = value.as_deref().unwrap_or_default();
+                let value = value.unwrap_or_default();
                 bytes += value.len();
-                check_length(bytes)?;
-                values.push(value);
+                check_length(bytes, c.meter)?;
+                values.push(&c.meter.within(|| contiguous(value, c.meter))?, c.meter)?;
             }
             store(c, c.args[target], &values)
         }
@@ -309,6 +328,7 @@ fn run(c: &mut Context<'_>, may_store: bool) -> Result<(), Error> {
 
 /// Overwrites `target` with a list of `values`, or deletes it if there are none.
 fn store(c: &mut Context<'_>, target: &[u8], values: &Copies) -> Result<(), Error> {
+    charge_stored(values.iter(), c.meter)?;
     let values: Vec<&[u8]> = values.iter().collect();
     let before = c.overwritten_kind(target);
     let replaced = c.db.remove(target);

@@ -10,6 +10,7 @@ use crate::families::sorted_ranges::store;
 use crate::families::sorted_sets::{normalize_zero, reply_member, reply_members, sorted_set};
 use crate::spec::{self, Flags as F, KeyFlags as K, KeySpec, Spec};
 use base::database::{Database, Direction, Kind, Set, SortedSet};
+use base::meter::{Meter, Overdraft};
 use twox_hash::XxHash3_64;
 
 /// The argument at `index` is the number of keys that follow.
@@ -230,7 +231,7 @@ fn options(args: &[&[u8]], operation: Operation, sets: usize, storing: bool) -> 
 /// Parses `args`, starting at numkeys, and computes the result in sorted-set order. Also returns whether
 /// WITHSCORES was given.
 fn result<'a>(
-    (db, dialect): (&'a dyn Database, Dialect),
+    (db, dialect, meter): (&'a dyn Database, Dialect, Meter<'_>),
     args: &[&[u8]],
     operation: Operation,
     storing: bool,
@@ -252,8 +253,11 @@ fn result<'a>(
         // Smallest set first, as in Redis: floating-point sums depend on the order.
         sources.sort_by_key(|source| source.members.len());
     }
+    if operation != Operation::Union {
+        meter.charge_elements(sources.first().map_or(0, |first| first.members.len()))?;
+    }
     let mut members = match operation {
-        Operation::Union => union(&sources, options.aggregate),
+        Operation::Union => union(&sources, options.aggregate, meter)?,
         Operation::Intersection => intersection(&sources, options.aggregate),
         Operation::Difference => difference(&sources),
     };
@@ -261,11 +265,16 @@ fn result<'a>(
     Ok((members, options.with_scores))
 }
 
-fn union<'a>(sources: &[Source<'a>], aggregate: Aggregate) -> Scored<'a> {
+fn union<'a>(
+    sources: &[Source<'a>],
+    aggregate: Aggregate,
+    meter: Meter<'_>,
+) -> Result<Scored<'a>, Overdraft> {
     // Sorting brings the scores of a member together. Hashes spare most comparisons of bytes.
     let mut all: Vec<((u64, &[u8]), f64)> = Vec::new();
     let mut compact_at = 0;
     for (index, source) in sources.iter().enumerate() {
+        meter.within(|| meter.charge_elements(all.len() + source.members.len()))?;
         all.extend(source.members.all().into_iter().map(|(member, score)| {
             ((XxHash3_64::oneshot(member), member), normalize_score(aggregate.term(source.weight, score)))
         }));
@@ -283,7 +292,8 @@ fn union<'a>(sources: &[Source<'a>], aggregate: Aggregate) -> Scored<'a> {
             compact_at = 2 * all.len();
         }
     }
-    all.into_iter().map(|((_, member), score)| (member, score)).collect()
+    meter.charge_elements(all.len())?;
+    Ok(all.into_iter().map(|((_, member), score)| (member, score)).collect())
 }
 
 fn intersection<'a>(sources: &[Source<'a>], aggregate: Aggregate) -> Scored<'a> {
@@ -308,7 +318,7 @@ fn difference<'a>(sources: &[Source<'a>]) -> Scored<'a> {
 }
 
 fn reply(c: &mut Context<'_>, operation: Operation, command: &'static str) -> Result<(), Error> {
-    let (members, with_scores) = result((c.db, c.dialect), &c.args[1..], operation, false, command)?;
+    let (members, with_scores) = result((c.db, c.dialect, c.meter), &c.args[1..], operation, false, command)?;
     reply_members(&mut c.reply, members.len(), with_scores);
     for (member, score) in &members {
         reply_member(&mut c.reply, member, with_scores.then_some(*score));
@@ -317,8 +327,8 @@ fn reply(c: &mut Context<'_>, operation: Operation, command: &'static str) -> Re
 }
 
 fn put(c: &mut Context<'_>, operation: Operation, command: &'static str) -> Result<(), Error> {
-    let (members, _) = result((c.db, c.dialect), &c.args[2..], operation, true, command)?;
-    let copies: Copies = members.iter().map(|(member, _)| *member).collect();
+    let (members, _) = result((c.db, c.dialect, c.meter), &c.args[2..], operation, true, command)?;
+    let copies = Copies::of(members.iter().map(|(member, _)| *member), c.meter)?;
     let members: Scored<'_> = copies.iter().zip(members.iter().map(|(_, score)| *score)).collect();
     store(c, c.args[1], &members, command)
 }

@@ -71,11 +71,15 @@ fn take(c: &mut Context<'_>, key: &[u8], end: End, count: usize) -> Result<Score
         };
         if count > 0 {
             set.walk(rank, direction, &mut |member, score| {
+                if c.meter.charge_copy(member.len()).is_err() {
+                    return false;
+                }
                 members.push((member.to_vec(), score));
                 members.len() < count
             });
         }
     }
+    c.meter.check()?;
     let removed: Vec<_> = members.iter().map(|(member, _)| &member[..]).collect();
     if !removed.is_empty() {
         c.db.sorted_set_remove(key, &removed)?;

@@ -4,6 +4,7 @@
 //! traversed.
 
 use crate::args::{integer, is};
+use crate::charges::charge_stored;
 use crate::copies::Copies;
 use crate::error::Error;
 use crate::execute::Context;
@@ -285,10 +286,10 @@ fn zrangestore(c: &mut Context<'_>) -> Result<(), Error> {
     let (mut members, mut scores) = (Copies::default(), Vec::new());
     if let Some(set) = c.db.sorted_set(c.args[2])? {
         visit(set, request.plan(set), request.direction, &mut |member, score| {
-            members.push(member);
-            scores.push(score);
+            scores.extend(members.push(member, c.meter).is_ok().then_some(score));
         });
     }
+    c.meter.check()?;
     store(c, c.args[1], &members.iter().zip(scores).collect::<Vec<_>>(), "zrangestore")
 }
 
@@ -299,6 +300,7 @@ pub(crate) fn store(
     members: &[(&[u8], f64)],
     event: &'static str,
 ) -> Result<(), Error> {
+    charge_stored(members.iter().map(|(member, _)| *member), c.meter)?;
     let before = c.overwritten_kind(key);
     let existed = c.db.remove(key);
     if !members.is_empty() {
@@ -323,18 +325,19 @@ fn count(c: &mut Context<'_>, by: By) -> Result<(), Error> {
 fn remove(c: &mut Context<'_>, by: By, event: &'static str) -> Result<(), Error> {
     let key = c.args[1];
     let bounds = Bounds::parse(by, c.args[2], c.args[3])?;
-    let mut members = Vec::new();
+    let mut members = Copies::default();
     if let Some(set) = c.db.sorted_set(key)? {
         let range = bounds.ranks(set, Direction::Forward);
         visit(set, (range.start, range.len()), Direction::Forward, &mut |member, _| {
-            members.push(member.to_vec());
+            _ = members.push(member, c.meter);
         });
     }
-    let removed: Vec<_> = members.iter().map(|member| &member[..]).collect();
+    c.meter.check()?;
+    let removed: Vec<_> = members.iter().collect();
     if !removed.is_empty() {
         c.db.sorted_set_remove(key, &removed)?;
         c.notify_removal(EventClass::SortedSet, event, key);
     }
-    c.reply.count(members.len() as u64);
+    c.reply.count(removed.len() as u64);
     Ok(())
 }

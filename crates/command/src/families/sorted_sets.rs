@@ -336,13 +336,13 @@ fn zrandmember(c: &mut Context<'_>) -> Result<(), Error> {
         request.reply_empty(&mut c.reply);
         return Ok(());
     };
-    let picks = Sample::new(&request, set.len(), c.seed)?;
+    let picks = Sample::new(&request, set.len(), c.seed, c.meter)?;
     let start = c.reply.position();
     request.reply_header(picks.len(), &mut c.reply);
     for rank in picks {
         let (member, score) = set.at(rank).unwrap_or_default();
         reply_member(&mut c.reply, member, request.with_values.then_some(score));
-        check_length(c.reply.position() - start)?;
+        check_length(c.reply.position() - start, c.meter)?;
     }
     Ok(())
 }
@@ -359,7 +359,7 @@ fn zscan(c: &mut Context<'_>) -> Result<(), Error> {
     }
     let mut items = Vec::new();
     let next = set.scan(cursor, scan.count, &mut |member, score| {
-        if scan.matches(member) {
+        if scan.takes(member, b"", c.meter) {
             items.push(member.to_vec());
             if !without_scores {
                 let mut text = Vec::new();

@@ -2,6 +2,7 @@
 //!
 //! SET and GET are the hottest commands: their handlers borrow everything and don't allocate.
 
+use base::meter::Meter;
 use std::ops::Range;
 
 use crate::Dialect;
@@ -117,12 +118,23 @@ pub(crate) const SPECS: &[Spec] = &[
 ];
 
 #[inline]
-fn write_string(reply: &mut Writer<'_>, value: Option<StringRef<'_>>) {
+pub(super) fn write_string(reply: &mut Writer<'_>, value: Option<StringRef<'_>>) {
     match value {
         None => reply.null(),
         Some(StringRef::Contiguous(bytes)) => reply.bulk(bytes),
         Some(paged) => reply.bulk_of_pieces(paged.len(), paged.pieces(0..paged.len())),
     }
+}
+
+/// Charges and writes the value that a write returns.
+fn write_old_string(
+    reply: &mut Writer<'_>,
+    value: Option<StringRef<'_>>,
+    meter: Meter<'_>,
+) -> Result<(), Error> {
+    meter.charge_copy(value.map_or(0, StringRef::len))?;
+    write_string(reply, value);
+    Ok(())
 }
 
 fn get(c: &mut Context<'_>) -> Result<(), Error> {
@@ -276,9 +288,10 @@ fn set(c: &mut Context<'_>) -> Result<(), Error> {
     let applies = if get || comparison.is_some() {
         let value = c.db.string(key)?;
         if get {
-            write_string(&mut c.reply, value);
+            write_old_string(&mut c.reply, value, c.meter)?;
         }
-        comparison.map_or(Ok(condition.holds(|| value.is_some())), |comparison| comparison.holds(value))?
+        comparison
+            .map_or(Ok(condition.holds(|| value.is_some())), |comparison| comparison.holds(value, c.meter))?
     } else {
         condition.holds(|| c.db.kind(key).is_some())
     };
@@ -306,14 +319,14 @@ pub(super) fn put(c: &mut Context<'_>, key: &[u8], value: &[u8], expiry: Expiry)
 
 fn getset(c: &mut Context<'_>) -> Result<(), Error> {
     let value = c.db.string(c.args[1])?;
-    write_string(&mut c.reply, value);
+    write_old_string(&mut c.reply, value, c.meter)?;
     put(c, c.args[1], c.args[2], Expiry::Clear);
     Ok(())
 }
 
 fn getdel(c: &mut Context<'_>) -> Result<(), Error> {
     let value = c.db.string(c.args[1])?;
-    write_string(&mut c.reply, value);
+    write_old_string(&mut c.reply, value, c.meter)?;
     if value.is_some() {
         c.db.remove(c.args[1]);
         c.db.notify(EventClass::Generic, "del", c.args[1]);
@@ -338,7 +351,7 @@ fn getex(c: &mut Context<'_>) -> Result<(), Error> {
         return Ok(());
     };
     let until = ttl.at(c.db.now(), "getex")?;
-    write_string(&mut c.reply, Some(value));
+    write_old_string(&mut c.reply, Some(value), c.meter)?;
     let is_volatile = matches!(c.db.expires_at(key), Some(Some(_)));
     match until {
         Some(until) => set_and_notify(c, key, until),
@@ -464,6 +477,7 @@ fn setrange(c: &mut Context<'_>) -> Result<(), Error> {
         before
     } else {
         check_length(offset, part.len())?;
+        c.meter.charge_growth(offset.saturating_sub(before))?;
         let length = c.db.splice_string(key, offset, part)?;
         c.db.notify(EventClass::String, "setrange", key);
         length

@@ -36,6 +36,7 @@ use storage::{DiskRequest, SnapshotId};
 
 mod barrier;
 mod diskless;
+mod memory;
 mod remote_snapshot;
 mod stalls;
 
@@ -160,7 +161,7 @@ impl Export {
                         Stage::OnDisk { id, chunks: replica.snapshot().chunks.len() as u32 };
                 } else if !replica.is_writing_snapshot(id) {
                     return Err(format!(
-                        "the snapshot of {group} was abandoned, for a flush, for lack of disk space or for one from its leader; retry"
+                        "the snapshot of {group} was abandoned, for a split, for lack of disk space or for one from its leader; retry"
                     ));
                 }
             }
@@ -523,8 +524,9 @@ impl Exporter<'_> {
             return self.fail_export(export_id, b"-ERR a chunk of a snapshot can't be read\r\n");
         };
         if let Err(why) = export.convert(&chunk, self.env.wall()).and_then(|()| export.queue_converted()) {
-            self.fail_export(export_id, format!("-ERR {why}\r\n").as_bytes());
+            return self.fail_export(export_id, format!("-ERR {why}\r\n").as_bytes());
         }
+        self.check_memory(export_id);
     }
 
     fn end_export(&mut self, export_id: u64) {

@@ -269,14 +269,17 @@ impl Exporter<'_> {
         }
         self.stream.streamed_bytes += output.bytes.len() as u64;
         (self.stream.selected, self.stream.streamed_at) = (output.selected, self.env.now());
-        self.stream.backlog.append(output, self.raft.view().attached.backlog_bytes);
+        // Under a memory cap, the backlog and the followers' buffers share the allowance of one request.
+        let buffers = 1 + self.stream.followers.len();
+        let room_bytes = self.raft.allowance(self.env).map_or(usize::MAX, |it| it.work_bytes / buffers);
+        self.stream.backlog.append(output, self.raft.view().attached.backlog_bytes.min(room_bytes));
         for client in Vec::from_iter(self.stream.followers.keys().copied()) {
             let has_snapshot = self.stream.followers.get(&client).is_some_and(|it| !it.awaits_snapshot());
             if has_snapshot && self.stop_unless_supported(client, &output.needs) {
                 continue;
             }
             let Some(follower) = self.stream.followers.get_mut(&client) else { continue };
-            if let Err(why) = follower.buffer(output, applied) {
+            if let Err(why) = follower.buffer(output, applied, room_bytes) {
                 self.drop_follower(client, &why);
             } else if matches!(follower.state, State::Online)
                 && let Some(connection) = self.connections.find_open(client)

@@ -6,6 +6,7 @@
 use super::{Alphabet, BadPath, Condition, Match, Pattern, Segment, Selector, Term};
 use crate::are_equal;
 use base::database::documents::{Content, NODE_BYTES, Node, Number};
+use base::meter::Meter;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -23,20 +24,22 @@ pub(super) fn select<'a>(
     segments: &[Segment],
     root: &'a dyn Node,
     alphabet: Alphabet,
+    meter: Meter<'_>,
 ) -> Result<Vec<Match<'a>>, BadPath> {
     let steps_left = STEPS_MIN + STEPS_PER_BYTE * root.size();
-    Search { root, alphabet, patterns: BTreeMap::new(), steps_left }.follow(segments, root)
+    Search { root, alphabet, patterns: BTreeMap::new(), steps_left, meter }.follow(segments, root)
 }
 
-struct Search<'a> {
+struct Search<'a, 'm> {
     root: &'a dyn Node,
     alphabet: Alphabet,
     /// The patterns from the document that have been compiled, by their texts.
     patterns: BTreeMap<Vec<u8>, Option<Rc<Pattern>>>,
     steps_left: u64,
+    meter: Meter<'m>,
 }
 
-impl<'a> Search<'a> {
+impl<'a> Search<'a, '_> {
     fn follow(&mut self, segments: &[Segment], node: &'a dyn Node) -> Result<Vec<Match<'a>>, BadPath> {
         let mut matches = vec![Match { at: Vec::new(), node }];
         for segment in segments {
@@ -64,6 +67,7 @@ impl<'a> Search<'a> {
         }
         for (rank, node) in self.selected(&segment.selector, node)? {
             self.charge(MATCH_STEPS + at.len())?;
+            self.meter.charge_copy(size_of_val(&at[..]) + size_of::<usize>()).map_err(BadPath::Overdraft)?;
             matches.push(Match { at: [at, &[rank][..]].concat(), node });
         }
         if segment.descends {
@@ -89,6 +93,8 @@ impl<'a> Search<'a> {
         };
         let element = |rank| Some((rank, node.child(rank).filter(|_| rank < count)?));
         let children = || node.children().map(|(_, child)| child).enumerate();
+        let meter = self.meter;
+        let charge = |count: usize| meter.charge_elements(count).map_err(BadPath::Overdraft);
         Ok(match selector {
             Selector::Names(names) => {
                 self.charge(names.len())?;
@@ -99,13 +105,21 @@ impl<'a> Search<'a> {
                 indexes.iter().filter_map(|index| element(rank_of(*index))).collect()
             }
             Selector::Slice { start, end, step } => {
-                (rank_of(*start)..rank_of(*end)).step_by(*step).filter_map(element).collect()
+                let ranks = (rank_of(*start)..rank_of(*end)).step_by(*step);
+                charge(ranks.len())?;
+                ranks.filter_map(element).collect()
             }
-            Selector::All => children().collect(),
+            Selector::All => {
+                charge(node.count())?;
+                children().collect()
+            }
             Selector::Filter(condition) => {
                 let mut kept = Vec::new();
                 for (rank, child) in children() {
-                    kept.extend(self.holds(condition, child)?.then_some((rank, child)));
+                    if meter.within(|| self.holds(condition, child))? {
+                        charge(1)?;
+                        kept.push((rank, child));
+                    }
                 }
                 kept
             }

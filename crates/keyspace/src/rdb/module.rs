@@ -61,7 +61,7 @@ fn read_document(version: u64, from: &mut &[u8]) -> Result<Json, BadValue> {
     }
     document.map_err(|error| match error {
         BadJson::Syntax(_) => BadValue::Malformed("a document that isn't JSON"),
-        BadJson::TooDeep | BadJson::TooLarge => BadValue::Module,
+        BadJson::TooDeep | BadJson::TooLarge | BadJson::Overdraft(_) => BadValue::Module,
     })
 }
 

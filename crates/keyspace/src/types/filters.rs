@@ -10,6 +10,7 @@ use crate::part::Cursor;
 use crate::position::MemberOrder;
 use crate::rdb::{FilterPart, Value, filter};
 use crate::view::View;
+use base::database::filters::CHUNK_BYTES_MAX;
 use base::database::filters::{
     FILTER_BYTES_MAX, FilterEdit, FilterError, FilterInfo, FilterOptions, LayerInfo,
 };
@@ -23,8 +24,6 @@ type Bits = PagedBytes<{ if cfg!(test) { 24 } else { 1024 } }>;
 const SEED: u64 = 0xc6a4_a793_5bd1_e995;
 /// The square of ln 2, with the digits that Redis uses.
 const LN_2_SQUARED: f64 = 0.480_453_013_918_201;
-/// The most bytes in a chunk of BF.SCANDUMP.
-const CHUNK_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FilterValue {

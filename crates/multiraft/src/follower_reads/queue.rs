@@ -273,17 +273,16 @@ impl Replica {
         cx.shared.record_slow(cx.env, self.group, waiter, query, &events);
         let time =
             if base::bug!(self.machine.bugs().reads.uses_own_clock) { cx.env.wall() } else { point.time };
-        let (seed, bytes_max) = (cx.env.rng().next_u64(), cx.env.config().inline_work_bytes_max);
+        let (input, bytes_max) = (cx.shared.read_input(cx.env, time), cx.env.config().inline_work_bytes_max);
         if start_if_cold(&mut self.machine, cx, (self.group, Reader::Waiter(waiter)), op, time) {
             base::mark!("cold_read_at_follower");
         } else if self.machine.is_long_command(read, bytes_max)
-            && let Some(fork) =
-                self.machine.fork_read(op, &Bytes::copy_from_slice(query), time, seed, bytes_max)
+            && let Some(fork) = self.machine.fork_read(op, &Bytes::copy_from_slice(query), input, bytes_max)
         {
             start_long_read(cx, self.group, waiter, LongWork::Read(waiter, fork));
         } else {
             let reads = &mut cx.shared.follower_reads;
-            self.machine.read(read, time, seed, &mut reads.reply);
+            self.machine.read(read, input, &mut reads.reply);
             cx.replies.reply(ticket, &reads.reply);
             reads.reply_bytes += reads.reply.len();
             reads.reply.clear();

@@ -95,7 +95,7 @@ impl MultiRaft {
         env.counters_mut().stale_reads += 1;
         self.shared.follower_reads.busy.insert(grant.group);
         replica.begin_follower_reads(env, &self.shared);
-        replica.machine.read(read, grant.point.time, env.rng().next_u64(), out);
+        replica.machine.read(read, self.shared.read_input(env, grant.point.time), out);
         replica.end_follower_reads(env, &mut self.shared);
     }
 

@@ -4,11 +4,14 @@
 //! that must store it has no capacity; deletions are always admitted, so that space can be freed. Nothing
 //! here evicts, and `maxmemory` is enforced separately.
 
+use base::meter::Allowance;
+use shard::state_machine::ReadInput;
+
 use super::OVERSHOOT_BYTES_MAX;
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
 use crate::shared::{Context, Shared};
-use base::{DatabaseId, Duration, NodeId, Time};
+use base::{DatabaseId, Duration, NodeId, Time, UnixMillis};
 use bytes::Bytes;
 use catalog::state::databases::is_available;
 use env::Env;
@@ -107,6 +110,11 @@ impl MultiRaft {
 }
 
 impl MultiRaft {
+    /// The memory that one request may use on this node, if its memory is capped.
+    pub fn allowance(&self, env: &Env) -> Option<Allowance> {
+        self.shared.allowance(env)
+    }
+
     /// The bytes that transactions can copy beside this engine's data, if its memory is capped.
     pub fn copy_room_bytes(&self, env: &Env) -> Option<u64> {
         env.config().copy_room_bytes(self.shared.capped_bytes(env))
@@ -121,6 +129,17 @@ impl MultiRaft {
 }
 
 impl Shared {
+    #[inline]
+    pub(crate) fn allowance(&self, env: &Env) -> Option<Allowance> {
+        env.config().allowance(|| self.capped_bytes(env))
+    }
+
+    /// The inputs of a read that this node executes at the shard's `time`.
+    #[inline]
+    pub(crate) fn read_input(&self, env: &mut Env, time: UnixMillis) -> ReadInput {
+        ReadInput { time, seed: env.rng().next_u64(), allowance: self.allowance(env) }
+    }
+
     /// The bytes of data that this node may hold under its process's memory cap. An operator's `maxmemory`
     /// below the cap replaces it.
     pub(crate) fn memory_limit(&self, env: &Env) -> Option<u64> {

@@ -343,15 +343,15 @@ fn run_query(
             return None;
         }
         Some(op @ (Op::Command(_) | Op::Transaction(_))) => {
-            let (mut reply, seed) = (Vec::new(), cx.env.rng().next_u64());
+            let (mut reply, input) = (Vec::new(), cx.shared.read_input(cx.env, time));
             let bytes_max = cx.env.config().inline_work_bytes_max;
-            if let Some(fork) = machine.fork_read(&op, &read.query, time, seed, bytes_max) {
+            if let Some(fork) = machine.fork_read(&op, &read.query, input, bytes_max) {
                 start_long_read(cx, group, read.waiter, LongWork::Read(read.waiter, fork));
                 return None;
             }
             match &op {
-                Op::Transaction(transaction) => machine.read_transaction(transaction, time, seed, &mut reply),
-                command => machine.read(&command.commands()[0], time, seed, &mut reply),
+                Op::Transaction(transaction) => machine.read_transaction(transaction, input, &mut reply),
+                command => machine.read(&command.commands()[0], input, &mut reply),
             }
             Outcome::Done(reply.into())
         }
@@ -360,8 +360,8 @@ fn run_query(
             Outcome::Done(Bytes::from_static(ATTEMPT_REPLY))
         }
         Some(Op::Wakeup { invocation, .. }) => {
-            let (mut reply, seed) = (Vec::new(), cx.env.rng().next_u64());
-            machine.read_blocking(&invocation, true, time, seed, &mut reply);
+            let (mut reply, input) = (Vec::new(), cx.shared.read_input(cx.env, time));
+            machine.read_blocking(&invocation, true, input, &mut reply);
             Outcome::Done(reply.into())
         }
         // An empty catalog operation queries the applied index.
@@ -374,7 +374,15 @@ fn run_query(
         }
         Some(Op::Accumulator(job)) => Outcome::Done(machine.jobs().encode_accumulator(job).into()),
         Some(Op::Evaluate(evaluation)) => Outcome::Done(
-            machine.evaluate(&evaluation, time, cx.shared.encodings, cx.shared.event_classes).into(),
+            machine
+                .evaluate(
+                    &evaluation,
+                    time,
+                    cx.shared.encodings,
+                    cx.shared.event_classes,
+                    cx.shared.allowance(cx.env),
+                )
+                .into(),
         ),
         Some(Op::Fetch(wanted, _)) => {
             machine.fetch(&wanted, time).map_or_else(too_large, |values| Outcome::Fetched(Box::new(values)))

@@ -63,7 +63,7 @@ impl Replica {
             },
         );
         let result =
-            if is_cold { None } else { self.machine.read_part(query, time, cx.env.rng().next_u64()) };
+            if is_cold { None } else { self.machine.read_part(query, cx.shared.read_input(cx.env, time)) };
         cx.shared.collect_events(cx.env, &mut self.machine);
         if cx.env.tracer().is_on() {
             let key = TraceKey::Span(self.group, SpanId::Read(read));

@@ -153,8 +153,7 @@ pub(crate) fn start_if_cold(
     time: UnixMillis,
 ) -> bool {
     let read = machine.begin_cold_read(op, || ReadContext {
-        time,
-        seed: cx.env.rng().next_u64(),
+        input: cx.shared.read_input(cx.env, time),
         is_part: matches!(reader, Reader::Coordinator(..)),
         settings: (cx.shared.encodings, cx.shared.event_classes),
     });

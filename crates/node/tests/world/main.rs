@@ -22,6 +22,7 @@ mod blocking;
 /// Full disks and memory caps.
 mod capacity;
 /// Clock skew.
+mod charges;
 mod clocks;
 /// Replication, failover and membership.
 mod cluster;

@@ -2,6 +2,7 @@
 //! must reproduce the data, whichever command or node made the changes.
 
 /// The size of small changes to large values.
+mod capacity;
 mod costs;
 /// Exports that meet a full disk or a shard that can't serve.
 mod exports;

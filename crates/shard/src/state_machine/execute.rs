@@ -13,6 +13,7 @@ use crate::whole_shard::{part_of, run_alone, run_part};
 use crate::workspace::apply::apply_write_set;
 use base::UnixMillis;
 use base::codec::{Decode, Encode, Encoder};
+use base::meter::Meter;
 
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
@@ -29,21 +30,19 @@ impl StateMachine {
             let keys = self.apply_fence(*database, *number, *action);
             return self.reply.extend_from_slice(&keys.to_le_bytes());
         }
-        let available = self.available.as_deref_mut();
+        let (available, execution) = (self.available.as_deref_mut(), Execution::logged(self.time, seed));
         match (&mut self.state, op) {
             (State::Shard(keyspace), Op::Command(invocation)) => match fork {
                 Some(fork) => fork.join(keyspace, &mut self.reply),
                 // The reply carries any error; a failed command has changed nothing.
-                None => {
-                    _ = run_command(keyspace, available, invocation, false, self.time, seed, &mut self.reply)
-                }
+                None => _ = run_command(keyspace, available, invocation, false, execution, &mut self.reply),
             },
             (State::Shard(keyspace), Op::Wakeup { invocation, .. }) => {
                 if base::bug!(self.bugs.wakeups_run_twice) {
-                    let _ = run_command(keyspace, None, invocation, true, self.time, seed, &mut Vec::new());
+                    let _ = run_command(keyspace, None, invocation, true, execution, &mut Vec::new());
                 }
                 // The reply carries any error; a failed command has changed nothing.
-                let _ = run_command(keyspace, available, invocation, true, self.time, seed, &mut self.reply);
+                let _ = run_command(keyspace, available, invocation, true, execution, &mut self.reply);
             }
             (State::Shard(keyspace), Op::Expire(keys)) => {
                 let mut available = available;
@@ -152,8 +151,7 @@ impl StateMachine {
                 Attached { available, indexes: Some(&mut self.indexes) },
                 transaction,
                 true,
-                self.time,
-                seed,
+                Execution::logged(self.time, seed),
                 &mut self.reply,
             ),
         };
@@ -166,14 +164,30 @@ impl StateMachine {
     }
 }
 
+/// The inputs of a command or a transaction, besides its arguments and the data.
+#[derive(Clone, Copy)]
+pub(super) struct Execution<'a> {
+    /// The shard's time.
+    pub(super) now: UnixMillis,
+    /// The seed of its random choices.
+    pub(super) seed: u64,
+    pub(super) meter: Meter<'a>,
+}
+
+impl Execution<'_> {
+    /// The inputs of a logged operation. Its result must not depend on one node's memory, so it has no meter.
+    pub(super) fn logged(now: UnixMillis, seed: u64) -> Self {
+        Self { now, seed, meter: Meter::NONE }
+    }
+}
+
 /// Executes a command, on the CRDT store if its database is available.
 pub(super) fn run_command(
     keyspace: &mut Keyspace,
     available: Option<&mut CrdtState>,
     invocation: &Invocation<'_>,
     has_waited: bool,
-    now: UnixMillis,
-    seed: u64,
+    Execution { now, seed, meter }: Execution<'_>,
     to: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let Invocation { spec, database, ref args, .. } = *invocation;
@@ -185,7 +199,7 @@ pub(super) fn run_command(
     prefetch_command(keyspace, invocation);
     let mut run = |keyspace: &mut Keyspace| {
         let mut view = keyspace.database(database, now);
-        let mut context = command::Context { has_waited, ..invocation.context(&mut view, seed, to) };
+        let mut context = command::Context { has_waited, meter, ..invocation.context(&mut view, seed, to) };
         let result = command::run(spec, &mut context);
         if spec.is_readonly() {
             record_lookups(&mut view, spec, args);
@@ -216,8 +230,7 @@ pub(super) fn run_transaction(
     Attached { mut available, mut indexes }: Attached<'_>,
     transaction: &Transaction<'_>,
     alone: bool,
-    now: UnixMillis,
-    seed: u64,
+    Execution { now, seed, meter }: Execution<'_>,
     to: &mut Vec<u8>,
 ) -> bool {
     let unchanged = transaction.deadline.is_none_or(|deadline| now < deadline)
@@ -245,7 +258,14 @@ pub(super) fn run_transaction(
                 false => run_part(invocation, &database, seed, None, to),
             }
         } else {
-            let _ = run_command(keyspace, available.as_deref_mut(), invocation, false, now, seed, to);
+            let _ = run_command(
+                keyspace,
+                available.as_deref_mut(),
+                invocation,
+                false,
+                Execution { now, seed, meter },
+                to,
+            );
         }
         // Replies are bounded far below 4 GiB.
         let length = (to.len() - length_at - 4) as u32;

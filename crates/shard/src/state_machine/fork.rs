@@ -6,15 +6,15 @@
 //!
 //! Invariant: the state and the replies don't depend on whether an operation was forked.
 
-use super::StateMachine;
 use super::execute::{Attached, run_command, run_transaction};
+use super::{ReadInput, StateMachine};
 use crate::keyspace_events::{notify_misses, record_lookups};
 use crate::lock_set::visit_locks;
 use crate::op::upload::UploadOp;
 use crate::op::{BatchReader, DigestRequest, Invocation, Op, WriteSet, decode_op, encode_op, seed_of};
 use crate::workspace::write_set::Action;
 use base::codec::Decode;
-use base::{DatabaseId, Entry, Payload, Revision, UnixMillis};
+use base::{DatabaseId, Entry, Payload, Revision};
 use bytes::Bytes;
 use command::{Flags, work};
 use keyspace::cold::Load;
@@ -30,8 +30,8 @@ pub struct Fork {
     /// The encoded `Op::Command`, `Op::Transaction` or `Op::Digest`.
     op: Bytes,
     keyspace: Keyspace,
-    time: UnixMillis,
-    seed: u64,
+    /// The time and the seed. Only a read has an allowance.
+    input: ReadInput,
     is_write: bool,
     /// The operation's output, once it has run.
     output: Vec<u8>,
@@ -42,15 +42,17 @@ pub struct Fork {
 impl Fork {
     /// Executes the operation. This is the part that takes long.
     pub fn run(&mut self) {
-        let Self { op, keyspace, time, seed, is_write, output, page } = self;
+        let Self { op, keyspace, input, is_write, output, page } = self;
         match decode_op(&mut &op[..]) {
             // The reply carries any error.
             Ok(Op::Command(command)) => {
-                _ = run_command(keyspace, None, &command, false, *time, *seed, output)
+                _ = input.execute(|execution| run_command(keyspace, None, &command, false, execution, output))
             }
             Ok(Op::Transaction(transaction)) => {
                 keyspace.hide_usage(*is_write);
-                run_transaction(keyspace, Attached::default(), &transaction, true, *time, *seed, output);
+                input.execute(|execution| {
+                    run_transaction(keyspace, Attached::default(), &transaction, true, execution, output)
+                });
             }
             Ok(Op::Digest(_)) => page.keys = keyspace.key_digests(),
             _ => unreachable!("no other operation is forked"),
@@ -133,26 +135,25 @@ impl StateMachine {
         let mut batch = BatchReader::new(batch).ok()?;
         let (time, seed) = (self.time.max(batch.time), seed_of(batch.seed, 0));
         let op = self.long_write(&batch.next().ok()??.1, bytes_max)?;
-        self.fork_op(op, time, seed, Some(self.revision_at(entry.index)))
+        self.fork_op(op, ReadInput { time, seed, allowance: None }, Some(self.revision_at(entry.index)))
     }
 
     /// Keeps the fork of the next entry, which has run, until that entry is applied.
     pub fn set_fork(&mut self, fork: Box<Fork>) {
         if base::bug!(self.bugs.forks_are_not_joined) {
-            self.fork = self.fork_op(fork.op, fork.time, fork.seed, Some(self.revision().next()));
+            self.fork = self.fork_op(fork.op, fork.input, Some(self.revision().next()));
             return self.fork.iter_mut().for_each(|unchanged| unchanged.output.clone_from(&fork.output));
         }
         self.fork = Some(fork);
     }
 
-    /// The fork that serves a long read at `now`, like [`StateMachine::read`]. `op` is the decoded `query`.
+    /// The fork that serves a long read, like [`StateMachine::read`]. `op` is the decoded `query`.
     #[inline]
     pub fn fork_read(
         &mut self,
         op: &Op<'_>,
         query: &Bytes,
-        now: UnixMillis,
-        seed: u64,
+        input: ReadInput,
         bytes_max: u64,
     ) -> Option<Box<Fork>> {
         // WATCH and the blocking reads need more than their keys.
@@ -162,12 +163,12 @@ impl StateMachine {
         if !self.is_long(op, bytes_max) || !op.commands().iter().all(is_plain) {
             return None;
         }
-        let fork = self.fork_op(query.clone(), now, seed, None)?;
+        let fork = self.fork_op(query.clone(), input, None)?;
         let keyspace = self.keyspace_mut()?;
         for Invocation { spec, database, args, .. } in op.commands() {
-            record_lookups(&mut keyspace.database(*database, now), spec, args);
+            record_lookups(&mut keyspace.database(*database, input.time), spec, args);
         }
-        notify_misses(keyspace, op.commands(), now);
+        notify_misses(keyspace, op.commands(), input.time);
         Some(fork)
     }
 
@@ -203,19 +204,13 @@ impl StateMachine {
     }
 
     /// Forks an operation, unless it accesses keys that it doesn't name. A write has a `revision`.
-    fn fork_op(
-        &self,
-        op: Bytes,
-        time: UnixMillis,
-        seed: u64,
-        revision: Option<Revision>,
-    ) -> Option<Box<Fork>> {
+    fn fork_op(&self, op: Bytes, input: ReadInput, revision: Option<Revision>) -> Option<Box<Fork>> {
         let shard = self.keyspace()?;
         let keys = keys_of(&decode_op(&mut &op[..]).ok()?, |_| true)?;
         let mut keyspace = shard.fork(keys, revision.unwrap_or(shard.revision()));
         keyspace.set_journaled(shard.is_journaled());
         let (output, page) = Default::default();
-        Some(Box::new(Fork { op, keyspace, time, seed, is_write: revision.is_some(), output, page }))
+        Some(Box::new(Fork { op, keyspace, input, is_write: revision.is_some(), output, page }))
     }
 
     /// The fork that computes the digests of a page of keys.
@@ -226,8 +221,7 @@ impl StateMachine {
         Some(Box::new(Fork {
             op: op.into(),
             keyspace,
-            time: self.time,
-            seed: 0,
+            input: ReadInput { time: self.time, seed: 0, allowance: None },
             is_write: false,
             output,
             page,

@@ -1,7 +1,7 @@
 //! The data side of a two-phase commit participant: implements `twophase::Shard` on the keyspace, with undo
 //! logs.
 
-use super::execute::{Attached, run_transaction};
+use super::execute::{Attached, Execution, run_transaction};
 use super::flush_marks::FlushMarks;
 use super::fork::Fork;
 use super::indexes::is_pin;
@@ -9,7 +9,7 @@ use super::jobs::ShardJobs;
 use super::mapping::decides_swap;
 use super::receipts::Receipts;
 use super::sessions::Session;
-use super::{State, StateMachine, UNDO_BYTES_MAX};
+use super::{ReadInput, State, StateMachine, UNDO_BYTES_MAX};
 use crate::bugs::Bugs;
 use crate::errors::RequestError;
 use crate::job::emit;
@@ -112,24 +112,19 @@ impl StateMachine {
         op.is_some_and(|op| self.routing_error(&op).is_some())
     }
 
-    /// Serves a part of a read-only transaction at `now`, like [`StateMachine::read`].
-    pub fn read_part(&mut self, query: &[u8], now: UnixMillis, seed: u64) -> Option<Bytes> {
+    /// Serves a part of a read-only transaction, like [`StateMachine::read`].
+    pub fn read_part(&mut self, query: &[u8], input: ReadInput) -> Option<Bytes> {
         let State::Shard(keyspace) = &mut self.state else { return None };
         let (_, transaction) = lock_set::decode(query)?;
         if transaction.commands.iter().any(|invocation| invocation.spec.is_write()) {
             return None;
         }
         let mut result = Vec::new();
-        if run_transaction(
-            keyspace,
-            Attached { available: None, indexes: Some(&mut self.indexes) },
-            &transaction,
-            false,
-            now,
-            seed,
-            &mut result,
-        ) {
-            notify_misses(keyspace, &transaction.commands, now);
+        let attached = Attached { available: None, indexes: Some(&mut self.indexes) };
+        if input.execute(|execution| {
+            run_transaction(keyspace, attached, &transaction, false, execution, &mut result)
+        }) {
+            notify_misses(keyspace, &transaction.commands, input.time);
         }
         Some(result.into())
     }
@@ -203,7 +198,14 @@ impl Shard for ShardData<'_> {
             Some(fork) => fork.join_transaction(self.keyspace, &mut outcome),
             None => {
                 let local = Attached { available: None, indexes: Some(&mut *self.indexes) };
-                run_transaction(self.keyspace, local, &transaction, false, self.now, self.seed, &mut outcome)
+                run_transaction(
+                    self.keyspace,
+                    local,
+                    &transaction,
+                    false,
+                    Execution::logged(self.now, self.seed),
+                    &mut outcome,
+                )
             }
         };
         self.keyspace.hide_usage(false);

@@ -4,7 +4,7 @@
 //! Invariant: a replay gives exactly what `apply` will, or nothing. Versions can't catch a wrong one.
 
 use super::StateMachine;
-use super::execute::{Attached, run_command, run_transaction};
+use super::execute::{Attached, Execution, run_command, run_transaction};
 use super::fork::keys_of;
 use super::read::peek_key;
 use crate::lock_set::visit_locks;
@@ -60,11 +60,11 @@ impl StateMachine {
         let mut fork = self.keyspace().filter(|_| is_certain)?.fork(keys, self.revision());
         for &PendingOp { ref op, revision, time, seed, .. } in needed.into_iter().rev() {
             fork.set_revision(revision);
-            let reply = &mut Vec::new();
+            let (execution, reply) = (Execution::logged(time, seed), &mut Vec::new());
             match op {
-                Op::Command(command) => _ = run_command(&mut fork, None, command, false, time, seed, reply),
+                Op::Command(command) => _ = run_command(&mut fork, None, command, false, execution, reply),
                 Op::Wakeup { invocation, .. } => {
-                    _ = run_command(&mut fork, None, invocation, true, time, seed, reply)
+                    _ = run_command(&mut fork, None, invocation, true, execution, reply)
                 }
                 // Receipts and checkpoints depend on state that a fork lacks. So do the watches of missing
                 // keys, which other keys may share.
@@ -73,7 +73,7 @@ impl StateMachine {
                         && txn.checkpoint.is_none()
                         && txn.watched.iter().all(|it| it.version == it.version.without_watch()) =>
                 {
-                    run_transaction(&mut fork, Attached::default(), txn, true, time, seed, reply);
+                    run_transaction(&mut fork, Attached::default(), txn, true, execution, reply);
                 }
                 _ => return None,
             }

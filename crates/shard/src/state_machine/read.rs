@@ -1,6 +1,6 @@
 //! Serves reads, which go through no log entry and change no replicated state.
 
-use super::execute::{Attached, run_command, run_transaction};
+use super::execute::{Attached, Execution, run_command, run_transaction};
 use super::indexes::{is_pin, run_pin};
 use super::{State, StateMachine};
 use crate::keyspace_events::notify_misses;
@@ -9,6 +9,7 @@ use crate::op::{FetchKey, FetchLevel, Invocation, Op, Transaction};
 use crate::state_machine::fences::DATABASE_GONE;
 use crate::whole_shard::{count_slots, run_part};
 use crate::workspace::read_set::{self, FetchedKey, ReadSet, WORKSPACE_BYTES_MAX};
+use base::meter::{Account, Allowance, Meter};
 use base::{Revision, UnixMillis};
 use command::Error;
 use keyspace::Keyspace;
@@ -19,10 +20,30 @@ use twophase::Mode;
 /// TTLs would be too short there.
 const TIME_LEAD_MS_MAX: u64 = 10;
 
+/// The inputs of a read, besides its query and the data.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadInput {
+    /// The shard's time. The caller keeps it between [`StateMachine::time`] and the time bound.
+    pub time: UnixMillis,
+    /// The seed of the read's random choices.
+    pub seed: u64,
+    /// The memory that the read may use, if the node has a cap.
+    pub allowance: Option<Allowance>,
+}
+
+impl ReadInput {
+    /// Calls `run` with a meter for the allowance.
+    #[inline]
+    pub(super) fn execute<R>(self, run: impl FnOnce(Execution<'_>) -> R) -> R {
+        let account = self.allowance.map(Account::new);
+        run(Execution { now: self.time, seed: self.seed, meter: Meter::of(&account) })
+    }
+}
+
 impl StateMachine {
-    /// Serves a read at `now`, which the caller keeps between [`StateMachine::time`] and the time bound.
-    pub fn read(&mut self, invocation: &Invocation<'_>, now: UnixMillis, seed: u64, to: &mut Vec<u8>) {
-        self.read_blocking(invocation, false, now, seed, to);
+    /// Serves a read.
+    pub fn read(&mut self, invocation: &Invocation<'_>, input: ReadInput, to: &mut Vec<u8>) {
+        self.read_blocking(invocation, false, input, to);
     }
 
     /// Like [`StateMachine::read`]. `has_waited` marks the retry of a blocking command.
@@ -30,10 +51,10 @@ impl StateMachine {
         &mut self,
         invocation: &Invocation<'_>,
         has_waited: bool,
-        now: UnixMillis,
-        seed: u64,
+        input: ReadInput,
         to: &mut Vec<u8>,
     ) {
+        let ReadInput { time: now, seed, .. } = input;
         if !self.fences.is_empty() && self.is_fenced(&Op::Command(invocation.clone())) {
             return Writer::new(to, invocation.protocol).error(DATABASE_GONE);
         }
@@ -50,8 +71,8 @@ impl StateMachine {
             }
             State::Shard(_) if invocation.spec.execute.is_none() => self.versions(invocation, now, to),
             State::Shard(keyspace) => {
-                if let Err(Error::WouldBlock(_)) =
-                    run_command(keyspace, None, invocation, has_waited, now, seed, to)
+                if let Err(Error::WouldBlock(_)) = input
+                    .execute(|execution| run_command(keyspace, None, invocation, has_waited, execution, to))
                 {
                     push_blocking_args(keyspace, invocation, now, to);
                 }
@@ -64,25 +85,14 @@ impl StateMachine {
     }
 
     /// Serves a read-only transaction, like [`StateMachine::read`].
-    pub fn read_transaction(
-        &mut self,
-        transaction: &Transaction<'_>,
-        now: UnixMillis,
-        seed: u64,
-        to: &mut Vec<u8>,
-    ) {
+    pub fn read_transaction(&mut self, transaction: &Transaction<'_>, input: ReadInput, to: &mut Vec<u8>) {
         match &mut self.state {
             State::Shard(keyspace) => {
-                if run_transaction(
-                    keyspace,
-                    Attached { available: None, indexes: Some(&mut self.indexes) },
-                    transaction,
-                    true,
-                    now,
-                    seed,
-                    to,
-                ) {
-                    notify_misses(keyspace, &transaction.commands, now);
+                let attached = Attached { available: None, indexes: Some(&mut self.indexes) };
+                if input.execute(|execution| {
+                    run_transaction(keyspace, attached, transaction, true, execution, to)
+                }) {
+                    notify_misses(keyspace, &transaction.commands, input.time);
                 }
             }
             State::Catalog(_) | State::Blank => {}

@@ -420,7 +420,11 @@ mod prepared {
         assert_eq!(run(&mut machine, &fence(20, FenceAction::Close)), 2u64.to_le_bytes());
         assert_eq!(run(&mut machine, &set), RequestError::DatabaseGone.to_resp());
         let (mut reply, time) = (Vec::new(), machine.time);
-        machine.read(&command(&[b"get", b"a"]), time, 0, &mut reply);
+        machine.read(
+            &command(&[b"get", b"a"]),
+            crate::state_machine::ReadInput { time, seed: 0, allowance: None },
+            &mut reply,
+        );
         assert!(reply.starts_with(b"-ERR "), "nor is it read");
         run(&mut machine, &fence(21, FenceAction::Open));
         assert_eq!(run(&mut machine, &set), b"+OK\r\n");

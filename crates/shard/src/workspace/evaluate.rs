@@ -13,6 +13,7 @@ use crate::whole_shard::run_part;
 use crate::workspace::apply::apply_write_set;
 use base::compact::{byte, put_slice, put_varint, varint};
 use base::database::EventClasses;
+use base::meter::Allowance;
 use base::{GroupId, Revision, UnixMillis};
 use bytes::Bytes;
 use command::Scope;
@@ -81,6 +82,7 @@ impl StateMachine {
         now: UnixMillis,
         encodings: Encodings,
         event_classes: EventClasses,
+        allowance: Option<Allowance>,
     ) -> Vec<u8> {
         let (Some(keyspace), [command]) = (self.keyspace_mut(), &evaluation.transaction.commands[..]) else {
             return vec![CONFLICT];
@@ -102,6 +104,7 @@ impl StateMachine {
             peeked_bytes_max: None,
             inline_bytes_max: u64::MAX,
             keys_max: usize::MAX,
+            allowance,
             reads_ahead: true,
             predicts_sequences: false,
             can_ask: false,

@@ -74,6 +74,7 @@ impl Shards {
             peeked_bytes_max: None,
             inline_bytes_max: u64::MAX,
             keys_max: usize::MAX,
+            allowance: None,
             reads_ahead: true,
             predicts_sequences: false,
             can_ask: true,
@@ -123,7 +124,8 @@ impl Shards {
             let Question::Shard(group, query) = &question else { panic!("{question:?}") };
             let Ok(Op::Evaluate(evaluation)) = decode_op(&mut &query[..]) else { panic!("{question:?}") };
             let machine = &mut self.machines[group.0 as usize - 1];
-            let answer = machine.evaluate(&evaluation, self.now, Encodings::default(), EventClasses::EVERY);
+            let answer =
+                machine.evaluate(&evaluation, self.now, Encodings::default(), EventClasses::EVERY, None);
             self.evaluations += 1;
             self.query_bytes_max = self.query_bytes_max.max(query.len());
             assert_eq!(

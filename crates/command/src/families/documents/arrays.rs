@@ -35,7 +35,7 @@ fn add(
 ) -> Result<(), Error> {
     let path = path_at(c, 2)?;
     let elements: Vec<Json> =
-        elements.iter().map(|element| json::parse(element)).collect::<Result<_, _>>()?;
+        elements.iter().map(|element| json::parse_metered(element, c.meter)).collect::<Result<_, _>>()?;
     let results = plan::update(c, &path, event, |node| {
         let Some(length) = length_of(node) else { return Ok(None) };
         if index.is_some_and(|index| index.unsigned_abs() > length as u64) {
@@ -49,13 +49,15 @@ fn add(
 
 pub(super) fn pop(c: &mut Context<'_>) -> Result<(), Error> {
     let (path, index) = (path_at(c, 2)?, c.args.get(3).map_or(Ok(-1), |index| integer(index))?);
-    let mut reply_bytes = 0;
+    let (meter, mut reply_bytes) = (c.meter, 0);
     let results = plan::update(c, &path, "json.arrpop", |node| {
         let Some(length) = length_of(node) else { return Ok(None) };
         let rank = rank_of(index, length).min(length.saturating_sub(1));
-        let Some(text) = node.child(rank).map(json::to_text) else { return Ok(Some((Vec::new(), None))) };
+        let Some(element) = node.child(rank) else { return Ok(Some((Vec::new(), None))) };
+        let text = read::format(element, json::Layout::default(), meter)?;
+        meter.charge_copy(text.len())?;
         reply_bytes += text.len();
-        check_length(reply_bytes)?;
+        check_length(reply_bytes, meter)?;
         Ok(Some((vec![Change::Remove(rank..rank + 1)], Some(text))))
     })?;
     plan::reply(c, &path, results, NOT_AN_ARRAY, |reply, text| reply.bulk_or_null(text.as_deref()))
@@ -80,7 +82,7 @@ pub(super) fn index(c: &mut Context<'_>) -> Result<(), Error> {
     let bound = |index: usize| c.args.get(index).map_or(Ok(0), |bound| integer(bound));
     let (start, stop) = (bound(4)?, bound(5)?);
     let document = c.db.document(c.args[1])?;
-    let (path, wanted) = (path_at(c, 2)?, json::parse(c.args[3])?);
+    let (path, wanted) = (path_at(c, 2)?, json::parse_metered(c.args[3], c.meter)?);
     let find = |node: &dyn Node| {
         let length = length_of(node)?;
         let start = rank_of(start, length).min(length.saturating_sub(1));
@@ -93,7 +95,7 @@ pub(super) fn index(c: &mut Context<'_>) -> Result<(), Error> {
             .find(|(_, (_, element))| json::are_equal(&wanted, *element, |one, other| one == other));
         Some(found.map_or(-1, |(rank, _)| rank as i64))
     };
-    let matches = path.select(document.ok_or(NO_PATH)?)?;
+    let matches = path.select_metered(document.ok_or(NO_PATH)?, c.meter)?;
     read::write_each(
         &mut c.reply,
         &path,

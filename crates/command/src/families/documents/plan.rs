@@ -6,21 +6,23 @@ use crate::error::Error;
 use crate::execute::Context;
 use base::database::EventClass;
 use base::database::documents::{Change, DEPTH_MAX, DOCUMENT_BYTES_MAX, Edit, NODE_BYTES, Node, text_size};
+use base::meter::Meter;
 use json::BadJson;
 use json::path::{Match, Path};
 use resp::Writer;
 use std::collections::BTreeMap;
 
 /// The edits of one command in one document.
-pub(super) struct Plan {
+pub(super) struct Plan<'m> {
     /// An upper bound on the document's size after them.
     size: u64,
     edits: Vec<Edit>,
+    meter: Meter<'m>,
 }
 
-impl Plan {
-    pub(super) fn new(root: &dyn Node) -> Self {
-        Self { size: root.size(), edits: Vec::new() }
+impl<'m> Plan<'m> {
+    pub(super) fn new(root: &dyn Node, meter: Meter<'m>) -> Self {
+        Self { size: root.size(), edits: Vec::new(), meter }
     }
 
     /// Adds a change of `target`, if the document stays within its limits. A value may be replaced only once,
@@ -41,6 +43,8 @@ impl Plan {
         if edit.depth() > DEPTH_MAX {
             return Err(BadJson::TooDeep.into());
         }
+        self.meter.charge_copy(added as usize + size_of_val(&edit.at[..]))?;
+        self.meter.charge_growth(added.saturating_sub(removed) as usize)?;
         self.edits.push(edit);
         Ok(())
     }
@@ -94,15 +98,17 @@ pub(super) fn update<T: Clone>(
     mut step: impl FnMut(&dyn Node) -> Result<Step<T>, Error>,
 ) -> Result<Vec<Option<T>>, Error> {
     let root = existing(c.db, c.args[1])?;
-    let (matches, mut plan) = (path.select(root)?, Plan::new(root));
+    let (matches, mut plan) = (path.select_metered(root, c.meter)?, Plan::new(root, c.meter));
     let (mut results, mut seen) = (Vec::new(), BTreeMap::new());
     for found in &matches {
-        if let Some(first) = seen.get(&found.at) {
-            results.extend_from_within(*first..=*first);
+        if let Some(&(first, result_bytes)) = seen.get(&found.at) {
+            c.meter.charge_work(result_bytes)?;
+            results.extend_from_within(first..=first);
             continue;
         }
-        seen.insert(&found.at, results.len());
+        let work_bytes = c.meter.work_bytes();
         let (changes, result) = step(found.node)?.unzip();
+        seen.insert(&found.at, (results.len(), c.meter.work_bytes() - work_bytes));
         changes.into_iter().flatten().try_for_each(|change| plan.push(found, change))?;
         results.push(result);
     }

@@ -5,6 +5,7 @@ use crate::args::is;
 use crate::error::Error;
 use crate::execute::{Context, REPLY_BYTES_MAX, check_length};
 use base::database::documents::{Child, Content, Node, Number};
+use base::meter::Meter;
 use json::Layout;
 use json::path::{Match, Path};
 use resp::{Protocol, Writer};
@@ -52,8 +53,10 @@ impl Node for Selection<'_> {
     }
 }
 
-fn format(node: &dyn Node, layout: Layout<'_>) -> Result<Vec<u8>, Error> {
-    json::format(node, layout, REPLY_BYTES_MAX).map_err(|_| Error::ReplyTooLong)
+pub(super) fn format(node: &dyn Node, layout: Layout<'_>, meter: Meter<'_>) -> Result<Vec<u8>, Error> {
+    let bytes_max = REPLY_BYTES_MAX.min(meter.work_bytes_left());
+    json::format(node, layout, bytes_max)
+        .map_err(|_| meter.charge_work(bytes_max + 1).map_or_else(Error::from, |()| Error::ReplyTooLong))
 }
 
 /// The value that stands for a path's matches: the first for a legacy path, and otherwise their array.
@@ -88,16 +91,16 @@ pub(super) fn get(c: &mut Context<'_>) -> Result<(), Error> {
     for text in &texts {
         let path = super::parse_path(c, text)?;
         is_legacy &= path.is_legacy();
-        selections.push(Selection::array(&path.select(root)?));
+        selections.push(Selection::array(&path.select_metered(root, c.meter)?));
     }
     let results = selections.iter().map(|matches| result_of(matches, is_legacy).ok_or(NO_PATH));
     let results: Vec<&dyn Node> = results.collect::<Result<_, _>>()?;
     let text = if let [only] = results[..] {
-        format(only, layout)?
+        format(only, layout, c.meter)?
     } else {
         let mut seen = std::collections::BTreeSet::new();
         let children = texts.into_iter().zip(results).filter(|(path, _)| seen.insert(*path)).collect();
-        format(&Selection { content: Content::Object, children }, layout)?
+        format(&Selection { content: Content::Object, children }, layout, c.meter)?
     };
     c.reply.bulk(&text);
     Ok(())
@@ -108,11 +111,14 @@ pub(super) fn mget(c: &mut Context<'_>) -> Result<(), Error> {
     let start = c.reply.position();
     c.reply.array(keys.len());
     for key in keys {
-        let matches = c.db.document(key).ok().flatten().map(|root| path.select(root)).transpose()?;
+        let matches =
+            c.db.document(key).ok().flatten().map(|root| path.select_metered(root, c.meter)).transpose()?;
         let matches = matches.as_deref().map(Selection::array);
         let result = matches.as_ref().and_then(|matches| result_of(matches, path.is_legacy()));
-        c.reply.bulk_or_null(result.map(|node| format(node, Layout::default())).transpose()?.as_deref());
-        check_length(c.reply.position() - start)?;
+        c.reply.bulk_or_null(
+            result.map(|node| format(node, Layout::default(), c.meter)).transpose()?.as_deref(),
+        );
+        check_length(c.reply.position() - start, c.meter)?;
     }
     Ok(())
 }
@@ -137,7 +143,7 @@ pub(super) fn write_each(
     reply.array(matches.len());
     matches.iter().try_for_each(|found| {
         write(reply, found.node).unwrap_or_else(|| reply.null());
-        check_length(reply.position() - start)
+        check_length(reply.position() - start, reply.meter())
     })
 }
 
@@ -151,7 +157,9 @@ fn describe(
 ) -> Result<(), Error> {
     let (document, path) = (c.db.document(c.args[1])?, path_at(c, 2)?);
     match document {
-        Some(root) => write_each(&mut c.reply, &path, &path.select(root)?, if_none, if_other, write),
+        Some(root) => {
+            write_each(&mut c.reply, &path, &path.select_metered(root, c.meter)?, if_none, if_other, write)
+        }
         None => {
             if_no_key.or_else(|error| path.is_legacy().then_some(()).ok_or(error)).map(|()| c.reply.null())
         }
@@ -271,7 +279,7 @@ pub(super) fn write_number(reply: &mut Writer<'_>, number: Number) {
 
 pub(super) fn memory(c: &mut Context<'_>) -> Result<(), Error> {
     let (document, path) = (c.db.document(c.args[2])?, path_at(c, 3)?);
-    let matches = document.map(|root| path.select(root)).transpose()?;
+    let matches = document.map(|root| path.select_metered(root, c.meter)).transpose()?;
     if matches.is_none() && path.is_legacy() {
         c.reply.integer(0);
         return Ok(());

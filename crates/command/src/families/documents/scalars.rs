@@ -39,7 +39,7 @@ fn calculate(
     of_integers: fn(i128, i128) -> Option<i128>,
     of_floats: fn(f64, f64) -> f64,
 ) -> Result<(), Error> {
-    let (path, operand) = (path_at(c, 2)?, json::parse(c.args[3]));
+    let (path, operand) = (path_at(c, 2)?, json::parse_metered(c.args[3], c.meter));
     let results = plan::update(c, &path, event, |node| {
         let Content::Number(number) = node.content() else { return Ok(None) };
         let Json::Number(operand) = *operand.as_ref().map_err(Clone::clone)? else {
@@ -91,12 +91,15 @@ pub(super) fn append(c: &mut Context<'_>) -> Result<(), Error> {
         [path, suffix, ..] => (path, suffix),
         _ => (&b"."[..], c.args[2]),
     };
-    let (path, suffix) = (super::parse_path(c, path)?, json::parse(suffix));
+    let (path, suffix) = (super::parse_path(c, path)?, json::parse_metered(suffix, c.meter));
+    let meter = c.meter;
     let results = plan::update(c, &path, "json.strappend", |node| {
         let Content::String(text) = node.content() else { return Ok(None) };
         let Json::String(suffix) = suffix.as_ref().map_err(Clone::clone)? else {
             return Err(expected("string"));
         };
+        // The edit copies the string.
+        meter.charge_copy(text.len())?;
         Ok(Some((vec![Change::Append(suffix.clone())], text.len() + suffix.len())))
     })?;
     plan::reply(c, &path, results, "not a string", write_length)

@@ -7,6 +7,7 @@ use crate::error::Error;
 use crate::execute::Context;
 use base::database::documents::{Change, Content, Edit, Json, Node, Number};
 use base::database::{Document, EventClass};
+use base::meter::Meter;
 use json::Precision;
 use json::path::{Match, Path};
 use std::collections::BTreeMap;
@@ -50,11 +51,11 @@ fn set_options(mut options: &[&[u8]]) -> Result<(Mode, Option<Precision>), Error
 pub(super) fn set(c: &mut Context<'_>) -> Result<(), Error> {
     let (mode, precision) = set_options(&c.args[4..])?;
     let document = c.db.document(c.args[1])?;
-    let (path, mut value) = (path_at(c, 2)?, json::parse(c.args[3])?);
+    let (path, mut value) = (path_at(c, 2)?, json::parse_metered(c.args[3], c.meter)?);
     if precision.is_some_and(|precision| !precision.round_arrays(&mut value)) {
         return Err(Error::Other("ERR value out of range for the FPHA type"));
     }
-    let edits = plan_set(document, &path, value, mode)?;
+    let edits = plan_set(document, &path, value, mode, c.meter)?;
     plan::apply(c, c.args[1], &edits, "json.set")?;
     if edits.is_empty() {
         c.reply.null()
@@ -69,17 +70,23 @@ fn plan_set(
     path: &Path,
     value: Json,
     mode: Mode,
+    meter: Meter<'_>,
 ) -> Result<Vec<Edit>, Error> {
     let root = match (document, mode) {
         (None, Mode::Replace) => return Ok(Vec::new()),
         (Some(_), Mode::Add) if path.is_root() => return Ok(Vec::new()),
-        _ if path.is_root() => return Ok(vec![Edit { at: Vec::new(), change: Change::Put(value) }]),
+        _ if path.is_root() => {
+            if meter.is_on() {
+                meter.charge_growth(value.size() as usize)?;
+            }
+            return Ok(vec![Edit { at: Vec::new(), change: Change::Put(value) }]);
+        }
         (None, _) => return Err(Error::Other("ERR new objects must be created at the root")),
         (Some(root), _) => root,
     };
-    let (matches, mut plan) = (outermost(path.select(root)?), Plan::new(root));
+    let (matches, mut plan) = (outermost(path.select_metered(root, meter)?), Plan::new(root, meter));
     if mode != Mode::Replace && (matches.is_empty() || mode == Mode::Add && !path.is_singular()) {
-        return plan_addition(root, path, value);
+        return plan_addition(root, path, value, meter);
     }
     for found in matches.iter().filter(|_| mode != Mode::Add) {
         plan.push(found, Change::Put(value.clone()))?;
@@ -88,12 +95,12 @@ fn plan_set(
 }
 
 /// Adds the member that a path names, if its object exists.
-fn plan_addition(root: &dyn Node, path: &Path, value: Json) -> Result<Vec<Edit>, Error> {
+fn plan_addition(root: &dyn Node, path: &Path, value: Json, meter: Meter<'_>) -> Result<Vec<Edit>, Error> {
     if !path.is_singular() {
         return Err(Error::Other("ERR wrong static path"));
     }
     let name = path.last_name().ok_or(Error::Other("ERR array index out of range"))?;
-    let mut plan = Plan::new(root);
+    let mut plan = Plan::new(root, meter);
     if let Some(parent) =
         path.select_parents(root)?.first().filter(|parent| parent.node.content() == Content::Object)
     {
@@ -112,8 +119,13 @@ pub(super) fn mset(c: &mut Context<'_>) -> Result<(), Error> {
     for [key, path, value] in triples {
         let stored = c.db.document(key)?;
         let document = drafts.get(key).map(Box::as_ref).or(stored);
-        let edits =
-            plan_set(document, &super::parse_path(c, path)?, json::parse(value)?, Mode::ReplaceOrAdd)?;
+        let edits = plan_set(
+            document,
+            &super::parse_path(c, path)?,
+            json::parse_metered(value, c.meter)?,
+            Mode::ReplaceOrAdd,
+            c.meter,
+        )?;
         if repeats[key] > 1 {
             let draft = match drafts.entry(key) {
                 Entry::Occupied(draft) => draft.into_mut(),
@@ -135,16 +147,16 @@ pub(super) fn merge(c: &mut Context<'_>) -> Result<(), Error> {
         return Err(Error::Syntax);
     }
     let document = c.db.document(c.args[1])?;
-    let (path, patch) = (path_at(c, 2)?, json::parse(c.args[3])?);
-    let matches = document.map(|root| path.select(root)).transpose()?.unwrap_or_default();
+    let (path, patch) = (path_at(c, 2)?, json::parse_metered(c.args[3], c.meter)?);
+    let matches = document.map(|root| path.select_metered(root, c.meter)).transpose()?.unwrap_or_default();
     let has_matches = !matches.is_empty();
     let edits = match document.filter(|_| has_matches) {
         Some(root) => {
-            let mut plan = Plan::new(root);
+            let mut plan = Plan::new(root, c.meter);
             outermost(matches).iter().try_for_each(|found| plan_merge(&mut plan, found, &patch))?;
             plan.finish()
         }
-        None => plan_set(document, &path, patch, Mode::ReplaceOrAdd)?,
+        None => plan_set(document, &path, patch, Mode::ReplaceOrAdd, c.meter)?,
     };
     plan::apply(c, c.args[1], &edits, "json.merge")?;
     if has_matches || !edits.is_empty() {
@@ -156,7 +168,7 @@ pub(super) fn merge(c: &mut Context<'_>) -> Result<(), Error> {
 }
 
 /// Plans a merge patch (RFC 7396) as the smallest edits that have its effect.
-fn plan_merge(plan: &mut Plan, target: &Match<'_>, patch: &Json) -> Result<(), Error> {
+fn plan_merge(plan: &mut Plan<'_>, target: &Match<'_>, patch: &Json) -> Result<(), Error> {
     let (Content::Object, Json::Object(members)) = (target.node.content(), patch) else {
         return plan.push(target, Change::Put(without_null_members(patch)));
     };
@@ -181,7 +193,8 @@ pub(super) fn delete(c: &mut Context<'_>) -> Result<(), Error> {
     let key = c.args[1];
     let document = c.db.document(key)?;
     let path = path_at(c, 2)?;
-    let matches = outermost(document.map(|root| path.select(root)).transpose()?.unwrap_or_default());
+    let matches =
+        outermost(document.map(|root| path.select_metered(root, c.meter)).transpose()?.unwrap_or_default());
     let count = matches.len();
     // As in Redis, a root that loses its last child goes with it.
     let children = matches.iter().filter(|found| found.at.len() == 1).count();
@@ -203,8 +216,8 @@ pub(super) fn clear(c: &mut Context<'_>) -> Result<(), Error> {
         return Err(Error::Arity("json.clear"));
     }
     let root = existing(c.db, c.args[1])?;
-    let mut plan = Plan::new(root);
-    for found in outermost(path_at(c, 2)?.select(root)?) {
+    let mut plan = Plan::new(root, c.meter);
+    for found in outermost(path_at(c, 2)?.select_metered(root, c.meter)?) {
         let cleared = match found.node.content() {
             Content::Array if found.node.count() > 0 => Json::Array(Vec::new()),
             Content::Object if found.node.count() > 0 => Json::Object(Vec::new()),

@@ -174,6 +174,15 @@ impl<'a> Options<'a> {
     }
 }
 
+/// Charges the list of ids that trimming needs if it concerns the consumer groups.
+fn charge_trim(c: &Context<'_>, key: &[u8], options: &Options<'_>) -> Result<(), Error> {
+    if !c.meter.is_on() || matches!(options.references, None | Some(References::Keep)) {
+        return Ok(());
+    }
+    let count = c.db.stream(key)?.map_or(0, |stream| options.excess(stream).min(options.limit()));
+    Ok(c.meter.charge_elements(count as usize)?)
+}
+
 /// Trims the stream and emits the keyspace event. Returns the number of entries removed.
 fn trim(c: &mut Context<'_>, key: &[u8], options: &Options<'_>) -> Result<usize, Error> {
     let Some(stream) = c.db.stream(key)? else { return Ok(0) };
@@ -237,6 +246,7 @@ pub(super) fn xadd(c: &mut Context<'_>) -> Result<(), Error> {
     let id = id.resolve(last, c.db.now().0).ok_or(Error::Other(
         "ERR The ID specified in XADD is equal or smaller than the target stream top item",
     ))?;
+    charge_trim(c, key, &options)?;
     c.db.stream_append(key, id, Fields::packed(&Fields::pack(fields)))?;
     message.map(|message| idempotence::record(c.db, key, message, id)).transpose()?;
     c.db.notify(EventClass::Stream, "xadd", key);
@@ -247,6 +257,7 @@ pub(super) fn xadd(c: &mut Context<'_>) -> Result<(), Error> {
 
 pub(super) fn xtrim(c: &mut Context<'_>) -> Result<(), Error> {
     let (options, _) = Options::parse(c, false)?;
+    charge_trim(c, c.args[1], &options)?;
     let removed = trim(c, c.args[1], &options)?;
     c.reply.count(removed as u64);
     Ok(())

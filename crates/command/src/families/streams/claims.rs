@@ -9,6 +9,7 @@ use crate::execute::Context;
 use base::UnixMillis;
 use base::database::streams::PendingEntry;
 use base::database::{Stream, StreamId};
+use base::meter::Meter;
 use std::collections::BinaryHeap;
 
 /// The delivery count with which XNACK marks an entry that can't be processed.
@@ -138,6 +139,9 @@ pub(super) fn xclaim(c: &mut Context<'_>) -> Result<(), Error> {
     let min_idle = min_idle(c.args[4], "ERR Invalid min-idle-time argument for XCLAIM")?;
     let all: Vec<StreamId> = c.args[5..].iter().map_while(|arg| ids::exact(arg, 0).ok()).collect();
     let options = ClaimOptions::parse(&c.args[5 + all.len()..], now.0.cast_signed())?;
+    if c.meter.is_on() && !options.just_ids {
+        all.iter().try_for_each(|id| ids::charge_entry(stream, *id, c.meter))?;
+    }
     if let Some(mut info) = stream.group(group)
         && options.last_delivered > info.last_delivered
     {
@@ -212,12 +216,16 @@ fn find_stale(
     group: &[u8],
     from: StreamId,
     count: usize,
+    meter: Meter<'_>,
     is_stale: impl Fn(&PendingEntry) -> bool,
 ) -> AutoclaimScan {
     let mut found = AutoclaimScan::default();
     let mut attempts = count.saturating_mul(ATTEMPTS_PER_CLAIM);
     stream.walk_pending(group, None, from, &mut |id, pending| {
-        if attempts == 0 || found.stale.len() + found.deleted.len() == count {
+        if attempts == 0
+            || meter.charge_elements(1).is_err()
+            || found.stale.len() + found.deleted.len() == count
+        {
             found.next = id;
             return false;
         }
@@ -255,8 +263,13 @@ pub(super) fn xautoclaim(c: &mut Context<'_>) -> Result<(), Error> {
     }
     let now = c.db.now();
     let stream = expect_group(c, key, group)?;
-    let found =
-        find_stale(stream, group, from, count, |pending| min_idle == 0 || idle_ms(now, pending) >= min_idle);
+    let found = find_stale(stream, group, from, count, c.meter, |pending| {
+        min_idle == 0 || idle_ms(now, pending) >= min_idle
+    });
+    if c.meter.is_on() && !just_ids {
+        found.stale.iter().try_for_each(|(id, _)| ids::charge_entry(stream, *id, c.meter))?;
+    }
+    c.meter.check()?;
     groups::touch_consumer(c, key, group, consumer)?;
     for id in &found.deleted {
         c.db.pending_remove(key, group, *id)?;
@@ -308,6 +321,9 @@ pub(super) fn xpending(c: &mut Context<'_>) -> Result<(), Error> {
                 return false;
             }
             if min_idle == 0 || idle_ms(now, pending) >= min_idle {
+                if c.meter.charge_copy(pending.consumer.as_ref().map_or(0, Vec::len)).is_err() {
+                    return false;
+                }
                 found.push((id, pending.clone()));
             }
             found.len() < count
@@ -331,7 +347,7 @@ fn summarize(c: &mut Context<'_>, key: &[u8], group: &[u8]) -> Result<(), Error>
     let ends = stream.pending_ends(group);
     let mut consumers = Vec::new();
     stream.walk_consumers(group, &mut |name, info| {
-        if info.pending > 0 {
+        if info.pending > 0 && c.meter.charge_copy(name.len()).is_ok() {
             consumers.push((name.to_vec(), info.pending));
         }
     });

@@ -1,9 +1,11 @@
 //! Stream ids and entries: parsing from arguments, writing to replies, and lookups.
 
+use crate::charges::entry_bytes;
 use crate::error::Error;
 use crate::execute::Context;
 use base::database::streams::Fields;
 use base::database::{Direction, Stream, StreamId};
+use base::meter::{Meter, Overdraft};
 use resp::Writer;
 use resp::number::IntegerText;
 
@@ -168,4 +170,14 @@ pub(super) fn count_within(stream: &dyn Stream, from: StreamId, to: StreamId) ->
 /// The stream at `key`; an error if it is missing.
 pub(super) fn expect<'a>(c: &'a Context<'_>, key: &[u8]) -> Result<&'a dyn Stream, Error> {
     c.db.stream(key)?.ok_or(Error::NoSuchKey)
+}
+
+/// Charges an entry that a write returns. A deleted entry counts as one element.
+pub(super) fn charge_entry(stream: &dyn Stream, id: StreamId, meter: Meter<'_>) -> Result<(), Overdraft> {
+    let mut bytes = 0;
+    stream.walk(id, Direction::Forward, &mut |found, fields| {
+        bytes = if found == id { entry_bytes(fields) } else { 0 };
+        false
+    });
+    meter.charge_copy(bytes)
 }

@@ -8,6 +8,7 @@ use crate::error::Error;
 use crate::execute::Context;
 use base::database::streams::{ConsumerInfo, GroupInfo};
 use base::database::{Direction, Stream, StreamId};
+use base::meter::Meter;
 use resp::Writer;
 
 /// The default COUNT of XINFO STREAM FULL, for entries and pending entries.
@@ -83,16 +84,20 @@ fn write_ends(reply: &mut Writer<'_>, stream: &dyn Stream) {
 }
 
 /// The groups of a stream, by name.
-fn all_groups(stream: &dyn Stream) -> Vec<(Vec<u8>, GroupInfo)> {
+fn all_groups(stream: &dyn Stream, meter: Meter<'_>) -> Vec<(Vec<u8>, GroupInfo)> {
     let mut all = Vec::new();
-    stream.walk_groups(&mut |name, info| all.push((name.to_vec(), info)));
+    stream.walk_groups(&mut |name, info| {
+        all.extend(meter.charge_copy(name.len()).ok().map(|()| (name.to_vec(), info)))
+    });
     all
 }
 
 /// The consumers of a group, by name.
-fn all_consumers(stream: &dyn Stream, group: &[u8]) -> Vec<(Vec<u8>, ConsumerInfo)> {
+fn all_consumers(stream: &dyn Stream, group: &[u8], meter: Meter<'_>) -> Vec<(Vec<u8>, ConsumerInfo)> {
     let mut all = Vec::new();
-    stream.walk_consumers(group, &mut |name, info| all.push((name.to_vec(), info)));
+    stream.walk_consumers(group, &mut |name, info| {
+        all.extend(meter.charge_copy(name.len()).ok().map(|()| (name.to_vec(), info)))
+    });
     all
 }
 
@@ -114,10 +119,10 @@ fn write_progress(reply: &mut Writer<'_>, counters: &Counters, info: GroupInfo) 
 
 fn write_groups_in_full(reply: &mut Writer<'_>, stream: &dyn Stream, count: usize, dialect: Dialect) {
     let counters = Counters::of(stream, dialect);
-    let groups = all_groups(stream);
+    let groups = all_groups(stream, reply.meter());
     reply.array(groups.len());
     for (group, info) in groups {
-        let (consumers, pending) = (all_consumers(stream, &group), stream.pending_len(&group));
+        let (consumers, pending) = (all_consumers(stream, &group, reply.meter()), stream.pending_len(&group));
         let released = pending - consumers.iter().map(|(_, info)| info.pending).sum::<usize>();
         reply.map(7 + usize::from(released > 0));
         reply.text("name");
@@ -163,6 +168,9 @@ fn write_pending(
 ) {
     let mut all = Vec::new();
     stream.walk_pending(group, consumer, StreamId::MIN, &mut |id, pending| {
+        if reply.meter().charge_copy(pending.consumer.as_ref().map_or(0, Vec::len)).is_err() {
+            return false;
+        }
         all.push((id, pending.clone()));
         all.len() < count
     });
@@ -181,7 +189,7 @@ fn write_pending(
 pub(super) fn groups(c: &mut Context<'_>) -> Result<(), Error> {
     let stream = c.db.stream(c.args[2])?.ok_or(Error::NoSuchKey)?;
     let counters = Counters::of(stream, c.dialect);
-    let groups = all_groups(stream);
+    let groups = all_groups(stream, c.meter);
     c.reply.array(groups.len());
     for (group, info) in groups {
         let mut consumers = 0;
@@ -205,7 +213,7 @@ pub(super) fn consumers(c: &mut Context<'_>) -> Result<(), Error> {
     if stream.group(group).is_none() {
         return Err(group_errors::no_group_of_key(key, group));
     }
-    let consumers = all_consumers(stream, group);
+    let consumers = all_consumers(stream, group, c.meter);
     c.reply.array(consumers.len());
     for (consumer, info) in consumers {
         c.reply.map(4);

@@ -5,12 +5,14 @@ use super::{claims, groups, ids};
 use crate::Dialect;
 use crate::args::{at_least, integer, is};
 use crate::blocking::WaitCondition;
+use crate::charges::{PENDING_ENTRY_BYTES, entry_bytes};
 use crate::error::{Error, NilReply};
 use crate::execute::Context;
 use base::UnixMillis;
 use base::database::streams::{Fields, PendingEntry};
 use base::database::{Database, Direction, Stream, StreamId};
 use resp::{Protocol, Writer};
+use std::collections::BTreeSet;
 
 pub(super) fn xlen(c: &mut Context<'_>) -> Result<(), Error> {
     let length = c.db.stream(c.args[1])?.map_or(0, Stream::len);
@@ -324,6 +326,9 @@ pub(super) fn xreadgroup(c: &mut Context<'_>) -> Result<(), Error> {
         .pairs(c.args)
         .map(|(key, arg)| Ok((key, parse_group_read(c, key, group, arg)?)))
         .collect::<Result<_, Error>>()?;
+    if c.meter.is_on() {
+        charge_reads(c, &reads, (group, consumer), &options)?;
+    }
     let mut served = 0;
     let mut body = Vec::new();
     for (key, read) in reads {
@@ -438,4 +443,55 @@ fn redeliver_pending(
         db.pending_put(key, group, id, pending)?;
     }
     Ok(true)
+}
+
+/// Charges the entries that XREADGROUP may deliver, and the pending entries that they become.
+fn charge_reads(
+    c: &Context<'_>,
+    reads: &[(&[u8], GroupRead)],
+    (group, consumer): (&[u8], &[u8]),
+    options: &Options<'_>,
+) -> Result<(), Error> {
+    let (mut seen, meter) = (BTreeSet::new(), c.meter);
+    for (key, read) in reads {
+        let Some(stream) = c.db.stream(key)? else { continue };
+        let (mut left, mut first_new) =
+            (options.count, stream.group(group).and_then(|it| it.last_delivered.next()));
+        match (read, options.claim) {
+            // The first read of a stream changes what a second one gets, so that one is charged for all
+            // entries.
+            _ if !seen.insert(key) => {
+                (left, first_new) = (usize::MAX, Some(StreamId::MIN));
+                meter.charge_elements(stream.pending_len(group))?;
+            }
+            (GroupRead::Pending(after), _) => {
+                first_new = None;
+                stream.walk_pending(
+                    group,
+                    Some(consumer),
+                    after.next().unwrap_or(StreamId::MAX),
+                    &mut |id, _| {
+                        left -= 1;
+                        ids::charge_entry(stream, id, meter).is_ok() && left > 0
+                    },
+                );
+            }
+            (GroupRead::New, Some(idle_ms)) => {
+                meter.charge_elements(left.min(stream.pending_len(group)))?;
+                let since = UnixMillis(c.db.now().0.saturating_sub(idle_ms));
+                let claimed = claims::longest_idle(stream, group, since, left);
+                claimed.iter().try_for_each(|(_, id, _)| ids::charge_entry(stream, *id, meter))?;
+            }
+            (GroupRead::New, None) => {}
+        }
+        let pending_bytes = if options.no_ack { 0 } else { PENDING_ENTRY_BYTES };
+        first_new.into_iter().for_each(|from| {
+            stream.walk(from, Direction::Forward, &mut |_, fields| {
+                left -= 1;
+                _ = (meter.charge_work(entry_bytes(fields)), meter.charge_growth(pending_bytes));
+                left > 0
+            })
+        });
+    }
+    Ok(meter.check()?)
 }

@@ -91,7 +91,12 @@ impl Follower {
 
     /// Buffers the next segment of the stream, which encodes `applied`, unless the follower is online. The
     /// error says why its link must be dropped.
-    pub(super) fn buffer(&mut self, output: &Output, applied: &[AppliedChange]) -> Result<(), String> {
+    pub(super) fn buffer(
+        &mut self,
+        output: &Output,
+        applied: &[AppliedChange],
+        room_bytes: usize,
+    ) -> Result<(), String> {
         let buffered = match &mut self.state {
             State::AwaitingSnapshot { changes, bytes } => {
                 changes.extend_from_slice(applied);
@@ -104,9 +109,10 @@ impl Follower {
             }
             State::Online => 0,
         };
-        if buffered > BUFFER_BYTES_MAX {
+        let bytes_max = BUFFER_BYTES_MAX.min(room_bytes);
+        if buffered > bytes_max {
             return Err(format!(
-                "more than {BUFFER_BYTES_MAX} bytes were written before it had loaded its snapshot"
+                "more than {bytes_max} bytes were written before it had loaded its snapshot"
             ));
         }
         Ok(())

@@ -1,5 +1,6 @@
-//! Replicas that are stopped, because the data has a feature that they aren't known to support. A stopped
-//! replica keeps its data and asks again every second, and the node's status names the reason.
+//! Replicas that are stopped: the data has a feature that they aren't known to support, this node lacks a
+//! shard, or a value is too large for this node's memory cap. A stopped replica keeps its data and asks again
+//! every second, and the node's status names the reason.
 
 use super::follower::Address;
 use crate::sync::needs::Needs;
@@ -18,6 +19,8 @@ pub(super) struct Stopped {
     pub(super) reason: String,
     /// The features that a snapshot or the stream was found to need, at `found_at`.
     needs: Needs,
+    /// Whether the reason holds for `RETRY_PERIOD`, whatever the replica supports.
+    is_held: bool,
     found_at: Time,
     asked_at: Time,
 }
@@ -38,14 +41,17 @@ impl Exporter<'_> {
     ) -> Result<(), String> {
         let now = self.env.now();
         let stopped = self.stream.stopped.get(address).filter(|it| now.since(it.found_at) < RETRY_PERIOD);
+        let held_reason = stopped.filter(|it| it.is_held).map(|it| it.reason.clone());
         let (mut needs, found_at) =
             stopped.map_or((Needs::default(), now), |it| (it.needs.clone(), it.found_at));
         needs.extensions.retain(|extension| *extension != Extension::FieldExpiry);
         needs.add(0, self.raft.replicas().any(Replica::fields_expire).then_some(Extension::FieldExpiry));
-        needs.check(replconf, &self.raft.view().attached).map_err(|reason| {
+        let is_held = held_reason.is_some();
+        let obstacle = held_reason.or_else(|| self.missing_shard());
+        obstacle.map_or_else(|| needs.check(replconf, &self.raft.view().attached), Err).map_err(|reason| {
             // After any other error, Redis forgets its replication id.
             let error = format!("NOMASTERLINK this replica can't follow: {reason}");
-            self.record_stop(address.clone(), Stopped { reason, needs, found_at, asked_at: now });
+            self.record_stop(address.clone(), Stopped { reason, needs, is_held, found_at, asked_at: now });
             error
         })
     }
@@ -56,8 +62,31 @@ impl Exporter<'_> {
         let Err(reason) = needs.check(follower.replconf, &self.raft.view().attached) else { return false };
         let (address, now) = (follower.address.clone(), self.env.now());
         self.disconnect_follower(client, &reason);
-        self.record_stop(address, Stopped { reason, needs: needs.clone(), found_at: now, asked_at: now });
+        self.record_stop(
+            address,
+            Stopped { reason, needs: needs.clone(), is_held: false, found_at: now, asked_at: now },
+        );
         true
+    }
+
+    /// Ends the link of a follower for a reason that only another snapshot could show to be gone.
+    pub(in crate::sync) fn stop_follower(&mut self, client: ClientId, reason: &str) {
+        let Some(address) = self.stream.followers.get(&client).map(|it| it.address.clone()) else { return };
+        let (needs, now) = (Needs::default(), self.env.now());
+        self.disconnect_follower(client, reason);
+        self.record_stop(
+            address,
+            Stopped { reason: reason.into(), needs, is_held: true, found_at: now, asked_at: now },
+        );
+    }
+
+    /// The reason why this node can't be followed, if it lacks a shard.
+    fn missing_shard(&self) -> Option<String> {
+        let group = self.raft.view().shards.iter().find(|group| self.raft.replica(**group).is_none())?;
+        Some(format!(
+            "only a node that keeps every shard can be followed, and this one has no replica of {group}. Attach the \
+             replica to such a node, or make the number of nodes and engines equal to 'replication-factor'"
+        ))
     }
 
     fn record_stop(&mut self, address: Address, stopped: Stopped) {

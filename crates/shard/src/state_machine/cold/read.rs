@@ -3,11 +3,11 @@
 
 use crate::keyspace_events::{notify_misses, record_lookups};
 use crate::op::{FetchKey, FetchLevel, Invocation, Op, Transaction, decode_op, encode_op};
-use crate::state_machine::execute::{Attached, run_command, run_transaction};
-use crate::state_machine::{State, StateMachine};
+use crate::state_machine::execute::{Attached, Execution, run_command, run_transaction};
+use crate::state_machine::{ReadInput, State, StateMachine};
 use crate::workspace::read_set::{ReadSet, too_large};
-use base::UnixMillis;
 use base::database::{Database, EventClasses};
+use base::meter::{Account, Meter};
 use bytes::Bytes;
 use keyspace::cold::Load;
 use keyspace::{Encodings, Keyspace};
@@ -16,10 +16,8 @@ use std::collections::BTreeSet;
 /// The circumstances of a read.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadContext {
-    /// The shard's time.
-    pub time: UnixMillis,
-    /// The seed of its random choices.
-    pub seed: u64,
+    /// Its time, seed and allowance.
+    pub input: ReadInput,
     /// Whether it is one shard's part of a cross-shard read.
     pub is_part: bool,
     /// As for `StateMachine::evaluate`.
@@ -86,7 +84,7 @@ impl StateMachine {
 
     fn fork_cold_read(&mut self, op: &Op<'_>, context: ReadContext) -> Option<ColdRead> {
         if let Op::Scan { database, from } = *op {
-            let (known, keys) = self.begin_page(database, from, context.time)?;
+            let (known, keys) = self.begin_page(database, from, context.input.time)?;
             let wanted = keys.iter().map(|key| FetchKey { database, key, level: FetchLevel::Value });
             let fetch = self.fork_cold_read(&Op::Fetch(wanted.collect(), Default::default()), context)?;
             return Some(ColdRead { known, is_page: true, ..fetch });
@@ -119,7 +117,7 @@ impl StateMachine {
                     copied_bytes += keyspace.copied_bytes(*database, key).unwrap_or(0);
                 }
                 (*level > FetchLevel::Metadata)
-                    .then(|| keyspace.database(*database, context.time).touch(key));
+                    .then(|| keyspace.database(*database, context.input.time).touch(key));
             }
         }
         let (in_entry, fork) = (self.in_entry, Some(fork));
@@ -144,11 +142,13 @@ impl StateMachine {
         let (State::Shard(keyspace), mut output) = (&mut self.state, Vec::new()) else { return Vec::new() };
         let those =
             |is_cold| op.commands().iter().zip(deferred).filter(move |it| *it.1 == is_cold).map(|it| it.0);
-        let ReadContext { time, seed, is_part, .. } = context;
+        let ReadContext { input: input @ ReadInput { time, .. }, is_part, .. } = context;
         if let Op::Transaction(whole) = op {
             let resident = Transaction { commands: those(false).cloned().collect(), ..whole.clone() };
             let attached = Attached { available: None, indexes: Some(&mut self.indexes) };
-            if !run_transaction(keyspace, attached, &resident, !is_part, time, seed, &mut output) {
+            if !input.execute(|execution| {
+                run_transaction(keyspace, attached, &resident, !is_part, execution, &mut output)
+            }) {
                 return output;
             }
         }
@@ -191,8 +191,10 @@ impl ColdRead {
         fork.install(&self.load);
         let failure = self.load.describe_failure().map(|why| Bytes::from(format!("-ERR {why}\r\n")));
         let missing = BTreeSet::from_iter(self.load.missing().map(|it| (it.database, &it.key[..])));
-        let ReadContext { time, seed, settings: (encodings, classes), .. } = self.context;
-        let mut rng = base::Rng::new(seed);
+        let ReadContext {
+            input: ReadInput { time, seed, allowance }, settings: (encodings, classes), ..
+        } = self.context;
+        let (mut rng, account) = (base::Rng::new(seed), allowance.map(Account::new));
         let mut run = |command: &Invocation<'_>, to: &mut Vec<u8>| {
             let Invocation { spec, database, args, .. } = command;
             let is_affected = || {
@@ -201,7 +203,10 @@ impl ColdRead {
             };
             match failure.as_ref().filter(|_| is_affected()) {
                 Some(error) => to.extend_from_slice(error),
-                None => _ = run_command(&mut fork, None, command, false, time, rng.next_u64(), to),
+                None => {
+                    let execution = Execution { now: time, seed: rng.next_u64(), meter: Meter::of(&account) };
+                    _ = run_command(&mut fork, None, command, false, execution, to)
+                }
             }
         };
         let machine =
@@ -215,7 +220,7 @@ impl ColdRead {
             Op::Transaction(transaction) => ReadResult::Done(self.merge(&transaction.commands, run).into()),
             _ if let Some(error) = &failure => ReadResult::Failed(error.clone()),
             Op::Evaluate(it) => {
-                ReadResult::Done(machine(fork).evaluate(&it, time, encodings, classes).into())
+                ReadResult::Done(machine(fork).evaluate(&it, time, encodings, classes, allowance).into())
             }
             Op::Fetch(wanted, _) => match machine(fork).fetch(&wanted, time) {
                 Some(values) if !self.is_page => ReadResult::Fetched(values),

@@ -1,0 +1,150 @@
+//! The meter, which keeps one request within its memory allowance.
+//!
+//! Code that is about to allocate more than its request's arguments limit first charges those bytes to a
+//! [`Meter`], and gives up if the charge is refused. A charge is a logical size: the length of the data plus
+//! a constant for each element. It doesn't depend on the allocator or on the layout of a value, so every
+//! replica computes the same charges. The real memory stays within a small multiple of them.
+
+use core::cell::Cell;
+use core::fmt;
+
+/// The charge for one element of a temporary collection, besides the element's own bytes.
+const TEMPORARY_ELEMENT_BYTES: usize = 32;
+/// The charge for one element of a stored value, besides the element's own bytes.
+pub const STORED_ELEMENT_BYTES: usize = 64;
+
+/// The memory that a request may use, or that it has used.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Allowance {
+    /// The bytes of data that stay after the request.
+    pub growth_bytes: usize,
+    /// The bytes of temporary data and of the reply.
+    pub work_bytes: usize,
+}
+
+/// A charge has exceeded its allowance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Overdraft {
+    /// The bytes that the request had asked for when it gave up.
+    pub needed_bytes: usize,
+    /// The bytes that it was allowed.
+    pub allowed_bytes: usize,
+}
+
+impl fmt::Display for Overdraft {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "the request needs at least {} bytes, and the node's memory cap leaves {} for it. Nothing was done: \
+             use fewer or smaller values in one request, delete keys, or raise the cap",
+            self.needed_bytes, self.allowed_bytes
+        )
+    }
+}
+
+/// The allowance of one request, and the charges against it.
+#[derive(Debug)]
+pub struct Account {
+    allowance: Allowance,
+    growth_bytes: Cell<usize>,
+    work_bytes: Cell<usize>,
+    /// The most work that was charged before some was released.
+    work_bytes_max: Cell<usize>,
+}
+
+impl Account {
+    /// An account without charges.
+    pub fn new(allowance: Allowance) -> Self {
+        Self { allowance, growth_bytes: Cell::new(0), work_bytes: Cell::new(0), work_bytes_max: Cell::new(0) }
+    }
+
+    /// The least allowance that would have covered the growth so far, and the work that has been released.
+    pub fn needed(&self) -> Allowance {
+        Allowance { growth_bytes: self.growth_bytes.get(), work_bytes: self.work_bytes_max.get() }
+    }
+}
+
+/// Charges a request's account. Without an account, every charge succeeds. A refused charge stays on the
+/// account, so a loop that can't return an error may ignore it and call [`Meter::check`] afterwards.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Meter<'a>(Option<&'a Account>);
+
+impl<'a> Meter<'a> {
+    /// The meter of a request that may use any amount of memory.
+    pub const NONE: Self = Self(None);
+
+    /// The meter of an account.
+    #[inline]
+    pub fn of(account: &'a Option<Account>) -> Self {
+        Self(account.as_ref())
+    }
+
+    /// Whether there is an allowance. If not, a charge that takes time to compute can be skipped.
+    #[inline]
+    pub fn is_on(self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Charges temporary data, or a part of the reply.
+    #[inline]
+    pub fn charge_work(self, bytes: usize) -> Result<(), Overdraft> {
+        self.0.map_or(Ok(()), |account| charge(&account.work_bytes, bytes, account.allowance.work_bytes))
+    }
+
+    /// Charges a temporary collection of this many references or numbers.
+    #[inline]
+    pub fn charge_elements(self, count: usize) -> Result<(), Overdraft> {
+        self.charge_work(count.saturating_mul(TEMPORARY_ELEMENT_BYTES))
+    }
+
+    /// Charges a temporary copy of an element of this length.
+    #[inline]
+    pub fn charge_copy(self, length: usize) -> Result<(), Overdraft> {
+        self.charge_work(length + TEMPORARY_ELEMENT_BYTES)
+    }
+
+    /// Charges data that stays after the request.
+    #[inline]
+    pub fn charge_growth(self, bytes: usize) -> Result<(), Overdraft> {
+        self.0.map_or(Ok(()), |account| charge(&account.growth_bytes, bytes, account.allowance.growth_bytes))
+    }
+
+    /// Fails if a charge was refused.
+    #[inline]
+    pub fn check(self) -> Result<(), Overdraft> {
+        self.charge_work(0).and_then(|()| self.charge_growth(0))
+    }
+
+    /// The work that is charged now.
+    #[inline]
+    pub fn work_bytes(self) -> usize {
+        self.0.map_or(0, |account| account.work_bytes.get())
+    }
+
+    /// The work that can still be charged.
+    pub fn work_bytes_left(self) -> usize {
+        self.0.map_or(usize::MAX, |account| account.allowance.work_bytes.saturating_sub(self.work_bytes()))
+    }
+
+    /// Sets the charged work to `bytes`, once the other temporary data has been freed.
+    #[inline]
+    pub fn release_work_to(self, bytes: usize) {
+        if let Some(account) = self.0 {
+            account.work_bytes_max.set(account.work_bytes_max.get().max(account.work_bytes.replace(bytes)));
+        }
+    }
+
+    /// Runs a step whose temporary data is freed when it ends. The step's work stays charged only if it
+    /// fails.
+    pub fn within<T, E>(self, step: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+        let before = self.work_bytes();
+        step().inspect(|_| self.release_work_to(before))
+    }
+}
+
+#[inline]
+fn charge(charged: &Cell<usize>, bytes: usize, allowed_bytes: usize) -> Result<(), Overdraft> {
+    let needed_bytes = charged.get().saturating_add(bytes);
+    charged.set(needed_bytes);
+    if needed_bytes > allowed_bytes { Err(Overdraft { needed_bytes, allowed_bytes }) } else { Ok(()) }
+}

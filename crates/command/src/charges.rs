@@ -1,0 +1,80 @@
+//! The charges for values and elements that several families of commands share.
+
+use crate::error::Error;
+use base::database::streams::Fields;
+use base::database::{Database, Direction, Kind, Stream, StreamId, StringRef};
+use base::meter::{Meter, Overdraft, STORED_ELEMENT_BYTES};
+use std::borrow::Cow;
+
+/// The charge for each field name and each value of a stream entry.
+const FIELD_BYTES: usize = 16;
+/// The charge for a pending entry, which is listed by its group and by its consumer.
+pub(crate) const PENDING_ENTRY_BYTES: usize = 2 * STORED_ELEMENT_BYTES;
+
+/// The bytes of a string in one piece, which may take a copy.
+pub(crate) fn contiguous<'a>(value: StringRef<'a>, meter: Meter<'_>) -> Result<Cow<'a, [u8]>, Overdraft> {
+    meter.charge_copy(value.len()).map(|()| value.bytes())
+}
+
+/// Charges the growth by a new value with these elements.
+pub(crate) fn charge_stored<'a>(
+    elements: impl Iterator<Item = &'a [u8]>,
+    meter: Meter<'_>,
+) -> Result<(), Overdraft> {
+    if !meter.is_on() {
+        return Ok(());
+    }
+    meter.charge_growth(elements.map(|element| element.len() + STORED_ELEMENT_BYTES).sum())
+}
+
+/// The logical size of a stream entry.
+pub(crate) fn entry_bytes(fields: Fields<'_>) -> usize {
+    STORED_ELEMENT_BYTES + fields.items().map(|item| item.len() + FIELD_BYTES).sum::<usize>()
+}
+
+/// The logical size of a key's value; 0 if the key is missing. It takes a walk over the value.
+pub(crate) fn value_bytes(db: &dyn Database, key: &[u8]) -> Result<usize, Error> {
+    let mut bytes = 0;
+    let mut add = |length: usize| {
+        bytes += length + STORED_ELEMENT_BYTES;
+        true
+    };
+    match db.kind(key) {
+        None => {}
+        Some(Kind::String) => _ = db.string(key)?.map(|string| add(string.len())),
+        Some(Kind::List) => {
+            _ = db.list(key)?.map(|list| list.walk(0, Direction::Forward, &mut |_, it| add(it.len())))
+        }
+        Some(Kind::Set) => _ = db.set(key)?.map(|set| set.walk(&mut |member| add(member.len()))),
+        Some(Kind::Hash) => {
+            _ = db.hash(key)?.map(|it| it.walk(db.now(), &mut |name, value| add(name.len() + value.len())))
+        }
+        Some(Kind::SortedSet) => {
+            _ = db.sorted_set(key)?.map(|set| set.walk(0, Direction::Forward, &mut |it, _| add(it.len())))
+        }
+        Some(Kind::Stream) => _ = db.stream(key)?.map(|stream| add(stream_bytes(stream))),
+        Some(Kind::Json) => _ = db.document(key)?.map(|document| add(document.size() as usize)),
+        Some(Kind::Bloom) => _ = db.filter(key)?.map(|filter| add(filter.info().bytes() as usize)),
+    }
+    Ok(bytes)
+}
+
+fn stream_bytes(stream: &dyn Stream) -> usize {
+    let mut bytes = 0;
+    stream.walk(StreamId::MIN, Direction::Forward, &mut |_, fields| {
+        bytes += entry_bytes(fields);
+        true
+    });
+    stream.walk_groups(&mut |group, _| {
+        bytes += group.len() + STORED_ELEMENT_BYTES + stream.pending_len(group) * PENDING_ENTRY_BYTES;
+        // Each pending entry names its consumer.
+        stream.walk_consumers(group, &mut |name, info| {
+            bytes += (1 + info.pending) * name.len() + STORED_ELEMENT_BYTES
+        });
+    });
+    stream.walk_recorded(None, &mut |key, _| {
+        bytes += key.producer.len() + key.message.len() + STORED_ELEMENT_BYTES;
+        true
+    });
+    bytes
+}

@@ -1,0 +1,32 @@
+//! Keeps an export within the node's memory cap. An RDB file gives the number of a value's elements first, so
+//! the export holds each large value until it has read all of it.
+
+use super::sync_error;
+use crate::sync::Exporter;
+
+impl Exporter<'_> {
+    /// Ends an export whose incomplete values exceed the allowance of one request.
+    pub(super) fn check_memory(&mut self, export_id: u64) {
+        let (Some(export), Some(allowance)) = (self.exports.get(&export_id), self.raft.allowance(self.env))
+        else {
+            return;
+        };
+        let Some((bytes, key)) = export.assembler.incomplete() else { return };
+        if bytes <= allowance.work_bytes {
+            return;
+        }
+        // The status shows the reason to users who may not read the key.
+        let reason = format!(
+            "a value has more than {} bytes, which is all that the node's memory cap leaves for one request. \
+             The node's log names its key. Raise the cap, or export from a stopped node",
+            allowance.work_bytes
+        );
+        let (client, key) = (export.client(), key.escape_ascii().to_string());
+        self.env.log(
+            env::api::Level::Warn,
+            format!("the key '{key:.200}' is too large for an export under the memory cap"),
+        );
+        self.stop_follower(client, &reason);
+        self.fail_export(export_id, &sync_error(&reason));
+    }
+}

@@ -1,0 +1,65 @@
+//! A replica that a node can't serve, for lack of memory or of a shard, is disconnected, and the status says
+//! why.
+
+use super::{attach_replica, snapshot_range};
+use crate::common::{Connection, World, config, request};
+use base::Duration;
+use node::Config;
+
+fn capped() -> World {
+    World::with(Config {
+        memory_cap_bytes: Some(16 << 20),
+        snapshot_chunk_bytes: 60_000,
+        shards: 1,
+        ..config()
+    })
+}
+
+/// Sends SYNC, and returns the connection after a while.
+fn sync(world: &mut World, node: u32) -> Connection {
+    let replica = world.connect(node);
+    world.call(replica, "REPLCONF listening-port 6380");
+    world.send(replica, &request(&["SYNC"]));
+    world.run_for(Duration::from_secs(2));
+    replica
+}
+
+#[test]
+fn a_stalled_replica_is_disconnected_before_its_output_exceeds_the_cap() {
+    let mut world = capped();
+    let replica = attach_replica(&mut world, 1);
+    for (bytes, is_closed) in [(500_000, false), (2_000_000, true)] {
+        world.inject(1, node::Input::Backlog { client: replica.id(), bytes });
+        world.run_until_idle();
+        assert_eq!(world.client(replica).closed, is_closed, "{bytes} bytes");
+    }
+}
+
+#[test]
+fn a_value_that_does_not_fit_under_the_cap_stops_a_replica() {
+    let mut world = capped();
+    let client = world.connect(1);
+    (0..30).for_each(|_| _ = world.call_args(client, &["RPUSH", "list", &"v".repeat(50_000)]));
+    for _ in 0..2 {
+        let replica = sync(&mut world, 1);
+        assert!(world.take(replica).contains("memory cap leaves for one request"));
+        assert!(world.call(client, "INFO replication").contains("port=6380,reason=a value has more than"));
+    }
+    world.call(client, "LTRIM list 0 3");
+    world.run_for(Duration::from_secs(60));
+    let replica = sync(&mut world, 1);
+    assert!(snapshot_range(&world.client(replica).bytes).is_some());
+}
+
+#[test]
+fn a_node_that_lacks_a_shard_reports_its_replica_as_stopped() {
+    let mut world = World::cluster_with(4, Config { shards: 1, ..config() });
+    world.run_for(Duration::from_secs(5));
+    let mut is_reported = |node| {
+        let (replica, client) = (sync(&mut world, node), world.connect(node));
+        let is_refused = world.take(replica).contains("-NOMASTERLINK");
+        assert_eq!(world.call(client, "INFO sihai").contains(":6380 is stopped"), is_refused, "node {node}");
+        is_refused
+    };
+    assert_eq!((1..=4).filter(|node| is_reported(*node)).count(), 1);
+}

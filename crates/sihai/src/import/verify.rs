@@ -14,6 +14,7 @@ use crate::Exit;
 use crate::load::sender::Target;
 use crate::origin::{self, Origin};
 use crate::progress::Progress;
+use client::connection::Connection;
 use client::human::{grouped, keys, quoted};
 use side::Side;
 use std::collections::{BTreeMap, BTreeSet};
@@ -79,16 +80,8 @@ pub fn run(origin: &Origin, target: &Target, mapping: DbMapping) -> Result<Exit,
         None => vec![Master::open(origin, None)?],
     };
     let mut comparison = Comparison { is_followed, ..Comparison::new(masters, target, mapping)? };
-    let wanted = libraries::sources(&mut connection).zip(libraries::sources(&mut target.connect()?));
-    for source in wanted.iter().flat_map(|(wanted, present)| wanted.difference(present)) {
-        comparison.different += 1;
-        let first_line = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
-        comparison.print(&format!(
-            "DIFFERENT: the library {}, which the target lacks or has with other code",
-            quoted(first_line)
-        ));
-    }
-    let result = comparison.compare_all();
+    let result =
+        comparison.compare_libraries(&mut connection, target).and_then(|()| comparison.compare_all());
     comparison.progress.end();
     result?;
     cluster::check(cluster.as_deref().unwrap_or_default())?;
@@ -134,6 +127,29 @@ impl Comparison {
             unsettled: 0,
             progress: Progress::new(0, None),
         })
+    }
+
+    /// Compares the origin's function libraries with the target's, until a change has had time to be
+    /// followed.
+    fn compare_libraries(&mut self, origin: &mut Connection, target: &Target) -> Result<(), String> {
+        let (began, mut copy) = (Instant::now(), target.connect()?);
+        while let Some((wanted, present)) = libraries::sources(origin)
+            .zip(libraries::sources(&mut copy))
+            .filter(|(wanted, present)| !wanted.is_subset(present))
+        {
+            if began.elapsed() >= SETTLE_TIME {
+                for source in wanted.difference(&present) {
+                    self.different += 1;
+                    let first_line = quoted(source.split(|byte| *byte == b'\n').next().unwrap_or_default());
+                    self.print(&format!(
+                        "DIFFERENT: the library {first_line}, which the target lacks or has with other code"
+                    ));
+                }
+                break;
+            }
+            std::thread::sleep(ROUND_INTERVAL);
+        }
+        Ok(())
     }
 
     fn compare_all(&mut self) -> Result<(), String> {

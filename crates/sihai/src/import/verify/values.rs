@@ -7,7 +7,8 @@
 use super::side::Version;
 use crate::import::deadlines::COPY_POSTPONE_MS;
 use base::UnixMillis;
-use keyspace::rdb::{Value, read_any_dump};
+use keyspace::rdb::{HashField, Value, read_any_dump};
+use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 
 /// The first bytes of a HyperLogLog, and the place of its cached estimate.
@@ -40,13 +41,18 @@ pub fn compare(original: &Version, copy: &Version, is_followed: bool) -> Verdict
 }
 
 fn check(original: &Version, copy: &Version, postponed_max: Option<u64>) -> Result<(), &'static str> {
-    let (one, other) = match (&original.dump, &copy.dump) {
+    let [Ok(mut one), Ok(mut other)] =
+        [original, copy].map(|it| it.dump.as_deref().map(read_any_dump).transpose())
+    else {
+        return Err("whose value Sihai can't hold");
+    };
+    remove_expired_fields(&mut one, &mut other, UnixMillis(original.read_at));
+    let (mut one, mut other) = match (one, other) {
         (None, None) => return Ok(()),
         (Some(_), None) => return Err("which the target lacks"),
         (None, Some(_)) => return Err("which only the target has"),
-        (Some(one), Some(other)) => (read_any_dump(one), read_any_dump(other)),
+        (Some(one), Some(other)) => (one, other),
     };
-    let (Ok(mut one), Ok(mut other)) = (one, other) else { return Err("whose value Sihai can't hold") };
     let field_times = normalize(&mut one).into_iter().zip(normalize(&mut other));
     if one != other {
         return Err("whose value differs");
@@ -59,6 +65,21 @@ fn check(original: &Version, copy: &Version, postponed_max: Option<u64>) -> Resu
     match is_same_time(original.expires_within.clone(), copy.expires_within.clone(), postponed_max) {
         true => Ok(()),
         false => Err("whose expiry time differs"),
+    }
+}
+
+/// Removes the fields that have expired at the origin by `now`, and a hash that has no others. A DUMP holds
+/// such fields until they are deleted, and an import that follows has postponed their times in the copy.
+fn remove_expired_fields(original: &mut Option<Value>, copy: &mut Option<Value>, now: UnixMillis) {
+    let mut expired = BTreeSet::new();
+    for value in [original, copy] {
+        let Some(Value::Hash(fields)) = value else { continue };
+        let is_expired =
+            |it: &mut HashField| it.expires_at.is_some_and(|at| at <= now || expired.contains(&it.field));
+        expired = fields.extract_if(.., is_expired).map(|it| it.field).collect();
+        if fields.is_empty() {
+            *value = None;
+        }
     }
 }
 
@@ -98,4 +119,34 @@ fn normalize(value: &mut Value) -> Vec<Option<UnixMillis>> {
         Value::String(_) | Value::List(_) | Value::SortedSet(_) | Value::Json(_) | Value::Bloom(_) => {}
     }
     Vec::new()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hash(fields: &[(&str, Option<u64>)]) -> Version {
+        let field = |(name, at): &(&str, Option<u64>)| HashField {
+            field: name.as_bytes().to_vec(),
+            value: b"v".to_vec(),
+            expires_at: at.map(UnixMillis),
+        };
+        let dump = (!fields.is_empty())
+            .then(|| keyspace::rdb::write_dump(&Value::Hash(fields.iter().map(field).collect())));
+        Version { dump, read_at: 5000, ..Version::default() }
+    }
+
+    #[test]
+    fn a_field_that_has_expired_at_the_origin_counts_as_absent() {
+        let (kept, expired) = (("kept", None), ("old", Some(1000)));
+        for (original, copy, is_equal) in [
+            (hash(&[kept, expired]), hash(&[kept]), true),
+            (hash(&[kept, expired]), hash(&[kept, ("old", Some(9000))]), true),
+            (hash(&[expired]), hash(&[]), true),
+            (hash(&[kept, expired]), hash(&[kept, ("old", None)]), false),
+            (hash(&[kept, ("old", Some(9000))]), hash(&[kept]), false),
+        ] {
+            assert_eq!(check(&original, &copy, Some(90_000)).is_ok(), is_equal, "{original:?} {copy:?}");
+        }
+    }
 }

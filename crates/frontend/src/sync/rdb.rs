@@ -266,7 +266,9 @@ impl Exporter<'_> {
         }
         // A replica retries every second, so a foreseeable failure must cost no snapshots.
         if replconf.rdb_only {
-            choose_version(replconf, self.raft.replicas().any(Replica::fields_expire))
+            let fields_expire = self.raft.replicas().any(Replica::fields_expire);
+            self.held_obstacle()
+                .map_or_else(|| choose_version(replconf, fields_expire), Err)
                 .map_err(|why| format!("ERR the data can't be given: {why}"))?;
         } else {
             self.admit_follower(&address, replconf)?;

@@ -43,6 +43,8 @@ pub(crate) struct ReplicationStream {
     followers: BTreeMap<ClientId, Follower>,
     backlog: Backlog,
     stopped: BTreeMap<Address, Stopped>,
+    /// When a snapshot last turned out to be impossible for any client, and why.
+    obstacle: Option<(Time, String)>,
     /// The number of log entries that this node had applied when the stream began. `None` while no follower
     /// is attached or may continue; no change is recorded then.
     base_offset: Option<u64>,

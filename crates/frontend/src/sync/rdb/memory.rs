@@ -18,7 +18,8 @@ impl Exporter<'_> {
         // The status shows the reason to users who may not read the key.
         let reason = format!(
             "a value has more than {} bytes, which is all that the node's memory cap leaves for one request. \
-             The node's log names its key. Raise the cap, or export from a stopped node",
+             The node's log names its key. Raise the cap, or export from a stopped node. This node \
+             tries again after a minute",
             allowance.work_bytes
         );
         let (client, key) = (export.client(), key.escape_ascii().to_string());
@@ -26,7 +27,7 @@ impl Exporter<'_> {
             env::api::Level::Warn,
             format!("the key '{key:.200}' is too large for an export under the memory cap"),
         );
-        self.stop_follower(client, &reason);
+        self.hold_obstacle(client, &reason);
         self.fail_export(export_id, &sync_error(&reason));
     }
 }

@@ -19,8 +19,6 @@ pub(super) struct Stopped {
     pub(super) reason: String,
     /// The features that a snapshot or the stream was found to need, at `found_at`.
     needs: Needs,
-    /// Whether the reason holds for `RETRY_PERIOD`, whatever the replica supports.
-    is_held: bool,
     found_at: Time,
     asked_at: Time,
 }
@@ -41,17 +39,15 @@ impl Exporter<'_> {
     ) -> Result<(), String> {
         let now = self.env.now();
         let stopped = self.stream.stopped.get(address).filter(|it| now.since(it.found_at) < RETRY_PERIOD);
-        let held_reason = stopped.filter(|it| it.is_held).map(|it| it.reason.clone());
         let (mut needs, found_at) =
             stopped.map_or((Needs::default(), now), |it| (it.needs.clone(), it.found_at));
         needs.extensions.retain(|extension| *extension != Extension::FieldExpiry);
         needs.add(0, self.raft.replicas().any(Replica::fields_expire).then_some(Extension::FieldExpiry));
-        let is_held = held_reason.is_some();
-        let obstacle = held_reason.or_else(|| self.missing_shard());
+        let obstacle = self.held_obstacle().or_else(|| self.missing_shard());
         obstacle.map_or_else(|| needs.check(replconf, &self.raft.view().attached), Err).map_err(|reason| {
             // After any other error, Redis forgets its replication id.
             let error = format!("NOMASTERLINK this replica can't follow: {reason}");
-            self.record_stop(address.clone(), Stopped { reason, needs, is_held, found_at, asked_at: now });
+            self.record_stop(address.clone(), Stopped { reason, needs, found_at, asked_at: now });
             error
         })
     }
@@ -62,22 +58,27 @@ impl Exporter<'_> {
         let Err(reason) = needs.check(follower.replconf, &self.raft.view().attached) else { return false };
         let (address, now) = (follower.address.clone(), self.env.now());
         self.disconnect_follower(client, &reason);
-        self.record_stop(
-            address,
-            Stopped { reason, needs: needs.clone(), is_held: false, found_at: now, asked_at: now },
-        );
+        self.record_stop(address, Stopped { reason, needs: needs.clone(), found_at: now, asked_at: now });
         true
     }
 
-    /// Ends the link of a follower for a reason that only another snapshot could show to be gone.
-    pub(in crate::sync) fn stop_follower(&mut self, client: ClientId, reason: &str) {
+    /// Refuses all snapshots for `RETRY_PERIOD`, for a reason that only another snapshot could show to be
+    /// gone. The client whose snapshot has found the reason is stopped, if it is a follower.
+    pub(in crate::sync) fn hold_obstacle(&mut self, client: ClientId, reason: &str) {
+        self.stream.obstacle = Some((self.env.now(), reason.into()));
         let Some(address) = self.stream.followers.get(&client).map(|it| it.address.clone()) else { return };
         let (needs, now) = (Needs::default(), self.env.now());
         self.disconnect_follower(client, reason);
-        self.record_stop(
-            address,
-            Stopped { reason: reason.into(), needs, is_held: true, found_at: now, asked_at: now },
-        );
+        self.record_stop(address, Stopped { reason: reason.into(), needs, found_at: now, asked_at: now });
+    }
+
+    /// The reason of the last [`Exporter::hold_obstacle`], while it holds.
+    pub(in crate::sync) fn held_obstacle(&self) -> Option<String> {
+        self.stream
+            .obstacle
+            .clone()
+            .filter(|(at, _)| self.env.now().since(*at) < RETRY_PERIOD)
+            .map(|(_, reason)| reason)
     }
 
     /// The reason why this node can't be followed, if it lacks a shard.

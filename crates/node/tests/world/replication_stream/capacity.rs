@@ -45,6 +45,9 @@ fn a_value_that_does_not_fit_under_the_cap_stops_a_replica() {
         assert!(world.take(replica).contains("memory cap leaves for one request"));
         assert!(world.call(client, "INFO replication").contains("port=6380,reason=a value has more than"));
     }
+    let export = world.connect(1);
+    world.call(export, "REPLCONF rdb-only 1 capa eof");
+    assert!(world.call(export, "SYNC").starts_with("-ERR the data can't be given: a value has more than"));
     world.call(client, "LTRIM list 0 3");
     world.run_for(Duration::from_secs(60));
     let replica = sync(&mut world, 1);

@@ -90,7 +90,7 @@ impl PeerAcceptor {
 
     async fn receive(self: Rc<Self>, stream: Establishing, own: SocketAddr, address: SocketAddr) {
         let slot = HandshakeSlot::acquire(&self);
-        match local_peers::check_dialer(self.links.secret(), own, address).await {
+        match local_peers::check_dialer(self.links.secret(), own, address) {
             Ok(()) => {}
             // Normal for port probes, and for a node that abandons a dial.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {

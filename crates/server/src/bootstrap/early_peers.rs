@@ -47,7 +47,7 @@ impl EarlyPeers {
             let Ok(own) = socket.local_addr() else { continue };
             let (stream, secret) = (ports.peer.establish(socket, address), settings.secret.clone());
             self.handshakes.spawn_local(async move {
-                local_peers::check_dialer(&secret, own, address).await.ok()?;
+                local_peers::check_dialer(&secret, own, address).ok()?;
                 let mut stream = stream.await?;
                 let (nobody, secret) =
                     (Identity { cluster: 0, node: NodeId::NONE }, secret.bound_to(&stream));

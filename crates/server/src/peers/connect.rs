@@ -49,7 +49,7 @@ async fn connect_resolved(
         match timeout(CONNECT_TIMEOUT, TcpStream::connect(resolved)).await {
             Ok(Ok(stream)) => {
                 crate::clients::configure_socket(&stream);
-                local_peers::check_acceptor(secret, stream.local_addr()?, resolved).await?;
+                local_peers::check_acceptor(secret, stream.local_addr()?, resolved)?;
                 return Ok(stream);
             }
             Ok(Err(error)) => last = error,

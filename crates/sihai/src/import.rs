@@ -95,7 +95,8 @@ impl DbMapping {
     }
 }
 
-/// What an import of any source works with.
+/// The arguments of an import and its knowledge of the target, which imports from files and from servers
+/// share.
 struct Context<'a> {
     arguments: &'a Import,
     mapping: DbMapping,

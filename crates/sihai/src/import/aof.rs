@@ -163,7 +163,9 @@ impl Replay {
             }
             match item.map_err(|error| unreadable(&error, reader.position()))? {
                 Some(Item::Aux { name, value }) => is_base |= name == b"aof-base" && value == b"1",
-                Some(Item::Function(source)) => _ = self.libraries.insert(library_name(&source), source),
+                Some(Item::Function(source)) => {
+                    _ = self.libraries.insert(super::libraries::name(&source), source)
+                }
                 Some(Item::Key(key)) => self.dataset.put(key).map_err(|_| {
                     format!("the value that ends at byte {} is inconsistent", reader.position())
                 })?,
@@ -248,7 +250,7 @@ impl Replay {
                 [b"FUNCTION", b"FLUSH", ..] => self.libraries.clear(),
                 [b"FUNCTION", b"DELETE", name] => _ = self.libraries.remove(name),
                 [b"FUNCTION", b"LOAD", .., source] => {
-                    _ = self.libraries.insert(library_name(source), source.to_vec())
+                    _ = self.libraries.insert(super::libraries::name(source), source.to_vec())
                 }
                 _ => {
                     self.crossed_databases |= matches!(args[0], b"SWAPDB" | b"MOVE" | b"COPY");
@@ -273,17 +275,6 @@ fn delivery_time(args: &[&[u8]]) -> UnixMillis {
     let [b"XCLAIM", _, _, _, _, options @ ..] = args else { return UnixMillis(0) };
     let time = options.windows(2).find(|pair| pair[0].eq_ignore_ascii_case(b"time"));
     UnixMillis(time.and_then(|pair| number(pair[1])).unwrap_or(0))
-}
-
-/// The name in a library's first line, `#!lua name=NAME`.
-fn library_name(source: &[u8]) -> Vec<u8> {
-    let first_line = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    let name = first_line.split(u8::is_ascii_whitespace).find_map(|arg| {
-        arg.split_at_checked(5)
-            .filter(|(label, _)| label.eq_ignore_ascii_case(b"name="))
-            .map(|(_, name)| name)
-    });
-    name.unwrap_or(first_line).iter().copied().filter(|byte| !b"\"'".contains(byte)).collect()
 }
 
 /// Reads commands in the Redis protocol.

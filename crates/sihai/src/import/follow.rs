@@ -200,7 +200,11 @@ impl Stream<'_, '_> {
     /// Reports keys that were lost beside the stream: by a flush of the target, by merging databases, or by
     /// writes to an origin that is a replica. The target hasn't expired any key yet.
     fn check_key_counts(&mut self) -> Result<(), String> {
-        let Some((offset, mut counts)) = self.origin.key_counts(&self.sync.replid) else { return Ok(()) };
+        let Some((offset, mut counts)) = self.origin.key_counts(&self.sync.replid) else {
+            self.progress
+                .print_line("the numbers of keys aren't compared, because the origin doesn't report them");
+            return Ok(());
+        };
         let newer_keys_max = offset.abs_diff(self.offset) / NEW_KEY_BYTES_MIN;
         counts.values_mut().for_each(|count| *count = count.saturating_sub(newer_keys_max));
         // Skipped keys are missing too, and have been named.

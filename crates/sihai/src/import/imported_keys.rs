@@ -47,9 +47,7 @@ impl ImportedKeys {
 
     /// Records that a function library with this source is loaded.
     pub fn insert_library(&mut self, source: &[u8]) {
-        let first_line = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
-        let name = first_line.split(u8::is_ascii_whitespace).find_map(|word| word.strip_prefix(b"name="));
-        self.libraries.extend(name.map(<[u8]>::to_vec));
+        self.libraries.insert(super::libraries::name(source));
     }
 
     /// Forgets the imported function libraries, and returns their names.

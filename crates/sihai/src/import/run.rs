@@ -323,16 +323,15 @@ impl<'a> Run<'a> {
         let reply = connection.call(&args).map_err(|error| self.target.failed(&error))?;
         // An earlier import may have loaded the same library.
         if reply.error().is_some()
-            && libraries::sources(&mut connection).is_some_and(|all| all.contains(source))
+            && libraries::sources(&mut connection).is_ok_and(|all| all.contains(source))
         {
             return Ok(true);
         }
         if let Some(error) = reply.error() {
             self.found.left_out += 1;
-            let first = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
             self.report_skipped(&format!(
                 "NOT taken: the library of functions {}: {error}. --replace replaces a library",
-                quoted(first)
+                quoted(&libraries::name(source))
             ));
         }
         Ok(reply.error().is_none())

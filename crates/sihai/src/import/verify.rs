@@ -16,6 +16,7 @@ use crate::origin::{self, Origin};
 use crate::progress::Progress;
 use client::connection::Connection;
 use client::human::{grouped, keys, quoted};
+use client::retry::Failure;
 use side::Side;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -106,6 +107,12 @@ pub fn compare_keys(
     Ok(comparison.different + comparison.unsettled == 0)
 }
 
+/// The names of the origin's libraries that the copy lacks, or has with other code.
+fn missing_libraries(origin: &mut Connection, copy: &mut Connection) -> Result<Vec<Vec<u8>>, Failure> {
+    let (wanted, present) = (libraries::sources(origin)?, libraries::sources(copy)?);
+    Ok(wanted.difference(&present).map(|source| libraries::name(source)).collect())
+}
+
 impl Master {
     fn open(origin: &Origin, slots: Option<cluster::Slots>) -> Result<Self, String> {
         Ok(Self { side: Side::new(origin.connect()?, &origin.address), slots })
@@ -133,23 +140,28 @@ impl Comparison {
     /// followed.
     fn compare_libraries(&mut self, origin: &mut Connection, target: &Target) -> Result<(), String> {
         let (began, mut copy) = (Instant::now(), target.connect()?);
-        while let Some((wanted, present)) = libraries::sources(origin)
-            .zip(libraries::sources(&mut copy))
-            .filter(|(wanted, present)| !wanted.is_subset(present))
-        {
-            if began.elapsed() >= SETTLE_TIME {
-                for source in wanted.difference(&present) {
-                    self.different += 1;
-                    let first_line = quoted(source.split(|byte| *byte == b'\n').next().unwrap_or_default());
-                    self.print(&format!(
-                        "DIFFERENT: the library {first_line}, which the target lacks or has with other code"
-                    ));
+        loop {
+            match missing_libraries(origin, &mut copy) {
+                Ok(missing) if !missing.is_empty() && began.elapsed() < SETTLE_TIME => {
+                    std::thread::sleep(ROUND_INTERVAL)
                 }
-                break;
+                Ok(missing) => {
+                    for name in missing {
+                        self.different += 1;
+                        self.print(&format!(
+                            "DIFFERENT: the library {}, which the target lacks or has with other code",
+                            quoted(&name)
+                        ));
+                    }
+                    return Ok(());
+                }
+                Err(failure) => {
+                    self.unsettled += 1;
+                    self.print(&format!("NOT compared: the libraries, because {}", failure.message));
+                    return Ok(());
+                }
             }
-            std::thread::sleep(ROUND_INTERVAL);
         }
-        Ok(())
     }
 
     fn compare_all(&mut self) -> Result<(), String> {

@@ -45,9 +45,11 @@ impl Backlog {
     /// Lets the follower of this id continue from `shared_from` on. `attached` is the present time and
     /// offset.
     pub(super) fn add_history(&mut self, id: ReplicationId, shared_from: u64, attached: (Time, u64)) {
-        let oldest =
-            self.histories.iter().min_by_key(|(_, history)| history.attached).map(|(id, _)| id.clone());
-        oldest.filter(|_| self.histories.len() >= IDS_MAX).and_then(|id| self.histories.remove(&id));
+        if self.histories.len() >= IDS_MAX
+            && let Some((oldest, _)) = self.histories.iter().min_by_key(|(_, history)| history.attached)
+        {
+            self.histories.remove(&oldest.clone());
+        }
         self.histories.insert(id, History { shared_from, needs: Needs::default(), attached });
     }
 

@@ -4,7 +4,7 @@ use crate::import::remap::number;
 use crate::load::plan::{Command, to_command};
 use client::connection::Connection;
 use client::retry::{Failure, retry};
-use resp::Frame;
+use resp::{ErrorKind, Frame};
 use std::ops::RangeInclusive;
 
 /// The next cursor unless the scan has ended, and the keys of one page.
@@ -43,10 +43,13 @@ impl Side {
         Ok(text.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse().ok()).collect())
     }
 
-    /// Whether the server lets a client select this database.
+    /// Whether the server has a database of this number.
     pub fn has_database(&mut self, database: u64) -> Result<bool, String> {
-        let reply = self.connection.call(&[b"SELECT", database.to_string().as_bytes()]);
-        Ok(reply.map_err(|error| Failure::broken(&self.address, &error))?.error().is_none())
+        match self.connection.execute(&[b"SELECT", database.to_string().as_bytes()]) {
+            // The number is out of range, or the server belongs to a Redis Cluster.
+            Err(failure) if failure.is(ErrorKind::Other) => Ok(false),
+            selected => Ok(selected.map(|_| true)?),
+        }
     }
 
     /// Reads one page of a scan.

@@ -54,6 +54,21 @@ fn a_verification_names_each_kind_of_difference() {
 }
 
 #[test]
+fn libraries_that_a_user_may_not_list_are_never_called_equal() {
+    let (origin, target) = (Fixture::new("verified-libraries"), Fixture::new("verified-without"));
+    let library = "#!lua name=lib\nredis.register_function('idle', function() end)";
+    assert_eq!(origin.call(&["FUNCTION", "LOAD", library]), bulk("lib"));
+    for restricted in [&origin, &target] {
+        send(restricted, 0, &["ACL SETUSER default -function"]);
+        let output = import_from(&target, &origin, &["--verify"]);
+        assert_eq!(output.code, Some(3), "{}{}", output.out, output.err);
+        let line = format!("NOT compared: the libraries, because {} answers", restricted.address);
+        assert!(output.err.contains(&line), "{}", output.err);
+        send(restricted, 0, &["ACL SETUSER default +function"]);
+    }
+}
+
+#[test]
 fn a_key_that_is_being_followed_is_never_called_different() {
     let (origin, target) = (Fixture::new("verified-live"), Fixture::new("verified-follower"));
     send(&origin, 0, &["SET session user EX 100"]);

@@ -5,6 +5,7 @@
 //! a constant for each element. It doesn't depend on the allocator or on the layout of a value, so every
 //! replica computes the same charges. The real memory stays within a small multiple of them.
 
+use crate::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use core::cell::Cell;
 use core::fmt;
 
@@ -20,6 +21,39 @@ pub struct Allowance {
     pub growth_bytes: usize,
     /// The bytes of temporary data and of the reply.
     pub work_bytes: usize,
+}
+
+impl Allowance {
+    /// Combines the growth and the work of two allowances with `combine`, such as `usize::min`.
+    #[inline]
+    pub fn zip(self, other: Self, combine: impl Fn(usize, usize) -> usize) -> Self {
+        Self {
+            growth_bytes: combine(self.growth_bytes, other.growth_bytes),
+            work_bytes: combine(self.work_bytes, other.work_bytes),
+        }
+    }
+
+    /// Fails if this much memory is more than `allowed`.
+    pub fn check_within(self, allowed: Self) -> Result<(), Overdraft> {
+        let pairs = [(self.growth_bytes, allowed.growth_bytes), (self.work_bytes, allowed.work_bytes)];
+        let exceeded = pairs.into_iter().find(|(needed, allowed)| needed > allowed);
+        exceeded
+            .map_or(Ok(()), |(needed_bytes, allowed_bytes)| Err(Overdraft { needed_bytes, allowed_bytes }))
+    }
+}
+
+impl Encode for Allowance {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u64(self.growth_bytes as u64);
+        to.u64(self.work_bytes as u64);
+    }
+}
+
+impl Decode for Allowance {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let mut size = || from.u64().map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+        Ok(Self { growth_bytes: size()?, work_bytes: size()? })
+    }
 }
 
 /// A charge has exceeded its allowance.

@@ -167,4 +167,6 @@ features! {
     UnicodePatterns = 27,
     /// Searches and new indexes follow the rules of edition 27.
     SearchEditions = 27,
+    /// Nodes report how much memory a request may use, and leaders log that with their entries.
+    Grants = 27,
 }

@@ -1,6 +1,10 @@
-//! The charges for values and elements that several families of commands share.
+//! Which commands are metered, and the charges for values and elements that several families of commands
+//! share.
 
+use crate::args::is;
 use crate::error::Error;
+use crate::id;
+use crate::spec::Spec;
 use base::database::streams::Fields;
 use base::database::{Database, Direction, Kind, Stream, StreamId, StringRef};
 use base::meter::{Meter, Overdraft, STORED_ELEMENT_BYTES};
@@ -10,6 +14,29 @@ use std::borrow::Cow;
 const FIELD_BYTES: usize = 16;
 /// The charge for a pending entry, which is listed by its group and by its consumer.
 pub(crate) const PENDING_ENTRY_BYTES: usize = 2 * STORED_ELEMENT_BYTES;
+
+/// Whether a command's arguments limit its reply and the data that it adds. A bounded command runs without a
+/// meter, so it can't overdraw. Any other command is metered. The list decides how logs replay, so a change
+/// needs a new dialect.
+#[inline]
+pub fn is_bounded(spec: &Spec, args: &[&[u8]]) -> bool {
+    let has_option = |from: usize, names: &[&str]| {
+        args.iter().skip(from).any(|arg| arg.len() <= 6 && names.iter().any(|name| is(arg, name)))
+    };
+    match spec.id {
+        id::SET => !has_option(3, &["get", "ifdeq", "ifdne"]),
+        id::XADD => !has_option(2, &["delref", "acked"]),
+        id::SETEX | id::PSETEX | id::SETNX | id::MSET | id::MSETNX | id::STRLEN => true,
+        id::INCR | id::INCRBY | id::DECR | id::DECRBY => true,
+        id::DEL | id::UNLINK | id::FLUSHDB | id::FLUSHALL | id::EXISTS | id::TYPE | id::DBSIZE => true,
+        id::EXPIRE | id::PEXPIRE | id::EXPIREAT | id::PEXPIREAT | id::PERSIST | id::TTL | id::PTTL => true,
+        id::HSET | id::HMSET | id::HSETNX | id::HDEL | id::HINCRBY | id::HLEN | id::HEXISTS => true,
+        id::LPUSH | id::RPUSH | id::LLEN | id::XACK | id::XLEN => true,
+        id::SADD | id::SREM | id::SCARD | id::SISMEMBER => true,
+        id::ZADD | id::ZINCRBY | id::ZREM | id::ZCARD | id::ZSCORE => true,
+        _ => false,
+    }
+}
 
 /// The bytes of a string in one piece, which may take a copy.
 pub(crate) fn contiguous<'a>(value: StringRef<'a>, meter: Meter<'_>) -> Result<Cow<'a, [u8]>, Overdraft> {

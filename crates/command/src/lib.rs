@@ -58,6 +58,7 @@ mod trigonometry;
 /// Estimates of how much data a command walks over.
 pub mod work;
 
+pub use charges::is_bounded;
 pub use dialect::Dialect;
 pub use error::Error;
 pub use execute::{Context, Execute, run};

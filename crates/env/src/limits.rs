@@ -15,9 +15,8 @@ const BASE_MEMORY_BYTES: u64 = 64 << 20;
 /// fragmentation.
 pub const DATA_PERCENT: u64 = 50;
 
-/// The percentage that the data and one request may take together, and the one that a request may always
-/// take.
-const REQUEST_PERCENT: (u64, u64) = (70, 10);
+/// A share is one tenth of the remaining memory, but at most this large.
+const SHARE_BYTES_MAX: u64 = 1 << 30;
 
 /// The room that a request has under any cap. It is part of the margin in `BASE_MEMORY_BYTES`.
 const REQUEST_ROOM_BYTES_MIN: u64 = 4 << 20;
@@ -41,18 +40,28 @@ impl crate::api::Config {
         self.usable_bytes().map(|bytes| bytes / 100 * DATA_PERCENT)
     }
 
-    /// The memory that one request may use beside this much data, if there is a cap. A request may use the
+    /// The size of each share beside the data: for requests, for work, for output, and for the log.
+    #[inline]
+    pub fn share_bytes(&self) -> Option<u64> {
+        self.usable_bytes().map(|bytes| (bytes / 10).min(SHARE_BYTES_MAX))
+    }
+
+    /// The most that data and work may take together. The rest is the shares for requests and for output, and
+    /// a tenth for the log and for fragmentation.
+    #[inline]
+    fn data_and_work_bytes(&self) -> Option<u64> {
+        Some(self.usable_bytes()? / 10 * 9 - 2 * self.share_bytes()?)
+    }
+
+    /// The memory that one request may use beside this much data, if there is a cap. Its work may use the
     /// room of the other engines too.
     #[inline]
     pub fn allowance(&self, data_bytes: impl FnOnce() -> u64) -> Option<Allowance> {
-        let percent = self.usable_bytes()? / 100;
-        let room =
-            (percent * REQUEST_PERCENT.0).saturating_sub(data_bytes()).max(percent * REQUEST_PERCENT.1)
-                * self.memory_cap_shares;
-        let room = room.max(REQUEST_ROOM_BYTES_MIN);
+        let room = self.data_and_work_bytes()?.saturating_sub(data_bytes());
+        let work_room = (room.max(self.share_bytes()?) * self.memory_cap_shares).max(REQUEST_ROOM_BYTES_MIN);
         Some(Allowance {
             growth_bytes: (room / BYTES_PER_CHARGE.0) as usize,
-            work_bytes: (room / BYTES_PER_CHARGE.1) as usize,
+            work_bytes: (work_room / BYTES_PER_CHARGE.1) as usize,
         })
     }
 

@@ -8,6 +8,7 @@ use crate::faults::Fault;
 use crate::wire::heartbeats::{BATCH_MAX, RaftHeartbeats};
 use crate::wire::{PeerMessage, REPLY_BYTES_MAX, TxnMessage};
 use base::codec::{Encode, Encoder};
+use base::meter::Allowance;
 use base::{Duration, GroupId, NodeId, Time};
 use bytes::Bytes;
 use catalog::Feature;
@@ -42,6 +43,7 @@ pub struct Peer {
     up_since: Time,
     down_since: Time,
     health: Health,
+    allowance: Option<Allowance>,
     heartbeat_at: Time,
     long_frame_at: Option<Time>,
     large_reply_at: Option<Time>,
@@ -108,6 +110,7 @@ impl Peer {
             up_since: now,
             down_since: now,
             health: Health::default(),
+            allowance: None,
             heartbeat_at: now,
             long_frame_at: None,
             large_reply_at: None,
@@ -180,7 +183,7 @@ impl Peer {
         self.heartbeat_at = now;
         self.serving = !removed;
         (self.version, self.can_lead, self.removed) = (version, can_lead, removed);
-        (self.active_peers, self.health) = (active_peers, Health::default());
+        (self.active_peers, self.health, self.allowance) = (active_peers, Health::default(), None);
         self.faults.clear();
         self.sentinel_port = None;
     }
@@ -225,6 +228,16 @@ impl Peer {
     /// Records the capacity that it reports.
     pub fn record_health(&mut self, health: Health) {
         self.health = health;
+    }
+
+    /// Records the memory that one request may use there.
+    pub fn record_allowance(&mut self, allowance: Allowance) {
+        self.allowance = Some(allowance);
+    }
+
+    /// The memory that one request may use there, if the node has a cap.
+    pub fn allowance(&self) -> Option<Allowance> {
+        self.allowance
     }
 
     /// Records the round-trip time of a ping. One above `usual_max` may have measured an outage.

@@ -7,6 +7,7 @@ use crate::faults::Fault;
 use crate::peer::Health;
 use crate::trace::propagation::SpanId;
 use crate::trace::record::TraceEvent;
+use base::meter::Allowance;
 use base::{GroupId, Index, NodeId, ReplicaId, SessionId, Term, Time};
 use broadcast::{BroadcastRequest, BroadcastResponse, BroadcastSerial};
 use bytes::Bytes;
@@ -194,6 +195,9 @@ pub enum PeerMessage {
     Located(PeerAddress),
     /// Follows a heartbeat: the sender's disk is full, or its memory is limited.
     Health(Health),
+    /// The memory that one request may use on the sender. A node with a memory cap sends it after each
+    /// heartbeat.
+    Allowance(Allowance),
     /// Requests a snapshot lease: the sender is exporting an RDB file and has no replica of this shard.
     LeaseSnapshot(SnapshotLeaseRequest),
     /// Grants a snapshot lease.

@@ -17,6 +17,7 @@ use env::request::{ConnectionId, ReplyTicket};
 use failure::Failure;
 use outage::Refusals;
 use shard::error_counts::count_error;
+use shard::errors::RequestError;
 use shard::state_machine::WallClock;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,11 @@ pub(crate) use client::{Batch, Client, ClientOption, GrantMin, ReplyMode, ReplyS
 
 /// A larger buffer for queued replies isn't kept for the next one.
 const SPARE_BYTES_MAX: usize = 1 << 20;
+
+/// The reply to a command that can't wait for the memory that others use.
+const MEMORY_IN_USE: &[u8] =
+    b"-OOM not executed: other requests are using the memory that the node's memory cap \
+    leaves for it. Retry, send fewer large requests at once, or raise the cap\r\n";
 
 /// A queued reply. Small ones are stored inline, without an allocation.
 type ReplyBuf = SmallVec<[u8; 24]>;
@@ -92,6 +98,9 @@ pub struct Connections {
     traffic: Traffic,
     /// The time of the current input.
     now: Time,
+    /// How long a command is repeated for lack of memory. A later attempt could time out, and its outcome
+    /// would then be unknown.
+    memory_patience: base::Duration,
     /// Converts `now` to wall time.
     clock: WallClock,
     /// Clients whose output exceeds the soft limit.
@@ -114,6 +123,7 @@ impl Connections {
     #[inline]
     pub fn set_now(&mut self, env: &env::Env) {
         (self.now, self.clock) = (env.now(), env.clock());
+        self.memory_patience = env.config().request_timeout / 2;
     }
 
     /// Adds a connection and returns its id.
@@ -292,6 +302,11 @@ impl Connections {
         {
             return self.resumable.push(ticket.connection());
         }
+        let is_busy = failed && reply == RequestError::MemoryBusy.to_resp();
+        if is_busy && client.await_memory(ticket, self.now, self.memory_patience) {
+            return self.resumable.push(ticket.connection());
+        }
+        let reply = if is_busy { MEMORY_IN_USE } else { reply };
         let other = failed.then(|| client.record_error(ticket.sequence(), reply)).flatten();
         let other = other.map(|error| error.to_resp());
         let reply = other.as_deref().unwrap_or(reply);

@@ -42,6 +42,9 @@ mod tests;
 /// resends.
 const RETRY_BACKOFF: Duration = Duration::from_millis(15);
 
+/// Under a memory cap, the reply to a write is acknowledged at once from this size on.
+const LARGE_REPLY_BYTES: usize = 64 << 10;
+
 /// A request that is unanswered for this long may have been lost, and is resent.
 const RESEND_AFTER: Duration = Duration::from_millis(700);
 
@@ -608,6 +611,14 @@ impl Forwarder {
             Outcome::Unknown => self.in_doubt_until = Some(self.next_id),
             Outcome::Done(_) => _ = self.in_doubt_until.take_if(|first| request.id >= *first),
             _ => {}
+        }
+        // Every replica caches a write's reply until the session's next write acknowledges it.
+        let is_large = matches!(&outcome, Outcome::Done(reply) if reply.len() >= LARGE_REPLY_BYTES);
+        if is_large && !request.is_read() && cx.shared.may_grant(cx.env) {
+            base::mark!("large_reply_acknowledged");
+            let mut tick = Vec::new();
+            encode_op(&mut tick, &Op::Tick);
+            self.push(Waiter::None, Request::Write(tick.into()), cx.env.now());
         }
         cx.complete(self.group, request.waiter, outcome);
     }

@@ -8,7 +8,8 @@
 //! `budgets` has the limits of single databases, and that of the local ones. Nodes report their `usage`, from
 //! which `quotas` derives a `quota` for each limit of each node, and `forecast` what a placement would need.
 //! `eviction` chooses the keys, by the shards' `priorities` and `floors`, and the peers' `accesses`.
-//! `capacity` enforces the limits that disks and the system impose. `growth` estimates writes for gateways.
+//! `capacity` enforces the limits that disks and the system impose, and `grants` limits single entries.
+//! `growth` estimates writes for gateways.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::per_group::{GroupSet, Totals};
@@ -25,6 +26,7 @@ pub(crate) mod capacity;
 pub(crate) mod eviction;
 mod floors;
 mod forecast;
+pub(crate) mod grants;
 mod growth;
 mod priorities;
 mod quota;

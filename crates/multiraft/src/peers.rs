@@ -42,6 +42,9 @@ impl MultiRaft {
             PeerMessage::Health(health) => {
                 io.env.peers_mut().entry(from).and_modify(|peer| peer.record_health(health));
             }
+            PeerMessage::Allowance(allowance) => {
+                io.env.peers_mut().entry(from).and_modify(|peer| peer.record_allowance(allowance));
+            }
             PeerMessage::Usage(usage) => self.handle_usage(io.env, from, usage.into()),
             PeerMessage::Memory(report) => self.handle_usage(io.env, from, *report),
             PeerMessage::IndexProbe(probe) if let Some(replica) = self.replica(probe.group) => {

@@ -114,6 +114,8 @@ pub struct Replica {
     batch_reads: Vec<PlacedRead>,
     /// The open batch must be fsynced before it is acknowledged.
     batch_needs_sync: bool,
+    /// The open batch needs a grant of memory.
+    batch_is_metered: bool,
     batch_end: BatchEnd,
     /// The last write that has read the pending state, and so must not be forwarded to another leader.
     pending_reader: Waiter,
@@ -203,6 +205,7 @@ impl Replica {
             batch_waiters: Vec::new(),
             batch_reads: Vec::new(),
             batch_needs_sync: false,
+            batch_is_metered: false,
             batch_end: BatchEnd::Open,
             pending_reader: Waiter::None,
             sync_through: Index::ZERO,
@@ -367,7 +370,8 @@ impl Replica {
         let time = self.time(cx.env);
         (self.last_time, self.values.batch_bytes) = (time, 0);
         self.record_time_jump(cx.env, time);
-        let batch = Bytes::from(self.batch.finish(time, cx.env.rng().next_u64()));
+        let grant = std::mem::take(&mut self.batch_is_metered).then(|| self.grant(cx)).flatten();
+        let batch = Bytes::from(self.batch.finish_with_grant(time, cx.env.rng().next_u64(), grant));
         let waiters = std::mem::take(&mut self.batch_waiters);
         let reads = std::mem::take(&mut self.batch_reads);
         let barriers = std::mem::take(&mut self.txns.barriers);

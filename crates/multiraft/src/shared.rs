@@ -18,7 +18,6 @@ use env::trace::record::TraceEvent;
 use env::wire::{ForwardReply, ForwardResult, PeerMessage, REPLY_BYTES_MAX, TxnMessage};
 use env::{Env, Io, ReplySink};
 use shard::change_stream::AppliedChange;
-use shard::errors::RequestError;
 use shard::workspace::read_set;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -64,6 +63,8 @@ pub(crate) struct Shared {
     pub(crate) encodings: keyspace::Encodings,
     /// The memory usage and limits of this node's replicas.
     pub(crate) memory: Memory,
+    /// Which shard may use most of the free memory.
+    pub(crate) turns: crate::memory::grants::Turns,
     /// Keys changed in local replicas, collected while `is_tracking`.
     pub(crate) key_changes: Vec<KeyChange>,
     /// Whether any client of this node has CLIENT TRACKING on.
@@ -156,7 +157,7 @@ impl Context<'_> {
             (Waiter::None, _) => {}
             (Waiter::Client(ticket), Outcome::Done(reply)) => self.replies.reply(ticket, &reply),
             // A command can be routed again only once its dispatch has returned.
-            (Waiter::Client(ticket), Outcome::Rejected(error)) if error != RequestError::Swapped => {
+            (Waiter::Client(ticket), Outcome::Rejected(error)) if !error.is_repeated() => {
                 self.replies.reply(ticket, &error.to_resp())
             }
             (Waiter::Forwarded { session, id }, outcome) if session != self.env.session() => {

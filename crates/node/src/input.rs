@@ -136,6 +136,7 @@ impl Node {
             | PeerMessage::AddressChanged(_)
             | PeerMessage::Located(_)
             | PeerMessage::Health(_)
+            | PeerMessage::Allowance(_)
             | PeerMessage::NotServing
             | PeerMessage::MemberRemoved
             | PeerMessage::SentinelPort(_)

@@ -65,6 +65,8 @@ pub struct Bugs {
     pub exec_ignores_watch: bool,
     /// The changes of an aborted cross-shard transaction are not undone.
     pub abort_skips_undo: bool,
+    /// A transaction that overdraws its memory keeps the writes of its earlier commands.
+    pub overdraft_skips_undo: bool,
     /// Single-shard commands ignore the locks of cross-shard transactions.
     pub plain_commands_ignore_locks: bool,
     /// Optimistic transactions commit without validating their read set.

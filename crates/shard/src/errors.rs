@@ -6,6 +6,7 @@
 //! Nodes of different releases recognize a logged rejection by its bytes, so those texts must never change.
 
 use base::GroupId;
+use base::meter::Overdraft;
 use bytes::Bytes;
 use resp::ErrorKind;
 
@@ -57,6 +58,8 @@ pub enum RequestError {
     MapReduceTimedOut,
     /// A memory limit is reached.
     OutOfMemory,
+    /// Other requests were using the memory that this one needs. Its gateway repeats it.
+    MemoryBusy,
     /// The disk of the shard's leader is full.
     LeaderDiskFull,
     /// The data directory of the shard's leader was deleted.
@@ -80,7 +83,7 @@ pub enum RequestError {
 use RequestError::*;
 
 /// The variants with a fixed text.
-const FIXED: [RequestError; 25] = [
+const FIXED: [RequestError; 26] = [
     Unknown,
     LeaderChanged,
     NoLeader,
@@ -99,6 +102,7 @@ const FIXED: [RequestError; 25] = [
     ScriptTimedOut,
     MapReduceTimedOut,
     OutOfMemory,
+    MemoryBusy,
     LeaderDiskFull,
     MajorityDisksFull,
     UnknownTime,
@@ -121,6 +125,26 @@ impl RequestError {
         matches!(self, Self::Other(reply) if reply.starts_with(OF_VALUES.as_bytes()))
     }
 
+    /// The error of a request that needs more memory than one request may have.
+    pub fn of_overdraft(overdraft: Overdraft) -> Self {
+        Self::Other(format!("-{}\r\n", command::Error::Overdraft(overdraft)).into())
+    }
+
+    /// Whether it is that error.
+    pub fn is_overdraft(&self) -> bool {
+        matches!(self, Self::Other(reply) if reply.starts_with(b"-OOM the request needs at least "))
+    }
+
+    /// Whether the gateway dispatches the request again, with those behind it in its pipeline.
+    pub fn is_repeated(&self) -> bool {
+        matches!(self, Swapped | MemoryBusy)
+    }
+
+    /// The error that a reply stands for, if that is a repeated one.
+    pub fn of_repeated(reply: &[u8]) -> Option<Self> {
+        [Swapped, MemoryBusy].into_iter().find(|error| error.to_resp() == reply)
+    }
+
     /// Parses an error reply from a peer, the log or a script.
     pub fn from_resp(reply: Bytes) -> Self {
         FIXED.into_iter().find(|error| error.to_resp() == reply).unwrap_or(Other(reply))
@@ -132,7 +156,14 @@ impl RequestError {
         let error = (reply.first() == Some(&b'-')).then(|| Self::from_resp(reply.clone()))?;
         let is_logged = matches!(
             error,
-            Locked | DatabaseGone | Moved | Swapped | UnknownTime | LeaderDiskFull | MajorityDisksFull
+            Locked
+                | DatabaseGone
+                | Moved
+                | Swapped
+                | MemoryBusy
+                | UnknownTime
+                | LeaderDiskFull
+                | MajorityDisksFull
         );
         (is_logged || error.is_out_of_memory()).then_some(error)
     }
@@ -199,6 +230,7 @@ impl RequestError {
                 | Contention
                 | Moved
                 | Swapped
+                | MemoryBusy
         )
     }
 
@@ -275,6 +307,9 @@ impl RequestError {
                  take (request-timeout)\r\n"
             }
             OutOfMemory => "-OOM command not allowed when used memory > 'maxmemory'.\r\n",
+            MemoryBusy => {
+                "-TRYAGAIN not executed: other requests are using the memory that it needs; retry\r\n"
+            }
             LeaderDiskFull => {
                 "-TRYAGAIN not executed: the disk of the shard's leader is full. Free some space, or delete keys; \
                  nothing that was acknowledged is lost\r\n"

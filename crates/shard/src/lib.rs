@@ -37,6 +37,7 @@ pub mod page;
 pub mod prefetch;
 pub mod scripting;
 pub mod sizing;
+pub mod spending;
 pub mod state_machine;
 pub mod wait;
 pub mod whole_shard;

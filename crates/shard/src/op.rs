@@ -11,6 +11,7 @@ use crate::state_machine::jobs::JobFences;
 use crate::wait::WaitToken;
 use crate::workspace::write_set::{Action, Mutation};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::database::filters::FilterEdit;
 use base::database::{Database, ScanPosition};
 use base::{
     DatabaseId, Entry, GroupId, JobId, MappingEpoch, Membership, NodeId, Payload, Revision, SessionId, Slot,
@@ -206,6 +207,16 @@ impl<'a> Op<'a> {
         }
     }
 
+    /// Whether it may run a metered command. The commands of a Prepare or an upload aren't looked at.
+    #[inline]
+    pub fn may_be_metered(&self) -> bool {
+        match self {
+            Op::Wakeup { .. } | Op::Upload(upload::UploadOp::Execute(_)) => true,
+            Op::Txn(operation) => twophase::Operation::is_prepare(operation),
+            op => !op.commands().iter().all(Invocation::is_bounded),
+        }
+    }
+
     /// The client commands that it executes, excluding the retries of blocking commands.
     #[inline]
     pub fn commands(&self) -> &[Invocation<'a>] {
@@ -248,6 +259,12 @@ impl Invocation<'_> {
     ) -> Context<'c> {
         let context = Context::new(db, self.database, &self.args, Writer::new(to, self.protocol));
         Context { target: self.target, dialect: self.dialect, seed, ..context }
+    }
+
+    /// Whether its arguments limit its memory, so that it needs no meter.
+    #[inline]
+    pub fn is_bounded(&self) -> bool {
+        command::is_bounded(self.spec, &self.args)
     }
 
     /// Whether it empties its database.
@@ -356,6 +373,17 @@ pub struct Transaction<'a> {
     pub last_slot: Option<Slot>,
     /// The epoch by which it was routed, unless all its commands have a later one.
     pub epoch: MappingEpoch,
+    /// Whether its commands must only keep their order, and needn't take effect together. It then ends at the
+    /// first command that has to wait for memory, and keeps the effects of the earlier ones.
+    pub is_pipeline: bool,
+}
+
+impl Transaction<'_> {
+    /// Whether a command may overdraw after another has written, so that the transaction must be undone.
+    pub fn may_need_undo(&self) -> bool {
+        let mut behind_write = self.commands.iter().skip_while(|command| !command.spec.is_write()).skip(1);
+        !self.is_pipeline && behind_write.any(|command| !command.is_bounded())
+    }
 }
 
 /// States in each part that concerns a whole database where `slots` has its shard end.
@@ -439,6 +467,29 @@ impl<'a> WriteSet<'a> {
         let mut rest = self.bytes;
         // Decoding the operation has validated all of them.
         std::iter::from_fn(move || if rest.is_empty() { None } else { Mutation::decode(&mut rest).ok() })
+    }
+
+    /// The bytes that it adds beyond its own size: padding, copies and empty filters. `stored_bytes` gives
+    /// the size of a key before the write set.
+    pub fn implied_growth(&self, stored_bytes: impl Fn(DatabaseId, &[u8]) -> u64) -> u64 {
+        let (mut sizes, mut growth) = (BTreeMap::new(), 0u64);
+        for Mutation { database, key, action } in self.mutations() {
+            let size_of =
+                |key| sizes.get(&(database, key)).copied().unwrap_or_else(|| stored_bytes(database, key));
+            let (target, before, after) = match action {
+                Action::Splice { offset, .. } | Action::SetBits { offset, .. } => {
+                    ((database, key), size_of(key), offset)
+                }
+                Action::Copy { into, to } => ((into, to), 0, size_of(key)),
+                Action::FilterEdit { edit: FilterEdit::Create(options) } => {
+                    ((database, key), 0, options.layer_bytes())
+                }
+                _ => continue,
+            };
+            growth = growth.saturating_add(after.saturating_sub(before));
+            sizes.insert(target, after.max(before));
+        }
+        growth
     }
 
     /// The sources of its copies. A fork has only the keys that its operation writes or watches, so these

@@ -16,6 +16,7 @@ use crate::errors::RequestError;
 use crate::lock_set::DatabaseKey;
 use crate::op::{BadBatch, BatchReader, DigestRequest, Op, RequestId, seed_of};
 use crate::prefetch::prefetch_entry;
+use crate::spending::{Ledger, Spending};
 use crate::state_machine::crdt::CrdtState;
 use crate::state_machine::fences::Fences;
 use base::codec::Decode;
@@ -23,6 +24,7 @@ use base::{Index, NodeId, Time, UnixMillis, invariant};
 use bytes::Bytes;
 use catalog::Catalog;
 use catalog::command::CatalogCommand;
+use execute::Execution;
 use keyspace::{Keyspace, UndoLog};
 use receipts::Receipts;
 use sessions::{Admission, Session};
@@ -104,6 +106,8 @@ pub struct StateMachine {
     flush_marks: flush_marks::FlushMarks,
     /// The cursors and accumulators of jobs.
     jobs: jobs::ShardJobs,
+    /// The memory that the latest entries have kept.
+    ledger: Ledger,
     /// The shard's slots, once a split has changed them.
     ownership: Option<split::Ownership>,
     /// The half that the last split has detached, until it is taken. Not part of the replicated state.
@@ -153,8 +157,8 @@ pub enum ApplyResult<'a> {
     OutOfOrder,
     /// Not executed: the gateway has restarted since.
     Stale,
-    /// Not executed: a cross-shard transaction locks one of its keys, or its database is fenced. Carries the
-    /// error reply.
+    /// Not executed: a cross-shard transaction locks one of its keys, its database is fenced, or it needs
+    /// more memory than its entry's grant. Carries the error reply.
     Rejected(RequestError),
     /// A two-phase commit operation; carries the transaction's resulting status.
     Txn(Option<TxnStatus>),
@@ -181,6 +185,7 @@ impl StateMachine {
             receipts: Receipts::default(),
             flush_marks: flush_marks::FlushMarks::default(),
             jobs: jobs::ShardJobs::default(),
+            ledger: Ledger::default(),
             ownership: None,
             half: None,
             catalog_changed_at: Index::ZERO,
@@ -212,6 +217,9 @@ impl StateMachine {
         self.time = self.time.max(batch.time);
         self.time_bound = self.time_bound.max(self.time.plus(TIME_BOUND_AHEAD_MS));
         let uploaded = self.uploads.begin_entry(self.time);
+        if let Some(grant) = batch.grant {
+            self.ledger.forget_through(grant.since);
+        }
         let (mut position, mut prefetched) = (0, 0usize);
         loop {
             if position >= prefetched
@@ -223,9 +231,15 @@ impl StateMachine {
             let Some((request_id, mut op)) = batch.next()? else { break };
             let fork = self.fork.take();
             let upload = self.uploads.resolve(&mut op, &uploaded)?;
+            let seed = seed_of(batch.seed, position as u64);
+            let spending = match &fork {
+                Some(fork) => fork.spending().cloned(),
+                None => batch.grant.filter(|_| op.may_be_metered()).map(|grant| self.ledger.open(grant)),
+            };
+            let execution = Execution { now: self.time, seed, spending: spending.as_ref() };
             if let Op::Txn(operation) = op {
-                let seed = seed_of(batch.seed, position as u64);
-                let status = self.apply_txn_op(operation, seed, fork)?;
+                let status = self.apply_txn_op(operation, execution, fork)?;
+                spending.iter().for_each(|spending| self.ledger.record(index, spending));
                 report(self, position, request_id, ApplyResult::Txn(status));
                 position += 1;
                 continue;
@@ -251,22 +265,13 @@ impl StateMachine {
                 Admission::Run => {
                     self.reply.clear();
                     self.mapping.record_use(&op);
-                    self.run(&op, seed_of(batch.seed, position as u64), fork);
+                    self.run(&op, execution, fork);
                     if let Some(id) = upload {
                         self.uploads.mark_executed(id);
                     }
-                    self.changes += u64::from(self.keyspace_mut().is_some_and(Keyspace::take_dirty));
-                    if let Some(from) = request_id {
-                        self.cache_reply(from);
-                    }
-                    if let Some(available) = &mut self.available {
-                        available.end_large_batch();
-                    }
-                    let reply = std::mem::take(&mut self.reply);
-                    report(self, position, request_id, ApplyResult::Done(&reply));
-                    if reply.capacity() <= REPLY_BUFFER_BYTES_MAX {
-                        self.reply = reply;
-                    }
+                    self.finish_op(request_id, spending, |machine, result| {
+                        report(machine, position, request_id, result)
+                    });
                 }
                 Admission::Skip(outcome) => report(self, position, request_id, outcome),
             }
@@ -279,6 +284,32 @@ impl StateMachine {
         self.keyspace_mut().into_iter().for_each(Keyspace::track_changed_values);
         self.indexes_mut().into_iter().for_each(|(indexes, keyspace)| indexes.follow(keyspace));
         Ok(())
+    }
+
+    /// Caches and reports the result of an operation that has run, or that has overdrawn without an effect.
+    #[inline]
+    fn finish_op(
+        &mut self,
+        request_id: Option<RequestId>,
+        spending: Option<Spending>,
+        report: impl FnOnce(&mut Self, ApplyResult<'_>),
+    ) {
+        let refusal = spending.as_ref().and_then(Spending::take_refusal);
+        spending.iter().for_each(|spending| self.ledger.record(self.applied, spending));
+        self.changes += u64::from(self.keyspace_mut().is_some_and(Keyspace::take_dirty) && refusal.is_none());
+        match (&refusal, request_id) {
+            (Some(error), _) => self.reject(request_id, &error.to_resp()),
+            (None, Some(from)) => self.cache_reply(from),
+            (None, None) => {}
+        }
+        if let Some(available) = &mut self.available {
+            available.end_large_batch();
+        }
+        let reply = std::mem::take(&mut self.reply);
+        report(self, refusal.map_or(ApplyResult::Done(&reply), ApplyResult::Rejected));
+        if reply.capacity() <= REPLY_BUFFER_BYTES_MAX {
+            self.reply = reply;
+        }
     }
 
     /// Whether `routing_error` can be anything but `None`, for an operation that isn't a CRDT write.
@@ -334,6 +365,12 @@ impl StateMachine {
     #[inline]
     pub fn take_digest_request(&mut self) -> Option<DigestRequest> {
         self.digest_request.take()
+    }
+
+    /// Whether an operation has been refused with `RequestError::MemoryBusy` since the last call.
+    #[inline]
+    pub fn take_memory_wait(&mut self) -> bool {
+        std::mem::take(&mut self.ledger.has_wait)
     }
 
     /// Skips an entry that concerns only Raft.

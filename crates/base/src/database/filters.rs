@@ -22,6 +22,15 @@ pub struct FilterOptions {
     pub is_scaling: bool,
 }
 
+impl FilterOptions {
+    /// About the size of a layer with these options. Each halving of the error rate takes 1.5 bits for each
+    /// item.
+    pub fn layer_bytes(&self) -> u64 {
+        let exponent = (self.error_rate.to_bits() >> 52) & 0x7ff;
+        self.capacity.saturating_mul(3 * (1 + exponent.abs_diff(1023))) / 16
+    }
+}
+
 /// A filter without its bits.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FilterInfo {

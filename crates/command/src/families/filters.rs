@@ -165,11 +165,7 @@ fn charge_layers(c: &Context<'_>, options: Option<FilterOptions>, items: usize) 
     if !c.meter.is_on() {
         return Ok(());
     }
-    // Each halving of the error rate takes about 1.5 bits for each item.
-    let charge = |layer: &FilterOptions| {
-        let halvings = 1 + u64::from(libm::ilogb(layer.error_rate).unsigned_abs());
-        c.meter.charge_growth((layer.capacity.saturating_mul(3 * halvings) / 16) as usize)
-    };
+    let charge = |layer: &FilterOptions| c.meter.charge_growth(layer.layer_bytes() as usize);
     let info = c.db.filter(c.args[1])?.map(Filter::info);
     let (mut layer, count) = match (info.zip(info.and_then(|info| info.layers.last())), options) {
         (Some((&FilterInfo { expansion, is_scaling, .. }, last)), _) => (

@@ -231,7 +231,11 @@ impl Coordinator {
     ) -> u64 {
         let since = members.iter().map(|member| member.since).min().unwrap_or(io.env.now());
         let since = io.env.final_step_start(since);
-        let parts = parts_of(&members);
+        // A pipeline that may stop halfway needs no undo log. Later pieces would overtake the rest of it.
+        let is_pipeline = queued.is_empty()
+            && raft.may_grant(io.env)
+            && matches!(&members[..], [member] if member.pipeline().is_some_and(Pipeline::is_divisible_anywhere));
+        let parts = parts_of(&members, is_pipeline);
         if let [BatchedTxn { owner: CommitOwner::Pipeline(pipeline), .. }] = &members[..]
             && let Some(group) = pipeline.only_shard()
         {
@@ -481,7 +485,7 @@ fn submit_part(io: &mut Io, raft: &mut MultiRaft, group: GroupId, waiter: Waiter
 }
 
 /// Concatenates the members' commands into one encoded transaction per shard.
-fn parts_of(members: &[BatchedTxn]) -> Parts {
+fn parts_of(members: &[BatchedTxn], is_pipeline: bool) -> Parts {
     let all_parts = || {
         members.iter().map(BatchedTxn::commands).flat_map(|all| all.parts.iter().map(move |part| (all, part)))
     };
@@ -491,7 +495,8 @@ fn parts_of(members: &[BatchedTxn]) -> Parts {
         let (count, bytes) = &mut sizes[part.group.0 as usize];
         (*count, *bytes) = (*count + part.count, *bytes + part.bytes.len());
     }
-    let begin = |(count, bytes)| if count == 0 { Vec::new() } else { begin_transaction(count, bytes) };
+    let begin =
+        |(count, bytes)| if count == 0 { Vec::new() } else { begin_transaction(count, bytes, is_pipeline) };
     let mut parts: Vec<Vec<u8>> = sizes.into_iter().map(begin).collect();
     for (commands, part) in all_parts() {
         parts[part.group.0 as usize].extend_from_slice(&commands.bytes[part.bytes.clone()]);

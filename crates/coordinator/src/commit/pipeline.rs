@@ -158,6 +158,13 @@ impl Pipeline {
         self.plain_count == self.requests.len()
     }
 
+    /// Whether each request is one command on one shard, so that any beginning of the pipeline may take
+    /// effect without the rest.
+    pub(super) fn is_divisible_anywhere(&self) -> bool {
+        self.only_shard().is_some()
+            && self.requests.iter().all(|it| matches!(it.kind, Kind::Whole(_)) && !it.is_optimistic)
+    }
+
     /// Whether an EXEC or an optimistic request names this key.
     pub fn has_script_or_exec_on(&self, key: &[u8]) -> bool {
         let counts = |it: &Request| it.is_optimistic || matches!(it.kind, Kind::Exec(_));
@@ -337,9 +344,9 @@ pub fn stops_pipeline(reply: &[u8]) -> bool {
 /// The error for the commands behind one whose reply stopped the pipeline. A client that changes nodes after
 /// NOQUORUM should do so for them too.
 pub fn error_behind(reply: &[u8]) -> RequestError {
-    if reply == RequestError::Swapped.to_resp() {
-        // They are routed again with it.
-        return RequestError::Swapped;
+    if let Some(error) = RequestError::of_repeated(reply) {
+        // They are dispatched again with it.
+        return error;
     }
     RequestError::Other(Bytes::from_static(if reply.starts_with(b"-NOQUORUM ") {
         b"-NOQUORUM not executed: an earlier command of its pipeline reached no majority; retry them in order\r\n"

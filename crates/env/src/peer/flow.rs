@@ -40,6 +40,7 @@ impl Flow {
             | PeerMessage::RaftHeartbeats(_)
             | PeerMessage::Majority(_)
             | PeerMessage::Health(_)
+            | PeerMessage::Allowance(_)
             | PeerMessage::NotServing
             | PeerMessage::MemberRemoved
             | PeerMessage::SentinelPort(_)

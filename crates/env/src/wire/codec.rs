@@ -146,6 +146,10 @@ impl PeerMessage {
                 to.u8(29);
                 health.encode(to);
             }
+            PeerMessage::Allowance(allowance) => {
+                to.u8(59);
+                allowance.encode(to);
+            }
             PeerMessage::LeaseSnapshot(request) => {
                 to.u8(26);
                 request.encode(to);
@@ -393,6 +397,7 @@ fn decode_background(kind: u8, from: &mut Decoder) -> Result<PeerMessage, Decode
         56 => PeerMessage::Read(Decode::decode(from)?),
         57 => PeerMessage::RaftHeartbeats(Decode::decode(from)?),
         58 => PeerMessage::Value(Decode::decode(from)?),
+        59 => PeerMessage::Allowance(Decode::decode(from)?),
         _ => return Err(DecodeError::Invalid("a message between nodes")),
     })
 }

@@ -1,5 +1,6 @@
-//! Dispatches a command again that a shard has rejected because its database was swapped, a read whose
-//! reply admission has dropped, or a read whose leader was deposed. All of them count as rejected.
+//! Dispatches a command again that a shard has rejected because its database was swapped or memory was
+//! in use, a read whose reply admission has dropped, or a read whose leader was deposed. All of them count as
+//! rejected.
 //!
 //! A connection keeps its pending commands. A rejected one stays pending until the others are answered and
 //! this node has the new mapping. Then the reply queue is rebuilt in order, before more input is parsed.
@@ -12,7 +13,7 @@ use crate::frontend::Frontend;
 use crate::multi::KeptTransaction;
 use crate::swap::selection::Selection;
 use base::compact::{put_slice, slice};
-use base::{DatabaseId, DatabaseIndex, MappingEpoch, Time};
+use base::{DatabaseId, DatabaseIndex, Duration, MappingEpoch, Time};
 use command::{Flags, Scope, Spec, id};
 use env::request::{ConnectionId, ReplyTicket};
 use shard::errors::RequestError;
@@ -164,6 +165,27 @@ impl Client {
             self.reject(ticket);
         }
         is_taken
+    }
+
+    /// Has a command that a shard had no memory for dispatched again. Returns false if a later command may
+    /// have taken effect, or the command has waited for longer than `patience`.
+    #[cold]
+    pub(super) fn await_memory(&mut self, ticket: ReplyTicket, now: Time, patience: Duration) -> bool {
+        let sequence = ticket.sequence();
+        let is_pending =
+            matches!(self.queue.get((sequence - self.first) as usize), Some(QueuedReply::Pending { .. }));
+        // The later commands of a pipeline get the same rejection.
+        let is_last = sequence + 1 == self.next_sequence() || self.batch() == Some(Batch::Pipeline);
+        // The timeout begins anew if an earlier command has been served, or waits too.
+        let is_first = self.reroute.kept.first().is_some_and(|first| first.sequence == sequence);
+        let since = if is_first { ticket.since() } else { now };
+        let is_repeated =
+            is_pending && is_last && self.reroute.is_kept(sequence) && now.since(since) < patience;
+        if is_repeated {
+            base::mark!("command_repeated_for_memory");
+            self.repeat_within_timeout(&[sequence], since);
+        }
+        is_repeated
     }
 
     /// Has a pending command that is kept dispatched again, instead of taking its reply.

@@ -103,7 +103,8 @@ impl Frontend<'_> {
         next_reply: impl FnMut(GroupId) -> &'a [u8],
         effects: Vec<ScriptEffects>,
     ) {
-        let (since, mut effects) = (pipeline.since(), effects.into_iter());
+        let (since, is_optimistic, mut effects) =
+            (pipeline.since(), !effects.is_empty(), effects.into_iter());
         let is_slow = self.is_slow(self.env.now().since(since));
         let record_if_slow = |this: &mut Self, ticket, command: Option<&[u8]>| {
             if is_slow && let Some(Ok(Op::Command(slow))) = command.map(|mut it| decode_op(&mut it)) {
@@ -113,6 +114,10 @@ impl Frontend<'_> {
         pipeline.for_each_result(next_reply, |ticket, result| match result {
             RequestResult::Reply { reply, command, parts } => {
                 record_if_slow(self, ticket, command);
+                if !is_optimistic {
+                    // No script has made this reply, so it may be one that asks for a repetition.
+                    return self.connections.reply(ticket, reply);
+                }
                 let own = effects.as_slice().iter().take(parts);
                 self.reply_executed(ticket, reply, &own.flat_map(|it| it.flushed.iter().copied()).collect());
                 effects.by_ref().take(parts).for_each(|own| self.emit_script_effects(Some(ticket), own));

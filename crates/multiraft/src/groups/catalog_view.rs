@@ -7,6 +7,7 @@ use base::database::EventClasses;
 use base::{DatabaseId, DatabaseIndex, GroupId, Index, MappingEpoch, NodeId};
 use catalog::Catalog;
 use catalog::settings::{attached, durability, encodings, failover, reads};
+use catalog::state::databases::is_consistent;
 use catalog::view::{CatalogView, databases_of, quorums_of};
 use env::Env;
 use env::api::Level;
@@ -151,6 +152,8 @@ impl MultiRaft {
             reads,
             attached,
         };
+        let has_local_data = self.view.databases.iter().flatten().any(|it| !is_consistent(*it));
+        self.shared.turns.groups = self.view.shards.len() + usize::from(has_local_data);
         self.ensure_local_group(env);
         self.refresh_indexes(env);
         self.refresh_silence(env);

@@ -3,6 +3,7 @@
 
 use crate::groups::MultiRaft;
 use base::DatabaseId;
+use base::database::filters::FilterOptions;
 use catalog::memory::KEY_OVERHEAD_BYTES;
 use catalog::state::databases::is_available;
 use command::spec::{Group, KeyFlags};
@@ -85,9 +86,9 @@ fn copies_keys(spec: &Spec, args: &[&[u8]]) -> bool {
     spec.keys.iter().any(|it| it.flags.has(KeyFlags::RO)) && spec.key_refs(args).len() > 1
 }
 
-/// The size of a Bloom filter. Each halving of its error rate takes about 1.5 bits for each item.
+/// The size of a new Bloom filter.
 fn filter_bytes(error_rate: &[u8], capacity: &[u8]) -> Option<u64> {
     let number = |arg| str::from_utf8(arg).ok()?.parse::<f64>().ok();
-    let halvings = ((2.0 / number(error_rate)?) as u64).checked_ilog2()? + 1;
-    Some(u64::from(number(capacity)? as u32) * u64::from(halvings) * 3 / 16)
+    let (error_rate, capacity) = (number(error_rate)?, u64::from(number(capacity)? as u32));
+    Some(FilterOptions { error_rate, capacity, expansion: 0, is_scaling: false }.layer_bytes())
 }

@@ -109,6 +109,9 @@ impl MultiRaft {
                 io.env.send(node, &PeerMessage::Health(health));
             }
         }
+        if let Some(allowance) = self.allowance(io.env).filter(|_| io.env.supports(Feature::Grants)) {
+            io.env.send_to_all(&PeerMessage::Allowance(allowance));
+        }
         if io.env.now() >= self.next_ping && io.env.supports(Feature::Gather) {
             self.next_ping = io.env.now() + PING_INTERVAL;
             io.env.send_to_all(&PeerMessage::Ping(io.env.now()));

@@ -14,7 +14,7 @@ use env::Env;
 use shard::errors::RequestError;
 use shard::lock_set::DatabaseKey;
 use shard::op::upload::{Piece, UploadOp};
-use shard::op::{Invocation, Op};
+use shard::op::{Invocation, Op, Transaction};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One replica's admission state.
@@ -83,7 +83,8 @@ impl Replica {
     /// Reserves memory for an operation about to be proposed, or returns the error that rejects it.
     pub(crate) fn admit(&mut self, cx: &mut Context, op: &Op<'_>) -> Result<(), RequestError> {
         if cx.shared.values.is_used_anywhere() {
-            self.check_values(&cx.shared.values, op, None)?;
+            let is_undoable = cx.shared.may_grant(cx.env) && self.machine.may_need_undo(op);
+            self.check_values(&cx.shared.values, op, is_undoable.then_some(1))?;
         }
         if let Op::Upload(UploadOp::Execute(id)) = op {
             return self.admit_uploaded(cx, *id);
@@ -91,7 +92,7 @@ impl Replica {
         if self.lacks_time_for(cx.env, op) {
             return Err(RequestError::UnknownTime);
         }
-        let Some(bytes) = growth_of(op) else { return self.check_fixed_values(cx, op) };
+        let Some(mut bytes) = growth_of(op) else { return self.check_fixed_values(cx, op) };
         // Like any other write, a large one is checked against `maxmemory` once, and may then exceed it.
         let is_reserved = matches!(op, Op::Upload(UploadOp::Piece(Piece { offset: 1.., .. })));
         let group = self.group;
@@ -102,8 +103,9 @@ impl Replica {
         let budgeted = if cx.shared.memory.has_budgets() { growing_databases(op) } else { BTreeSet::new() };
         budgeted.iter().try_for_each(|database| cx.shared.memory.check_budget(group, *database))?;
         if cx.shared.must_check_capacity(cx.env) {
-            let gap = self.gap_bytes(op);
-            self.check_capacity(cx, op, bytes + gap)?;
+            let (gap, computed) = (self.gap_bytes(op), self.computed_bytes(op));
+            self.check_capacity(cx, op, bytes + gap + computed)?;
+            bytes += computed;
         }
         self.admission.batch.growth += bytes;
         cx.shared.memory.pending_growth += bytes;
@@ -120,6 +122,18 @@ impl Replica {
     pub(crate) fn gap_bytes(&mut self, op: &Op<'_>) -> u64 {
         // The largest, not the sum: a pipeline usually extends one string many times.
         op.commands().iter().map(|it| self.gap_bytes_of(it.spec, it.database, &it.args)).max().unwrap_or(0)
+    }
+
+    /// The bytes that a write set adds beyond its own size.
+    pub(crate) fn computed_bytes(&self, op: &Op<'_>) -> u64 {
+        let (Op::Transaction(Transaction { write_set: Some(writes), .. }), Some(keyspace)) =
+            (op, self.machine.keyspace())
+        else {
+            return 0;
+        };
+        writes.implied_growth(|database, key| {
+            keyspace.candidate(database, key, self.machine.time()).map_or(0, |it| it.memory_bytes)
+        })
     }
 
     pub(crate) fn gap_bytes_of(&mut self, spec: &Spec, database: DatabaseId, args: &[&[u8]]) -> u64 {

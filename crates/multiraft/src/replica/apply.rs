@@ -83,6 +83,7 @@ impl Replica {
                 self.handle_barrier_passed(cx, token);
             }
             self.applied_term = entry.term;
+            cx.shared.turns.record_applied(self.group, entry.index);
             self.serve_granted_reads(cx);
             self.raft.step(cx.env.now(), Input::Applied { index: entry.index }, &mut self.effects);
             if !cx.shared.skips_backlog {
@@ -178,6 +179,9 @@ impl Replica {
             }
         });
         self.update_lock_free();
+        if self.machine.take_memory_wait() && !waiters.is_empty() {
+            cx.shared.turns.record_overdraft(group, cx.env.now());
+        }
         if let Err(bad) = applied {
             let what = bad.0;
             cx.env.fatal(format!(

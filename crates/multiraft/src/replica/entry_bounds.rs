@@ -56,6 +56,7 @@ impl Replica {
             base::mark!("long_write_begins_an_entry");
             self.propose(cx);
         }
+        self.batch_is_metered |= cx.shared.may_grant(cx.env) && op.may_be_metered();
         if may_read_revision(op)
             || cx.shared.values.is_used_anywhere() && self.fills_batch_with_values(&cx.shared.values, op)
         {

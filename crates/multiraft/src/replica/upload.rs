@@ -23,7 +23,7 @@ impl Replica {
         super::admission::growing_databases(&op)
             .into_iter()
             .try_for_each(|it| cx.shared.memory.check_budget(self.group, it))?;
-        match self.gap_bytes(&op) {
+        match self.gap_bytes(&op) + self.computed_bytes(&op) {
             0 => self.check_moves(cx, &op),
             gap => self.check_capacity(cx, &op, gap),
         }

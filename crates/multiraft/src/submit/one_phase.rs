@@ -73,6 +73,11 @@ impl MultiRaft {
     }
 
     fn can_commit_parts(&self, env: &Env, parts: &Parts) -> bool {
+        // A metered command may overdraw on one shard only.
+        let is_metered = |part: &Vec<u8>| decode_op(&mut &part[..]).is_ok_and(|op| op.may_be_metered());
+        if self.shared.may_grant(env) && parts.values().any(is_metered) {
+            return false;
+        }
         // During a database drop, the fence may be in one shard's log and not yet in another's.
         !env.disk().is_full()
             && !self.view.has_closing_database

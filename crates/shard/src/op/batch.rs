@@ -1,12 +1,20 @@
-//! A batch, the payload of one Raft entry: a header, then each operation with its request id.
+//! A batch, the payload of one Raft entry: a header, then each operation with its request id, and last the
+//! leader's grant of memory, if there is one.
 
 use super::codec::{decode_op, decode_request_id, encode_op, encode_request_id};
 use super::{BadBatch, Op, RequestId};
+use crate::spending::Grant;
 use base::UnixMillis;
+use base::codec::{Decode, Encode, Encoder};
 use base::compact::byte;
+use bytes::Bytes;
 
-/// The version of the batch format that this release writes.
+/// The version of a batch without a grant, and that of a batch with one.
 const VERSION: u8 = 1;
+const VERSION_WITH_GRANT: u8 = 2;
+
+/// The size of an encoded [`Grant`].
+const GRANT_BYTES: usize = 40;
 
 /// The version, the time and the seed.
 pub(super) const HEADER_BYTES: usize = 17;
@@ -30,7 +38,7 @@ impl BatchWriter {
 
     /// Reads the operations added so far, if there are any.
     pub fn reader(&self) -> Option<BatchReader<'_>> {
-        Some(BatchReader { rest: self.bytes.get(HEADER_BYTES..)?, time: UnixMillis(0), seed: 0 })
+        Some(BatchReader { rest: self.bytes.get(HEADER_BYTES..)?, time: UnixMillis(0), seed: 0, grant: None })
     }
 
     /// Adds an operation.
@@ -70,6 +78,17 @@ impl BatchWriter {
         bytes[9..17].copy_from_slice(&seed.to_le_bytes());
         bytes
     }
+
+    /// Like `finish`, and limits the memory of the batch's operations.
+    pub fn finish_with_grant(&mut self, time: UnixMillis, seed: u64, grant: Option<Grant>) -> Vec<u8> {
+        let mut bytes = self.finish(time, seed);
+        if let Some(grant) = grant {
+            bytes[0] = VERSION_WITH_GRANT;
+            bytes.reserve_exact(GRANT_BYTES);
+            grant.encode(&mut Encoder::new(&mut bytes));
+        }
+        bytes
+    }
 }
 
 /// Reads a batch.
@@ -80,18 +99,26 @@ pub struct BatchReader<'a> {
     pub time: UnixMillis,
     /// The seed of the batch's random choices.
     pub seed: u64,
+    /// The memory that its operations may use. Without a grant, they may use any amount.
+    pub grant: Option<Grant>,
 }
 
 impl<'a> BatchReader<'a> {
     /// Opens a batch.
     pub fn new(bytes: &'a [u8]) -> Result<Self, BadBatch> {
         let (header, rest) = bytes.split_first_chunk::<HEADER_BYTES>().ok_or(BadBatch("a batch's header"))?;
-        if header[0] != VERSION {
-            return Err(BadBatch("a batch of another version"));
-        }
+        let (rest, grant) = match header[0] {
+            VERSION => (rest, None),
+            VERSION_WITH_GRANT => {
+                let (rest, grant) =
+                    rest.split_last_chunk::<GRANT_BYTES>().ok_or(BadBatch("a batch's grant"))?;
+                (rest, Some(Grant::from_bytes(Bytes::copy_from_slice(grant))?))
+            }
+            _ => return Err(BadBatch("a batch of another version")),
+        };
         let number =
             |from: usize| u64::from_le_bytes(header[from..from + 8].try_into().expect("eight bytes"));
-        Ok(Self { rest, time: UnixMillis(number(1)), seed: number(9) })
+        Ok(Self { rest, time: UnixMillis(number(1)), seed: number(9), grant })
     }
 
     /// The unread remainder.

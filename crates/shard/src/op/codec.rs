@@ -215,8 +215,10 @@ fn encode_transaction(to: &mut Vec<u8>, transaction: &Transaction<'_>) {
         transaction.last_slot.is_some(),
         transaction.deadline.is_some(),
         has_epoch,
+        transaction.is_pipeline,
     ];
     put_varint(to, parts as u64 + singles.into_iter().map(u64::from).sum::<u64>());
+    to.extend(transaction.is_pipeline.then_some(PIPELINE));
     if let Some(deadline) = transaction.deadline {
         to.push(8);
         put_varint(to, deadline.0);
@@ -260,12 +262,16 @@ fn encode_transaction(to: &mut Vec<u8>, transaction: &Transaction<'_>) {
 
 /// Encodes the start of a transaction without watched keys, with capacity for the commands that
 /// [`encode_invocation`] then appends.
-pub fn begin_transaction(commands: usize, bytes: usize) -> Vec<u8> {
+pub fn begin_transaction(commands: usize, bytes: usize, is_pipeline: bool) -> Vec<u8> {
     let mut to = Vec::with_capacity(bytes + 12);
     to.extend_from_slice(&[6, 0]);
-    put_varint(&mut to, commands as u64);
+    put_varint(&mut to, commands as u64 + u64::from(is_pipeline));
+    to.extend(is_pipeline.then_some(PIPELINE));
     to
 }
+
+/// The part of a transaction that marks it as a pipeline.
+const PIPELINE: u8 = 10;
 
 /// The dialects, by their numbers in a command's flags.
 const DIALECTS: [Dialect; 7] = [
@@ -423,6 +429,7 @@ fn decode_transaction<'a>(rest: &mut &'a [u8]) -> Result<Transaction<'a>, BadBat
             7 => transaction.epoch = MappingEpoch(varint(rest)?),
             8 if transaction.deadline.is_none() => transaction.deadline = Some(UnixMillis(varint(rest)?)),
             9 => transaction.flush_marks.push(FlushMark::from_bytes(Bytes::copy_from_slice(slice(rest)?))?),
+            PIPELINE if !transaction.is_pipeline => transaction.is_pipeline = true,
             _ => return Err(BadBatch("a part of a transaction")),
         }
     }

@@ -107,8 +107,21 @@ impl StateMachine {
     }
 
     fn visit_entry(&self, entry: &Entry, is_forked: bool, visit: Visit<'_>) {
+        let has_grant = batch_of(entry).is_some_and(|batch| batch.grant.is_some());
         for (position, op) in ops_of(entry).enumerate() {
-            self.visit_needed_keys(&op, is_forked && position == 0, visit);
+            let with_written = is_forked && position == 0 || has_grant && self.may_need_undo(&op);
+            self.visit_needed_keys(&op, with_written, visit);
+        }
+    }
+
+    /// Whether an operation under a grant runs with an undo log, which holds the values that it overwrites.
+    pub fn may_need_undo(&self, op: &Op<'_>) -> bool {
+        let needs_undo = |op: &Op<'_>| matches!(op, Op::Transaction(it) if it.may_need_undo());
+        match op {
+            Op::Upload(UploadOp::Execute(id)) => {
+                self.uploads.operation(*id).is_some_and(|op| needs_undo(&op))
+            }
+            op => needs_undo(op),
         }
     }
 
@@ -180,9 +193,12 @@ impl StateMachine {
     }
 }
 
+fn batch_of(entry: &Entry) -> Option<BatchReader<'_>> {
+    if let Payload::Command(batch) = &entry.payload { BatchReader::new(batch).ok() } else { None }
+}
+
 /// The operations of an entry, as far as they can be decoded. `apply` reports the rest.
 fn ops_of(entry: &Entry) -> impl Iterator<Item = Op<'_>> {
-    let mut batch =
-        if let Payload::Command(batch) = &entry.payload { BatchReader::new(batch).ok() } else { None };
+    let mut batch = batch_of(entry);
     std::iter::from_fn(move || Some(batch.as_mut()?.next().ok()??.1))
 }

@@ -12,6 +12,7 @@ use crate::state_machine::snapshot::BAD_CHUNK;
 use base::codec::{Decode, DecodeError};
 use base::database::annotations::{Annotated, AnnotatedString, Annotations};
 use base::database::{EventClass, EventClasses};
+use base::meter::Meter;
 use base::{DatabaseId, Digest, Entry, Payload, Range, UnixMillis};
 use bytes::Bytes;
 use catalog::modes::COUNTER_MOVE;
@@ -182,8 +183,7 @@ impl CrdtState {
         &mut self,
         keyspace: &mut Keyspace,
         invocation: &Invocation<'_>,
-        now: UnixMillis,
-        seed: u64,
+        (now, seed, meter): (UnixMillis, u64, Meter<'_>),
         to: &mut Vec<u8>,
     ) -> Result<(), Error> {
         let Invocation { spec, database, protocol, ref args, .. } = *invocation;
@@ -193,7 +193,7 @@ impl CrdtState {
         }
         let mut view = keyspace.database(database, now);
         let mut db = self.store.view(database, &mut view);
-        let mut context = invocation.context(&mut db, seed, to);
+        let mut context = command::Context { meter, ..invocation.context(&mut db, seed, to) };
         let result = command::run(spec, &mut context);
         if spec.is_readonly() {
             record_lookups(&mut view, spec, args);

@@ -5,16 +5,18 @@ use super::indexes::{is_pin, run_pin};
 use super::read::push_version;
 use super::{State, StateMachine};
 use crate::change_stream::{may_be_sent_verbatim, record_verbatim};
+use crate::errors::RequestError;
 use crate::keyspace_events::record_lookups;
+use crate::lock_set::named_locks;
 use crate::op::{Evicted, Invocation, ListingCheck, Op, Transaction, seed_of};
-use crate::prefetch::{prefetch_command, prefetch_transaction};
+use crate::prefetch::{prefetch_all, prefetch_command, prefetch_transaction};
+use crate::spending::Spending;
 use crate::state_machine::crdt::{CrdtState, remove_expired};
 use crate::whole_shard::{part_of, run_alone, run_part};
 use crate::workspace::apply::apply_write_set;
 use base::UnixMillis;
 use base::codec::{Decode, Encode, Encoder};
 use base::meter::Meter;
-
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::jobs::JobChange;
@@ -25,14 +27,16 @@ use search::Indexes;
 
 impl StateMachine {
     /// Executes an operation, and appends its reply to `self.reply`. With a `fork`, it has already run there.
-    pub(super) fn run(&mut self, op: &Op<'_>, seed: u64, fork: Option<Box<Fork>>) {
+    /// An operation that overdraws has no effect.
+    pub(super) fn run(&mut self, op: &Op<'_>, execution: Execution<'_>, fork: Option<Box<Fork>>) {
         if let Op::Fence { database, number, action } = op {
             let keys = self.apply_fence(*database, *number, *action);
             return self.reply.extend_from_slice(&keys.to_le_bytes());
         }
-        let (available, execution) = (self.available.as_deref_mut(), Execution::logged(self.time, seed));
+        let available = self.available.as_deref_mut();
         match (&mut self.state, op) {
             (State::Shard(keyspace), Op::Command(invocation)) => match fork {
+                Some(_) if execution.is_overdrawn() => {}
                 Some(fork) => fork.join(keyspace, &mut self.reply),
                 // The reply carries any error; a failed command has changed nothing.
                 None => _ = run_command(keyspace, available, invocation, false, execution, &mut self.reply),
@@ -77,7 +81,7 @@ impl StateMachine {
                 }
             }
             (State::Shard(_), Op::Transaction(transaction)) => {
-                self.run_transaction_op(transaction, seed, fork)
+                self.run_transaction_op(transaction, execution, fork)
             }
             (State::Catalog(_), Op::Catalog(command)) => self.run_catalog_command(command),
             (State::Shard(_), Op::Settle(id)) => {
@@ -131,7 +135,12 @@ impl StateMachine {
 
     /// Executes a single-shard transaction, unless one of its requests was settled as not executed, or its
     /// checkpoint is out of date.
-    fn run_transaction_op(&mut self, transaction: &Transaction<'_>, seed: u64, fork: Option<Box<Fork>>) {
+    fn run_transaction_op(
+        &mut self,
+        transaction: &Transaction<'_>,
+        execution: Execution<'_>,
+        fork: Option<Box<Fork>>,
+    ) {
         let State::Shard(keyspace) = &mut self.state else { return };
         if !transaction.receipts.iter().all(|receipt| self.receipts.accepts(receipt.id)) {
             base::mark!("settled_request_not_executed");
@@ -143,6 +152,11 @@ impl StateMachine {
         let transaction = blind.as_ref().unwrap_or(transaction);
         prefetch_transaction(keyspace, transaction);
         keyspace.hide_usage(true);
+        let is_undoable =
+            execution.spending.is_some() && transaction.may_need_undo() && is_atomic(transaction);
+        if is_undoable {
+            begin_undoable(keyspace, transaction);
+        }
         let available = self.available.as_deref_mut();
         let took_effect = match fork {
             Some(fork) => fork.join_transaction(keyspace, &mut self.reply),
@@ -151,10 +165,17 @@ impl StateMachine {
                 Attached { available, indexes: Some(&mut self.indexes) },
                 transaction,
                 true,
-                Execution::logged(self.time, seed),
+                execution,
                 &mut self.reply,
             ),
         };
+        if is_undoable {
+            let undo = keyspace.end_undoable();
+            match took_effect || base::bug!(self.bugs.overdraft_skips_undo) {
+                true => keyspace.commit(undo),
+                false => keyspace.rollback(undo),
+            };
+        }
         if took_effect {
             self.receipts.commit(&transaction.receipts);
             self.flush_marks.commit(&transaction.flush_marks);
@@ -171,31 +192,48 @@ pub(super) struct Execution<'a> {
     pub(super) now: UnixMillis,
     /// The seed of its random choices.
     pub(super) seed: u64,
-    pub(super) meter: Meter<'a>,
+    /// Its memory, if that is limited.
+    pub(super) spending: Option<&'a Spending>,
 }
 
 impl Execution<'_> {
-    /// The inputs of a logged operation. Its result must not depend on one node's memory, so it has no meter.
-    pub(super) fn logged(now: UnixMillis, seed: u64) -> Self {
-        Self { now, seed, meter: Meter::NONE }
+    /// Whether a command has been refused for lack of memory.
+    #[inline]
+    pub(super) fn is_overdrawn(self) -> bool {
+        self.spending.is_some_and(Spending::is_overdrawn)
     }
 }
 
 /// Executes a command, on the CRDT store if its database is available.
+#[inline]
 pub(super) fn run_command(
     keyspace: &mut Keyspace,
     available: Option<&mut CrdtState>,
     invocation: &Invocation<'_>,
     has_waited: bool,
-    Execution { now, seed, meter }: Execution<'_>,
+    Execution { now, seed, spending }: Execution<'_>,
+    to: &mut Vec<u8>,
+) -> Result<(), Error> {
+    let run = |meter: Meter<'_>, to: &mut Vec<u8>| match available {
+        Some(available) if is_available(invocation.database) => {
+            available.run(keyspace, invocation, (now, seed, meter), to)
+        }
+        _ => run_on_keyspace(keyspace, invocation, has_waited, (now, seed, meter), to),
+    };
+    match spending.filter(|_| !invocation.is_bounded()) {
+        Some(spending) => spending.run(to, run),
+        None => run(Meter::NONE, to),
+    }
+}
+
+fn run_on_keyspace(
+    keyspace: &mut Keyspace,
+    invocation: &Invocation<'_>,
+    has_waited: bool,
+    (now, seed, meter): (UnixMillis, u64, Meter<'_>),
     to: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let Invocation { spec, database, ref args, .. } = *invocation;
-    if let Some(available) = available
-        && is_available(database)
-    {
-        return available.run(keyspace, invocation, now, seed, to);
-    }
     prefetch_command(keyspace, invocation);
     let mut run = |keyspace: &mut Keyspace| {
         let mut view = keyspace.database(database, now);
@@ -212,6 +250,23 @@ pub(super) fn run_command(
     run(keyspace)
 }
 
+/// Makes the writes of a transaction undoable, until `Keyspace::end_undoable`.
+pub(super) fn begin_undoable(keyspace: &mut Keyspace, transaction: &Transaction<'_>) {
+    let locks = named_locks(transaction);
+    let changed = locks.iter().filter(|(.., mode)| *mode == twophase::Mode::Exclusive);
+    let keys = changed.filter_map(|(database, key, _)| Some((*database, (*key)?)));
+    prefetch_all(keys.clone().map(|(database, key)| keyspace.prefetch(database, key)));
+    keyspace.begin_undoable(keys);
+}
+
+/// Whether an overdraft of one command refuses the whole transaction. Otherwise that command alone fails:
+/// the transaction is a pipeline, has no effects, or writes to an available database, which has no undo log.
+fn is_atomic(transaction: &Transaction<'_>) -> bool {
+    let Transaction { commands, is_pipeline, write_set, .. } = transaction;
+    let writes = write_set.is_some() || commands.iter().any(|command| command.spec.is_write());
+    writes && !is_pipeline && !commands.iter().any(|command| is_available(command.database))
+}
+
 /// The state beside a keyspace that a transaction may use.
 #[derive(Default)]
 pub(super) struct Attached<'a> {
@@ -225,12 +280,14 @@ pub(super) struct Attached<'a> {
 /// with a four-byte little-endian length prefix. The gateway builds the client's reply from it. If `alone`,
 /// no other shard takes part, so a command over all shards gives its final reply; otherwise this shard's
 /// partial result, to be merged.
+///
+/// An atomic transaction that overdraws ends early, and its caller must undo it.
 pub(super) fn run_transaction(
     keyspace: &mut Keyspace,
     Attached { mut available, mut indexes }: Attached<'_>,
     transaction: &Transaction<'_>,
     alone: bool,
-    Execution { now, seed, meter }: Execution<'_>,
+    Execution { now, seed, spending }: Execution<'_>,
     to: &mut Vec<u8>,
 ) -> bool {
     let unchanged = transaction.deadline.is_none_or(|deadline| now < deadline)
@@ -244,12 +301,15 @@ pub(super) fn run_transaction(
     if !unchanged {
         return false;
     }
+    let mut awaits_memory = false;
     for (position, invocation) in transaction.commands.iter().enumerate() {
         let length_at = to.len();
         to.extend_from_slice(&[0; 4]);
         // Mixed differently from batch positions, so that no two commands of a batch share a seed.
         let seed = seed.rotate_left(32) ^ seed_of(0, position as u64 + 1);
-        if is_pin(invocation) {
+        if awaits_memory {
+            to.extend_from_slice(&RequestError::MemoryBusy.to_resp());
+        } else if is_pin(invocation) {
             run_pin(indexes.as_deref_mut(), keyspace, invocation, (now, seed), to);
         } else if invocation.spec.scope == command::Scope::Cluster && !invocation.spec.is_write() {
             let database = keyspace.database(invocation.database, now);
@@ -263,9 +323,20 @@ pub(super) fn run_transaction(
                 available.as_deref_mut(),
                 invocation,
                 false,
-                Execution { now, seed, meter },
+                Execution { now, seed, spending },
                 to,
             );
+        }
+        if let Some(spending) = spending.filter(|spending| spending.is_overdrawn()) {
+            if is_atomic(transaction) {
+                base::mark!("transaction_overdraws");
+                return false;
+            }
+            if let Some(error) = spending.take_refusal_of_command().filter(|_| transaction.is_pipeline) {
+                to.truncate(length_at + 4);
+                to.extend_from_slice(&error.to_resp());
+                awaits_memory = error == RequestError::MemoryBusy;
+            }
         }
         // Replies are bounded far below 4 GiB.
         let length = (to.len() - length_at - 4) as u32;

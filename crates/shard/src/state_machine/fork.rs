@@ -6,15 +6,16 @@
 //!
 //! Invariant: the state and the replies don't depend on whether an operation was forked.
 
-use super::execute::{Attached, run_command, run_transaction};
+use super::execute::{Attached, Execution, run_command, run_transaction};
 use super::{ReadInput, StateMachine};
 use crate::keyspace_events::{notify_misses, record_lookups};
 use crate::lock_set::visit_locks;
 use crate::op::upload::UploadOp;
 use crate::op::{BatchReader, DigestRequest, Invocation, Op, WriteSet, decode_op, encode_op, seed_of};
+use crate::spending::Spending;
 use crate::workspace::write_set::Action;
 use base::codec::Decode;
-use base::{DatabaseId, Entry, Payload, Revision};
+use base::{DatabaseId, Entry, Payload, Revision, UnixMillis};
 use bytes::Bytes;
 use command::{Flags, work};
 use keyspace::cold::Load;
@@ -30,8 +31,9 @@ pub struct Fork {
     /// The encoded `Op::Command`, `Op::Transaction` or `Op::Digest`.
     op: Bytes,
     keyspace: Keyspace,
-    /// The time and the seed. Only a read has an allowance.
-    input: ReadInput,
+    time: UnixMillis,
+    seed: u64,
+    spending: Option<Spending>,
     is_write: bool,
     /// The operation's output, once it has run.
     output: Vec<u8>,
@@ -42,17 +44,14 @@ pub struct Fork {
 impl Fork {
     /// Executes the operation. This is the part that takes long.
     pub fn run(&mut self) {
-        let Self { op, keyspace, input, is_write, output, page } = self;
+        let Self { op, keyspace, time, seed, spending, is_write, output, page } = self;
+        let execution = Execution { now: *time, seed: *seed, spending: spending.as_ref() };
         match decode_op(&mut &op[..]) {
             // The reply carries any error.
-            Ok(Op::Command(command)) => {
-                _ = input.execute(|execution| run_command(keyspace, None, &command, false, execution, output))
-            }
+            Ok(Op::Command(command)) => _ = run_command(keyspace, None, &command, false, execution, output),
             Ok(Op::Transaction(transaction)) => {
                 keyspace.hide_usage(*is_write);
-                input.execute(|execution| {
-                    run_transaction(keyspace, Attached::default(), &transaction, true, execution, output)
-                });
+                run_transaction(keyspace, Attached::default(), &transaction, true, execution, output);
             }
             Ok(Op::Digest(_)) => page.keys = keyspace.key_digests(),
             _ => unreachable!("no other operation is forked"),
@@ -77,6 +76,11 @@ impl Fork {
         self.run();
     }
 
+    /// What the operation has spent, if its memory is limited.
+    pub(super) fn spending(&self) -> Option<&Spending> {
+        self.spending.as_ref()
+    }
+
     /// The reply to a read that has run.
     pub fn into_reply(self) -> Bytes {
         self.output.into()
@@ -96,6 +100,9 @@ impl Fork {
 
     /// Like `join`, for a transaction. Returns whether it took effect, as `run_transaction` does.
     pub(super) fn join_transaction(self, shard: &mut Keyspace, to: &mut Vec<u8>) -> bool {
+        if self.spending().is_some_and(Spending::is_overdrawn) {
+            return false;
+        }
         let took_effect = self.output.first() == Some(&1);
         self.join(shard, to);
         took_effect
@@ -134,14 +141,16 @@ impl StateMachine {
         let (Payload::Command(batch), None) = (&entry.payload, &self.fork) else { return None };
         let mut batch = BatchReader::new(batch).ok()?;
         let (time, seed) = (self.time.max(batch.time), seed_of(batch.seed, 0));
-        let op = self.long_write(&batch.next().ok()??.1, bytes_max)?;
-        self.fork_op(op, ReadInput { time, seed, allowance: None }, Some(self.revision_at(entry.index)))
+        let first = batch.next().ok()??.1;
+        let op = self.long_write(&first, bytes_max)?;
+        let spending = batch.grant.filter(|_| first.may_be_metered()).map(|grant| self.ledger.open(grant));
+        self.fork_op(op, (time, seed, spending), Some(self.revision_at(entry.index)))
     }
 
     /// Keeps the fork of the next entry, which has run, until that entry is applied.
     pub fn set_fork(&mut self, fork: Box<Fork>) {
         if base::bug!(self.bugs.forks_are_not_joined) {
-            self.fork = self.fork_op(fork.op, fork.input, Some(self.revision().next()));
+            self.fork = self.fork_op(fork.op, (fork.time, fork.seed, None), Some(self.revision().next()));
             return self.fork.iter_mut().for_each(|unchanged| unchanged.output.clone_from(&fork.output));
         }
         self.fork = Some(fork);
@@ -163,7 +172,7 @@ impl StateMachine {
         if !self.is_long(op, bytes_max) || !op.commands().iter().all(is_plain) {
             return None;
         }
-        let fork = self.fork_op(query.clone(), input, None)?;
+        let fork = self.fork_op(query.clone(), (input.time, input.seed, input.spending()), None)?;
         let keyspace = self.keyspace_mut()?;
         for Invocation { spec, database, args, .. } in op.commands() {
             record_lookups(&mut keyspace.database(*database, input.time), spec, args);
@@ -204,13 +213,27 @@ impl StateMachine {
     }
 
     /// Forks an operation, unless it accesses keys that it doesn't name. A write has a `revision`.
-    fn fork_op(&self, op: Bytes, input: ReadInput, revision: Option<Revision>) -> Option<Box<Fork>> {
+    fn fork_op(
+        &self,
+        op: Bytes,
+        (time, seed, spending): (UnixMillis, u64, Option<Spending>),
+        revision: Option<Revision>,
+    ) -> Option<Box<Fork>> {
         let shard = self.keyspace()?;
         let keys = keys_of(&decode_op(&mut &op[..]).ok()?, |_| true)?;
         let mut keyspace = shard.fork(keys, revision.unwrap_or(shard.revision()));
         keyspace.set_journaled(shard.is_journaled());
         let (output, page) = Default::default();
-        Some(Box::new(Fork { op, keyspace, input, is_write: revision.is_some(), output, page }))
+        Some(Box::new(Fork {
+            op,
+            keyspace,
+            time,
+            seed,
+            spending,
+            is_write: revision.is_some(),
+            output,
+            page,
+        }))
     }
 
     /// The fork that computes the digests of a page of keys.
@@ -221,7 +244,9 @@ impl StateMachine {
         Some(Box::new(Fork {
             op: op.into(),
             keyspace,
-            input: ReadInput { time: self.time, seed: 0, allowance: None },
+            time: self.time,
+            seed: 0,
+            spending: None,
             is_write: false,
             output,
             page,

@@ -1,7 +1,7 @@
 //! The data side of a two-phase commit participant: implements `twophase::Shard` on the keyspace, with undo
 //! logs.
 
-use super::execute::{Attached, Execution, run_transaction};
+use super::execute::{Attached, Execution, begin_undoable, run_transaction};
 use super::flush_marks::FlushMarks;
 use super::fork::Fork;
 use super::indexes::is_pin;
@@ -16,10 +16,10 @@ use crate::job::emit;
 use crate::keyspace_events::notify_misses;
 use crate::lock_set::{self, BATCH_REPLIES_BYTES_MAX, CommitCondition};
 use crate::op::{BadBatch, Op, Transaction};
-use crate::prefetch::prefetch_all;
+use crate::spending::Spending;
 use crate::state_machine::fences::Fences;
 use base::codec::Decode;
-use base::{DatabaseId, NodeId, Revision, SessionId, UnixMillis};
+use base::{DatabaseId, NodeId, Revision, SessionId};
 use bytes::Bytes;
 use command::Scope;
 use keyspace::{Keyspace, UndoLog};
@@ -37,8 +37,7 @@ struct ShardData<'a> {
     ready_keys: &'a mut Vec<(DatabaseId, Bytes)>,
     flushed: &'a mut Vec<DatabaseId>,
     fences: &'a Fences,
-    now: UnixMillis,
-    seed: u64,
+    execution: Execution<'a>,
     /// The Prepare's transaction, if it has run on another thread.
     fork: Option<Box<Fork>>,
     bugs: Bugs,
@@ -49,7 +48,7 @@ impl StateMachine {
     pub(super) fn apply_txn_op(
         &mut self,
         operation: &[u8],
-        seed: u64,
+        execution: Execution<'_>,
         fork: Option<Box<Fork>>,
     ) -> Result<Option<TxnStatus>, BadBatch> {
         let mut operation = Operation::from_bytes(Bytes::copy_from_slice(operation))
@@ -70,8 +69,7 @@ impl StateMachine {
             ready_keys: &mut self.ready_keys,
             flushed: &mut self.flushed,
             fences: &self.fences,
-            now: self.time,
-            seed,
+            execution,
             fork,
             bugs: self.bugs,
         };
@@ -164,7 +162,7 @@ impl Shard for ShardData<'_> {
     type Undo = UndoLog;
 
     fn version(&self, database: DatabaseId, key: &[u8]) -> Revision {
-        self.keyspace.version(database, key, self.now)
+        self.keyspace.version(database, key, self.execution.now)
     }
 
     fn is_evicted(&self, session: SessionId) -> bool {
@@ -188,29 +186,22 @@ impl Shard for ShardData<'_> {
         }
         let checkpoint =
             self.jobs.admit(transaction.checkpoint).map_err(|()| RequestError::Contention.to_resp())?;
-        let changed = locks.iter().filter(|(.., mode)| *mode == Mode::Exclusive);
-        let keys = changed.filter_map(|(database, key, _)| Some((*database, (*key)?)));
-        prefetch_all(keys.clone().map(|(database, key)| self.keyspace.prefetch(database, key)));
-        self.keyspace.begin_undoable(keys);
+        begin_undoable(self.keyspace, &transaction);
         self.keyspace.hide_usage(true);
         let mut outcome = Vec::new();
         let is_valid = match self.fork.take() {
             Some(fork) => fork.join_transaction(self.keyspace, &mut outcome),
             None => {
                 let local = Attached { available: None, indexes: Some(&mut *self.indexes) };
-                run_transaction(
-                    self.keyspace,
-                    local,
-                    &transaction,
-                    false,
-                    Execution::logged(self.now, self.seed),
-                    &mut outcome,
-                )
+                run_transaction(self.keyspace, local, &transaction, false, self.execution, &mut outcome)
             }
         };
         self.keyspace.hide_usage(false);
         let undo = self.keyspace.end_undoable();
         let rejection = match condition {
+            _ if let Some(error) = self.execution.spending.and_then(Spending::take_refusal) => {
+                error.to_resp()
+            }
             // A read whose watched key has changed is prepared, and says so in its result. Replicas of 0.1.0
             // do the same, and know no listings or deadlines.
             _ if !is_valid && (!transaction.listings.is_empty() || transaction.deadline.is_some()) => {

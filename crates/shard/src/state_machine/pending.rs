@@ -25,6 +25,8 @@ struct PendingOp<'a> {
     revision: Revision,
     time: UnixMillis,
     seed: u64,
+    /// Whether it may overdraw, which depends on all operations before it.
+    is_metered: bool,
 }
 
 impl StateMachine {
@@ -54,13 +56,13 @@ impl StateMachine {
                 .iter()
                 .any(|(database, key)| self.keyspace().is_some_and(|it| it.is_cold(*database, key)))
             && !ops.iter().any(|it| may_interfere(&it.op, &keys))
-            && needed
-                .iter()
-                .all(|it| self.rejection_of(&it.op).is_none() && !self.is_long_write(&it.op, work_max));
+            && needed.iter().all(|it| {
+                !it.is_metered && self.rejection_of(&it.op).is_none() && !self.is_long_write(&it.op, work_max)
+            });
         let mut fork = self.keyspace().filter(|_| is_certain)?.fork(keys, self.revision());
         for &PendingOp { ref op, revision, time, seed, .. } in needed.into_iter().rev() {
             fork.set_revision(revision);
-            let (execution, reply) = (Execution::logged(time, seed), &mut Vec::new());
+            let (execution, reply) = (Execution { now: time, seed, spending: None }, &mut Vec::new());
             match op {
                 Op::Command(command) => _ = run_command(&mut fork, None, command, false, execution, reply),
                 Op::Wakeup { invocation, .. } => {
@@ -92,7 +94,8 @@ impl StateMachine {
             (index, time) = (index.next(), time.max(batch.time));
             while let Some((from, op)) = batch.next().ok()? {
                 let seed = seed_of(batch.seed, (ops.len() - first) as u64);
-                ops.push(PendingOp { op, from, revision: self.revision_at(index), time, seed });
+                let is_metered = batch.grant.is_some() && op.may_be_metered();
+                ops.push(PendingOp { op, from, revision: self.revision_at(index), time, seed, is_metered });
             }
         }
         Some(ops)

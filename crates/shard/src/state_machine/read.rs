@@ -6,10 +6,11 @@ use super::{State, StateMachine};
 use crate::keyspace_events::notify_misses;
 use crate::limits::FIELD_EXPIRY_MARGIN_MS;
 use crate::op::{FetchKey, FetchLevel, Invocation, Op, Transaction};
+use crate::spending::Spending;
 use crate::state_machine::fences::DATABASE_GONE;
 use crate::whole_shard::{count_slots, run_part};
 use crate::workspace::read_set::{self, FetchedKey, ReadSet, WORKSPACE_BYTES_MAX};
-use base::meter::{Account, Allowance, Meter};
+use base::meter::Allowance;
 use base::{Revision, UnixMillis};
 use command::Error;
 use keyspace::Keyspace;
@@ -32,11 +33,16 @@ pub struct ReadInput {
 }
 
 impl ReadInput {
-    /// Calls `run` with a meter for the allowance.
+    /// The spending of a read with this allowance.
+    #[inline]
+    pub(super) fn spending(self) -> Option<Spending> {
+        self.allowance.map(|allowance| Spending::new(allowance, allowance))
+    }
+
+    /// Calls `run` with the inputs of the read's commands.
     #[inline]
     pub(super) fn execute<R>(self, run: impl FnOnce(Execution<'_>) -> R) -> R {
-        let account = self.allowance.map(Account::new);
-        run(Execution { now: self.time, seed: self.seed, meter: Meter::of(&account) })
+        run(Execution { now: self.time, seed: self.seed, spending: self.spending().as_ref() })
     }
 }
 

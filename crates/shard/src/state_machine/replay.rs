@@ -1,6 +1,7 @@
 //! Applies a log outside a running node: for a restore, a recovery, or the export of a stopped node.
 
 use super::StateMachine;
+use super::execute::Execution;
 use crate::op::BadBatch;
 use base::codec::Encode;
 use base::{Entry, Payload};
@@ -24,7 +25,8 @@ impl StateMachine {
     pub fn resolve_prepared(&mut self, id: TxId, decision: Decision) {
         let Some(participants) = self.txns.prepared(id).cloned() else { return };
         let resolve = Operation::Resolve { id, participants, decision, has_results: true };
-        self.apply_txn_op(&resolve.to_bytes(), 0, None).expect("the operation was just encoded");
+        let execution = Execution { now: self.time, seed: 0, spending: None };
+        self.apply_txn_op(&resolve.to_bytes(), execution, None).expect("the operation was just encoded");
         self.take_ready();
     }
 }

@@ -205,6 +205,7 @@ impl SubTransaction {
             digest: *digest,
         });
         Transaction {
+            is_pipeline: false,
             watched: watched.collect(),
             listings: listings.collect(),
             receipts: self.receipts.iter().map(|(id, results)| Receipt { id: *id, results }).collect(),

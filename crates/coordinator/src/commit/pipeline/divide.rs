@@ -17,7 +17,7 @@ impl Pipeline {
         error: &RequestError,
     ) -> (Option<Self>, Vec<Self>) {
         // As in Redis, the commands that add no data are executed when memory is full.
-        if error.is_out_of_memory() && self.requests.iter().any(grows) {
+        if error.is_out_of_memory() && !error.is_overdraft() && self.requests.iter().any(grows) {
             // So are those for shards and databases that have room, if this node knows which are full.
             let refused = self.refused_requests(raft);
             let is_known = refused.contains(&true);

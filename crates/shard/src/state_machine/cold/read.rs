@@ -7,7 +7,6 @@ use crate::state_machine::execute::{Attached, Execution, run_command, run_transa
 use crate::state_machine::{ReadInput, State, StateMachine};
 use crate::workspace::read_set::{ReadSet, too_large};
 use base::database::{Database, EventClasses};
-use base::meter::{Account, Meter};
 use bytes::Bytes;
 use keyspace::cold::Load;
 use keyspace::{Encodings, Keyspace};
@@ -194,7 +193,7 @@ impl ColdRead {
         let ReadContext {
             input: ReadInput { time, seed, allowance }, settings: (encodings, classes), ..
         } = self.context;
-        let (mut rng, account) = (base::Rng::new(seed), allowance.map(Account::new));
+        let (mut rng, spending) = (base::Rng::new(seed), self.context.input.spending());
         let mut run = |command: &Invocation<'_>, to: &mut Vec<u8>| {
             let Invocation { spec, database, args, .. } = command;
             let is_affected = || {
@@ -204,7 +203,8 @@ impl ColdRead {
             match failure.as_ref().filter(|_| is_affected()) {
                 Some(error) => to.extend_from_slice(error),
                 None => {
-                    let execution = Execution { now: time, seed: rng.next_u64(), meter: Meter::of(&account) };
+                    let execution =
+                        Execution { now: time, seed: rng.next_u64(), spending: spending.as_ref() };
                     _ = run_command(&mut fork, None, command, false, execution, to)
                 }
             }

@@ -1,0 +1,160 @@
+//! How operations spend memory (`docs/decisions/0060-memory.md`).
+//!
+//! If a replica's memory is capped, the leader logs a [`Grant`] with each entry that has a metered command.
+//! The entries in flight share their room, so the [`Ledger`] records what each has kept. One operation's
+//! [`Spending`] gives each of its commands a meter for what is left.
+//!
+//! Invariant: whether an operation overdraws depends only on the log, never on the node that applies it.
+
+use crate::errors::RequestError;
+use base::Index;
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::meter::{Account, Allowance, Meter};
+use command::Error;
+use std::cell::Cell;
+use std::collections::VecDeque;
+
+/// Every operation has at least this much work, so that large requests never stop small ones.
+const OPERATION_WORK_BYTES_MIN: usize = 4 << 10;
+
+/// A reply counts in whole multiples of this size, and a shorter one is free. The digits of a reply such as
+/// that of MEMORY USAGE may differ between releases.
+const REPLY_UNIT_BYTES: usize = 64;
+
+/// The memory that a leader allows the operations of one entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Grant {
+    /// The last entry that the leader had applied when it measured the room.
+    pub since: Index,
+    /// What all entries after `since` may spend together, up to this one.
+    pub room: Allowance,
+    /// The most that an operation could get by waiting for the others. One that needs more is refused for
+    /// good.
+    pub limit: Allowance,
+}
+
+base::codec!(Grant { since, room, limit });
+
+/// What the latest entries have kept: their growth, and their replies as work. It is replicated state.
+#[derive(Debug, Default)]
+pub(crate) struct Ledger {
+    entries: VecDeque<(Index, Allowance)>,
+    /// Whether an operation has had to wait for memory since this was last taken. It isn't replicated.
+    pub(crate) has_wait: bool,
+}
+
+impl Ledger {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// The spending of the next operation under `grant`.
+    pub(crate) fn open(&self, grant: Grant) -> Spending {
+        let unseen = self.entries.iter().filter(|(index, _)| *index > grant.since);
+        let mut available = unseen.fold(grant.room, |room, (_, kept)| room.zip(*kept, usize::saturating_sub));
+        available.work_bytes = available.work_bytes.max(OPERATION_WORK_BYTES_MIN);
+        Spending::new(available, grant.limit)
+    }
+
+    /// Forgets the entries that a grant's leader had seen. Every later grant has seen them too.
+    pub(crate) fn forget_through(&mut self, since: Index) {
+        self.entries.retain(|(index, _)| *index > since);
+    }
+
+    /// Records what an operation of this entry has kept.
+    pub(crate) fn record(&mut self, index: Index, spending: &Spending) {
+        let kept = spending.kept.get();
+        self.has_wait |= spending.must_wait.get();
+        match self.entries.back_mut() {
+            _ if kept == Allowance::default() => {}
+            Some((last, sum)) if *last == index => *sum = sum.zip(kept, usize::saturating_add),
+            _ => self.entries.push_back((index, kept)),
+        }
+    }
+}
+
+impl Encode for Ledger {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u32(self.entries.len() as u32);
+        for (index, kept) in &self.entries {
+            index.encode(to);
+            kept.encode(to);
+        }
+    }
+}
+
+impl Decode for Ledger {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let entries = (0..from.u32()?).map(|_| Ok((Index::decode(from)?, Allowance::decode(from)?)));
+        Ok(Self { entries: entries.collect::<Result<_, DecodeError>>()?, has_wait: false })
+    }
+}
+
+/// The memory of one operation, which is a command or a transaction.
+#[derive(Clone, Debug)]
+pub(crate) struct Spending {
+    available: Allowance,
+    limit: Allowance,
+    /// The growth and the replies of its commands so far.
+    kept: Cell<Allowance>,
+    /// What its last refused command had asked for.
+    refused: Cell<Option<Allowance>>,
+    /// Whether a command was refused that would fit into `limit`.
+    must_wait: Cell<bool>,
+}
+
+impl Spending {
+    /// An operation that may use `available` now, and could get `limit` by waiting.
+    pub(crate) fn new(available: Allowance, limit: Allowance) -> Self {
+        Self { available, limit, kept: Cell::default(), refused: Cell::default(), must_wait: Cell::default() }
+    }
+
+    /// Runs a command with a meter for what is left. The command appends its reply to `to`.
+    #[inline]
+    pub(crate) fn run(
+        &self,
+        to: &mut Vec<u8>,
+        command: impl FnOnce(Meter<'_>, &mut Vec<u8>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let mut left = self.available.zip(self.kept.get(), usize::saturating_sub);
+        left.work_bytes = left.work_bytes.max(REPLY_UNIT_BYTES);
+        let (account, start) = (Some(Account::new(left)), to.len());
+        let result = command(Meter::of(&account), to);
+        let needed = account.map(|account| account.needed()).unwrap_or_default();
+        if let Err(Error::Overdraft(_)) = result {
+            self.refused.set(Some(needed));
+        } else {
+            let work_bytes = (to.len() - start) / REPLY_UNIT_BYTES * REPLY_UNIT_BYTES;
+            let growth_bytes = if result.is_ok() { needed.growth_bytes } else { 0 };
+            self.kept.set(self.kept.get().zip(Allowance { growth_bytes, work_bytes }, usize::saturating_add));
+        }
+        result
+    }
+
+    /// The error for the last command alone, if it was refused. The operation may go on.
+    pub(crate) fn take_refusal_of_command(&self) -> Option<RequestError> {
+        self.refused.take().map(|needed| self.refusal(needed))
+    }
+
+    /// Whether a command was refused.
+    #[inline]
+    pub(crate) fn is_overdrawn(&self) -> bool {
+        self.refused.get().is_some()
+    }
+
+    /// The error for the whole operation, if one of its commands was refused. The caller must then undo the
+    /// operation, which keeps nothing.
+    pub(crate) fn take_refusal(&self) -> Option<RequestError> {
+        let needed = self.refused.take()?;
+        Some(self.refusal(needed.zip(self.kept.take(), usize::saturating_add)))
+    }
+
+    fn refusal(&self, needed: Allowance) -> RequestError {
+        if let Err(overdraft) = needed.check_within(self.limit) {
+            return RequestError::of_overdraft(overdraft);
+        }
+        base::mark!("operation_waits_for_memory");
+        self.must_wait.set(true);
+        RequestError::MemoryBusy
+    }
+}

@@ -227,7 +227,7 @@ def transact(client: Client, commands: Sequence[Words]) -> list[Any]:
 
 
 def is_oom(reply: object) -> bool:
-    return isinstance(reply, ReplyError) and reply.code == "OOM"
+    return isinstance(reply, ReplyError) and (reply.code == "OOM" or "because of: OOM " in str(reply))
 
 
 def require_right(what: str, reply: object, right: object) -> None:

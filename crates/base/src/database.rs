@@ -39,6 +39,7 @@ pub use streams::{Stream, StreamId, Streams};
 pub use strings::StringRef;
 
 use crate::ids::{DatabaseId, Slot};
+use crate::meter::{Meter, Overdraft};
 use crate::revision::Revision;
 use crate::time::UnixMillis;
 use alloc::vec::Vec;
@@ -266,6 +267,10 @@ pub trait Database: Lists + Sets + Hashes + SortedSets + Streams + Documents + F
     /// Stores a value produced by [`Database::dump`]. The key must not exist. Fails if the payload is
     /// invalid.
     fn restore(&mut self, key: &[u8], dump: &[u8], expiry: Expiry) -> Result<(), BadDump>;
+    /// Charges the memory that [`Database::restore`] would take for this payload, without decoding it.
+    fn charge_restore(&self, _dump: &[u8], _meter: Meter<'_>) -> Result<(), Overdraft> {
+        Ok(())
+    }
     /// Deletes everything.
     fn clear(&mut self);
 

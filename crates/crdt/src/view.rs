@@ -20,6 +20,7 @@ use base::database::{
     BadDump, Database, EventClass, Expiry, Hash, Hashes, KeyInfo, Kind, List, Lists, ScanPosition, Set, Sets,
     SortedSet, SortedSets, StreamId, Streams, WrongType,
 };
+use base::meter::{Meter, Overdraft};
 use base::{DatabaseId, UnixMillis};
 use bytes::Bytes;
 use core::fmt;
@@ -409,6 +410,10 @@ impl Database for View<'_> {
 
     fn exists_in(&self, database: DatabaseId, key: &[u8]) -> bool {
         self.keyspace.exists_in(database, key)
+    }
+
+    fn charge_restore(&self, dump: &[u8], meter: Meter<'_>) -> Result<(), Overdraft> {
+        self.keyspace.charge_restore(dump, meter)
     }
 
     fn restore(&mut self, key: &[u8], dump: &[u8], expiry: Expiry) -> Result<(), BadDump> {

@@ -174,6 +174,8 @@ pub enum Input {
     },
     /// System statistics that the driver samples periodically, for INFO.
     SystemStats(SystemStats),
+    /// The resident memory of the process, in bytes. Under a memory cap, the driver measures it often.
+    ResidentMemory(u64),
     /// Shut down gracefully: transfer all leaderships and answer the commands in flight, then emit
     /// [`Effect::Stopped`].
     Shutdown,

@@ -40,17 +40,34 @@ impl crate::api::Config {
         self.usable_bytes().map(|bytes| bytes / 100 * DATA_PERCENT)
     }
 
-    /// The size of each share beside the data: for requests, for work, for output, and for the log.
+    /// The most that `maxmemory` can raise that to. The rest is a share each for requests, work and output,
+    /// and a tenth for the log and for fragmentation.
+    #[inline]
+    pub fn raised_data_bytes_max(&self) -> Option<u64> {
+        Some(self.usable_bytes()? / 10 * 9 - 3 * self.share_bytes()?)
+    }
+
+    /// The resident memory that this engine may have besides its data, before it counts as fragmented.
+    pub fn overhead_bytes_max(&self) -> Option<u64> {
+        Some(self.memory_cap_bytes? - self.usable_bytes()? / 10 * 8)
+    }
+
+    /// The resident memory beyond which this engine takes no more data, whatever it is used for.
+    #[inline]
+    pub fn resident_bytes_max(&self) -> Option<u64> {
+        Some(self.memory_cap_bytes? - self.usable_bytes()? / 20 * 3)
+    }
+
+    /// The size of each share beside the data: for requests, for work, and for output.
     #[inline]
     pub fn share_bytes(&self) -> Option<u64> {
         self.usable_bytes().map(|bytes| (bytes / 10).min(SHARE_BYTES_MAX))
     }
 
-    /// The most that data and work may take together. The rest is the shares for requests and for output, and
-    /// a tenth for the log and for fragmentation.
+    /// The most that data and work may take together.
     #[inline]
-    fn data_and_work_bytes(&self) -> Option<u64> {
-        Some(self.usable_bytes()? / 10 * 9 - 2 * self.share_bytes()?)
+    pub fn data_and_work_bytes(&self) -> Option<u64> {
+        Some(self.raised_data_bytes_max()? + self.share_bytes()?)
     }
 
     /// The memory that one request may use beside this much data, if there is a cap. Its work may use the

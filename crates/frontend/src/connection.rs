@@ -35,20 +35,17 @@ mod libraries;
 pub(crate) mod multipart;
 mod outage;
 mod output;
+pub(crate) mod oversized;
 pub(crate) mod pause;
 mod prefetch;
 pub(crate) mod reply;
 mod reroute;
+mod shared_output;
 
 pub(crate) use client::{Batch, Client, ClientOption, GrantMin, ReplyMode, ReplyState};
 
 /// A larger buffer for queued replies isn't kept for the next one.
 const SPARE_BYTES_MAX: usize = 1 << 20;
-
-/// The reply to a command that can't wait for the memory that others use.
-const MEMORY_IN_USE: &[u8] =
-    b"-OOM not executed: other requests are using the memory that the node's memory cap \
-    leaves for it. Retry, send fewer large requests at once, or raise the cap\r\n";
 
 /// A queued reply. Small ones are stored inline, without an allocation.
 type ReplyBuf = SmallVec<[u8; 24]>;
@@ -100,12 +97,14 @@ pub struct Connections {
     now: Time,
     /// How long a command is repeated for lack of memory. A later attempt could time out, and its outcome
     /// would then be unknown.
-    memory_patience: base::Duration,
+    memory_timeout: base::Duration,
     /// Converts `now` to wall time.
     clock: WallClock,
     /// Clients whose output exceeds the soft limit.
     over_soft: BTreeSet<ConnectionId>,
-    /// The output since `maxmemory-clients` was last enforced.
+    /// The messages whose buffers several clients share, until all have been sent.
+    shared_messages: Vec<bytes::Bytes>,
+    /// The input and output since the clients' memory was last checked.
     unchecked_bytes: u64,
     refusals: Refusals,
     admission: Admission,
@@ -123,7 +122,7 @@ impl Connections {
     #[inline]
     pub fn set_now(&mut self, env: &env::Env) {
         (self.now, self.clock) = (env.now(), env.clock());
-        self.memory_patience = env.config().request_timeout / 2;
+        self.memory_timeout = env.config().request_timeout / 2;
     }
 
     /// Adds a connection and returns its id.
@@ -303,10 +302,12 @@ impl Connections {
             return self.resumable.push(ticket.connection());
         }
         let is_busy = failed && reply == RequestError::MemoryBusy.to_resp();
-        if is_busy && client.await_memory(ticket, self.now, self.memory_patience) {
-            return self.resumable.push(ticket.connection());
-        }
-        let reply = if is_busy { MEMORY_IN_USE } else { reply };
+        let waited = is_busy.then(|| client.await_memory(ticket, self.now, self.memory_timeout));
+        let reply = match &waited {
+            Some(Ok(())) => return self.resumable.push(ticket.connection()),
+            Some(Err(refusal)) => refusal,
+            None => reply,
+        };
         let other = failed.then(|| client.record_error(ticket.sequence(), reply)).flatten();
         let other = other.map(|error| error.to_resp());
         let reply = other.as_deref().unwrap_or(reply);
@@ -371,7 +372,10 @@ impl Connections {
     /// Sends bytes that reply to no command. They follow the output so far, and overtake queued replies.
     pub(crate) fn push(&mut self, connection: ConnectionId, write: impl FnOnce(&mut Vec<u8>)) {
         let Some(client) = self.clients[connection.index()].as_deref_mut() else { return };
-        write(client.held_pushes.as_mut().unwrap_or(&mut client.output));
+        let out = client.held_pushes.as_mut().unwrap_or(&mut client.output);
+        let before = out.len();
+        write(out);
+        self.unchecked_bytes += (out.len() - before) as u64;
         mark_dirty(&mut self.dirty, client, connection);
     }
 
@@ -421,6 +425,7 @@ impl Connections {
     fn set_backlog(&mut self, connection: ConnectionId, bytes: usize) {
         let Some(client) = self.clients[connection.index()].as_deref_mut() else { return };
         client.backlog = bytes;
+        client.shared.forget_sent(bytes);
         if client.throttled {
             self.resumable.push(connection);
         }

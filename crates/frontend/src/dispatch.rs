@@ -84,7 +84,12 @@ impl Frontend<'_> {
     }
 
     /// Rejects a command that can't be resolved or served now, and aborts the client's open transaction.
-    fn reject_command(&mut self, connection: ConnectionId, args: &[&[u8]], error: impl std::fmt::Display) {
+    pub(crate) fn reject_command(
+        &mut self,
+        connection: ConnectionId,
+        args: &[&[u8]],
+        error: impl std::fmt::Display,
+    ) {
         self.env.counters_mut().commands += 1;
         if let Some(client) = self.connections.get(connection) {
             client.transaction.abort();

@@ -11,6 +11,7 @@
 //! Commands that need no shard (PING, CLIENT …) run on the gateway after the transaction has committed, one
 //! after the other. `order` refuses a transaction for which that isn't the same as the queued order.
 
+use crate::connection::oversized::ARGUMENT_BYTES;
 use crate::frontend::Frontend;
 use base::{DatabaseId, DatabaseIndex, GroupId, MappingEpoch, Revision};
 use bytes::Bytes;
@@ -75,6 +76,8 @@ impl KeptTransaction {
 struct QueuedCommands {
     commands: Vec<(&'static Spec, Vec<Bytes>)>,
     bytes: usize,
+    /// The number of all their arguments.
+    args: usize,
     /// A command was rejected, so EXEC will abort.
     aborted: bool,
 }
@@ -243,9 +246,13 @@ impl Frontend<'_> {
             && (spec.flags.has(command::Flags::DENYOOM)
                 || spec.scope == Scope::Script
                     && self.coordinator.script_needs_memory(self.raft, spec, args[1]));
+        let bytes: usize = args.iter().map(|arg| arg.len()).sum();
+        let held = self.connections.at(connection).and_then(|client| client.transaction.commands.as_ref());
+        let (held_bytes, held_args) = held.map_or((0, 0), |queued| (queued.bytes, queued.args));
+        let oversized =
+            self.check_request_size(held_bytes + bytes + (held_args + args.len()) * ARGUMENT_BYTES);
         let Some(client) = self.connections.get(connection) else { return };
         let Some(queued) = &mut client.transaction.commands else { return };
-        let bytes: usize = args.iter().map(|arg| arg.len()).sum();
         let bytes_max = self.env.write_bytes_max();
         let error = if full {
             Some(OUT_OF_MEMORY.to_string())
@@ -259,14 +266,14 @@ impl Frontend<'_> {
                  {COMMANDS_MAX} commands (transaction-commands-max). Split it"
             ))
         } else {
-            None
+            oversized.err().map(|error| error.to_string())
         };
         if let Some(error) = error {
             queued.aborted = true;
             self.reply_error(connection, error);
             return;
         }
-        queued.bytes += bytes;
+        (queued.bytes, queued.args) = (queued.bytes + bytes, queued.args + args.len());
         queued.commands.push((spec, args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect()));
         self.connections.reply_now(connection, |out| Writer::new(out, Protocol::Resp2).simple("QUEUED"));
     }

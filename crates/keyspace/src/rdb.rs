@@ -13,6 +13,8 @@
 //! wouldn't produce (duplicate elements, NaN scores, ids out of order), and allocates in proportion to the
 //! bytes present, not to declared lengths.
 
+/// The memory that decoding a dump takes.
+mod charge;
 /// Decoding errors.
 mod error;
 /// Streaming reader and writer for RDB files.
@@ -42,6 +44,7 @@ mod write;
 /// The ziplist and zipmap encodings, used before Redis 7.
 mod ziplist;
 
+pub(crate) use charge::charge_dump;
 pub use error::BadValue;
 pub use foreign::{
     FIELD_EXPIRY_MAX, is_known_version, portable_dump, read_any_dump, read_libraries, unsupported_value,

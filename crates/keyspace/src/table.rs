@@ -107,6 +107,20 @@ impl Table {
         Some(&mut self.pages.get_mut(page)?.as_mut()?.slots[slot])
     }
 
+    /// Moves the records of one slot to new allocations, and returns their bytes.
+    pub(crate) fn reallocate_records(&mut self, slot: u16) -> u64 {
+        let ((page, slot), mut bytes) = (page_and_slot(slot), 0);
+        if let Some(Some(page)) = self.pages.get_mut(page) {
+            page.slots[slot].for_each_array(|entries| {
+                for Entry { record, .. } in entries {
+                    bytes += record.cost();
+                    *record = record.clone();
+                }
+            });
+        }
+        bytes
+    }
+
     /// The entry of `key`.
     #[inline]
     pub(crate) fn get(&self, position: Position, key: &[u8]) -> Option<&Entry> {

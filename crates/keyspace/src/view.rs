@@ -17,6 +17,7 @@ use base::database::StringRef;
 use base::database::{
     BadDump, Database, EventClass, Expiry, KeyInfo, KeyUsage, Kind, ScanPosition, WrongType,
 };
+use base::meter::{Meter, Overdraft};
 use base::{DatabaseId, Revision, Slot, UnixMillis};
 use bytes::Bytes;
 
@@ -374,6 +375,10 @@ impl Database for View<'_> {
             .store(database)
             .and_then(|store| self.keyspace.stores[store].table.get(position, key))
             .is_some_and(|entry| entry.record.is_live(self.now))
+    }
+
+    fn charge_restore(&self, dump: &[u8], meter: Meter<'_>) -> Result<(), Overdraft> {
+        rdb::charge_dump(dump, meter)
     }
 
     fn restore(&mut self, key: &[u8], dump: &[u8], expiry: Expiry) -> Result<(), BadDump> {

@@ -8,7 +8,7 @@ use crate::submit::local_leader;
 use base::{DatabaseId, Duration, GroupId, MappingEpoch, Slot, Time, UnixMillis};
 use bytes::Bytes;
 use catalog::state::databases::is_consistent;
-use env::api::LongWork;
+use env::api::{Level, LongWork};
 use env::request::Waiter;
 use env::{Env, Io};
 use search::task::{Cancellation, Task, Work};
@@ -33,6 +33,9 @@ const BUSY_PAUSE: Duration = Duration::from_millis(2);
 /// It has other work for this long after a command, whose client is likely to send another.
 const BUSY_FOR: Duration = Duration::from_millis(20);
 
+const BUILDS_PAUSED: &str = "the search indexes aren't built any further, because this node's memory cap leaves no room for \
+    them. Searches of an incomplete index get OOM. Drop an index, delete keys, or raise the cap";
+
 /// The definitions, and the progress of the builds.
 #[derive(Debug, Default)]
 pub(crate) struct Indexing {
@@ -48,6 +51,8 @@ pub(crate) struct Indexing {
     /// The node's commands at the last slice.
     commands: u64,
     busy_until: Time,
+    /// Whether the builds are stopped for lack of memory.
+    is_paused: bool,
     pins: pins::PinQuestions,
 }
 
@@ -98,7 +103,7 @@ impl Shared {
             // Before its gateway gives up, so that the client learns the cause.
             let limit = env.config().request_timeout * 4 / 5;
             let deadline = env.now() + work.timeout().map_or(limit, |it| it.min(limit));
-            let task = Box::new(Task::new(work));
+            let task = Box::new(Task::new(work).within(self.allowance(env)));
             self.search_deadlines.push((deadline, task.cancellation()));
             task
         })
@@ -199,7 +204,10 @@ impl MultiRaft {
     /// Does a gateway's part of a search. If that takes long, it runs on another thread, its output goes to
     /// `waiter`, and the error can cancel it.
     pub fn run_search(&self, env: &mut Env, mut work: Work, waiter: Waiter) -> Result<Bytes, Cancellation> {
-        work.try_within(inline_steps(env)).map(Bytes::from).ok_or_else(|| start_task(env, work, waiter))
+        work.try_within(inline_steps(env)).map(Bytes::from).ok_or_else(|| {
+            let task = Task::new(work).within(self.allowance(env));
+            start_task(env, task, waiter)
+        })
     }
 
     /// Takes the definitions from the catalog.
@@ -237,21 +245,37 @@ impl MultiRaft {
         };
         let indexing = &mut self.indexing;
         let definitions = indexing.definitions_of(group == self.view.local_group);
+        indexes.set_paused(indexing.is_paused);
         let inline_bytes_max = (env.config().inline_work_bytes_max / BYTES_PER_INDEXED_BYTE) as usize;
         if indexes.define(definitions, keyspace, inline_bytes_max) | indexes.expire_pins(env.now()) {
             self.shared.wake(group);
         }
         if let Some(discarded) = indexes.take_discarded() {
-            start_task(env, Work::Free(discarded), Waiter::None);
+            start_task(env, Task::new(Work::Free(discarded)), Waiter::None);
         }
         if indexes.has_work() && !keyspace.has_unvisited_keys() {
             indexing.unfinished.insert(group);
         }
     }
 
+    /// Stops the builds when the node's memory is full, and resumes them when it has room again.
+    #[inline]
+    fn pause_builds_if_full(&mut self, env: &mut Env) {
+        let is_full = !self.indexing.definitions.is_empty() && self.shared.lacks_index_memory(env);
+        if is_full == std::mem::replace(&mut self.indexing.is_paused, is_full) {
+            return;
+        }
+        if is_full && !std::mem::take(&mut self.indexing.unfinished).is_empty() {
+            base::mark!("index_build_paused");
+            env.log(Level::Error, BUILDS_PAUSED);
+        }
+        (0..self.replicas.len() as u32).for_each(|group| self.tick_indexes(env, GroupId(group)));
+    }
+
     /// Runs one slice of the builds, if that is due. The indexes that searches wait for come first.
     #[inline]
-    pub(crate) fn build_indexes(&mut self, env: &Env) {
+    pub(crate) fn build_indexes(&mut self, env: &mut Env) {
+        self.pause_builds_if_full(env);
         if self.indexing.deadline().is_none_or(|at| at > env.now()) {
             return;
         }
@@ -279,6 +303,7 @@ impl MultiRaft {
                 },
             );
             self.shared.wake(group);
+            self.shared.memory.uncounted.insert(group);
             if !has_work {
                 self.indexing.unfinished.remove(&group);
             }
@@ -289,8 +314,8 @@ impl MultiRaft {
     }
 }
 
-fn start_task(env: &mut Env, work: Work, waiter: Waiter) -> Cancellation {
-    let task = Box::new(Task::new(work));
+fn start_task(env: &mut Env, task: Task, waiter: Waiter) -> Cancellation {
+    let task = Box::new(task);
     let cancellation = task.cancellation();
     env.emit(LongWork::Search(waiter, task).into_effect(GroupId::META));
     cancellation

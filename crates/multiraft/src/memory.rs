@@ -8,8 +8,8 @@
 //! `budgets` has the limits of single databases, and that of the local ones. Nodes report their `usage`, from
 //! which `quotas` derives a `quota` for each limit of each node, and `forecast` what a placement would need.
 //! `eviction` chooses the keys, by the shards' `priorities` and `floors`, and the peers' `accesses`.
-//! `capacity` enforces the limits that disks and the system impose, and `grants` limits single entries.
-//! `growth` estimates writes for gateways.
+//! `capacity` enforces the limits that disks and the system impose, `grants` limits single entries, and
+//! `resident` watches the real memory. `growth` estimates writes for gateways.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::per_group::{GroupSet, Totals};
@@ -31,6 +31,7 @@ mod growth;
 mod priorities;
 mod quota;
 mod quotas;
+mod resident;
 pub(crate) mod usage;
 
 pub use growth::Growth;
@@ -60,6 +61,11 @@ pub struct Memory {
     budgets: Budgets,
     quotas: quotas::Quotas,
     priorities: priorities::Priorities,
+    resident: resident::Resident,
+    /// Bytes that the layers above keep between requests, and that count as data under a memory cap.
+    pub(crate) retained_bytes: u64,
+    /// The data that the node has had at its start, or before an upgrade, as far as it still has as much.
+    inherited_bytes: u64,
     /// Since when a limit has been exceeded.
     exceeded_since: Option<Time>,
     /// Each replica's size, and what its pending operations may add and will free, when it was last counted.

@@ -54,6 +54,7 @@ impl Node {
             }
             Input::AddressLost => self.env.config_mut().guesses_address = false,
             Input::SystemStats(stats) => self.env.set_system_stats(stats),
+            Input::ResidentMemory(bytes) => self.raft.handle_resident_memory(&mut self.env, bytes),
             Input::Shutdown => self.raft.stop(&self.env),
         }
     }

@@ -27,6 +27,7 @@ impl Node {
             self.tick_password_file();
             self.tick_drain_record();
             self.tick_primary();
+            self.raft.track_inherited_data(&self.env, self.frontend.is_loading());
             if !self.frontend.is_loading() {
                 self.raft.report_usage(&mut self.env);
             }

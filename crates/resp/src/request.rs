@@ -62,7 +62,7 @@ pub enum Progress {
         /// The command's size in bytes.
         consumed: usize,
     },
-    /// An empty line or an empty array. The next input must start after it.
+    /// An empty line, an empty array, or a part of a discarded command. The next input must start after it.
     Empty {
         /// Its size in bytes.
         consumed: usize,
@@ -155,6 +155,8 @@ enum Stage {
     Header,
     /// An argument of this length.
     Body { length: usize },
+    /// The rest of a refused command: this many bytes, and then its other arguments.
+    Discard { bytes: usize },
 }
 
 /// Reads the requests of one connection.
@@ -217,8 +219,39 @@ impl Reader {
         }
         match self.stage {
             Stage::Inline { searched } => self.read_inline(input, searched),
+            Stage::Discard { bytes } => self.discard_input(input, bytes),
             _ => self.read_args(input),
         }
+    }
+
+    /// Gives up the incomplete array of bulk strings that [`Reader::next`] has just reported. Further calls
+    /// report its bytes as [`Progress::Empty`], from its first on, so that the caller needn't keep them.
+    /// Returns false if the reader is in no such command.
+    pub fn discard_command(&mut self) -> bool {
+        let bytes = match self.stage {
+            Stage::Header => self.at,
+            Stage::Body { length } => {
+                self.args_left -= 1;
+                self.at + length + 2
+            }
+            Stage::Start | Stage::Inline { .. } | Stage::Discard { .. } => return false,
+        };
+        self.begin();
+        self.stage = Stage::Discard { bytes };
+        true
+    }
+
+    /// Skips the next `bytes` of a discarded command, or else its next argument.
+    #[cold]
+    fn discard_input(&mut self, input: &[u8], mut bytes: usize) -> Result<Progress, ProtocolError> {
+        if bytes == 0 {
+            let Some(length) = self.header(input)? else { return Ok(Progress::Incomplete { needed: 1 }) };
+            (bytes, self.at, self.args_left) = (self.at + length + 2, 0, self.args_left - 1);
+        }
+        let consumed = bytes.min(input.len());
+        let is_done = consumed == bytes && self.args_left == 0;
+        self.stage = if is_done { Stage::Start } else { Stage::Discard { bytes: bytes - consumed } };
+        Ok(if consumed == 0 { Progress::Incomplete { needed: 1 } } else { Progress::Empty { consumed } })
     }
 
     /// True if a command has been started but is incomplete.

@@ -6,7 +6,7 @@
 
 use crate::budget::{Budget, LOOKUP_STEPS};
 use crate::error::Result;
-use crate::row::{Best, Projection, Row, check_bytes};
+use crate::row::{Best, Projection, Row};
 use crate::select::{Matches, Partial};
 use crate::value::Value;
 use bytes::Bytes;
@@ -67,7 +67,7 @@ impl Pipeline {
                 Some(Step::Group(grouping)) => {
                     grouping.add(&mut part.groups, &row, || Value::text(row.key()), budget)
                 }
-                _ => best.offer(row),
+                _ => best.offer(row, budget),
             }
         })?;
         Ok(Partial { rows: best.finish(budget)?, ..part })
@@ -129,7 +129,7 @@ impl Step {
                 let value = expression.evaluate(row, budget)?;
                 row.values.resize(row.values.len().max(column + 1), Value::Missing);
                 row.values[*column] = value;
-                check_bytes(row.bytes()).map(|()| true)
+                budget.check_bytes(row.bytes()).map(|()| true)
             }
             Step::Filter(expression) => Ok(expression.evaluate(row, budget)?.is_true()),
             Step::Group(_) | Step::Arrange(_) => unreachable!("these need all rows"),
@@ -143,7 +143,7 @@ impl Step {
                 for mut row in rows {
                     if self.run_on_row(&mut row, budget)? {
                         bytes += row.bytes();
-                        check_bytes(bytes)?;
+                        budget.check_bytes(bytes)?;
                         kept.push(row);
                     }
                 }

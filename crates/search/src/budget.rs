@@ -1,6 +1,8 @@
-//! Bounds work without a clock. A step is roughly the visit of one posting.
+//! Bounds work without a clock, and the memory of results. A step is roughly the visit of one posting.
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, check_limit};
+use crate::limits::RESULTS_BYTES_MAX;
+use base::meter::Overdraft;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The steps of a lookup in a tree or a document.
@@ -11,11 +13,24 @@ pub(crate) const LOOKUP_STEPS: usize = 20;
 pub(crate) struct Budget<'a> {
     left: u64,
     cancelled: Option<&'a AtomicBool>,
+    /// The size of results that the node's memory cap leaves room for.
+    pub(crate) allowed_bytes: usize,
 }
 
 impl<'a> Budget<'a> {
     pub(crate) fn new(steps: u64, cancelled: Option<&'a AtomicBool>) -> Self {
-        Self { left: steps, cancelled }
+        Self { left: steps, cancelled, allowed_bytes: usize::MAX }
+    }
+
+    /// Fails if results of this size are too large.
+    pub(crate) fn check_bytes(&self, bytes: usize) -> Result<()> {
+        if bytes > self.allowed_bytes {
+            return Err(Error::Overdraft(Overdraft {
+                needed_bytes: bytes,
+                allowed_bytes: self.allowed_bytes,
+            }));
+        }
+        check_limit(bytes, RESULTS_BYTES_MAX, "bytes of results", "search-results-bytes-max")
     }
 
     /// Fails unless that many steps are left, so that long work moves to another thread before it begins.

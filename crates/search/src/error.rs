@@ -1,5 +1,6 @@
 //! The errors of definitions and searches.
 
+use base::meter::Overdraft;
 use std::fmt::{self, Display};
 
 /// Why a command has no result.
@@ -9,6 +10,8 @@ pub enum Error {
     Rejected(String),
     /// It needs more steps than its budget has.
     OverBudget,
+    /// Its results need more memory than the node has for them.
+    Overdraft(Overdraft),
     /// It was cancelled. Only a shard does that to a search that a client still waits for.
     Cancelled,
 }
@@ -19,6 +22,7 @@ impl Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Error::Rejected(text) => write!(f, "ERR {text}"),
+            Error::Overdraft(overdraft) => write!(f, "OOM {overdraft}"),
             Error::Cancelled => write!(
                 f,
                 "ERR Timeout limit was reached: TIMEOUT, or request-timeout for a search over several nodes or in MULTI"

@@ -5,7 +5,7 @@ use crate::args::Args;
 use crate::budget::Budget;
 use crate::error::{Result, rejected, shown, unsupported};
 use crate::query::{Clause, Pattern};
-use crate::row::{Projection, Row, Source, check_bytes};
+use crate::row::{Projection, Row, Source};
 use crate::schema::Schema;
 use crate::text::{unescape, word_ranges};
 use crate::value::Value;
@@ -86,7 +86,7 @@ impl Highlight {
             for Range { start, end } in self.matches(text, schema) {
                 for part in [&text[done..start], &self.tags[0], &text[start..end], &self.tags[1]] {
                     bytes += part.len();
-                    check_bytes(bytes).and_then(|()| budget.spend(part.len() / 16))?;
+                    budget.check_bytes(bytes).and_then(|()| budget.spend(part.len() / 16))?;
                     marked.extend_from_slice(part);
                 }
                 done = end;

@@ -30,6 +30,10 @@ const PIN_AWAITED_FOR: Duration = Duration::from_secs(1);
 /// A smaller index is freed at once, and a larger one on another thread.
 const FREED_AT_ONCE_BYTES_MAX: u64 = 256 << 10;
 
+/// The reply to a search whose index doesn't fit.
+const BUILD_PAUSED: &str = "OOM the index is incomplete, because a node's memory cap leaves no room for the rest of it. \
+    Drop an index, delete keys, or raise the cap";
+
 /// An index as the catalog defines it.
 #[derive(Clone, Debug)]
 pub struct Definition {
@@ -50,6 +54,8 @@ pub struct Indexes {
     /// The forks that wait for their gateways, by token.
     pins: BTreeMap<u64, Pinned>,
     ignores_pins: bool,
+    /// Whether the node has no memory for the builds to go on.
+    is_paused: bool,
     inline_bytes_max: usize,
     discarded: Discarded,
 }
@@ -121,6 +127,14 @@ impl Indexes {
             let locals = self.locals.iter_mut().zip(self.definitions.iter());
             for (local, definition) in locals.filter(|(local, _)| local.database == database) {
                 match &change {
+                    // Without memory, a write waits in the backlog, but a deletion frees its entries.
+                    Touched::Key(key)
+                        if self.is_paused
+                            && definition.schema.covers(key)
+                            && keyspace.share_stored(database, key).is_some() =>
+                    {
+                        local.follow_key(keyspace, key, &mut Allowance::for_slice(0))
+                    }
                     Touched::Key(key) if definition.schema.covers(key) => {
                         local.follow_key(keyspace, key, allowance)
                     }
@@ -145,7 +159,12 @@ impl Indexes {
 
     /// Whether [`Indexes::work`] has anything to do.
     pub fn has_work(&self) -> bool {
-        self.locals.iter().any(LocalIndex::has_work)
+        !self.is_paused && self.locals.iter().any(LocalIndex::has_work)
+    }
+
+    /// Stops or resumes the builds. While they are stopped, a search of an incomplete index gets OOM.
+    pub fn set_paused(&mut self, is_paused: bool) {
+        self.is_paused = is_paused;
     }
 
     /// Spends about `steps` on building, and returns how many it has. Searches wait for an incomplete index,
@@ -238,7 +257,7 @@ impl Indexes {
         }
         self.follow(keyspace);
         let mut spent = 0;
-        if let Some(local) = self.locals.iter_mut().find(|local| local.id == id) {
+        if let Some(local) = self.locals.iter_mut().find(|local| local.id == id && !self.is_paused) {
             while let Some(cost) = (spent < PIN_BUILD_STEPS).then(|| local.build_step(keyspace)).flatten() {
                 spent += cost;
             }
@@ -278,6 +297,9 @@ impl Indexes {
             self.pins.get(&pin.token).filter(|it| it.stamp == pin.stamp && it.index == question.index);
         let Some(fork) = pinned.map(|pinned| pinned.fork.clone()) else {
             let building = local.filter(|local| !local.is_complete());
+            if building.is_some() && self.is_paused {
+                return Ok(Answer::Failed(BUILD_PAUSED.into()));
+            }
             return Ok(building.map_or(Answer::Retry, |local| Answer::Status(local.status(keyspace, now))));
         };
         let args = Vec::from_iter(args.iter().map(|arg| &arg[..]));

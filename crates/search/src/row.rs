@@ -6,9 +6,9 @@
 use crate::budget::{Budget, LOOKUP_STEPS};
 use crate::document::{AS_STORED, Document, Values};
 use crate::edition::Edition;
-use crate::error::{Result, check_limit, rejected};
+use crate::error::{Result, rejected};
 use crate::index::array::Id;
-use crate::limits::{RESULTS_BYTES_MAX, RESULTS_MAX};
+use crate::limits::RESULTS_MAX;
 use crate::plan::Plan;
 use crate::request::Request;
 use crate::schema::{FieldKind, Flag, Locator, Schema};
@@ -183,13 +183,9 @@ pub(crate) fn read_contents(
             read(row, budget)?;
         }
         bytes += row.bytes();
-        check_bytes(bytes)?;
+        budget.check_bytes(bytes)?;
     }
     Ok(())
-}
-
-pub(crate) fn check_bytes(bytes: usize) -> Result<()> {
-    check_limit(bytes, RESULTS_BYTES_MAX, "bytes of results", "search-results-bytes-max")
 }
 
 pub(crate) fn first_value(locator: &Locator, content: &SharedValue) -> Value {
@@ -226,7 +222,7 @@ impl<F: Fn(&Row, &Row) -> Ordering> Best<F> {
         Self { rows: Vec::new(), count_max, order, has_threshold: false, bytes: 0 }
     }
 
-    pub(crate) fn offer(&mut self, row: Row) -> Result<()> {
+    pub(crate) fn offer(&mut self, row: Row, budget: &Budget<'_>) -> Result<()> {
         if self.count_max == 0
             || self.has_threshold && (self.order)(&row, &self.rows[self.count_max - 1]).is_ge()
         {
@@ -244,7 +240,7 @@ impl<F: Fn(&Row, &Row) -> Ordering> Best<F> {
                 "more than {RESULTS_MAX} rows (search-results-max): add LIMIT or GROUPBY"
             )));
         }
-        check_bytes(self.bytes)
+        budget.check_bytes(self.bytes)
     }
 
     /// The rows, in order.

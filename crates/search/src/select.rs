@@ -200,7 +200,7 @@ fn tags_of(fork: &Fork, field: usize, budget: &mut Budget<'_>) -> Result<Partial
         if is_own {
             let mut row = Row::default();
             row.values.push(Value::text(text));
-            all.offer(row)?;
+            all.offer(row, budget)?;
         }
     }
     Ok(Partial { rows: all.finish(budget)?, ..Partial::default() })
@@ -233,7 +233,7 @@ impl Matches<'_> {
         budget: &mut Budget<'_>,
     ) -> Result<Partial> {
         let mut best = Best::new(count, order);
-        self.for_each(budget, |row, _| best.offer(row))?;
+        self.for_each(budget, |row, budget| best.offer(row, budget))?;
         Ok(Partial { total: self.ids.len() as u64, rows: best.finish(budget)?, ..Partial::default() })
     }
 }

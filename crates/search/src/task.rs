@@ -12,6 +12,7 @@ use crate::request::Request;
 use crate::select::Partial;
 use crate::wire::{Answer, Statistics};
 use base::codec::Encode;
+use base::meter::Allowance;
 use bytes::Bytes;
 use resp::{Protocol, Writer};
 use std::sync::Arc;
@@ -47,6 +48,7 @@ pub struct Task {
     /// Until it has run.
     work: Option<Work>,
     cancellation: Cancellation,
+    allowed_bytes: usize,
     output: Vec<u8>,
 }
 
@@ -70,7 +72,18 @@ impl Cancellation {
 impl Task {
     /// A task that hasn't run.
     pub fn new(work: Work) -> Self {
-        Self { work: Some(work), cancellation: Cancellation::default(), output: Vec::new() }
+        Self {
+            work: Some(work),
+            cancellation: Cancellation::default(),
+            allowed_bytes: usize::MAX,
+            output: Vec::new(),
+        }
+    }
+
+    /// Limits the size of its results to the work of an allowance.
+    #[must_use]
+    pub fn within(self, allowance: Option<Allowance>) -> Self {
+        Self { allowed_bytes: allowance.map_or(usize::MAX, |it| it.work_bytes), ..self }
     }
 
     /// The means to end it early.
@@ -81,7 +94,9 @@ impl Task {
     /// Does the work, and frees its forks.
     pub fn run(&mut self) {
         let Some(mut work) = self.work.take() else { return };
-        let result = work.run(&mut Budget::new(STEPS_MAX, Some(&self.cancellation.0)));
+        let mut budget = Budget::new(STEPS_MAX, Some(&self.cancellation.0));
+        budget.allowed_bytes = self.allowed_bytes;
+        let result = work.run(&mut budget);
         self.output = result.unwrap_or_else(|error| work.failure(&error));
     }
 

@@ -2,7 +2,7 @@
 //! workers, because a shard must not wait behind an endless script.
 
 use node::api::{LongOperation, LongWork, ValueTask};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 use std::thread;
 use tokio::sync::{Semaphore, oneshot};
 
@@ -14,6 +14,9 @@ const SEARCH_NICENESS: i32 = 5;
 
 /// One operation per processor runs at a time, and the others wait in order.
 static THREADS: LazyLock<Semaphore> = LazyLock::new(|| per_processor(1));
+/// An operation may use all the memory that a cap leaves for work. So under a cap, one read and one write run
+/// for each `BYTES_PER_CAPPED_THREAD` of it, and writes don't wait for reads.
+static CAPPED_THREADS: OnceLock<[Semaphore; 2]> = OnceLock::new();
 static SEARCH_THREADS: LazyLock<Semaphore> = LazyLock::new(|| per_processor(SEARCHES_PER_PROCESSOR));
 
 /// These mostly wait for the disk. Each kind has its own, so that no shard pauses behind clients' reads or a
@@ -34,9 +37,21 @@ const POOLED_BYTES_MAX: u64 = 16 << 10;
 const BYTES_PER_PERMIT: u64 = 1 << 20;
 const PERMITS_MAX: u64 = 8;
 
+const BYTES_PER_CAPPED_THREAD: u64 = 2 << 30;
+
+/// Limits the long operations that run at once to what this memory cap has room for.
+pub(crate) fn fit_to_memory_cap(cap_bytes: u64) {
+    let permits =
+        ((cap_bytes / BYTES_PER_CAPPED_THREAD) as usize).clamp(1, THREADS.available_permits().max(1));
+    CAPPED_THREADS.get_or_init(|| [permits; 2].map(Semaphore::new));
+}
+
 fn threads_for(work: &LongWork) -> &'static Semaphore {
     match work {
-        LongWork::Read(..) | LongWork::Write(..) | LongWork::Digests(..) => &THREADS,
+        LongWork::Read(..) | LongWork::Digests(..) => {
+            CAPPED_THREADS.get().map_or(&THREADS, |[reads, _]| reads)
+        }
+        LongWork::Write(..) => CAPPED_THREADS.get().map_or(&THREADS, |[_, writes]| writes),
         LongWork::Search(..) | LongWork::Pin(..) => &SEARCH_THREADS,
         LongWork::Values(_, task) => match **task {
             ValueTask::Read(_) => &COLD_READ_THREADS,

@@ -60,7 +60,7 @@ pub(crate) fn thread_cpu_us() -> u64 {
 }
 
 /// proc_pid_statm(5): the second number is the resident pages.
-fn resident_bytes() -> Option<u64> {
+pub(crate) fn resident_bytes() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/self/statm").ok()?;
     let pages: u64 = text.split_ascii_whitespace().nth(1)?.parse().ok()?;
     Some(pages * rustix::param::page_size() as u64)

@@ -34,6 +34,8 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 const STOP_MARGIN: Duration = Duration::from_secs(1);
 /// How often the wall clock is reported and the machine is measured.
 const TICK: Duration = Duration::from_secs(1);
+/// The interval between two measurements of the resident memory, under a memory cap.
+const RESIDENT_INTERVAL: Duration = Duration::from_millis(20);
 /// Collecting the status is too expensive to do after every flush.
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -135,6 +137,9 @@ pub(crate) async fn run(
     spawn_local(forward_disk_completions(engine.clone(), completions));
     spawn_local(forward_script_results(engine.clone(), script_results));
     spawn_local(tick(engine.clone(), settings.dirs.clone()));
+    if let Some(bytes_max) = settings.node.resident_bytes_max() {
+        spawn_local(watch_resident_memory(engine.clone(), bytes_max * settings.node.memory_cap_shares));
+    }
     spawn_local(serve_status(engine.clone(), status_handle.open()));
     spawn_local(engine.peer_acceptor().accept(ports.peer));
     spawn_local(crate::bootstrap::watch_membership(engine.clone(), settings.clone()));
@@ -267,6 +272,20 @@ async fn tick(engine: Rc<Engine<Node>>, dirs: Vec<PathBuf>) {
         let (now, wall) = (clock::now(), clock::wall());
         engine.step(now, Input::WallClock(wall));
         engine.step(now, Input::SystemStats(machine));
+    }
+}
+
+/// Reports the resident memory of a process with a cap. Close to `bytes_max`, the allocator first returns
+/// what is free.
+async fn watch_resident_memory(engine: Rc<Engine<Node>>, bytes_max: u64) {
+    let mut ticks = interval(RESIDENT_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        if machine::resident_bytes().is_some_and(|bytes| bytes > bytes_max / 4 * 3) {
+            crate::allocator::purge();
+        }
+        engine.step(clock::now(), Input::ResidentMemory(machine::resident_bytes().unwrap_or(0)));
     }
 }
 

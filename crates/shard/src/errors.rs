@@ -132,7 +132,12 @@ impl RequestError {
 
     /// Whether it is that error.
     pub fn is_overdraft(&self) -> bool {
-        matches!(self, Self::Other(reply) if reply.starts_with(b"-OOM the request needs at least "))
+        matches!(self, Self::Other(reply) if Self::is_overdraft_reply(reply))
+    }
+
+    /// Whether a command's reply is that error.
+    pub fn is_overdraft_reply(reply: &[u8]) -> bool {
+        reply.starts_with(b"-OOM the request needs at least ")
     }
 
     /// Whether the gateway dispatches the request again, with those behind it in its pipeline.
@@ -307,9 +312,7 @@ impl RequestError {
                  take (request-timeout)\r\n"
             }
             OutOfMemory => "-OOM command not allowed when used memory > 'maxmemory'.\r\n",
-            MemoryBusy => {
-                "-TRYAGAIN not executed: other requests are using the memory that it needs; retry\r\n"
-            }
+            MemoryBusy => "-TRYAGAIN not executed: other requests are using the memory for it; retry\r\n",
             LeaderDiskFull => {
                 "-TRYAGAIN not executed: the disk of the shard's leader is full. Free some space, or delete keys; \
                  nothing that was acknowledged is lost\r\n"

@@ -1,7 +1,7 @@
 //! How operations spend memory (`docs/decisions/0060-memory.md`).
 //!
 //! If a replica's memory is capped, the leader logs a [`Grant`] with each entry that has a metered command.
-//! The entries in flight share their room, so the [`Ledger`] records what each has kept. One operation's
+//! The entries in flight share their room, so the [`History`] records what each has kept. One operation's
 //! [`Spending`] gives each of its commands a meter for what is left.
 //!
 //! Invariant: whether an operation overdraws depends only on the log, never on the node that applies it.
@@ -13,9 +13,6 @@ use base::meter::{Account, Allowance, Meter};
 use command::Error;
 use std::cell::Cell;
 use std::collections::VecDeque;
-
-/// Every operation has at least this much work, so that large requests never stop small ones.
-const OPERATION_WORK_BYTES_MIN: usize = 4 << 10;
 
 /// A reply counts in whole multiples of this size, and a shorter one is free. The digits of a reply such as
 /// that of MEMORY USAGE may differ between releases.
@@ -31,19 +28,22 @@ pub struct Grant {
     /// The most that an operation could get by waiting for the others. One that needs more is refused for
     /// good.
     pub limit: Allowance,
+    /// The work that each operation has even if the room is spent, so that large requests never stop small
+    /// ones.
+    pub work_bytes_min: u32,
 }
 
-base::codec!(Grant { since, room, limit });
+base::codec!(Grant { since, room, limit, work_bytes_min });
 
 /// What the latest entries have kept: their growth, and their replies as work. It is replicated state.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub(crate) struct History {
     entries: VecDeque<(Index, Allowance)>,
     /// Whether an operation has had to wait for memory since this was last taken. It isn't replicated.
     pub(crate) has_wait: bool,
 }
 
-impl Ledger {
+impl History {
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
@@ -52,7 +52,7 @@ impl Ledger {
     pub(crate) fn open(&self, grant: Grant) -> Spending {
         let unseen = self.entries.iter().filter(|(index, _)| *index > grant.since);
         let mut available = unseen.fold(grant.room, |room, (_, kept)| room.zip(*kept, usize::saturating_sub));
-        available.work_bytes = available.work_bytes.max(OPERATION_WORK_BYTES_MIN);
+        available.work_bytes = available.work_bytes.max(grant.work_bytes_min as usize);
         Spending::new(available, grant.limit)
     }
 
@@ -73,7 +73,7 @@ impl Ledger {
     }
 }
 
-impl Encode for Ledger {
+impl Encode for History {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.u32(self.entries.len() as u32);
         for (index, kept) in &self.entries {
@@ -83,7 +83,7 @@ impl Encode for Ledger {
     }
 }
 
-impl Decode for Ledger {
+impl Decode for History {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         let entries = (0..from.u32()?).map(|_| Ok((Index::decode(from)?, Allowance::decode(from)?)));
         Ok(Self { entries: entries.collect::<Result<_, DecodeError>>()?, has_wait: false })
@@ -117,7 +117,7 @@ impl Spending {
         command: impl FnOnce(Meter<'_>, &mut Vec<u8>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let mut left = self.available.zip(self.kept.get(), usize::saturating_sub);
-        left.work_bytes = left.work_bytes.max(REPLY_UNIT_BYTES);
+        left.work_bytes = left.work_bytes.max(REPLY_UNIT_BYTES.min(self.available.work_bytes));
         let (account, start) = (Some(Account::new(left)), to.len());
         let result = command(Meter::of(&account), to);
         let needed = account.map(|account| account.needed()).unwrap_or_default();

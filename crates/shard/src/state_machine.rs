@@ -16,7 +16,7 @@ use crate::errors::RequestError;
 use crate::lock_set::DatabaseKey;
 use crate::op::{BadBatch, BatchReader, DigestRequest, Op, RequestId, seed_of};
 use crate::prefetch::prefetch_entry;
-use crate::spending::{Ledger, Spending};
+use crate::spending::{History, Spending};
 use crate::state_machine::crdt::CrdtState;
 use crate::state_machine::fences::Fences;
 use base::codec::Decode;
@@ -107,7 +107,7 @@ pub struct StateMachine {
     /// The cursors and accumulators of jobs.
     jobs: jobs::ShardJobs,
     /// The memory that the latest entries have kept.
-    ledger: Ledger,
+    spending_history: History,
     /// The shard's slots, once a split has changed them.
     ownership: Option<split::Ownership>,
     /// The half that the last split has detached, until it is taken. Not part of the replicated state.
@@ -185,7 +185,7 @@ impl StateMachine {
             receipts: Receipts::default(),
             flush_marks: flush_marks::FlushMarks::default(),
             jobs: jobs::ShardJobs::default(),
-            ledger: Ledger::default(),
+            spending_history: History::default(),
             ownership: None,
             half: None,
             catalog_changed_at: Index::ZERO,
@@ -218,7 +218,7 @@ impl StateMachine {
         self.time_bound = self.time_bound.max(self.time.plus(TIME_BOUND_AHEAD_MS));
         let uploaded = self.uploads.begin_entry(self.time);
         if let Some(grant) = batch.grant {
-            self.ledger.forget_through(grant.since);
+            self.spending_history.forget_through(grant.since);
         }
         let (mut position, mut prefetched) = (0, 0usize);
         loop {
@@ -234,12 +234,14 @@ impl StateMachine {
             let seed = seed_of(batch.seed, position as u64);
             let spending = match &fork {
                 Some(fork) => fork.spending().cloned(),
-                None => batch.grant.filter(|_| op.may_be_metered()).map(|grant| self.ledger.open(grant)),
+                None => {
+                    batch.grant.filter(|_| op.may_be_metered()).map(|grant| self.spending_history.open(grant))
+                }
             };
             let execution = Execution { now: self.time, seed, spending: spending.as_ref() };
             if let Op::Txn(operation) = op {
                 let status = self.apply_txn_op(operation, execution, fork)?;
-                spending.iter().for_each(|spending| self.ledger.record(index, spending));
+                spending.iter().for_each(|spending| self.spending_history.record(index, spending));
                 report(self, position, request_id, ApplyResult::Txn(status));
                 position += 1;
                 continue;
@@ -295,7 +297,7 @@ impl StateMachine {
         report: impl FnOnce(&mut Self, ApplyResult<'_>),
     ) {
         let refusal = spending.as_ref().and_then(Spending::take_refusal);
-        spending.iter().for_each(|spending| self.ledger.record(self.applied, spending));
+        spending.iter().for_each(|spending| self.spending_history.record(self.applied, spending));
         self.changes += u64::from(self.keyspace_mut().is_some_and(Keyspace::take_dirty) && refusal.is_none());
         match (&refusal, request_id) {
             (Some(error), _) => self.reject(request_id, &error.to_resp()),
@@ -370,7 +372,7 @@ impl StateMachine {
     /// Whether an operation has been refused with `RequestError::MemoryBusy` since the last call.
     #[inline]
     pub fn take_memory_wait(&mut self) -> bool {
-        std::mem::take(&mut self.ledger.has_wait)
+        std::mem::take(&mut self.spending_history.has_wait)
     }
 
     /// Skips an entry that concerns only Raft.

@@ -11,13 +11,15 @@
 //!
 //! A workspace knows nothing of nodes, clients or rounds, and can be sent to another thread.
 
+use crate::errors::RequestError;
 use crate::keyspace_events::record_lookups;
+use crate::limits::request_bytes_max;
 use crate::limits::{FIELD_EXPIRY_MARGIN_MS, INLINE_WORK_BYTES_MAX};
 use crate::lock_set::DatabaseKey;
 use crate::op::{FetchLevel, Invocation, seed_of};
 use base::database::EventClass;
 use base::database::{Database, EventClasses};
-use base::meter::{Account, Allowance, Meter};
+use base::meter::{Account, Allowance, Meter, Overdraft};
 use base::{DatabaseId, GroupId, Revision, UnixMillis};
 use bytes::Bytes;
 use catalog::modes;
@@ -339,6 +341,14 @@ impl Workspace {
         self.execution.grows |= spec.flags.has(Flags::DENYOOM);
         if replicas.is_some() && self.execution.writes.produced_bytes() > INLINE_WRITE_BYTES_MAX {
             return Err(Halt::TooLong);
+        }
+        let needed_bytes = self.execution.writes.bytes();
+        if let Some(allowed_bytes) =
+            self.layout.allowance.map(request_bytes_max).filter(|it| needed_bytes > *it)
+        {
+            return Err(Halt::Failed(
+                RequestError::of_overdraft(Overdraft { needed_bytes, allowed_bytes }).to_resp(),
+            ));
         }
         // One shard's share is checked at the commit. This only bounds the memory.
         if self.execution.writes.bytes() > 2 * self.layout.write_bytes_max {

@@ -93,6 +93,9 @@ pub fn draw(seed: u64) -> Settings {
     if settings.lossy && rng.chance(1, 3) {
         settings.config.reply_window_bytes = Some(pick(rng, &[8, 60, 4_000]));
     }
+    // In shard order, a command with others behind it can't be repeated.
+    settings.config.starves_entries =
+        settings.lossy && settings.config.pipeline_order != PipelineOrder::Shard && rng.chance(1, 3);
     settings
 }
 

@@ -5,6 +5,7 @@ use crate::format::{
     self, acknowledged_on_disks, keyspace_bytes, leaderless, replicas_held, replicas_voting, seconds,
     split_address,
 };
+use crate::model::MemoryShare;
 use crate::model::{PeerLag, Status};
 use crate::prometheus::{transaction_counters, transaction_gauges};
 use crate::replication::{FollowerStatus, StoppedFollower};
@@ -222,6 +223,9 @@ fn memory(fields: &mut Fields, status: &Status, _: &Config) {
     fields.size("maxmemory", status.memory.bytes);
     fields.field("maxmemory_policy", status.memory.policy.name);
     fields.size("node_memory_limit", status.memory_limit_bytes.unwrap_or(0));
+    for MemoryShare { name, used_bytes, limit_bytes } in &status.memory_shares {
+        fields.field(format!("memory_share_{name}"), format_args!("used={used_bytes},limit={limit_bytes}"));
+    }
     let scripts = &status.scripts;
     fields.field("number_of_cached_scripts", scripts.scripts);
     fields.field("number_of_functions", scripts.functions);

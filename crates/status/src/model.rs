@@ -75,6 +75,8 @@ pub struct Status {
     pub cluster_version_hold: bool,
     /// The bytes of data that this node may hold under its process's memory cap, if that applies.
     pub memory_limit_bytes: Option<u64>,
+    /// How the memory cap is divided. It is empty without a cap.
+    pub memory_shares: Vec<MemoryShare>,
     /// Its value cache, if it has one.
     pub value_cache: Option<env::value_cache::ValueStats>,
     /// Whether it is certain that no user has stored anything here: no key, function, user or named database.
@@ -308,4 +310,15 @@ pub struct PeerLag {
     pub report_age_ms: Option<u64>,
     /// How far its clock is ahead of this node's.
     pub clock_ahead_ms: Option<i64>,
+}
+
+/// One kind of memory under a cap.
+#[derive(Clone, Copy, Debug)]
+pub struct MemoryShare {
+    /// `data`, `requests`, `output`, or `other` for the rest of the resident memory.
+    pub name: &'static str,
+    /// The bytes in use.
+    pub used_bytes: u64,
+    /// The part of the cap that is meant for it.
+    pub limit_bytes: u64,
 }

@@ -5,6 +5,7 @@ use crate::format::{
     acknowledged_on_disks, keyspace_bytes, leaderless, replica_lag, replicas_held, replicas_voting, seconds,
     zones,
 };
+use crate::model::MemoryShare;
 use crate::model::{DatabaseStatus, GroupStatus, LocalReplica, NodeStatus, Status};
 use crate::value_cache;
 use env::faults::Fault;
@@ -410,6 +411,11 @@ fn system_metrics(page: &mut Page, status: &Status) {
         "The memory limit for data under the process's memory cap; 0 if that doesn't apply.",
         status.memory_limit_bytes.unwrap_or(0),
     );
+    let shares = |bytes: fn(&MemoryShare) -> u64| {
+        status.memory_shares.iter().map(move |share| (label("share", share.name), bytes(share)))
+    };
+    page.gauges("memory_share_bytes", "Memory in use under the process's cap.", shares(|it| it.used_bytes));
+    page.gauges("memory_share_bytes_max", "The part of the cap for each share.", shares(|it| it.limit_bytes));
     page.gauge(
         "disk_free_bytes",
         "Free space on the data directory's file system, or the least among the mirrors in use.",

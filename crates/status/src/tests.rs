@@ -114,6 +114,7 @@ fn sample_status() -> Status {
         cluster_version: 9,
         cluster_version_hold: false,
         memory_limit_bytes: None,
+        memory_shares: Vec::new(),
         is_empty: false,
         loading: false,
         loading_bytes: (0, 0),

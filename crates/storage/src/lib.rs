@@ -31,6 +31,7 @@ pub mod error;
 /// The format file that marks a data directory.
 mod format;
 /// The in-memory index of the log.
+mod image;
 mod index;
 /// An in-memory disk with power loss, torn writes, corruption and limited capacity, for tests and the
 /// simulator.

@@ -5,14 +5,16 @@
 use crate::disk::{Disk, DiskFile, LockError};
 use crate::error::OpenError;
 use crate::format::{self, Format, FormatFile};
-use crate::mirror::{read_all, recreate, segment_name, segment_of_name};
+use crate::image::Image;
+use crate::mirror::{recreate, segment_name, segment_of_name};
 use crate::op::{Identity, Warning};
-use crate::record::{Body, Header};
+use crate::record::{Body, HEADER_BYTES, Header, Kind};
 use crate::replay::{Replay, Segment};
-use crate::scan::{self, Scan};
+use crate::scan::{self, Scanner};
 use crate::segments::SPARE;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 
 /// A directory and the result of inspecting it.
 #[derive(Debug)]
@@ -117,22 +119,25 @@ fn inspect<D: Disk>(mut disk: D) -> Result<Candidate<D>, (D, OpenError)> {
 }
 
 impl<D: Disk> Candidate<D> {
-    /// The bytes of one segment; empty if it is missing or unreadable.
-    fn image(&mut self, segment: u32) -> Vec<u8> {
-        if !self.segments.contains(&segment) {
-            return Vec::new();
+    /// Opens one segment. The image must go to `close_image`.
+    fn open_image(&self, segment: u32) -> Image<D::File> {
+        match self.segments.contains(&segment) {
+            true => Image::new(self.disk.open(&segment_name(segment))),
+            false => Image::missing(),
         }
-        let read = self.disk.open(&segment_name(segment)).and_then(|file| read_all(&file));
-        read.unwrap_or_else(|error| {
+    }
+
+    /// Records the error that has ended the reading of a segment, if there was one.
+    fn close_image(&mut self, segment: u32, image: Image<D::File>) {
+        if let Some(error) = image.into_error() {
             self.faulty = true;
             self.failed.insert(segment, error);
-            Vec::new()
-        })
+        }
     }
 
     /// The salt in a segment's first header, if that is intact.
     fn salt(&self, segment: u32) -> Option<u32> {
-        let mut bytes = [0; crate::record::HEADER_BYTES];
+        let mut bytes = [0; HEADER_BYTES];
         self.disk.open(&segment_name(segment)).and_then(|file| file.read_at(0, &mut bytes)).ok()?;
         Header::get(&bytes).filter(|header| header.segment == segment).map(|header| header.salt)
     }
@@ -166,20 +171,36 @@ impl<D: Disk> Candidate<D> {
 
     /// The end of its log, if `newest` were its last segment.
     fn probe_segment(&mut self, newest: u32) -> Option<Probe> {
-        let image = self.image(newest);
-        let head = scan::find_head(&[&image], newest)?;
-        let scan = scan::scan(&[&image], newest, &head, None);
-        let mut probe = Probe { newest: (newest, head.batch), mirrors: head.start.mirrors, identity: None };
-        for item in &scan.items {
-            probe.newest.1 = probe.newest.1.max(item.header.batch);
-            match &item.body {
-                Some(Body::Mirrors(mirrors)) => probe.mirrors.clone_from(mirrors),
-                Some(Body::Identity(identity)) => probe.identity = Some(identity.clone()),
-                _ => {}
+        let images = [self.open_image(newest)];
+        let probe = scan::find_head(&images, newest).map(|head| {
+            let scanner = Scanner::new(&images, newest, &head, None);
+            let mut probe =
+                Probe { newest: (newest, head.batch), mirrors: head.start.mirrors, identity: None };
+            for item in scanner {
+                probe.newest.1 = probe.newest.1.max(item.header.batch);
+                match item.body {
+                    Some(Body::Mirrors(mirrors)) => probe.mirrors = mirrors,
+                    Some(Body::Identity(identity)) => probe.identity = Some(identity),
+                    _ => {}
+                }
             }
-        }
-        Some(probe)
+            probe
+        });
+        images.into_iter().for_each(|image| self.close_image(newest, image));
+        probe.filter(|_| !self.failed.contains_key(&newest))
     }
+}
+
+/// Calls `read` with the members' copies of a segment.
+fn with_images<D: Disk, R>(
+    members: &mut [Candidate<D>],
+    segment: u32,
+    read: impl FnOnce(&mut [Candidate<D>], &[Image<D::File>]) -> R,
+) -> R {
+    let images = Vec::from_iter(members.iter().map(|member| member.open_image(segment)));
+    let result = read(members, &images);
+    members.iter_mut().zip(images).for_each(|(member, image)| member.close_image(segment, image));
+    result
 }
 
 fn describe_identity(identity: &Identity) -> String {
@@ -356,34 +377,40 @@ fn without_log<D: Disk>(
     })
 }
 
-/// A byte range of a segment that one mirror must have rewritten.
+/// A record or an end mark that one mirror must have rewritten.
 #[derive(Debug)]
 struct Repair {
     member: usize,
-    offset: u64,
-    bytes: std::ops::Range<usize>,
+    header: Header,
+    range: Range<usize>,
 }
 
-fn repairs(images: &[&[u8]], scan: &Scan) -> Vec<Repair> {
-    let mut found: Vec<Repair> = Vec::new();
-    for (member, image) in images.iter().enumerate() {
-        let mut check = |from: usize, to: usize| {
-            if image.get(from..to) != Some(&scan.merged[from..to]) {
-                found.push(Repair { member, offset: from as u64, bytes: from..to });
-            }
-        };
-        for (nth, item) in scan.items.iter().enumerate() {
-            if item.body.is_some() {
-                let next = scan.items.get(nth + 1).map_or(scan.end, |next| next.offset);
-                let end = item.offset.saturating_add(item.header.span()).min(next);
-                check(item.offset as usize, end as usize);
-            }
-        }
-        let end = scan.end as usize;
-        if scan.merged.len() >= end + crate::record::HEADER_BYTES {
-            check(end, end + crate::record::HEADER_BYTES);
-        }
+/// The right bytes of a record's range, from any mirror that has its payload.
+fn record_bytes<F: DiskFile>(images: &[Image<F>], header: &Header, range: &Range<usize>) -> Option<Vec<u8>> {
+    let mut bytes = vec![0; HEADER_BYTES];
+    header.put(&mut bytes);
+    if header.kind != Kind::End {
+        bytes.extend_from_slice(&scan::payload(images, range.start, header)?);
     }
+    bytes.resize(range.len(), 0);
+    Some(bytes)
+}
+
+fn repairs<F: DiskFile>(images: &[Image<F>], mut scanner: Scanner<'_, F>) -> Vec<Repair> {
+    let mut found = Vec::new();
+    let mut check = |header: Header, range: Range<usize>| {
+        let Some(right) = record_bytes(images, &header, &range) else { return };
+        for (member, image) in images.iter().enumerate() {
+            if image.with(range.clone(), |bytes| bytes == right) != Some(true) {
+                found.push(Repair { member, header, range: range.clone() });
+            }
+        }
+    };
+    for item in scanner.by_ref().filter(|item| item.body.is_some()) {
+        check(item.header, item.offset as usize..item.end as usize);
+    }
+    let end = scanner.scan.end as usize;
+    scanner.scan.mark.into_iter().for_each(|mark| check(mark, end..end + HEADER_BYTES));
     found
 }
 
@@ -412,47 +439,40 @@ pub fn replay_into<D: Disk>(
         let is_last = Some(number) == last;
         let next = heads.range(number + 1..).find_map(|(_, head)| head.as_ref());
         let seal = next.and_then(|head| head.seal()).filter(|seal| seal.segment == number);
-        let images: Vec<Vec<u8>> = members.iter_mut().map(|member| member.image(number)).collect();
-        let images: Vec<&[u8]> = images.iter().map(Vec::as_slice).collect();
-        let scanned = heads[&number]
-            .as_ref()
-            .map(|head| (head, scan::scan(&images, number, head, seal.map(|seal| seal.offset))));
-        if let (Some((_, scan)), true) = (&scanned, members.len() > 1) {
-            repair_segment(members, number, &images, scan, repair, warnings);
-        }
-        let content = scanned.as_ref().map(|(head, scan)| (*head, scan));
-        replay.segment(Segment { number, content, seal, is_last });
+        with_images(members, number, |members, images| {
+            let (head, limit) = (heads[&number].as_ref(), seal.map(|seal| seal.offset));
+            let scanner = |head| Scanner::new(images, number, head, limit);
+            if let Some(head) = head.filter(|_| members.len() > 1) {
+                repair_segment(members, number, images, &repairs(images, scanner(head)), repair, warnings);
+            }
+            replay.segment(Segment {
+                number,
+                content: head.map(|head| (head, scanner(head))),
+                seal,
+                is_last,
+            });
+        });
     }
     replay.finish();
     replay
 }
 
-/// Reads a segment's first record, from its first page alone if that is intact.
+/// Reads a segment's first record.
 fn read_head<D: Disk>(members: &mut [Candidate<D>], number: u32) -> Option<scan::SegmentHead> {
-    for member in members.iter().filter(|member| member.segments.contains(&number)) {
-        let mut page = [0; 4096];
-        let read = member.disk.open(&segment_name(number)).and_then(|file| file.read_at(0, &mut page));
-        if let Ok(count) = read
-            && let Some(head) = scan::find_head(&[&page[..count]], number)
-        {
-            return Some(head);
-        }
-    }
-    let images: Vec<Vec<u8>> = members.iter_mut().map(|member| member.image(number)).collect();
-    let images: Vec<&[u8]> = images.iter().map(Vec::as_slice).collect();
-    scan::find_head(&images, number)
+    // The first mirror whose first record is intact decides, and a read error is then no fault yet.
+    let alone = |member: &Candidate<D>| scan::find_head(&[member.open_image(number).first_page()], number);
+    let found = members.iter().find_map(alone);
+    found.or_else(|| with_images(members, number, |_, images| scan::find_head(images, number)))
 }
 
 fn repair_segment<D: Disk>(
     members: &mut [Candidate<D>],
     number: u32,
-    images: &[&[u8]],
-    scan: &Scan,
+    images: &[Image<D::File>],
+    found: &[Repair],
     repair: bool,
     warnings: &mut Vec<Warning>,
 ) {
-    let found = repairs(images, scan);
-    let longest = images.iter().map(|image| image.len()).max().unwrap_or(0) as u64;
     for (nth, member) in members.iter_mut().enumerate() {
         let mine: Vec<&Repair> = found.iter().filter(|one| one.member == nth).collect();
         if mine.is_empty() {
@@ -466,7 +486,7 @@ fn repair_segment<D: Disk>(
             )));
             continue;
         }
-        match write_repairs(member, number, &mine, &scan.merged, longest) {
+        match write_repairs(member, number, &mine, images) {
             Ok(()) => warnings.push(Warning(format!(
                 "{name}: {records} records of segment {number} were missing or corrupt; they were repaired from another \
                  mirror"
@@ -480,20 +500,21 @@ fn write_repairs<D: Disk>(
     member: &mut Candidate<D>,
     number: u32,
     repairs: &[&Repair],
-    source: &[u8],
-    length: u64,
+    images: &[Image<D::File>],
 ) -> io::Result<()> {
     let name = segment_name(number);
     let is_new = !member.segments.contains(&number);
     let file = if is_new {
         let file = recreate(&member.disk, SPARE)?;
-        file.allocate(length)?;
+        file.allocate(images.iter().map(Image::len).max().unwrap_or(0) as u64)?;
         file
     } else {
         member.disk.open(&name)?
     };
-    for repair in repairs {
-        file.write_at(repair.offset, &source[repair.bytes.clone()])?;
+    for Repair { header, range, .. } in repairs {
+        let bytes = record_bytes(images, header, range);
+        let bytes = bytes.ok_or_else(|| io::Error::other("no mirror's copy can be read any more"))?;
+        file.write_at(range.start as u64, &bytes)?;
     }
     file.sync_data()?;
     if is_new {

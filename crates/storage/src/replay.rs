@@ -9,11 +9,12 @@
 //! proves by its previous term, or a later segment by its checkpoint, that nothing is missing (Raft's log
 //! matching property: logs that agree on the term at an index agree up to it).
 
+use crate::disk::DiskFile;
 use crate::index::{Contents, Group, Location};
 use crate::op::Warning;
 use crate::record::{Body, Copies, Kind, Seal};
 use crate::salvage::Salvage;
-use crate::scan::{Scan, ScannedRecord, SegmentHead};
+use crate::scan::{Scan, ScannedRecord, Scanner, SegmentHead};
 use base::{GroupId, Index, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,12 +48,12 @@ pub struct Replay {
 }
 
 /// One segment to be replayed.
-#[derive(Clone, Copy, Debug)]
-pub struct Segment<'s> {
+#[derive(Debug)]
+pub struct Segment<'s, F> {
     /// Its number.
     pub number: u32,
     /// Its contents; `None` if even its first record is unreadable.
-    pub content: Option<(&'s SegmentHead, &'s Scan)>,
+    pub content: Option<(&'s SegmentHead, Scanner<'s, F>)>,
     /// Its end according to the next segment; `None` for the last one.
     pub seal: Option<Seal>,
     /// Whether it is the last one.
@@ -60,10 +61,10 @@ pub struct Segment<'s> {
 }
 
 /// The records of one batch.
-struct BatchRecords<'s> {
+struct BatchRecords {
     number: u64,
     /// The best copy of each record, by record number.
-    by_order: BTreeMap<u32, &'s ScannedRecord>,
+    by_order: BTreeMap<u32, ScannedRecord>,
     count: u32,
     /// The batch's offset, as far as it can be determined.
     start: u64,
@@ -100,42 +101,42 @@ impl Tail {
 }
 
 /// Sorts a segment's records into batches.
-fn batches<'s>(scan: &'s Scan) -> Vec<BatchRecords<'s>> {
-    let mut batches: Vec<BatchRecords<'s>> = Vec::new();
-    let mut end = 0;
-    for item in &scan.items {
-        let header = &item.header;
-        if batches.last().is_none_or(|batch| batch.number != header.batch) {
-            batches.push(BatchRecords {
-                number: header.batch,
-                by_order: BTreeMap::new(),
-                count: header.count,
-                start: end,
-            });
-        }
-        end = item.offset.saturating_add(header.span()).min(scan.end);
-        let batch = batches.last_mut().expect("one was pushed if there was none");
-        // End marks and plain padding have no record number.
-        if header.order < batch.count {
-            let known = batch.by_order.entry(header.order).or_insert(item);
-            if known.body.is_none() && item.body.is_some() {
-                *known = item;
-            }
-        }
-    }
-    if let Some(mark) = scan.mark.filter(|mark| batches.last().is_none_or(|batch| batch.number < mark.batch))
-    {
-        batches.push(BatchRecords {
-            number: mark.batch,
-            by_order: BTreeMap::new(),
-            count: mark.count,
-            start: end,
-        });
-    }
-    batches
+struct Batches<'s, F> {
+    scanner: Scanner<'s, F>,
+    /// The first record of the next batch.
+    next: Option<ScannedRecord>,
+    /// The number of the last batch, and the offset after it.
+    last: (Option<u64>, u64),
 }
 
-impl BatchRecords<'_> {
+impl<F: DiskFile> Iterator for Batches<'_, F> {
+    type Item = BatchRecords;
+
+    fn next(&mut self) -> Option<BatchRecords> {
+        // An end mark may name a batch of which no record is readable.
+        let mark = self.scanner.scan.mark.filter(|mark| Some(mark.batch) > self.last.0);
+        let first = self.next.as_ref().map(|item| item.header).or(mark)?;
+        let mut batch = BatchRecords {
+            number: first.batch,
+            by_order: BTreeMap::new(),
+            count: first.count,
+            start: self.last.1,
+        };
+        self.last.0 = Some(batch.number);
+        while let Some(item) = self.next.take_if(|item| item.header.batch == batch.number) {
+            (self.last.1, self.next) = (item.end, self.scanner.next());
+            let is_better = |known: &ScannedRecord| known.body.is_none() && item.body.is_some();
+            // End marks and plain padding have no record number.
+            if item.header.order < batch.count && batch.by_order.get(&item.header.order).is_none_or(is_better)
+            {
+                batch.by_order.insert(item.header.order, item);
+            }
+        }
+        Some(batch)
+    }
+}
+
+impl BatchRecords {
     /// Whether no record is missing. `count` is untrusted, so no work may be proportional to it.
     fn is_complete(&self) -> bool {
         self.by_order.len() == self.count as usize
@@ -143,7 +144,7 @@ impl BatchRecords<'_> {
 
     /// Whether a record is missing, or one that matters is unreadable.
     fn is_faulty(&self) -> bool {
-        !self.is_complete() || self.by_order.values().any(|item| is_fault(item))
+        !self.is_complete() || self.by_order.values().any(is_fault)
     }
 }
 
@@ -168,8 +169,8 @@ impl Replay {
     }
 
     /// Replays one segment. Segments must come in order.
-    pub fn segment(&mut self, segment: Segment<'_>) {
-        let Some((head, scan)) = segment.content else {
+    pub fn segment<F: DiskFile>(&mut self, segment: Segment<'_, F>) {
+        let Some((head, mut scanner)) = segment.content else {
             self.warn(format!(
                 "segment {} of the log can't be read at all; its state is recovered from later segments where possible",
                 segment.number
@@ -180,29 +181,23 @@ impl Replay {
             }
             return;
         };
-        for (from, to) in &scan.gaps {
-            self.warn(format!(
-                "segment {} of the log can't be read from byte {from} to {to}",
-                segment.number
-            ));
-        }
-        let batches = batches(scan);
-        let mut expected = head.batch;
-        for (nth, batch) in batches.iter().enumerate() {
+        let mut batches = Batches { next: scanner.next(), scanner, last: (None, 0) };
+        let (mut expected, mut last_start, mut next) = (head.batch, None, batches.next());
+        while let Some(batch) = next {
+            next = batches.next();
+            self.report_gaps(segment.number, &mut batches.scanner.scan);
             if batch.number > expected {
                 self.lost_batches(segment.number, expected, batch.number - 1);
             }
-            expected = batch.number + 1;
-            let is_checkpoint = batch.number == head.batch;
-            let is_last = segment.is_last && nth + 1 == batches.len();
-            if is_last && !is_checkpoint && batch.is_faulty() {
-                self.last_batch(segment.number, batch, scan);
-                self.batches += 1;
-                return;
-            }
-            self.durable_batch(segment.number, batch, is_checkpoint);
+            (expected, last_start) = (batch.number + 1, Some(batch.start));
             self.batches += 1;
+            let is_checkpoint = batch.number == head.batch;
+            if segment.is_last && next.is_none() && !is_checkpoint && batch.is_faulty() {
+                return self.last_batch(segment.number, &batch, &batches.scanner.scan);
+            }
+            self.durable_batch(segment.number, &batch, is_checkpoint);
         }
+        let scan = batches.scanner.scan;
         match segment.seal {
             Some(seal) if seal.segment == segment.number && seal.batch >= expected => {
                 self.lost_batches(segment.number, expected, seal.batch);
@@ -213,10 +208,16 @@ impl Replay {
         self.has_started = true;
         if segment.is_last {
             self.seal = Some(Seal { segment: segment.number, offset: scan.end, batch: self.batch });
-            self.last_batch = batches.last().map(|last| last.start);
+            self.last_batch = last_start;
             if !scan.clean {
                 self.unclean_end(segment.number, scan.end);
             }
+        }
+    }
+
+    fn report_gaps(&mut self, segment: u32, scan: &mut Scan) {
+        for (from, to) in scan.gaps.drain(..) {
+            self.warn(format!("segment {segment} of the log can't be read from byte {from} to {to}"));
         }
     }
 
@@ -242,7 +243,7 @@ impl Replay {
     }
 
     /// Replays a batch that was durable, so any unreadable record in it is corrupt.
-    fn durable_batch(&mut self, segment: u32, batch: &BatchRecords<'_>, is_checkpoint: bool) {
+    fn durable_batch(&mut self, segment: u32, batch: &BatchRecords, is_checkpoint: bool) {
         for item in batch.by_order.values() {
             if let (Some(salvage), Some(body)) = (&mut self.salvage, &item.body) {
                 salvage.observe(item.header.group, body, location(segment, item));
@@ -360,7 +361,7 @@ impl Replay {
     /// Replays a partly unreadable last batch. A duplicated record counts if either copy is readable: it is
     /// always safe to keep a term, vote or snapshot that was never acknowledged. Entries count unless an
     /// unreadable record that may concern their group precedes them.
-    fn last_batch(&mut self, segment: u32, batch: &BatchRecords<'_>, scan: &Scan) {
+    fn last_batch(&mut self, segment: u32, batch: &BatchRecords, scan: &Scan) {
         let mut tail = Tail::default();
         for (order, (found, item)) in (0..).zip(&batch.by_order) {
             // A gap in the record numbers means that a record is missing.

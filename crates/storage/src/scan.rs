@@ -1,26 +1,32 @@
 //! Scans one segment across all mirrors that have it: which records are valid on some mirror, which on none,
-//! and where the readable part ends. The result must depend only on the bytes.
+//! and where the readable part ends. The result must depend only on the bytes. The scan yields one record at
+//! a time, so its memory doesn't grow with the segment.
 
 use crate::copies;
+use crate::disk::DiskFile;
+use crate::image::{Image, WINDOW_BYTES};
 use crate::record::{ALIGNMENT, Body, HEADER_BYTES, Header, Kind, Seal, SegmentStart};
 use bytes::Bytes;
+
+/// The offset in a header of the segment number, which the salt follows.
+const SEGMENT_AT: usize = 16;
 
 /// One record that has a readable header on some mirror.
 #[derive(Debug)]
 pub struct ScannedRecord {
     /// The offset of its header.
     pub offset: u64,
+    /// The offset after its padding, or the end of the segment if that comes first.
+    pub end: u64,
     /// Its header.
     pub header: Header,
     /// The decoded payload, if it is intact on some mirror.
     pub body: Option<Body>,
 }
 
-/// The result of scanning a segment.
-#[derive(Debug)]
+/// What a scan has found besides the records. It is complete once the scan has ended.
+#[derive(Debug, Default)]
 pub struct Scan {
-    /// Its records, by offset, without the final end mark.
-    pub items: Vec<ScannedRecord>,
     /// The offset after the last record.
     pub end: u64,
     /// Whether an end mark or a seal confirms that nothing follows.
@@ -29,8 +35,6 @@ pub struct Scan {
     pub mark: Option<Header>,
     /// The unreadable byte ranges between records.
     pub gaps: Vec<(u64, u64)>,
-    /// The correct bytes, merged from all mirrors, up to and including the end mark.
-    pub merged: Vec<u8>,
 }
 
 /// The contents of a segment's first record.
@@ -52,26 +56,28 @@ impl SegmentHead {
 }
 
 /// The payload of the record at `offset`, if the images have it intact, alone or together.
-fn payload(images: &[&[u8]], offset: usize, header: &Header) -> Option<Bytes> {
+pub fn payload<F: DiskFile>(images: &[Image<F>], offset: usize, header: &Header) -> Option<Bytes> {
     let start = offset + HEADER_BYTES;
-    let end = start.checked_add(header.payload_bytes as usize)?;
-    let found = images.iter().filter_map(|image| image.get(start..end));
-    match found.clone().find(|bytes| crc32c::crc32c(bytes) == header.payload_crc) {
-        Some(intact) => Some(Bytes::copy_from_slice(intact)),
-        None => copies::merge(&Vec::from_iter(found), header.payload_crc).map(Bytes::from),
-    }
+    let range = start..start.checked_add(header.payload_bytes as usize)?;
+    let if_intact = |bytes: &[u8]| (crc32c::crc32c(bytes) == header.payload_crc).then(|| bytes.to_vec());
+    let merged = || {
+        let found =
+            Vec::from_iter(images.iter().filter_map(|image| image.with(range.clone(), <[u8]>::to_vec)));
+        copies::merge(&Vec::from_iter(found.iter().map(Vec::as_slice)), header.payload_crc)
+    };
+    images.iter().find_map(|image| image.with(range.clone(), if_intact)?).or_else(merged).map(Bytes::from)
 }
 
 /// Finds the segment's first record, or its second copy, in any of the images.
-pub fn find_head(images: &[&[u8]], segment: u32) -> Option<SegmentHead> {
-    let longest = images.iter().map(|image| image.len()).max().unwrap_or(0);
+pub fn find_head<F: DiskFile>(images: &[Image<F>], segment: u32) -> Option<SegmentHead> {
+    let longest = images.iter().map(Image::len).max().unwrap_or(0);
+    let decode = |window: &[u8]| {
+        let is_head = window[12] == Kind::Segment as u8 && window[SEGMENT_AT..20] == segment.to_le_bytes();
+        is_head.then(|| Header::get(window)).flatten()
+    };
     for offset in (0..longest).step_by(ALIGNMENT) {
         for image in images {
-            let Some(window) = image.get(offset..offset + HEADER_BYTES) else { continue };
-            if window[12] != Kind::Segment as u8 || window[16..20] != segment.to_le_bytes() {
-                continue;
-            }
-            let Some(header) = Header::get(window) else { continue };
+            let Some(header) = image.with(offset..offset + HEADER_BYTES, decode).flatten() else { continue };
             let Some(bytes) = payload(images, offset, &header) else { continue };
             if let Ok(Body::Segment(start)) = Body::decode(&header, bytes) {
                 return Some(SegmentHead { salt: header.salt, batch: header.batch, start });
@@ -81,131 +87,112 @@ pub fn find_head(images: &[&[u8]], segment: u32) -> Option<SegmentHead> {
     None
 }
 
-/// The offset in a header of the segment number, which the salt follows.
-const SEGMENT_AT: usize = 16;
-
-struct Reader<'i> {
-    images: &'i [&'i [u8]],
+/// Yields a segment's records by offset, without the final end mark.
+#[derive(Debug)]
+pub struct Scanner<'i, F> {
+    images: &'i [Image<F>],
     segment: u32,
     salt: u32,
     first_batch: u64,
+    /// The length of the segment.
     longest: usize,
+    /// The offset of the next record, until the scan has ended.
+    offset: Option<usize>,
+    /// The batch of the last record.
+    batch: u64,
+    /// What it has found so far.
+    pub scan: Scan,
 }
 
-impl Reader<'_> {
+impl<'i, F: DiskFile> Scanner<'i, F> {
+    /// Begins a scan. `limit` is the segment's end according to a later segment.
+    pub fn new(images: &'i [Image<F>], segment: u32, head: &SegmentHead, limit: Option<u64>) -> Self {
+        let longest = images.iter().map(Image::len).max().unwrap_or(0);
+        Self {
+            images,
+            segment,
+            salt: head.salt,
+            first_batch: head.batch,
+            longest: limit.map_or(longest, |limit| longest.min(limit as usize)),
+            offset: Some(0),
+            batch: head.batch,
+            scan: Scan { clean: limit.is_some(), ..Scan::default() },
+        }
+    }
+
     /// The best header at `offset`: the one of the newest batch, and a record rather than an end mark,
     /// because a mirror that missed the last write still has the previous end mark.
     fn header(&self, offset: usize) -> Option<Header> {
-        let mut best: Option<Header> = None;
-        for image in self.images {
-            let Some(window) = image.get(offset..offset + HEADER_BYTES) else { continue };
-            if window[16..20] != self.segment.to_le_bytes() || window[20..24] != self.salt.to_le_bytes() {
-                continue;
-            }
-            let Some(header) = Header::get(window) else { continue };
+        let decode = |window: &[u8]| {
+            let is_own =
+                window[SEGMENT_AT..SEGMENT_AT + 8] == self.mark() && offset + HEADER_BYTES <= self.longest;
+            is_own.then(|| Header::get(window)).flatten()
+        };
+        let rank = |header: &Header| (header.batch, header.kind != Kind::End);
+        self.images
+            .iter()
+            .filter_map(|image| image.with(offset..offset + HEADER_BYTES, decode)?)
             // A repair must not replace the head by which the segment is read.
-            if header.kind == Kind::Segment && header.batch != self.first_batch {
-                continue;
-            }
-            let rank = |header: &Header| (header.batch, header.kind != Kind::End);
-            if best.as_ref().is_none_or(|known| rank(&header) > rank(known)) {
-                best = Some(header);
-            }
-        }
-        best
+            .filter(|header| header.kind != Kind::Segment || header.batch == self.first_batch)
+            .reduce(|best, header| if rank(&header) > rank(&best) { header } else { best })
+    }
+
+    /// The bytes that every header of this segment has at `SEGMENT_AT`.
+    fn mark(&self) -> [u8; 8] {
+        (u64::from(self.segment) | u64::from(self.salt) << 32).to_le_bytes()
     }
 
     /// The offset of the next readable header of `batch` or later, from `offset` on. Every start searches the
     /// mostly empty rest of the newest segment, so non-candidates are skipped at memory speed.
     fn seek(&self, offset: usize, batch: u64) -> Option<usize> {
-        let mut next: Vec<Option<usize>> =
-            self.images.iter().map(|image| self.next_candidate(image, offset)).collect();
-        loop {
-            let at = next.iter().flatten().copied().min()?;
-            if self.header(at).is_some_and(|header| header.batch >= batch) {
-                return Some(at);
+        let mark = self.mark();
+        (offset..self.longest).step_by(WINDOW_BYTES).find_map(|start| {
+            let mut candidates = Vec::new();
+            for image in self.images {
+                let end = image.len().min(self.longest).min(start + WINDOW_BYTES + HEADER_BYTES).max(start);
+                image.with(start..end, |bytes| {
+                    let marks = (start..).step_by(ALIGNMENT).zip(bytes.get(SEGMENT_AT..)?.chunks(ALIGNMENT));
+                    candidates
+                        .extend(marks.filter(|(_, it)| it.first_chunk() == Some(&mark)).map(|(at, _)| at));
+                    Some(())
+                });
             }
-            for (image, next) in self.images.iter().zip(&mut next) {
-                if *next == Some(at) {
-                    *next = self.next_candidate(image, at + ALIGNMENT);
-                }
-            }
-        }
+            candidates.sort_unstable();
+            candidates.into_iter().find(|at| self.header(*at).is_some_and(|header| header.batch >= batch))
+        })
     }
 
-    /// The first offset from `offset` on that may hold a header of this segment.
-    fn next_candidate(&self, image: &[u8], offset: usize) -> Option<usize> {
-        let mark = u64::from(self.segment) | u64::from(self.salt) << 32;
-        let marks = image.get(offset + SEGMENT_AT..)?.chunks(ALIGNMENT);
-        let found =
-            marks.map(|bytes| bytes.first_chunk()).position(|bytes| bytes == Some(&mark.to_le_bytes()))?;
-        Some(offset + found * ALIGNMENT)
-    }
-
-    /// The offset of the next record, clamped to the end of the segment.
-    fn next_offset(&self, offset: usize, header: &Header) -> usize {
-        (offset as u64).saturating_add(header.span()).min(self.longest as u64) as usize
-    }
-
-    fn body(&self, offset: usize, header: &Header, merged: &mut Vec<u8>) -> Option<Body> {
-        let bytes = payload(self.images, offset, header)?;
-        let body = Body::decode(header, bytes.clone()).ok()?;
-        let end = (offset + HEADER_BYTES + bytes.len()).max(self.next_offset(offset, header));
-        merged.resize(merged.len().max(end), 0);
-        header.put(&mut merged[offset..]);
-        merged[offset + HEADER_BYTES..end].fill(0);
-        merged[offset + HEADER_BYTES..offset + HEADER_BYTES + bytes.len()].copy_from_slice(&bytes);
-        Some(body)
+    fn record(&mut self, offset: usize, header: Header) -> ScannedRecord {
+        let is_whole = offset + HEADER_BYTES + header.payload_bytes as usize <= self.longest;
+        let bytes = is_whole.then(|| payload(self.images, offset, &header)).flatten();
+        let body = bytes.and_then(|bytes| Body::decode(&header, bytes).ok());
+        let end = (offset as u64).saturating_add(header.span()).min(self.longest as u64);
+        (self.batch, self.offset, self.scan.end) = (header.batch, Some(end as usize), end);
+        ScannedRecord { offset: offset as u64, end, header, body }
     }
 }
 
-/// Scans the segment. `limit` is its end according to a later segment.
-pub fn scan(images: &[&[u8]], segment: u32, head: &SegmentHead, limit: Option<u64>) -> Scan {
-    let longest = images.iter().map(|image| image.len()).max().unwrap_or(0);
-    let longest = limit.map_or(longest, |limit| longest.min(limit as usize));
-    let clipped: Vec<&[u8]> = images.iter().map(|image| &image[..image.len().min(longest)]).collect();
-    let reader = Reader { images: &clipped, segment, salt: head.salt, first_batch: head.batch, longest };
-    let mut scan =
-        Scan { items: Vec::new(), end: 0, clean: false, mark: None, gaps: Vec::new(), merged: Vec::new() };
-    let (mut offset, mut batch) = (0, head.batch);
-    loop {
-        let header = reader.header(offset).filter(|header| header.batch >= batch);
-        match header {
-            Some(header) if header.kind == Kind::End => {
-                // If the batch after the next one is readable, the next one was once complete, and this end
-                // mark survives only because a write was lost.
-                match reader.seek(offset + HEADER_BYTES, header.batch + 2) {
-                    Some(found) => {
-                        scan.gaps.push((offset as u64, found as u64));
-                        offset = found;
+impl<F: DiskFile> Iterator for Scanner<'_, F> {
+    type Item = ScannedRecord;
+
+    fn next(&mut self) -> Option<ScannedRecord> {
+        loop {
+            let offset = self.offset?;
+            self.offset = match self.header(offset).filter(|header| header.batch >= self.batch) {
+                Some(header) if header.kind == Kind::End => {
+                    // If the batch after the next one is readable, the next one was once complete, and this
+                    // end mark survives only because a write was lost.
+                    let found = self.seek(offset + HEADER_BYTES, header.batch + 2);
+                    if found.is_none() {
+                        (self.scan.clean, self.scan.mark, self.scan.end) =
+                            (true, Some(header), offset as u64);
                     }
-                    None => {
-                        scan.merged.resize(offset + HEADER_BYTES, 0);
-                        header.put(&mut scan.merged[offset..]);
-                        (scan.clean, scan.mark) = (true, Some(header));
-                        scan.end = offset as u64;
-                        break;
-                    }
+                    found
                 }
-            }
-            Some(header) => {
-                batch = header.batch;
-                let body = reader.body(offset, &header, &mut scan.merged);
-                scan.items.push(ScannedRecord { offset: offset as u64, header, body });
-                offset = reader.next_offset(offset, &header);
-                scan.end = offset as u64;
-            }
-            None => match reader.seek(offset, batch) {
-                Some(found) => {
-                    scan.gaps.push((offset as u64, found as u64));
-                    offset = found;
-                }
-                None => break,
-            },
+                Some(header) => return Some(self.record(offset, header)),
+                None => self.seek(offset, self.batch),
+            };
+            self.scan.gaps.extend(self.offset.map(|found| (offset as u64, found as u64)));
         }
     }
-    if limit.is_some() {
-        scan.clean = true;
-    }
-    scan
 }

@@ -114,4 +114,8 @@ pub trait Filters {
     /// Creates or changes a filter.
     fn filter_edit(&mut self, key: &[u8], edit: FilterEdit<'_>)
     -> Result<Result<(), FilterError>, WrongType>;
+    /// The size of the filter that this first chunk would create, if it is valid.
+    fn bytes_of_header(&self, _header: &[u8]) -> Option<u64> {
+        None
+    }
 }

@@ -318,7 +318,11 @@ fn scan_dump(c: &mut Context<'_>) -> Result<(), Error> {
 }
 
 fn load_chunk(c: &mut Context<'_>) -> Result<(), Error> {
-    c.db.filter_edit(c.args[1], FilterEdit::Load(chunk_cursor(c.args[2])?, c.args[3]))??;
+    let (cursor, chunk) = (chunk_cursor(c.args[2])?, c.args[3]);
+    if cursor == 1 && c.meter.is_on() {
+        c.meter.charge_growth(c.db.bytes_of_header(chunk).unwrap_or(0) as usize)?;
+    }
+    c.db.filter_edit(c.args[1], FilterEdit::Load(cursor, chunk))??;
     c.reply.ok();
     Ok(())
 }

@@ -333,6 +333,10 @@ fn restore(c: &mut Context<'_>) -> Result<(), Error> {
         Some(at) if at > now => Expiry::At(at),
         _ => Expiry::Clear,
     };
+    if c.meter.is_on() {
+        c.meter.charge_work(value_bytes(c.db, key)?)?;
+        c.db.charge_restore(dump, c.meter)?;
+    }
     let overwritten = c.overwritten_kind(key);
     // Remove the old value first, and restore it if the payload turns out to be invalid.
     let before = if taken { c.db.dump(key).map(|dump| (dump, c.db.expires_at(key).flatten())) } else { None };

@@ -13,7 +13,7 @@ use super::pipeline::{Pipeline, error_behind, stops_pipeline};
 use super::{CommitKind, CommitOwner, CommitResult};
 use crate::coordinator::Coordinator;
 use crate::event::{Committed, Event};
-use crate::split::Split;
+use crate::split::{Split, next_reply};
 use base::{GroupId, Time};
 use bytes::Bytes;
 use catalog::acl::permissions::Access;
@@ -286,6 +286,8 @@ impl Coordinator {
         mut queued: VecDeque<BatchedTxn>,
         result: CommitResult,
     ) {
+        let overdraft = raft.may_grant(io.env).then(|| shared_overdraft(&members, &result)).flatten();
+        let result = overdraft.map_or(result, Err);
         let is_aborted = result.as_ref().is_err_and(|error| !error.is_unknown());
         self.commits.batches.record_completion(io.env.now(), id, if is_aborted { 0 } else { members.len() });
         self.defer_frozen(io.env.now(), id, is_aborted, &mut members);
@@ -482,6 +484,26 @@ fn submit_part(io: &mut Io, raft: &mut MultiRaft, group: GroupId, waiter: Waiter
     } else {
         raft.read(io, group, waiter, Bytes::copy_from_slice(part), false);
     }
+}
+
+/// The error of a read that has exceeded an allowance which it shared with other reads. It may fit alone, so
+/// the batch counts as refused, and is divided.
+fn shared_overdraft(members: &[BatchedTxn], result: &CommitResult) -> Option<RequestError> {
+    let count_reads = |it: &BatchedTxn| it.pipeline().filter(|it| it.is_read_only()).map(Pipeline::len);
+    members.iter().map(count_reads).sum::<Option<usize>>().filter(|reads| *reads > 1)?;
+    let mut replies = result.as_ref().ok()?.as_ref()?.values().flat_map(|part| replies_in(part));
+    let reply = replies.find(|reply| RequestError::is_overdraft_reply(reply))?;
+    base::mark!("reads_overdraw_together");
+    Some(RequestError::Other(Bytes::copy_from_slice(reply)))
+}
+
+/// The replies in one shard's result.
+fn replies_in(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let (reply, after) = (!rest.is_empty()).then(|| next_reply(rest))?;
+        rest = after;
+        Some(reply)
+    })
 }
 
 /// Concatenates the members' commands into one encoded transaction per shard.

@@ -99,6 +99,9 @@ pub struct Config {
     pub reserved_copy_bytes_max: u64,
     /// Large reads take turns within this window, instead of that of the memory cap. For simulations.
     pub reply_window_bytes: Option<u64>,
+    /// Leaders grant no memory to a third of their entries, so that requests overdraw and are repeated. For
+    /// simulations.
+    pub starves_entries: bool,
     /// The cost of a round trip to another node, in bytes. A script's command on a larger value, of which its
     /// node has no replica, travels there.
     pub round_trip_bytes: u32,
@@ -309,6 +312,7 @@ impl Default for Config {
             reserved_value_bytes_max: u64::MAX,
             reserved_copy_bytes_max: u64::MAX,
             reply_window_bytes: None,
+            starves_entries: false,
             round_trip_bytes: 64 << 10,
             // A few milliseconds, or some thousand commands.
             inline_instructions_max: 1_000_000,

@@ -5,6 +5,7 @@ use super::admission::Share;
 use super::failure::Failure;
 use super::held_replies::Run;
 use super::reroute::Reroute;
+use super::shared_output::SharedOutput;
 use crate::diagnostics::traffic::Observed;
 use crate::multi::MultiState;
 use crate::swap::selection::Selection;
@@ -133,6 +134,7 @@ pub(crate) struct Client {
     /// MULTI and WATCH state.
     pub(crate) transaction: MultiState,
     pub(super) output: Vec<u8>,
+    pub(super) shared: SharedOutput,
     /// The buffer for pushes between `hold_pushes` and `release_pushes`.
     pub(super) held_pushes: Option<Vec<u8>>,
     /// A multipart reply is being assembled, and nothing is sent until it is complete.
@@ -245,6 +247,7 @@ impl Client {
             soft_since: None,
             transaction: MultiState::default(),
             output: Vec::new(),
+            shared: SharedOutput::default(),
             held_pushes: None,
             assembling: false,
             queue: VecDeque::new(),
@@ -307,12 +310,13 @@ impl Client {
             + waiting
             + self.held_bytes()
             + self.output_capacity()
+            + self.shared.piece_bytes()
             + self.backlog
     }
 
     /// Output bytes that haven't reached the socket.
     pub(crate) fn output_bytes(&self) -> usize {
-        self.output.len() + self.backlog
+        self.shared.piece_bytes() + self.output.len() + self.backlog
     }
 
     /// `output_bytes` plus the ready replies that wait in the queue.

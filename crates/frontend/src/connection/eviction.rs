@@ -1,6 +1,10 @@
 //! Client eviction (`maxmemory-clients`) and the idle timeout. While this node's clients together use more
 //! memory than the limit, the largest is disconnected. Clients with CLIENT NO-EVICT are exempt.
+//!
+//! A memory cap implies such a limit, as the last resort against input and output that couldn't be made to
+//! wait.
 
+use super::Connections;
 use crate::frontend::Frontend;
 use base::{Duration, Time};
 use catalog::memory::MemorySize;
@@ -9,8 +13,12 @@ use env::api::{ClientId, Effect, Level};
 /// The interval at which idle clients are looked for.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Large replies can fill the memory between two ticks, so the limit is also enforced after this much output.
+/// Large replies can fill the memory between two ticks, so the limit is also enforced after this much
+/// traffic.
 const UNCHECKED_BYTES_MAX: u64 = 4 << 20;
+
+/// Clients may use this much under any memory cap.
+const CAPPED_BYTES_MIN: u64 = 32 << 20;
 
 /// The timer of the search for idle clients.
 #[derive(Debug)]
@@ -25,41 +33,85 @@ impl IdleCheck {
     }
 }
 
+impl Connections {
+    /// The size of all clients' unanswered requests, and that of their unsent output.
+    pub(crate) fn request_and_output_bytes(&self) -> (u64, u64) {
+        let shared = self.shared_messages.iter().map(|message| message.len() as u64).sum();
+        self.iter().fold((0, shared), |(requests, output), client| {
+            let own_output = client.unsent_bytes().saturating_sub(client.shared.message_bytes());
+            let own_requests = client.input.len() + client.transaction.bytes() + client.reroute.bytes();
+            (requests + own_requests as u64, output + own_output as u64)
+        })
+    }
+}
+
 impl Frontend<'_> {
-    /// Like `evict_clients`, if much has been sent since.
+    /// Enforces both limits of the clients' memory, if there has been much traffic since the last time.
     #[inline]
-    pub(super) fn evict_clients_after_output(&mut self) {
+    pub(super) fn evict_clients_after_traffic(&mut self) {
         if self.connections.unchecked_bytes >= UNCHECKED_BYTES_MAX {
+            self.connections.unchecked_bytes = 0;
             self.evict_clients();
+            self.evict_clients_for_cap();
         }
     }
 
-    /// Disconnects the largest clients until the rest fit the limit. As in Redis, replicas and SYNC clients
-    /// are exempt.
+    /// Enforces `maxmemory-clients`. As in Redis, replicas and SYNC clients are exempt.
     pub(crate) fn evict_clients(&mut self) {
-        self.connections.unchecked_bytes = 0;
         let limits = self.raft.memory().limits();
         let limit = match limits.clients {
             MemorySize::Bytes(bytes) => bytes,
             MemorySize::Percent(percent) => limits.bytes / 100 * u64::from(percent),
         };
-        if limit == 0 {
-            return;
+        if limit > 0 {
+            let open = self.connections.iter().filter(|client| !client.closing && !client.no_evict);
+            let open = open.filter(|client| !self.state.sync.serves(client.id));
+            let clients = open.map(|client| (client.memory_bytes() as u64, 0, client.id)).collect();
+            self.evict_largest(clients, 0, limit, "maxmemory-clients");
         }
-        let open = self.connections.iter().filter(|client| !client.closing && !client.no_evict);
-        let open = open.filter(|client| !self.state.sync.serves(client.id));
-        let mut clients: Vec<(u64, ClientId)> =
-            open.map(|client| (client.memory_bytes() as u64, client.id)).collect();
-        let mut total: u64 = clients.iter().map(|(bytes, _)| bytes).sum();
-        clients.sort_unstable();
+    }
+
+    /// Enforces the limit that follows from a memory cap. It lies above the shares in which requests and
+    /// replies take turns, and leaves room for the largest request beside them.
+    fn evict_clients_for_cap(&mut self) {
+        let Some((share, allowance)) = self.env.config().share_bytes().zip(self.raft.allowance(self.env))
+        else {
+            return;
+        };
+        let shared_bytes = self.connections.shared_message_bytes();
+        let clients = self.connections.iter().filter(|client| !self.state.sync.serves(client.id));
+        let clients = clients.map(|it| (it.memory_bytes() as u64, it.shared.message_bytes() as u64, it.id));
+        let limit = (3 * share + 2 * allowance.work_bytes as u64).max(CAPPED_BYTES_MIN);
+        self.evict_largest(
+            clients.collect(),
+            shared_bytes,
+            limit,
+            "which is what the memory cap leaves for them",
+        );
+    }
+
+    /// Disconnects the largest clients until the rest fit the limit. Each comes with its memory, and the part
+    /// of that which belongs to the `shared_bytes` of all.
+    fn evict_largest(
+        &mut self,
+        mut clients: Vec<(u64, u64, ClientId)>,
+        shared_bytes: u64,
+        limit: u64,
+        why: &str,
+    ) {
+        let mut total =
+            shared_bytes + clients.iter().map(|(all, shared, _)| all.saturating_sub(*shared)).sum::<u64>();
+        if total > limit {
+            clients.sort_unstable();
+        }
         while total > limit
-            && let Some((bytes, id)) = clients.pop()
+            && let Some((bytes, _, id)) = clients.pop()
         {
-            total -= bytes;
+            total = total.saturating_sub(bytes);
             self.env.counters_mut().clients_evicted += 1;
             self.env.log(
                 Level::Warn,
-                format!("disconnecting a client that uses {bytes} bytes: all clients together use more than {limit} (maxmemory-clients)"),
+                format!("disconnecting a client that uses {bytes} bytes: all clients together use more than {limit} ({why})"),
             );
             self.handle_client_closed(id);
             self.env.emit(Effect::Abort { client: id });

@@ -17,6 +17,10 @@ const SUSPENDED_BYTES_MAX: usize = 1 << 20;
 /// The same for one that waits for admission, as all clients may at once.
 const WAITING_BYTES_MAX: usize = 16 << 10;
 
+const TOO_MUCH_BEHIND_BLOCKED: &[u8] =
+    b"-OOM the blocking command was ended without an effect: the node can't hold \
+    the commands that were sent behind it. Wait for its reply before you send more\r\n";
+
 impl Frontend<'_> {
     /// Admits a new connection, unless `maxclients` or protected mode rejects it.
     pub fn handle_client_connected(
@@ -54,6 +58,7 @@ impl Frontend<'_> {
     pub fn handle_client_input(&mut self, id: ClientId, bytes: Bytes) {
         let Some(connection) = self.connections.find(id) else { return };
         self.env.counters_mut().bytes_in += bytes.len() as u64;
+        self.connections.unchecked_bytes += bytes.len() as u64;
         if self.connections.is_closing {
             return;
         }
@@ -71,7 +76,7 @@ impl Frontend<'_> {
             client.input.extend_from_slice(&bytes);
             let bytes_max = if client.share.is_waiting { WAITING_BYTES_MAX } else { SUSPENDED_BYTES_MAX };
             let bytes = client.input.len();
-            if bytes > bytes_max && !self.must_read_on(id, bytes) {
+            if bytes > bytes_max && !self.read_on_if_blocked(id, bytes) {
                 self.stop_reading(connection);
             }
             self.limit_input(connection);
@@ -88,11 +93,18 @@ impl Frontend<'_> {
     }
 
     /// Whether a suspended client with this much input is blocked, and there is room for more. Its
-    /// disconnection is behind that input, and an element that it got after it would be lost.
-    fn must_read_on(&self, id: ClientId, bytes: usize) -> bool {
-        self.state.blocked.is_blocked(id)
-            && bytes <= self.raft.memory().limits().query_bytes
-            && self.has_room_when_blocked(bytes)
+    /// disconnection is behind that input, and an element that it got after it would be lost. So a blocked
+    /// client that can't be read any further gets an error instead of an element.
+    fn read_on_if_blocked(&mut self, id: ClientId, bytes: usize) -> bool {
+        if !self.state.blocked.is_blocked(id) {
+            return false;
+        }
+        let has_room = bytes <= self.raft.memory().limits().query_bytes && self.has_room_when_blocked(bytes);
+        if !has_room {
+            base::mark!("blocked_client_has_too_much_input");
+            self.unblock_client(id, Some(Bytes::from_static(TOO_MUCH_BEHIND_BLOCKED)));
+        }
+        has_room
     }
 
     fn parse_input(&mut self, connection: ConnectionId) {
@@ -153,6 +165,7 @@ impl Frontend<'_> {
                     }
                     self.charge(connection, &mut turn, &args, consumed);
                     drop(args);
+                    self.evict_clients_after_traffic();
                     at += consumed;
                     let config = self.env.config();
                     let Some(client) = self.connections.get(connection) else { return data.len() };
@@ -185,7 +198,13 @@ impl Frontend<'_> {
                         .into_iter()
                         .for_each(|client| client.consume_failure(consumed));
                 }
-                Ok(Progress::Incomplete { .. }) => break,
+                Ok(Progress::Incomplete { needed }) => {
+                    if !(reader.is_mid_command()
+                        && self.refuse_if_oversized(connection, &mut reader, &data[at..], needed))
+                    {
+                        break;
+                    }
+                }
                 Err(error) => {
                     self.reject_malformed_input(connection, error);
                     at = data.len();
@@ -232,7 +251,7 @@ impl Frontend<'_> {
 
     /// Resumes parsing for the suspended and throttled clients that can continue.
     pub fn resume_clients(&mut self) {
-        self.evict_clients_after_output();
+        self.evict_clients_after_traffic();
         for connection in self.connections.take_resumable() {
             self.resume_client(connection);
         }

@@ -9,8 +9,10 @@ use env::api::{Effect, OutputLimits};
 const OUTPUT_REUSE_BYTES_MAX: usize = 64 << 10;
 
 impl Connections {
-    /// Schedules the clients that are over their soft limit for another check.
+    /// Schedules the clients that are over their soft limit for another check, and frees the shared messages
+    /// that were sent.
     pub(crate) fn tick_output(&mut self) {
+        self.shared_message_bytes();
         for connection in std::mem::take(&mut self.over_soft) {
             self.touch(connection);
         }
@@ -47,15 +49,19 @@ impl Connections {
             let overfull = soft_expired || (limit.hard_bytes > 0 && unsent > limit.hard_bytes);
             if overfull {
                 // The connection is about to close, so free its unread output.
-                client.output = Vec::new();
+                (client.output, client.shared) = Default::default();
             }
-            if !client.output.is_empty() {
-                sent += client.output.len() as u64;
+            let length = client.shared.piece_bytes() + client.output.len();
+            if length > 0 {
+                sent += length as u64;
                 let before = if client.backlog > 0 { client.oversized_bytes } else { 0 };
-                let length = client.output.len();
                 client.oversized_bytes = if length > output_bytes_max { length.max(before) } else { before };
-                let bytes = take_output(&mut client.output);
-                out.push(Effect::Send { client: client.id, bytes });
+                for bytes in client.shared.take_pieces(client.output.len()) {
+                    out.push(Effect::Send { client: client.id, bytes });
+                }
+                if !client.output.is_empty() {
+                    out.push(Effect::Send { client: client.id, bytes: take_output(&mut client.output) });
+                }
                 if client.throttled {
                     self.resumable.push(connection);
                 }
@@ -78,7 +84,7 @@ impl Connections {
 
 /// Takes the output for the driver. Small output is copied, so that the buffer keeps its capacity for reuse.
 /// Large output is moved.
-fn take_output(output: &mut Vec<u8>) -> Bytes {
+pub(super) fn take_output(output: &mut Vec<u8>) -> Bytes {
     if output.len() < OUTPUT_REUSE_BYTES_MAX {
         let bytes = Bytes::copy_from_slice(output);
         output.clear();

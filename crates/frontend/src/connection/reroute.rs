@@ -14,6 +14,7 @@ use crate::multi::KeptTransaction;
 use crate::swap::selection::Selection;
 use base::compact::{put_slice, slice};
 use base::{DatabaseId, DatabaseIndex, Duration, MappingEpoch, Time};
+use bytes::Bytes;
 use command::{Flags, Scope, Spec, id};
 use env::request::{ConnectionId, ReplyTicket};
 use shard::errors::RequestError;
@@ -26,6 +27,11 @@ const COMMAND_BYTES_MAX: usize = 16 << 20;
 
 /// A larger buffer is freed once all commands are answered.
 const IDLE_BYTES_MAX: usize = 8 << 10;
+
+/// The reply to a command that can't wait for the memory that others use.
+const MEMORY_IN_USE: &[u8] =
+    b"-OOM not executed: other requests are using the memory that the node's memory cap \
+    leaves for it. Retry, send fewer large requests at once, or raise the cap\r\n";
 
 /// A connection's state for routing commands again.
 #[derive(Debug, Default)]
@@ -167,25 +173,32 @@ impl Client {
         is_taken
     }
 
-    /// Has a command that a shard had no memory for dispatched again. Returns false if a later command may
-    /// have taken effect, or the command has waited for longer than `patience`.
+    /// Has a command that a shard had no memory for dispatched again. The error is its reply instead, if it
+    /// can't be repeated or has waited for longer than `timeout`.
     #[cold]
-    pub(super) fn await_memory(&mut self, ticket: ReplyTicket, now: Time, patience: Duration) -> bool {
+    pub(super) fn await_memory(
+        &mut self,
+        ticket: ReplyTicket,
+        now: Time,
+        timeout: Duration,
+    ) -> Result<(), Bytes> {
         let sequence = ticket.sequence();
-        let is_pending =
-            matches!(self.queue.get((sequence - self.first) as usize), Some(QueuedReply::Pending { .. }));
-        // The later commands of a pipeline get the same rejection.
+        let entry = self.queue.get((sequence - self.first) as usize);
+        // The later commands of a pipeline get the same rejection. Any others may have taken effect.
         let is_last = sequence + 1 == self.next_sequence() || self.batch() == Some(Batch::Pipeline);
+        if !(matches!(entry, Some(QueuedReply::Pending { .. })) && is_last && self.reroute.is_kept(sequence))
+        {
+            return Err(Bytes::from_static(MEMORY_IN_USE));
+        }
         // The timeout begins anew if an earlier command has been served, or waits too.
         let is_first = self.reroute.kept.first().is_some_and(|first| first.sequence == sequence);
         let since = if is_first { ticket.since() } else { now };
-        let is_repeated =
-            is_pending && is_last && self.reroute.is_kept(sequence) && now.since(since) < patience;
-        if is_repeated {
-            base::mark!("command_repeated_for_memory");
-            self.repeat_within_timeout(&[sequence], since);
+        if now.since(since) >= timeout || self.failure.is_some() {
+            return Err(RequestError::MemoryBusy.to_resp());
         }
-        is_repeated
+        base::mark!("command_repeated_for_memory");
+        self.repeat_within_timeout(&[sequence], since);
+        Ok(())
     }
 
     /// Has a pending command that is kept dispatched again, instead of taking its reply.

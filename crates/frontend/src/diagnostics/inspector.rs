@@ -24,6 +24,7 @@ use status::model::{DatabaseStatus, GroupStatus, LocalReplica, NodeStatus, Repli
 use std::collections::BTreeMap;
 
 pub(crate) mod readiness;
+mod shares;
 
 /// Totals over this node's replicas at their last reset, which are subtracted when they are reported.
 #[derive(Debug, Default)]
@@ -77,6 +78,7 @@ impl<'a> Inspector<'a> {
             memory: *self.raft.memory().limits(),
             value_cache: self.raft.value_stats(self.env),
             memory_limit_bytes: self.raft.memory_limit(self.env),
+            memory_shares: self.memory_shares().unwrap_or_default(),
             scripts: self.coordinator.script_stats(self.raft),
             system: self.env.system_stats().clone(),
             log_bytes: self.raft.disk().log_bytes,

@@ -1,12 +1,18 @@
 //! Hands messages to the other nodes, and to this node's subscribers.
 
 use super::{Event, PubSub};
+use crate::connection::Client;
 use base::NodeId;
+use bytes::Bytes;
 use command::families::sentinel::is_sentinel_channel;
 use env::api::ClientId;
 use env::wire::PeerMessage;
 use env::wire::broadcast::{BroadcastRequest, BroadcastResponse, BroadcastSerial};
-use resp::Writer;
+use resp::{Protocol, Writer};
+use std::collections::BTreeMap;
+
+/// A shorter message is copied for each subscriber, which costs less than a buffer of its own.
+const SHARED_BYTES_MIN: usize = 2 << 10;
 
 /// Whether a request belongs to its sender's stream, unlike a query.
 pub(crate) fn is_message(request: &BroadcastRequest) -> bool {
@@ -67,8 +73,12 @@ impl PubSub<'_> {
         });
         let recipients = self.subscriptions.recipients(*sharded, channel);
         let kind = if *sharded { "smessage" } else { "message" };
-        for (client, pattern) in &recipients {
-            self.push_to_subscriber(*client, kind, pattern.as_deref(), channel, message);
+        if recipients.len() > 1 && message.len() >= SHARED_BYTES_MIN {
+            self.push_shared(&recipients, kind, channel, message);
+        } else {
+            for (client, pattern) in &recipients {
+                self.push_to_subscriber(*client, kind, pattern.as_deref(), channel, message);
+            }
         }
         BroadcastResponse { names: Vec::new(), counts: vec![recipients.len() as u64] }
     }
@@ -95,20 +105,56 @@ impl PubSub<'_> {
         let Some(client) = self.connections.get(connection) else { return };
         let protocol = client.protocol();
         self.connections.push_after_tracked(connection, |out| {
-            let mut writer = Writer::new(out, protocol);
-            match pattern {
-                Some(pattern) => {
-                    writer.push(4);
-                    writer.text("pmessage");
-                    writer.bulk(pattern);
-                }
-                None => {
-                    writer.push(3);
-                    writer.text(kind);
-                }
-            }
-            writer.bulk(channel);
-            writer.bulk(message);
+            write_message(&mut Writer::new(out, protocol), kind, pattern, channel, message)
         });
     }
+
+    /// Encodes a message once for each pattern and protocol, and gives that buffer to all who need it.
+    fn push_shared(
+        &mut self,
+        recipients: &[(ClientId, Option<Bytes>)],
+        kind: &str,
+        channel: &[u8],
+        message: &[u8],
+    ) {
+        let mut encodings = BTreeMap::new();
+        for (id, pattern) in recipients {
+            let Some(connection) = self.connections.find(*id) else { continue };
+            let Some(protocol) = self.connections.at(connection).map(Client::protocol) else { continue };
+            let shared = encodings.entry((pattern, protocol == Protocol::Resp3)).or_insert_with(|| {
+                let mut out = Vec::with_capacity(message.len() + channel.len() + 64);
+                write_message(
+                    &mut Writer::new(&mut out, protocol),
+                    kind,
+                    pattern.as_deref(),
+                    channel,
+                    message,
+                );
+                self.connections.share_message(out)
+            });
+            self.connections.push_shared(connection, shared);
+        }
+    }
+}
+
+fn write_message(
+    writer: &mut Writer<'_>,
+    kind: &str,
+    pattern: Option<&[u8]>,
+    channel: &[u8],
+    message: &[u8],
+) {
+    match pattern {
+        Some(pattern) => {
+            writer.push(4);
+            writer.text("pmessage");
+            writer.bulk(pattern);
+        }
+        None => {
+            writer.push(3);
+            writer.text(kind);
+        }
+    }
+    writer.bulk(channel);
+    writer.bulk(message);
 }

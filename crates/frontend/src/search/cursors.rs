@@ -10,6 +10,7 @@ use bytes::Bytes;
 use command::args::is;
 use env::Env;
 use env::request::ConnectionId;
+use multiraft::MultiRaft;
 use resp::{Protocol, Writer};
 use search::Definition;
 use search::cursor::{CursorOptions, Pages};
@@ -48,6 +49,11 @@ impl Cursors {
         self.0.values().filter(|it| index.is_none_or(|index| it.is_of(index))).count() as u64
     }
 
+    /// The memory that they take.
+    pub(super) fn bytes(&self) -> u64 {
+        self.0.values().map(|it| it.bytes as u64).sum()
+    }
+
     /// Drops those that were idle for too long, or whose index is gone.
     pub(super) fn expire(&mut self, now: Time, is_defined: impl Fn(DatabaseId, &[u8]) -> bool) {
         self.0.retain(|_, it| {
@@ -59,6 +65,7 @@ impl Cursors {
     pub(super) fn open(
         &mut self,
         env: &mut Env,
+        raft: &mut MultiRaft,
         search: &Prepared,
         protocol: Protocol,
         output: Bytes,
@@ -67,7 +74,15 @@ impl Cursors {
         let Some((options, pages)) = options.and_then(|it| Some((it, Pages::of(&output)?))) else {
             return output;
         };
-        let bytes = output.len() + self.0.values().map(|it| it.bytes).sum::<usize>();
+        let bytes = output.len() + self.bytes() as usize;
+        let free_bytes = raft.health_of(env, env.me()).memory_free.unwrap_or(u64::MAX);
+        if pages.outlast(options.count) && output.len() as u64 > free_bytes {
+            return error_reply(format_args!(
+                "OOM the cursor needs {} bytes, and the node's memory cap leaves {free_bytes} for it. Read other \
+                 cursors to their end, send FT.CURSOR DEL, delete keys, or raise the cap",
+                output.len()
+            ));
+        }
         if pages.outlast(options.count) && (self.0.len() >= CURSORS_MAX || bytes > RESULTS_BYTES_MAX) {
             return error_reply(format_args!(
                 "ERR a node keeps at most {CURSORS_MAX} cursors (search-cursors-max) with {RESULTS_BYTES_MAX} bytes \
@@ -83,7 +98,9 @@ impl Cursors {
             bytes: output.len(),
             read_at: env.now(),
         };
-        self.read(1 + env.rng().below(ID_MAX), cursor, protocol).into()
+        let page = self.read(1 + env.rng().below(ID_MAX), cursor, protocol);
+        raft.set_retained_bytes(self.bytes());
+        page.into()
     }
 
     /// Returns the next page, and keeps the cursor unless that is its last.

@@ -103,6 +103,7 @@ impl Frontend<'_> {
         self.state.searches.cursors.expire(self.env.now(), |database, name| {
             self.raft.catalog().is_none_or(|it| it.indexes().find(database, name).is_some())
         });
+        self.raft.set_retained_bytes(self.state.searches.cursors.bytes());
         for id in Vec::from_iter(self.state.searches.active.keys().copied()) {
             self.with_searcher(|it| it.tick(id));
         }
@@ -130,9 +131,13 @@ impl Frontend<'_> {
         let (ticket, Prepared { spec, index, token, args, definition, .. }) =
             (search.ticket, &search.prepared);
         let reply = match action {
-            Action::Reply(output) => {
-                self.state.searches.cursors.open(self.env, &search.prepared, search.protocol, output)
-            }
+            Action::Reply(output) => self.state.searches.cursors.open(
+                self.env,
+                self.raft,
+                &search.prepared,
+                search.protocol,
+                output,
+            ),
             Action::DropIndex => {
                 return self.drop_after_deletion(ticket, IndexChange::Drop(definition.id), None);
             }

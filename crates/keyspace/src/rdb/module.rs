@@ -49,6 +49,20 @@ pub(super) fn read(from: &mut &[u8]) -> Result<Value, BadValue> {
     expect(END, from).map(|()| value)
 }
 
+/// Passes over a value of any module. `take_string` must take each of its strings from the front.
+pub(super) fn walk(from: &mut &[u8], mut take_string: impl FnMut(&mut &[u8]) -> Option<()>) -> Option<()> {
+    read_number(from).ok()?;
+    loop {
+        match read_number(from).ok()? {
+            SIGNED | UNSIGNED => _ = read_number(from).ok()?,
+            FLOAT => _ = take(from, 4).ok()?,
+            DOUBLE => _ = take(from, 8).ok()?,
+            STRING => take_string(from)?,
+            kind => return (kind == END).then_some(()),
+        }
+    }
+}
+
 fn read_document(version: u64, from: &mut &[u8]) -> Result<Json, BadValue> {
     let document = match version {
         JSON_INDEXED | JSON_TEXT => json::parse(&read_bytes(from)?),

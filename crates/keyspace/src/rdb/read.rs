@@ -163,7 +163,7 @@ fn list_of_nodes(from: &mut &[u8], newer: bool) -> Result<Value, BadValue> {
     list(elements)
 }
 
-fn text_score(from: &mut &[u8]) -> Result<f64, BadValue> {
+pub(super) fn text_score(from: &mut &[u8]) -> Result<f64, BadValue> {
     match take_byte(from)? {
         255 => Ok(f64::NEG_INFINITY),
         254 => Ok(f64::INFINITY),

@@ -100,6 +100,12 @@ pub fn read_string<'a>(from: &mut &'a [u8]) -> Result<Cow<'a, [u8]>, BadValue> {
     }
 }
 
+/// The length of the string at the front, if it is compressed.
+pub fn compressed_length(from: &[u8]) -> Option<usize> {
+    let mut from = from.strip_prefix(&[ENCODED | 3])?;
+    read_length(&mut from).and_then(|_| read_length(&mut from)).ok()
+}
+
 /// Takes a string from the front, as a `Vec`.
 pub fn read_owned(from: &mut &[u8]) -> Result<Vec<u8>, BadValue> {
     read_string(from).map(Cow::into_owned)

@@ -205,6 +205,10 @@ impl Filters for View<'_> {
         Ok(self.typed::<FilterValue>(key)?.map(|filter| filter as &dyn Filter))
     }
 
+    fn bytes_of_header(&self, header: &[u8]) -> Option<u64> {
+        filter::read_header(header).ok().map(|info| info.bytes())
+    }
+
     fn filter_edit(
         &mut self,
         key: &[u8],

@@ -152,6 +152,13 @@ impl MultiRaft {
             reads,
             attached,
         };
+        self.follow_view(env);
+        self.update_timing(env, timing);
+        Some(ViewChange { new_shards, databases_changed: swapped })
+    }
+
+    /// Updates the state that is derived from a new view.
+    fn follow_view(&mut self, env: &mut Env) {
         let has_local_data = self.view.databases.iter().flatten().any(|it| !is_consistent(*it));
         self.shared.turns.groups = self.view.shards.len() + usize::from(has_local_data);
         self.ensure_local_group(env);
@@ -159,8 +166,6 @@ impl MultiRaft {
         self.refresh_silence(env);
         self.refresh_budgets(env);
         self.measure_memory(env);
-        self.update_timing(env, timing);
-        Some(ViewChange { new_shards, databases_changed: swapped })
     }
 
     /// Adopts the cluster's `lease-reads`, and warns once if this node's own option asked for leases in vain.

@@ -35,7 +35,8 @@ impl MultiRaft {
     /// The indexes that a group's local replica is rebuilding.
     pub fn rebuilding_indexes(&self, group: GroupId) -> Vec<u64> {
         let mut ids = self.replica(group).map_or(Vec::new(), |replica| self.incomplete_indexes(replica));
-        ids.retain(|id| self.shared.established_indexes.includes(*id));
+        // A node without memory for its indexes must still serve, so that one can be dropped.
+        ids.retain(|id| !self.indexing.is_paused && self.shared.established_indexes.includes(*id));
         ids
     }
 

@@ -4,15 +4,15 @@
 //! that must store it has no capacity; deletions are always admitted, so that space can be freed. Nothing
 //! here evicts, and `maxmemory` is enforced separately.
 
-use base::meter::Allowance;
-use shard::state_machine::ReadInput;
-
 use super::OVERSHOOT_BYTES_MAX;
+use super::quotas::CAPPED_PERCENT;
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
 use crate::shared::{Context, Shared};
+use base::meter::Allowance;
 use base::{DatabaseId, Duration, NodeId, Time, UnixMillis};
 use bytes::Bytes;
+use catalog::Feature;
 use catalog::state::databases::is_available;
 use env::Env;
 use env::api::Level;
@@ -20,6 +20,7 @@ use env::peer::{Health, database_warning, refusal_warning};
 use keyspace::cold::STRING_BYTES_MAX;
 use shard::errors::RequestError;
 use shard::op::Op;
+use shard::state_machine::ReadInput;
 
 /// Interval between two attempts to refill the disk reserve.
 const RECLAIM_INTERVAL: Duration = Duration::from_millis(500);
@@ -115,6 +116,30 @@ impl MultiRaft {
         self.shared.allowance(env)
     }
 
+    /// The least memory that one request may use on this node or a connected one. A write may have to pass
+    /// through any of them.
+    pub fn least_allowance(&self, env: &Env) -> Option<Allowance> {
+        self.shared.least_allowance(env, 0, |_| true)
+    }
+
+    /// The bytes that count as data under a memory cap, and their limit.
+    pub fn data_share(&self, env: &Env) -> (u64, u64) {
+        (self.shared.capped_bytes(env), self.memory_limit(env).unwrap_or(self.shared.memory.limits.bytes))
+    }
+
+    /// Sets the bytes that the layers above keep between requests. They count as data under a memory cap.
+    pub fn set_retained_bytes(&mut self, bytes: u64) {
+        self.shared.memory.retained_bytes = bytes;
+    }
+
+    /// Follows the data that a `maxmemory` above the cap's limit has let in before an upgrade. The limit
+    /// starts from there and only falls with the data, so that an upgrade evicts nothing.
+    pub fn track_inherited_data(&mut self, env: &Env, is_starting: bool) {
+        let (bytes, memory) = (self.shared.capped_bytes(env), &mut self.shared.memory);
+        let is_settled = !is_starting && env.supports(Feature::Grants);
+        memory.inherited_bytes = if is_settled { memory.inherited_bytes.min(bytes) } else { bytes };
+    }
+
     /// The bytes that transactions can copy beside this engine's data, if its memory is capped.
     pub fn copy_room_bytes(&self, env: &Env) -> Option<u64> {
         env.config().copy_room_bytes(self.shared.capped_bytes(env))
@@ -131,7 +156,27 @@ impl MultiRaft {
 impl Shared {
     #[inline]
     pub(crate) fn allowance(&self, env: &Env) -> Option<Allowance> {
-        env.config().allowance(|| self.capped_bytes(env))
+        self.allowance_beside(env, 0)
+    }
+
+    /// The allowance that is left if `more_bytes` of data are added.
+    #[inline]
+    fn allowance_beside(&self, env: &Env, more_bytes: u64) -> Option<Allowance> {
+        env.config()
+            .allowance(|| self.capped_bytes(env) + self.memory.resident.unexplained_bytes() + more_bytes)
+    }
+
+    /// The least of this node's allowance beside `more_bytes` of data, and those of some connected peers.
+    pub(super) fn least_allowance(
+        &self,
+        env: &Env,
+        more_bytes: u64,
+        is_concerned: impl Fn(NodeId) -> bool,
+    ) -> Option<Allowance> {
+        let peers = env.peers().iter().filter(|(node, _)| is_concerned(**node) && env.is_connected(**node));
+        let all =
+            peers.filter_map(|(_, peer)| peer.allowance()).chain(self.allowance_beside(env, more_bytes));
+        all.reduce(|one, other| one.zip(other, usize::min))
     }
 
     /// The inputs of a read that this node executes at the shard's `time`.
@@ -140,21 +185,31 @@ impl Shared {
         ReadInput { time, seed: env.rng().next_u64(), allowance: self.allowance(env) }
     }
 
-    /// The bytes of data that this node may hold under its process's memory cap. An operator's `maxmemory`
-    /// below the cap replaces it.
+    /// The bytes of data that this node may hold under its process's memory cap. A `maxmemory` that fits
+    /// under the cap replaces this limit, and a higher one raises it as far as possible.
     pub(crate) fn memory_limit(&self, env: &Env) -> Option<u64> {
-        let cap = env.config().memory_cap_bytes?;
-        let is_replaced = (1..cap).contains(&self.memory.limits.bytes);
-        env.config().data_bytes_max().filter(|_| !is_replaced)
+        let (config, maxmemory) = (env.config(), self.memory.limits.bytes);
+        if maxmemory == 0 || maxmemory >= config.memory_cap_bytes? {
+            return config.data_bytes_max();
+        }
+        // Eviction begins below the limit.
+        let percent = if self.memory.limits.policy.strategy.is_some() { CAPPED_PERCENT - 1 } else { 100 };
+        let limit = config.raised_data_bytes_max()?.max(self.memory.inherited_bytes / percent * 100);
+        (maxmemory > limit && env.supports(Feature::Grants)).then_some(limit)
+    }
+
+    /// The bytes of data that this node can still take, if its memory is capped.
+    fn free_bytes(&self, env: &Env) -> Option<u64> {
+        let beside_resident = env.config().resident_bytes_max()?.saturating_sub(self.memory.resident.bytes);
+        let below_limit = self.memory_limit(env).map(|limit| limit.saturating_sub(self.capped_bytes(env)));
+        Some(beside_resident.min(below_limit.unwrap_or(u64::MAX)))
     }
 
     /// The health of this node or a peer. A peer without a link counts as healthy: a dead node must not block
     /// writes.
     pub(crate) fn health_of(&self, env: &Env, node: NodeId) -> Health {
         if node == env.me() {
-            let memory_free =
-                self.memory_limit(env).map(|limit| limit.saturating_sub(self.capped_bytes(env)));
-            return Health { disk_full: env.disk().lacks_space(), memory_free };
+            return Health { disk_full: env.disk().lacks_space(), memory_free: self.free_bytes(env) };
         }
         env.peers()
             .get(&node)
@@ -213,6 +268,6 @@ impl Replica {
 pub(crate) fn memory_limit_error(node: NodeId) -> RequestError {
     RequestError::Other(Bytes::from(format!(
         "-OOM command not allowed: node {node} would exceed its memory limit, which follows from the memory cap of its \
-         process. Delete keys, raise the cap, or set 'maxmemory'\r\n"
+         process. Delete keys, raise the cap, or set 'maxmemory' and an eviction policy\r\n"
     )))
 }

@@ -1,4 +1,4 @@
-//! The memory that a leader grants to an entry (`docs/decisions/0060-memory.md`). Every replica enforces the
+//! The memory that a leader grants to an entry (`docs/decisions/0064-memory.md`). Every replica enforces the
 //! logged [`Grant`], so the leader takes the room of the replica that has the least.
 //!
 //! A node's replicas share its room, but their leaders can't see each other's entries. So the nodes that may
@@ -10,11 +10,14 @@ use crate::groups::MultiRaft;
 use crate::replica::Replica;
 use crate::shared::{Context, Shared};
 use base::meter::Allowance;
-use base::{Duration, GroupId, Index, NodeId, Time};
+use base::{Duration, GroupId, Index, Time};
 use catalog::Feature;
 use env::Env;
 use shard::spending::Grant;
 use std::collections::VecDeque;
+
+/// The work that every operation gets.
+const WORK_BYTES_MIN: u32 = 4 << 10;
 
 /// The shards without the turn share one part in this many of the room.
 const SMALL_PART: usize = 4;
@@ -34,6 +37,9 @@ pub(crate) struct Turns {
     holder: Option<(GroupId, Index, Time)>,
     /// The shards that wait, each with the time of its last overdraft.
     waiting: VecDeque<(GroupId, Time)>,
+    /// The shard that has left the line last. While nobody waits, only it gets the turn for a while, since
+    /// its request may come again in smaller pieces.
+    served: Option<(GroupId, Time)>,
 }
 
 impl Turns {
@@ -42,9 +48,10 @@ impl Turns {
         self.holder.take_if(|(.., since)| now.since(*since) >= TURN_TIMEOUT);
         self.waiting.retain(|(_, since)| now.since(*since) < PLACE_TIMEOUT);
         let is_free = self.holder.is_none_or(|(holder, ..)| holder == group);
-        let is_next = self.waiting.front().is_none_or(|(first, _)| *first == group);
+        self.served.take_if(|(_, since)| now.since(*since) >= PLACE_TIMEOUT);
+        let is_next = self.waiting.front().or(self.served.as_ref()).is_none_or(|(first, _)| *first == group);
         if is_free && is_next {
-            self.waiting.pop_front();
+            self.served = self.waiting.pop_front().or(self.served);
             self.holder = Some((group, index, now));
         }
         is_free && is_next
@@ -77,7 +84,9 @@ impl Shared {
     /// Whether the entries of some group may get grants.
     #[inline]
     pub(crate) fn may_grant(&self, env: &Env) -> bool {
-        (env.config().memory_cap_bytes.is_some() || env.has_constrained_peer())
+        (env.config().memory_cap_bytes.is_some()
+            || env.has_constrained_peer()
+            || env.config().starves_entries)
             && env.supports(Feature::Grants)
     }
 }
@@ -85,37 +94,34 @@ impl Shared {
 impl Replica {
     /// The grant for the entry that is about to be proposed, if a connected replica has a memory cap.
     pub(crate) fn grant(&self, cx: &mut Context) -> Option<Grant> {
-        let least = self.least_allowance(cx)?;
         let (groups, since) = (cx.shared.turns.groups.max(1), self.machine.applied());
-        let leaders = groups.min(cx.env.peers().len() + 1);
-        let room = Allowance { growth_bytes: least.growth_bytes / leaders, ..least };
-        if groups == 1 {
-            return Some(Grant { since, room, limit: room });
+        if cx.env.config().starves_entries {
+            let limit = Allowance { growth_bytes: usize::MAX, work_bytes: usize::MAX };
+            // A command that went straight into a sole replica's log may have others behind it.
+            let is_starved = self.raft.progress().count() > 1 && cx.env.rng().chance(1, 3);
+            let room = if is_starved { Allowance::default() } else { limit };
+            return Some(Grant { since, room, limit, work_bytes_min: 0 });
         }
-        let part = |part_of: &dyn Fn(usize) -> usize| room.zip(room, |bytes, _| part_of(bytes));
-        let limit = part(&|bytes| bytes - bytes / SMALL_PART);
-        let has_turn = cx.shared.turns.take(self.group, self.raft.last_index().next(), cx.env.now());
-        Some(Grant {
-            since,
-            room: if has_turn { limit } else { part(&|bytes| bytes / SMALL_PART / groups) },
-            limit,
-        })
+        let least = self.least_allowance(cx)?;
+        let leaders = groups.min(cx.env.peers().len() + 1);
+        let all = Allowance { growth_bytes: least.growth_bytes / leaders, ..least };
+        let (room, limit) = if groups == 1 {
+            (all, all)
+        } else {
+            let small = all.zip(all, |bytes, _| bytes / SMALL_PART);
+            let large = all.zip(small, usize::saturating_sub);
+            let has_turn = cx.shared.turns.take(self.group, self.raft.last_index().next(), cx.env.now());
+            (if has_turn { large } else { small.zip(small, |bytes, _| bytes / groups) }, large)
+        };
+        Some(Grant { since, room, limit, work_bytes_min: WORK_BYTES_MIN })
     }
 
     /// The least memory that one request may use on any connected replica.
     fn least_allowance(&self, cx: &Context) -> Option<Allowance> {
         // The node's total may not have the entries that this replica has just applied.
         let uncounted = self.machine.data_bytes().saturating_sub(cx.shared.memory.counted[0].of(self.group));
-        let own = cx
-            .env
-            .config()
-            .allowance(|| cx.shared.capped_bytes(cx.env) + cx.shared.memory.pending_growth + uncounted);
         // Every node stores the available databases of the local group.
-        let stores = |node: NodeId| self.id().is_local() || self.raft.membership().on_node(node).is_some();
-        let peers = cx.env.peers().iter().filter(|(node, _)| stores(**node) && cx.env.is_connected(**node));
-        peers
-            .filter_map(|(_, peer)| peer.allowance())
-            .chain(own)
-            .reduce(|one, other| one.zip(other, usize::min))
+        let stores = |node| self.id().is_local() || self.raft.membership().on_node(node).is_some();
+        cx.shared.least_allowance(cx.env, cx.shared.memory.pending_growth + uncounted, stores)
     }
 }

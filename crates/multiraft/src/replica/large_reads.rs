@@ -4,7 +4,7 @@ use super::Replica;
 use crate::groups::MultiRaft;
 use crate::shared::Context;
 use base::database::Database;
-use command::{Flags, Spec, id, work};
+use command::{Spec, id, work};
 use env::Env;
 use env::request::Waiter;
 use env::wire::{ForwardOp, ForwardRequest};
@@ -82,7 +82,7 @@ impl MultiRaft {
 /// Whether a command's reply may be as large as the values that it names.
 #[inline]
 pub fn returns_values(spec: &Spec) -> bool {
-    returns_whole_values(spec) || spec.is_readonly() && !spec.flags.has(Flags::FAST)
+    returns_whole_values(spec) || spec.is_readonly() && !command::is_bounded(spec, &[])
 }
 
 #[inline]

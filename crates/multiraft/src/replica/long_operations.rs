@@ -132,7 +132,8 @@ pub(super) fn answer_search(
         return Some(Outcome::Rejected(RequestError::UnknownReply));
     };
     let needs_count = matches!(question.subject, Subject::Status(_))
-        && cx.shared.established_indexes.includes(question.index);
+        && cx.shared.established_indexes.includes(question.index)
+        && !cx.shared.lacks_index_memory(cx.env);
     let answer = match machine.answer_search(question, time) {
         // Programs name new keys by the number of documents, so it must not fall.
         Ok(Answer::Status(status)) if needs_count && status.is_listing() => Answer::Retry.to_bytes(),

@@ -16,9 +16,11 @@ use std::collections::BTreeSet;
 const INDEX_MARGIN: u64 = 4;
 
 impl Shared {
-    /// Whether no more values may be loaded for indexes.
-    pub(super) fn lacks_index_memory(&self, env: &Env) -> bool {
-        self.memory_limit(env).is_some_and(|limit| self.capped_bytes(env) > limit + limit / INDEX_MARGIN)
+    /// Whether indexes must not grow, and no more values may be loaded for them.
+    pub(crate) fn lacks_index_memory(&self, env: &Env) -> bool {
+        let limit = self.memory_limit(env).map(|limit| limit + limit / INDEX_MARGIN);
+        let limit = limit.into_iter().chain(env.config().data_and_work_bytes()).min();
+        limit.is_some_and(|limit| self.capped_bytes(env) > limit)
     }
 }
 

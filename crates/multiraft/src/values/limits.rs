@@ -70,6 +70,7 @@ impl Shared {
         let cached =
             env.config().value_cache.map_or(0, |it| it.bytes.saturating_add(self.values.unspillable_bytes()));
         self.fixed_bytes().saturating_sub(self.memory.split_off.sum()).saturating_add(cached)
+            + self.memory.retained_bytes
     }
 }
 

@@ -3,8 +3,8 @@
 
 use crate::common::{Connection, World};
 use base::{Duration, NodeId};
+use node::Input;
 use node::api::SystemStats;
-use node::{Config, Input};
 
 const OK: &str = "+OK\r\n";
 
@@ -24,9 +24,7 @@ fn shrink_disk(world: &mut World, node: u32, reserve_bytes: u64) {
 }
 
 fn cap_memory(world: &mut World, node: u32) {
-    let config = &mut world.member(node).config;
-    *config = Config { memory_cap_bytes: Some(2 << 20), ..config.clone() };
-    restart(world, node);
+    world.restart_with_cap(node, 2 << 20);
 }
 
 fn set(world: &mut World, client: Connection, key: &str) -> String {
@@ -174,15 +172,12 @@ fn single_command_exceeding_the_memory_cap_is_rejected() {
 }
 
 #[test]
-fn a_maxmemory_below_the_cap_replaces_the_derived_limit() {
+fn a_maxmemory_below_the_cap_raises_the_derived_limit_by_a_fifth_at_most() {
     let mut world = World::single();
     cap_memory(&mut world, 1);
     let client = world.connect(1);
     let (derived, _) = fill(&mut world, client);
     assert_eq!(world.call(client, "CONFIG SET maxmemory 900kb"), OK);
-    let (chosen, error) = fill(&mut world, client);
-    assert!(
-        chosen > derived * 2 && error.contains("used memory > 'maxmemory'"),
-        "{chosen}, {derived}: {error}"
-    );
+    let (raised, error) = fill(&mut world, client);
+    assert!(raised * 100 / derived == 120 && error.contains("memory cap"), "{raised}, {derived}: {error}");
 }

@@ -5,14 +5,16 @@ use crate::allocations::peak_bytes;
 use base::database::{Database, EventClasses};
 use base::meter::{Account, Allowance, Meter};
 use base::{DatabaseId, UnixMillis};
-use cases::{CASES, KNOWN_FAILURES, SETUP};
+use cases::{CASES, SETUP};
 use command::{Context, Error, Spec};
 use keyspace::Keyspace;
 use resp::{Protocol, Writer};
 use std::collections::{BTreeMap, BTreeSet};
 
 mod cases;
+mod clients;
 mod requests;
+mod writes;
 
 const DATABASE: DatabaseId = DatabaseId(1);
 const NOW: UnixMillis = UnixMillis(1_700_000_000_000);
@@ -36,6 +38,10 @@ struct Outcome {
 
 fn spec_of(args: &Args) -> &'static Spec {
     command::resolve(&shard::op::args_of(args)).expect("the command exists")
+}
+
+fn is_bounded(args: &Args) -> bool {
+    command::is_bounded(spec_of(args), &shard::op::args_of(args))
 }
 
 fn run(keyspace: &mut Keyspace, args: &Args, allowance: Option<Allowance>) -> Outcome {
@@ -118,6 +124,12 @@ fn check(line: &str, values: &mut BTreeMap<&str, Vec<Vec<u8>>>) -> Result<(), St
             "it took {peak_bytes} bytes, with {charges:?} and {argument_bytes} bytes of arguments"
         ));
     }
+    if charges != Allowance::default() && spec_of(&args).is_write() && is_bounded(&args) {
+        return Err(format!("it runs without a meter, and needs {charges:?}"));
+    }
+    if reply.len() > 64 && is_bounded(&args) {
+        return Err(format!("it runs without a meter, and its reply has {} bytes", reply.len()));
+    }
     // Zeroed pages and shared copies are allocated only later.
     let grown_bytes = keyspace.memory_bytes().saturating_sub(stored_bytes) as usize;
     if grown_bytes > BASE_BYTES + 6 * argument_bytes + 2 * growth_bytes {
@@ -170,7 +182,7 @@ fn every_command_stays_within_its_charges() {
     let mut values = BTreeMap::new();
     let failures =
         BTreeMap::from_iter(cases().filter_map(|line| Some((line, check(line, &mut values).err()?))));
-    assert!(failures.keys().eq(BTreeSet::from_iter(KNOWN_FAILURES)), "{failures:#?}");
+    assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[test]

@@ -118,13 +118,18 @@ fn clients_that_stop_within_their_requests_delay_others_only_briefly() {
 }
 
 #[test]
-fn a_blocked_client_is_read_to_its_disconnection_as_far_as_memory_allows() {
+fn a_blocked_client_is_read_to_its_disconnection_or_stops_waiting() {
     let request = pipeline(&format!("BLPOP queue 0; SET k {}", "v".repeat(3 << 20)));
-    for (memory_cap_bytes, is_read) in [(None, true), (Some(4 * CAP_BYTES), true), (Some(CAP_BYTES), false)] {
+    for (memory_cap_bytes, waits) in [(None, true), (Some(4 * CAP_BYTES), true), (Some(CAP_BYTES), false)] {
         let mut world = World::with(Config { memory_cap_bytes, ..config() });
         let mut senders = connect(&mut world, 1);
         send(&mut world, &mut senders, &request, 500);
-        assert_eq!(senders[0].sent == request.len(), is_read, "{memory_cap_bytes:?}");
+        assert_eq!(senders[0].sent, request.len(), "{memory_cap_bytes:?}");
+        assert_eq!(world.take(senders[0].client).starts_with("-OOM the blocking command was ended"), !waits);
+        let pusher = world.connect(1);
+        world.call(pusher, "RPUSH queue job");
+        world.run_for(Duration::from_millis(100));
+        assert_eq!(world.call(pusher, "LLEN queue"), if waits { ":0\r\n" } else { ":1\r\n" });
     }
 }
 
@@ -134,8 +139,9 @@ fn blocked_clients_are_read_only_to_a_limit_for_all() {
     let request = pipeline(&format!("BLPOP queue 0; SET k {}", "v".repeat(3 << 20)));
     let mut senders = connect(&mut world, 10);
     send(&mut world, &mut senders, &request, 500);
-    let read: usize = senders.iter().map(|it| it.sent).sum();
-    assert!(read < 17 * WINDOW_BYTES, "{read} bytes were read");
+    let waiting = senders.iter().filter(|it| world.take(it.client).is_empty());
+    let held: usize = waiting.map(|it| it.sent).sum();
+    assert!(held < 17 * WINDOW_BYTES, "{held} bytes are held");
 }
 
 #[test]

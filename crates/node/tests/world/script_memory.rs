@@ -5,11 +5,11 @@ use base::Duration;
 use node::Config;
 
 const SECOND: Duration = Duration::from_secs(1);
-const CAP_BYTES: u64 = 4 << 20;
+const CAP_BYTES: u64 = 7 << 20;
 /// Moves a script to a worker.
 const LONG: &str = "for·i=1,9000·do·end·";
 
-/// With 50 strings of 20 kB from `s10` on. A script may copy 25, and two that copy 5 take turns.
+/// With 50 strings of 20 kB from `s10` on. A script may copy 25 but not 50, and two that copy 9 take turns.
 fn capped_cluster(nodes: u64, memory_cap_shares: u64) -> World {
     let limits = Config { memory_cap_bytes: Some(CAP_BYTES), memory_cap_shares, ..config() };
     let mut world = World::cluster_with(nodes, Config { shards: 1, inline_instructions_max: 1000, ..limits });
@@ -39,16 +39,16 @@ fn long_scripts_with_large_copies_take_turns_and_small_ones_pass_them() {
     let _mark = base::marks::expect("occ_waits_for_memory");
     let mut world = capped_cluster(1, 1);
     world.script_time = SECOND;
-    let mut large = Vec::from_iter((0..4).map(|_| begin(&mut world, 1, &script("", 5, LONG))));
+    let mut large = Vec::from_iter((0..4).map(|_| begin(&mut world, 1, &script("", 9, LONG))));
     let small = begin(&mut world, 1, &script("", 0, LONG));
     world.run_for(SECOND / 2 * 3);
     assert_eq!(world.take(small), ":0\r\n");
     // Each pauses for every key, and so takes longer than `request-timeout`.
-    for _ in 0..50 {
+    for _ in 0..90 {
         let count = large.len();
         large.retain(|client| {
             let reply = world.take(*client);
-            assert!(["", ":100000\r\n"].contains(&&*reply), "{reply}");
+            assert!(["", ":180000\r\n"].contains(&&*reply), "{reply}");
             reply.is_empty()
         });
         assert!(count - large.len() <= 1, "they have run together");
@@ -95,8 +95,10 @@ fn a_script_whose_copies_exceed_the_room_is_not_executed() {
 
 #[test]
 fn the_replies_of_commands_that_other_nodes_evaluate_count_too() {
-    let mut world = capped_cluster(4, 1);
+    let mut world = World::cluster_with(4, Config { shards: 1, inline_instructions_max: 1000, ..config() });
+    world.run_for(5 * SECOND);
     let gateway = (1..=4).find(|node| world.status(*node).groups[1].local.is_none()).unwrap();
+    world.restart_with_cap(gateway, 4 << 20);
     let client = world.connect(gateway);
     (10..22).for_each(|n| assert_eq!(world.call(client, &format!("SETRANGE s{n} 99999 x")), ":100000\r\n"));
     let _mark = base::marks::expect("occ_waits_for_memory");
@@ -123,8 +125,8 @@ fn missing_keys_count_before_a_script_has_found_them_all() {
 #[test]
 fn only_a_script_with_large_copies_or_replies_is_followed_by_a_purge() {
     let mut world = capped_cluster(1, 1);
-    let large_reply = "EVAL return·string.rep('x',300000) 0".to_string();
-    for (command, purges) in [(script("", 2, ""), 0), (script("", 15, ""), 1), (large_reply, 1)] {
+    let large_reply = "EVAL return·string.rep('x',525000) 0".to_string();
+    for (command, purges) in [(script("", 2, ""), 0), (script("", 26, ""), 1), (large_reply, 1)] {
         let (before, client) = (world.member(1).purges, begin(&mut world, 1, &command));
         world.run_for(SECOND);
         assert!(world.take(client).starts_with([':', '$']));

@@ -254,7 +254,11 @@ fn leaders_refuse_cross_shard_reads_while_their_link_is_full() {
 
 #[test]
 fn a_pipeline_with_unexpected_replies_is_divided_before_it_is_executed() {
-    for (first, mark) in [("PING", "oversized_read_refused"), ("SET small 1", "oversized_batch_refused")] {
+    for (first, mark) in [
+        ("PING", "oversized_read_refused"),
+        ("PING", "reads_overdraw_together"),
+        ("SET small 1", "oversized_batch_refused"),
+    ] {
         let (mut world, other) = capped_gateway();
         let _mark = base::marks::expect(mark);
         let reader = reader_of_small_values(&mut world, other.node());
@@ -270,7 +274,13 @@ fn a_pipeline_with_unexpected_replies_is_divided_before_it_is_executed() {
 
 #[test]
 fn a_pipeline_on_one_shard_has_few_values_of_unknown_size() {
-    let (mut world, other) = capped_gateway();
+    // Only the gateway has a cap, so no grant ends the pipeline earlier.
+    let mut world = World::cluster_with(3, config());
+    let client = world.connect(1);
+    assert_eq!(world.call(client, "CONFIG SET auto-balance no"), "+OK\r\n");
+    let gateway = world.join_ready();
+    world.restart_with_cap(gateway, CAP_BYTES);
+    let (mut world, other) = filled(world, gateway);
     let reader = reader_of_small_values(&mut world, other.node());
     world.peer_bytes = 0;
     world.send(reader, &pipeline(&format!("SET {{large}}2 1; {}", ["GET large"; 60].join("; "))));

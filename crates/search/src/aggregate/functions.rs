@@ -5,7 +5,6 @@ use crate::budget::Budget;
 use crate::edition::Edition;
 use crate::error::{Result, rejected, shown, unsupported};
 use crate::geo::Point;
-use crate::row::check_bytes;
 use crate::text::{Rules, lower};
 use crate::value::Value;
 use bytes::Bytes;
@@ -89,7 +88,7 @@ impl Function {
 
     pub(super) fn call(self, args: &[Value], budget: &mut Budget<'_>) -> Result<Value> {
         let bytes = args.iter().map(Value::bytes).sum();
-        check_bytes(bytes)?;
+        budget.check_bytes(bytes)?;
         budget.spend(bytes / 8)?;
         let text =
             |at: usize| args[at].to_text().ok_or_else(|| rejected("a function of text can't take a list"));
@@ -127,7 +126,7 @@ impl Function {
                 };
                 let (whole, separators, stripped) = (text(0)?, or(1, b",")?, or(2, b" ")?);
                 budget.spend(whole.len() * (1 + (separators.len() + stripped.len()) / 64))?;
-                check_bytes(whole.len() / 2 * size_of::<Value>())?;
+                budget.check_bytes(whole.len() / 2 * size_of::<Value>())?;
                 Value::List(
                     whole
                         .split(|byte| separators.contains(byte))

@@ -3,7 +3,7 @@
 use crate::budget::{Budget, LOOKUP_STEPS};
 use crate::error::{Result, check_limit};
 use crate::limits::RESULTS_MAX;
-use crate::row::{Row, check_bytes};
+use crate::row::Row;
 use crate::value::Value;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use std::collections::BTreeMap;
@@ -117,7 +117,7 @@ impl Grouping {
             groups.bytes += reducer.merge(state, more);
         }
         check_limit(groups.all.len(), RESULTS_MAX, "groups", "search-results-max")?;
-        check_bytes(groups.bytes)
+        budget.check_bytes(groups.bytes)
     }
 }
 

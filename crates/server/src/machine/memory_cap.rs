@@ -42,6 +42,7 @@ pub fn fit_to_memory_cap(settings: &mut Settings, engines: usize) {
         bytes(cap)
     );
     crate::clients::fit_read_ahead(cap);
+    crate::long_operations::fit_to_memory_cap(cap);
     let share = cap / engines as u64;
     let node = &mut settings.node;
     (node.memory_cap_bytes, node.memory_cap_shares) = (Some(share), engines as u64);

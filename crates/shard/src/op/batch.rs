@@ -14,7 +14,7 @@ const VERSION: u8 = 1;
 const VERSION_WITH_GRANT: u8 = 2;
 
 /// The size of an encoded [`Grant`].
-const GRANT_BYTES: usize = 40;
+const GRANT_BYTES: usize = 44;
 
 /// The version, the time and the seed.
 pub(super) const HEADER_BYTES: usize = 17;

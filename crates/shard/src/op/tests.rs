@@ -90,6 +90,23 @@ fn batch_encoding_is_stable() {
 }
 
 #[test]
+fn a_grant_and_a_pipeline_have_golden_bytes() {
+    let allowance = |growth_bytes, work_bytes| base::meter::Allowance { growth_bytes, work_bytes };
+    let (room, limit) = (allowance(1, 2), allowance(3, 4));
+    let grant = crate::spending::Grant { since: base::Index(9), room, limit, work_bytes_min: 5 };
+    let mut batch = BatchWriter::default();
+    batch.push(None, &Op::Transaction(Transaction { is_pipeline: true, ..Transaction::default() }));
+    let bytes = batch.finish_with_grant(UnixMillis(1), 2, Some(grant));
+    let golden = "02 0100000000000000 0200000000000000 00 06 00 01 0a 0900000000000000 \
+                  0100000000000000 0200000000000000 0300000000000000 0400000000000000 05000000";
+    assert_eq!(hex(&bytes), golden.replace(' ', ""));
+    let mut reader = BatchReader::new(&bytes).expect("it was just written");
+    assert_eq!(reader.grant, Some(grant));
+    assert!(matches!(reader.next(), Ok(Some((None, Op::Transaction(it)))) if it.is_pipeline));
+    assert!(matches!(reader.next(), Ok(None)));
+}
+
+#[test]
 fn batch_round_trips() {
     let mut batch = BatchWriter::default();
     let from =

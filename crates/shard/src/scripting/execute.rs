@@ -253,6 +253,10 @@ impl Place {
         if matches!(self, Place::Engine(_)) {
             (limits.instructions, limits.memory_bytes) =
                 (context.inline_instructions_max, INLINE_MEMORY_BYTES_MAX);
+        } else if let Some(allowance) = context.allowance {
+            // Lua's heap takes half of the room that the work may fill, and copies and writes the rest.
+            limits.memory_bytes =
+                limits.memory_bytes.min(INLINE_MEMORY_BYTES_MAX.max(2 * allowance.work_bytes));
         }
         limits
     }

@@ -10,6 +10,7 @@ use crate::op::{Args, Invocation};
 use crate::scripting::call_log::CallObservers;
 use crate::workspace::needs::{Needs, Question};
 use crate::workspace::{Halt, OwnedInvocation, Workspace};
+use base::meter::Allowance;
 use base::{DatabaseId, DatabaseIndex, UnixMillis};
 use bytes::Bytes;
 use catalog::acl::permissions::Access;
@@ -57,6 +58,8 @@ pub struct ScriptContext {
     pub batch_write_bytes_max: Option<u64>,
     /// A script's instruction budget on the engine's thread.
     pub inline_instructions_max: u64,
+    /// The memory that the script may use, if the node has a cap.
+    pub allowance: Option<Allowance>,
     /// The databases by index, each with whether it has the mode that the execution began in.
     pub databases: Vec<Option<(DatabaseId, bool)>>,
     /// Whether memory was full when the execution began.

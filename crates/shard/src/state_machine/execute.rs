@@ -259,12 +259,16 @@ pub(super) fn begin_undoable(keyspace: &mut Keyspace, transaction: &Transaction<
     keyspace.begin_undoable(keys);
 }
 
-/// Whether an overdraft of one command refuses the whole transaction. Otherwise that command alone fails:
-/// the transaction is a pipeline, has no effects, or writes to an available database, which has no undo log.
+/// Whether an overdraft of one command ends the transaction and undoes it. Otherwise the transaction is a
+/// pipeline, has no effects, or writes to an available database, which has no undo log.
 fn is_atomic(transaction: &Transaction<'_>) -> bool {
     let Transaction { commands, is_pipeline, write_set, .. } = transaction;
     let writes = write_set.is_some() || commands.iter().any(|command| command.spec.is_write());
-    writes && !is_pipeline && !commands.iter().any(|command| is_available(command.database))
+    writes && !is_pipeline && !has_available_command(transaction)
+}
+
+fn has_available_command(transaction: &Transaction<'_>) -> bool {
+    transaction.commands.iter().any(|command| is_available(command.database))
 }
 
 /// The state beside a keyspace that a transaction may use.
@@ -332,7 +336,10 @@ pub(super) fn run_transaction(
                 base::mark!("transaction_overdraws");
                 return false;
             }
-            if let Some(error) = spending.take_refusal_of_command().filter(|_| transaction.is_pipeline) {
+            // A logged transaction without writes keeps the refusal, and so is refused as a whole.
+            let fails_alone = transaction.is_pipeline || has_available_command(transaction);
+            let refusal = fails_alone.then(|| spending.take_refusal_of_command()).flatten();
+            if let Some(error) = refusal.filter(|_| transaction.is_pipeline) {
                 to.truncate(length_at + 4);
                 to.extend_from_slice(&error.to_resp());
                 awaits_memory = error == RequestError::MemoryBusy;

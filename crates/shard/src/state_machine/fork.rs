@@ -143,7 +143,8 @@ impl StateMachine {
         let (time, seed) = (self.time.max(batch.time), seed_of(batch.seed, 0));
         let first = batch.next().ok()??.1;
         let op = self.long_write(&first, bytes_max)?;
-        let spending = batch.grant.filter(|_| first.may_be_metered()).map(|grant| self.ledger.open(grant));
+        let spending =
+            batch.grant.filter(|_| first.may_be_metered()).map(|grant| self.spending_history.open(grant));
         self.fork_op(op, (time, seed, spending), Some(self.revision_at(entry.index)))
     }
 

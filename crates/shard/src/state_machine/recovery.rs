@@ -10,7 +10,8 @@ impl StateMachine {
     /// If a transaction is still prepared.
     pub fn forget_cluster(&mut self) {
         base::invariant!("all transactions are resolved", self.txns.all_prepared().next().is_none());
-        (self.txns, self.sessions, self.receipts, self.flush_marks, self.ledger) = Default::default();
+        (self.txns, self.sessions, self.receipts, self.flush_marks, self.spending_history) =
+            Default::default();
         (self.fences, self.mapping, self.uploads, self.jobs) = Default::default();
     }
 }

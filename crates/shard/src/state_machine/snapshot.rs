@@ -10,7 +10,7 @@ use super::sessions::Session;
 use super::time::Jumps;
 use super::uploads::{UPLOAD_CHUNK, Uploads};
 use super::{State, StateMachine};
-use crate::spending::Ledger;
+use crate::spending::History;
 use crate::state_machine::fences::Fences;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{Index, NodeId, UnixMillis};
@@ -24,8 +24,8 @@ use twophase::TxnTable;
 
 const SNAPSHOT_VERSION: u8 = 11;
 
-/// The format version without a ledger of memory.
-const SNAPSHOT_WITHOUT_LEDGER: u8 = 10;
+/// The format version without a history of spent memory.
+const SNAPSHOT_WITHOUT_HISTORY: u8 = 10;
 
 /// The format version without flush marks.
 const SNAPSHOT_WITHOUT_FLUSH_MARKS: u8 = 9;
@@ -65,8 +65,8 @@ impl StateMachine {
         let has_uploads = !self.uploads.is_empty();
         let has_uploads = has_uploads && !base::bug!(self.bugs.snapshot_omits_uploads);
         let version = match (has_uploads || !self.receipts.is_empty(), self.fences.is_empty()) {
-            _ if !self.ledger.is_empty() => SNAPSHOT_VERSION,
-            _ if !self.flush_marks.is_empty() => SNAPSHOT_WITHOUT_LEDGER,
+            _ if !self.spending_history.is_empty() => SNAPSHOT_VERSION,
+            _ if !self.flush_marks.is_empty() => SNAPSHOT_WITHOUT_HISTORY,
             _ if self.has_swaps_or_watches() => SNAPSHOT_WITHOUT_FLUSH_MARKS,
             _ if self.ownership.is_some() => SNAPSHOT_WITHOUT_SWAPS,
             _ if !self.jumps.is_empty() => SNAPSHOT_WITHOUT_SLOTS,
@@ -127,8 +127,8 @@ impl StateMachine {
                 if version > SNAPSHOT_WITHOUT_FLUSH_MARKS {
                     self.flush_marks.encode(&mut to);
                 }
-                if version > SNAPSHOT_WITHOUT_LEDGER {
-                    self.ledger.encode(&mut to);
+                if version > SNAPSHOT_WITHOUT_HISTORY {
+                    self.spending_history.encode(&mut to);
                 }
                 keyspace.begin_snapshot();
             }
@@ -231,10 +231,10 @@ impl StateMachine {
         let ownership = has_slots.then(|| super::split::Ownership::decode(&mut from)).transpose()?;
         let has_marks = matches!(state, State::Shard(_)) && version > SNAPSHOT_WITHOUT_FLUSH_MARKS;
         let flush_marks = if has_marks { FlushMarks::decode(&mut from)? } else { FlushMarks::default() };
-        let has_ledger = matches!(state, State::Shard(_)) && version > SNAPSHOT_WITHOUT_LEDGER;
-        let ledger = if has_ledger { Ledger::decode(&mut from)? } else { Ledger::default() };
+        let has_history = matches!(state, State::Shard(_)) && version > SNAPSHOT_WITHOUT_HISTORY;
+        let spending_history = if has_history { History::decode(&mut from)? } else { History::default() };
         Ok(Self {
-            ledger,
+            spending_history,
             flush_marks,
             applied,
             jumps,
@@ -324,8 +324,8 @@ impl StateMachine {
         if !self.flush_marks.is_empty() {
             self.flush_marks.encode(&mut to);
         }
-        if !self.ledger.is_empty() {
-            self.ledger.encode(&mut to);
+        if !self.spending_history.is_empty() {
+            self.spending_history.encode(&mut to);
         }
         let state = match &self.state {
             State::Catalog(catalog) => catalog.digest(),

@@ -20,6 +20,7 @@ use base::database::{
     BadDump, Database, Document, Documents, EventClass, Expiry, Filter, Filters, Hash, Hashes, KeyInfo, Kind,
     List, Lists, ScanPosition, Set, Sets, SortedSet, SortedSets, StreamId, Streams, WrongType,
 };
+use base::meter::{Meter, Overdraft};
 use base::{DatabaseId, Revision, UnixMillis};
 use bytes::Bytes;
 use catalog::state::databases::is_available;
@@ -295,6 +296,10 @@ impl Database for RecordingView<'_> {
         self.view.exists_in(database, key)
     }
 
+    fn charge_restore(&self, dump: &[u8], meter: Meter<'_>) -> Result<(), Overdraft> {
+        self.view.charge_restore(dump, meter)
+    }
+
     fn restore(&mut self, key: &[u8], dump: &[u8], expiry: Expiry) -> Result<(), BadDump> {
         // The effect is logged, so it must be in a form that every release reads.
         let portable = keyspace::rdb::portable_dump(dump);
@@ -563,6 +568,10 @@ impl Filters for RecordingView<'_> {
     fn filter(&self, key: &[u8]) -> Result<Option<&dyn Filter>, WrongType> {
         self.track_value_read(self.database, key);
         self.view.filter(key)
+    }
+
+    fn bytes_of_header(&self, header: &[u8]) -> Option<u64> {
+        self.view.bytes_of_header(header)
     }
 
     fn filter_edit(

@@ -645,6 +645,7 @@ fn source_of(input: &Input) -> (u8, u64) {
         Input::Disk(_) | Input::ScriptTaskDone(_) | Input::LongOperationDone(_) => (3, 0),
         Input::WallClock(_)
         | Input::SystemStats(_)
+        | Input::ResidentMemory(_)
         | Input::Shutdown
         | Input::Located(_)
         | Input::AddressLost => (4, 0),

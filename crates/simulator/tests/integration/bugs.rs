@@ -80,6 +80,12 @@ fn aborted_list_append_is_detected() {
 
 #[test]
 #[ignore = "second tier"]
+fn write_kept_after_an_overdraft_is_detected() {
+    OVERDRAFT_NOT_UNDONE.assert_detected();
+}
+
+#[test]
+#[ignore = "second tier"]
 fn missing_rollback_is_detected() {
     ABORT_NOT_UNDONE.assert_detected();
 }

@@ -32,10 +32,6 @@ pub const SETUP: &[(&str, &str)] = &[
     ("full", "BF.RESERVE full 0.001 100 EXPANSION 10000; BF.MADD full 1"),
 ];
 
-/// The cases that exceed their charges. These commands decode a payload before they know its size.
-pub const KNOWN_FAILURES: &[&str] =
-    &["BF.LOADCHUNK new 1 HEADER", "RESTORE new 0 DUMP:ints", "RESTORE-ASKING zset 0 DUMP:number REPLACE"];
-
 /// The cases, separated by semicolons and line ends.
 pub const CASES: &str = r#"
 GET string; SET string x; SET string x GET; SET new BIG; SET string x IFDNE 0123456789abcdef; SET string x IFEQ x; GETSET string x
@@ -50,7 +46,7 @@ DEL list set hash zset stream json filter; UNLINK zset; EXISTS hash; TYPE hash; 
 TOUCH hash; OBJECT ENCODING hash; OBJECT IDLETIME hash; OBJECT REFCOUNT hash; OBJECT FREQ none; OBJECT REVISION none; MEMORY USAGE zset
 COPY string new; COPY list new; COPY set new; COPY hash new; COPY zset new; COPY stream new; COPY json new; COPY filter new
 DUMP string; DUMP list; DUMP set; DUMP hash; DUMP zset; DUMP stream; DUMP crowd; DUMP json; DUMP filter
-RESTORE new 0 DUMP:string; RESTORE new 0 DUMP:ints; RESTORE-ASKING zset 0 DUMP:number REPLACE; FLUSHDB; FLUSHALL
+RESTORE new 0 DUMP:string; RESTORE new 0 DUMP:ints; RESTORE new 0 DUMP:zset; RESTORE-ASKING zset 0 DUMP:number REPLACE; FLUSHDB; FLUSHALL
 EXPIRE string 9; PEXPIRE hash 9; EXPIREAT zset 1; PEXPIREAT list 1; TTL hash; PTTL hash; EXPIRETIME hash; PEXPIRETIME hash; PERSIST hash
 HSET hash (x@ v); HSETNX hash new BIG; HMSET hash big x; HGET hash big; HMGET hash big big big; HGETALL hash; HDEL hash (@); HEXISTS hash big
 HLEN hash; HKEYS hash; HVALS hash; HSTRLEN hash big; HINCRBY hash count 1; HINCRBYFLOAT hash count 1; HRANDFIELD hash -90000 WITHVALUES

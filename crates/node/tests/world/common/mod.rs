@@ -492,6 +492,15 @@ impl World {
         self.start(node, Vec::new());
     }
 
+    /// Restarts a node under a memory cap, and lets the cluster settle.
+    pub fn restart_with_cap(&mut self, node: u32, cap_bytes: u64) {
+        self.member(node).config.memory_cap_bytes = Some(cap_bytes);
+        self.kill(node);
+        self.restart(node);
+        self.until_ready();
+        self.run_for(Duration::from_secs(5));
+    }
+
     /// Partitions a node from all others. Replaces any earlier cuts.
     pub fn isolate(&mut self, node: u32) {
         let id = NodeId(node);

@@ -469,6 +469,16 @@ pub const ABORT_NOT_UNDONE: Case = Case {
     workloads: CROSS_SHARD,
 };
 
+pub const OVERDRAFT_NOT_UNDONE: Case = Case {
+    faults: Random(Style::Mixed),
+    bug: |settings| {
+        (settings.lossy, settings.config.starves_entries) = (true, true);
+        settings.config.pipeline_order = node::api::PipelineOrder::Connection;
+        settings.config.bugs.overdraft_skips_undo = true;
+    },
+    workloads: LIST_APPEND,
+};
+
 pub const LOCKS_IGNORED: Case = Case {
     faults: Scripted(scripts::kill_coordinators_amid_prepares),
     bug: |settings| settings.config.bugs.plain_commands_ignore_locks = true,

@@ -1,0 +1,52 @@
+//! Refuses a request that is too large for a memory cap. The parser decides at an argument's length, and
+//! discards the rest of the request as it arrives, so the node never holds it.
+
+use crate::frontend::Frontend;
+use base::meter::Overdraft;
+use env::request::ConnectionId;
+use resp::request::Reader;
+use shard::errors::RequestError;
+use shard::limits::request_bytes_max;
+
+/// The memory of an argument besides its bytes: its place in the parser, and in the lists of arguments.
+pub(crate) const ARGUMENT_BYTES: usize = 16;
+
+/// A request of up to this size fits under any cap.
+const SMALL_BYTES_MAX: usize = 512 << 10;
+
+impl Frontend<'_> {
+    /// The error for a request of this size, if a node that it may pass through can't hold it.
+    #[inline]
+    pub(crate) fn check_request_size(&self, needed_bytes: usize) -> Result<(), RequestError> {
+        let allowance =
+            (needed_bytes > SMALL_BYTES_MAX).then(|| self.raft.least_allowance(self.env)).flatten();
+        match allowance.map(request_bytes_max).filter(|allowed_bytes| needed_bytes > *allowed_bytes) {
+            Some(allowed_bytes) => Err(RequestError::of_overdraft(Overdraft { needed_bytes, allowed_bytes })),
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses the incomplete command at the start of `input` if it is too large with the `needed` bytes that
+    /// it has announced. Returns whether it did.
+    #[inline]
+    pub(super) fn refuse_if_oversized(
+        &mut self,
+        connection: ConnectionId,
+        reader: &mut Reader,
+        input: &[u8],
+        needed: usize,
+    ) -> bool {
+        let Err(error) = self.check_request_size(input.len() + needed + reader.len() * ARGUMENT_BYTES) else {
+            return false;
+        };
+        let name = reader.args(input).next().map(<[u8]>::to_vec);
+        if !reader.discard_command() {
+            return false;
+        }
+        base::mark!("oversized_request_discarded");
+        self.connections.get(connection).into_iter().for_each(|client| client.begin_command(false));
+        self.reject_command(connection, name.as_deref().as_slice(), error);
+        self.connections.command_done(connection);
+        true
+    }
+}

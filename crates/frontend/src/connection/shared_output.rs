@@ -1,0 +1,92 @@
+//! A message for many subscribers. All of them get the same buffer, so its memory doesn't grow with their
+//! number.
+
+use super::{Connections, mark_dirty};
+use bytes::Bytes;
+use env::request::ConnectionId;
+use std::collections::VecDeque;
+
+/// A client's output that comes before its own buffer, and the shared messages that the driver may still
+/// hold.
+#[derive(Debug, Default)]
+pub(super) struct SharedOutput {
+    /// The pieces for the next flush, and their total size.
+    pieces: Vec<Bytes>,
+    piece_bytes: usize,
+    /// The bytes of all output that has gone to the driver.
+    flushed_bytes: u64,
+    /// Where each shared message ends in the client's output, and its size.
+    messages: VecDeque<(u64, usize)>,
+    message_bytes: usize,
+}
+
+impl SharedOutput {
+    /// The size of the output that waits here for the next flush.
+    #[inline]
+    pub(super) fn piece_bytes(&self) -> usize {
+        self.piece_bytes
+    }
+
+    /// The size of the shared messages among the client's unsent output.
+    pub(super) fn message_bytes(&self) -> usize {
+        self.message_bytes
+    }
+
+    /// Takes the pieces for the driver. `own_bytes` of the client's buffer follow them.
+    #[inline]
+    pub(super) fn take_pieces(&mut self, own_bytes: usize) -> Vec<Bytes> {
+        self.flushed_bytes += (std::mem::take(&mut self.piece_bytes) + own_bytes) as u64;
+        std::mem::take(&mut self.pieces)
+    }
+
+    /// Forgets the messages that precede the last `backlog` bytes that have gone to the driver.
+    pub(super) fn forget_sent(&mut self, backlog: usize) {
+        let sent = self.flushed_bytes.saturating_sub(backlog as u64);
+        while let Some((_, bytes)) = self.messages.pop_front_if(|(end, _)| *end <= sent) {
+            self.message_bytes -= bytes;
+        }
+    }
+
+    fn push(&mut self, piece: Bytes) {
+        self.piece_bytes += piece.len();
+        self.pieces.push(piece);
+    }
+}
+
+impl Connections {
+    /// Makes a message's encoding a buffer that clients can share.
+    pub(crate) fn share_message(&mut self, encoded: Vec<u8>) -> Bytes {
+        let message = Bytes::from(encoded.into_boxed_slice());
+        self.unchecked_bytes += message.len() as u64;
+        // This frees what was sent, at a constant cost for each message.
+        if self.shared_messages.len() == self.shared_messages.capacity() {
+            self.shared_message_bytes();
+            self.shared_messages.reserve(self.shared_messages.len());
+        }
+        self.shared_messages.push(message.clone());
+        message
+    }
+
+    /// Frees the shared messages that all their clients have got, and returns the size of the others.
+    pub(super) fn shared_message_bytes(&mut self) -> u64 {
+        self.shared_messages.retain(|message| !message.is_unique());
+        self.shared_messages.iter().map(|message| message.len() as u64).sum()
+    }
+
+    /// Like `Connections::push_after_tracked`, without a copy unless the message has to wait for a reply.
+    pub(crate) fn push_shared(&mut self, connection: ConnectionId, message: &Bytes) {
+        let Some(client) = self.clients[connection.index()].as_deref_mut() else { return };
+        if client.has_tracked_in_flight() || client.held_pushes.is_some() {
+            return self.push_after_tracked(connection, |out| out.extend_from_slice(message));
+        }
+        let shared = &mut client.shared;
+        shared.forget_sent(client.backlog);
+        if !client.output.is_empty() {
+            shared.push(super::output::take_output(&mut client.output));
+        }
+        shared.push(message.clone());
+        shared.messages.push_back((shared.flushed_bytes + shared.piece_bytes as u64, message.len()));
+        shared.message_bytes += message.len();
+        mark_dirty(&mut self.dirty, client, connection);
+    }
+}

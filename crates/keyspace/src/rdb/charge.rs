@@ -1,0 +1,100 @@
+//! Charges the memory of a dump's value before it is decoded. A compressed string or a packed element takes
+//! far more memory than its bytes in the dump.
+//!
+//! The walk holds one string at a time, and ends at the first refused charge or malformed byte. The decoder
+//! reports the latter.
+
+use super::read::text_score;
+use super::string::{compressed_length, read_number, read_string, take, take_byte};
+use super::{module, types};
+use base::meter::{Meter, Overdraft, STORED_ELEMENT_BYTES};
+
+/// The number of elements in one of a value's strings.
+type CountElements = fn(&[u8]) -> usize;
+
+/// Charges the value as growth, and its decoded form as work.
+pub(crate) fn charge_dump(mut dump: &[u8], meter: Meter<'_>) -> Result<(), Overdraft> {
+    _ = charge_value(&mut dump, meter);
+    meter.check()
+}
+
+fn charge_value(from: &mut &[u8], meter: Meter<'_>) -> Option<()> {
+    let string = |from: &mut &[u8], count: CountElements| charge_string(from, count, meter);
+    let (one, none): (CountElements, CountElements) = (|_| 1, |_| 0);
+    let kind = take_byte(from).ok()?;
+    if matches!(kind, types::HASH_EXPIRY | types::HASH_EXPIRY_LISTPACK) {
+        take(from, 8).ok()?;
+    }
+    match kind {
+        types::STRING => return string(from, one),
+        types::SET_INTSET => return string(from, intset_len),
+        types::HASH_ZIPMAP => return string(from, |packed| packed.len() / 4),
+        types::LIST_ZIPLIST | types::SORTED_SET_ZIPLIST | types::HASH_ZIPLIST => {
+            return string(from, ziplist_len);
+        }
+        types::SET_LISTPACK
+        | types::SORTED_SET_LISTPACK
+        | types::HASH_LISTPACK
+        | types::HASH_EXPIRY_LISTPACK
+        | types::HASH_EXPIRY_LISTPACK_BARE => return string(from, listpack_len),
+        types::MODULE => return module::walk(from, |from| string(from, document_len)),
+        _ => {}
+    }
+    (0..read_number(from).ok()?).try_for_each(|_| match kind {
+        types::LIST | types::SET => string(from, one),
+        types::SORTED_SET => string(from, one).and_then(|()| take(from, 8).ok().map(drop)),
+        types::SORTED_SET_TEXT => string(from, one).and_then(|()| text_score(from).ok().map(drop)),
+        types::HASH => string(from, one).and_then(|()| string(from, none)),
+        types::HASH_EXPIRY | types::HASH_EXPIRY_ABSOLUTE => {
+            read_number(from).ok().and_then(|_| string(from, one)).and_then(|()| string(from, none))
+        }
+        types::LIST_ZIPLISTS => string(from, ziplist_len),
+        types::LIST_LISTPACKS => {
+            let is_one_element = read_number(from).ok()? == 1;
+            string(from, if is_one_element { one } else { listpack_len })
+        }
+        // An entry of a stream is at least four elements of its node.
+        types::STREAM_1 | types::STREAM_2 | types::STREAM_3 | types::STREAM_5 => {
+            string(from, none).and_then(|()| string(from, |node| listpack_len(node) / 4))
+        }
+        _ => None,
+    })
+}
+
+/// Takes a string from the front, and charges it with its elements.
+fn charge_string(from: &mut &[u8], count: CountElements, meter: Meter<'_>) -> Option<()> {
+    let charge = |bytes: usize| meter.charge_growth(bytes).and_then(|()| meter.charge_work(bytes / 2)).ok();
+    let unpacked_bytes = compressed_length(from).unwrap_or(0);
+    charge(unpacked_bytes)?;
+    let string = read_string(from).ok()?;
+    charge(string.len() - unpacked_bytes + count(&string) * STORED_ELEMENT_BYTES)
+}
+
+/// The count that a packed collection has at `at`. Its highest value means that the elements are too many.
+fn packed_len(packed: &[u8], at: usize) -> usize {
+    match packed.get(at..).and_then(<[u8]>::first_chunk).map(|count| u16::from_le_bytes(*count)) {
+        Some(count) if count < u16::MAX => count.into(),
+        _ => packed.len() / 2,
+    }
+}
+
+fn listpack_len(packed: &[u8]) -> usize {
+    packed_len(packed, 4)
+}
+
+fn ziplist_len(packed: &[u8]) -> usize {
+    packed_len(packed, 8)
+}
+
+/// An intset begins with the size of its elements.
+fn intset_len(packed: &[u8]) -> usize {
+    packed.len() / packed.first().map_or(2, |bytes| usize::from(*bytes).max(2))
+}
+
+/// About the number of values in a module's string, if that is the text of a JSON array or object.
+fn document_len(text: &[u8]) -> usize {
+    match text.first() {
+        Some(b'[' | b'{') => text.iter().filter(|byte| matches!(byte, b',' | b'[' | b'{')).count(),
+        _ => 0,
+    }
+}

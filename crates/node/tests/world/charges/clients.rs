@@ -1,0 +1,91 @@
+//! Under a memory cap, what clients send and what outlives their requests stays within the node's shares.
+
+use crate::common::{World, config, converse, request};
+use base::Duration;
+use node::{Config, Input};
+
+const CAP_BYTES: u64 = 16 << 20;
+
+fn capped() -> World {
+    World::with(Config { memory_cap_bytes: Some(CAP_BYTES), ..config() })
+}
+
+fn codes(replies: &str) -> Vec<&str> {
+    replies.lines().map(|line| line.split(' ').next().unwrap_or_default()).collect()
+}
+
+#[test]
+fn an_oversized_request_is_discarded_as_it_arrives_and_its_connection_goes_on() {
+    let large = "v".repeat(3 << 20);
+    let many = [&["SADD", "set"][..], &["member"; 100_000]].concat();
+    let oversized = [request(&["MSET", "a", &large, "b", "small"]), request(&many)];
+    for (oversized, piece_bytes) in oversized.iter().zip([65_536, 4_099]) {
+        let mut world = capped();
+        let client = world.connect(1);
+        let input = [&request(&["INCR", "n"])[..], oversized, &request(&["INCR", "n"])].concat();
+        for piece in input.chunks(piece_bytes) {
+            world.send(client, piece);
+            world.run_until_idle();
+            let requests = world.status(1).memory_shares[1];
+            assert!(requests.name == "requests" && requests.used_bytes < 1 << 20, "{requests:?}");
+        }
+        world.run_for(Duration::from_millis(100));
+        assert_eq!(codes(&world.take(client)), [":1", "-OOM", ":2"]);
+        assert_eq!(world.call(client, "DBSIZE"), ":1\r\n");
+    }
+}
+
+#[test]
+fn a_transaction_that_grows_too_large_is_aborted() {
+    let mut world = capped();
+    let (client, set) = (world.connect(1), format!("SET a {}", "v".repeat(300_000)));
+    let replies = ["MULTI", &set, &set, &set, "EXEC", "EXISTS a"].map(|line| world.call(client, line));
+    assert_eq!(codes(&replies.concat()), ["+OK", "+QUEUED", "+QUEUED", "-OOM", "-EXECABORT", ":0"]);
+}
+
+#[test]
+fn subscribers_get_a_shared_message_in_order_and_in_their_protocol() {
+    let mut world = capped();
+    let [publisher, plain, newer, by_pattern] = [(); 4].map(|()| world.connect(1));
+    world.call(newer, "HELLO 3");
+    for (client, line) in
+        [(plain, "SUBSCRIBE news"), (newer, "SUBSCRIBE news"), (by_pattern, "PSUBSCRIBE n*")]
+    {
+        world.call(client, line);
+    }
+    let messages = ["first".to_string(), "v".repeat(5_000), "last".to_string()];
+    let line = messages.each_ref().map(|message| format!("PUBLISH news {message}")).join("; ");
+    assert_eq!(converse(&mut world, publisher, &line), ":3 :3 :3");
+    for (client, head) in [
+        (plain, "*3\r\n$7\r\nmessage"),
+        (newer, ">3\r\n$7\r\nmessage"),
+        (by_pattern, "*4\r\n$8\r\npmessage\r\n$2\r\nn*"),
+    ] {
+        let encode = |text: &String| format!("{head}\r\n$4\r\nnews\r\n${}\r\n{text}\r\n", text.len());
+        assert_eq!(world.take(client), messages.each_ref().map(encode).concat());
+    }
+}
+
+#[test]
+fn a_node_whose_resident_memory_nears_its_cap_takes_no_more_data() {
+    let mut world = capped();
+    let client = world.connect(1);
+    world.call(client, "MSET a 1 b 2");
+    world.inject(1, Input::ResidentMemory(CAP_BYTES - 1));
+    world.run_for(Duration::from_millis(50));
+    let replies = ["SET c 3", "DEL a", "STRLEN b"].map(|line| world.call(client, line));
+    assert_eq!(codes(&replies.concat()), ["-OOM", ":1", ":1"]);
+    world.inject(1, Input::ResidentMemory(CAP_BYTES / 2));
+    world.run_for(Duration::from_millis(50));
+    assert_eq!(world.call(client, "SET c 3"), "+OK\r\n");
+}
+
+#[test]
+fn a_maxmemory_close_to_the_cap_raises_the_limit_only_into_what_the_other_shares_leave() {
+    let mut world = capped();
+    let client = world.connect(1);
+    let usual = world.status(1).memory_limit_bytes.expect("there is a cap");
+    world.call(client, &format!("CONFIG SET maxmemory {}", CAP_BYTES / 10 * 8));
+    let raised = world.status(1).memory_limit_bytes.expect("the cap still applies");
+    assert_eq!(raised * 100 / usual, 120);
+}

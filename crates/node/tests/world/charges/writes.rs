@@ -1,0 +1,133 @@
+//! Under a memory cap, a logged write that exceeds its grant gets OOM on every replica and has no effect. One
+//! that only has to wait for others is repeated.
+
+use crate::common::{Connection, World, config, converse, pipeline, receive, request};
+use base::Duration;
+use node::Config;
+
+/// Under this cap, one request may use about 1 MiB of work.
+const CAP_BYTES: u64 = 16 << 20;
+const OOM: &str = "OOM the request needs at least";
+const ELEMENT_BYTES: usize = 50_000;
+
+fn capped(nodes: u64, shards: u32) -> World {
+    World::cluster_with(nodes, Config { memory_cap_bytes: Some(CAP_BYTES), shards, ..config() })
+}
+
+fn push_elements(world: &mut World, client: Connection, count: usize) {
+    for number in 1..=count {
+        let reply = world.call(client, &format!("RPUSH list {}", "v".repeat(ELEMENT_BYTES)));
+        assert_eq!(reply, format!(":{number}\r\n"));
+    }
+}
+
+#[test]
+fn a_write_beyond_its_grant_is_refused_through_every_node() {
+    let mut world = capped(4, 1);
+    let writer = world.connect(1);
+    push_elements(&mut world, writer, 30);
+    for node in 1..=4 {
+        let client = world.connect(node);
+        for line in
+            ["LPOP list 30", "BLMPOP 0 1 list LEFT COUNT 30", "BF.RESERVE new 0.001 3000000", "COPY list new"]
+        {
+            let reply = world.call(client, line);
+            assert!(reply[1..].starts_with(OOM), "{line} through node {node}: {reply:.200}");
+        }
+        assert_eq!(converse(&mut world, client, "LLEN list; EXISTS new"), ":30 :0");
+    }
+    assert!(world.call(writer, "LPOP list 2").starts_with("*2\r\n"));
+}
+
+#[test]
+fn a_transaction_that_overdraws_is_undone_on_all_its_shards() {
+    let layouts = [(1, 1), (1, 4), (3, 1), (3, 4)];
+    // With LLEN, the part that overdraws has no write of its own.
+    for ((nodes, shards), first) in layouts.into_iter().flat_map(|it| [(it, "LPOP"), (it, "LLEN")]) {
+        let mut world = capped(nodes, shards);
+        let client = world.connect(1);
+        push_elements(&mut world, client, 30);
+        world.call(client, "SET a old");
+        let replies = converse(
+            &mut world,
+            client,
+            &format!("MULTI; SET a new; SET b new; {first} list; LRANGE list 0 -1; EXEC"),
+        );
+        assert!(
+            replies.contains(&format!("-EXECABORT Transaction discarded because of: {OOM}")),
+            "{replies:.300}"
+        );
+        world.crash(1);
+        world.restart(1);
+        world.until_ready();
+        let client = world.connect(1);
+        assert_eq!(converse(&mut world, client, "GET a; EXISTS b; LLEN list"), "$3 old :0 :30");
+    }
+}
+
+#[test]
+fn only_the_command_that_is_too_large_fails_in_a_pipeline() {
+    for (nodes, shards) in [(1, 1), (3, 1), (3, 4)] {
+        let mut world = capped(nodes, shards);
+        let client = world.connect(1);
+        let text = "v".repeat(2_000);
+        let line = format!("MSET {{t}}a {text} {{t}}b {text}; INCR n; LCS {{t}}a {{t}}b; INCR n");
+        world.send(client, &pipeline(&line));
+        let replies = receive(&mut world, client);
+        let lines = Vec::from_iter(replies.lines().map(|line| line.split(' ').next().unwrap_or_default()));
+        assert_eq!(lines, ["+OK", ":1", "-OOM", ":2"], "{nodes} nodes, {shards} shards");
+    }
+}
+
+#[test]
+fn writes_whose_replies_only_fit_one_after_the_other_are_all_served() {
+    for shards in [1, 4] {
+        let mut world = capped(4, shards);
+        let writer = world.connect(1);
+        world.call(writer, &format!("SET key {}", "v".repeat(4 * ELEMENT_BYTES)));
+        let clients = Vec::from_iter((0..12).map(|number| world.connect(number % 4 + 1)));
+        for client in &clients {
+            world.send(*client, &pipeline(&["BITFIELD key GET u8 0; SORT_RO none; GETEX key"; 3].join("; ")));
+        }
+        world.run_for(Duration::from_secs(3));
+        for client in clients {
+            let replies = world.take(client);
+            assert_eq!(replies.matches("$200000\r\n").count(), 3, "{:.200}", replies.replace('v', ""));
+        }
+    }
+}
+
+#[test]
+fn pops_that_wait_for_memory_keep_their_order_and_lose_nothing() {
+    let mut world = capped(3, 1);
+    let client = world.connect(2);
+    for number in 0..30 {
+        world.call(client, &format!("RPUSH list {number:02}{}", "v".repeat(ELEMENT_BYTES)));
+    }
+    world.send(client, &request(&["LPOP", "list", "5"]).repeat(6));
+    world.run_for(Duration::from_secs(1));
+    let replies = world.take(client);
+    let numbers =
+        replies.lines().filter(|line| line.ends_with('v')).map(|line| line[..2].parse().expect("a number"));
+    assert_eq!(Vec::<usize>::from_iter(numbers), Vec::from_iter(0..30));
+}
+
+#[test]
+fn a_leader_without_a_cap_grants_only_what_its_capped_replica_has() {
+    let mut world = World::cluster_with(3, Config { shards: 1, ..config() });
+    let leader = world.leader_of("new");
+    let follower = leader % 3 + 1;
+    world.restart_with_cap(follower, CAP_BYTES);
+    let client = world.connect(leader);
+    assert!(world.call(client, "BF.RESERVE new 0.001 3000000")[1..].starts_with(OOM));
+}
+
+#[test]
+fn scripts_whose_writes_are_too_large_are_refused() {
+    let mut world = capped(3, 1);
+    let client = world.connect(1);
+    let script = "for n = 1, 20 do redis.call('HSET', KEYS[1], n, ARGV[1]) end";
+    let reply = world.call_args(client, &["EVAL", script, "1", "hash", &"v".repeat(ELEMENT_BYTES)]);
+    assert!(reply[1..].starts_with(OOM), "{reply}");
+    assert_eq!(world.call(client, "EXISTS hash"), ":0\r\n");
+}

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import TypeVar
 
@@ -198,6 +199,16 @@ def large_hgetall(trial: Trial) -> None:
     trial.send(request)
 
 
+def all_keys(trial: Trial) -> None:
+    """The names of the keys are nearly all of the data."""
+    trial.start(1, shards=16)
+    names = (f"{number:0200}" for number in range(CAP_BYTES))
+    while trial.send(Request(["MSET", *(word for name in islice(names, 1000) for word in (name, 1))], OK)):
+        pass
+    keys = trial.ask("DBSIZE")
+    trial.send(Request(["KEYS", "*"], lambda reply: len(reply) == keys))
+
+
 def high_maxmemory(trial: Trial) -> None:
     """Users of Redis are advised to set `maxmemory` to 80 % of the machine's memory."""
     trial.start(1, f"--maxmemory={CAP_BYTES * 8 // 10}")
@@ -311,6 +322,7 @@ CASES: dict[str, Case] = {
     "setbits-in-multi": partial(then_snapshot, setbits_in_multi),
     "smaller-cap": smaller_cap,
     "large-hgetall": large_hgetall,
+    "all-keys": all_keys,
     "large-set": partial(single, 3, recipes.large_set, 130 * MIB),
     "export-stream": export_stream,
     "hget-from-many-clients": hget_from_many_clients,

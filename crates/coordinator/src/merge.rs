@@ -6,6 +6,7 @@ use base::database::ScanPosition;
 use bytes::Bytes;
 use command::{Spec, id, scatter};
 use resp::{Protocol, Writer};
+use shard::errors::RequestError;
 use shard::whole_shard::Part;
 
 /// Merges the shards' results of a single-round command into the client's reply. Returns `None` if they can't
@@ -18,6 +19,10 @@ pub(crate) fn merge_parts(
     seed: u64,
     to: &mut Vec<u8>,
 ) -> Option<()> {
+    if let Some((_, error)) = parts.iter().find(|(_, part)| RequestError::is_overdraft_reply(part)) {
+        to.extend_from_slice(error);
+        return Some(());
+    }
     let read = |(group, bytes): &(GroupId, &[u8])| {
         Some((*group, Part::from_bytes(Bytes::copy_from_slice(bytes)).ok()?))
     };

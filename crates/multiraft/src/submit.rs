@@ -190,7 +190,12 @@ impl MultiRaft {
         replica.machine.set_clock(env.wall());
         replica.machine.read(
             invocation,
-            ReadInput { time: read.time, seed, allowance: self.shared.allowance(env) },
+            ReadInput {
+                time: read.time,
+                seed,
+                allowance: self.shared.allowance(env),
+                shards: self.shared.turns.groups.max(1),
+            },
             out,
         );
         self.shared.collect_events(env, &mut replica.machine);

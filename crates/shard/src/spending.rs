@@ -101,12 +101,26 @@ pub(crate) struct Spending {
     refused: Cell<Option<Allowance>>,
     /// Whether a command was refused that would fit into `limit`.
     must_wait: Cell<bool>,
+    /// The number of shards whose parts of a KEYS share this memory. A grant is for one shard alone.
+    pub(crate) shards: usize,
 }
 
 impl Spending {
     /// An operation that may use `available` now, and could get `limit` by waiting.
-    pub(crate) fn new(available: Allowance, limit: Allowance) -> Self {
-        Self { available, limit, kept: Cell::default(), refused: Cell::default(), must_wait: Cell::default() }
+    fn new(available: Allowance, limit: Allowance) -> Self {
+        Self {
+            available,
+            limit,
+            kept: Cell::default(),
+            refused: Cell::default(),
+            must_wait: Cell::default(),
+            shards: 1,
+        }
+    }
+
+    /// A read on one of this many shards.
+    pub(crate) fn of_read(allowance: Allowance, shards: usize) -> Self {
+        Self { shards, ..Self::new(allowance, allowance) }
     }
 
     /// Runs a command with a meter for what is left. The command appends its reply to `to`.

@@ -1,14 +1,19 @@
 //! One shard's part of a command that concerns all keys, such as `DBSIZE`, `KEYS` or `SCAN`.
 
 use crate::op::Invocation;
+use crate::spending::Spending;
 use base::Slot;
 use base::codec::{DecodeError, Decoder, Encode, Encoder};
 use base::database::{Database, ScanPosition};
+use base::meter::{Meter, Overdraft};
 use bytes::Bytes;
 use catalog::digest::fnv1a;
-use command::{id, scatter};
+use command::{glob, id, scatter};
 use keyspace::View;
 use resp::Writer;
+
+/// The charge for a listed key besides its name: its places in the lists of the shard and of the gateway.
+const NAME_BYTES: usize = 32;
 
 /// One shard's result, as encoded between nodes.
 pub struct Part {
@@ -47,6 +52,47 @@ pub(crate) fn run_part(
     let part = part_of(invocation, db, seed);
     let next = part.next.or(after.filter(|_| invocation.spec.id == id::SCAN));
     Part { next, ..part }.encode(&mut Encoder::new(to));
+}
+
+/// Whether the keys that a command would list fit into its memory. If not, the error is appended to `to`.
+pub(crate) fn admit_listing(
+    invocation: &Invocation<'_>,
+    db: &dyn Database,
+    spending: Option<&Spending>,
+    to: &mut Vec<u8>,
+) -> bool {
+    let charge = |it: &Spending| it.run(to, |meter, _| Ok(charge_listing(invocation, db, it.shards, meter)?));
+    let Some(Err(error)) = spending.map(charge) else { return true };
+    Writer::new(to, invocation.protocol).error(error);
+    false
+}
+
+/// Charges the names that KEYS or SCAN would copy, in a pass that copies none. The gateway of a KEYS holds
+/// the parts of all `shards` together, so each name counts once for each of them.
+fn charge_listing(
+    invocation: &Invocation<'_>,
+    db: &dyn Database,
+    shards: usize,
+    meter: Meter<'_>,
+) -> Result<(), Overdraft> {
+    let (args, mut bytes) = (&invocation.args, 0);
+    if invocation.spec.id == id::KEYS {
+        let all = glob::matches_all(args[1]);
+        let mut visit = |key: &[u8], _| {
+            bytes += if all || glob::matches(args[1], key) { (key.len() + NAME_BYTES) * shards } else { 0 };
+        };
+        let mut next = Some(ScanPosition::default());
+        while let Some(from) = next {
+            next = db.scan(from, scatter::SCAN_COUNT_MAX, &mut visit);
+        }
+    } else if invocation.spec.id == id::SCAN
+        && let Ok(scan) = scatter::Scan::parse(args)
+    {
+        db.scan(scan.cursor.position(), scan.count.clamp(1, scatter::SCAN_COUNT_MAX), &mut |key, kind| {
+            bytes += if scan.matches(key, kind) { key.len() + NAME_BYTES } else { 0 };
+        });
+    }
+    meter.charge_work(bytes)
 }
 
 /// One shard's part of CLUSTER SLOT-STATS: for each slot with keys, its number and their count.

@@ -492,6 +492,11 @@ impl Frontend<'_> {
             writer.ok();
             return self.finish_scatter(&scatter, &reply);
         }
+        if let Some((_, error)) =
+            scatter.parts.iter().find(|(_, part)| RequestError::is_overdraft_reply(part))
+        {
+            return self.finish_scatter(&scatter, error);
+        }
         let parts: Result<Vec<(GroupId, Part)>, DecodeError> = std::mem::take(&mut scatter.parts)
             .into_iter()
             .map(|(group, bytes)| Part::from_bytes(bytes).map(|part| (group, part)))

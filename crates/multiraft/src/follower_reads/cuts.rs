@@ -195,9 +195,15 @@ impl Replica {
         let Some(Cut { waiter, parts, result }) = cuts.active.get_mut(&part.cut) else { return };
         let is_read = point.is_some_and(|Point { time, .. }| match &part.work {
             Work::Operations(operations) => {
-                let outcome = self
-                    .machine
-                    .read_part(operations, ReadInput { time, seed: cx.env.rng().next_u64(), allowance });
+                let outcome = self.machine.read_part(
+                    operations,
+                    ReadInput {
+                        time,
+                        seed: cx.env.rng().next_u64(),
+                        allowance,
+                        shards: cx.shared.turns.groups.max(1),
+                    },
+                );
                 outcome.map(|it| result.outcomes.push((self.group, it))).is_some()
             }
             Work::Fork(request) => request

@@ -182,7 +182,12 @@ impl Shared {
     /// The inputs of a read that this node executes at the shard's `time`.
     #[inline]
     pub(crate) fn read_input(&self, env: &mut Env, time: UnixMillis) -> ReadInput {
-        ReadInput { time, seed: env.rng().next_u64(), allowance: self.allowance(env) }
+        ReadInput {
+            time,
+            seed: env.rng().next_u64(),
+            allowance: self.allowance(env),
+            shards: self.turns.groups.max(1),
+        }
     }
 
     /// The bytes of data that this node may hold under its process's memory cap. A `maxmemory` that fits

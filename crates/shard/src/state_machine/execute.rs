@@ -12,7 +12,7 @@ use crate::op::{Evicted, Invocation, ListingCheck, Op, Transaction, seed_of};
 use crate::prefetch::{prefetch_all, prefetch_command, prefetch_transaction};
 use crate::spending::Spending;
 use crate::state_machine::crdt::{CrdtState, remove_expired};
-use crate::whole_shard::{part_of, run_alone, run_part};
+use crate::whole_shard::{admit_listing, part_of, run_alone, run_part};
 use crate::workspace::apply::apply_write_set;
 use base::UnixMillis;
 use base::codec::{Decode, Encode, Encoder};
@@ -318,6 +318,7 @@ pub(super) fn run_transaction(
         } else if invocation.spec.scope == command::Scope::Cluster && !invocation.spec.is_write() {
             let database = keyspace.database(invocation.database, now);
             match alone {
+                _ if !admit_listing(invocation, &database, spending, to) => {}
                 true => run_alone(invocation, &database, seed, to),
                 false => run_part(invocation, &database, seed, None, to),
             }

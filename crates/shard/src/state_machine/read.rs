@@ -8,7 +8,7 @@ use crate::limits::FIELD_EXPIRY_MARGIN_MS;
 use crate::op::{FetchKey, FetchLevel, Invocation, Op, Transaction};
 use crate::spending::Spending;
 use crate::state_machine::fences::DATABASE_GONE;
-use crate::whole_shard::{count_slots, run_part};
+use crate::whole_shard::{admit_listing, count_slots, run_part};
 use crate::workspace::read_set::{self, FetchedKey, ReadSet, WORKSPACE_BYTES_MAX};
 use base::meter::Allowance;
 use base::{Revision, UnixMillis};
@@ -30,13 +30,15 @@ pub struct ReadInput {
     pub seed: u64,
     /// The memory that the read may use, if the node has a cap.
     pub allowance: Option<Allowance>,
+    /// The number of shards, whose parts of a KEYS share that memory.
+    pub shards: usize,
 }
 
 impl ReadInput {
     /// The spending of a read with this allowance.
     #[inline]
     pub(super) fn spending(self) -> Option<Spending> {
-        self.allowance.map(|allowance| Spending::new(allowance, allowance))
+        self.allowance.map(|allowance| Spending::of_read(allowance, self.shards))
     }
 
     /// Calls `run` with the inputs of the read's commands.
@@ -70,7 +72,10 @@ impl StateMachine {
                 run_pin(Some(&mut self.indexes), keyspace, invocation, (now, seed), to);
             }
             State::Shard(keyspace) if invocation.spec.scope == command::Scope::Cluster => {
-                run_part(invocation, &keyspace.database(invocation.database, now), seed, after, to);
+                let database = keyspace.database(invocation.database, now);
+                if admit_listing(invocation, &database, input.spending().as_ref(), to) {
+                    run_part(invocation, &database, seed, after, to);
+                }
             }
             State::Shard(keyspace) if invocation.spec.group == command::spec::Group::Cluster => {
                 count_slots(&keyspace.database(invocation.database, now), to);

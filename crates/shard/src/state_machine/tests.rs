@@ -422,7 +422,7 @@ mod prepared {
         let (mut reply, time) = (Vec::new(), machine.time);
         machine.read(
             &command(&[b"get", b"a"]),
-            crate::state_machine::ReadInput { time, seed: 0, allowance: None },
+            crate::state_machine::ReadInput { time, seed: 0, allowance: None, shards: 1 },
             &mut reply,
         );
         assert!(reply.starts_with(b"-ERR "), "nor is it read");

@@ -89,3 +89,20 @@ fn a_maxmemory_close_to_the_cap_raises_the_limit_only_into_what_the_other_shares
     let raised = world.status(1).memory_limit_bytes.expect("the cap still applies");
     assert_eq!(raised * 100 / usual, 120);
 }
+
+#[test]
+fn a_listing_of_too_many_keys_is_refused_and_a_smaller_one_is_served() {
+    for shards in [1, 4] {
+        let mut world = World::with(Config { memory_cap_bytes: Some(CAP_BYTES), shards, ..config() });
+        let client = world.connect(1);
+        for number in 0..150 {
+            assert_eq!(world.call(client, &format!("SET {number}:{} 1", "k".repeat(10_000))), "+OK\r\n");
+        }
+        for line in ["KEYS *", "MULTI; KEYS *; KEYS *; KEYS *; KEYS *; EXEC"] {
+            let reply = converse(&mut world, client, line);
+            assert!(reply.contains("OOM the request needs at least"), "{shards}, {line}: {reply:.200}");
+        }
+        assert!(converse(&mut world, client, "KEYS 1?:*").starts_with("*10 "));
+        assert!(converse(&mut world, client, "SCAN 0 COUNT 5").starts_with("*2 "));
+    }
+}

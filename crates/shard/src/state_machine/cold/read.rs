@@ -191,7 +191,9 @@ impl ColdRead {
         let failure = self.load.describe_failure().map(|why| Bytes::from(format!("-ERR {why}\r\n")));
         let missing = BTreeSet::from_iter(self.load.missing().map(|it| (it.database, &it.key[..])));
         let ReadContext {
-            input: ReadInput { time, seed, allowance }, settings: (encodings, classes), ..
+            input: ReadInput { time, seed, allowance, .. },
+            settings: (encodings, classes),
+            ..
         } = self.context;
         let (mut rng, spending) = (base::Rng::new(seed), self.context.input.spending());
         let mut run = |command: &Invocation<'_>, to: &mut Vec<u8>| {

@@ -116,13 +116,16 @@ impl Redis {
     }
 }
 
-/// Removes the order of hashes, and the times that a replica takes from its own clock.
+/// Removes the order of hashes, and the times that a replica takes from its own clock. It also removes the
+/// nameless consumer of released entries once that has none: a replica keeps it, but an export lacks it.
 fn normalize(mut value: Value) -> Value {
     match &mut value {
         Value::Set(members) => members.sort(),
         Value::Hash(fields) => fields.sort_by(|a, b| a.field.cmp(&b.field)),
         Value::Stream(stream) => {
             for group in &mut stream.groups {
+                let has_released = group.pending.iter().any(|(_, it)| it.consumer.as_deref() == Some(&[]));
+                group.consumers.retain(|it| has_released || !it.name.is_empty());
                 group.consumers.iter_mut().for_each(|it| (it.seen_at, it.active_at) = (UnixMillis(0), None));
                 group.pending.iter_mut().for_each(|(_, it)| it.delivered_at = UnixMillis(0));
             }

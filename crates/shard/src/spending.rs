@@ -123,6 +123,13 @@ impl Spending {
         Self { shards, ..Self::new(allowance, allowance) }
     }
 
+    /// Takes over what the same operation has spent on a fork.
+    pub(crate) fn adopt(&self, fork: &Self) {
+        self.kept.set(fork.kept.get());
+        self.refused.set(fork.refused.get());
+        self.must_wait.set(fork.must_wait.get());
+    }
+
     /// Runs a command with a meter for what is left. The command appends its reply to `to`.
     #[inline]
     pub(crate) fn run(

@@ -232,12 +232,8 @@ impl StateMachine {
             let fork = self.fork.take();
             let upload = self.uploads.resolve(&mut op, &uploaded)?;
             let seed = seed_of(batch.seed, position as u64);
-            let spending = match &fork {
-                Some(fork) => fork.spending().cloned(),
-                None => {
-                    batch.grant.filter(|_| op.may_be_metered()).map(|grant| self.spending_history.open(grant))
-                }
-            };
+            let spending =
+                batch.grant.filter(|_| op.may_be_metered()).map(|grant| self.spending_history.open(grant));
             let execution = Execution { now: self.time, seed, spending: spending.as_ref() };
             if let Op::Txn(operation) = op {
                 let status = self.apply_txn_op(operation, execution, fork)?;

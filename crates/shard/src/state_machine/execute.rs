@@ -36,8 +36,7 @@ impl StateMachine {
         let available = self.available.as_deref_mut();
         match (&mut self.state, op) {
             (State::Shard(keyspace), Op::Command(invocation)) => match fork {
-                Some(_) if execution.is_overdrawn() => {}
-                Some(fork) => fork.join(keyspace, &mut self.reply),
+                Some(fork) => _ = fork.join(keyspace, execution, &mut self.reply),
                 // The reply carries any error; a failed command has changed nothing.
                 None => _ = run_command(keyspace, available, invocation, false, execution, &mut self.reply),
             },
@@ -159,7 +158,7 @@ impl StateMachine {
         }
         let available = self.available.as_deref_mut();
         let took_effect = match fork {
-            Some(fork) => fork.join_transaction(keyspace, &mut self.reply),
+            Some(fork) => fork.join_transaction(keyspace, execution, &mut self.reply),
             None => run_transaction(
                 keyspace,
                 Attached { available, indexes: Some(&mut self.indexes) },

@@ -76,9 +76,11 @@ impl Fork {
         self.run();
     }
 
-    /// What the operation has spent, if its memory is limited.
-    pub(super) fn spending(&self) -> Option<&Spending> {
-        self.spending.as_ref()
+    /// Charges what the fork has spent to its operation, and returns whether that fits. A fork whose
+    /// operation is rejected must charge nothing, because other replicas haven't run it.
+    fn charge(&self, execution: Execution<'_>) -> bool {
+        execution.spending.zip(self.spending.as_ref()).into_iter().for_each(|(own, fork)| own.adopt(fork));
+        !execution.is_overdrawn()
     }
 
     /// The reply to a read that has run.
@@ -91,21 +93,27 @@ impl Fork {
         self.page
     }
 
-    /// Gives the shard the effects of a write that has run, and appends its output to `to`.
-    pub(super) fn join(self, shard: &mut Keyspace, to: &mut Vec<u8>) {
+    /// Gives the shard the effects of a write that has run, and appends its output to `to`. Returns false,
+    /// and does neither, if the write has overdrawn.
+    pub(super) fn join(self, shard: &mut Keyspace, execution: Execution<'_>, to: &mut Vec<u8>) -> bool {
+        if !self.charge(execution) {
+            return false;
+        }
         let op = decode_op(&mut &self.op[..]).expect("it was decoded when it was forked");
         shard.join(self.keyspace, keys_of(&op, |mode| mode == Mode::Exclusive).unwrap_or_default());
         to.extend_from_slice(&self.output);
+        true
     }
 
     /// Like `join`, for a transaction. Returns whether it took effect, as `run_transaction` does.
-    pub(super) fn join_transaction(self, shard: &mut Keyspace, to: &mut Vec<u8>) -> bool {
-        if self.spending().is_some_and(Spending::is_overdrawn) {
-            return false;
-        }
+    pub(super) fn join_transaction(
+        self,
+        shard: &mut Keyspace,
+        execution: Execution<'_>,
+        to: &mut Vec<u8>,
+    ) -> bool {
         let took_effect = self.output.first() == Some(&1);
-        self.join(shard, to);
-        took_effect
+        self.join(shard, execution, to) && took_effect
     }
 }
 

@@ -190,7 +190,7 @@ impl Shard for ShardData<'_> {
         self.keyspace.hide_usage(true);
         let mut outcome = Vec::new();
         let is_valid = match self.fork.take() {
-            Some(fork) => fork.join_transaction(self.keyspace, &mut outcome),
+            Some(fork) => fork.join_transaction(self.keyspace, self.execution, &mut outcome),
             None => {
                 let local = Attached { available: None, indexes: Some(&mut *self.indexes) };
                 run_transaction(self.keyspace, local, &transaction, false, self.execution, &mut outcome)

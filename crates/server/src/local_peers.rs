@@ -36,7 +36,7 @@ pub(crate) fn check_acceptor(secret: &Secret, own: SocketAddr, peer: SocketAddr)
     check_owner(secret, own, peer, Role::Acceptor)
 }
 
-/// What the other process has done to open a connection.
+/// The role of the process at the other end of a connection.
 #[derive(PartialEq)]
 enum Role {
     Dialer,

@@ -1,4 +1,4 @@
-//! How operations spend memory (`docs/decisions/0060-memory.md`).
+//! How operations spend memory (`docs/decisions/0064-memory.md`).
 //!
 //! If a replica's memory is capped, the leader logs a [`Grant`] with each entry that has a metered command.
 //! The entries in flight share their room, so the [`History`] records what each has kept. One operation's
@@ -23,7 +23,7 @@ const REPLY_UNIT_BYTES: usize = 64;
 pub struct Grant {
     /// The last entry that the leader had applied when it measured the room.
     pub since: Index,
-    /// What all entries after `since` may spend together, up to this one.
+    /// The memory that all entries after `since` may spend together, up to the entry with this grant.
     pub room: Allowance,
     /// The most that an operation could get by waiting for the others. One that needs more is refused for
     /// good.
@@ -35,7 +35,7 @@ pub struct Grant {
 
 base::codec!(Grant { since, room, limit, work_bytes_min });
 
-/// What the latest entries have kept: their growth, and their replies as work. It is replicated state.
+/// The memory that a shard's latest entries have kept, as growth and as replies. It is replicated state.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     entries: VecDeque<(Index, Allowance)>,
@@ -95,9 +95,9 @@ impl Decode for History {
 pub(crate) struct Spending {
     available: Allowance,
     limit: Allowance,
-    /// The growth and the replies of its commands so far.
+    /// The growth and the replies of the operation's finished commands.
     kept: Cell<Allowance>,
-    /// What its last refused command had asked for.
+    /// The memory that the operation's last refused command had asked for.
     refused: Cell<Option<Allowance>>,
     /// Whether a command was refused that would fit into `limit`.
     must_wait: Cell<bool>,

@@ -45,7 +45,7 @@ impl<F: DiskFile> Image<F> {
         }
     }
 
-    /// The same file, cut off after its first page.
+    /// The image of only the file's first page.
     #[must_use]
     pub fn first_page(self) -> Self {
         Self { len: self.len.min(PAGE_BYTES), ..self }

@@ -30,8 +30,9 @@ pub mod disk;
 pub mod error;
 /// The format file that marks a data directory.
 mod format;
-/// The in-memory index of the log.
+/// One mirror's copy of a segment, read in pieces.
 mod image;
+/// The in-memory index of the log.
 mod index;
 /// An in-memory disk with power loss, torn writes, corruption and limited capacity, for tests and the
 /// simulator.

@@ -24,7 +24,7 @@ pub struct ScannedRecord {
     pub body: Option<Body>,
 }
 
-/// What a scan has found besides the records. It is complete once the scan has ended.
+/// A segment's end and its gaps. They are complete once the scan has ended.
 #[derive(Debug, Default)]
 pub struct Scan {
     /// The offset after the last record.
@@ -100,7 +100,7 @@ pub struct Scanner<'i, F> {
     offset: Option<usize>,
     /// The batch of the last record.
     batch: u64,
-    /// What it has found so far.
+    /// The end and the gaps of the part that has been scanned.
     pub scan: Scan,
 }
 

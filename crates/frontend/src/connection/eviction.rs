@@ -2,7 +2,7 @@
 //! memory than the limit, the largest is disconnected. Clients with CLIENT NO-EVICT are exempt.
 //!
 //! A memory cap implies such a limit, as the last resort against input and output that couldn't be made to
-//! wait.
+//! wait. CLIENT NO-EVICT exempts no client from that limit.
 
 use super::Connections;
 use crate::frontend::Frontend;

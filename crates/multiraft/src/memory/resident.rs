@@ -18,7 +18,7 @@ const STEP_BYTES: u64 = 8 << 20;
 /// The cost of looking at one slot of one replica, in the same unit.
 const SLOT_BYTES: u64 = 256;
 
-/// What a node knows of its resident memory.
+/// A node's measurements of its resident memory, and the progress of its compaction.
 #[derive(Debug, Default)]
 pub(crate) struct Resident {
     /// This engine's part of the last measurement.

@@ -175,7 +175,8 @@ impl StateMachine {
                 false => keyspace.rollback(undo),
             };
         }
-        if took_effect {
+        // A transaction without writes runs to its end, and is then refused as a whole.
+        if took_effect && !execution.is_overdrawn() {
             self.receipts.commit(&transaction.receipts);
             self.flush_marks.commit(&transaction.flush_marks);
             checkpoint.into_iter().for_each(|checkpoint| self.jobs.commit(checkpoint));

@@ -183,6 +183,50 @@ mod prepared {
     }
 
     #[test]
+    fn a_refused_read_leaves_no_receipt() {
+        let mut machine = shard();
+        let (room, limit) = Default::default();
+        let grant = crate::spending::Grant { since: Index(1), room, limit, work_bytes_min: 0 };
+        let receipt = crate::state_machine::mapping::swap_receipt(base::MappingEpoch(1));
+        let (request, commands) = (receipt.id, vec![command(&[b"get", b"key"])]);
+        let mut batch = BatchWriter::default();
+        let transaction = Transaction { commands, receipts: vec![receipt], ..Transaction::default() };
+        batch.push(None, &Op::Transaction(transaction));
+        let bytes = batch.finish_with_grant(UnixMillis(5), 6, Some(grant));
+        let is_refused =
+            |_: &mut _, _, _, it: ApplyResult<'_>| assert!(matches!(it, ApplyResult::Rejected(_)));
+        assert_eq!(machine.apply(Index(2), &bytes, is_refused), Ok(()));
+        let settlement = run(&mut machine, &Op::Settle(request));
+        assert_eq!(settlement, crate::state_machine::receipts::Settlement::NotExecuted.to_bytes());
+    }
+
+    #[test]
+    fn a_fork_of_a_rejected_prepare_spends_nothing() {
+        let room = base::meter::Allowance { growth_bytes: 1 << 20, work_bytes: 1 << 20 };
+        let grant = crate::spending::Grant { since: Index(1), room, limit: room, work_bytes_min: 0 };
+        let Operation::Prepare(pop) = prepare(&[&[b"lpop", b"list", b"9"]]) else { panic!("it is one") };
+        let pop = Operation::Prepare(Prepare { id: TxId { sequence: 4, ..id() }, ..pop });
+        let histories = [false, true].map(|forks| {
+            let mut machine = shard();
+            run(&mut machine, &Op::Command(command(&[b"rpush", b"list", &[b'v'; 1000]])));
+            apply(&mut machine, &prepare(&[&[b"rpush", b"list", b"locked"]]));
+            let mut batch = BatchWriter::default();
+            batch.push(None, &Op::Txn(&pop.to_bytes()));
+            let bytes = Bytes::from(batch.finish_with_grant(UnixMillis(5), 6, Some(grant)));
+            let (index, payload) = (machine.applied.next(), base::Payload::Command(bytes.clone()));
+            if forks {
+                let entry = base::Entry { index, term: base::Term(1), payload };
+                let mut fork = machine.fork_entry(&entry, 0).expect("every write is long");
+                fork.run();
+                machine.set_fork(fork);
+            }
+            assert_eq!(machine.apply(index, &bytes, |_, _, _, _| {}), Ok(()));
+            machine.spending_history.to_bytes()
+        });
+        assert_eq!(histories[0], histories[1]);
+    }
+
+    #[test]
     fn logged_write_to_a_locked_key_has_no_effect() {
         let _mark = base::marks::expect("single_shard_op_locked_at_apply");
         let mut machine = shard();

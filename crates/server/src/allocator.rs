@@ -5,6 +5,8 @@
 //! that an allocation has failed. `.ci/long bulk` checks that it still does.
 
 use base::Duration;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// How often the thread of [`spawn_purger`] runs.
@@ -16,6 +18,24 @@ static SAVES_MEMORY: AtomicBool = AtomicBool::new(false);
 
 /// More than any address space holds.
 const IMPOSSIBLE_BYTES: usize = isize::MAX as usize / 2;
+
+/// With this variable, mimalloc maps each of its pages on its own, and unmaps it when it is free.
+const NO_ARENAS_VARIABLE: &str = "MIMALLOC_DISALLOW_ARENA_ALLOC";
+
+/// With more memory, single pages of 64 KiB could exceed the kernel's usual limit of 65,530 mappings.
+const NO_ARENAS_BYTES_MAX: u64 = 8 << 30;
+
+/// Under `ulimit -d` or `ulimit -v`, replaces this process with one whose allocator has no arenas. Those
+/// limits count mappings, and an arena stays mapped when it is empty. mimalloc reads its options before
+/// `main`.
+pub fn restart_if_mappings_are_limited() -> std::io::Result<()> {
+    let is_limited = crate::machine::limit_of_mappings().is_some_and(|bytes| bytes <= NO_ARENAS_BYTES_MAX);
+    if !is_limited || std::env::var_os(NO_ARENAS_VARIABLE).is_some() {
+        return Ok(());
+    }
+    let arguments = std::env::args_os().skip(1);
+    Err(Command::new(std::env::current_exe()?).args(arguments).env(NO_ARENAS_VARIABLE, "1").exec())
+}
 
 /// Releases the free pages of the process, and those that the allocator caches for the calling thread.
 pub(crate) fn purge() {

@@ -15,7 +15,7 @@
 #[cfg(target_os = "linux")]
 mod affinity;
 /// Returning free memory to the operating system.
-mod allocator;
+pub mod allocator;
 /// Where backups are stored.
 pub mod archive;
 /// Creating or joining a cluster.

@@ -5,6 +5,7 @@
 mod memory_cap;
 
 use crate::tls::NodeTls;
+pub(crate) use memory_cap::{counted_bytes, limit_of_mappings};
 pub use memory_cap::{fit_to_memory_cap, fit_value_cache, memory_cap};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
@@ -25,7 +26,7 @@ pub fn measure(dirs: &[PathBuf], failed: &[String], tls: Option<&NodeTls>) -> Sy
     SystemStats {
         process_id: std::process::id(),
         os: OS.clone(),
-        memory_bytes: resident_bytes().unwrap_or(0),
+        memory_bytes: process_sizes().get(RESIDENT_FIELD).copied().unwrap_or(0),
         memory_total_bytes: total_bytes(),
         cpu_us: processor_us().unwrap_or((0, 0)),
         engine_cpu_us: thread_cpu_us(),
@@ -59,12 +60,15 @@ pub(crate) fn thread_cpu_us() -> u64 {
     time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000
 }
 
-/// proc_pid_statm(5): the second number is the resident pages.
-pub(crate) fn resident_bytes() -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/self/statm").ok()?;
-    let pages: u64 = text.split_ascii_whitespace().nth(1)?.parse().ok()?;
-    Some(pages * rustix::param::page_size() as u64)
+/// The sizes of this process, in the order of proc_pid_statm(5).
+fn process_sizes() -> Vec<u64> {
+    let text = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let pages = text.split_ascii_whitespace().map_while(|number| number.parse::<u64>().ok());
+    pages.map(|pages| pages * rustix::param::page_size() as u64).collect()
 }
+
+/// The position of the resident memory among those sizes.
+const RESIDENT_FIELD: usize = 1;
 
 #[cfg(target_os = "linux")]
 /// The memory of the machine.

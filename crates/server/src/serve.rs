@@ -138,7 +138,7 @@ pub(crate) async fn run(
     spawn_local(forward_script_results(engine.clone(), script_results));
     spawn_local(tick(engine.clone(), settings.dirs.clone()));
     if let Some(bytes_max) = settings.node.resident_bytes_max() {
-        spawn_local(watch_resident_memory(engine.clone(), bytes_max * settings.node.memory_cap_shares));
+        spawn_local(watch_resident_memory(engine.clone(), bytes_max, settings.node.memory_cap_shares));
     }
     spawn_local(serve_status(engine.clone(), status_handle.open()));
     spawn_local(engine.peer_acceptor().accept(ports.peer));
@@ -275,17 +275,19 @@ async fn tick(engine: Rc<Engine<Node>>, dirs: Vec<PathBuf>) {
     }
 }
 
-/// Reports the resident memory of a process with a cap. Close to `bytes_max`, the allocator first returns
-/// what is free.
-async fn watch_resident_memory(engine: Rc<Engine<Node>>, bytes_max: u64) {
+/// Reports the resident memory of a process with a cap. When each of its `engines` is close to
+/// `bytes_max`, the allocator first returns what is free.
+async fn watch_resident_memory(engine: Rc<Engine<Node>>, bytes_max: u64, engines: u64) {
     let mut ticks = interval(RESIDENT_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        if machine::resident_bytes().is_some_and(|bytes| bytes > bytes_max / 4 * 3) {
+        let mut bytes = machine::counted_bytes(engines as usize);
+        if bytes > bytes_max * engines / 4 * 3 {
             crate::allocator::purge();
+            bytes = machine::counted_bytes(engines as usize);
         }
-        engine.step(clock::now(), Input::ResidentMemory(machine::resident_bytes().unwrap_or(0)));
+        engine.step(clock::now(), Input::ResidentMemory(bytes));
     }
 }
 

@@ -53,6 +53,9 @@ pub fn run() -> Exit {
 }
 
 fn serve(options: Options, warnings: &[String]) -> Result<Exit, String> {
+    server::allocator::restart_if_mappings_are_limited().map_err(|error| {
+        format!("the node can't start again with an allocator that fits its ulimit: {error}")
+    })?;
     let with_log =
         |settings: Settings| logging::init(&settings.log_level, settings.log_format).map(|()| settings);
     match options.resolve().and_then(with_log) {

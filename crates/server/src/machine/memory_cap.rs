@@ -10,9 +10,24 @@ use std::path::Path;
 const SEGMENTS_PER_CAP: u64 = 32;
 /// The log caches of all groups together take at most this fraction of the cap.
 const CACHES_PER_CAP: u64 = 16;
-/// Resource limits count mappings, also those of an engine that hold nothing: stacks, and the C library's
-/// arenas for threads.
-const RLIMITS: [(Resource, u64); 2] = [(Resource::As, 384 << 20), (Resource::Data, 64 << 20)];
+
+/// A resource limit. It counts mappings, whether or not they are resident.
+struct ResourceLimit {
+    resource: Resource,
+    /// The position of what it counts among the process's sizes.
+    field: usize,
+    /// An engine's mappings that hold nothing: stacks, and the C library's arenas for threads.
+    unused_bytes: u64,
+}
+
+const RESOURCE_LIMITS: [ResourceLimit; 2] = [
+    ResourceLimit { resource: Resource::As, field: 0, unused_bytes: 384 << 20 },
+    ResourceLimit { resource: Resource::Data, field: 5, unused_bytes: 64 << 20 },
+];
+
+/// A buffer grows by doubling, and a resource limit also counts the part that isn't filled yet. So only this
+/// percentage of such a limit serves as the cap.
+const FILLED_PERCENT: u64 = 80;
 
 /// A value cache takes at most this percentage of the memory for data. The rest is for the keys, and for
 /// the values on their way to and from the disk.
@@ -24,14 +39,34 @@ const AMPLE_BYTES_MIN: u64 = 1 << 30;
 /// The memory that a process with this many engines may use, if it is limited.
 pub fn memory_cap(engines: usize) -> Option<u64> {
     let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let of_rlimits = RLIMITS.into_iter().filter_map(|(resource, unused_bytes)| {
-        let limit = getrlimit(resource).current?;
-        Some(limit.saturating_sub(unused_bytes * engines as u64).max(limit / 4))
-    });
+    let of_rlimits = resource_limits(engines)
+        .map(|(_, limit, unused_bytes)| (limit - unused_bytes) / 100 * FILLED_PERCENT);
     // Version 1 of cgroups writes "no limit" as a huge number.
     let of_cgroups =
         cgroup_limit(Path::new("/sys/fs/cgroup"), &groups).filter(|cap| *cap < super::total_bytes());
     of_rlimits.chain(of_cgroups).min()
+}
+
+/// The resource limits that are set. Each comes with its field, and the part of it that holds nothing.
+fn resource_limits(engines: usize) -> impl Iterator<Item = (usize, u64, u64)> {
+    RESOURCE_LIMITS.into_iter().filter_map(move |ResourceLimit { resource, field, unused_bytes }| {
+        let limit = getrlimit(resource).current?;
+        Some((field, limit, (unused_bytes * engines as u64).min(limit / 4 * 3)))
+    })
+}
+
+/// The lowest resource limit that counts mappings, if one is set.
+pub(crate) fn limit_of_mappings() -> Option<u64> {
+    resource_limits(1).map(|(_, limit, _)| limit).min()
+}
+
+/// The memory of this process as its cap counts it: what is resident, or what is mapped and may be used.
+pub(crate) fn counted_bytes(engines: usize) -> u64 {
+    let sizes = super::process_sizes();
+    let size = |field: usize| sizes.get(field).copied().unwrap_or(0);
+    let mapped =
+        resource_limits(engines).map(|(field, _, unused_bytes)| size(field).saturating_sub(unused_bytes));
+    mapped.fold(size(super::RESIDENT_FIELD), u64::max)
 }
 
 /// Gives each of the `engines` its share of the cap, if there is one, and sizes the log to it.

@@ -230,6 +230,22 @@ def smaller_cap(trial: Trial) -> None:
     trial.restart(TINY_CAP_BYTES)
 
 
+def outgrown_while_down(trial: Trial) -> None:
+    """A node returns to a shard that has grown beyond its cap, and catches up once most keys are deleted."""
+    trial.start(3, cap_bytes=1536 * MIB)
+    keys = [f"key-{number}" for number in recipes.pieces(300 * MB)]
+    with trial.last_node_down(SMALL_CAP_BYTES):
+        # The others may have to elect a leader.
+        time.sleep(3)
+        trial.prepare(recipes.large_set(key, len(PIECE))[0] for key in keys)
+    small = trial.nodes[-1]
+    small.process.wait_until("its replica pauses", lambda: "has paused" in small.process.output(), PATIENCE_S)
+    # A node that went on would die within this time.
+    time.sleep(5)
+    trial.delete(*keys[8:])
+    small.process.wait_until("it catches up", small.is_ready, PATIENCE_S)
+
+
 def disk_after_flushall(trial: Trial) -> None:
     trial.start(1, cap_bytes=1024 * MIB)
     directory, size = trial.nodes[0].directory, 180 * MB
@@ -335,6 +351,7 @@ CASES: dict[str, Case] = {
     "script-setbit": partial(then_snapshot, partial(single, 1, recipes.script_setbit, 512 * MIB)),
     "growing-values": growing_values,
     "restore-beside-node": restore_beside_node,
+    "outgrown-while-down": outgrown_while_down,
     "disk-after-flushall": disk_after_flushall,
     "blocked-client-leaves": blocked_client_leaves,
     "random-mix": random_mix,

@@ -159,6 +159,18 @@ class Trial:
             require(not self._dead() and time.monotonic() < deadline, "the nodes don't become ready")
             time.sleep(0.05)
 
+    @contextmanager
+    def last_node_down(self, cap_bytes: int) -> Iterator[None]:
+        """Kills the last node, and starts it again afterwards under a cap of its own. It may not become ready."""
+        with self._lock:
+            node = self.nodes.pop()
+            node.kill()
+        yield
+        with self._lock:
+            usual, self._cap_bytes = self._cap_bytes, cap_bytes
+            self.nodes.append(self._start_node(node.directory.name, ports=node.ports))
+            self._cap_bytes = usual
+
     def judge(self) -> None:
         """Checks that every node serves and has the right data, both before and after a restart under the same cap."""
         self._require_service("spare-1")

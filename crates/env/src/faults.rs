@@ -42,7 +42,8 @@ pub enum Fault {
     ClocksDiffer,
     /// Its replica of this shard has a cold value that it can neither read nor get from a peer.
     UnreadableValue(GroupId),
-    /// That replica can't apply its next entry, which needs the value.
+    /// Its replica of this shard can't go on: the next entry needs such a value, or the shard doesn't fit
+    /// under its memory cap.
     ShardStopped(GroupId),
     /// Its replica of this group, and perhaps of later ones, is corrupt on its disk.
     ReplicaDamaged(GroupId),
@@ -85,7 +86,9 @@ impl Fault {
             Self::DirectoryGone => Some("this node's data directory was deleted"),
             Self::Unreachable(_) => Some("this node's links don't reach the leader of a shard"),
             Self::Contradicted(GroupId::META) => Some("this node's catalog no longer follows its cluster's"),
-            Self::ShardStopped(_) => Some("a shard of this node has stopped at an unreadable value"),
+            Self::ShardStopped(_) => {
+                Some("a shard of this node has stopped, for an unreadable value or for lack of memory")
+            }
             Self::Slow
             | Self::Unheard(_)
             | Self::Contradicted(_)
@@ -161,8 +164,8 @@ impl Fault {
                  if no other replica has it. The fault ends once a new snapshot has replaced the file"
             ),
             Self::ShardStopped(group) => format!(
-                "node {node} can't apply a write to {group}, which needs a value that is unreadable. It waits for a \
-                 snapshot from another replica; without one, see its log"
+                "node {node} can't apply a write to {group}, which needs a value that is unreadable, or more memory than \
+                 its cap allows. Its log says which, and what to do"
             ),
             Self::ReplicaDamaged(group) => format!(
                 "the replica of {group} on node {node} is damaged on its disk. Other replicas rebuild it. If there are \

@@ -21,6 +21,15 @@ const SHARE_BYTES_MAX: u64 = 1 << 30;
 /// The room that a request has under any cap. It is part of the margin in `BASE_MEMORY_BYTES`.
 const REQUEST_ROOM_BYTES_MIN: u64 = 4 << 20;
 
+/// How often a request's bytes are in memory until it is applied, and a reply's until it has reached its
+/// gateway. Both are measured peaks.
+pub const WRITE_COPIES: u64 = 6;
+/// See [`WRITE_COPIES`].
+pub const REPLY_COPIES: u64 = 4;
+
+/// The budget of a node without a cap for what it sends to a peer that has one.
+const UNCAPPED_BUDGET_BYTES: u64 = 64 << 20;
+
 /// The most real memory that one charged byte of growth takes, and one of work.
 const BYTES_PER_CHARGE: (u64, u64) = (2, 4);
 
@@ -40,8 +49,13 @@ impl crate::api::Config {
         self.usable_bytes().map(|bytes| bytes / 100 * DATA_PERCENT)
     }
 
-    /// The most that `maxmemory` can raise that to. The rest is a share each for requests, work and output,
-    /// and a tenth for the log and for fragmentation.
+    /// The process's cap under which this much data would fill an engine's share for data.
+    pub fn cap_for_data(&self, data_bytes: u64) -> u64 {
+        (data_bytes / DATA_PERCENT * 100 + BASE_MEMORY_BYTES) * self.memory_cap_shares
+    }
+
+    /// The most that `maxmemory` can raise the share for data to. The rest is a share each for requests, work
+    /// and output, and a tenth for the log and for fragmentation.
     #[inline]
     pub fn raised_data_bytes_max(&self) -> Option<u64> {
         Some(self.usable_bytes()? / 10 * 9 - 3 * self.share_bytes()?)
@@ -62,6 +76,12 @@ impl crate::api::Config {
     #[inline]
     pub fn share_bytes(&self) -> Option<u64> {
         self.usable_bytes().map(|bytes| (bytes / 10).min(SHARE_BYTES_MAX))
+    }
+
+    /// The size of the budgets for requests and for output, in which large ones take turns.
+    #[inline]
+    pub fn budget_bytes(&self) -> Option<u64> {
+        self.budget_bytes.or_else(|| Some(self.share_bytes()?.max(REQUEST_ROOM_BYTES_MIN)))
     }
 
     /// The most that data and work may take together.
@@ -90,6 +110,12 @@ impl crate::api::Config {
 }
 
 impl Env {
+    /// The size of a budget, if this node has a memory cap, or a peer has a cap or a full disk.
+    #[inline]
+    pub fn budget_bytes(&self) -> Option<u64> {
+        self.config.budget_bytes().or(self.has_constrained_peer().then_some(UNCAPPED_BUDGET_BYTES))
+    }
+
     /// `write-bytes-max`: the most that one command, one transaction or a script's writes to one shard take.
     #[inline]
     pub fn write_bytes_max(&self) -> usize {

@@ -297,7 +297,7 @@ impl Connections {
             return self.release_runs(ticket.connection());
         }
         if failed && client.take_rejection(ticket, reply)
-            || self.admission.drop_reply(client, ticket, reply.len(), self.now)
+            || self.admission.drop_reply(client, ticket, reply.len())
         {
             return self.resumable.push(ticket.connection());
         }
@@ -356,9 +356,6 @@ impl Connections {
             client.remove_pending(group);
         }
         client.count_late_reply(reply.len());
-        if waited {
-            self.admission.count_blocking_read(client, spec, reply.len(), now);
-        }
         self.admission.release(client, now);
         if client.is_suspended() && !failed {
             // This command succeeded, so those suspended behind it get their full request timeout.

@@ -153,6 +153,13 @@ pub(crate) fn lease_time(env: &Env) -> Option<Time> {
     (config.lease_reads || base::bug!(config.bugs.reads.always_trusts_lease)).then(|| env.now())
 }
 
+/// The gateway of a forwarded read, and the size of the result that it will get.
+#[inline]
+fn forwarded_bytes(waiter: Waiter, outcome: &Outcome) -> Option<(NodeId, u64)> {
+    let (Waiter::Forwarded { session, .. }, Outcome::Done(result)) = (waiter, outcome) else { return None };
+    Some((session.node, result.len() as u64))
+}
+
 impl Context<'_> {
     /// Call before a read is executed that has asked for `round`. Returns false if that round has failed: the
     /// read has then failed too, and must not be executed. Otherwise it must end in `complete_read`.
@@ -176,6 +183,9 @@ impl Context<'_> {
         let rounds = self.shared.confirmations.of(group);
         match rounds.find_running(waiter).map(|at| &mut rounds.held[at].result) {
             Some(HeldResult::Read { outcome, .. }) => {
+                if let Some((gateway, bytes)) = forwarded_bytes(waiter, &result) {
+                    self.env.hold_reply(gateway, bytes);
+                }
                 (*outcome, rounds.running) = (Some(result), rounds.running - 1)
             }
             _ => self.complete(group, waiter, result),
@@ -213,6 +223,8 @@ impl Context<'_> {
             rounds.running -= 1;
             rounds.abandoned.extend((verdict != Verdict::Confirmed).then_some(waiter));
         }
+        let forwarded = outcome.as_ref().and_then(|outcome| forwarded_bytes(waiter, outcome));
+        let was_full = forwarded.is_some_and(|(gateway, _)| self.env.is_link_full(gateway));
         match verdict {
             Verdict::Confirmed => {
                 outcome.into_iter().for_each(|outcome| self.complete(group, waiter, outcome))
@@ -220,6 +232,7 @@ impl Context<'_> {
             Verdict::Deposed => self.repeat_read(group, waiter, query),
             Verdict::TimedOut => self.complete(group, waiter, Outcome::Rejected(RequestError::TimedOut)),
         }
+        forwarded.into_iter().for_each(|(gateway, bytes)| self.env.release_reply(gateway, bytes, was_full));
     }
 
     fn end_round_of_forks(&mut self, id: u64, is_confirmed: bool) {

@@ -46,7 +46,9 @@ impl MultiRaft {
             .chain(
                 self.due_replicas()
                     .find(|it| it.is_stopped_by_value())
-                    .map(|it| Fault::ShardStopped(it.group)),
+                    .map(|it| it.group)
+                    .or(self.shared.memory.catch_up.paused)
+                    .map(Fault::ShardStopped),
             )
             .chain(confirmed.map(|(fault, _)| *fault))
             .collect();

@@ -9,7 +9,8 @@
 //! which `quotas` derives a `quota` for each limit of each node, and `forecast` what a placement would need.
 //! `eviction` chooses the keys, by the shards' `priorities` and `floors`, and the peers' `accesses`.
 //! `capacity` enforces the limits that disks and the system impose, `grants` limits single entries, and
-//! `resident` watches the real memory. `growth` estimates writes for gateways.
+//! `resident` watches the real memory, and `catch_up` pauses a follower whose shard has outgrown it. `growth`
+//! estimates writes for gateways.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::per_group::{GroupSet, Totals};
@@ -23,6 +24,7 @@ use quota::Quota;
 pub(crate) mod accesses;
 pub(crate) mod budgets;
 pub(crate) mod capacity;
+pub(crate) mod catch_up;
 pub(crate) mod eviction;
 mod floors;
 mod forecast;
@@ -62,6 +64,7 @@ pub struct Memory {
     quotas: quotas::Quotas,
     priorities: priorities::Priorities,
     resident: resident::Resident,
+    pub(crate) catch_up: catch_up::CatchUp,
     /// Bytes that the layers above keep between requests, and that count as data under a memory cap.
     pub(crate) retained_bytes: u64,
     /// The data that the node has had at its start, or before an upgrade, as far as it still has as much.

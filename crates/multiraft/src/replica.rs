@@ -134,6 +134,8 @@ pub struct Replica {
     pub(crate) unapplied: VecDeque<Entry>,
     /// Whether a backup's barrier keeps it from applying entries.
     pause: pause::Pause,
+    /// Why this follower takes no entries, if its memory is the reason.
+    pub(crate) misfit: Option<crate::memory::catch_up::Misfit>,
     /// The applied entries that a continuous backup may lack.
     backlog: backlog::Backlog,
     pub(crate) values: crate::values::entries::ReplicaValues,
@@ -217,6 +219,7 @@ impl Replica {
             inflight: VecDeque::new(),
             unapplied: VecDeque::new(),
             pause: pause::Pause::Off,
+            misfit: None,
             backlog: backlog::Backlog::default(),
             values: Default::default(),
             forked_at: Time::ZERO,

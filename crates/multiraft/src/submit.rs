@@ -15,7 +15,6 @@ use catalog::Feature;
 use env::request::{Confirmation, Outcome, Request, Waiter};
 use env::{Env, Io};
 use shard::op::{Invocation, Op, encode_op};
-use shard::state_machine::ReadInput;
 
 mod one_phase;
 mod upload;
@@ -188,16 +187,7 @@ impl MultiRaft {
             self.replicas[read.group.0 as usize].active_mut().expect("the replica has granted the read");
         let seed = if invocation.spec.is_write() { 0 } else { env.rng().next_u64() };
         replica.machine.set_clock(env.wall());
-        replica.machine.read(
-            invocation,
-            ReadInput {
-                time: read.time,
-                seed,
-                allowance: self.shared.allowance(env),
-                shards: self.shared.turns.groups.max(1),
-            },
-            out,
-        );
+        replica.machine.read(invocation, self.shared.seeded_read_input(env, read.time, seed), out);
         self.shared.collect_events(env, &mut replica.machine);
     }
 }

@@ -28,6 +28,7 @@ impl Node {
             self.tick_drain_record();
             self.tick_primary();
             self.raft.track_inherited_data(&self.env, self.frontend.is_loading());
+            self.raft.tick_catch_up(&mut self.env);
             if !self.frontend.is_loading() {
                 self.raft.report_usage(&mut self.env);
             }

@@ -47,6 +47,8 @@ pub struct Bugs {
     pub admits_everything: bool,
     /// A gateway drops and repeats a large read although a write follows it, and that write too.
     pub drops_replies_of_writes: bool,
+    /// A gateway reserves no memory for replies.
+    pub skips_reservation: bool,
     /// A node doesn't notice that its disk is stalled.
     pub overlooks_disk_stall: bool,
     /// A node takes a link for sound if it hears the other end.

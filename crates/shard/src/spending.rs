@@ -1,4 +1,4 @@
-//! How operations spend memory (`docs/decisions/0064-memory.md`).
+//! How operations spend memory (`docs/decisions/0060-memory.md`).
 //!
 //! If a replica's memory is capped, the leader logs a [`Grant`] with each entry that has a metered command.
 //! The entries in flight share their room, so the [`History`] records what each has kept. One operation's
@@ -39,8 +39,8 @@ base::codec!(Grant { since, room, limit, work_bytes_min });
 #[derive(Debug, Default)]
 pub(crate) struct History {
     entries: VecDeque<(Index, Allowance)>,
-    /// Whether an operation has had to wait for memory since this was last taken. It isn't replicated.
-    pub(crate) has_wait: bool,
+    /// The most that an operation has had to wait for since this was last taken. It isn't replicated.
+    pub(crate) awaited: Option<Allowance>,
 }
 
 impl History {
@@ -64,7 +64,8 @@ impl History {
     /// Records what an operation of this entry has kept.
     pub(crate) fn record(&mut self, index: Index, spending: &Spending) {
         let kept = spending.kept.get();
-        self.has_wait |= spending.must_wait.get();
+        self.awaited =
+            self.awaited.into_iter().chain(spending.awaited.get()).reduce(|a, b| a.zip(b, usize::max));
         match self.entries.back_mut() {
             _ if kept == Allowance::default() => {}
             Some((last, sum)) if *last == index => *sum = sum.zip(kept, usize::saturating_add),
@@ -86,7 +87,7 @@ impl Encode for History {
 impl Decode for History {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         let entries = (0..from.u32()?).map(|_| Ok((Index::decode(from)?, Allowance::decode(from)?)));
-        Ok(Self { entries: entries.collect::<Result<_, DecodeError>>()?, has_wait: false })
+        Ok(Self { entries: entries.collect::<Result<_, DecodeError>>()?, awaited: None })
     }
 }
 
@@ -99,8 +100,8 @@ pub(crate) struct Spending {
     kept: Cell<Allowance>,
     /// The memory that the operation's last refused command had asked for.
     refused: Cell<Option<Allowance>>,
-    /// Whether a command was refused that would fit into `limit`.
-    must_wait: Cell<bool>,
+    /// The need of a command that was refused, but would fit into `limit`.
+    awaited: Cell<Option<Allowance>>,
     /// The number of shards whose parts of a KEYS share this memory. A grant is for one shard alone.
     pub(crate) shards: usize,
 }
@@ -113,7 +114,7 @@ impl Spending {
             limit,
             kept: Cell::default(),
             refused: Cell::default(),
-            must_wait: Cell::default(),
+            awaited: Cell::default(),
             shards: 1,
         }
     }
@@ -127,7 +128,7 @@ impl Spending {
     pub(crate) fn adopt(&self, fork: &Self) {
         self.kept.set(fork.kept.get());
         self.refused.set(fork.refused.get());
-        self.must_wait.set(fork.must_wait.get());
+        self.awaited.set(fork.awaited.get());
     }
 
     /// Runs a command with a meter for what is left. The command appends its reply to `to`.
@@ -175,7 +176,7 @@ impl Spending {
             return RequestError::of_overdraft(overdraft);
         }
         base::mark!("operation_waits_for_memory");
-        self.must_wait.set(true);
+        self.awaited.set(Some(needed));
         RequestError::MemoryBusy
     }
 }

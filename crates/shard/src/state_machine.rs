@@ -365,10 +365,10 @@ impl StateMachine {
         self.digest_request.take()
     }
 
-    /// Whether an operation has been refused with `RequestError::MemoryBusy` since the last call.
+    /// The largest need that has been refused with `RequestError::MemoryBusy` since the last call.
     #[inline]
-    pub fn take_memory_wait(&mut self) -> bool {
-        std::mem::take(&mut self.spending_history.has_wait)
+    pub fn take_awaited_memory(&mut self) -> Option<base::meter::Allowance> {
+        self.spending_history.awaited.take()
     }
 
     /// Skips an entry that concerns only Raft.

@@ -91,7 +91,7 @@ pub fn draw(seed: u64) -> Settings {
         settings.config.reserved_copy_bytes_max = pick(rng, &[40, 2_000, 20_000]);
     }
     if settings.lossy && rng.chance(1, 3) {
-        settings.config.reply_window_bytes = Some(pick(rng, &[8, 60, 4_000]));
+        settings.config.budget_bytes = Some(pick(rng, &[32, 240, 16_000]));
     }
     // In shard order, a command with others behind it can't be repeated.
     settings.config.starves_entries =

@@ -347,6 +347,13 @@ fn heal_and_check<P: Program>(world: &mut World<P>) {
             check(world).unwrap_or_else(|violation| world.report(violation));
         }
     }
+    // A full node would refuse the value.
+    let budget = world.settings().config.budget_bytes.filter(|_| !world.settings().workloads.maxmemory);
+    if let Some(bytes) = budget.filter(|_| world.violations().is_empty()) {
+        world
+            .check_stalled_readers(bytes)
+            .unwrap_or_else(|text| world.report(Violation::new("memory", text)));
+    }
     if world.settings().inspects && world.settings().hosts >= 3 && world.violations().is_empty() {
         check_destructively(world);
     }

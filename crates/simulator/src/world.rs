@@ -54,6 +54,7 @@ mod restore;
 /// A rolling restart under searches.
 mod rollout;
 /// The hash of all node inputs and effects.
+mod stalled_readers;
 mod trace;
 
 use crate::checkers::Violation;
@@ -315,7 +316,7 @@ impl<P: Program> World<P> {
             workload.reply_max = crate::workload::SPLIT_REPLY_MAX;
         }
         workload.history.pubsub.is_lossy = settings.lossy;
-        workload.history.has_tiny_windows = settings.config.reply_window_bytes.is_some_and(|it| it < 100);
+        workload.history.has_tiny_windows = settings.config.budget_bytes.is_some_and(|it| it < 400);
         workload.history.old_version = settings.past.version();
         let mut world = Self {
             now: 0,

@@ -97,8 +97,8 @@ pub struct Config {
     pub reserved_value_bytes_max: u64,
     /// They take turns for copies of resident values from about this size on. For simulations.
     pub reserved_copy_bytes_max: u64,
-    /// Large reads take turns within this window, instead of that of the memory cap. For simulations.
-    pub reply_window_bytes: Option<u64>,
+    /// Large requests take turns within budgets of this size, instead of the cap's shares. For simulations.
+    pub budget_bytes: Option<u64>,
     /// Leaders grant no memory to a third of their entries, so that requests overdraw and are repeated. For
     /// simulations.
     pub starves_entries: bool,
@@ -311,7 +311,7 @@ impl Default for Config {
             local_read_bytes_min: 2 << 10,
             reserved_value_bytes_max: u64::MAX,
             reserved_copy_bytes_max: u64::MAX,
-            reply_window_bytes: None,
+            budget_bytes: None,
             starves_entries: false,
             round_trip_bytes: 64 << 10,
             // A few milliseconds, or some thousand commands.

@@ -4,35 +4,33 @@
 //! Each admitted command adds its cost to the load until it is answered. One that is answered at once, or
 //! that waits by design, counts until the end of the flush, which bounds the work of a flush.
 //!
-//! Close to a memory limit, writes also wait while too many bytes are in flight (`growth`). Under a
-//! memory cap, so do `large_reads` and `large_writes`, and `large_input` isn't read.
+//! Each resource has a `Budget`. Close to a memory limit, writes also reserve their `growth`. Under a memory
+//! cap, large requests reserve the memory of their `input`, their `writes` and their `output`.
 
 use super::{Client, Connections, QueuedReply};
 use crate::frontend::Frontend;
 use base::{DatabaseId, Duration, Time};
+use budget::{Budgets, Class, Reservation};
 use command::{Flags, Scope, Spec, id};
 use env::api::{ClientId, Config};
 use env::request::{ConnectionId, ReplyTicket};
 use env::stats::AdmissionStats;
 use limit::Limit;
 use multiraft::MultiRaft;
-use std::collections::VecDeque;
+use std::collections::BTreeSet;
 
+mod budget;
 mod dropped_replies;
+mod expected_replies;
 mod growth;
-mod large_input;
-mod large_reads;
-mod large_writes;
+mod input;
 mod limit;
-mod unsent_replies;
+mod output;
+mod writes;
 
 /// A connection with at most this much input is in the class of small requests.
 const SMALL_INPUT_BYTES: usize = 512;
-/// Writes and scripts that need cold values queue apart, since they go at the pace of the disk.
-const COLD_CLASS: usize = 3;
-/// The classes that share the limit. Each of the others counts bytes against a window of its own.
-const COST_CLASSES: [usize; 3] = [0, 1, COLD_CLASS];
-/// Each class may fill one part in this many of the limit, whatever the other does.
+/// Each class of cost may fill one part in this many of the limit, whatever the others do.
 const RESERVED_SHARE: u64 = 4;
 /// The cost of a script or an EXEC, and the most of any command. A small command costs 1.
 const SCRIPT_COST: u64 = 8;
@@ -41,9 +39,8 @@ const COST_MAX: u64 = 64;
 const SHARDS_PER_COST: u64 = 64;
 /// A small write may pause its shard for a large cold value. This cost comes on top of `COST_MAX`.
 const LOADED_BYTES_PER_COST: u64 = 2 << 10;
-/// The load of a class that counts bytes when its window is full. Windows differ in size and change, so a
-/// command counts as a part of its own.
-const FULL_WINDOW: u64 = 1 << 30;
+/// A connection's replies of up to this size, or a 256th of a smaller budget, are never reserved.
+const SMALL_REPLY_BYTES_MAX: u64 = 32 << 10;
 /// A connection that has had no reply for this long waits for something else than load, such as a lock.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -51,38 +48,33 @@ const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Admission {
     limit: Limit,
-    /// For small requests, for the others, for `growth`, for `COLD_CLASS`, and those of `large_reads`,
-    /// `large_writes` and `large_input`.
-    classes: [Class; 9],
+    budgets: Budgets,
+    /// The cost that ends with this flush, for each of `Class::COSTS`.
+    flush_costs: [Reservation; 3],
     /// The connection whose turn it is, and the class in which it has waited, while it is being resumed.
-    admitted: Option<(ConnectionId, usize)>,
-    input_turn: Option<large_input::InputTurn>,
-    /// Which of the classes of `large_reads` goes first. They rotate, since they share a window.
-    next_reads: usize,
-    unsent_replies: unsent_replies::UnsentReplies,
+    admitted: Option<(ConnectionId, Class)>,
+    input_turn: Option<input::InputTurn>,
+    /// The clients whose output is large, and the size from which it is. That is `u64::MAX` without a cap.
+    output_holders: BTreeSet<ClientId>,
+    small_reply_bytes: u64,
+    /// Whether the output must be counted again. No input follows if the sockets take all that a flush has
+    /// sent.
+    is_count_due: bool,
     /// The time of the last flush, and the load that has counted since.
     last_flush: (Time, u64),
-    /// A planted bug.
+    /// Planted bugs.
     drops_replies_of_writes: bool,
-}
-
-#[derive(Debug, Default)]
-struct Class {
-    load: u64,
-    /// The part of it that ends with this flush.
-    flush_load: u64,
-    waiting: VecDeque<(ClientId, Time)>,
+    skips_reservation: bool,
 }
 
 /// A connection's part of the load.
 #[derive(Debug, Default)]
 pub(super) struct Share {
-    class: usize,
-    cost: u64,
+    class: Class,
+    cost: Reservation,
     commands: u64,
-    /// Its parts of the windows for writes.
-    growth: u64,
-    large_writes: u64,
+    growth: Reservation,
+    writes: Reservation,
     /// How many of its commands, at most, are writes of unknown size.
     unknown_writes: u64,
     /// The size of its transaction before the current command.
@@ -91,16 +83,16 @@ pub(super) struct Share {
     queued_bytes: u64,
     /// The writes of unknown size among them.
     queued_unknown: u64,
-    large_reads: large_reads::LargeReads,
-    large_input: large_input::LargeInput,
+    replies: expected_replies::ExpectedReplies,
+    output: output::Output,
+    input: Reservation,
+    /// Whether it has had the turn to finish its request, although the budget for input is full.
+    may_finish_input: bool,
     changed_at: Time,
     /// Whether one of its commands is a script.
     has_script: bool,
     /// Whether its last script has met cold values. The next probably will, even if it declares none.
     has_met_cold_values: bool,
-    /// It isn't read until its replies have shrunk to this size.
-    awaited_output_bytes: Option<u64>,
-    pace: unsent_replies::Pace,
     /// Whether the connection is in the queue of its class.
     pub(super) is_waiting: bool,
 }
@@ -108,76 +100,80 @@ pub(super) struct Share {
 /// The admitted part of a connection's input.
 #[derive(Debug, Default)]
 pub(super) struct Turn {
-    class: usize,
+    class: Class,
     cost_left: u64,
     /// Whether it has passed the writers that wait for the window.
     may_grow: bool,
 }
 
-impl Share {
-    /// Its parts of the windows for writes, with their classes.
-    #[inline]
-    fn write_loads(&mut self) -> [(usize, &mut u64); 2] {
-        [(growth::CLASS, &mut self.growth), (large_writes::CLASS, &mut self.large_writes)]
-    }
-}
-
 impl Admission {
     pub(super) fn new(config: &Config) -> Self {
-        let drops_replies_of_writes = config.bugs.drops_replies_of_writes;
-        Self { limit: Limit::new(config.admission), drops_replies_of_writes, ..Self::default() }
+        let mut budgets = Budgets::default();
+        let bytes = config.budget_bytes().unwrap_or(u64::MAX);
+        // Input and writes divide the share for requests.
+        budgets[Class::Input].limit = bytes / 2;
+        budgets[Class::Writes].limit = bytes / 2;
+        budgets[Class::Output].limit = bytes;
+        budgets[Class::SlowOutput].limit = bytes / 3 * 2;
+        budgets[Class::Growth].limit = growth::FULL_WINDOW;
+        Self {
+            limit: Limit::new(config.admission),
+            budgets,
+            small_reply_bytes: config
+                .budget_bytes()
+                .map_or(u64::MAX, |it| SMALL_REPLY_BYTES_MAX.min(it / 256)),
+            drops_replies_of_writes: config.bugs.drops_replies_of_writes,
+            skips_reservation: config.bugs.skips_reservation,
+            ..Self::default()
+        }
     }
 
-    /// Gives back the cost of one of a client's commands.
+    /// Whether this node has a memory cap.
+    #[inline]
+    fn is_capped(&self) -> bool {
+        self.small_reply_bytes < u64::MAX
+    }
+
+    /// Gives back what one of a client's commands has reserved, now that it is answered.
     #[inline]
     pub(super) fn release(&mut self, client: &mut Client, now: Time) {
-        self.release_answered_reads(client, now);
+        if self.is_capped() {
+            client.forget_arrived_replies();
+            self.reserve_output(client, now);
+        }
         let share = &mut client.share;
         if share.commands == 0 {
             return;
         }
-        let commands = share.commands;
-        for (class, load) in share.write_loads() {
-            if *load > 0 {
-                let part = *load / commands;
-                *load -= part;
-                self.classes[class].load -= part;
-            }
-        }
-        let cost = if share.cost == share.commands { 1 } else { share.cost / share.commands };
-        (share.cost, share.commands, share.changed_at) = (share.cost - cost, share.commands - 1, now);
+        self.budgets[Class::Growth].release_part(&mut share.growth, share.commands);
+        self.budgets[Class::Writes].release_part(&mut share.writes, share.commands);
+        let cost = self.budgets[share.class].release_part(&mut share.cost, share.commands);
+        (share.commands, share.changed_at) = (share.commands - 1, now);
         share.unknown_writes = share.unknown_writes.min(share.commands);
-        self.classes[share.class].load -= cost;
         self.limit.record_answer(cost);
     }
 
     /// Gives back a client's whole share.
     pub(super) fn release_all(&mut self, client: &mut Client) {
         self.release_cost(client);
-        self.release_large_reads(client);
+        self.release_output(client);
         self.release_input(client);
     }
 
-    /// The same except for its input and its large reads, which still take memory.
+    /// The same except for its input and its output, which still take memory.
     fn release_cost(&mut self, client: &mut Client) {
-        (client.share.commands, client.share.unknown_writes) = (0, 0);
-        for (class, load) in client.share.write_loads() {
-            self.classes[class].load -= std::mem::take(load);
-        }
-        self.classes[client.share.class].load -= std::mem::take(&mut client.share.cost);
+        let share = &mut client.share;
+        (share.commands, share.unknown_writes) = (0, 0);
+        self.budgets[Class::Growth].resize(&mut share.growth, 0);
+        self.budgets[Class::Writes].resize(&mut share.writes, 0);
+        self.budgets[share.class].resize(&mut share.cost, 0);
     }
 
     /// Ends the load that counts for one flush.
     pub(super) fn end_flush(&mut self, now: Time, has_output: bool) {
-        if has_output {
-            self.unsent_replies.record_output();
-        }
-        let mut cost = 0;
-        for (number, class) in self.classes.iter_mut().enumerate() {
-            let load = std::mem::take(&mut class.flush_load);
-            class.load -= load;
-            cost += if large_reads::CLASSES.contains(&number) { 0 } else { load };
-        }
+        self.is_count_due |= has_output && !self.has_room(Class::SlowOutput);
+        let costs = Class::COSTS.into_iter().zip(&mut self.flush_costs);
+        let cost = costs.map(|(class, cost)| self.budgets[class].resize(cost, 0)).sum();
         // Only while clients wait does the next flush follow at once, and tell how long this one took.
         let load = self.load() + if self.has_waiting() { cost } else { 0 };
         let (flushed_at, former_load) = std::mem::replace(&mut self.last_flush, (now, load));
@@ -188,22 +184,19 @@ impl Admission {
 
     /// Whether the next flush may admit a client.
     pub(super) fn is_due(&self) -> bool {
-        self.ready_class().is_some() || self.unsent_replies.is_count_due()
+        self.ready_class().is_some() || self.is_count_due
     }
 
-    /// The class whose first client can be admitted now.
-    fn ready_class(&self) -> Option<usize> {
-        let is_ready = |class: &usize| !self.classes[*class].waiting.is_empty() && self.has_room(*class);
-        let class = (0..self.classes.len()).find(is_ready)?;
-        if !large_reads::CLASSES.contains(&class) {
-            return Some(class);
-        }
-        let (last, first) = large_reads::CLASSES.split_at(self.next_reads);
-        first.iter().chain(last).copied().find(is_ready)
+    /// The class of the client that has waited longest among those that can be admitted now.
+    fn ready_class(&self) -> Option<Class> {
+        let first = |class| self.budgets[class].waiting.front().map(|(_, since)| (class, *since));
+        let ready = Class::ALL.into_iter().filter_map(first).filter(|(class, _)| self.has_room(*class));
+        // Small requests go before all others.
+        ready.min_by_key(|(class, since)| (*class != Class::SmallCost, *since)).map(|(class, _)| class)
     }
 
     fn has_waiting(&self) -> bool {
-        self.classes.iter().any(|class| !class.waiting.is_empty())
+        self.budgets.iter().any(|budget| !budget.waiting.is_empty())
     }
 
     fn is_contended(&self) -> bool {
@@ -212,30 +205,31 @@ impl Admission {
 
     #[inline]
     fn load(&self) -> u64 {
-        COST_CLASSES.iter().map(|class| self.classes[*class].load).sum()
+        Class::COSTS.iter().map(|class| self.budgets[*class].used()).sum()
     }
 
-    fn is_open_to(&self, class: usize, connection: ConnectionId) -> bool {
+    #[inline]
+    fn is_open_to(&self, class: Class, connection: ConnectionId) -> bool {
         self.has_room(class) && self.is_next(class, connection)
     }
 
     /// Whether nobody waits before a connection.
-    fn is_next(&self, class: usize, connection: ConnectionId) -> bool {
-        self.classes[class].waiting.is_empty() || self.admitted.is_some_and(|(it, _)| it == connection)
+    #[inline]
+    fn is_next(&self, class: Class, connection: ConnectionId) -> bool {
+        self.budgets[class].waiting.is_empty() || self.admitted.is_some_and(|(it, _)| it == connection)
     }
 
     #[inline]
-    fn has_room(&self, class: usize) -> bool {
-        let (load, limit) = (self.classes[class].load, self.limit.value());
+    fn has_room(&self, class: Class) -> bool {
+        let (budget, limit) = (&self.budgets[class], self.limit.value());
         match class {
-            _ if COST_CLASSES.contains(&class) => {
-                self.load() < limit || load < limit.div_ceil(RESERVED_SHARE)
+            Class::SmallCost | Class::OtherCost | Class::ColdCost => {
+                self.load() < limit || budget.used() < limit.div_ceil(RESERVED_SHARE)
             }
-            _ if large_reads::CLASSES.contains(&class) => {
-                load < FULL_WINDOW && !self.are_unsent_replies_full(class)
-            }
-            large_input::CLASS => load < FULL_WINDOW || self.input_turn.is_none(),
-            _ => load < FULL_WINDOW,
+            Class::Input => budget.has_room() || self.input_turn.is_none(),
+            Class::SlowOutput => budget.has_room() && self.budgets[Class::Output].has_room(),
+            Class::Output => self.has_room_for_output(),
+            Class::Growth | Class::Writes => budget.has_room(),
         }
     }
 }
@@ -247,9 +241,8 @@ impl Connections {
             return;
         }
         for client in self.clients.iter_mut().flatten() {
-            self.admission.release_late_reads(client, self.now);
             self.admission.expire_input_turn(client, self.now);
-            if client.share.cost > 0 && self.now.since(client.share.changed_at) >= SHARE_TIMEOUT {
+            if client.share.cost.amount() > 0 && self.now.since(client.share.changed_at) >= SHARE_TIMEOUT {
                 base::mark!("admission_share_expired");
                 self.admission.release_cost(client);
             }
@@ -266,9 +259,9 @@ impl Connections {
     /// Moves the share of a client whose script or transaction has met cold values.
     pub(super) fn move_to_cold_class(&mut self, ticket: ReplyTicket) {
         let Some((Client { share, .. }, admission)) = self.client_and_admission(ticket) else { return };
-        admission.classes[share.class].load -= share.cost;
-        admission.classes[COLD_CLASS].load += share.cost;
-        (share.class, share.has_met_cold_values) = (COLD_CLASS, share.has_script);
+        let cost = admission.budgets[share.class].resize(&mut share.cost, 0);
+        admission.budgets[Class::ColdCost].resize(&mut share.cost, cost);
+        (share.class, share.has_met_cold_values) = (Class::ColdCost, share.has_script);
     }
 
     fn client_and_admission(&mut self, ticket: ReplyTicket) -> Option<(&mut Client, &mut Admission)> {
@@ -284,10 +277,10 @@ impl Connections {
 
     /// The state of admission control.
     pub fn admission_stats(&self, now: Time) -> AdmissionStats {
-        let Admission { classes, limit, .. } = &self.admission;
-        let first = classes.iter().filter_map(|class| class.waiting.front()).map(|(_, since)| *since).min();
+        let Admission { budgets, limit, .. } = &self.admission;
+        let first = budgets.iter().filter_map(|it| it.waiting.front()).map(|(_, since)| *since).min();
         AdmissionStats {
-            waiting: classes.iter().map(|class| class.waiting.len() as u64).sum(),
+            waiting: budgets.iter().map(|budget| budget.waiting.len() as u64).sum(),
             wait_ms: first.map_or(0, |since| now.since(since).as_millis() as u64),
             load: self.admission.load(),
             limit: limit.value(),
@@ -310,9 +303,12 @@ impl Frontend<'_> {
             return true;
         }
         if self.raft.memory().is_limited() && self.must_await_window(connection, turn, args) {
-            return self.await_admission(connection, growth::CLASS);
+            return self.await_admission(connection, Class::Growth);
         }
-        if self.env.reply_window_bytes().is_some() && !self.admit_by_size(connection, args, bytes) {
+        if self.must_await_writes(connection, args, bytes) {
+            return self.await_admission(connection, Class::Writes);
+        }
+        if self.connections.admission.is_capped() && !self.admit_reply(connection, args) {
             return false;
         }
         if turn.cost_left > 0 {
@@ -322,9 +318,13 @@ impl Frontend<'_> {
         let is_cold = self.raft.has_value_caches()
             && self.connections.admission.is_contended()
             && self.is_of_cold_class(connection, args);
-        let class = if is_cold { COLD_CLASS } else { usize::from(input_bytes > SMALL_INPUT_BYTES) };
+        let class = match is_cold {
+            true => Class::ColdCost,
+            false if input_bytes > SMALL_INPUT_BYTES => Class::OtherCost,
+            false => Class::SmallCost,
+        };
         let admission = &mut self.connections.admission;
-        let is_open = admission.classes[class].waiting.is_empty() && admission.has_room(class);
+        let is_open = admission.budgets[class].waiting.is_empty() && admission.has_room(class);
         if admission.admitted.take().is_some_and(|(it, _)| it == connection) || is_open {
             // A long pipeline stays one transaction on a node that has nothing else to do.
             let factor = if admission.load() == 0 && !admission.has_waiting() { 4 } else { 1 };
@@ -332,31 +332,6 @@ impl Frontend<'_> {
             return true;
         }
         !command::resolve(args).is_ok_and(needs_admission) || self.await_admission(connection, class)
-    }
-
-    /// The part of `admit` for large reads and writes.
-    fn admit_by_size(&mut self, connection: ConnectionId, args: &[&[u8]], bytes: usize) -> bool {
-        if self.must_await_write_turn(connection, args, bytes) {
-            return self.await_admission(connection, large_writes::CLASS);
-        }
-        self.admit_read(connection, args)
-    }
-
-    /// Like `admit`, for a command that is dispatched again. It waits only if it is a read.
-    pub(super) fn admit_repeated(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
-        if let Some(client) = self.connections.get(connection)
-            && client.share.awaited_output_bytes.take().is_some()
-        {
-            client.restart_timeout(self.env.now());
-        }
-        self.admit_read(connection, args)
-    }
-
-    /// The size of a window that is one of `per_cap` parts of this node's memory cap, if it has one.
-    #[inline]
-    fn window_of_cap(&self, per_cap: u64) -> Option<u64> {
-        let config = self.env.config();
-        config.reply_window_bytes.or(config.memory_cap_bytes.map(|cap| cap / per_cap))
     }
 
     fn is_of_cold_class(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
@@ -369,14 +344,14 @@ impl Frontend<'_> {
     }
 
     #[cold]
-    fn await_admission(&mut self, connection: ConnectionId, class: usize) -> bool {
+    fn await_admission(&mut self, connection: ConnectionId, class: Class) -> bool {
         let Connections { clients, admission, now, .. } = &mut *self.connections;
         let Some(client) = clients[connection.index()].as_deref_mut() else { return false };
         base::mark!("command_waits_for_admission");
         client.suspend();
         // With commands pending, it asks again when they are answered.
         if client.pending() == 0 && !std::mem::replace(&mut client.share.is_waiting, true) {
-            admission.classes[class].waiting.push_back((client.id, *now));
+            admission.budgets[class].waiting.push_back((client.id, *now));
         }
         false
     }
@@ -401,7 +376,7 @@ impl Frontend<'_> {
             && let Some(database) = self.raft.database(client.database())
             && let Some(load_cost) = load_cost(self.raft, database, spec, args)
         {
-            (cost, turn.class) = (cost + load_cost, COLD_CLASS);
+            (cost, turn.class) = (cost + load_cost, Class::ColdCost);
         }
         client.share.has_met_cold_values &= spec.scope != Scope::Script;
         turn.cost_left = turn.cost_left.saturating_sub(cost);
@@ -416,34 +391,32 @@ impl Frontend<'_> {
                 (share.class, share.changed_at, share.has_script) = (turn.class, *now, false);
             }
             share.has_script |= spec.scope == Scope::Script;
-            (share.cost, share.commands) = (share.cost + cost, share.commands + 1);
-            admission.classes[share.class].load += cost;
+            share.commands += 1;
+            admission.budgets[share.class].add(&mut share.cost, cost);
         } else {
-            let class = &mut admission.classes[turn.class];
-            (class.load, class.flush_load) = (class.load + cost, class.flush_load + cost);
+            admission.budgets[turn.class].add(&mut admission.flush_costs[turn.class as usize], cost);
         }
         if self.raft.memory().is_limited() {
             self.charge_window(connection, args, bytes, holds_share);
         }
-        if let Some(window) = self.env.reply_window_bytes() {
-            self.charge_large_read(connection, args, window, holds_share);
-            self.charge_large_write(connection, bytes, window, holds_share);
+        if self.env.budget_bytes().is_some() {
+            self.reserve_write(connection, bytes, holds_share);
+        }
+        if self.connections.admission.is_capped() {
+            self.reserve_reply(connection, args, holds_share);
         }
     }
 
     /// Resumes the waiting clients that there is room for, in the order of their arrival.
     pub(super) fn admit_waiting_clients(&mut self) {
         while let Some(class) = self.connections.admission.ready_class() {
-            let Some((id, _)) = self.connections.admission.classes[class].waiting.pop_front() else { return };
+            let Some((id, _)) = self.connections.admission.budgets[class].waiting.pop_front() else { return };
             let Some(connection) = self.connections.find(id) else { continue };
             let Connections { clients, admission, .. } = &mut *self.connections;
             let Some(client) = clients[connection.index()].as_deref_mut() else { continue };
             client.share.is_waiting = false;
             client.restart_timeout(self.env.now());
-            if let Some(at) = large_reads::CLASSES.iter().position(|it| *it == class) {
-                admission.next_reads = at + 1;
-            }
-            if class == large_input::CLASS {
+            if class == Class::Input {
                 admission.begin_input_turn(client, self.env.now());
             } else {
                 admission.admitted = Some((connection, class));
@@ -454,13 +427,8 @@ impl Frontend<'_> {
     }
 }
 
-/// The load of this many bytes in a window of `window_bytes`.
-#[inline]
-fn window_load(bytes: u64, window_bytes: u64) -> u64 {
-    (bytes.saturating_mul(FULL_WINDOW) / window_bytes).min(FULL_WINDOW)
-}
-
-/// The additional cost of a command, if it is of `COLD_CLASS`. A cold read isn't: it gives its share back.
+/// The additional cost of a command, if it is of `Class::ColdCost`. A cold read isn't: it gives its share
+/// back.
 #[inline]
 fn load_cost(raft: &MultiRaft, database: DatabaseId, spec: &Spec, args: &[&[u8]]) -> Option<u64> {
     let bytes = if spec.is_readonly() { 0 } else { raft.estimate_loaded_bytes(database, spec, args) };

@@ -36,8 +36,7 @@ impl IdleCheck {
 impl Connections {
     /// The size of all clients' unanswered requests, and that of their unsent output.
     pub(crate) fn request_and_output_bytes(&self) -> (u64, u64) {
-        let shared = self.shared_messages.iter().map(|message| message.len() as u64).sum();
-        self.iter().fold((0, shared), |(requests, output), client| {
+        self.iter().fold((0, self.shared_message_bytes()), |(requests, output), client| {
             let own_output = client.unsent_bytes().saturating_sub(client.shared.message_bytes());
             let own_requests = client.input.len() + client.transaction.bytes() + client.reroute.bytes();
             (requests + own_requests as u64, output + own_output as u64)
@@ -78,6 +77,7 @@ impl Frontend<'_> {
         else {
             return;
         };
+        self.connections.free_sent_messages();
         let shared_bytes = self.connections.shared_message_bytes();
         let clients = self.connections.iter().filter(|client| !self.state.sync.serves(client.id));
         let clients = clients.map(|it| (it.memory_bytes() as u64, it.shared.message_bytes() as u64, it.id));

@@ -255,7 +255,7 @@ impl Frontend<'_> {
         for connection in self.connections.take_resumable() {
             self.resume_client(connection);
         }
-        self.count_unsent_replies();
+        self.connections.count_output();
         self.admit_waiting_clients();
     }
 
@@ -276,8 +276,8 @@ impl Frontend<'_> {
         let limit = self.env.config().client_pending_max / 2;
         let bytes_limit = self.env.config().client_pending_bytes_max;
         let output_limit = self.env.config().client_output_bytes_max / 16;
-        let awaits_output = self.connections.awaits_output(connection);
         let Some(client) = self.connections.get(connection) else { return };
+        let awaits_output = client.awaits_output();
         if client.share.is_waiting || !client.try_resume() {
             return;
         }

@@ -12,7 +12,7 @@ impl Connections {
     /// Schedules the clients that are over their soft limit for another check, and frees the shared messages
     /// that were sent.
     pub(crate) fn tick_output(&mut self) {
-        self.shared_message_bytes();
+        self.free_sent_messages();
         for connection in std::mem::take(&mut self.over_soft) {
             self.touch(connection);
         }

@@ -379,7 +379,7 @@ impl Frontend<'_> {
         let is_taken =
             self.admit_repeated(connection, &args) && self.process_command(connection, &args, has_more);
         if is_taken {
-            self.charge_repeated(connection, &args);
+            self.reserve_repeated(connection, &args);
         }
         self.state.tracking.of_mut(id).into_iter().for_each(|it| it.caching = caching);
         let counted = &mut self.env.counters_mut().commands;

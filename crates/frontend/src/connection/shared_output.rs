@@ -60,16 +60,20 @@ impl Connections {
         self.unchecked_bytes += message.len() as u64;
         // This frees what was sent, at a constant cost for each message.
         if self.shared_messages.len() == self.shared_messages.capacity() {
-            self.shared_message_bytes();
+            self.free_sent_messages();
             self.shared_messages.reserve(self.shared_messages.len());
         }
         self.shared_messages.push(message.clone());
         message
     }
 
-    /// Frees the shared messages that all their clients have got, and returns the size of the others.
-    pub(super) fn shared_message_bytes(&mut self) -> u64 {
+    /// Frees the shared messages that all their clients have got.
+    pub(super) fn free_sent_messages(&mut self) {
         self.shared_messages.retain(|message| !message.is_unique());
+    }
+
+    /// The size of the shared messages that aren't freed yet.
+    pub(super) fn shared_message_bytes(&self) -> u64 {
         self.shared_messages.iter().map(|message| message.len() as u64).sum()
     }
 

@@ -17,7 +17,6 @@ use env::trace::record::Kind;
 use env::wire::reads::Point;
 use search::{Definition, Fork};
 use shard::op::Op;
-use shard::state_machine::ReadInput;
 use shard::{StateMachine, lock_set};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -190,24 +189,16 @@ impl Replica {
                 .is_some_and(|op| self.permits_read(cx.shared, &op, point) && !is_cold(&self.machine, &op)),
             Work::Fork(_) => true,
         });
-        let allowance = cx.shared.allowance(cx.env);
+        let input = point.map(|Point { time, .. }| cx.shared.read_input(cx.env, time));
         let cuts = &mut cx.shared.follower_reads.cuts;
         let Some(Cut { waiter, parts, result }) = cuts.active.get_mut(&part.cut) else { return };
-        let is_read = point.is_some_and(|Point { time, .. }| match &part.work {
+        let is_read = input.is_some_and(|input| match &part.work {
             Work::Operations(operations) => {
-                let outcome = self.machine.read_part(
-                    operations,
-                    ReadInput {
-                        time,
-                        seed: cx.env.rng().next_u64(),
-                        allowance,
-                        shards: cx.shared.turns.groups.max(1),
-                    },
-                );
+                let outcome = self.machine.read_part(operations, input);
                 outcome.map(|it| result.outcomes.push((self.group, it))).is_some()
             }
             Work::Fork(request) => request
-                .execute(&mut self.machine, time)
+                .execute(&mut self.machine, input.time)
                 .map(|it| result.forks.insert(part.position, it))
                 .is_some(),
         });

@@ -81,6 +81,10 @@ impl MultiRaft {
         let health = Health { disk_full: false, ..self.shared.health_of(env, env.me()) };
         if !std::mem::replace(&mut capacity.was_memory_full, health.memory_full()) {
             health.warnings(env.me()).for_each(|warning| env.log(Level::Error, warning));
+            if health.memory_full() {
+                let mib = env.config().cap_for_data(self.shared.capped_bytes(env)).div_ceil(1 << 20);
+                env.log(Level::Info, format!("this node's data needs a memory cap above {mib} MiB"));
+            }
         }
         let memory = &self.shared.memory;
         let refusal = match memory.refuses_writes(env.me()) {
@@ -182,12 +186,14 @@ impl Shared {
     /// The inputs of a read that this node executes at the shard's `time`.
     #[inline]
     pub(crate) fn read_input(&self, env: &mut Env, time: UnixMillis) -> ReadInput {
-        ReadInput {
-            time,
-            seed: env.rng().next_u64(),
-            allowance: self.allowance(env),
-            shards: self.turns.groups.max(1),
-        }
+        let seed = env.rng().next_u64();
+        self.seeded_read_input(env, time, seed)
+    }
+
+    /// Like `read_input`, with a given seed.
+    #[inline]
+    pub(crate) fn seeded_read_input(&self, env: &Env, time: UnixMillis, seed: u64) -> ReadInput {
+        ReadInput { time, seed, allowance: self.allowance(env), shards: self.turns.groups.max(1) }
     }
 
     /// The bytes of data that this node may hold under its process's memory cap. A `maxmemory` that fits
@@ -197,9 +203,9 @@ impl Shared {
         if maxmemory == 0 || maxmemory >= config.memory_cap_bytes? {
             return config.data_bytes_max();
         }
-        // Eviction begins below the limit.
-        let percent = if self.memory.limits.policy.strategy.is_some() { CAPPED_PERCENT - 1 } else { 100 };
-        let limit = config.raised_data_bytes_max()?.max(self.memory.inherited_bytes / percent * 100);
+        // Eviction begins below the limit, and must not begin below the inherited data.
+        let percent = if self.memory.limits.policy.strategy.is_some() { CAPPED_PERCENT } else { 100 };
+        let limit = config.raised_data_bytes_max()?.max(self.memory.inherited_bytes.div_ceil(percent) * 100);
         (maxmemory > limit && env.supports(Feature::Grants)).then_some(limit)
     }
 

@@ -1,10 +1,11 @@
-//! The memory that a leader grants to an entry (`docs/decisions/0064-memory.md`). Every replica enforces the
+//! The memory that a leader grants to an entry (`docs/decisions/0060-memory.md`). Every replica enforces the
 //! logged [`Grant`], so the leader takes the room of the replica that has the least.
 //!
 //! A node's replicas share its room, but their leaders can't see each other's entries. So the nodes that may
 //! lead divide the room for growth evenly. On one node, a quarter of the room is divided among the shards,
-//! and one shard at a time has the *turn* to use the rest. An operation that overdraws the small part is
-//! repeated by its gateway, and its shard is then next in line for the turn.
+//! and the entries in flight reserve the rest. An operation that overdraws is repeated by its gateway, and
+//! its shard *claims* what it has needed until then. Several claims can be met at once, as the parts of a
+//! cross-shard transaction require.
 
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
@@ -14,61 +15,100 @@ use base::{Duration, GroupId, Index, Time};
 use catalog::Feature;
 use env::Env;
 use shard::spending::Grant;
-use std::collections::VecDeque;
 
 /// The work that every operation gets.
 const WORK_BYTES_MIN: u32 = 4 << 10;
 
-/// The shards without the turn share one part in this many of the room.
+/// The shards divide one part in this many of the room evenly.
 const SMALL_PART: usize = 4;
 
-/// A shard keeps its place in line for this long after an overdraft. Its gateway may not repeat the request.
-const PLACE_TIMEOUT: Duration = Duration::from_millis(500);
+/// A claim lasts this long after an overdraft. Its gateway may not repeat the request, or in several pieces.
+const CLAIM_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A shard loses the turn after this time, even if its entry isn't applied. It may have lost its majority.
-const TURN_TIMEOUT: Duration = Duration::from_secs(10);
+/// An entry loses its reservation after this time, even if it isn't applied. It may have lost its majority.
+const RESERVATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Which of the shards that this node leads may use most of the room.
+/// How the shards that this node leads share the large part of the room.
 #[derive(Debug, Default)]
 pub(crate) struct Turns {
     /// The groups whose entries may need memory here. The catalog decides their number.
     pub(crate) groups: usize,
-    /// The shard that has the turn, its last entry with the large grant, and when that was proposed.
-    holder: Option<(GroupId, Index, Time)>,
-    /// The shards that wait, each with the time of its last overdraft.
-    waiting: VecDeque<(GroupId, Time)>,
-    /// The shard that has left the line last. While nobody waits, only it gets the turn for a while, since
-    /// its request may come again in smaller pieces.
-    served: Option<(GroupId, Time)>,
+    reservations: Vec<Reservation>,
+    /// Earlier claims go first. One that has been met moves to the end.
+    claims: Vec<Claim>,
+}
+
+/// The memory of a shard's entries in flight, up to the one with this index.
+#[derive(Debug)]
+struct Reservation {
+    group: GroupId,
+    index: Index,
+    memory: Allowance,
+    since: Time,
+}
+
+#[derive(Debug)]
+struct Claim {
+    group: GroupId,
+    memory: Allowance,
+    since: Time,
+    is_met: bool,
 }
 
 impl Turns {
-    /// Gives the turn to a shard's entry, unless another shard has the turn or is before it in line.
-    fn take(&mut self, group: GroupId, index: Index, now: Time) -> bool {
-        self.holder.take_if(|(.., since)| now.since(*since) >= TURN_TIMEOUT);
-        self.waiting.retain(|(_, since)| now.since(*since) < PLACE_TIMEOUT);
-        let is_free = self.holder.is_none_or(|(holder, ..)| holder == group);
-        self.served.take_if(|(_, since)| now.since(*since) >= PLACE_TIMEOUT);
-        let is_next = self.waiting.front().or(self.served.as_ref()).is_none_or(|(first, _)| *first == group);
-        if is_free && is_next {
-            self.served = self.waiting.pop_front().or(self.served);
-            self.holder = Some((group, index, now));
+    /// Reserves memory for a shard's entry: all of `room` that no other shard has reserved or claimed. The
+    /// shard's own claim goes before the later ones.
+    fn reserve(&mut self, group: GroupId, index: Index, room: Allowance, now: Time) -> Allowance {
+        self.reservations.retain(|it| now.since(it.since) < RESERVATION_TIMEOUT);
+        self.claims.retain(|it| now.since(it.since) < CLAIM_TIMEOUT);
+        let mut memory = self.room_beside(group, room, &self.claims);
+        if let Some(at) = self.claims.iter().position(|claim| claim.group == group) {
+            let claimed = self.claims[at].memory.zip(room, usize::min);
+            let granted = self.room_beside(group, room, &self.claims[..at]).zip(claimed, usize::min);
+            memory = memory.zip(granted, usize::max);
+            if granted == claimed {
+                self.claims[at].is_met = true;
+                self.claims[at..].rotate_left(1);
+            }
         }
-        is_free && is_next
+        match self.reservations.iter_mut().find(|it| it.group == group) {
+            _ if memory == Allowance::default() => {}
+            Some(it) => {
+                *it = Reservation { group, index, memory: memory.zip(it.memory, usize::max), since: now }
+            }
+            None => self.reservations.push(Reservation { group, index, memory, since: now }),
+        }
+        memory
     }
 
-    /// Puts a shard in line, because one of its operations has had too little memory.
-    pub(crate) fn record_overdraft(&mut self, group: GroupId, now: Time) {
-        match self.waiting.iter_mut().find(|(waiting, _)| *waiting == group) {
-            Some((_, since)) => *since = now,
-            None => self.waiting.push_back((group, now)),
+    /// What the other shards' reservations and `claims` leave of `room`.
+    fn room_beside(&self, group: GroupId, room: Allowance, claims: &[Claim]) -> Allowance {
+        let reserved = self.reservations.iter().filter(|it| it.group != group).map(|it| it.memory);
+        let unreserved = claims.iter().filter(|claim| claim.group != group).map(|claim| {
+            let own = self.reservations.iter().find(|it| it.group == claim.group);
+            claim.memory.zip(own.map(|it| it.memory).unwrap_or_default(), usize::saturating_sub)
+        });
+        reserved.chain(unreserved).fold(room, |room, taken| room.zip(taken, usize::saturating_sub))
+    }
+
+    /// Makes a shard claim the memory that one of its operations has lacked.
+    pub(crate) fn record_overdraft(&mut self, group: GroupId, needed: Allowance, now: Time) {
+        // A command stops at its first charge that fails, so it may need more.
+        let memory = needed.zip(needed, |bytes, _| bytes.saturating_add(bytes / 4));
+        self.claims.retain(|claim| claim.group != group || !claim.is_met);
+        match self.claims.iter_mut().find(|claim| claim.group == group) {
+            Some(claim) => (claim.memory, claim.since) = (claim.memory.zip(memory, usize::max), now),
+            None => {
+                let at = self.claims.partition_point(|claim| !claim.is_met);
+                self.claims.insert(at, Claim { group, memory, since: now, is_met: false });
+            }
         }
     }
 
-    /// Ends a shard's turn if it has applied the entry with the large grant.
+    /// Ends a shard's reservation if it has applied its entries.
     #[inline]
     pub(crate) fn record_applied(&mut self, group: GroupId, applied: Index) {
-        self.holder.take_if(|(holder, index, _)| *holder == group && *index <= applied);
+        self.reservations.retain(|it| it.group != group || it.index > applied);
     }
 }
 
@@ -110,8 +150,9 @@ impl Replica {
         } else {
             let small = all.zip(all, |bytes, _| bytes / SMALL_PART);
             let large = all.zip(small, usize::saturating_sub);
-            let has_turn = cx.shared.turns.take(self.group, self.raft.last_index().next(), cx.env.now());
-            (if has_turn { large } else { small.zip(small, |bytes, _| bytes / groups) }, large)
+            let reserved =
+                cx.shared.turns.reserve(self.group, self.raft.last_index().next(), large, cx.env.now());
+            (reserved.zip(small, |reserved, small| reserved + small / groups), large)
         };
         Some(Grant { since, room, limit, work_bytes_min: WORK_BYTES_MIN })
     }

@@ -1,4 +1,4 @@
-//! Resident memory, the backstop of a memory cap (`docs/decisions/0064-memory.md`).
+//! Resident memory, the backstop of a memory cap (`docs/decisions/0060-memory.md`).
 //!
 //! The sizes of keys and requests don't show the allocator's partly used pages. So a node also watches what
 //! the system counts. Close to the cap it takes no more data. Memory that stays unexplained for a second

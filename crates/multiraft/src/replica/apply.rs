@@ -179,8 +179,8 @@ impl Replica {
             }
         });
         self.update_lock_free();
-        if self.machine.take_memory_wait() && !waiters.is_empty() {
-            cx.shared.turns.record_overdraft(group, cx.env.now());
+        if let Some(needed) = self.machine.take_awaited_memory().filter(|_| !waiters.is_empty()) {
+            cx.shared.turns.record_overdraft(group, needed, cx.env.now());
         }
         if let Err(bad) = applied {
             let what = bad.0;

@@ -20,7 +20,7 @@ impl Replica {
     /// Like `step`. An idle group's heartbeat needs no flush.
     pub(crate) fn handle_message(&mut self, cx: &mut Context, message: raft::Message) {
         self.learn_catch_up_index(cx.env, &message);
-        if self.refuses_message(cx.env, &message) {
+        if self.refuses_message(cx.env, &message) || self.lacks_memory_for(&message) {
             return base::mark!("follower_refuses_entries");
         }
         if !message.body.is_heartbeat() || self.is_busy() || !self.effects.is_empty() {

@@ -1,5 +1,5 @@
 //! Under a memory cap, a leader refuses the parts of cross-shard requests that their gateway has taken for
-//! small ones (`docs/decisions/0060-large-requests.md`). They can't wait, since their windows must overlap.
+//! small ones (`docs/decisions/0060-memory.md`). They can't wait, since their windows must overlap.
 
 use super::large_reads::{ReadSize, whole_size};
 use crate::shared::Context;

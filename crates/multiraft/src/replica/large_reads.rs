@@ -1,4 +1,4 @@
-//! The sizes of reads, and which forwarded ones wait for memory (`docs/decisions/0060-large-requests.md`).
+//! The sizes of reads, and which forwarded ones wait for memory (`docs/decisions/0060-memory.md`).
 
 use super::Replica;
 use crate::groups::MultiRaft;

@@ -377,10 +377,9 @@ fn run_query(
             machine
                 .evaluate(
                     &evaluation,
-                    time,
+                    cx.shared.seeded_read_input(cx.env, time, evaluation.seed),
                     cx.shared.encodings,
                     cx.shared.event_classes,
-                    cx.shared.allowance(cx.env),
                 )
                 .into(),
         ),

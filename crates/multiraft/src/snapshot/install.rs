@@ -9,6 +9,7 @@
 use super::fetch::{CHUNKS_IN_FLIGHT_MAX, ChunkFetcher};
 use super::load::SnapshotLoader;
 use crate::key_changes::KeyChange;
+use crate::memory::catch_up::Misfit;
 use crate::replica::Replica;
 use crate::shared::Context;
 use base::codec::Decode;
@@ -99,6 +100,11 @@ impl Replica {
             self.step(cx, Input::SnapshotFailed { index });
             return;
         };
+        if self.refuse_snapshot(cx, from.node, &record) {
+            base::mark!("install_waits_for_memory");
+            self.snapshots.postponed_install = Some(index);
+            return;
+        }
         self.abort_snapshot(cx.env);
         self.snapshots.repair = None;
         let record = SnapshotRecord { membership, ..record };
@@ -298,7 +304,9 @@ impl Replica {
             None => self.tick_chunk_repair(cx.env, nodes),
             Some(install) if matches!(install.stage, Stage::Fetching) => {
                 install.fetch.add_sources(cx.env, nodes);
-                if !install.fetch.tick(cx.env) {
+                if self.misfit == Some(Misfit::State) {
+                    self.abort_install(cx, "its data doesn't fit under this node's memory cap");
+                } else if !install.fetch.tick(cx.env) {
                     self.abort_install(cx, "no reachable node has the remaining chunks");
                 }
             }

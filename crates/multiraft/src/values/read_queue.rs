@@ -1,5 +1,5 @@
 //! Under a memory cap, large cold reads take turns: each holds its values several times until its reply is
-//! sent (`docs/decisions/0060-large-requests.md`). They are forked already, so their order doesn't matter.
+//! sent (`docs/decisions/0060-memory.md`). They are forked already, so their order doesn't matter.
 
 use super::reads::Reader;
 use super::{Purpose, Values};

@@ -296,7 +296,7 @@ impl Replica {
 
     fn offer_snapshot(&mut self, cx: &mut Context, to: NodeId, index: Index) {
         // A follower that has all entries could be made the leader.
-        if self.raft.last_index() == index {
+        if self.raft.last_index() <= index {
             self.write(cx, Waiter::None, &Op::Tick);
         }
         if self.snapshot().index >= index && !self.is_inherited() {

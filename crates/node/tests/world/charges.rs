@@ -12,6 +12,7 @@ use resp::{Protocol, Writer};
 use std::collections::{BTreeMap, BTreeSet};
 
 mod cases;
+mod catch_up;
 mod clients;
 mod requests;
 mod writes;

@@ -5,7 +5,10 @@ use base::Duration;
 use node::Config;
 
 const CAP_BYTES: u64 = 16 << 20;
-const WINDOW_BYTES: usize = 1 << 20;
+/// The budget for input under that cap.
+const WINDOW_BYTES: usize = 2 << 20;
+/// Under this cap, that budget has 4 MiB.
+const LARGER_CAP_BYTES: u64 = 144 << 20;
 const CHUNK_BYTES: usize = 8 << 10;
 const REQUEST_BYTES: usize = 600_000;
 
@@ -100,7 +103,7 @@ fn a_pipeline_is_read_no_faster_than_its_writes_get_their_turns() {
         let held = (sent - answered) * write.len();
         assert!(held < 2 * WINDOW_BYTES + clients.len() * chunk.len(), "{held} bytes are held");
     }
-    assert!(answered >= 100, "{answered}");
+    assert!(answered >= 60, "{answered}");
 }
 
 #[test]
@@ -120,7 +123,8 @@ fn clients_that_stop_within_their_requests_delay_others_only_briefly() {
 #[test]
 fn a_blocked_client_is_read_to_its_disconnection_or_stops_waiting() {
     let request = pipeline(&format!("BLPOP queue 0; SET k {}", "v".repeat(3 << 20)));
-    for (memory_cap_bytes, waits) in [(None, true), (Some(4 * CAP_BYTES), true), (Some(CAP_BYTES), false)] {
+    for (memory_cap_bytes, waits) in [(None, true), (Some(LARGER_CAP_BYTES), true), (Some(CAP_BYTES), false)]
+    {
         let mut world = World::with(Config { memory_cap_bytes, ..config() });
         let mut senders = connect(&mut world, 1);
         send(&mut world, &mut senders, &request, 500);
@@ -135,13 +139,13 @@ fn a_blocked_client_is_read_to_its_disconnection_or_stops_waiting() {
 
 #[test]
 fn blocked_clients_are_read_only_to_a_limit_for_all() {
-    let mut world = World::with(Config { memory_cap_bytes: Some(4 * CAP_BYTES), ..config() });
+    let mut world = World::with(Config { memory_cap_bytes: Some(LARGER_CAP_BYTES), ..config() });
     let request = pipeline(&format!("BLPOP queue 0; SET k {}", "v".repeat(3 << 20)));
     let mut senders = connect(&mut world, 10);
     send(&mut world, &mut senders, &request, 500);
     let waiting = senders.iter().filter(|it| world.take(it.client).is_empty());
     let held: usize = waiting.map(|it| it.sent).sum();
-    assert!(held < 17 * WINDOW_BYTES, "{held} bytes are held");
+    assert!(held < 17 << 20, "{held} bytes are held");
 }
 
 #[test]

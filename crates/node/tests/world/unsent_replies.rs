@@ -7,8 +7,9 @@ use env::wire::PeerMessage;
 use node::api::PipelineOrder;
 use node::{Config, Input};
 
-const CAP_BYTES: u64 = 48 << 20;
-const WINDOW_BYTES: usize = 8 << 20;
+/// The share for output of this cap is `BUDGET_BYTES`.
+const CAP_BYTES: u64 = 144 << 20;
+const BUDGET_BYTES: usize = 8 << 20;
 const VALUE_BYTES: usize = 1_000_000;
 const SECOND: Duration = Duration::from_secs(1);
 const MOMENT: Duration = Duration::from_millis(50);
@@ -25,7 +26,9 @@ fn capped() -> (World, Connection) {
 fn filled(mut world: World, gateway: u32) -> (World, Connection) {
     let (fast, value) = (world.connect(gateway), "v".repeat(VALUE_BYTES));
     let medium = &value[..50_000];
-    let writes = format!("SET large {value}; RPUSH list {value}; SET medium {medium}; SET small 1");
+    let writes = format!(
+        "SET large {value}; RPUSH list {value}; HSET hash field {value}; SET medium {medium}; SET small 1"
+    );
     world.exchange(fast, &pipeline(&writes));
     world.run_for(MOMENT);
     assert!(is_answered(&mut world, fast, "GET large"));
@@ -71,7 +74,7 @@ fn a_slow_clients_pipeline_waits_for_its_own_replies() {
         let readers = [(); 2].map(|_| begin_slowly(&mut world, &[read; 12].join("; ")));
         world.run_for(30 * SECOND);
         let counts = readers.map(|it| answered(&mut world, &[it]));
-        assert!(matches!(counts, [3 | 4, 1]), "{read}: {counts:?}");
+        assert!(matches!(counts, [1..=5, 1 | 2]), "{read}: {counts:?}");
         assert!(is_answered(&mut world, fast, "GET large"));
         for _ in 0..12 {
             readers.iter().for_each(|it| drain(&mut world, *it, usize::MAX));
@@ -87,7 +90,7 @@ fn assert_slow_readers_are_paced((mut world, fast): (World, Connection)) {
     let readers = [(); 4].map(|_| begin_slowly_at(&mut world, fast.node(), &reads));
     world.run_for(5 * SECOND);
     let first = answered(&mut world, &readers);
-    assert!((1..=WINDOW_BYTES / VALUE_BYTES).contains(&first), "{first}");
+    assert!((1..=BUDGET_BYTES / VALUE_BYTES).contains(&first), "{first}");
     assert!(is_answered(&mut world, fast, "GET large"));
     for _ in 0..40 {
         readers.iter().for_each(|it| drain(&mut world, *it, usize::MAX));
@@ -109,7 +112,16 @@ fn capped_gateway() -> (World, Connection) {
 }
 
 fn capped_gateway_with(pipeline_order: PipelineOrder) -> (World, Connection) {
-    let mut world = World::cluster_with(3, Config { pipeline_order, ..capped_config() });
+    gateway_of(Config { pipeline_order, ..capped_config() })
+}
+
+/// Under this gateway's smaller cap, one large value fills a link.
+fn narrow_gateway(pipeline_order: PipelineOrder) -> (World, Connection) {
+    gateway_of(Config { pipeline_order, memory_cap_bytes: Some(48 << 20), ..config() })
+}
+
+fn gateway_of(config: Config) -> (World, Connection) {
+    let mut world = World::cluster_with(3, config);
     let client = world.connect(1);
     assert_eq!(world.call(client, "CONFIG SET auto-balance no"), "+OK\r\n");
     let gateway = world.join_ready();
@@ -142,7 +154,7 @@ fn assert_reads_are_repeated(order: PipelineOrder) {
     world.send(reader, &pipeline(&format!("{reads}; PING; STRLEN large; MULTI; DEL large; EXEC")));
     world.run_for(30 * SECOND);
     let first = answered(&mut world, &[reader]);
-    assert!((1..=WINDOW_BYTES / VALUE_BYTES).contains(&first), "{first}");
+    assert!((1..=BUDGET_BYTES / VALUE_BYTES).contains(&first), "{first}");
     assert_eq!(world.call(other, "SET large new"), "+OK\r\n");
     for _ in 0..30 {
         drain(&mut world, reader, usize::MAX);
@@ -221,22 +233,22 @@ fn an_invalidation_does_not_overtake_a_reply_behind_a_repeated_read() {
 }
 
 #[test]
-fn replies_that_could_not_be_dropped_stop_no_fast_client() {
+fn replies_that_could_not_be_dropped_count_until_they_have_left() {
     let (mut world, fast) = capped_gateway_with(PipelineOrder::Shard);
     let readers = [(); 4].map(|_| reader_of_small_values(&mut world, fast.node()));
     let reads = pipeline(&format!("{}; EXPIRE large 1000", ["GET large"; 6].join("; ")));
     readers.iter().for_each(|it| world.send(*it, &reads));
     world.run_for(2 * SECOND);
     assert_eq!(answered(&mut world, &readers), 24);
-    assert!(is_answered(&mut world, fast, "GET large"));
-    // Nothing is known of a new client, whose replies could be as large.
-    let new = begin_slowly_at(&mut world, fast.node(), "GET medium; GET medium");
-    assert!(world.take(new).len() < 100_000);
+    assert!(!is_answered(&mut world, fast, "GET large"));
+    readers[..2].iter().for_each(|it| drain(&mut world, *it, usize::MAX));
+    world.run_for(MOMENT);
+    assert_eq!(answered(&mut world, &[fast]), 1);
 }
 
 #[test]
 fn leaders_refuse_cross_shard_reads_while_their_link_is_full() {
-    let (mut world, other) = capped_gateway();
+    let (mut world, other) = narrow_gateway(PipelineOrder::Connection);
     let _mark = base::marks::expect("read_refused_for_lack_of_room");
     let readers = [(); 20].map(|_| reader_of_small_values(&mut world, other.node()));
     readers.iter().for_each(|it| world.client(*it).backlog = None);
@@ -259,7 +271,7 @@ fn a_pipeline_with_unexpected_replies_is_divided_before_it_is_executed() {
         ("PING", "reads_overdraw_together"),
         ("SET small 1", "oversized_batch_refused"),
     ] {
-        let (mut world, other) = capped_gateway();
+        let (mut world, other) = narrow_gateway(PipelineOrder::Connection);
         let _mark = base::marks::expect(mark);
         let reader = reader_of_small_values(&mut world, other.node());
         world.client(reader).backlog = None;
@@ -290,7 +302,7 @@ fn a_pipeline_on_one_shard_has_few_values_of_unknown_size() {
 
 #[test]
 fn one_script_passes_when_replies_ahead_of_it_in_the_log_fill_the_link() {
-    let (mut world, other) = capped_gateway_with(PipelineOrder::Shard);
+    let (mut world, other) = narrow_gateway(PipelineOrder::Shard);
     let _mark = base::marks::expect("large_read_is_repeated");
     let reader = reader_of_small_values(&mut world, other.node());
     world.client(reader).backlog = None;
@@ -333,7 +345,7 @@ fn ranges_of_streams_are_paced_like_values() {
         world.send(reader, &pipeline(&[read; 24].join("; ")));
         world.run_for(2 * SECOND);
         let first = answered(&mut world, &[reader]);
-        assert!((1..=WINDOW_BYTES / VALUE_BYTES).contains(&first), "{read} at {node}: {first}");
+        assert!((1..=BUDGET_BYTES / VALUE_BYTES).contains(&first), "{read} at {node}: {first}");
         for _ in 0..24 {
             drain(&mut world, reader, usize::MAX);
             world.run_for(MOMENT);
@@ -369,8 +381,26 @@ fn replies_behind_a_repeated_read_do_not_keep_it_waiting() {
 }
 
 #[test]
+fn a_read_of_known_and_unknown_values_is_dropped_only_once() {
+    let (mut world, other) = capped_gateway();
+    let keys = (0..).map(|number| format!("k{number}"));
+    let key = keys.into_iter().find(|key| world.shard_of(key).0 != world.shard_of("large").0).unwrap();
+    let a_move = format!("SIHAI MOVE {} 3 {}", world.shard_of(&key).0.0, other.node());
+    assert_eq!(converse(&mut world, other, &format!("SET {key} 1; {a_move}")), "+OK +OK");
+    world.run_for(5 * SECOND);
+    let _mark = base::marks::expect("unexpected_reply_dropped");
+    let reader = reader_of_small_values(&mut world, other.node());
+    world.client(reader).backlog = None;
+    world.link_delay = Duration::from_millis(1);
+    let echoes = vec![format!("ECHO {}", "e".repeat(VALUE_BYTES)); 5].join("; ");
+    world.send(reader, &pipeline(&format!("MGET {key} large; {echoes}")));
+    world.run_for(SECOND);
+    assert_eq!(answered(&mut world, &[reader]), 6);
+}
+
+#[test]
 fn many_slow_clients_take_turns_and_others_pass_them() {
-    for read in ["GET large", "LRANGE list 0 -1"] {
+    for read in ["GET large", "LRANGE list 0 -1", "HGET hash field"] {
         let (mut world, fast) = capped();
         let readers = [(); 12].map(|_| world.connect(1));
         for reader in readers {
@@ -384,7 +414,7 @@ fn many_slow_clients_take_turns_and_others_pass_them() {
             world.run_for(SECOND);
         }
         let first = answered(&mut world, &readers);
-        assert!((WINDOW_BYTES / 2..WINDOW_BYTES * 9 / 8).contains(&(first * VALUE_BYTES)), "{read}: {first}");
+        assert!((BUDGET_BYTES / 2..BUDGET_BYTES * 9 / 8).contains(&(first * VALUE_BYTES)), "{read}: {first}");
         if read == "GET large" {
             let new = world.connect(1);
             assert!(is_answered(&mut world, fast, read) && is_answered(&mut world, new, "GET medium"));
@@ -445,24 +475,32 @@ fn fast_clients_keep_their_part_when_others_stall_as_far_as_memory_allows() {
         stall(&mut world, &[*client]);
         world.run_for(SECOND);
     }
-    assert_eq!(answered(&mut world, &stalled), 13);
+    assert_eq!(answered(&mut world, &stalled), 12);
 }
 
 #[test]
-fn the_queues_of_readers_rotate_when_the_window_is_full() {
+fn readers_get_a_full_budget_in_the_order_of_their_arrival() {
     let (mut world, fast) = capped();
     let busy = fast_clients(&mut world, 20);
     stall(&mut world, &busy);
     let new = begin_slowly(&mut world, "GET large");
     assert_eq!((answered(&mut world, &busy), answered(&mut world, &[new])), (9, 0));
     assert!(is_answered(&mut world, fast, "GET small"));
+    let late = fast;
+    world.send(late, &pipeline("GET large"));
+    world.run_for(MOMENT);
     busy[..2].iter().for_each(|it| drain(&mut world, *it, usize::MAX));
     world.run_for(MOMENT);
-    assert_eq!((answered(&mut world, &busy), answered(&mut world, &[new])), (10, 1));
+    assert_eq!([&busy[..], &[new], &[late]].map(|clients| answered(&mut world, clients)), [11, 0, 0]);
+    for _ in 0..2 {
+        busy.iter().for_each(|it| drain(&mut world, *it, usize::MAX));
+        world.run_for(MOMENT);
+    }
+    assert_eq!([&busy[..], &[new], &[late]].map(|clients| answered(&mut world, clients)), [20, 1, 1]);
 }
 
 #[test]
-fn one_flush_answers_only_a_window_of_reads() {
+fn one_flush_answers_only_a_budget_of_reads() {
     let (large, medium) = ("v".repeat(500_000), "v".repeat(10_000));
     let writes = format!("SET large {large}; XADD stream * field {large}; SET medium {medium}");
     for reads in ["GET large", "XRANGE stream - +", &["GET medium"; 50].join("; ")] {
@@ -475,7 +513,7 @@ fn one_flush_answers_only_a_window_of_reads() {
         readers.iter().for_each(|it| world.send(*it, &pipeline(reads)));
         world.round();
         let sent: usize = readers.iter().map(|it| world.client(*it).bytes.len()).sum();
-        assert!((500_000..3 << 20).contains(&sent), "{sent} bytes");
+        assert!((500_000..6 << 20).contains(&sent), "{sent} bytes");
         world.run_for(Duration::from_millis(500));
         assert!(readers.iter().all(|it| world.take(*it).len() > large.len()));
     }

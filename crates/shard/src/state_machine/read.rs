@@ -37,7 +37,7 @@ pub struct ReadInput {
 impl ReadInput {
     /// The spending of a read with this allowance.
     #[inline]
-    pub(super) fn spending(self) -> Option<Spending> {
+    pub(crate) fn spending(self) -> Option<Spending> {
         self.allowance.map(|allowance| Spending::of_read(allowance, self.shards))
     }
 

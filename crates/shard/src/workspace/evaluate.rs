@@ -8,12 +8,12 @@ use super::write_set::Mutation;
 use super::{FieldChecks, Halt, Layout, Workspace};
 use crate::errors::RequestError;
 use crate::op::{BadBatch, Evaluation, FetchKey, FetchLevel, WriteSet, slice};
+use crate::state_machine::ReadInput;
 use crate::state_machine::StateMachine;
-use crate::whole_shard::run_part;
+use crate::whole_shard::{admit_listing, run_part};
 use crate::workspace::apply::apply_write_set;
 use base::compact::{byte, put_slice, put_varint, varint};
 use base::database::EventClasses;
-use base::meter::Allowance;
 use base::{GroupId, Revision, UnixMillis};
 use bytes::Bytes;
 use command::Scope;
@@ -79,17 +79,20 @@ impl StateMachine {
     pub fn evaluate(
         &mut self,
         evaluation: &Evaluation<'_>,
-        now: UnixMillis,
+        input @ ReadInput { time: now, allowance, .. }: ReadInput,
         encodings: Encodings,
         event_classes: EventClasses,
-        allowance: Option<Allowance>,
     ) -> Vec<u8> {
         let (Some(keyspace), [command]) = (self.keyspace_mut(), &evaluation.transaction.commands[..]) else {
             return vec![CONFLICT];
         };
         if command.spec.scope == Scope::Cluster {
             let mut answer = now.0.to_le_bytes().to_vec();
-            run_part(command, &keyspace.database(command.database, now), evaluation.seed, None, &mut answer);
+            let database = keyspace.database(command.database, now);
+            let spending = input.spending();
+            if admit_listing(command, &database, spending.as_ref(), &mut answer) {
+                run_part(command, &database, evaluation.seed, None, &mut answer);
+            }
             return answer;
         }
         let layout = Layout {

@@ -139,6 +139,9 @@ impl Workspace {
         let mut query = Vec::new();
         encode_op(&mut query, &Op::Evaluate(Box::new(evaluation)));
         let answer = self.answer(Question::Shard(group, query.into()))?;
+        if answer.get(8..).is_some_and(RequestError::is_overdraft_reply) {
+            return Err(Halt::Failed(answer.slice(8..)));
+        }
         let decoded = answer
             .first_chunk::<8>()
             .and_then(|time| Some((*time, Part::from_bytes(answer.slice(8..)).ok()?)));

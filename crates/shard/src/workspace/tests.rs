@@ -124,8 +124,9 @@ impl Shards {
             let Question::Shard(group, query) = &question else { panic!("{question:?}") };
             let Ok(Op::Evaluate(evaluation)) = decode_op(&mut &query[..]) else { panic!("{question:?}") };
             let machine = &mut self.machines[group.0 as usize - 1];
-            let answer =
-                machine.evaluate(&evaluation, self.now, Encodings::default(), EventClasses::EVERY, None);
+            let input =
+                crate::state_machine::ReadInput { time: self.now, seed: 0, allowance: None, shards: 1 };
+            let answer = machine.evaluate(&evaluation, input, Encodings::default(), EventClasses::EVERY);
             self.evaluations += 1;
             self.query_bytes_max = self.query_bytes_max.max(query.len());
             assert_eq!(

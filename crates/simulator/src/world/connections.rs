@@ -4,7 +4,7 @@ use super::{Event, MILLI, Program, World};
 use crate::workload::ClientEffect;
 use bytes::Bytes;
 use node::api::{ClientId, Input};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use storage::memory::INJECTED_FAULT;
 
 /// The longest that the driver may take to report a half-closed connection as closed.
@@ -20,6 +20,8 @@ pub(super) struct Connections {
     closed_by_client: BTreeMap<u64, usize>,
     /// The operator's connections, with the replies so far.
     pub(super) operator: BTreeMap<u64, Vec<u8>>,
+    /// Those of them whose sockets take nothing.
+    pub(super) stalled: BTreeSet<u64>,
 }
 
 #[derive(Debug)]
@@ -43,6 +45,7 @@ impl Connections {
             current: vec![None; clients],
             closed_by_client: BTreeMap::new(),
             operator: BTreeMap::new(),
+            stalled: BTreeSet::new(),
         }
     }
 
@@ -214,6 +217,10 @@ impl<P: Program> World<P> {
     pub(super) fn reply(&mut self, host: usize, client: ClientId, bytes: Bytes) {
         if let Some(replies) = self.connections.operator.get_mut(&client.0) {
             replies.extend_from_slice(&bytes);
+            let bytes = replies.len();
+            if self.connections.stalled.contains(&client.0) {
+                self.inject(host, Input::Backlog { client, bytes });
+            }
         } else if self.live_host(client.0) == Some(host) {
             if self.reports_unreadable_only_copy(host, &bytes) {
                 return self.abandon_connection(client.0, &bytes);

@@ -77,7 +77,7 @@ impl Trace {
             Input::ScriptTaskDone(work) => self.with(14, work.trace_id().0, &work.trace_id().1.to_le_bytes()),
             Input::LongOperationDone(operation) => self.two(15, operation.group.0.into()),
             Input::WallClock(UnixMillis(millis)) => self.two(10, *millis),
-            Input::ResidentMemory(bytes) => self.two(11, *bytes),
+            Input::ResidentMemory(bytes) => self.two(27, *bytes),
             Input::SystemStats(machine) => self.two(11, machine.disk_free_bytes.unwrap_or(0)),
             Input::Shutdown => self.word(12),
             Input::ReadClosed { client } => self.two(13, client.0),

@@ -86,6 +86,12 @@ fn write_kept_after_an_overdraft_is_detected() {
 
 #[test]
 #[ignore = "second tier"]
+fn replies_without_a_reservation_are_detected() {
+    RESERVATION_SKIPPED.assert_detected();
+}
+
+#[test]
+#[ignore = "second tier"]
 fn missing_rollback_is_detected() {
     ABORT_NOT_UNDONE.assert_detected();
 }

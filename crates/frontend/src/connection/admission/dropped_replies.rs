@@ -1,5 +1,5 @@
-//! A gateway guesses the size of a value that it lacks, and of a range. While replies pile up, it drops one
-//! that is far above that guess, and repeats its read in its turn (`docs/decisions/0060-large-requests.md`).
+//! A gateway guesses the size of a value that it lacks, and of a range. If a reply is far above that guess
+//! and has no room, the gateway drops it, and repeats its read in its turn (`docs/decisions/0060-memory.md`).
 //!
 //! Invariant: a shard's commands keep their order, and so do those of a pipeline transaction. So a reply is
 //! dropped only if all later ones of its shard are pending reads, which are then dropped too. The next guess
@@ -7,7 +7,7 @@
 
 use super::Admission;
 use crate::connection::{Client, QueuedReply};
-use base::{GroupId, Time};
+use base::GroupId;
 use command::Scope;
 use env::request::ReplyTicket;
 
@@ -54,50 +54,38 @@ impl Admission {
     /// Drops a reply of this size to a pending command, if that must be repeated. Returns whether it has.
     #[inline]
     pub(in crate::connection) fn drop_reply(
-        &mut self,
+        &self,
         client: &mut Client,
         ticket: ReplyTicket,
         bytes: usize,
-        now: Time,
     ) -> bool {
-        client.share.large_reads.guessed().is_some_and(|it| !it.0.is_empty())
-            && self.drop_guessed_reply(client, ticket, bytes as u64, now).unwrap_or(false)
+        client.share.replies.pending.as_ref().is_some_and(|pending| !pending.guessed.0.is_empty())
+            && self.drop_guessed_reply(client, ticket, bytes as u64).unwrap_or(false)
     }
 
     /// Returns `None` if the reply's size wasn't guessed.
-    fn drop_guessed_reply(
-        &mut self,
-        client: &mut Client,
-        ticket: ReplyTicket,
-        bytes: u64,
-        now: Time,
-    ) -> Option<bool> {
+    fn drop_guessed_reply(&self, client: &mut Client, ticket: ReplyTicket, bytes: u64) -> Option<bool> {
         let sequence = ticket.sequence();
         let QueuedReply::Pending { group, .. } = *client.queue.get((sequence - client.first) as usize)?
         else {
             return None;
         };
         let GuessedShard { last_taken, first_dropped, .. } =
-            *client.share.large_reads.guessed()?.find(group)?;
-        let is_unexpected = client.share.large_reads.is_unexpected(bytes, self.unsent_replies.share_bytes());
+            *client.share.replies.pending.as_mut()?.guessed.find(group)?;
         let is_dropped = first_dropped.is_some_and(|first| first < sequence)
-            || is_unexpected
-                && self.unsent_replies.is_too_much(client, bytes)
+            || client.share.replies.is_unexpected(bytes, self.small_reply_bytes)
+                && !self.has_room_for_reply(client)
                 && last_taken < Some(sequence)
                 && (client.has_only_reads_from(sequence, group)
                     || base::bug!(self.drops_replies_of_writes) && client.reroute.is_kept(sequence));
-        let shard = client.share.large_reads.guessed()?.find(group)?;
+        let shard = client.share.replies.pending.as_mut()?.guessed.find(group)?;
         if is_dropped {
             base::mark!("unexpected_reply_dropped");
             shard.first_dropped = Some(first_dropped.unwrap_or(sequence).min(sequence));
-            client.share.large_reads.raise_guess(bytes);
+            client.share.replies.raise_guess(bytes);
             client.reject(ticket);
         } else {
             shard.last_taken = last_taken.max(Some(sequence));
-            if is_unexpected {
-                // The expected ones are counted together, after the last.
-                self.unsent_replies.add_unexpected(client, bytes, now);
-            }
         }
         Some(is_dropped)
     }

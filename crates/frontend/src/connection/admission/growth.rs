@@ -1,7 +1,7 @@
 //! Bounds the bytes of a gateway's writes in flight by its share of the free memory. Otherwise a burst could
 //! take a node far above its limit, or make a small shard evict all its keys.
 
-use super::{Turn, window_load};
+use super::{Class, Turn};
 use crate::connection::Connections;
 use crate::frontend::Frontend;
 use base::DatabaseId;
@@ -9,8 +9,9 @@ use command::{Flags, Scope, Spec, id};
 use env::request::ConnectionId;
 use multiraft::Growth;
 
-/// The class of the writers that wait.
-pub(super) const CLASS: usize = 2;
+/// The limit of the budget. The free memory differs between databases and changes, so a write reserves the
+/// fraction of this limit that it takes of its own window.
+pub(super) const FULL_WINDOW: u64 = 1 << 30;
 
 /// The guess for a script or a copy. It is at most half of the window, so that a slow one stops nobody.
 const GUESSED_BYTES: u64 = 16 << 10;
@@ -30,9 +31,9 @@ impl Frontend<'_> {
         args: &[&[u8]],
     ) -> bool {
         let admission = &self.connections.admission;
-        turn.may_grow |= admission.is_next(CLASS, connection);
+        turn.may_grow |= admission.is_next(Class::Growth, connection);
         let unknown = self.connections.at(connection).map_or(0, |client| client.share.unknown_writes);
-        !(turn.may_grow && admission.has_room(CLASS) && unknown < UNKNOWN_WRITES_MAX)
+        !(turn.may_grow && admission.has_room(Class::Growth) && unknown < UNKNOWN_WRITES_MAX)
             && command::resolve(args).is_ok_and(may_grow)
             && self.window_of(connection).is_some()
     }
@@ -60,10 +61,9 @@ impl Frontend<'_> {
         let bytes = bytes + std::mem::take(&mut client.share.queued_bytes);
         let unknown = u64::from(growth == Growth::Unknown) + std::mem::take(&mut client.share.queued_unknown);
         if is_pending {
-            let part = window_load(bytes, window);
-            client.share.growth += part;
+            let part = (bytes.saturating_mul(FULL_WINDOW) / window).min(FULL_WINDOW);
+            admission.budgets[Class::Growth].add(&mut client.share.growth, part);
             client.share.unknown_writes += unknown;
-            admission.classes[CLASS].load += part;
         } else if client.transaction.in_multi() {
             (client.share.queued_bytes, client.share.queued_unknown) = (bytes, unknown);
         }

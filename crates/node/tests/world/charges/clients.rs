@@ -98,11 +98,35 @@ fn a_listing_of_too_many_keys_is_refused_and_a_smaller_one_is_served() {
         for number in 0..150 {
             assert_eq!(world.call(client, &format!("SET {number}:{} 1", "k".repeat(10_000))), "+OK\r\n");
         }
-        for line in ["KEYS *", "MULTI; KEYS *; KEYS *; KEYS *; KEYS *; EXEC"] {
+        for line in [
+            "KEYS *",
+            "EVAL return(#redis.call('KEYS','*')) 0",
+            "MULTI; KEYS *; KEYS *; KEYS *; KEYS *; EXEC",
+        ] {
             let reply = converse(&mut world, client, line);
             assert!(reply.contains("OOM the request needs at least"), "{shards}, {line}: {reply:.200}");
         }
         assert!(converse(&mut world, client, "KEYS 1?:*").starts_with("*10 "));
         assert!(converse(&mut world, client, "SCAN 0 COUNT 5").starts_with("*2 "));
     }
+}
+
+#[test]
+fn restarts_do_not_raise_the_limit_of_a_full_cache() {
+    let mut world = capped();
+    let client = world.connect(1);
+    world.call(client, &format!("CONFIG SET maxmemory {} maxmemory-policy allkeys-lru", CAP_BYTES / 10 * 8));
+    let first = world.status(1).memory_limit_bytes.expect("there is a cap");
+    for round in 0..3 {
+        let client = world.connect(1);
+        for number in 0..first / 1_000 {
+            assert_eq!(world.call(client, &format!("SET {round}:{number} {}", "v".repeat(1_000))), "+OK\r\n");
+        }
+        world.run_for(Duration::from_secs(1));
+        world.crash(1);
+        world.restart(1);
+        world.until_ready();
+    }
+    let last = world.status(1).memory_limit_bytes.expect("there is a cap");
+    assert!(last < first + first / 200, "{first} has become {last}");
 }

@@ -4,6 +4,7 @@
 use crate::common::{Connection, World, config, converse, pipeline, receive, request};
 use base::Duration;
 use node::Config;
+use std::collections::BTreeMap;
 
 /// Under this cap, one request may use about 1 MiB of work.
 const CAP_BYTES: u64 = 16 << 20;
@@ -110,6 +111,24 @@ fn pops_that_wait_for_memory_keep_their_order_and_lose_nothing() {
     let numbers =
         replies.lines().filter(|line| line.ends_with('v')).map(|line| line[..2].parse().expect("a number"));
     assert_eq!(Vec::<usize>::from_iter(numbers), Vec::from_iter(0..30));
+}
+
+#[test]
+fn several_large_parts_of_one_transaction_get_their_memory_together() {
+    let mut world = capped(1, 8);
+    let client = world.connect(1);
+    let mut keys = BTreeMap::new();
+    (0..100)
+        .for_each(|number| _ = keys.insert(world.shard_of(&format!("k{number}")).0, format!("k{number}")));
+    let keys = Vec::from_iter(keys.into_values().take(3));
+    for key in &keys {
+        assert_eq!(world.call(client, &format!("RPUSH {key} {}", "v".repeat(2 * ELEMENT_BYTES))), ":1\r\n");
+    }
+    let pops = String::from_iter(keys.iter().map(|key| format!("LPOP {key}; ")));
+    world.send(client, &pipeline(&format!("MULTI; {pops}EXEC")));
+    world.run_for(Duration::from_secs(5));
+    let replies = world.take(client).replace('v', "");
+    assert_eq!(replies.matches("$100000\r\n").count(), 3, "{replies}");
 }
 
 #[test]

@@ -21,7 +21,7 @@ fn sharded_cluster(nodes: u64, shards: u32) -> (Cluster, u32) {
     let value_cache = Some(ValueCache { value_bytes_min: 2_000, ..super::DROPS_AT_ONCE });
     let mut it = Cluster::new(
         nodes,
-        Config { value_cache, reply_window_bytes: Some(WINDOW_BYTES as u64), ..config(shards) },
+        Config { value_cache, budget_bytes: Some(4 * WINDOW_BYTES as u64), ..config(shards) },
     );
     it.world.run_for(5 * SECOND);
     assert_eq!(it.ask("CONFIG SET auto-balance no"), "+OK");
@@ -103,16 +103,17 @@ fn reads_that_wait_for_their_turn_name_a_disk_that_does_not_answer() {
 
 #[test]
 fn large_reads_wait_at_their_gateway_before_they_copy_anything() {
-    for commands in [mget(" c0"), format!("MULTI; GET c0; {}; EXEC", mget(""))] {
+    for commands in ["MGET c0 r0 r1 r2", "MULTI; GET c0; MGET r0 r1 r2; EXEC"] {
         let (mut it, _) = cluster(1);
+        assert!(it.ask(&mget("")).starts_with("*10 $1600 v"));
         it.hold();
-        let readers = [(); 3].map(|_| it.begin(&commands));
+        let readers = [(); 3].map(|_| it.begin(commands));
         assert_eq!(it.world.node(1).waiting_clients().len(), 2);
         assert!(it.ask(&mget("")).starts_with("*10 $1600 v"), "resident values don't wait");
         it.release();
         for reader in readers {
             let reply = receive_line(&mut it.world, reader);
-            assert!(reply.contains("$8000 v") && reply.matches("$1600 v").count() == 10, "{reply}");
+            assert!(reply.contains("$8000 v") && reply.matches("$1600 v").count() == 3, "{reply}");
         }
     }
 }
@@ -126,8 +127,9 @@ fn a_gateway_without_replicas_goes_by_the_last_replies_of_a_connection() {
         let gateway = it.client.node();
         let clients = [(); 4].map(|_| it.world.connect(gateway));
         let small = commands.replace(" r", " none");
-        // The number of clients that wait: when they are new, after large replies, and after small ones.
-        for (commands, rounds, waiting) in [(&commands, 1, 3), (&commands, 1, 3), (&small, 4, 0)] {
+        // The number of clients that wait: when they are new and nothing is known, after large replies, and
+        // after small ones.
+        for (commands, rounds, waiting) in [(&commands, 1, 0), (&commands, 1, 3), (&small, 4, 0)] {
             it.world.link_delay = MILLISECOND;
             let mut most = 0;
             for _ in 0..rounds {
@@ -147,6 +149,7 @@ fn a_gateway_without_replicas_goes_by_the_last_replies_of_a_connection() {
 #[test]
 fn a_pipeline_transaction_ends_where_its_reads_fill_the_window() {
     let (mut it, _) = sharded_cluster(3, 4);
+    assert!(it.ask("GET r0").starts_with("$1600 v"));
     it.world.messages = Some(Vec::new());
     let replies = it.ask(&format!("INCR n{}", String::from_iter((0..100).map(|n| format!("; GET r{n}")))));
     assert_eq!(replies.matches("$1600 v").count(), 100);
@@ -155,14 +158,14 @@ fn a_pipeline_transaction_ends_where_its_reads_fill_the_window() {
 }
 
 #[test]
-fn one_flush_answers_a_window_of_resident_reads() {
+fn one_flush_answers_a_budget_of_resident_reads() {
     let (mut it, _) = cluster(1);
-    let mut readers = Vec::from([(); 3].map(|_| it.world.connect(1)));
+    let mut readers = Vec::from([(); 9].map(|_| it.world.connect(1)));
     it.world.run_until_idle();
     readers.iter().for_each(|reader| it.world.send(*reader, &pipeline(&mget(""))));
     for _ in 0..3 {
         it.world.round();
-        assert_eq!(take_answered(&mut it, &mut readers, WINDOW_BYTES), 1);
+        assert_eq!(take_answered(&mut it, &mut readers, WINDOW_BYTES), 3);
     }
 }
 

@@ -191,9 +191,7 @@ impl ColdRead {
         let failure = self.load.describe_failure().map(|why| Bytes::from(format!("-ERR {why}\r\n")));
         let missing = BTreeSet::from_iter(self.load.missing().map(|it| (it.database, &it.key[..])));
         let ReadContext {
-            input: ReadInput { time, seed, allowance, .. },
-            settings: (encodings, classes),
-            ..
+            input: input @ ReadInput { time, seed, .. }, settings: (encodings, classes), ..
         } = self.context;
         let (mut rng, spending) = (base::Rng::new(seed), self.context.input.spending());
         let mut run = |command: &Invocation<'_>, to: &mut Vec<u8>| {
@@ -222,7 +220,7 @@ impl ColdRead {
             Op::Transaction(transaction) => ReadResult::Done(self.merge(&transaction.commands, run).into()),
             _ if let Some(error) = &failure => ReadResult::Failed(error.clone()),
             Op::Evaluate(it) => {
-                ReadResult::Done(machine(fork).evaluate(&it, time, encodings, classes, allowance).into())
+                ReadResult::Done(machine(fork).evaluate(&it, input, encodings, classes).into())
             }
             Op::Fetch(wanted, _) => match machine(fork).fetch(&wanted, time) {
                 Some(values) if !self.is_page => ReadResult::Fetched(values),

@@ -218,9 +218,17 @@ pub const WRITE_REPLY_DROPPED: Case = Case {
     faults: Scripted(scripts::read_slowly),
     bug: |settings| {
         // Some hosts lack replicas.
-        (settings.hosts, settings.config.reply_window_bytes) = (5, Some(400));
+        (settings.hosts, settings.config.budget_bytes) = (5, Some(1_600));
         settings.config.pipeline_order = node::api::PipelineOrder::Shard;
         settings.config.bugs.drops_replies_of_writes = true;
+    },
+    workloads: BASE_ONLY,
+};
+
+pub const RESERVATION_SKIPPED: Case = Case {
+    faults: Random(Style::Mixed),
+    bug: |settings| {
+        (settings.config.budget_bytes, settings.config.bugs.skips_reservation) = (Some(16_000), true);
     },
     workloads: BASE_ONLY,
 };
@@ -545,7 +553,7 @@ pub const READS_SKIP_THE_BARRIER: Case = Case {
 pub const REFUSED_READ_KEEPS_RESULTS: Case = Case {
     faults: Scripted(scripts::read_slowly),
     bug: |settings| {
-        settings.config.reply_window_bytes = Some(8);
+        settings.config.budget_bytes = Some(32);
         settings.config.bugs.twophase.refused_read_keeps_results = true;
     },
     workloads: CROSS_SHARD,

@@ -1,37 +1,23 @@
-//! Under a memory cap, a gateway holds one window of large requests that it hasn't dispatched: incomplete
-//! commands, queued transactions, and the input of suspended clients. The rest stays in the clients' sockets
-//! (`docs/decisions/0060-large-requests.md`).
+//! Under a memory cap, a gateway reserves the large requests that it hasn't dispatched: incomplete commands,
+//! queued transactions, and the input of suspended clients. What doesn't fit stays in the clients' sockets
+//! (`docs/decisions/0060-memory.md`).
 //!
-//! Incomplete requests may fill the window, so one connection at a time has the turn to finish its own.
+//! Incomplete requests may fill the budget, so one connection at a time has the turn to finish its own.
 
-use super::{Admission, FULL_WINDOW, SHARE_TIMEOUT, window_load};
+use super::{Admission, Class, SHARE_TIMEOUT};
 use crate::connection::{Client, Connections};
 use crate::frontend::Frontend;
 use base::{Duration, Time};
 use env::api::ClientId;
 use env::request::ConnectionId;
 
-/// The class of the connections that aren't read.
-pub(super) const CLASS: usize = 7;
-
-const WINDOWS_PER_CAP: u64 = 16;
-
-/// Blocked clients are read on until this many windows are full.
-const BLOCKED_WINDOWS_MAX: u64 = 4;
+/// Blocked clients are read on until the input takes this many times its budget.
+const BLOCKED_BUDGETS_MAX: u64 = 4;
 
 /// A client that sends more slowly than the node reads keeps the next one waiting for this long.
 const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// A connection's undispatched input.
-#[derive(Debug, Default)]
-pub(super) struct LargeInput {
-    /// Its part of the window.
-    load: u64,
-    /// Whether it has had the turn. It is then read until its request is complete.
-    may_finish: bool,
-}
-
-/// The connection that the others wait for while the window is full.
+/// The connection that the others wait for while the budget is full.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InputTurn {
     client: ClientId,
@@ -39,14 +25,10 @@ pub(super) struct InputTurn {
 }
 
 impl Admission {
-    fn is_input_window_full(&self) -> bool {
-        self.classes[CLASS].load >= FULL_WINDOW
-    }
-
-    /// Gives a client the turn if the window is full.
+    /// Gives a client the turn if the budget is full. It is then read until its request is complete.
     pub(super) fn begin_input_turn(&mut self, client: &mut Client, now: Time) {
-        if self.is_input_window_full() {
-            client.share.large_input.may_finish = true;
+        if !self.budgets[Class::Input].has_room() {
+            client.share.may_finish_input = true;
             self.input_turn = Some(InputTurn { client: client.id, since: now });
         }
     }
@@ -54,14 +36,14 @@ impl Admission {
     /// Call when a client's request has left.
     #[inline]
     pub(super) fn end_input_turn(&mut self, client: &mut Client) {
-        if std::mem::take(&mut client.share.large_input.may_finish) {
+        if std::mem::take(&mut client.share.may_finish_input) {
             self.input_turn.take_if(|turn| turn.client == client.id);
         }
     }
 
-    /// Gives back a client's part of the window.
+    /// Gives back a client's reservation for input.
     pub(super) fn release_input(&mut self, client: &mut Client) {
-        self.classes[CLASS].load -= std::mem::take(&mut client.share.large_input.load);
+        self.budgets[Class::Input].resize(&mut client.share.input, 0);
         self.end_input_turn(client);
     }
 
@@ -82,16 +64,16 @@ impl Admission {
 impl Frontend<'_> {
     /// Whether a blocked client that holds this much input may get more.
     pub(in crate::connection) fn has_room_when_blocked(&self, bytes: usize) -> bool {
-        self.window_of_cap(WINDOWS_PER_CAP).is_none_or(|window| bytes as u64 <= window)
-            && self.connections.admission.classes[CLASS].load < BLOCKED_WINDOWS_MAX * FULL_WINDOW
+        let budget = &self.connections.admission.budgets[Class::Input];
+        bytes as u64 <= budget.limit && budget.used() / BLOCKED_BUDGETS_MAX < budget.limit
     }
 
-    /// Counts what a connection holds. Returns whether that is large, and the window is full.
+    /// Reserves what a connection holds. Returns whether that is large, and the budget is full.
     #[inline]
-    fn count_input(&mut self, connection: ConnectionId) -> bool {
-        let Some(window) = self.window_of_cap(WINDOWS_PER_CAP) else { return false };
+    fn reserve_input(&mut self, connection: ConnectionId) -> bool {
         let Connections { clients, admission, .. } = &mut *self.connections;
-        let Some(client) = clients[connection.index()].as_deref_mut() else { return false };
+        let client = clients[connection.index()].as_deref_mut().filter(|_| admission.is_capped());
+        let Some(client) = client else { return false };
         // A buffer that was drained would keep its pages.
         if client.input.capacity() > 2 * client.input.len()
             && self.env.is_large_read(client.input.capacity() as u64)
@@ -103,15 +85,14 @@ impl Frontend<'_> {
             admission.release_input(client);
             return false;
         }
-        let (load, class) = (window_load(bytes, window), &mut admission.classes[CLASS]);
-        class.load = class.load + load - std::mem::replace(&mut client.share.large_input.load, load);
-        admission.is_input_window_full()
+        admission.budgets[Class::Input].resize(&mut client.share.input, bytes);
+        !admission.budgets[Class::Input].has_room()
     }
 
-    /// Call when a connection's input has grown or was parsed. Stops reading it if the window is full.
+    /// Call when a connection's input has grown or was parsed. Stops reading it if the budget is full.
     #[inline]
     pub(in crate::connection) fn limit_input(&mut self, connection: ConnectionId) {
-        if !self.count_input(connection) {
+        if !self.reserve_input(connection) {
             return;
         }
         let Connections { clients, admission, now, .. } = &mut *self.connections;
@@ -121,14 +102,14 @@ impl Frontend<'_> {
             return;
         }
         if !client.is_suspended() {
-            if client.share.large_input.may_finish {
+            if client.share.may_finish_input {
                 return;
             }
-            if admission.is_open_to(CLASS, connection) {
+            if admission.is_open_to(Class::Input, connection) {
                 return admission.begin_input_turn(client, *now);
             }
             base::mark!("large_input_waits");
-            self.await_admission(connection, CLASS);
+            self.await_admission(connection, Class::Input);
         }
         self.stop_reading(connection);
     }

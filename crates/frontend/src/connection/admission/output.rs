@@ -1,0 +1,268 @@
+//! Under a memory cap, a large reply is reserved from its command's dispatch until its socket has taken it
+//! (`docs/decisions/0060-memory.md`).
+//!
+//! Slow clients and cold values may fill two thirds of the budget, so that the other reads go on. A
+//! connection that already has large replies waits for its own socket before it queues with the others.
+
+use super::budget::Reservation;
+use super::{Admission, Class, SHARE_TIMEOUT};
+use crate::connection::{Client, Connections, ReplyState};
+use crate::frontend::Frontend;
+use base::{Duration, Time};
+use command::id;
+use env::REPLY_COPIES;
+use env::request::ConnectionId;
+
+/// A new client counts as slow only for a reply of more than one part in this many of the budget.
+const NEW_CLIENTS_PART: u64 = 128;
+
+/// A client is slow if a reply waits this long for its socket.
+const SLOW_AFTER: Duration = Duration::from_millis(500);
+
+/// A slow client counts as slow for this long, since an empty socket takes megabytes at once.
+const SLOW_FOR: Duration = Duration::from_secs(60);
+
+/// A client whose socket has taken nothing for this long stops nobody. If such clients hold too much, the
+/// node disconnects the largest.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// One connection's part of the budgets for output.
+#[derive(Debug, Default)]
+pub(super) struct Output {
+    all: Reservation,
+    slow: Reservation,
+    unsent: Option<Unsent>,
+    pace: Pace,
+    /// The connection isn't read until its replies have shrunk to this size.
+    awaited_bytes: Option<u64>,
+}
+
+/// A connection's large output that hasn't reached its socket.
+#[derive(Clone, Copy, Debug)]
+struct Unsent {
+    bytes: u64,
+    changed_at: Time,
+    /// Its size when it last grew. That counts to the end, since a buffer is freed only as a whole.
+    held_bytes: u64,
+    grown_at: Time,
+}
+
+/// How a client has taken its large replies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Pace {
+    #[default]
+    Unknown,
+    Fast,
+    /// The client was last seen to be slow at this time.
+    Slow(Time),
+}
+
+impl Output {
+    /// Follows the size of the unsent output, and learns the client's pace from it.
+    fn observe(&mut self, bytes: u64, now: Time) {
+        let Some(unsent) = self.unsent.as_mut() else { return };
+        if bytes > unsent.bytes {
+            (unsent.held_bytes, unsent.grown_at) = (bytes, now);
+        }
+        if bytes != unsent.bytes {
+            (unsent.bytes, unsent.changed_at) = (bytes, now);
+        }
+        if bytes == 0 {
+            self.unsent = None;
+            if !matches!(self.pace, Pace::Slow(at) if now.since(at) < SLOW_FOR) {
+                self.pace = Pace::Fast;
+            }
+        } else if now.since(unsent.grown_at) >= SLOW_AFTER {
+            self.pace = Pace::Slow(now);
+        }
+    }
+}
+
+impl Client {
+    /// The size of the replies that can leave before its next command. Those behind a command that is being
+    /// repeated can't, and must not keep that command waiting.
+    #[inline]
+    fn sendable_bytes(&self) -> u64 {
+        (if self.reroute.has_backlog() { self.output_bytes() } else { self.unsent_bytes() }) as u64
+    }
+
+    /// The same with the replies that are expected.
+    #[inline]
+    fn earlier_reply_bytes(&self) -> u64 {
+        self.sendable_bytes() + self.share.replies.pending_bytes()
+    }
+
+    /// The class of its replies, with a further one that may be cold. Replies leave in order, so resident
+    /// values behind a cold one wait for the disk too.
+    fn output_class(&self, is_cold: bool) -> Class {
+        let is_cold = is_cold || self.share.replies.pending.as_ref().is_some_and(|it| it.is_cold);
+        if is_cold || self.share.output.pace != Pace::Fast { Class::SlowOutput } else { Class::Output }
+    }
+
+    /// Whether this connection was stopped for its own output, and must still wait.
+    #[inline]
+    pub(in crate::connection) fn awaits_output(&mut self) -> bool {
+        let bytes = self.earlier_reply_bytes();
+        self.share.output.awaited_bytes.take_if(|awaited| bytes <= *awaited);
+        self.share.output.awaited_bytes.is_some()
+    }
+}
+
+impl Admission {
+    /// The most that one connection may hold. One slow client therefore stops nobody.
+    #[inline]
+    fn client_bytes_max(&self) -> u64 {
+        self.budgets[Class::Output].limit / 2
+    }
+
+    /// The guess for a value that this node lacks, until its connection has had replies. It is small, so a
+    /// new connection's first read never waits.
+    fn first_guess_bytes(&self) -> u64 {
+        self.small_reply_bytes / 2
+    }
+
+    /// Whether fast clients have room. Slow clients exceed their part when fast ones turn slow. That excess
+    /// counts half, so that it stops the others only if it keeps growing.
+    #[inline]
+    pub(super) fn has_room_for_output(&self) -> bool {
+        let (all, slow) = (&self.budgets[Class::Output], &self.budgets[Class::SlowOutput]);
+        all.used() - slow.used().saturating_sub(slow.limit) / 2 < all.limit
+    }
+
+    /// Whether a client has room for a further large reply.
+    pub(super) fn has_room_for_reply(&self, client: &Client) -> bool {
+        self.has_room(client.output_class(false)) && client.sendable_bytes() <= self.client_bytes_max()
+    }
+
+    /// Updates a client's reservations for output, if they or its replies are large.
+    #[inline]
+    pub(super) fn reserve_output(&mut self, client: &mut Client, now: Time) {
+        let is_large =
+            client.share.output.all.amount() > 0 || client.earlier_reply_bytes() > self.small_reply_bytes;
+        if is_large && !base::bug!(self.skips_reservation) {
+            self.output_holders.insert(client.id);
+            self.resize_output(client, now);
+        }
+    }
+
+    /// Returns whether the client has anything left that must be counted again.
+    fn resize_output(&mut self, client: &mut Client, now: Time) -> bool {
+        let (bytes, output) = (client.sendable_bytes(), &mut client.share.output);
+        if bytes > self.small_reply_bytes {
+            output.unsent.get_or_insert(Unsent { bytes, changed_at: now, held_bytes: bytes, grown_at: now });
+        }
+        output.observe(bytes, now);
+        let moving = output.unsent.filter(|unsent| now.since(unsent.changed_at) < STALL_TIMEOUT);
+        // A late reply waits for something else than memory, such as a lock.
+        let timely = client.share.replies.pending.as_ref().filter(|it| now.since(it.since) < SHARE_TIMEOUT);
+        let reserved = moving.map_or(0, |unsent| unsent.held_bytes.min(self.client_bytes_max()))
+            + timely.filter(|it| it.bytes > self.small_reply_bytes).map_or(0, |it| it.bytes * REPLY_COPIES);
+        let slow = if client.output_class(false) == Class::SlowOutput { reserved } else { 0 };
+        let output = &mut client.share.output;
+        self.budgets[Class::Output].resize(&mut output.all, reserved);
+        self.budgets[Class::SlowOutput].resize(&mut output.slow, slow);
+        reserved > 0 || output.unsent.is_some()
+    }
+
+    /// Gives back a client's reservations for output, and forgets its pending replies.
+    pub(super) fn release_output(&mut self, client: &mut Client) {
+        client.share.replies.pending = None;
+        self.budgets[Class::Output].resize(&mut client.share.output.all, 0);
+        self.budgets[Class::SlowOutput].resize(&mut client.share.output.slow, 0);
+    }
+}
+
+impl Connections {
+    /// Gives back the memory of the replies that their sockets have taken.
+    pub(in crate::connection) fn count_output(&mut self) {
+        let Connections { clients, by_id, admission, now, .. } = self;
+        let mut holders = std::mem::take(&mut admission.output_holders);
+        holders.retain(|id| {
+            let client = by_id.get(id).and_then(|connection| clients[connection.index()].as_deref_mut());
+            client.is_some_and(|client| admission.resize_output(client, *now))
+        });
+        (admission.output_holders, admission.is_count_due) = (holders, false);
+    }
+}
+
+impl Frontend<'_> {
+    /// Whether there is room for a command's reply. If not, its client waits.
+    #[inline]
+    pub(super) fn admit_reply(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
+        let admission = &self.connections.admission;
+        let is_free = |client: &Client| client.earlier_reply_bytes() <= admission.client_bytes_max();
+        admission.is_open_to(Class::SlowOutput, connection)
+            && admission.is_next(Class::Output, connection)
+            && self.connections.at(connection).is_none_or(is_free)
+            || self.admit_contended_reply(connection, args).unwrap_or(true)
+    }
+
+    /// Returns `None` for a command whose reply is small.
+    fn admit_contended_reply(&mut self, connection: ConnectionId, args: &[&[u8]]) -> Option<bool> {
+        let (client, spec) = self.connections.at(connection).zip(command::resolve(args).ok())?;
+        let size = match client.transaction.in_multi() {
+            true => (spec.id == id::EXEC).then_some(client.share.replies.queued)?,
+            false => self.estimate_reply(connection, spec, args),
+        };
+        let Connections { clients, admission, .. } = &mut *self.connections;
+        let client = clients[connection.index()].as_deref_mut().filter(|_| size.keys() > 0)?;
+        let bytes = client.share.replies.bytes_of(size, admission.first_guess_bytes());
+        let is_modest = bytes <= admission.budgets[Class::Output].limit / NEW_CLIENTS_PART;
+        let is_trusted = client.share.output.pace == Pace::Unknown && is_modest && !size.is_cold;
+        let class = if is_trusted { Class::Output } else { client.output_class(size.is_cold) };
+        let is_open = admission.is_open_to(class, connection);
+        let bytes_max = if is_open { admission.client_bytes_max() } else { admission.small_reply_bytes };
+        if client.earlier_reply_bytes() > bytes_max {
+            base::mark!("read_waits_for_own_output");
+            client.share.output.awaited_bytes = Some(bytes_max);
+            self.stop_reading(connection);
+            return Some(false);
+        }
+        // Only its execution tells how much of a large value a range returns.
+        if !is_open && (bytes > bytes_max || size.range_keys > 0) {
+            base::mark!("large_read_waits_for_admission");
+            return Some(self.await_admission(connection, class));
+        }
+        Some(true)
+    }
+
+    /// Reserves the reply of the command that was just dispatched.
+    #[inline]
+    pub(super) fn reserve_reply(&mut self, connection: ConnectionId, args: &[&[u8]], is_pending: bool) {
+        let Some(client) = self.connections.get(connection) else { return };
+        let (spec, in_multi) = (client.current, client.transaction.in_multi());
+        let mut size = std::mem::take(&mut client.share.replies.queued);
+        if is_pending || in_multi {
+            size += self.estimate_reply(connection, spec, args);
+        }
+        let Connections { clients, admission, now, .. } = &mut *self.connections;
+        let Some(client) = clients[connection.index()].as_deref_mut() else { return };
+        if in_multi {
+            client.share.replies.queued = size;
+        } else if is_pending && size.keys() > 0 {
+            client.expect_reply(size, admission.first_guess_bytes(), *now);
+        }
+        admission.reserve_output(client, *now);
+    }
+
+    /// Like `admit`, for a command that is dispatched again. It waits only for the memory of its reply.
+    pub(in crate::connection) fn admit_repeated(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
+        if let Some(client) = self.connections.get(connection)
+            && client.share.output.awaited_bytes.take().is_some()
+        {
+            client.restart_timeout(self.env.now());
+        }
+        !self.connections.admission.is_capped() || self.admit_reply(connection, args)
+    }
+
+    /// Like `reserve_reply`, for a command that has been dispatched again.
+    pub(in crate::connection) fn reserve_repeated(&mut self, connection: ConnectionId, args: &[&[u8]]) {
+        let is_capped = self.connections.admission.is_capped();
+        let Some(client) = self.connections.get(connection).filter(|_| is_capped) else { return };
+        // What is queued belongs to a later MULTI.
+        let queued = std::mem::take(&mut client.share.replies.queued);
+        let is_pending = client.reply_state == ReplyState::Pending && !super::blocks(client.current, args);
+        self.reserve_reply(connection, args, is_pending);
+        self.connections.get(connection).into_iter().for_each(|it| it.share.replies.queued = queued);
+    }
+}

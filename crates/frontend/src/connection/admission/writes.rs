@@ -1,0 +1,52 @@
+//! Under a memory cap, a gateway's large writes reserve their memory until they are answered
+//! (`docs/decisions/0060-memory.md`). The cost of admission bounds the smaller ones.
+
+use super::{COST_MAX, Class};
+use crate::connection::Connections;
+use crate::frontend::Frontend;
+use command::{Scope, Spec, id};
+use env::WRITE_COPIES;
+use env::request::ConnectionId;
+
+/// A write is large if it, or its transaction, has more bytes.
+const SMALL_BYTES_MAX: usize = (COST_MAX as usize) << 10;
+
+/// The size of a command of `bytes`, if it is a large write. That of an EXEC is `transaction_bytes`.
+#[inline]
+fn large_write_bytes(spec: &Spec, bytes: usize, transaction_bytes: usize) -> Option<u64> {
+    let bytes = if spec.id == id::EXEC { transaction_bytes } else { bytes };
+    let may_write = || spec.id == id::EXEC || spec.is_write() || spec.scope == Scope::Script;
+    (bytes > SMALL_BYTES_MAX && may_write()).then_some(bytes as u64)
+}
+
+impl Frontend<'_> {
+    /// Whether a command of `bytes` is a large write that must wait for memory.
+    #[inline]
+    pub(super) fn must_await_writes(&self, connection: ConnectionId, args: &[&[u8]], bytes: usize) -> bool {
+        let admission = &self.connections.admission;
+        // A transaction that has waited for its reply's memory would starve if it needed both at once.
+        if admission.is_open_to(Class::Writes, connection)
+            || matches!(admission.admitted, Some((it, Class::Output | Class::SlowOutput)) if it == connection)
+        {
+            return false;
+        }
+        self.connections.at(connection).zip(command::resolve(args).ok()).is_some_and(|(client, spec)| {
+            (spec.id == id::EXEC || !client.transaction.in_multi())
+                && large_write_bytes(spec, bytes, client.transaction.bytes()).is_some()
+        })
+    }
+
+    /// Reserves the memory of the command of `bytes` that was just dispatched, if it is a large write.
+    #[inline]
+    pub(super) fn reserve_write(&mut self, connection: ConnectionId, bytes: usize, is_pending: bool) {
+        let Connections { clients, admission, .. } = &mut *self.connections;
+        let Some(client) = clients[connection.index()].as_deref_mut() else { return };
+        let queued = std::mem::replace(&mut client.share.transaction_bytes, client.transaction.bytes());
+        if is_pending && let Some(bytes) = large_write_bytes(client.current, bytes, queued) {
+            let budget = &mut admission.budgets[Class::Writes];
+            // The limit also follows the peers, so it may have changed.
+            budget.limit = self.env.budget_bytes().map_or(u64::MAX, |bytes| bytes / 2);
+            budget.add(&mut client.share.writes, bytes * WRITE_COPIES);
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Under a memory cap, a follower pauses rather than catch up with a shard that doesn't fit
+//! (`docs/decisions/0060-memory.md`).
+//!
+//! Leaders keep to the room of their connected replicas, but a shard may outgrow a node that is down. When
+//! that node returns, it compares its replicas with the sizes that their leaders report. A paused replica
+//! keeps its log and its vote, and takes no entries. It goes on once the shard fits again.
+
+use super::usage::by_leaders;
+use crate::groups::{MultiRaft, ReplicaState};
+use crate::replica::Replica;
+use crate::shared::Context;
+use base::{Duration, GroupId, Index, NodeId, Time};
+use catalog::Feature;
+use env::Env;
+use env::api::Level;
+use env::wire::PeerMessage;
+use env::wire::values::ValueMessage;
+use storage::SnapshotRecord;
+
+/// The interval between two requests for a snapshot.
+const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why a follower takes no entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Misfit {
+    /// The leader's state doesn't fit.
+    State,
+    /// The leader's state fits, but its log leads through one that doesn't. A snapshot skips that.
+    Log,
+}
+
+/// A node's limit for the data that its followers take.
+#[derive(Debug, Default)]
+pub(crate) struct CatchUp {
+    /// The most data that this node has held while its replicas were level with their leaders. An upgraded
+    /// node may hold more than the shares of its cap allow.
+    proven_bytes: u64,
+    /// A shard whose replica is paused.
+    pub(crate) paused: Option<GroupId>,
+    next_request: Time,
+}
+
+impl CatchUp {
+    /// The limit, unless there is no cap or values can leave the memory.
+    fn limit_bytes(&self, env: &Env) -> Option<u64> {
+        let config = env.config();
+        let limit = config.data_and_work_bytes()? + config.share_bytes()?;
+        (config.value_cache.is_none() && env.supports(Feature::Grants))
+            .then_some(limit.max(self.proven_bytes))
+    }
+}
+
+impl MultiRaft {
+    /// Pauses and resumes this node's followers. Runs at every heartbeat.
+    pub fn tick_catch_up(&mut self, env: &mut Env) {
+        let Some(share) = env.config().share_bytes() else { return };
+        let leaders = by_leaders(self.usage_reports.of_peers(env.me()), self.view.local_group);
+        let sizes = |replica: &Replica| {
+            let (_, usage) = leaders.get(&replica.group).filter(|_| !replica.raft.is_leader())?;
+            usage.leads_in.map(|_| (replica.machine.data_bytes(), usage.total.bytes))
+        };
+        let gap: u64 = self.replicas().filter_map(sizes).map(|(own, led)| own.abs_diff(led)).sum();
+        let is_known = |it: &Replica| !it.is_shard() || it.raft.is_leader() || sizes(it).is_some();
+        let is_level = gap <= share && self.replicas().all(is_known);
+        let (held, catch_up) = (self.shared.capped_bytes(env), &mut self.shared.memory.catch_up);
+        if is_level {
+            catch_up.proven_bytes = catch_up.proven_bytes.max(held + gap);
+        }
+        let Some(limit) = catch_up.limit_bytes(env) else { return };
+        let is_request_due = env.now() >= catch_up.next_request;
+        let mut room = limit.saturating_sub(held);
+        catch_up.paused = None;
+        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
+            // Without a leader's report, a follower stays as it is.
+            let misfit = match sizes(replica) {
+                Some((own, led)) if gap > share && led > own + room => Some(Misfit::State),
+                Some((own, led)) if gap > share && led < own && held > limit => Some(Misfit::Log),
+                Some((own, led)) => {
+                    room = room.saturating_sub(led.saturating_sub(own));
+                    None
+                }
+                None => replica.misfit.filter(|_| !replica.raft.is_leader()),
+            };
+            if misfit.is_some() && replica.misfit.is_none() {
+                base::mark!("follower_pauses_for_memory");
+                let mib = env.config().cap_for_data(held + gap).div_ceil(1 << 20);
+                env.log(Level::Error, format!(
+                    "{}: its data doesn't fit under this node's memory cap, so this replica has paused; nothing is lost. \
+                     Delete keys, or restart this node with a cap of {mib} MiB",
+                    replica.group
+                ));
+            }
+            replica.misfit = misfit;
+            catch_up.paused = catch_up.paused.or(misfit.map(|_| replica.group));
+            if let Some(leader) =
+                replica.raft.leader().filter(|_| misfit == Some(Misfit::Log) && is_request_due)
+            {
+                replica.request_snapshot_of(env, leader.node, replica.raft.last_index().next());
+                catch_up.next_request = env.now() + REQUEST_INTERVAL;
+            }
+        }
+    }
+}
+
+impl Replica {
+    /// Whether this follower drops a message, because it has no memory for the entries.
+    #[inline]
+    pub(crate) fn lacks_memory_for(&self, message: &raft::Message) -> bool {
+        self.misfit.is_some()
+            && matches!(&message.body, raft::Body::Append { entries, .. } if !entries.is_empty())
+    }
+
+    /// Whether this replica has no memory to load a snapshot that `leader` offers. If the shard has shrunk
+    /// since that snapshot, the leader is asked for a new one.
+    pub(crate) fn refuse_snapshot(
+        &self,
+        cx: &mut Context,
+        leader: NodeId,
+        snapshot: &SnapshotRecord,
+    ) -> bool {
+        if self.misfit == Some(Misfit::State) {
+            return true;
+        }
+        let limit = cx.shared.memory.catch_up.limit_bytes(cx.env);
+        let Some((limit, share)) = limit.zip(cx.env.config().share_bytes()) else { return false };
+        let bytes: u64 = snapshot.chunks.iter().map(|chunk| chunk.bytes).sum();
+        let growth = bytes.saturating_sub(self.machine.data_bytes());
+        let is_too_large = growth > share && cx.shared.capped_bytes(cx.env) + growth > limit;
+        if is_too_large {
+            self.request_snapshot_of(cx.env, leader, snapshot.index.next());
+        }
+        is_too_large
+    }
+
+    /// Asks a leader for a snapshot that includes this entry.
+    fn request_snapshot_of(&self, env: &mut Env, leader: NodeId, index: Index) {
+        env.send(leader, &PeerMessage::Value(ValueMessage::SnapshotRequest(self.group, index)));
+    }
+}

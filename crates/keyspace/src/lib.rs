@@ -69,6 +69,8 @@ mod paged;
 mod part;
 /// Deterministic random key selection.
 mod pick;
+/// Reading the keys of snapshot chunks in pieces.
+mod pieces;
 /// The order of keys: by slot, then by hash.
 mod position;
 /// A key, its value and its metadata in one allocation.
@@ -98,6 +100,7 @@ pub use crate::chunk::BadChunk;
 pub use crate::digest::{DigestPage, KeyCursor, KeyDigest};
 pub use crate::encodings::{Compact, Encodings};
 pub use crate::keyspace::{Event, Keyspace};
+pub use crate::pieces::PieceReader;
 pub use crate::shared::{SharedEntry, SharedValue};
 pub use crate::split_values::{Completeness, SplitValues};
 pub use crate::touched::Touched;

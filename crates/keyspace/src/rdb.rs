@@ -29,8 +29,14 @@ mod intset;
 mod listpack;
 /// The values of modules.
 mod module;
+/// The counts that precede a value's elements.
+mod outline;
+/// The pieces of a large value.
+mod piece;
 /// Decoding of values.
 mod read;
+/// Decoding of a large value in pieces.
+mod read_pieces;
 /// Streams.
 mod stream;
 /// Lengths and strings.
@@ -41,6 +47,8 @@ mod template;
 mod value;
 /// Encoding of values.
 mod write;
+/// Encoding of a large value in pieces.
+mod write_pieces;
 /// The ziplist and zipmap encodings, used before Redis 7.
 mod ziplist;
 
@@ -49,6 +57,8 @@ pub use error::BadValue;
 pub use foreign::{
     FIELD_EXPIRY_MAX, is_known_version, portable_dump, read_any_dump, read_libraries, unsupported_value,
 };
+pub use outline::Outline;
+pub use piece::Piece;
 pub use read::{read_typed, read_value};
 pub use string::{STRING_BYTES_MAX, integer};
 pub use value::{ConsumerValue, FilterPart, GroupValue, HashField, RecordedMessage, StreamValue, Value};
@@ -56,6 +66,7 @@ pub use write::{
     write_hash, write_list, write_set, write_sorted_set, write_stream, write_string_value, write_typed,
     write_value, write_value_for,
 };
+pub use write_pieces::PieceEncoder;
 
 use crc::{CRC_64_REDIS, Crc, Digest, Table};
 

@@ -151,12 +151,12 @@ fn copy(
             reader.feed(&chunk[..count]);
         }
         loop {
-            match reader.next_item() {
-                Ok(Some(Item::Key(_))) => contents.keys += 1,
-                Ok(Some(Item::Aux { name, value })) if name == keyspace::rdb::file::OMITTED_FIELD => {
+            match reader.next_piece().map(|piece| piece.map(|it| (it.item, it.is_last))) {
+                Ok(Some((Item::Key(_), true))) => contents.keys += 1,
+                Ok(Some((Item::Aux { name, value }, _))) if name == keyspace::rdb::file::OMITTED_FIELD => {
                     contents.omitted.push(String::from_utf8_lossy(&value).into_owned());
                 }
-                Ok(Some(Item::Aux { name, value })) if name == WITHOUT_PRODUCERS_FIELD => {
+                Ok(Some((Item::Aux { name, value }, _))) if name == WITHOUT_PRODUCERS_FIELD => {
                     contents.streams_without_producers = String::from_utf8_lossy(&value).parse().unwrap_or(0);
                 }
                 Ok(Some(_)) => {}

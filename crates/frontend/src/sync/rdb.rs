@@ -4,7 +4,7 @@
 //! `begin_export` starts an export, and `advance_exports` drives it. All shards take a snapshot at one point
 //! in time after the request (see `Barrier`). The chunks are read from disk one by one, converted, and sent
 //! as fast as the client reads. So an export holds one chunk in memory however slow its client is, and no
-//! shard waits for it.
+//! shard waits for it. The chunks of a large value are read twice (see `Converter`).
 //!
 //! Invariants: an incomplete file never gets its end mark, and every wait has a timeout (see `Stall`).
 
@@ -17,14 +17,15 @@ use base::database::Extension;
 use base::{DatabaseId, Duration, GroupId, Index, NodeId, Time, UnixMillis};
 use bytes::Bytes;
 use command::{Spec, id};
+use convert::Converter;
 use env::Env;
 use env::api::{ClientId, Effect, Level};
 use env::faults::{Fault, LOCAL_GROUP_DAMAGED};
 use env::request::{ConnectionId, ReplyTicket};
 use env::wal::DiskRead;
 use env::wire::{ChunkId, PeerMessage};
-use keyspace::Assembler;
-use keyspace::rdb::file::{Key, OMITTED_FIELD, Writer};
+use keyspace::AssembledKey;
+use keyspace::rdb::file::{OMITTED_FIELD, Writer};
 use keyspace::rdb::{VERSION, VERSION_FIELD_EXPIRY, VERSION_REDIS_7_0};
 use multiraft::replica::Replica;
 use remote_snapshot::SnapshotSource;
@@ -35,6 +36,7 @@ use std::collections::BTreeMap;
 use storage::{DiskRequest, SnapshotId};
 
 mod barrier;
+mod convert;
 mod diskless;
 mod memory;
 mod remote_snapshot;
@@ -79,15 +81,14 @@ pub(super) struct Export {
     restarts: u32,
     stall: Stall,
     parts: Vec<ExportPart>,
-    /// The part being sent; `next_chunk` is its next chunk.
+    /// The part being sent, and its conversion.
     part_index: usize,
-    next_chunk: u32,
+    converter: Converter,
     reading: bool,
     /// The remote chunk request in flight: node, chunk and send time.
     fetching: Option<(NodeId, ChunkId, Time)>,
     /// Converted but not yet sent: a single value may exceed the client's output limit.
     unsent: Bytes,
-    assembler: Assembler,
     /// When the client last accepted data or got a keepalive.
     progress_at: Time,
 }
@@ -207,23 +208,19 @@ impl Export {
         // metadata, or writes that haven't been executed.
         let has_keys = !matches!(chunk.first(), Some(&(CRDT_CHUNK | UPLOAD_CHUNK)));
         let Some(writer) = self.writer.as_mut().filter(|_| has_keys) else {
+            self.converter.skip_chunk();
             return Ok(());
         };
-        let mut failure = None;
-        let taken = self.assembler.push_chunk(chunk, |found| {
+        self.converter.convert(chunk, writer, &mut |found: &AssembledKey| {
             // A dropped database has no index.
-            let Some(database) = self.databases.get(&found.database).copied() else { return };
+            let database = *self.databases.get(&found.database)?;
             // A follower keeps an expired key: the stream will either extend its TTL or delete it.
             if self.replconf.rdb_only && found.expires_at.is_some_and(|at| at <= now) {
-                return;
+                return None;
             }
             self.needs.add(database as usize, found.value.kind().extension());
-            let keyspace::AssembledKey { key, value, expires_at, .. } = found;
-            let key = Key { database, key, value, expires_at, idle_s: None, frequency: None };
-            failure = failure.or(writer.key(&key).err());
-        });
-        taken.map_err(|why| why.to_string())?;
-        failure.map_or(Ok(()), |why| Err(why.to_string()))
+            Some(database)
+        })
     }
 
     /// Queues the converted data for the client.
@@ -294,11 +291,10 @@ impl Exporter<'_> {
             stall: Stall::new(self.env.now()),
             parts: groups.into_iter().map(ExportPart::pending).collect(),
             part_index: 0,
-            next_chunk: 1,
+            converter: Converter::new(),
             reading: false,
             fetching: None,
             unsent: Bytes::new(),
-            assembler: Assembler::default(),
             progress_at: self.env.now(),
         };
         self.exports.insert(export_id, export);
@@ -493,9 +489,8 @@ impl Exporter<'_> {
         while let Some(ExportPart { group, stage: Stage::OnDisk { id, chunks }, is_remote, source, .. }) =
             export.parts.get(export.part_index).copied()
         {
-            if export.next_chunk < chunks {
-                let number = export.next_chunk;
-                export.next_chunk += 1;
+            let number = export.converter.next_chunk();
+            if number < chunks {
                 export.reading = true;
                 if let Some(SnapshotSource { node, .. }) = source.filter(|_| is_remote) {
                     let name = ChunkId { group, index: id.index, term: id.term, number };
@@ -509,10 +504,10 @@ impl Exporter<'_> {
                 self.env.emit(Effect::Disk(read));
                 return Ok(());
             }
-            if !export.assembler.is_empty() {
+            if !export.converter.is_between_values() {
                 return Err(format!("the snapshot of {group} ends within a value"));
             }
-            (export.part_index, export.next_chunk) = (export.part_index + 1, 1);
+            (export.part_index, export.converter) = (export.part_index + 1, Converter::new());
         }
         self.end_export(export_id);
         Ok(())

@@ -5,6 +5,8 @@
 //! with an opcode, or with a value type that is followed by a key and a value. A key's metadata (expiry time,
 //! idle time, access frequency) precedes the key. An end byte and a checksum close the file.
 //!
+//! Both can handle a large value in pieces: see `Reader::next_piece` and `Writer::begin_key`.
+//!
 //! Unsupported data is never dropped silently: it is reported as `Item::Skipped`.
 
 mod read;
@@ -38,19 +40,27 @@ pub enum Item {
 
 /// A key with its value and metadata.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Key {
+pub struct Key<V = Value> {
     /// The number of its database.
     pub database: u64,
     /// The key.
     pub key: Vec<u8>,
     /// Its value.
-    pub value: Value,
+    pub value: V,
     /// When it expires, if it does.
     pub expires_at: Option<UnixMillis>,
     /// Seconds since it was last used.
     pub idle_s: Option<u64>,
     /// Redis's logarithmic LFU counter.
     pub frequency: Option<u8>,
+}
+
+impl<V> Key<V> {
+    /// Replaces the key's value with the result of `change`, and keeps its metadata.
+    pub fn map<W>(self, change: impl FnOnce(V) -> W) -> Key<W> {
+        let Self { database, key, value, expires_at, idle_s, frequency } = self;
+        Key { database, key, value: change(value), expires_at, idle_s, frequency }
+    }
 }
 
 /// An item that was skipped.

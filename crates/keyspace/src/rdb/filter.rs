@@ -105,21 +105,56 @@ pub(super) fn write(to: &mut Vec<u8>, FilterPart { info, offset, bits }: &Filter
             write_bytes(to, bits);
         });
     }
-    module::write(to, (Kind::Bloom.name(), VERSION), |to| {
-        let head = [info.count(), info.layers.len() as u64, options_of(info), info.expansion.into()];
-        head.into_iter().for_each(|number| write_unsigned(to, number));
-        let mut rest = &bits[..];
-        for layer in &info.layers {
-            write_unsigned(to, layer.capacity);
-            write_double(to, layer.error_rate);
-            write_unsigned(to, layer.hashes.into());
-            write_double(to, layer.bits_per_item);
-            write_unsigned(to, layer.bytes * 8);
-            write_unsigned(to, 0);
-            write_bytes(to, rest.split_off(..layer.bytes as usize).unwrap_or_default());
-            write_unsigned(to, layer.count);
+    write_filter_head(to, info);
+    let mut rest = &bits[..];
+    for layer in &info.layers {
+        write_layer_head(to, layer);
+        write_bytes(to, rest.split_off(..layer.bytes as usize).unwrap_or_default());
+        write_unsigned(to, layer.count);
+    }
+    module::write_end(to);
+}
+
+/// Appends the stretch of Redis's module value that holds this piece's bits. No piece may be empty.
+pub(super) fn write_piece(to: &mut Vec<u8>, FilterPart { info, offset, bits }: &FilterPart) {
+    let (start, end) = (*offset, offset + bits.len() as u64);
+    if start == 0 {
+        write_filter_head(to, info);
+    }
+    let mut layer_start = 0;
+    for layer in &info.layers {
+        let layer_end = layer_start + layer.bytes;
+        let (from, until) = (start.max(layer_start), end.min(layer_end));
+        if from < until {
+            if from == layer_start {
+                write_layer_head(to, layer);
+                module::write_bytes_length(to, layer.bytes);
+            }
+            to.extend_from_slice(&bits[(from - start) as usize..(until - start) as usize]);
+            if until == layer_end {
+                write_unsigned(to, layer.count);
+            }
         }
-    });
+        layer_start = layer_end;
+    }
+    if end == info.bytes() {
+        module::write_end(to);
+    }
+}
+
+fn write_filter_head(to: &mut Vec<u8>, info: &FilterInfo) {
+    module::write_id(to, (Kind::Bloom.name(), VERSION));
+    let head = [info.count(), info.layers.len() as u64, options_of(info), info.expansion.into()];
+    head.into_iter().for_each(|number| write_unsigned(to, number));
+}
+
+fn write_layer_head(to: &mut Vec<u8>, layer: &LayerInfo) {
+    write_unsigned(to, layer.capacity);
+    write_double(to, layer.error_rate);
+    write_unsigned(to, layer.hashes.into());
+    write_double(to, layer.bits_per_item);
+    write_unsigned(to, layer.bytes * 8);
+    write_unsigned(to, 0);
 }
 
 /// Decodes the first chunk of BF.SCANDUMP.

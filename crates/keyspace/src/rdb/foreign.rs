@@ -120,7 +120,7 @@ pub(super) fn skip_key_metadata(from: &mut &[u8]) -> Result<(), BadValue> {
 
 /// Whether the type has the same meaning in this version as in version 12. Redis and Valkey number their
 /// types differently from 22 on.
-fn has_common_encoding(version: u16, kind: u8) -> bool {
+pub(super) fn has_common_encoding(version: u16, kind: u8) -> bool {
     kind <= if is_of_valkey(version) { types::STREAM_3 } else { types::HASH_EXPIRY_LISTPACK }
 }
 
@@ -145,7 +145,7 @@ pub(super) fn read_versioned(
 }
 
 /// A field, its value, and its expiry time or -1.
-fn valkey_field(from: &mut &[u8]) -> Result<HashField, BadValue> {
+pub(super) fn valkey_field(from: &mut &[u8]) -> Result<HashField, BadValue> {
     let (field, value) = (read_owned(from)?, read_owned(from)?);
     let expires_at = match i64::from_le_bytes(take_array(from)?) {
         -1 => None,

@@ -85,13 +85,23 @@ pub(super) fn write_document(to: &mut Vec<u8>, document: &Json) {
 }
 
 /// Appends a value of this type and version, whose fields `write_fields` appends.
-pub(super) fn write(to: &mut Vec<u8>, (name, version): (&str, u64), write_fields: impl FnOnce(&mut Vec<u8>)) {
+pub(super) fn write(to: &mut Vec<u8>, module: (&str, u64), write_fields: impl FnOnce(&mut Vec<u8>)) {
+    write_id(to, module);
+    write_fields(to);
+    write_end(to);
+}
+
+/// Appends the module id of this type and version.
+pub(super) fn write_id(to: &mut Vec<u8>, (name, version): (&str, u64)) {
     let digit = |character| CHARACTERS.iter().position(|known| *known == character).unwrap_or(0) as u64;
     write_number(
         to,
         name.bytes().fold(0, |id, character| id << 6 | digit(character)) << VERSION_BITS | version,
     );
-    write_fields(to);
+}
+
+/// Ends a value.
+pub(super) fn write_end(to: &mut Vec<u8>) {
     write_number(to, END);
 }
 
@@ -138,4 +148,10 @@ pub(super) fn write_double(to: &mut Vec<u8>, number: f64) {
 pub(super) fn write_bytes(to: &mut Vec<u8>, bytes: &[u8]) {
     write_number(to, STRING);
     write_string(to, bytes);
+}
+
+/// Begins a string field. The caller appends its bytes.
+pub(super) fn write_bytes_length(to: &mut Vec<u8>, length: u64) {
+    write_number(to, STRING);
+    write_number(to, length);
 }

@@ -99,11 +99,11 @@ fn owned_all(elements: &[Element<'_>]) -> Result<Vec<Vec<u8>>, BadValue> {
     Ok(elements.iter().map(|element| element.to_bytes()).collect())
 }
 
-fn list(elements: Vec<Vec<u8>>) -> Result<Value, BadValue> {
+pub(super) fn list(elements: Vec<Vec<u8>>) -> Result<Value, BadValue> {
     if elements.is_empty() { Err(BadValue::Empty) } else { Ok(Value::List(elements)) }
 }
 
-fn set(members: Vec<Vec<u8>>) -> Result<Value, BadValue> {
+pub(super) fn set(members: Vec<Vec<u8>>) -> Result<Value, BadValue> {
     if members.is_empty() {
         return Err(BadValue::Empty);
     }
@@ -123,7 +123,7 @@ pub fn hash(fields: Vec<HashField>) -> Result<Value, BadValue> {
     Ok(Value::Hash(fields))
 }
 
-fn sorted_set(mut members: Vec<(Vec<u8>, f64)>) -> Result<Value, BadValue> {
+pub(super) fn sorted_set(mut members: Vec<(Vec<u8>, f64)>) -> Result<Value, BadValue> {
     if members.is_empty() {
         return Err(BadValue::Empty);
     }
@@ -145,22 +145,28 @@ pub fn in_order((a, a_score): (&[u8], f64), (b, b_score): (&[u8], f64)) -> Order
 
 /// A quicklist. The newer encoding also has nodes that hold one long element.
 fn list_of_nodes(from: &mut &[u8], newer: bool) -> Result<Value, BadValue> {
-    const ELEMENT: u64 = 1;
-    const PACKED: u64 = 2;
     let mut elements = Vec::new();
     for _ in 0..read_number(from)? {
-        let container = if newer { read_number(from)? } else { PACKED };
-        let node = read_string(from)?;
-        match container {
-            ELEMENT => elements.push(node.into_owned()),
-            PACKED => {
-                let packed = if newer { listpack::read(&node)? } else { ziplist::read(&node)? };
-                elements.extend(packed.into_iter().map(Element::to_bytes));
-            }
-            _ => return Err(BadValue::Malformed("a list with a node in a form that doesn't exist")),
-        }
+        list_node(from, newer, &mut elements)?;
     }
     list(elements)
+}
+
+/// Takes one node of a quicklist, and appends its elements.
+pub(super) fn list_node(from: &mut &[u8], newer: bool, elements: &mut Vec<Vec<u8>>) -> Result<(), BadValue> {
+    const ELEMENT: u64 = 1;
+    const PACKED: u64 = 2;
+    let container = if newer { read_number(from)? } else { PACKED };
+    let node = read_string(from)?;
+    match container {
+        ELEMENT => elements.push(node.into_owned()),
+        PACKED => {
+            let packed = if newer { listpack::read(&node)? } else { ziplist::read(&node)? };
+            elements.extend(packed.into_iter().map(Element::to_bytes));
+        }
+        _ => return Err(BadValue::Malformed("a list with a node in a form that doesn't exist")),
+    }
+    Ok(())
 }
 
 pub(super) fn text_score(from: &mut &[u8]) -> Result<f64, BadValue> {
@@ -191,7 +197,7 @@ fn packed_scores(elements: &[Element<'_>]) -> Result<Vec<(Vec<u8>, f64)>, BadVal
     pairs.iter().map(|&[member, element]| Ok((member.to_bytes(), score(element)?))).collect()
 }
 
-fn field(field: Vec<u8>, value: Vec<u8>, expires_at: Option<UnixMillis>) -> HashField {
+pub(super) fn field(field: Vec<u8>, value: Vec<u8>, expires_at: Option<UnixMillis>) -> HashField {
     HashField { field, value, expires_at }
 }
 
@@ -220,7 +226,7 @@ fn packed_expiring(elements: &[Element<'_>]) -> Result<Vec<HashField>, BadValue>
 }
 
 /// Reads an expiry time (0 for none, otherwise the offset from `first` plus one), a field and its value.
-fn expiring(from: &mut &[u8], first: u64) -> Result<HashField, BadValue> {
+pub(super) fn expiring(from: &mut &[u8], first: u64) -> Result<HashField, BadValue> {
     let expires_at = match read_number(from)? {
         0 => None,
         later => {

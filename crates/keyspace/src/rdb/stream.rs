@@ -16,7 +16,9 @@ use super::string::{read_number, read_owned, read_string, take_array, write_numb
 use super::value::{ConsumerValue, GroupValue, RecordedMessage, StreamValue};
 use super::{BadValue, types};
 use base::UnixMillis;
-use base::database::streams::{Fields, GroupInfo, PRODUCER_BYTES_MAX, PendingEntry, StreamId, StreamInfo};
+use base::database::streams::{
+    Deduplication, Fields, GroupInfo, PRODUCER_BYTES_MAX, PendingEntry, StreamId, StreamInfo,
+};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
@@ -37,46 +39,78 @@ const GROWTH_MAX: usize = 256;
 /// An unknown number or time: -1.
 const UNKNOWN: u64 = u64::MAX;
 
+/// The length of an id in a pending entries list.
+pub(super) const ID_BYTES: usize = 16;
+
+/// The ids of a group's pending entries, by their consumer.
+pub(super) type Owners = BTreeMap<Option<Vec<u8>>, Vec<StreamId>>;
+
+/// The number of a stream's entries so far, and their first and last id.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Extent {
+    count: u64,
+    first_id: Option<StreamId>,
+    pub(super) last_id: Option<StreamId>,
+}
+
+impl Extent {
+    /// Counts the next entries, whose ids must ascend.
+    pub(super) fn add(&mut self, entries: &[(StreamId, Vec<u8>)]) -> Result<(), BadValue> {
+        for (id, _) in entries {
+            if self.last_id.replace(*id).is_some_and(|last| last >= *id) {
+                return Err(BadValue::Malformed("a stream whose ids don't ascend"));
+            }
+            self.first_id.get_or_insert(*id);
+            self.count += 1;
+        }
+        Ok(())
+    }
+}
+
 /// Takes a stream from the front.
 pub fn read(kind: u8, from: &mut &[u8]) -> Result<StreamValue, BadValue> {
-    let mut entries = Vec::new();
+    let (mut entries, mut extent) = (Vec::new(), Extent::default());
     for _ in 0..read_number(from)? {
-        let id: [u8; 16] = read_string(from)?
-            .as_ref()
-            .try_into()
-            .map_err(|_| BadValue::Malformed("a stream with an invalid node id"))?;
-        read_node(id_of(&id), &read_string(from)?, &mut entries)?;
+        read_node(from, &mut entries)?;
     }
-    if !entries.is_sorted_by(|(a, _), (b, _)| a < b) {
-        return Err(BadValue::Malformed("a stream whose ids don't ascend"));
-    }
-    if read_number(from)? != entries.len() as u64 {
-        return Err(BadValue::Malformed("a stream whose entry count doesn't match its nodes"));
-    }
-    let mut stream = StreamValue { entries, ..StreamValue::default() };
-    stream.info.last_id = read_id(from)?;
-    if stream.entries.last().is_some_and(|(id, _)| *id > stream.info.last_id) {
-        return Err(BadValue::Malformed("a stream with an entry above its last id"));
-    }
-    stream.info.entries_added = stream.entries.len() as u64;
-    if kind != types::STREAM_1 {
-        // The first id follows from the entries.
-        read_id(from)?;
-        stream.info.max_deleted_id = read_id(from)?;
-        stream.info.entries_added = read_number(from)?;
-    }
-    stream.groups = repeated(from, |from| read_group(kind, &stream, from))?;
-    if !distinct(stream.groups.iter().map(|group| group.name.as_slice())) {
-        return Err(BadValue::Malformed("a stream with a group twice"));
-    }
+    extent.add(&entries)?;
+    let info = read_counters(kind, extent, from)?;
+    let groups = repeated(from, |from| read_group(kind, extent, info, from))?;
+    check_groups(&groups)?;
+    let mut stream = StreamValue { entries, info, groups, ..StreamValue::default() };
     if kind >= types::STREAM_4 {
         read_producers(&mut stream, from)?;
     }
     Ok(stream)
 }
 
+/// Takes the counters that follow the nodes, and checks them against the entries.
+pub(super) fn read_counters(kind: u8, extent: Extent, from: &mut &[u8]) -> Result<StreamInfo, BadValue> {
+    if read_number(from)? != extent.count {
+        return Err(BadValue::Malformed("a stream whose entry count doesn't match its nodes"));
+    }
+    let mut info =
+        StreamInfo { last_id: read_id(from)?, entries_added: extent.count, ..StreamInfo::default() };
+    if extent.last_id.is_some_and(|id| id > info.last_id) {
+        return Err(BadValue::Malformed("a stream with an entry above its last id"));
+    }
+    if kind != types::STREAM_1 {
+        // The first id follows from the entries.
+        read_id(from)?;
+        info.max_deleted_id = read_id(from)?;
+        info.entries_added = read_number(from)?;
+    }
+    Ok(info)
+}
+
+/// Fails if two groups have one name.
+pub(super) fn check_groups(groups: &[GroupValue]) -> Result<(), BadValue> {
+    let are_distinct = distinct(groups.iter().map(|group| group.name.as_slice()));
+    if are_distinct { Ok(()) } else { Err(BadValue::Malformed("a stream with a group twice")) }
+}
+
 /// Reads the state of idempotent XADD.
-fn read_producers(stream: &mut StreamValue, from: &mut &[u8]) -> Result<(), BadValue> {
+pub(super) fn read_producers(stream: &mut StreamValue, from: &mut &[u8]) -> Result<(), BadValue> {
     let state = &mut stream.deduplication;
     (state.duration_s, state.messages_max) = (read_number(from)?, read_number(from)?);
     for _ in 0..read_number(from)? {
@@ -98,10 +132,11 @@ fn read_producers(stream: &mut StreamValue, from: &mut &[u8]) -> Result<(), BadV
     Ok(())
 }
 
-fn write_producers(to: &mut Vec<u8>, stream: &StreamValue) {
-    write_number(to, stream.deduplication.duration_s);
-    write_number(to, stream.deduplication.messages_max);
-    let producers = || stream.recorded.chunk_by(|one, next| one.producer == next.producer);
+/// Appends the state of idempotent XADD.
+pub(super) fn write_producers(to: &mut Vec<u8>, state: Deduplication, recorded: &[RecordedMessage]) {
+    write_number(to, state.duration_s);
+    write_number(to, state.messages_max);
+    let producers = || recorded.chunk_by(|one, next| one.producer == next.producer);
     write_number(to, producers().count() as u64);
     for messages in producers() {
         write_string(to, &messages[0].producer);
@@ -111,8 +146,8 @@ fn write_producers(to: &mut Vec<u8>, stream: &StreamValue) {
             write_id(to, recorded.id);
         }
     }
-    write_number(to, stream.deduplication.added);
-    write_number(to, stream.deduplication.duplicates);
+    write_number(to, state.added);
+    write_number(to, state.duplicates);
 }
 
 /// A cursor over listpack elements.
@@ -159,8 +194,12 @@ fn pack_item(item: &[u8], packed: &mut Vec<u8>) {
     packed.extend_from_slice(item);
 }
 
-fn read_node(base: StreamId, packed: &[u8], entries: &mut Vec<(StreamId, Vec<u8>)>) -> Result<(), BadValue> {
-    let mut elements = Elements(listpack::read(packed)?.into_iter());
+/// Takes a node from the front, and appends its entries.
+pub(super) fn read_node(from: &mut &[u8], entries: &mut Vec<(StreamId, Vec<u8>)>) -> Result<(), BadValue> {
+    let base = read_string(from)?.as_ref().try_into().map(|id| id_of(&id));
+    let base = base.map_err(|_| BadValue::Malformed("a stream with an invalid node id"))?;
+    let packed = read_string(from)?;
+    let mut elements = Elements(listpack::read(&packed)?.into_iter());
     let mut budget = packed.len().saturating_mul(GROWTH_MAX);
     let (live, deleted, count) = (elements.count()?, elements.count()?, elements.count()?);
     let mut fields = Vec::new();
@@ -222,11 +261,17 @@ fn read_entry(
     Ok(Some((StreamId { ms, sequence }, packed)))
 }
 
-fn read_group(kind: u8, stream: &StreamValue, from: &mut &[u8]) -> Result<GroupValue, BadValue> {
+/// Takes a group from the front.
+pub(super) fn read_group(
+    kind: u8,
+    extent: Extent,
+    info: StreamInfo,
+    from: &mut &[u8],
+) -> Result<GroupValue, BadValue> {
     let name = read_owned(from)?;
     let last_delivered = read_id(from)?;
     let entries_read = match kind {
-        types::STREAM_1 => entries_read_by(last_delivered, stream),
+        types::STREAM_1 => entries_read_by(last_delivered, extent, info),
         _ => Some(read_number(from)?).filter(|&read| i64::try_from(read).is_ok()),
     };
     // The group's pending entries list (PEL) has no consumer names. Each consumer lists its ids afterwards.
@@ -290,12 +335,12 @@ fn read_consumer_pel(
 }
 
 /// Derives a group's `entries_read` from its last delivered id, where that is possible.
-fn entries_read_by(id: StreamId, stream: &StreamValue) -> Option<u64> {
-    let StreamInfo { last_id, entries_added, .. } = stream.info;
-    if id == last_id || (stream.entries.is_empty() && id < last_id) {
+fn entries_read_by(id: StreamId, extent: Extent, info: StreamInfo) -> Option<u64> {
+    let StreamInfo { last_id, entries_added, .. } = info;
+    if id == last_id || (extent.count == 0 && id < last_id) {
         return Some(entries_added);
     }
-    let (first, count) = (stream.first_id(), stream.entries.len() as u64);
+    let (first, count) = (extent.first_id.unwrap_or_default(), extent.count);
     match id.cmp(&first) {
         _ if id > last_id => None,
         std::cmp::Ordering::Less => Some(entries_added.saturating_sub(count)),
@@ -335,35 +380,43 @@ fn read_time(from: &mut &[u8]) -> Result<Option<UnixMillis>, BadValue> {
 /// # Panics
 /// If a pending entry refers to an unknown consumer.
 pub fn write(to: &mut Vec<u8>, stream: &StreamValue, kind: u8) -> u8 {
+    write_number(to, nodes_of(&stream.entries).count() as u64);
     write_nodes(to, &stream.entries);
-    write_number(to, stream.entries.len() as u64);
-    write_id(to, stream.info.last_id);
-    write_id(to, stream.first_id());
-    write_id(to, stream.info.max_deleted_id);
-    write_number(to, stream.info.entries_added);
+    write_counters(to, stream.entries.len() as u64, stream.first_id(), stream.info);
     write_number(to, stream.groups.len() as u64);
     for group in &stream.groups {
-        write_group(to, group, kind);
+        let mut owners = Owners::new();
+        write_group_head(to, group, group.pending.len() as u64);
+        write_pending(to, group, kind, &mut owners);
+        write_consumers(to, &group.consumers, kind, owners);
     }
     if kind == types::STREAM_5 {
-        write_producers(to, stream);
+        write_producers(to, stream.deduplication, &stream.recorded);
     }
     kind
 }
 
-fn write_nodes(to: &mut Vec<u8>, entries: &[(StreamId, Vec<u8>)]) {
-    let mut nodes: u64 = 0;
-    let mut body = Vec::new();
-    let mut rest = entries;
-    while let Some((base, _)) = rest.first() {
-        let (node, tail) = rest.split_at(node_len(rest));
-        rest = tail;
-        nodes += 1;
-        write_string(&mut body, &id_bytes(*base));
-        write_string(&mut body, &write_node(*base, node));
+/// Appends entries as nodes, without the number of nodes.
+pub(super) fn write_nodes(to: &mut Vec<u8>, entries: &[(StreamId, Vec<u8>)]) {
+    for node in nodes_of(entries) {
+        let (base, _) = node[0];
+        write_string(to, &id_bytes(base));
+        write_string(to, &write_node(base, node));
     }
-    write_number(to, nodes);
-    to.extend_from_slice(&body);
+}
+
+/// Appends the counters that follow the nodes.
+pub(super) fn write_counters(to: &mut Vec<u8>, length: u64, first_id: StreamId, info: StreamInfo) {
+    write_number(to, length);
+    write_id(to, info.last_id);
+    write_id(to, first_id);
+    write_id(to, info.max_deleted_id);
+    write_number(to, info.entries_added);
+}
+
+/// Divides entries into nodes. No node is empty.
+pub(super) fn nodes_of(mut entries: &[(StreamId, Vec<u8>)]) -> impl Iterator<Item = &[(StreamId, Vec<u8>)]> {
+    std::iter::from_fn(move || entries.split_off(..node_len(entries)))
 }
 
 /// The number of entries for the next node, at least one. Their size in memory approximates their size in the
@@ -407,37 +460,49 @@ fn write_node(base: StreamId, entries: &[(StreamId, Vec<u8>)]) -> Vec<u8> {
     node.finish()
 }
 
-fn write_group(to: &mut Vec<u8>, group: &GroupValue, kind: u8) {
+/// Appends everything before the pending entries of a group that has `pending` of them.
+pub(super) fn write_group_head(to: &mut Vec<u8>, group: &GroupValue, pending: u64) {
     write_string(to, &group.name);
     write_id(to, group.info.last_delivered);
     write_number(to, group.info.entries_read.unwrap_or(UNKNOWN));
-    write_number(to, group.pending.len() as u64);
-    let mut assigned: BTreeMap<Option<&[u8]>, Vec<StreamId>> = BTreeMap::new();
+    write_number(to, pending);
+}
+
+/// Appends pending entries, and adds their ids to `owners`.
+pub(super) fn write_pending(to: &mut Vec<u8>, group: &GroupValue, kind: u8, owners: &mut Owners) {
+    let releaser = (kind != types::STREAM_5).then(Vec::new);
     for (id, pending) in &group.pending {
         to.extend_from_slice(&id_bytes(*id));
         to.extend_from_slice(&pending.delivered_at.0.to_le_bytes());
         write_number(to, pending.deliveries);
-        let owner = pending.consumer.as_deref().or((kind != types::STREAM_5).then_some(b""));
-        assigned.entry(owner).or_default().push(*id);
+        let owner = if pending.consumer.is_some() { &pending.consumer } else { &releaser };
+        match owners.get_mut(owner) {
+            Some(ids) => ids.push(*id),
+            None => _ = owners.insert(owner.clone(), vec![*id]),
+        }
     }
+}
+
+/// Ends a group with its consumers, each with the ids that it owns.
+pub(super) fn write_consumers(to: &mut Vec<u8>, consumers: &[ConsumerValue], kind: u8, mut owners: Owners) {
     let unnamed = ConsumerValue { name: Vec::new(), seen_at: UnixMillis(0), active_at: None };
     let lacks_unnamed =
-        assigned.contains_key(&Some(b"")) && group.consumers.iter().all(|consumer| !consumer.name.is_empty());
+        owners.contains_key(&Some(Vec::new())) && consumers.iter().all(|consumer| !consumer.name.is_empty());
     let write_ids = |to: &mut Vec<u8>, ids: Option<Vec<StreamId>>| {
         write_number(to, ids.as_ref().map_or(0, Vec::len) as u64);
         ids.into_iter().flatten().for_each(|id| to.extend_from_slice(&id_bytes(id)));
     };
-    write_number(to, group.consumers.len() as u64 + u64::from(lacks_unnamed));
-    for consumer in lacks_unnamed.then_some(&unnamed).into_iter().chain(&group.consumers) {
+    write_number(to, consumers.len() as u64 + u64::from(lacks_unnamed));
+    for consumer in lacks_unnamed.then_some(&unnamed).into_iter().chain(consumers) {
         write_string(to, &consumer.name);
         to.extend_from_slice(&consumer.seen_at.0.to_le_bytes());
         if kind >= types::STREAM_3 {
             to.extend_from_slice(&consumer.active_at.map_or(UNKNOWN, |at| at.0).to_le_bytes());
         }
-        write_ids(to, assigned.remove(&Some(&consumer.name[..])));
+        write_ids(to, owners.remove(&Some(consumer.name.clone())));
     }
     if kind == types::STREAM_5 {
-        write_ids(to, assigned.remove(&None));
+        write_ids(to, owners.remove(&None));
     }
-    base::invariant!("a pending entry belongs to a consumer of its group", assigned.is_empty());
+    base::invariant!("a pending entry belongs to a consumer of its group", owners.is_empty());
 }

@@ -100,6 +100,11 @@ pub fn read_string<'a>(from: &mut &'a [u8]) -> Result<Cow<'a, [u8]>, BadValue> {
     }
 }
 
+/// Whether the string at the front is stored as its length and its bytes.
+pub fn is_raw(from: &[u8]) -> bool {
+    from.first().is_some_and(|first| first & ENCODED != ENCODED)
+}
+
 /// The length of the string at the front, if it is compressed.
 pub fn compressed_length(from: &[u8]) -> Option<usize> {
     let mut from = from.strip_prefix(&[ENCODED | 3])?;

@@ -5,6 +5,7 @@ mod foreign;
 mod golden;
 mod modules;
 mod newest;
+mod pieces;
 mod redis;
 mod rejections;
 mod round_trips;

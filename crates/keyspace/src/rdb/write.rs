@@ -135,11 +135,7 @@ pub fn write_hash<'a>(
     if let Some(first) = fields.clone().filter_map(|(_, _, expires_at)| expires_at).min() {
         to.extend_from_slice(&first.0.to_le_bytes());
         write_number(to, count as u64);
-        for (field, value, expires_at) in fields {
-            write_number(to, expires_at.map_or(0, |at| (at.0 - first.0).saturating_add(1)));
-            write_string(to, field);
-            write_string(to, value);
-        }
+        fields.for_each(|field| write_expiring_field(to, first, field));
         return types::HASH_EXPIRY;
     }
     let items = fields.flat_map(|(field, value, _)| [field, value]);
@@ -150,6 +146,24 @@ pub fn write_hash<'a>(
     write_number(to, count as u64);
     items.for_each(|item| write_string(to, item));
     types::HASH
+}
+
+/// Appends a field of a hash whose earliest expiry time is `first`.
+pub(super) fn write_expiring_field(
+    to: &mut Vec<u8>,
+    first: UnixMillis,
+    (field, value, expires_at): (&[u8], &[u8], Option<UnixMillis>),
+) {
+    write_number(to, expires_at.map_or(0, |at| at.0.saturating_sub(first.0).saturating_add(1)));
+    write_string(to, field);
+    write_string(to, value);
+}
+
+/// Appends a field as Valkey does when fields expire: with its value and its expiry time, or -1.
+pub(super) fn write_valkey_field(to: &mut Vec<u8>, field: &HashField) {
+    write_string(to, &field.field);
+    write_string(to, &field.value);
+    to.extend_from_slice(&field.expires_at.map_or(u64::MAX, |at| at.0).to_le_bytes());
 }
 
 /// Appends a sorted set whose members are given in order, and returns its type.

@@ -3,9 +3,11 @@
 //! The node is the only voter of every shard, so its applied state is a consistent cut whenever no
 //! transaction is half applied. At such an instant every keyspace begins a snapshot, whose chunks go to the
 //! client in place of the disk. Until a shard has been sent, it takes no ordinary snapshot and keeps the old
-//! values of overwritten keys in memory, which is why this is only the fallback.
+//! values of overwritten keys in memory. A chunk can't be read again, so each large value is held whole. That
+//! is why this is only the fallback.
 
 use super::barrier::Barrier;
+use super::convert::Converter;
 use super::{Export, ExportPart, READ_AHEAD_BYTES, Stage, database_numbers};
 use crate::sync::Exporter;
 
@@ -72,7 +74,7 @@ impl Exporter<'_> {
             part.fields_expire = replica.fields_expire();
         }
         export.databases = database_numbers(&self.raft.view().databases);
-        export.barrier = Barrier::Captured;
+        (export.barrier, export.converter) = (Barrier::Captured, Converter::in_one_pass());
     }
 
     /// Converts the next chunks, or ends the file. The caller has checked that the snapshots still run.
@@ -95,11 +97,13 @@ impl Exporter<'_> {
                     read_bytes += chunk.len();
                     export.convert(&chunk, self.env.wall())?;
                 }
-                None if export.assembler.is_empty() => export.part_index += 1,
+                None if export.converter.is_between_values() => export.part_index += 1,
                 None => return Err(format!("the snapshot of {group} ends within a value")),
             }
         }
-        export.queue_converted()
+        export.queue_converted()?;
+        self.check_memory(export_id);
+        Ok(())
     }
 
     /// Ends the snapshots in memory that a failed export hasn't read.

@@ -1,17 +1,18 @@
-//! Keeps an export within the node's memory cap. An RDB file gives the number of a value's elements first, so
-//! the export holds each large value until it has read all of it.
+//! Keeps an export within the node's memory cap. An export writes a large value in pieces, but it holds the
+//! consumers and pending ids of one group of a stream, and a stream's producers. A diskless export holds each
+//! value whole.
 
 use super::sync_error;
 use crate::sync::Exporter;
 
 impl Exporter<'_> {
-    /// Ends an export whose incomplete values exceed the allowance of one request.
+    /// Ends an export that holds more of its incomplete values than the allowance of one request.
     pub(super) fn check_memory(&mut self, export_id: u64) {
         let (Some(export), Some(allowance)) = (self.exports.get(&export_id), self.raft.allowance(self.env))
         else {
             return;
         };
-        let Some((bytes, key)) = export.assembler.incomplete() else { return };
+        let Some((bytes, key)) = export.converter.held() else { return };
         if bytes <= allowance.work_bytes {
             return;
         }

@@ -1,10 +1,11 @@
 //! Streaming reader for RDB files.
 
 use super::super::foreign::{self, has_key_metadata, is_of_valkey, read_versioned};
+use super::super::read_pieces::PieceDecoder;
 use super::super::string::{read_number, read_owned, take, take_array, take_byte};
 use super::super::template::{Names, Templates};
 use super::super::{
-    BadValue, CRC, VERSION_REDIS_8_10, VERSION_VALKEY, VERSION_VALKEY_9_2, Value, module, types,
+    BadValue, CRC, Piece, VERSION_REDIS_8_10, VERSION_VALKEY, VERSION_VALKEY_9_2, Value, module, types,
 };
 use super::{Item, Key, MAGIC, MAGIC_VALKEY, MAGIC_VALKEY_COMPRESSED, Skipped, opcodes};
 use base::UnixMillis;
@@ -13,9 +14,12 @@ use crc::{Digest, Table};
 /// The first version with a checksum at the end.
 const VERSION_CHECKED: u16 = 5;
 
+/// `Reader::next_piece` divides a value that is still incomplete after this many bytes.
+const WHOLE_BYTES_MAX: usize = 1 << 20;
+
 /// Reads a file. Alternate between `Reader::feed` and draining `Reader::next_item`; at the end of the input
 /// call `Reader::finish` and drain again. Memory use is the bytes of the largest item plus its value, and
-/// the hash templates.
+/// the hash templates. `Reader::next_piece` needs memory only for a piece of a large value.
 pub struct Reader {
     bytes: Vec<u8>,
     /// Where in `bytes` the next item begins.
@@ -33,6 +37,16 @@ pub struct Reader {
     has_reported_key_metadata: bool,
     /// The number of bytes consumed.
     position: u64,
+    open: Option<OpenKey>,
+}
+
+/// A key whose value is being read in pieces.
+struct OpenKey {
+    key: Key<()>,
+    decoder: PieceDecoder,
+    is_first: bool,
+    /// The reader's checkpoint before the key.
+    checkpoint: Option<Checkpoint>,
 }
 
 /// A position between two keys at which reading can resume. It includes the checksum of all preceding bytes,
@@ -101,6 +115,7 @@ impl Reader {
             templates: Templates::default(),
             has_reported_key_metadata: false,
             position: 0,
+            open: None,
         }
     }
 
@@ -119,14 +134,17 @@ impl Reader {
     /// Takes over the templates of `prefix`, which was fed the bytes before this reader's checkpoint.
     pub fn inherit(self, mut prefix: Self) -> Self {
         prefix.finish();
-        while let Ok(Some(_)) = prefix.next_item() {}
+        while let Ok(Some(_)) = prefix.next_piece() {}
         let Self { templates, has_reported_key_metadata, .. } = prefix;
         Self { templates, has_reported_key_metadata, ..self }
     }
 
     /// The current checkpoint. `None` before the header, after the end, and between a key's metadata and the
-    /// key.
+    /// key. Between the pieces of a value, it is the checkpoint before that value's key.
     pub fn checkpoint(&self) -> Option<Checkpoint> {
+        if let Some(open) = &self.open {
+            return open.checkpoint;
+        }
         let State::Items { version } = self.state else { return None };
         (self.meta == KeyMeta::default()).then(|| Checkpoint {
             position: self.position,
@@ -167,6 +185,16 @@ impl Reader {
     /// The next item; `None` if more bytes are needed or the file has ended. After an error the reader must
     /// be discarded.
     pub fn next_item(&mut self) -> Result<Option<Item>, BadValue> {
+        Ok(self.read(usize::MAX)?.map(|piece| piece.item))
+    }
+
+    /// Like `Reader::next_item`, but returns a key with a large value as several consecutive pieces. Between
+    /// two pieces, `Reader::next_item` must not be called.
+    pub fn next_piece(&mut self) -> Result<Option<Piece<Item>>, BadValue> {
+        self.read(WHOLE_BYTES_MAX)
+    }
+
+    fn read(&mut self, whole_bytes_max: usize) -> Result<Option<Piece<Item>>, BadValue> {
         loop {
             let waiting = &self.bytes[self.start..];
             if self.state == State::Complete {
@@ -177,7 +205,7 @@ impl Reader {
                 return Ok(None);
             }
             let mut rest = waiting;
-            let step = match read_step(self.state, &self.templates, &mut rest) {
+            let step = match self.read_next(&mut rest, whole_bytes_max) {
                 Err(BadValue::Truncated) if !self.finished => {
                     self.wanted = (waiting.len() * 2).max(1);
                     return Ok(None);
@@ -185,6 +213,7 @@ impl Reader {
                 step => step?,
             };
             let (taken, _) = waiting.split_at(waiting.len() - rest.len());
+            let before = matches!(step, Step::Open { .. }).then(|| self.checkpoint()).flatten();
             if let Step::End { checksum } = step {
                 self.checksum.update(&taken[..1]);
                 if checksum != 0 && checksum != self.checksum.clone().finalize() {
@@ -196,14 +225,30 @@ impl Reader {
             self.start += taken.len();
             self.position += taken.len() as u64;
             self.wanted = 1;
-            if let Some(item) = self.take_step(step) {
-                return Ok(Some(item));
+            if let Some(piece) = self.take_step(step, before) {
+                return Ok(Some(piece));
             }
         }
     }
 
-    /// Applies a step to the reader's state, and returns the item that it completes.
-    fn take_step(&mut self, step: Step) -> Option<Item> {
+    /// Takes the next step from the front: a piece of the open key, an item, or the start of a large value.
+    fn read_next(&self, from: &mut &[u8], whole_bytes_max: usize) -> Result<Step, BadValue> {
+        if let Some(open) = &self.open {
+            return open.decoder.read(from).map(|(value, rest)| Step::Piece { value, rest });
+        }
+        let waiting = *from;
+        match (read_step(self.state, &self.templates, from), self.state) {
+            (Err(BadValue::Truncated), State::Items { version }) if waiting.len() >= whole_bytes_max => {
+                *from = waiting;
+                open_key(version, from)?.ok_or(BadValue::Truncated)
+            }
+            (step, _) => step,
+        }
+    }
+
+    /// Applies a step to the reader's state, and returns the item or piece that it completes. A step that
+    /// opens a key needs the checkpoint `before` it.
+    fn take_step(&mut self, step: Step, before: Option<Checkpoint>) -> Option<Piece<Item>> {
         match step {
             Step::Header { version } => self.state = State::Items { version },
             Step::Database(number) => self.database = number,
@@ -213,15 +258,26 @@ impl Reader {
             Step::Template(id, names) => self.templates.insert(id, names),
             Step::KeyMetadata => {
                 let is_first = !std::mem::replace(&mut self.has_reported_key_metadata, true);
-                return is_first.then_some(Item::Skipped(Skipped::KeyMetadata));
+                return is_first.then_some(Piece::whole(Item::Skipped(Skipped::KeyMetadata)));
             }
             Step::Hint => {}
             Step::End { .. } => self.state = State::Complete,
-            Step::Item(item) => return Some(item),
+            Step::Item(item) => return Some(Piece::whole(item)),
+            Step::Open { key, decoder } => {
+                let KeyMeta { expires_at, idle_s, frequency } = std::mem::take(&mut self.meta);
+                let key = Key { database: self.database, key, value: (), expires_at, idle_s, frequency };
+                self.open = Some(OpenKey { key, decoder, is_first: true, checkpoint: before });
+            }
+            Step::Piece { value, rest } => {
+                let open = self.open.take()?;
+                let (item, is_first) = (Item::Key(open.key.clone().map(|()| value)), open.is_first);
+                self.open = rest.map(|decoder| OpenKey { decoder, is_first: false, ..open });
+                return Some(Piece { item, is_first, is_last: self.open.is_none() });
+            }
             Step::Key { key, value } => {
                 let database = self.database;
                 let KeyMeta { expires_at, idle_s, frequency } = std::mem::take(&mut self.meta);
-                return Some(match value {
+                return Some(Piece::whole(match value {
                     KeyValue::Value(value) => {
                         Item::Key(Key { database, key, value, expires_at, idle_s, frequency })
                     }
@@ -229,7 +285,7 @@ impl Reader {
                     KeyValue::Array => Item::Skipped(Skipped::Array { database, key }),
                     KeyValue::PathHash => Item::Skipped(Skipped::PathHash { database, key }),
                     KeyValue::Module(module) => Item::Skipped(Skipped::ModuleValue { database, key, module }),
-                });
+                }));
             }
         }
         None
@@ -253,6 +309,15 @@ enum Step {
     Key {
         key: Vec<u8>,
         value: KeyValue,
+    },
+    /// The start of a key whose value follows in pieces.
+    Open {
+        key: Vec<u8>,
+        decoder: PieceDecoder,
+    },
+    Piece {
+        value: Value,
+        rest: Option<PieceDecoder>,
     },
     End {
         checksum: u64,
@@ -370,6 +435,16 @@ fn read_key(version: u16, kind: u8, templates: &Templates, from: &mut &[u8]) -> 
         },
     };
     Ok(Step::Key { key, value })
+}
+
+/// Takes the start of a key whose value can be read in pieces. Returns `None` for any other item.
+fn open_key(version: u16, from: &mut &[u8]) -> Result<Option<Step>, BadValue> {
+    let kind = take_byte(from)?;
+    if kind > types::STREAM_5 {
+        return Ok(None);
+    }
+    let key = read_owned(from)?;
+    Ok(PieceDecoder::begin(version, kind, from)?.map(|decoder| Step::Open { key, decoder }))
 }
 
 /// Times before 1970 become 0; they have expired either way.

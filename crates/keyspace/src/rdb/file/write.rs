@@ -1,9 +1,10 @@
 //! Streaming writer for RDB files.
 
 use super::super::string::{write_number, write_string};
+use super::super::write::write_valkey_field;
 use super::super::{
-    CRC, HashField, VERSION, VERSION_FIELD_EXPIRY, VERSION_REDIS_7_0, VERSION_REDIS_8_8, Value,
-    write_value_for,
+    CRC, HashField, Outline, PieceEncoder, VERSION, VERSION_FIELD_EXPIRY, VERSION_REDIS_7_0,
+    VERSION_REDIS_8_8, Value, write_value_for,
 };
 use super::{Key, MAGIC, WITHOUT_PRODUCERS_FIELD, opcodes};
 use crc::{Digest, Table};
@@ -127,10 +128,41 @@ impl Writer {
 
     /// Writes a key with its value. The keys of a database should be consecutive.
     pub fn key(&mut self, key: &Key) -> Result<(), NeedsFieldExpiry> {
-        if self.version < VERSION_FIELD_EXPIRY && has_field_expiry(&key.value) {
+        let has_producers = matches!(&key.value, Value::Stream(stream) if !stream.recorded.is_empty());
+        let type_at = self.key_head(key, has_field_expiry(&key.value), has_producers)?;
+        self.bytes[type_at] = match &key.value {
+            Value::Hash(fields) if self.version == Self::VERSION_VALKEY_9 && has_field_expiry(&key.value) => {
+                write_valkey_hash(&mut self.bytes, fields)
+            }
+            value => write_value_for(self.version, &mut self.bytes, value),
+        };
+        Ok(())
+    }
+
+    /// Begins a key whose value has this outline, and whose first piece is in `key`. All pieces, also the
+    /// first, must then go to [`Writer::piece`] before anything else is written.
+    pub fn begin_key(&mut self, key: &Key, outline: Outline) -> Result<PieceEncoder, NeedsFieldExpiry> {
+        let type_at = self.key_head(key, outline.first_expiry.is_some(), outline.stream.has_producers)?;
+        let encoder = PieceEncoder::new(self.version, outline);
+        self.bytes[type_at] = encoder.write_head(&mut self.bytes, &key.value);
+        Ok(encoder)
+    }
+
+    /// Writes the next piece of the key that `encoder` belongs to.
+    pub fn piece(&mut self, encoder: &mut PieceEncoder, piece: &Value, is_last: bool) {
+        encoder.write(&mut self.bytes, piece, is_last);
+    }
+
+    /// Writes everything before a key's value. Returns the position of the type byte, which the caller sets.
+    fn key_head(
+        &mut self,
+        key: &Key,
+        fields_expire: bool,
+        has_producers: bool,
+    ) -> Result<usize, NeedsFieldExpiry> {
+        if self.version < VERSION_FIELD_EXPIRY && fields_expire {
             return Err(NeedsFieldExpiry);
         }
-        let has_producers = matches!(&key.value, Value::Stream(stream) if !stream.recorded.is_empty());
         self.streams_without_producers += u64::from(has_producers && self.version != VERSION_REDIS_8_8);
         self.select(key.database);
         if let Some(at) = key.expires_at {
@@ -147,13 +179,7 @@ impl Writer {
         let at = self.bytes.len();
         self.bytes.push(0);
         write_string(&mut self.bytes, &key.key);
-        self.bytes[at] = match &key.value {
-            Value::Hash(fields) if self.version == Self::VERSION_VALKEY_9 && has_field_expiry(&key.value) => {
-                write_valkey_hash(&mut self.bytes, fields)
-            }
-            value => write_value_for(self.version, &mut self.bytes, value),
-        };
-        Ok(())
+        Ok(at)
     }
 
     fn select(&mut self, database: u64) {
@@ -182,15 +208,10 @@ impl Writer {
     }
 }
 
-/// Appends a hash as Valkey does when fields expire: each field with its value and its expiry time, or -1.
-/// Returns the type.
+/// Appends a hash as Valkey does when fields expire, and returns the type.
 fn write_valkey_hash(to: &mut Vec<u8>, fields: &[HashField]) -> u8 {
     write_number(to, fields.len() as u64);
-    for field in fields {
-        write_string(to, &field.field);
-        write_string(to, &field.value);
-        to.extend_from_slice(&field.expires_at.map_or(u64::MAX, |at| at.0).to_le_bytes());
-    }
+    fields.iter().for_each(|field| write_valkey_field(to, field));
     VALKEY_HASH_EXPIRY
 }
 

@@ -36,10 +36,30 @@ fn a_stalled_replica_is_disconnected_before_its_output_exceeds_the_cap() {
 }
 
 #[test]
-fn a_value_that_does_not_fit_under_the_cap_stops_a_replica() {
+fn a_value_that_is_larger_than_the_allowance_of_a_request_is_exported() {
     let mut world = capped();
     let client = world.connect(1);
     (0..30).for_each(|_| _ = world.call_args(client, &["RPUSH", "list", &"v".repeat(50_000)]));
+    let _marks = base::marks::expect("export_reads_a_large_value_again");
+    world.call(client, "REPLCONF rdb-only 1 capa eof");
+    world.send(client, &request(&["SYNC"]));
+    world.until_closed(client);
+    let bytes = &world.client(client).bytes;
+    assert!((1_500_000..1_501_000).contains(&bytes.len()), "{} bytes", bytes.len());
+    let end_mark = &bytes[bytes.len() - 40..];
+    assert!(bytes.trim_ascii_start().starts_with(&[b"$EOF:", end_mark].concat()), "the file is whole");
+}
+
+/// An export must hold all consumers of a group at once.
+#[test]
+fn a_consumer_group_that_does_not_fit_under_the_cap_stops_a_replica() {
+    let mut world = capped();
+    let client = world.connect(1);
+    world.call(client, "XGROUP CREATE stream group 0 MKSTREAM");
+    for number in 0..30 {
+        world
+            .call_args(client, &["XGROUP", "CREATECONSUMER", "stream", "group", &format!("{number:050000}")]);
+    }
     for _ in 0..2 {
         let replica = sync(&mut world, 1);
         assert!(world.take(replica).contains("memory cap leaves for one request"));
@@ -48,7 +68,7 @@ fn a_value_that_does_not_fit_under_the_cap_stops_a_replica() {
     let export = world.connect(1);
     world.call(export, "REPLCONF rdb-only 1 capa eof");
     assert!(world.call(export, "SYNC").starts_with("-ERR the data can't be given: a value has more than"));
-    world.call(client, "LTRIM list 0 3");
+    world.call(client, "XGROUP DESTROY stream group");
     world.run_for(Duration::from_secs(60));
     let replica = sync(&mut world, 1);
     assert!(snapshot_range(&world.client(replica).bytes).is_some());

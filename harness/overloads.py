@@ -284,6 +284,16 @@ def restore_beside_node(trial: Trial) -> None:
     trial.run_subcommand("restore", backups, prefix=trial.nodes[0].prefix)
 
 
+def import_beside_node(recipe: Recipe, size: int, trial: Trial) -> None:
+    """`sihai export` and `sihai import` run in the node's cgroup, and move the recipe's data out and in again."""
+    trial.start(1)
+    trial.prepare(recipe("key", size)[:-1])
+    dump, prefix = str(trial.directory / "dump.rdb"), trial.nodes[0].prefix
+    trial.run_subcommand("export", dump, prefix=prefix)
+    trial.ask("FLUSHALL")
+    trial.run_subcommand("import", dump, prefix=prefix)
+
+
 def blocked_client_leaves(trial: Trial) -> None:
     """The client's disconnection is queued behind more input than the node buffers for a blocked client."""
     trial.start(1)
@@ -352,6 +362,7 @@ CASES: dict[str, Case] = {
     "growing-values": growing_values,
     "restore-beside-node": restore_beside_node,
     "outgrown-while-down": outgrown_while_down,
+    "import-beside-node": partial(import_beside_node, recipes.hgetall, 60 * MB),
     "disk-after-flushall": disk_after_flushall,
     "blocked-client-leaves": blocked_client_leaves,
     "random-mix": random_mix,

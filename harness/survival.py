@@ -27,10 +27,6 @@ PATIENCE_S = 60
 Words = Sequence[Word]
 
 
-class Unprepared(Failure):
-    """A case has not got as far as its load, so it shows nothing about the nodes."""
-
-
 @dataclass(frozen=True)
 class Request:
     """A command and its right reply. `reply` and `effect` are values, or predicates that accept the right values."""
@@ -131,7 +127,7 @@ class Trial:
     def prepare(self, requests: Iterable[Request]) -> None:
         """Sends requests that must be served, because the case would test nothing without their data."""
         if not self.send_until_refused(requests):
-            raise Unprepared("the case's data was refused")
+            raise Failure("the case's data was refused")
 
     def delete(self, *keys: str, node: int = 0) -> None:
         """Deletes the keys. A deletion must never be refused."""

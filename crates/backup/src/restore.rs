@@ -15,7 +15,8 @@ use base::{DatabaseId, Entry, GroupId, Index, NodeId, Term, UnixMillis};
 use bytes::Bytes;
 use catalog::Catalog;
 use catalog::state::databases::Mode;
-use keyspace::{AssembledKey, Assembler, UndoLog};
+use keyspace::rdb::Piece;
+use keyspace::{AssembledKey, Assembler, PieceReader, UndoLog};
 use shard::StateMachine;
 use shard::op::Split;
 use shard::state_machine::cold::offline::OfflineCache;
@@ -37,6 +38,9 @@ const AVAILABLE: GroupId = GroupId(u32::MAX);
 
 /// A callback that can stop its caller with an error.
 pub type Visit<'a, T> = &'a mut dyn FnMut(T) -> Result<(), String>;
+
+/// A key with one piece of its value.
+pub type KeyPiece = Piece<AssembledKey>;
 
 /// A store of objects.
 pub trait Archive {
@@ -262,8 +266,15 @@ impl<'a> Restore<'a> {
         }
     }
 
-    /// Calls `emit` with every key of a part. Those of dropped databases may be among them.
+    /// Like [`Restore::read_pieces`], but puts each value together in memory.
     pub fn read_keys(&self, part: &Part, emit: Visit<'_, AssembledKey>) -> Result<(), String> {
+        let mut assembler = Assembler::default();
+        self.read_pieces(part, &mut |piece| assembler.push_piece(piece).map_or(Ok(()), &mut *emit))
+    }
+
+    /// Calls `emit` with every key of a part, also with those of dropped databases. A large value comes in
+    /// several pieces, between which other keys may come.
+    pub fn read_pieces(&self, part: &Part, emit: Visit<'_, KeyPiece>) -> Result<(), String> {
         let mut footprint = Footprint::default();
         let group = match part.owner {
             Owner::Group(group) => group,
@@ -303,7 +314,7 @@ impl<'a> Restore<'a> {
     }
 
     /// Replays the log of the available databases for as long as it continues their snapshot.
-    fn read_available(&self, part: &Part, emit: Visit<'_, AssembledKey>) -> Result<(), String> {
+    fn read_available(&self, part: &Part, emit: Visit<'_, KeyPiece>) -> Result<(), String> {
         let (mut loaded, mut has_state) = (None::<StateMachine>, false);
         self.archive.read(&part.block_names(&self.full), &mut |name, block| {
             for chunk in chunks_of(block).map_err(|error| unreadable(name, error))? {
@@ -345,16 +356,16 @@ impl<'a> Restore<'a> {
     }
 
     /// Decides the prepared transactions of a shard whose log has been replayed, and emits its keys.
-    fn emit_replayed(&self, mut machine: StateMachine, emit: Visit<'_, AssembledKey>) -> Result<(), String> {
+    fn emit_replayed(&self, mut machine: StateMachine, emit: Visit<'_, KeyPiece>) -> Result<(), String> {
         for id in machine.txns().all_prepared().collect::<Vec<_>>() {
             let is_committed = self.mark.committed.contains(&id);
             machine.resolve_prepared(id, if is_committed { Decision::Commit } else { Decision::Abort });
         }
         let keyspace = machine.keyspace_mut().ok_or_else(|| self.bad("a shard holds a catalog"))?;
         keyspace.begin_snapshot();
-        let mut assembler = Assembler::default();
+        let mut reader = PieceReader::default();
         while let Some(chunk) = keyspace.next_open_chunk(CHUNK_BYTES, None) {
-            self.assemble(&mut assembler, &OfflineCache::fill(chunk)?, &|_, _| true, emit)?;
+            self.emit_chunk(&mut reader, &OfflineCache::fill(chunk)?, &|_, _| true, emit)?;
         }
         Ok(())
     }
@@ -370,9 +381,9 @@ impl<'a> Restore<'a> {
         &self,
         part: &Part,
         footprint: &mut Footprint,
-        emit: Visit<'_, AssembledKey>,
+        emit: Visit<'_, KeyPiece>,
     ) -> Result<StateMachine, String> {
-        let (mut loaded, mut assembler) = (None::<StateMachine>, Assembler::default());
+        let (mut loaded, mut reader) = (None::<StateMachine>, PieceReader::default());
         self.archive.read(&part.block_names(&self.full), &mut |name, block| {
             for chunk in chunks_of(block).map_err(|error| unreadable(name, error))? {
                 let Some(machine) = &mut loaded else {
@@ -397,8 +408,8 @@ impl<'a> Restore<'a> {
                     self.cache.trim(machine);
                 }
                 if !footprint.is_everything() {
-                    self.assemble(
-                        &mut assembler,
+                    self.emit_chunk(
+                        &mut reader,
                         &chunk,
                         &|database, key| !footprint.contains(database, key),
                         emit,
@@ -407,25 +418,17 @@ impl<'a> Restore<'a> {
             }
             Ok(())
         })?;
-        loaded
-            .filter(|_| assembler.is_empty())
-            .ok_or_else(|| self.bad(format!("{} ends too early", part.owner)))
+        loaded.filter(|_| reader.is_empty()).ok_or_else(|| self.bad(format!("{} ends too early", part.owner)))
     }
 
-    fn assemble(
+    fn emit_chunk(
         &self,
-        assembler: &mut Assembler,
+        reader: &mut PieceReader,
         chunk: &[u8],
         is_wanted: &dyn Fn(DatabaseId, &[u8]) -> bool,
-        emit: Visit<'_, AssembledKey>,
+        emit: Visit<'_, KeyPiece>,
     ) -> Result<(), String> {
-        let mut emitted = Ok(());
-        let pushed = assembler.push_chunk(chunk, |key| {
-            if emitted.is_ok() && is_wanted(key.database, &key.key) {
-                emitted = emit(key);
-            }
-        });
-        emitted.and(pushed.map_err(|error| self.bad(error)))
+        reader.read_chunk(chunk, is_wanted).map_err(|error| self.bad(error))?.into_iter().try_for_each(emit)
     }
 
     /// Visits a group's entries between the full backup and the mark.

@@ -49,13 +49,19 @@ impl Sizer {
     /// The bytes that a key adds to a consistent or a local database.
     pub fn bytes_of(&mut self, AssembledKey { database, key, value, expires_at }: AssembledKey) -> u64 {
         if self.used_bytes() > SCRATCH_BYTES_MAX {
-            *self = Self::empty(Arc::clone(&self.definitions));
+            self.forget_keys();
         }
         let before = self.used_bytes();
         // An invalid value takes no memory, since the cluster refuses it too.
         _ = self.keyspace.database(database, UnixMillis(0)).put_value(&key, value, expires_at);
         self.indexes.work(&mut self.keyspace, usize::MAX);
         self.used_bytes().saturating_sub(before)
+    }
+
+    /// Empties the scratch keyspace. The next piece of a large value is then measured by itself, and doesn't
+    /// replace the piece before it.
+    pub fn forget_keys(&mut self) {
+        *self = Self::empty(Arc::clone(&self.definitions));
     }
 
     /// The bytes that a key adds to an available database.

@@ -6,6 +6,8 @@
 
 /// `sihai backup`.
 pub mod backup;
+/// The number of buffers that fit under a memory cap.
+mod buffers;
 /// `sihai certs`: makes a CA and certificates.
 mod certs;
 /// `sihai check`: verifies a stopped node's files.

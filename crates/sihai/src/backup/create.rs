@@ -95,13 +95,14 @@ fn copy(
     store: &Store,
     next: &mut dyn FnMut() -> Result<Object, Failure>,
 ) -> Result<(Manifest, u64), Failure> {
+    let uploads_max = crate::buffers::transfers_max(UPLOADS_MAX);
     std::thread::scope(|scope| {
         let (mut uploads, mut stored) =
             (VecDeque::<std::thread::ScopedJoinHandle<Result<u64, String>>>::new(), 0);
         loop {
             let object = next()?;
             let is_manifest = object.name.rsplit('/').next() == Some(MANIFEST);
-            let allowed = if is_manifest { 0 } else { UPLOADS_MAX - 1 };
+            let allowed = if is_manifest { 0 } else { uploads_max - 1 };
             for upload in uploads.drain(..uploads.len().saturating_sub(allowed)) {
                 stored += upload
                     .join()

@@ -14,6 +14,7 @@ use super::link::{Link, Write};
 use super::list_move::ListMove;
 use super::remap::{number, remap};
 use super::report::inexact;
+use crate::load::held::HeldValue;
 use crate::load::plan::{Command, RestorePlan, to_command};
 use crate::load::sender::Target;
 use base::UnixMillis;
@@ -276,11 +277,12 @@ impl<'a> Applier<'a> {
         let value = keyspace::rdb::read_any_dump(&command[3])
             .map_err(|error| inexact(format!("RESTORE {} can't be read: {error}", quoted(&command[1]))))?;
         let expires_at = number(&command[2]).filter(|at| *at > 0).map(UnixMillis);
-        let mut key =
+        let value = HeldValue::Whole(value);
+        let key =
             Key { database, key: command.swap_remove(1), value, expires_at, idle_s: None, frequency: None };
-        self.tracking.deadlines.postpone_key(now, database, &mut key);
-        let plan = RestorePlan::new(&key, true);
-        self.queued.extend([plan.first].into_iter().chain(plan.rest).map(|command| (database, command)));
+        let key = self.tracking.deadlines.postpone_key(now, database, key)?;
+        let commands = RestorePlan::new(&key, true)?.into_commands()?;
+        self.queued.extend(commands.into_iter().map(|command| (database, command)));
         Ok(())
     }
 

@@ -10,7 +10,9 @@
 
 use super::dialect::{field_args, pair_args, time_index};
 use super::remap::number;
+use crate::load::held::HeldValue;
 use base::UnixMillis;
+use base::database::Kind;
 use keyspace::rdb::Value;
 use keyspace::rdb::file::Key;
 use std::collections::BTreeMap;
@@ -105,17 +107,26 @@ impl Deadlines {
     }
 
     /// Records the times of a whole key that goes to `database`, and postpones the near ones.
-    pub fn postpone_key(&mut self, now: UnixMillis, database: u64, key: &mut Key) {
+    pub fn postpone_key(
+        &mut self,
+        now: UnixMillis,
+        database: u64,
+        mut key: Key<HeldValue>,
+    ) -> Result<Key<HeldValue>, String> {
         if let Some(at) = &mut key.expires_at {
             *at = self.postpone(now, database, &key.key, None, *at);
         }
-        if let Value::Hash(fields) = &mut key.value {
-            for field in fields {
-                if let Some(at) = &mut field.expires_at {
-                    *at = self.postpone(now, database, &key.key, Some(&field.field), *at);
+        if key.value.kind() == Kind::Hash {
+            key.value = key.value.edited(|piece| {
+                let Value::Hash(fields) = piece else { return };
+                for field in fields {
+                    if let Some(at) = &mut field.expires_at {
+                        *at = self.postpone(now, database, &key.key, Some(&field.field), *at);
+                    }
                 }
-            }
+            })?;
         }
+        Ok(key)
     }
 
     /// The same for a translated command whose conditions on the time are resolved. Also tracks moved and

@@ -2,6 +2,7 @@
 //! they would fit.
 
 use crate::load::demand::{Demand, shortage_in};
+use crate::load::held::HeldValue;
 use crate::load::sender::Target;
 use base::{DatabaseId, DatabaseIndex, NodeId};
 use catalog::forecast::Addition;
@@ -38,12 +39,17 @@ impl Estimate {
     }
 
     /// Measures keys that would go to this database of the target.
-    pub fn add(&self, database: u64, keys: Vec<Key>) {
+    pub fn add(&self, database: u64, keys: Vec<Key<HeldValue>>) -> Result<(), String> {
         let (index, mode) = (u32::try_from(database).ok().map(DatabaseIndex), self.mode_of(database));
         let mut demand = self.demand.lock().unwrap_or_else(PoisonError::into_inner);
         for Key { key, value, expires_at, .. } in keys {
-            demand.add(index, mode, AssembledKey { database: DatabaseId(database), key, value, expires_at });
+            demand.add(
+                index,
+                mode,
+                AssembledKey { database: DatabaseId(database), key, value, expires_at },
+            )?;
         }
+        Ok(())
     }
 
     /// Prints the estimate. Returns false if the keys are known not to fit.

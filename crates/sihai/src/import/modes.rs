@@ -9,6 +9,7 @@ use crate::query::field;
 use catalog::state::databases::{DATABASES, Mode};
 
 use client::uninterrupted::Uninterrupted;
+use keyspace::rdb::Piece;
 use keyspace::rdb::file::{Item, Key, Reader};
 use resp::{ErrorKind, Frame};
 use server::clock;
@@ -98,10 +99,10 @@ impl AvailableTargets {
         let (mut reader, mut chunk) = (Reader::new(), vec![0; CHUNK_BYTES]);
         let (mut progress, mut keys) = (Progress::new(0, total_bytes), 0);
         while !reader.is_complete() {
-            match reader.next_item() {
-                Ok(Some(Item::Key(key))) => {
+            match reader.next_piece() {
+                Ok(Some(Piece { item: Item::Key(key), is_last, .. })) => {
                     self.check_key(&key).inspect_err(|_| progress.end())?;
-                    keys += 1;
+                    keys += u64::from(is_last);
                 }
                 Ok(None) if !reader.is_complete() => {
                     progress.show("checking", keys, reader.position());

@@ -11,13 +11,13 @@ use super::report::{START_OVER, skipped_line, unreadable};
 use super::state::{Fingerprint, State};
 use super::{DbMapping, limit};
 use crate::load::Counts;
-use crate::load::plan;
+use crate::load::held::HeldValue;
 use crate::load::sender::{Batch, BatchResult, Existing, SenderPool, Target};
 use crate::origin::END_MARK_BYTES;
 use crate::progress::Progress;
 use client::human::{grouped, quoted};
-use keyspace::rdb::BadValue;
 use keyspace::rdb::file::{Checkpoint, Item, Key, Reader};
+use keyspace::rdb::{BadValue, Piece};
 use resp::ErrorKind;
 use server::clock;
 use std::collections::VecDeque;
@@ -67,7 +67,9 @@ pub struct Run<'a> {
     pool: Option<SenderPool>,
     /// Gets the keys in a dry run.
     estimate: Option<&'a Estimate>,
-    keys: Vec<Key>,
+    keys: Vec<Key<HeldValue>>,
+    /// The pieces so far of a large value.
+    incomplete: Option<HeldValue>,
     database: u64,
     /// The source position at which the open batch starts.
     first_byte: u64,
@@ -121,6 +123,7 @@ impl<'a> Run<'a> {
             pool,
             estimate,
             keys: Vec::new(),
+            incomplete: None,
             database: 0,
             first_byte: 0,
             found: Counts::default(),
@@ -168,18 +171,18 @@ impl<'a> Run<'a> {
         let is_stored = self.state_file.as_ref().is_some_and(|file| file.file_bytes > 0);
         self.first_byte = reader.position();
         loop {
-            let next = reader.next_item();
+            let next = reader.next_piece();
             if reader.is_complete() {
                 check_trailer(reader, source)
                     .inspect_err(|_| self.is_source_bad = is_stored)
                     .map_err(Failure::Source)?;
                 break;
             }
-            let item = next.map_err(|error| {
+            let piece = next.map_err(|error| {
                 self.is_source_bad = is_stored || error != BadValue::Truncated;
                 Failure::Source(unreadable(&error, reader.position()))
             })?;
-            if let Some(item) = item {
+            if let Some(piece) = piece {
                 if self.acknowledged.is_none() && self.next == 0 && self.keys.is_empty() && mark.is_some() {
                     // Save at once, so that an import that is interrupted from here on is recognized as
                     // resumed.
@@ -189,7 +192,11 @@ impl<'a> Run<'a> {
                         self.progress.print_line(&why);
                     }
                 }
-                self.handle_item(item, mark).map_err(Failure::Target)?;
+                let is_last = piece.is_last;
+                self.handle_piece(piece, mark).map_err(Failure::Target)?;
+                if !is_last {
+                    continue;
+                }
                 mark = reader.checkpoint();
                 if self.keys.len() >= BATCH_KEYS || reader.position() - self.first_byte >= BATCH_BYTES {
                     self.send(mark).map_err(Failure::Target)?;
@@ -216,9 +223,9 @@ impl<'a> Run<'a> {
         self.send(mark).map_err(Failure::Target)
     }
 
-    /// `mark` is the position before this item.
-    fn handle_item(&mut self, item: Item, mark: Option<Checkpoint>) -> Result<(), String> {
-        match item {
+    /// `mark` is the position before the piece's item.
+    fn handle_piece(&mut self, piece: Piece<Item>, mark: Option<Checkpoint>) -> Result<(), String> {
+        match piece.item {
             Item::Aux { name, value } if name == keyspace::rdb::file::WITHOUT_PRODUCERS_FIELD => eprintln!(
                 "The source has left out the messages that idempotent XADD remembers, in {} of its streams",
                 client::human::printable(&String::from_utf8_lossy(&value))
@@ -243,55 +250,67 @@ impl<'a> Run<'a> {
                 }
                 self.report_skipped(&skipped_line(&skipped));
             }
-            Item::Key(mut key) => {
-                self.found.read += 1;
-                let Some(database) = self.mapping.target_of(key.database) else {
-                    self.found.unwanted += 1;
-                    return Ok(());
-                };
-                // A file doesn't say whether its server was standalone. This key of JuiceFS does.
-                if key.key == b"nextinode" {
-                    super::report::warn_of_cluster_detection(self.pool.is_some().then_some(self.target));
+            // The value of a key that won't be imported needn't be kept.
+            Item::Key(key) if !piece.is_last && self.mapping.target_of(key.database).is_none() => {}
+            Item::Key(key) => {
+                let key = key.map(|value| HeldValue::extended(self.incomplete.take(), value));
+                match piece.is_last {
+                    true => self.handle_key(key, mark)?,
+                    false => self.incomplete = Some(key.value),
                 }
-                if self.own.is_some_and(|own| own.keeps(database, &key.key)) {
-                    self.found.kept += 1;
-                    return Ok(());
-                }
-                if let Some(tracking) = &mut self.tracking {
-                    tracking.keys.insert(database, &key.key);
-                    tracking.deadlines.postpone_key(tracking.now(), database, &mut key);
-                }
-                if key.expires_at.is_some_and(|at| at <= clock::wall()) {
-                    self.found.expired += 1;
-                    return Ok(());
-                }
-                let longest = plan::longest_element(&key.value);
-                let longest_max = match longest > limit::ELEMENT_BYTES_SAFE {
-                    true => limit::element_bytes_max(self.pool.is_some().then_some(self.target), database)?,
-                    false => limit::ELEMENT_BYTES_SAFE,
-                };
-                if longest > longest_max {
-                    self.count_unreadable(&key.key);
-                    self.report_skipped(&format!(
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a key to the open batch, unless it is left out. `mark` is the position before the key.
+    fn handle_key(&mut self, mut key: Key<HeldValue>, mark: Option<Checkpoint>) -> Result<(), String> {
+        self.found.read += 1;
+        let Some(database) = self.mapping.target_of(key.database) else {
+            self.found.unwanted += 1;
+            return Ok(());
+        };
+        // A file doesn't say whether its server was standalone. This key of JuiceFS does.
+        if key.key == b"nextinode" {
+            super::report::warn_of_cluster_detection(self.pool.is_some().then_some(self.target));
+        }
+        if self.own.is_some_and(|own| own.keeps(database, &key.key)) {
+            self.found.kept += 1;
+            return Ok(());
+        }
+        if let Some(tracking) = &mut self.tracking {
+            tracking.keys.insert(database, &key.key);
+            key = tracking.deadlines.postpone_key(tracking.now(), database, key)?;
+        }
+        if key.expires_at.is_some_and(|at| at <= clock::wall()) {
+            self.found.expired += 1;
+            return Ok(());
+        }
+        let longest = key.value.longest_element();
+        let longest_max = match longest > limit::ELEMENT_BYTES_SAFE {
+            true => limit::element_bytes_max(self.pool.is_some().then_some(self.target), database)?,
+            false => limit::ELEMENT_BYTES_SAFE,
+        };
+        if longest > longest_max {
+            self.count_unreadable(&key.key);
+            self.report_skipped(&format!(
                         "NOT taken: {} of database {}, for one of its elements has {} bytes, and a node takes {} at once",
                         quoted(&key.key),
                         key.database,
                         grouped(longest as u64),
                         grouped(longest_max as u64)
                     ));
-                    return Ok(());
-                }
-                if database != self.database && !self.keys.is_empty() {
-                    // The batch ends before this key, which is counted with the next.
-                    let found = std::mem::take(&mut self.found);
-                    self.found = Counts { read: found.read - 1, ..found };
-                    self.send(mark)?;
-                    self.found.read = 1;
-                }
-                self.database = database;
-                self.keys.push(key);
-            }
+            return Ok(());
         }
+        if database != self.database && !self.keys.is_empty() {
+            // The batch ends before this key, which is counted with the next.
+            let found = std::mem::take(&mut self.found);
+            self.found = Counts { read: found.read - 1, ..found };
+            self.send(mark)?;
+            self.found.read = 1;
+        }
+        self.database = database;
+        self.keys.push(key);
         Ok(())
     }
 
@@ -359,7 +378,7 @@ impl<'a> Run<'a> {
             None => {
                 pending.counts.imported += keys.len() as u64;
                 if let Some(estimate) = self.estimate {
-                    estimate.add(self.database, keys);
+                    estimate.add(self.database, keys)?;
                 }
                 pending.done = true;
                 self.pending.push_back(pending);

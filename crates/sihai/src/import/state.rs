@@ -3,6 +3,7 @@
 
 use super::DbMapping;
 use crate::load::Counts;
+use crate::load::held::HeldValue;
 use client::connection::Connection;
 use keyspace::rdb::file::{Checkpoint, Key, Reader};
 use resp::Frame;
@@ -62,8 +63,9 @@ impl Fingerprint {
     }
 
     /// Picks the key of a batch to use as a sample once the batch is acknowledged.
-    pub fn choose_sample(database: u64, keys: &[Key]) -> Option<(u64, Vec<u8>)> {
-        let is_suitable = |key: &&Key| key.expires_at.is_none() && key.key.len() <= SAMPLE_BYTES_MAX;
+    pub fn choose_sample(database: u64, keys: &[Key<HeldValue>]) -> Option<(u64, Vec<u8>)> {
+        let is_suitable =
+            |key: &&Key<HeldValue>| key.expires_at.is_none() && key.key.len() <= SAMPLE_BYTES_MAX;
         keys.iter().find(is_suitable).map(|key| (database, key.key.clone()))
     }
 
@@ -175,7 +177,7 @@ impl State {
             if self.mark().depends_on_prefix() {
                 prefix.feed(&chunk[..wanted]);
                 // The earlier import has read these bytes, so an error shows that they are others.
-                if std::iter::from_fn(|| prefix.next_item().transpose()).any(|item| item.is_err()) {
+                if std::iter::from_fn(|| prefix.next_piece().transpose()).any(|item| item.is_err()) {
                     return Ok(None);
                 }
             }

@@ -1,6 +1,6 @@
 //! The values that an available database can't hold.
 
-use super::plan::longest_element;
+use super::held::longest_element;
 use client::human::{self, printable, quoted};
 use keyspace::rdb::Value;
 use shard::limits::WRITE_BYTES_MAX;

@@ -1,5 +1,6 @@
 //! The memory that keys will take in a cluster, in the form in which the cluster is asked whether they fit.
 
+use super::held::HeldValue;
 use super::plan::{Command, to_command};
 use base::codec::Encode;
 use base::{DatabaseId, DatabaseIndex};
@@ -7,6 +8,7 @@ use catalog::forecast::Addition;
 use catalog::state::databases::Mode;
 use client::human::printable;
 use keyspace::AssembledKey;
+use keyspace::rdb::Value;
 use resp::Frame;
 use shard::sizing::Sizer;
 use std::collections::BTreeMap;
@@ -32,19 +34,22 @@ impl Demand {
     }
 
     /// Measures a key that will be written to a database with this number and mode.
-    pub(crate) fn add(&mut self, database: Option<DatabaseIndex>, mode: Mode, key: AssembledKey) {
-        let addition = self.additions.entry(key.database).or_insert_with(|| Addition {
+    pub(crate) fn add(
+        &mut self,
+        database: Option<DatabaseIndex>,
+        mode: Mode,
+        key: AssembledKey<HeldValue>,
+    ) -> Result<(), String> {
+        let (source, slot) = (key.database, base::slot_of(&key.key));
+        let bytes = self.measure(mode, key)?;
+        let addition = self.additions.entry(source).or_insert_with(|| Addition {
             database,
             mode,
             slot_bytes: BTreeMap::new(),
         });
-        let slot = base::slot_of(&key.key);
-        let bytes = match mode {
-            Mode::Available => self.sizer.available_bytes_of(key),
-            Mode::Consistent | Mode::Local(_) => self.sizer.bytes_of(key),
-        };
         *addition.slot_bytes.entry(slot).or_default() += bytes + bytes / MARGIN_SHARE;
         (self.keys, self.bytes) = (self.keys + 1, self.bytes + bytes);
+        Ok(())
     }
 
     /// The command that asks whether one part in `parts` of the keys fits.
@@ -54,6 +59,31 @@ impl Demand {
             *bytes = bytes.div_ceil(parts);
         }
         to_command(&[b"SIHAI", b"RESTORE", b"FIT", &additions.to_bytes()])
+    }
+
+    /// The memory of a key. That of a spooled value is the sum of its pieces.
+    fn measure(&mut self, mode: Mode, key: AssembledKey<HeldValue>) -> Result<u64, String> {
+        let AssembledKey { database, key, value, expires_at } = key;
+        let bytes_of = |sizer: &mut Sizer, key, value| match mode {
+            Mode::Available => sizer.available_bytes_of(AssembledKey { database, key, value, expires_at }),
+            Mode::Consistent | Mode::Local(_) => {
+                sizer.bytes_of(AssembledKey { database, key, value, expires_at })
+            }
+        };
+        if let HeldValue::Whole(value) = value {
+            return Ok(bytes_of(&mut self.sizer, key, value));
+        }
+        let mut bytes = 0;
+        value.visit(|piece| {
+            self.sizer.forget_keys();
+            bytes += match piece {
+                // A filter takes little more than its bits, and a piece of it can't be stored alone.
+                Value::Bloom(filter) => filter.bits.len() as u64,
+                _ => bytes_of(&mut self.sizer, key.clone(), piece.clone()),
+            };
+            Ok::<_, String>(())
+        })?;
+        Ok(bytes)
     }
 }
 

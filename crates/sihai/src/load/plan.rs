@@ -4,32 +4,54 @@
 //! key in the same slot, and renamed when it is complete, so no client sees a partial value even if the
 //! import is interrupted.
 
+use super::held::{ELEMENT_BYTES, HeldValue, WHOLE_BYTES_MAX};
 use base::UnixMillis;
-use base::database::documents::Node;
-use base::database::streams::{Fields, StreamId};
+use base::database::Kind;
 use keyspace::rdb::file::Key;
-use keyspace::rdb::{Checksum, FilterPart, HashField, StreamValue, Value, write_dump};
-use std::collections::{BTreeMap, BTreeSet};
+use keyspace::rdb::{Checksum, FilterPart, HashField, Outline, Value, write_dump};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use streams::StreamPlan;
 
-/// Larger values are sent in chunks of about this size, far below a node's limit for one write.
-const CHUNK_BYTES: usize = 8 << 20;
-/// The approximate overhead per element.
-const ELEMENT_BYTES: usize = 16;
-/// How many bytes of assembly commands are pipelined before their replies are read.
-const PIPELINE_BYTES: usize = 256 << 10;
-/// One XDEL removes at most this many placeholders.
-const DELETED_IDS_MAX: usize = 4096;
+mod streams;
+
+/// A large value is sent in chunks of at most about this size, which a node with a small memory cap still
+/// takes.
+const CHUNK_BYTES: usize = 512 << 10;
 
 /// A command's name and arguments.
 pub type Command = Vec<Vec<u8>>;
 
+/// A callback that takes the next command, and can stop its caller with an error.
+pub type Emit<'a, E> = &'a mut dyn FnMut(Command) -> Result<(), E>;
+
 /// The commands that restore one key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RestorePlan {
+#[derive(Debug)]
+pub struct RestorePlan<'a> {
     /// A RESTORE of the key, or of its staging key if the value is chunked.
     pub first: Command,
-    /// For a chunked value, the remaining commands, ending with the rename.
-    pub rest: Vec<Command>,
+    /// The remaining commands of a chunked value.
+    pub assembly: Option<Assembly<'a>>,
+}
+
+/// The commands that complete a staging key. They are generated as they are sent.
+#[derive(Debug)]
+pub struct Assembly<'a> {
+    /// The staging key.
+    pub name: Vec<u8>,
+    key: &'a Key<HeldValue>,
+    replace: bool,
+    chunk_bytes: usize,
+    stream: Option<StreamPlan>,
+}
+
+/// A command that returns the length of a staging key, and the replies that show the key to be complete.
+#[derive(Debug, PartialEq, Eq)]
+pub struct LengthCheck {
+    /// The command.
+    pub command: Command,
+    /// The right lengths. Only a hash has several, since its fields may expire meanwhile.
+    pub lengths: RangeInclusive<u64>,
 }
 
 /// The TTL of a staging key in milliseconds, so that an interrupted import leaves nothing behind for good.
@@ -44,50 +66,104 @@ pub fn staging_key(key: &[u8]) -> Vec<u8> {
     names.find(|name| base::slot_of(name) == slot).expect("every slot has names without end")
 }
 
-impl RestorePlan {
+impl<'a> RestorePlan<'a> {
     /// Plans the restore of `key`. With `replace`, an existing key is overwritten.
-    pub fn new(key: &Key, replace: bool) -> Self {
-        if approximate_bytes(&key.value) > CHUNK_BYTES {
-            return Self::chunked(key, replace);
-        }
+    pub fn new(key: &'a Key<HeldValue>, replace: bool) -> Result<Self, String> {
+        let value = match &key.value {
+            // No command adds a piece to a document.
+            HeldValue::Whole(value @ Value::Json(_)) => value,
+            HeldValue::Whole(value) if key.value.approximate_bytes() <= WHOLE_BYTES_MAX => value,
+            _ => return Self::chunked(key, replace, CHUNK_BYTES, streams::FRAME_BYTES_MAX),
+        };
         let mut command = to_command(&[b"RESTORE", &key.key]);
         command.push(key.expires_at.map_or(0, absolute_ttl).to_string().into_bytes());
-        command.push(write_dump(&key.value));
+        command.push(write_dump(value));
         command.push(b"ABSTTL".to_vec());
         if replace {
             command.push(b"REPLACE".to_vec());
         }
         command.extend(eviction_options(key));
-        Self { first: command, rest: Vec::new() }
+        Ok(Self { first: command, assembly: None })
     }
 
-    fn chunked(key: &Key, replace: bool) -> Self {
+    /// All commands at once, for a caller that can't act on their replies one by one.
+    pub fn into_commands(self) -> Result<Vec<Command>, String> {
+        let mut commands = vec![self.first];
+        if let Some(assembly) = self.assembly {
+            assembly.emit_chunks(&mut |command| {
+                commands.push(command);
+                Ok::<_, String>(())
+            })?;
+            commands.extend([assembly.expiry(), assembly.rename()]);
+        }
+        Ok(commands)
+    }
+
+    fn chunked(
+        key: &'a Key<HeldValue>,
+        replace: bool,
+        chunk_bytes: usize,
+        frame_bytes: usize,
+    ) -> Result<Self, String> {
+        let (first, stream) = if key.value.kind() == Kind::Stream {
+            let (frame, plan) = StreamPlan::new(&key.value, frame_bytes)?;
+            (Value::Stream(frame), Some(plan))
+        } else {
+            (first_chunk(key.value.first_piece()?, chunk_bytes), None)
+        };
         let name = staging_key(&key.key);
-        let (first, chunks) = split_value(&name, &key.value, CHUNK_BYTES);
         let mut command = to_command(&[b"RESTORE", &name, STAGING_TTL_MS, &write_dump(&first), b"REPLACE"]);
         command.extend(eviction_options(key));
-        // Check first, so that a large value isn't sent in vain.
-        let mut rest = if replace { Vec::new() } else { vec![to_command(&[b"EXISTS", &key.key])] };
-        rest.extend(chunks);
-        rest.push(match key.expires_at {
-            Some(at) => to_command(&[b"PEXPIREAT", &name, absolute_ttl(at).to_string().as_bytes()]),
-            None => to_command(&[b"PERSIST", &name]),
-        });
-        rest.push(to_command(&[if replace { b"RENAME" } else { b"RENAMENX" }, &name, &key.key]));
-        Self { first: command, rest }
+        Ok(Self { first: command, assembly: Some(Assembly { name, key, replace, chunk_bytes, stream }) })
     }
 }
 
-/// Splits assembly commands into pipelines. The existence check and the rename are sent alone, after all
-/// earlier commands have succeeded.
-pub fn pipelines(commands: &[Command]) -> impl Iterator<Item = &[Command]> {
-    let is_barrier = |command: &Command| matches!(&command[0][..], b"EXISTS" | b"RENAME" | b"RENAMENX");
-    let between = commands.chunk_by(move |one, next| !is_barrier(one) && !is_barrier(next));
-    between.flat_map(|run| groups(run, PIPELINE_BYTES, |command| command.iter().map(Vec::len).sum()))
+impl Assembly<'_> {
+    /// Emits the commands that add everything after the first chunk, and returns the check of the result.
+    ///
+    /// A staging key that is evicted or deleted meanwhile would begin anew with the next command. Only the
+    /// check notices that. A filter needs none, since its command fails without the key.
+    pub fn emit_chunks<E: From<String>>(&self, emit: Emit<'_, E>) -> Result<Option<LengthCheck>, E> {
+        let (mut outline, mut expiring, mut skipped) = (Outline::default(), 0, 1);
+        self.key.value.visit(|piece| {
+            outline.add(piece);
+            if let Value::Hash(fields) = piece {
+                expiring += fields.iter().filter(|field| field.expires_at.is_some()).count() as u64;
+            }
+            emit_piece(&self.name, piece, self.chunk_bytes, std::mem::take(&mut skipped), emit)
+        })?;
+        if let Some(stream) = &self.stream {
+            stream.emit_rest(&self.name, &self.key.value, emit)?;
+        }
+        let name: &[u8] = match self.key.value.kind() {
+            Kind::String => b"STRLEN",
+            Kind::List => b"LLEN",
+            Kind::Set => b"SCARD",
+            Kind::Hash => b"HLEN",
+            Kind::SortedSet => b"ZCARD",
+            Kind::Stream => b"XLEN",
+            Kind::Json | Kind::Bloom => return Ok(None),
+        };
+        let lengths = outline.length() - expiring..=outline.length();
+        Ok(Some(LengthCheck { command: to_command(&[name, &self.name]), lengths }))
+    }
+
+    /// The command that gives the complete staging key the TTL of the key.
+    pub fn expiry(&self) -> Command {
+        match self.key.expires_at {
+            Some(at) => to_command(&[b"PEXPIREAT", &self.name, absolute_ttl(at).to_string().as_bytes()]),
+            None => to_command(&[b"PERSIST", &self.name]),
+        }
+    }
+
+    /// The last command, which must be sent only after all others have succeeded.
+    pub fn rename(&self) -> Command {
+        to_command(&[if self.replace { b"RENAME" } else { b"RENAMENX" }, &self.name, &self.key.key])
+    }
 }
 
 /// The key's LRU or LFU data, as options of RESTORE.
-fn eviction_options(key: &Key) -> Command {
+fn eviction_options(key: &Key<HeldValue>) -> Command {
     match (key.idle_s, key.frequency) {
         (Some(idle_s), _) => {
             vec![b"IDLETIME".to_vec(), idle_s.min(i64::MAX as u64).to_string().into_bytes()]
@@ -107,80 +183,68 @@ pub fn to_command(args: &[&[u8]]) -> Command {
     args.iter().map(|arg| arg.to_vec()).collect()
 }
 
-/// The approximate size of a value.
-pub fn approximate_bytes(value: &Value) -> usize {
-    let sum = |lengths: &mut dyn Iterator<Item = usize>| lengths.map(|length| length + ELEMENT_BYTES).sum();
-    match value {
-        Value::String(bytes) => bytes.len(),
-        Value::List(elements) | Value::Set(elements) => sum(&mut elements.iter().map(Vec::len)),
-        Value::Hash(fields) => sum(&mut fields.iter().map(|field| field.field.len() + field.value.len())),
-        Value::SortedSet(members) => sum(&mut members.iter().map(|(member, _)| member.len())),
-        Value::Stream(stream) => {
-            let pending: usize = stream.groups.iter().map(|group| group.pending.len() * 64).sum();
-            let entries: usize = sum(&mut stream.entries.iter().map(|(_, fields)| fields.len()));
-            entries + pending
-        }
-        Value::Json(document) => document.size() as usize,
-        Value::Bloom(filter) => filter.bits.len(),
+/// The chunk with which a value other than a stream begins, from the value's first piece.
+fn first_chunk(mut piece: Value, chunk_bytes: usize) -> Value {
+    fn keep_first<T>(elements: &mut Vec<T>, chunk_bytes: usize, length: fn(&T) -> usize) {
+        let count = groups(elements, chunk_bytes, length).next().map_or(0, <[T]>::len);
+        elements.truncate(count);
     }
+    match &mut piece {
+        Value::String(bytes) => bytes.truncate(chunk_bytes),
+        Value::List(elements) | Value::Set(elements) => keep_first(elements, chunk_bytes, Vec::len),
+        Value::SortedSet(members) => keep_first(members, chunk_bytes, scored_bytes),
+        Value::Hash(fields) => keep_first(fields, chunk_bytes, field_bytes),
+        Value::Bloom(filter) => filter.bits.clear(),
+        Value::Stream(_) | Value::Json(_) => {}
+    }
+    piece
 }
 
-/// The length of a value's longest element, which can't be split into chunks.
-pub fn longest_element(value: &Value) -> usize {
-    let longest = match value {
-        Value::String(_) | Value::Bloom(_) => None,
-        Value::Json(document) => Some(document.size() as usize),
-        Value::List(elements) | Value::Set(elements) => elements.iter().map(Vec::len).max(),
-        Value::Hash(fields) => fields.iter().map(|field| field.field.len() + field.value.len()).max(),
-        Value::SortedSet(members) => members.iter().map(|(member, _)| member.len()).max(),
-        Value::Stream(stream) => stream.entries.iter().map(|(_, fields)| fields.len()).max(),
-    };
-    longest.unwrap_or(0)
-}
-
-/// Splits a value into its first chunk and the commands that add the rest.
-fn split_value(key: &[u8], value: &Value, chunk_bytes: usize) -> (Value, Vec<Command>) {
-    match value {
+/// Emits the commands that add a piece of a value other than a stream, without its first `skipped` chunks.
+fn emit_piece<E>(
+    key: &[u8],
+    piece: &Value,
+    chunk_bytes: usize,
+    skipped: usize,
+    emit: Emit<'_, E>,
+) -> Result<(), E> {
+    match piece {
         Value::String(bytes) => {
-            let mut chunks = bytes.chunks(chunk_bytes);
-            let first = Value::String(chunks.next().unwrap_or_default().to_vec());
-            (first, chunks.map(|chunk| to_command(&[b"APPEND", key, chunk])).collect())
+            bytes.chunks(chunk_bytes).skip(skipped).try_for_each(|it| emit(to_command(&[b"APPEND", key, it])))
         }
-        Value::List(elements) => {
-            let mut groups = groups(elements, chunk_bytes, Vec::len);
-            let first = Value::List(groups.next().unwrap_or_default().to_vec());
-            (first, groups.map(|group| command(b"RPUSH", key, group.iter().cloned())).collect())
-        }
-        Value::Set(members) => {
-            let mut groups = groups(members, chunk_bytes, Vec::len);
-            let first = Value::Set(groups.next().unwrap_or_default().to_vec());
-            (first, groups.map(|group| command(b"SADD", key, group.iter().cloned())).collect())
+        Value::List(elements) | Value::Set(elements) => {
+            let name: &[u8] = if piece.kind() == Kind::List { b"RPUSH" } else { b"SADD" };
+            let mut groups = groups(elements, chunk_bytes, Vec::len).skip(skipped);
+            groups.try_for_each(|group| emit(command(name, key, group.iter().cloned())))
         }
         Value::SortedSet(members) => {
-            let mut groups = groups(members, chunk_bytes, |(member, _)| member.len());
-            let first = Value::SortedSet(groups.next().unwrap_or_default().to_vec());
             let scored = |(member, score): &(Vec<u8>, f64)| [format_score(*score), member.clone()];
-            let adds = groups.map(|group| command(b"ZADD", key, group.iter().flat_map(scored)));
-            (first, adds.collect())
+            let mut groups = groups(members, chunk_bytes, scored_bytes).skip(skipped);
+            groups.try_for_each(|group| emit(command(b"ZADD", key, group.iter().flat_map(scored))))
         }
         Value::Hash(fields) => {
-            let mut groups = groups(fields, chunk_bytes, |field| field.field.len() + field.value.len());
-            let first = Value::Hash(groups.next().unwrap_or_default().to_vec());
-            (first, groups.flat_map(|group| hash_commands(key, group)).collect())
+            let groups = groups(fields, chunk_bytes, field_bytes).skip(skipped);
+            groups.flat_map(|group| hash_commands(key, group)).try_for_each(emit)
         }
-        Value::Stream(stream) => split_stream(key, stream, chunk_bytes),
-        Value::Json(_) => (value.clone(), Vec::new()),
-        Value::Bloom(FilterPart { info, offset, bits }) => {
-            let first = Value::Bloom(FilterPart { info: info.clone(), offset: 0, bits: Vec::new() });
+        // The first chunk of a filter has no bits, so none are skipped.
+        Value::Bloom(FilterPart { offset, bits, .. }) => {
             // A chunk's cursor is one more than the offset of its end.
             let mut cursor = offset + 1;
-            let load = |chunk: &[u8]| {
+            bits.chunks(chunk_bytes).try_for_each(|chunk| {
                 cursor += chunk.len() as u64;
-                to_command(&[b"BF.LOADCHUNK", key, cursor.to_string().as_bytes(), chunk])
-            };
-            (first, bits.chunks(chunk_bytes).map(load).collect())
+                emit(to_command(&[b"BF.LOADCHUNK", key, cursor.to_string().as_bytes(), chunk]))
+            })
         }
+        Value::Stream(_) | Value::Json(_) => Ok(()),
     }
+}
+
+fn scored_bytes((member, _): &(Vec<u8>, f64)) -> usize {
+    member.len()
+}
+
+fn field_bytes(field: &HashField) -> usize {
+    field.field.len() + field.value.len()
 }
 
 /// Formats a score so that a server parses it back exactly.
@@ -216,92 +280,6 @@ fn hash_commands(key: &[u8], fields: &[HashField]) -> Vec<Command> {
         commands.push(args);
     }
     commands
-}
-
-/// A stream is built in the order of its ids, and its counters are set at the end.
-///
-/// XCLAIM can make only an existing entry pending. So a pending entry that was trimmed or deleted is added as
-/// a placeholder, claimed, and removed again.
-fn split_stream(key: &[u8], stream: &StreamValue, chunk_bytes: usize) -> (Value, Vec<Command>) {
-    let pending = stream.groups.iter().flat_map(|group| &group.pending).map(|(id, _)| *id);
-    let gone: BTreeSet<StreamId> =
-        pending.filter(|id| stream.entries.binary_search_by_key(id, |(id, _)| *id).is_err()).collect();
-    let placeholder = Fields::pack(&[b"", b""]);
-    let mut all: Vec<(StreamId, &[u8])> =
-        stream.entries.iter().map(|(id, fields)| (*id, &fields[..])).collect();
-    all.extend(gone.iter().map(|id| (*id, &placeholder[..])));
-    all.sort_by_key(|(id, _)| *id);
-    let mut groups = groups(&all, chunk_bytes, |(_, fields)| fields.len());
-    let entries: Vec<_> =
-        groups.next().unwrap_or_default().iter().map(|(id, fields)| (*id, fields.to_vec())).collect();
-    let mut info = stream.info;
-    if let Some((last, _)) = entries.last() {
-        info.last_id = *last;
-        info.entries_added = entries.len() as u64;
-        info.max_deleted_id = Default::default();
-    }
-    let first = {
-        let (deduplication, recorded) = (stream.deduplication, stream.recorded.clone());
-        Value::Stream(StreamValue { entries, info, groups: Vec::new(), deduplication, recorded })
-    };
-    let id = |id: StreamId| format!("{}-{}", id.ms, id.sequence).into_bytes();
-    let mut rest = Vec::new();
-    for (at, fields) in groups.flatten() {
-        let fields = Fields::packed(fields).items().map(<[u8]>::to_vec);
-        rest.push(command(b"XADD", key, std::iter::once(id(*at)).chain(fields)));
-    }
-    for group in &stream.groups {
-        let mut create =
-            to_command(&[b"XGROUP", b"CREATE", key, &group.name, &id(group.info.last_delivered)]);
-        if let Some(read) = group.info.entries_read {
-            create.extend([b"ENTRIESREAD".to_vec(), read.to_string().into_bytes()]);
-        }
-        rest.push(create);
-        for consumer in &group.consumers {
-            rest.push(to_command(&[b"XGROUP", b"CREATECONSUMER", key, &group.name, &consumer.name]));
-        }
-        for (at, pending) in &group.pending {
-            let time = pending.delivered_at.0.to_string();
-            let count = pending.deliveries.to_string();
-            let Some(consumer) = &pending.consumer else {
-                let release = to_command(&[b"XNACK", key, &group.name, b"FAIL", b"IDS", b"1", &id(*at)]);
-                rest.push([release, to_command(&[b"RETRYCOUNT", count.as_bytes(), b"FORCE"])].concat());
-                continue;
-            };
-            let mut claim = to_command(&[b"XCLAIM", key, &group.name, consumer, b"0", &id(*at)]);
-            claim.extend(to_command(&[
-                b"TIME",
-                time.as_bytes(),
-                b"RETRYCOUNT",
-                count.as_bytes(),
-                b"FORCE",
-                b"JUSTID",
-            ]));
-            rest.push(claim);
-        }
-    }
-    // Those before the first entry are trimmed, because XDEL would record them as deleted.
-    let inner: Vec<StreamId> = match stream.entries.first() {
-        Some((first, _)) => gone.range(first..).copied().collect(),
-        None => Vec::new(),
-    };
-    rest.extend(inner.chunks(DELETED_IDS_MAX).map(|ids| command(b"XDEL", key, ids.iter().map(|at| id(*at)))));
-    if inner.len() < gone.len() {
-        rest.push(to_command(&[b"XTRIM", key, b"MAXLEN", stream.entries.len().to_string().as_bytes()]));
-    }
-    let StreamValue { info, .. } = stream;
-    let (last, deleted) = (id(info.last_id), id(info.max_deleted_id));
-    let added = info.entries_added.to_string();
-    rest.push(to_command(&[
-        b"XSETID",
-        key,
-        &last,
-        b"ENTRIESADDED",
-        added.as_bytes(),
-        b"MAXDELETEDID",
-        &deleted,
-    ]));
-    (first, rest)
 }
 
 /// Splits elements into non-empty groups of about `chunk_bytes`.

@@ -5,7 +5,8 @@
 //! replied UNKNOWN), the key is sent again, and if it then exists, its value is compared.
 
 use super::Counts;
-use super::plan::{Command, RestorePlan, approximate_bytes, pipelines, to_command};
+use super::held::HeldValue;
+use super::plan::{Command, RestorePlan, to_command};
 use super::room::Room;
 use crate::gateways::Gateways;
 use base::UnixMillis;
@@ -22,6 +23,8 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+mod assembly;
+
 /// The timeout for one reply. By default a node replies within five seconds.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// Queued batches per connection.
@@ -36,6 +39,9 @@ pub enum Existing {
     Keep,
     /// Overwrite it.
     Replace,
+    /// Overwrite it, and delete it before a large value is assembled, so that the node needs no room for
+    /// both.
+    Discard,
 }
 
 /// The node to import into, and the import's policy.
@@ -73,7 +79,7 @@ pub struct Batch {
     /// The target database.
     pub database: u64,
     /// The keys.
-    pub keys: Vec<Key>,
+    pub keys: Vec<Key<HeldValue>>,
     /// Whether all are small strings without a TTL that replace existing keys, so that one MSET writes them.
     pub as_mset: bool,
 }
@@ -173,8 +179,8 @@ struct Worker {
 }
 
 /// A key that isn't confirmed yet.
-struct PendingKey {
-    plan: RestorePlan,
+struct PendingKey<'a> {
+    plan: RestorePlan<'a>,
     at: usize,
     /// Whether an earlier attempt may have created the key.
     maybe_sent: bool,
@@ -191,7 +197,7 @@ impl Worker {
             if self.stop.load(Ordering::Relaxed) {
                 return;
             }
-            let bytes: usize = batch.keys.iter().map(|it| it.key.len() + approximate_bytes(&it.value)).sum();
+            let bytes: usize = batch.keys.iter().map(|it| it.key.len() + it.value.approximate_bytes()).sum();
             let Ok(mut room) = room.lock() else { return };
             let _alone = (!room.reserve(&self.target, bytes as u64)).then_some(room);
             let outcome = if batch.as_mset { self.deliver_mset(&batch) } else { self.deliver(&batch) };
@@ -205,7 +211,7 @@ impl Worker {
     fn deliver_mset(&mut self, batch: &Batch) -> Result<Counts, Failure> {
         let mut args: Vec<&[u8]> = vec![b"MSET"];
         for key in &batch.keys {
-            let Value::String(value) = &key.value else { return self.deliver(batch) };
+            let HeldValue::Whole(Value::String(value)) = &key.value else { return self.deliver(batch) };
             args.extend([&key.key[..], value]);
         }
         let commands = [args];
@@ -223,18 +229,13 @@ impl Worker {
     }
 
     fn deliver(&mut self, batch: &Batch) -> Result<Counts, Failure> {
-        let replace = self.target.existing == Existing::Replace;
+        let replace = matches!(self.target.existing, Existing::Replace | Existing::Discard);
         let mut counts = Counts::default();
-        let mut items: Vec<PendingKey> = batch
-            .keys
-            .iter()
-            .enumerate()
-            .map(|(at, key)| PendingKey {
-                plan: RestorePlan::new(key, replace),
-                at,
-                maybe_sent: self.target.resumed,
-            })
-            .collect();
+        let mut items = Vec::with_capacity(batch.keys.len());
+        for (at, key) in batch.keys.iter().enumerate() {
+            let plan = RestorePlan::new(key, replace).map_err(Failure::permanent)?;
+            items.push(PendingKey { plan, at, maybe_sent: self.target.resumed });
+        }
         self.retry(|worker, deadline| {
             let before = items.len();
             let result = worker.attempt(batch, &mut items, &mut counts);
@@ -269,13 +270,18 @@ impl Worker {
     fn attempt(
         &mut self,
         batch: &Batch,
-        items: &mut Vec<PendingKey>,
+        items: &mut Vec<PendingKey<'_>>,
         counts: &mut Counts,
     ) -> Result<(), Failure> {
         if items.is_empty() {
             return Ok(());
         }
         self.prepare(batch.database)?;
+        // An interrupted attempt may have left a large staging key. A node under a memory cap may refuse to
+        // replace that key, but it never refuses to delete it.
+        for assembly in items.iter().filter_map(|item| item.plan.assembly.as_ref()) {
+            self.call(&to_command(&[b"DEL", &assembly.name]))?;
+        }
         let (replies, mut transient) = self.send_first_commands(items);
         let mut replies = replies.into_iter();
         for mut item in std::mem::take(items) {
@@ -303,7 +309,7 @@ impl Worker {
     }
 
     /// Pipelines the first command of each key. Returns the replies that arrived, and why the others didn't.
-    fn send_first_commands(&mut self, items: &[PendingKey]) -> (Vec<Frame>, Option<Failure>) {
+    fn send_first_commands(&mut self, items: &[PendingKey<'_>]) -> (Vec<Frame>, Option<Failure>) {
         self.request.clear();
         items.iter().for_each(|item| push_command(&mut self.request, &item.plan.first));
         let mut replies = Vec::with_capacity(items.len());
@@ -318,7 +324,12 @@ impl Worker {
 
     /// Completes a key whose first command got `reply`. Returns false if a different value exists under its
     /// name.
-    fn handle_reply(&mut self, batch: &Batch, item: &mut PendingKey, reply: &Frame) -> Result<bool, Failure> {
+    fn handle_reply(
+        &mut self,
+        batch: &Batch,
+        item: &mut PendingKey<'_>,
+        reply: &Frame,
+    ) -> Result<bool, Failure> {
         let key = &batch.keys[item.at];
         let error = reply.error();
         if let Some(error) = error.as_deref().filter(|error| ErrorKind::of(error) != ErrorKind::KeyExists) {
@@ -333,7 +344,7 @@ impl Worker {
         }
         let result =
             if error.is_none() { self.finish_key(item, key) } else { self.compare(key, item.maybe_sent) };
-        result.inspect_err(|_| item.maybe_sent |= !item.plan.rest.is_empty())
+        result.inspect_err(|_| item.maybe_sent |= item.plan.assembly.is_some())
     }
 
     /// Connects and selects the database, if needed.
@@ -366,46 +377,18 @@ impl Worker {
 
     /// Completes a key whose first command was executed. Returns false if a different value exists under its
     /// name.
-    fn finish_key(&mut self, item: &PendingKey, key: &Key) -> Result<bool, Failure> {
-        if self.assemble(&item.plan.rest)? {
+    fn finish_key(&mut self, item: &PendingKey<'_>, key: &Key<HeldValue>) -> Result<bool, Failure> {
+        let Some(assembly) = &item.plan.assembly else { return Ok(true) };
+        if self.assemble(assembly, &key.key)? {
             return Ok(true);
         }
         // Delete the unused staging key at once.
-        self.call(&to_command(&[b"DEL", &item.plan.first[1]]))?;
+        self.call(&to_command(&[b"DEL", &assembly.name]))?;
         self.compare(key, item.maybe_sent)
     }
 
-    /// Sends the remaining commands of a chunked key. Returns false if the key already exists. After a
-    /// transient failure the key is incomplete and may be retried from the start.
-    fn assemble(&mut self, rest: &[Command]) -> Result<bool, Failure> {
-        for pipeline in pipelines(rest) {
-            let frames = self.call_all(pipeline)?;
-            for (command, frame) in pipeline.iter().zip(&frames) {
-                let kind = frame.error_kind();
-                match (&command[0][..], frame) {
-                    (b"EXISTS", Frame::Integer(1)) | (b"RENAMENX", Frame::Integer(0)) => return Ok(false),
-                    // The key has expired during assembly.
-                    (b"RENAMENX" | b"RENAME", _) if kind == Some(ErrorKind::NoSuchKey) => return Ok(true),
-                    // An available database has no RENAMENX. The key didn't exist a moment ago.
-                    (b"RENAMENX", _) if kind == Some(ErrorKind::NeedsConsistency) => {
-                        let [_, from, to] = &command[..] else { return Ok(false) };
-                        return self.assemble(&[to_command(&[b"RENAME", from, to])]);
-                    }
-                    _ => {}
-                }
-                if let Some(error) = frame.error() {
-                    return Err(Failure::explained(&self.target.address, &error, || {
-                        let (name, key) = (quoted(&command[0]), quoted(&command[1]));
-                        format!("{name} for {key}, the staging key of a large value, was rejected: {error}")
-                    }));
-                }
-            }
-        }
-        Ok(true)
-    }
-
     /// Whether an existing key equals the one that was sent.
-    fn compare(&mut self, key: &Key, maybe_sent: bool) -> Result<bool, Failure> {
+    fn compare(&mut self, key: &Key<HeldValue>, maybe_sent: bool) -> Result<bool, Failure> {
         if !maybe_sent {
             return Ok(false);
         }
@@ -426,7 +409,8 @@ impl Worker {
         let Frame::Integer(expires_at) = self.call(&to_command(&[b"PEXPIRETIME", &key.key]))? else {
             return Err(not_now());
         };
-        let same = read_dump(&dump).is_ok_and(|there| normalize(there) == normalize(key.value.clone()));
+        let sent = key.value.to_whole().map_err(Failure::permanent)?;
+        let same = read_dump(&dump).is_ok_and(|there| normalize(there) == normalize(sent));
         Ok(same && u64::try_from(expires_at).ok() == key.expires_at.map(|at| at.0))
     }
 
@@ -450,11 +434,12 @@ impl Worker {
     }
 }
 
-/// Sorts a value's members, for comparison. Also clears what chunked assembly doesn't preserve: the activity
+/// Sorts a value's members, for comparison. Also clears what chunked assembly may not preserve: the activity
 /// times of a stream's consumers.
 pub fn normalize(mut value: Value) -> Value {
     match &mut value {
         Value::Set(members) => members.sort_unstable(),
+        Value::SortedSet(members) => members.sort_unstable_by(|(a, _), (b, _)| a.cmp(b)),
         Value::Hash(fields) => fields.sort_unstable_by(|a, b| a.field.cmp(&b.field)),
         Value::Stream(stream) => {
             stream.groups.sort_unstable_by(|a, b| a.name.cmp(&b.name));
@@ -465,12 +450,12 @@ pub fn normalize(mut value: Value) -> Value {
                 }
             }
         }
-        Value::String(_) | Value::List(_) | Value::SortedSet(_) | Value::Json(_) | Value::Bloom(_) => {}
+        Value::String(_) | Value::List(_) | Value::Json(_) | Value::Bloom(_) => {}
     }
     value
 }
 
-fn exists_already(key: &Key, database: u64, address: &str, maybe_sent: bool) -> String {
+fn exists_already(key: &Key<HeldValue>, database: u64, address: &str, maybe_sent: bool) -> String {
     let detail = if maybe_sent {
         ", with another value than the one that an interrupted import may have put there"
     } else {

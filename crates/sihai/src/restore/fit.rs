@@ -8,6 +8,7 @@
 use super::cluster::Cluster;
 use super::databases::Destination;
 use crate::load::demand::{Demand, shortage_in};
+use crate::load::held::HeldValue;
 use backup::AssembledKey;
 use base::DatabaseIndex;
 use catalog::Catalog;
@@ -35,8 +36,13 @@ impl Fit {
     }
 
     /// Measures a key that will be written.
-    pub(super) fn add(&mut self, destination: &Destination, cluster: &Cluster, key: AssembledKey) {
-        self.demand.add(destination.index.map(DatabaseIndex), cluster.mode_of(destination), key);
+    pub(super) fn add(
+        &mut self,
+        destination: &Destination,
+        cluster: &Cluster,
+        key: AssembledKey<HeldValue>,
+    ) -> Result<(), String> {
+        self.demand.add(destination.index.map(DatabaseIndex), cluster.mode_of(destination), key)
     }
 
     /// Fails unless all keys fit.

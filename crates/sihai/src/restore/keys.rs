@@ -3,11 +3,11 @@
 
 use super::databases::Destination;
 use crate::endpoint::Endpoint;
-use crate::load::plan::approximate_bytes;
+use crate::load::held::HeldValue;
 use crate::load::sender::{Batch, Existing, SenderPool, Target};
 use backup::AssembledKey;
+use base::database::Kind;
 use client::connection::Credentials;
-use keyspace::rdb::Value;
 use keyspace::rdb::file::Key;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -29,7 +29,7 @@ pub(super) struct KeySender<'a> {
 
 struct Pending<'a> {
     destination: &'a Destination,
-    keys: Vec<Key>,
+    keys: Vec<Key<HeldValue>>,
     bytes: usize,
 }
 
@@ -42,10 +42,10 @@ impl<'a> KeySender<'a> {
     pub(super) fn push(
         &mut self,
         destination: &'a Destination,
-        AssembledKey { key, value, expires_at, .. }: AssembledKey,
+        AssembledKey { key, value, expires_at, .. }: AssembledKey<HeldValue>,
     ) -> Result<(), String> {
-        let (index, size) = (destination.number(), key.len() + approximate_bytes(&value));
-        let class = (index, matches!(value, Value::String(_)) && expires_at.is_none() && size < BATCH_BYTES);
+        let (index, size) = (destination.number(), key.len() + value.approximate_bytes());
+        let class = (index, value.kind() == Kind::String && expires_at.is_none() && size < BATCH_BYTES);
         let batch = self.batches.entry(class).or_insert(Pending { destination, keys: Vec::new(), bytes: 0 });
         batch.keys.push(Key {
             database: index.into(),
@@ -83,10 +83,10 @@ impl<'a> KeySender<'a> {
                         address: gateways.current().address.clone(),
                         gateways: gateways.clone(),
                         credentials: self.credentials.clone(),
-                        existing: Existing::Replace,
+                        existing: Existing::Discard,
                         resumed: false,
                     };
-                    let pool = SenderPool::new(&target, CONNECTIONS);
+                    let pool = SenderPool::new(&target, crate::buffers::transfers_max(CONNECTIONS));
                     vacant.insert((pool.map_err(|error| format!("no thread can be started: {error}"))?, 0))
                 }
             };

@@ -8,6 +8,9 @@ use server::archive::store::Store;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 
+/// With memory for this many objects, the store may read ahead as far as it likes.
+const AMPLE_READS: usize = 6;
+
 /// A store that shows how much of a moment has been read.
 pub(super) struct Metered<'a> {
     store: &'a Store,
@@ -68,6 +71,13 @@ impl Archive for Metered<'_> {
         names: &[String],
         visit: &mut dyn FnMut(&str, Bytes) -> Result<(), String>,
     ) -> Result<(), String> {
-        self.store.read(names, &mut |name, content| visit(name, content).inspect(|()| self.count(name)))
+        // The store reads ahead only among the names of one call.
+        let at_once = match crate::buffers::transfers_max(AMPLE_READS) {
+            AMPLE_READS => usize::MAX,
+            fewer => fewer,
+        };
+        names.chunks(at_once).try_for_each(|names| {
+            self.store.read(names, &mut |name, content| visit(name, content).inspect(|()| self.count(name)))
+        })
     }
 }

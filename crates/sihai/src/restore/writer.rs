@@ -8,6 +8,7 @@ use super::metered::Metered;
 use super::record::{Record, Source, Tally};
 use crate::gateways::Gateways;
 use crate::load::available;
+use crate::load::held::HeldValue;
 use backup::AssembledKey;
 use backup::format::Part;
 use backup::restore::Restore;
@@ -16,7 +17,7 @@ use catalog::Catalog;
 use catalog::backup::RESTORE_KEY;
 use catalog::state::databases::Mode;
 use client::human::{self, grouped};
-use keyspace::rdb::Value;
+use keyspace::rdb::Piece;
 use resp::Frame;
 use shard::state_machine::revisions::revision_floor;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +28,9 @@ const START_AGAIN: &str = "The restore is NOT complete: empty the database, and 
 
 /// The nodes' clocks may differ by this much.
 const CLOCK_MARGIN_MS: u64 = 2000;
+
+/// A key of the backup, with all pieces of its value.
+type HeldKey = AssembledKey<HeldValue>;
 
 /// The keys of a restore.
 #[derive(Debug, Default)]
@@ -92,7 +96,7 @@ impl<'a> Writer<'a> {
             archive.checking(|| {
                 parts.try_for_each(|part| {
                     self.read_part(part, vec![destination], cluster.now(), &mut |_, _, key| {
-                        available::check(&destination.name, &key.key, &key.value)
+                        key.value.visit(|piece| available::check(&destination.name, &key.key, piece))
                     })
                 })
             })?;
@@ -116,8 +120,9 @@ impl<'a> Writer<'a> {
             self.read_all(destinations, cluster.now(), |destination, key| {
                 match written.get_mut(&destination.index) {
                     Some(count @ 1..) => *count -= 1,
-                    _ => fit.add(destination, cluster, key),
+                    _ => fit.add(destination, cluster, key)?,
                 }
+                Ok(())
             })
         })?;
         self.fit.insert(fit).check_all(cluster)
@@ -125,7 +130,7 @@ impl<'a> Writer<'a> {
 
     /// Reads and counts all keys, without writing any.
     pub(super) fn read(&mut self, destinations: &[Destination], cluster: &Cluster) -> Result<Totals, String> {
-        self.read_all(destinations, cluster.now(), |_, _| {})
+        self.read_all(destinations, cluster.now(), |_, _| Ok(()))
     }
 
     /// Writes all keys, and fails unless the cluster has them then.
@@ -193,15 +198,14 @@ impl<'a> Writer<'a> {
         &mut self,
         destinations: &[Destination],
         now: UnixMillis,
-        mut visit: impl FnMut(&Destination, AssembledKey),
+        mut visit: impl FnMut(&Destination, HeldKey) -> Result<(), String>,
     ) -> Result<Totals, String> {
         // The first part is the catalog.
         for part in self.restore.manifest().parts.iter().skip(1) {
             let held = destinations.iter().filter(|destination| self.restore.holds(part, destination.mode));
             self.read_part(part, held.collect(), now, &mut |writer, destination, key| {
                 writer.totals.keys += 1;
-                visit(destination, key);
-                Ok(())
+                visit(destination, key)
             })?;
         }
         Ok(std::mem::take(&mut self.totals))
@@ -213,7 +217,7 @@ impl<'a> Writer<'a> {
         part: &Part,
         destinations: Vec<&'d Destination>,
         now: UnixMillis,
-        visit: &mut dyn FnMut(&mut Self, &'d Destination, AssembledKey) -> Result<(), String>,
+        visit: &mut dyn FnMut(&mut Self, &'d Destination, HeldKey) -> Result<(), String>,
     ) -> Result<(), String> {
         let (restore, archive) = (self.restore, self.archive);
         let destinations: BTreeMap<_, _> = destinations.into_iter().map(|it| (it.id, it)).collect();
@@ -221,13 +225,22 @@ impl<'a> Writer<'a> {
             part.block_names(restore.full_name()).iter().for_each(|name| archive.count(name));
             return Ok(());
         }
-        restore.read_keys(part, &mut |key| {
-            archive.count_key();
-            match destinations.get(&key.database) {
-                Some(_) if key.key == RESTORE_KEY => _ = self.totals.unfinished.insert(key.database),
-                Some(_) if deadline_of(&key).is_some_and(|at| at <= now) => self.totals.expired += 1,
-                Some(destination) => visit(self, destination, key)?,
-                None => {}
+        let mut incomplete = BTreeMap::new();
+        restore.read_pieces(part, &mut |Piece { item, is_last, .. }| {
+            if is_last {
+                archive.count_key();
+            }
+            let Some(destination) = destinations.get(&item.database) else { return Ok(()) };
+            let name = (item.database, item.key);
+            let value = HeldValue::extended(incomplete.remove(&name), item.value);
+            if !is_last {
+                incomplete.insert(name, value);
+                return Ok(());
+            }
+            match (HeldKey { database: name.0, key: name.1, value, expires_at: item.expires_at }) {
+                key if key.key == RESTORE_KEY => _ = self.totals.unfinished.insert(key.database),
+                key if deadline_of(&key).is_some_and(|at| at <= now) => self.totals.expired += 1,
+                key => visit(self, destination, key)?,
             }
             Ok(())
         })
@@ -312,12 +325,6 @@ fn encode(record: &Record) -> Vec<u8> {
 }
 
 /// When a key ends: by its own TTL, or with the last field of a hash.
-fn deadline_of(key: &AssembledKey) -> Option<UnixMillis> {
-    let fields = match &key.value {
-        Value::Hash(fields) => {
-            fields.iter().try_fold(UnixMillis(0), |last, field| Some(last.max(field.expires_at?)))
-        }
-        _ => None,
-    };
-    key.expires_at.into_iter().chain(fields).min()
+fn deadline_of(key: &HeldKey) -> Option<UnixMillis> {
+    key.expires_at.into_iter().chain(key.value.fields_end()).min()
 }

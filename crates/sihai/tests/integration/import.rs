@@ -5,6 +5,7 @@ mod clusters;
 mod files;
 mod following;
 mod interruptions;
+mod large_keys;
 mod newest;
 mod own_keys;
 mod planning;

@@ -11,6 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use sihai::endpoint::Endpoint;
 use sihai::gateways::Gateways;
 use sihai::load::Counts;
+use sihai::load::held::HeldValue;
 use sihai::load::sender::{Batch, Existing, SenderPool, Target, normalize};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -68,7 +69,12 @@ fn send(address: &str, key: &Key, resumed: bool) -> Result<Counts, String> {
     let (gateways, credentials) = (Gateways::only(Endpoint::unchecked(address)), Default::default());
     let target = Target { address: address.into(), gateways, credentials, existing: Existing::Fail, resumed };
     let mut pool = SenderPool::new(&target, 1).expect("a thread begins");
-    assert!(pool.send(Batch { number: 0, database: 0, keys: vec![key.clone()], as_mset: false }));
+    assert!(pool.send(Batch {
+        number: 0,
+        database: 0,
+        keys: vec![key.clone().map(HeldValue::Whole)],
+        as_mset: false
+    }));
     pool.finish();
     pool.wait_result().expect("something comes of it").outcome.map_err(String::from)
 }
@@ -99,7 +105,9 @@ fn entries_of_a_long_stream_are_pipelined() {
     let entries = 100;
     let waiting = AtomicU64::new(0);
     let address = mock_node(move |args| match &args[0][..] {
-        // None gets a reply until all have arrived.
+        // The long first entry is sent alone. No other gets a reply until all have arrived.
+        "XADD" if args[2] == "1-0" => "+OK\r\n".into(),
+        "XLEN" => format!(":{}\r\n", entries + 1),
         "XADD" if waiting.fetch_add(1, Ordering::SeqCst) + 1 < entries => String::new(),
         "XADD" => "+OK\r\n".repeat(entries as usize),
         _ => "+OK\r\n".into(),
@@ -107,7 +115,23 @@ fn entries_of_a_long_stream_are_pipelined() {
     assert_eq!(send(&address, &long_stream(entries), false).map(|counts| counts.imported), Ok(1));
 }
 
-/// A consumer's last-seen time at the target is its creation time, so the comparison must ignore it.
+#[test]
+fn a_large_key_that_has_lost_chunks_does_not_get_its_name() {
+    let received = Arc::new(Mutex::new(Vec::new()));
+    let recorded = received.clone();
+    let address = mock_node(move |args| {
+        recorded.lock().expect("nobody panics with it").push(args[0].clone());
+        if args[0] == "LLEN" { ":2\r\n".into() } else { "+OK\r\n".into() }
+    });
+    let list = key(0, "list", Value::List(vec![vec![b'x'; 1 << 20]; 9]));
+    let error = send(&address, &list, false).expect_err("the list is incomplete");
+    assert!(error.contains("has arrived with a length of 2 instead of 9"), "{error}");
+    let mut received = received.lock().expect("nobody panics with it").clone();
+    received.dedup();
+    let staged = received.split_off(received.len() - 6);
+    assert_eq!(staged, ["DEL", "RESTORE", "EXISTS", "RPUSH", "LLEN", "DEL"]);
+}
+
 #[test]
 fn a_resumed_import_recognizes_a_long_stream() {
     let fixture = Fixture::new("import-stream");
@@ -122,11 +146,17 @@ fn a_resumed_import_recognizes_a_long_stream() {
 fn a_long_stream_keeps_pending_entries_that_were_trimmed_or_deleted() {
     let fixture = Fixture::new("import-trimmed");
     let id = |ms| StreamId { ms, sequence: 0 };
-    for (name, deleted) in [("trimmed", vec![]), ("deleted", vec![3, 6])] {
+    // A consumer with a name of 9 MB leaves no room for the pending entries in the stream's first command.
+    for (name, deleted, consumer_bytes) in
+        [("trimmed", vec![], 9 << 20), ("deleted", vec![3, 6], 9 << 20), ("framed", vec![3, 6], 2)]
+    {
         let Value::Stream(mut stream) = long_stream(5).value else { panic!("it is a stream") };
         stream.entries.retain(|(at, _)| !deleted.contains(&at.ms));
         stream.info.max_deleted_id = id(deleted.last().copied().unwrap_or(0));
         stream.info.entries_added += 2;
+        let idle =
+            ConsumerValue { name: vec![b'd'; consumer_bytes], seen_at: UnixMillis(7), active_at: None };
+        stream.groups[0].consumers.push(idle);
         let pending = stream.groups[0].pending[0].1.clone();
         let trimmed = [1, 2].map(|sequence| StreamId { ms: 0, sequence });
         stream.groups[0].pending =
@@ -138,7 +168,8 @@ fn a_long_stream_keeps_pending_entries_that_were_trimmed_or_deleted() {
         let (Value::Stream(copy), Value::Stream(stream)) = (normalize(copy), normalize(key.value)) else {
             panic!("they are streams")
         };
-        assert_eq!((copy.info, copy.groups), (stream.info, stream.groups), "{name}");
+        assert_eq!((copy.info, &copy.groups[0].pending), (stream.info, &stream.groups[0].pending), "{name}");
+        assert!(copy.groups == stream.groups, "{name}: the groups differ");
         assert!(copy.entries == stream.entries, "{name}: the entries differ");
     }
 }

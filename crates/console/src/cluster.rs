@@ -9,6 +9,7 @@ pub(crate) mod health;
 mod heat;
 mod history;
 pub(crate) mod map;
+mod memory_shares;
 pub(crate) mod model;
 mod nodes;
 pub(crate) mod observer;

@@ -66,6 +66,9 @@ pub struct Report {
     /// The reporting node's value cache, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value_cache: Option<ValueCacheStatus>,
+    /// The shares of the reporting node's memory cap, if it has one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub memory_shares: Vec<MemoryShare>,
     /// The cluster version.
     #[serde(default)]
     pub cluster_version: u32,
@@ -381,6 +384,17 @@ pub struct Machine {
     pub cpu_system_us: u64,
 }
 
+/// One kind of memory under the reporting node's memory cap.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct MemoryShare {
+    /// `data`, `requests`, `output`, or `other` for the rest of the resident memory.
+    pub name: String,
+    /// The bytes in use.
+    pub used_bytes: u64,
+    /// The part of the cap that is meant for this share.
+    pub limit_bytes: u64,
+}
+
 /// The reporting node's counters since its start.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Counters {
@@ -475,6 +489,7 @@ impl Report {
             stopped_backup: status.stopped_backup.clone(),
             comparison: status.comparison.clone(),
             value_cache: status.value_cache.as_ref().map(ValueCacheStatus::of),
+            memory_shares: status.memory_shares.iter().map(MemoryShare::of).collect(),
             cluster_version: status.cluster_version,
             cluster_version_hold: status.cluster_version_hold,
             notes: status.notes.clone(),
@@ -635,6 +650,12 @@ impl Available {
             sources: available.fetching.map(|(.., sources)| sources),
             handed_over: Some(available.is_handed_over),
         }
+    }
+}
+
+impl MemoryShare {
+    fn of(share: &crate::model::MemoryShare) -> Self {
+        Self { name: share.name.into(), used_bytes: share.used_bytes, limit_bytes: share.limit_bytes }
     }
 }
 

@@ -32,6 +32,7 @@ pub(super) fn render(viewer: &Viewer, cluster: &Cluster) -> Markup {
                 tbody { @for member in &cluster.members { (row(viewer, cluster, member)) } }
             }
         }
+        (super::memory_shares::render(viewer, cluster))
         (super::value_caches::render(viewer, cluster))
     };
     layout::card("nodes", title, html! {}, table)

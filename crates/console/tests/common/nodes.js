@@ -91,10 +91,11 @@ export class Node {
     Object.assign(this, { port, args, url: `http://127.0.0.1:${port + HTTP_OFFSET}` });
   }
 
-  /** Starts the process, and waits until it is ready. */
-  async start() {
+  /** Starts the process, behind the words of `prefix` if there are any, and waits until it is ready. */
+  async start(prefix = []) {
     let log = "";
-    this.process = spawn(SIHAI, ["serve", "--port", this.port, ...this.args], {
+    const [program, ...args] = [...prefix, SIHAI, "serve", "--port", this.port, ...this.args];
+    this.process = spawn(program, args, {
       stdio: ["ignore", "ignore", "pipe"],
       env: { ...process.env, SIHAI_SHARDS: "16" },
     });

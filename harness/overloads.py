@@ -22,7 +22,7 @@ from .checks import Failure, expect, wait_until
 from .nodes import sum_of_metric
 from .recipes import OK, PIECE, Recipe
 from .resp import Client, encode
-from .survival import CAP_BYTES, MIB, PATIENCE_S, Request, Trial
+from .survival import CAP_BYTES, MIB, PATIENCE_S, Request, Trial, Words
 
 Case = Callable[[Trial], None]
 T = TypeVar("T")
@@ -30,6 +30,7 @@ T = TypeVar("T")
 MB = 1_000_000
 SMALL_CAP_BYTES, TINY_CAP_BYTES = 192 * MIB, 80 * MIB
 MIX_CLIENTS, MIX_KEYS_PER_CLIENT = 24, 2
+XREAD: Words = ["XREAD", "BLOCK", 0, "STREAMS", "stream", "$"]
 
 
 def single(nodes: int, recipe: Recipe, size: int, trial: Trial) -> None:
@@ -106,6 +107,34 @@ def in_parallel(count: int, client: Callable[[int], None]) -> None:
     """Runs `count` clients at once, each with its number, and raises the error of the first one that has failed."""
     with ThreadPoolExecutor(count) as pool:
         list(pool.map(client, range(count)))
+
+
+def send_without_reading(trial: Trial, count: int, commands: list[Words], node: int = 0) -> None:
+    """Sends the same commands from new clients that read nothing. The node may disconnect any of them."""
+    clients = [trial.stack.enter_context(trial.connect(node)) for _ in range(count)]
+    for client in clients:
+        client.socket.sendall(b"".join(encode(*words) for words in commands))
+
+
+def unread_replies(nodes: int, commands: list[Words], trial: Trial) -> None:
+    """Hundreds of clients ask the last node for megabytes each, all at once."""
+    trial.start(nodes)
+    trial.prepare([Request(["SET", "key", b"v" * 3 * MIB], OK)])
+    with trial.connect() as client:
+        client.pipeline(["SET", f"{number}:{'k' * 1000}", 1] for number in range(8000))
+    write_documents(trial, 100, lambda _: "word " * 40_000)
+    create_index(trial, "text", "TEXT")
+    send_without_reading(trial, 400, commands, nodes - 1)
+    time.sleep(6)
+
+
+def fan_out(nodes: int, wait: Words, write: Words, trial: Trial) -> None:
+    """One write goes to hundreds of clients that wait for it at the last node."""
+    trial.start(nodes)
+    send_without_reading(trial, 600, [wait], nodes - 1)
+    time.sleep(1)
+    trial.ask(*write, b"v" * MIB)
+    time.sleep(3)
 
 
 def subscribe(trial: Trial, count: int) -> list[Client]:
@@ -352,6 +381,16 @@ CASES: dict[str, Case] = {
     "large-set": partial(single, 3, recipes.large_set, 130 * MIB),
     "export-stream": export_stream,
     "hget-from-many-clients": hget_from_many_clients,
+    "unread-values": partial(unread_replies, 4, [["GET", "key"]]),
+    "unread-transactions": partial(unread_replies, 3, [["MULTI"], ["INCR", "n"], ["GET", "key"], ["EXEC"]]),
+    "unread-scripts": partial(unread_replies, 3, [["EVAL", "return redis.call('GET', KEYS[1])", 1, "key"]]),
+    "unread-script-texts": partial(unread_replies, 1, [["EVAL", "return string.rep('x', 8000000)", 0]]),
+    "unread-searches": partial(unread_replies, 1, [["FT.SEARCH", "index", "*", "LIMIT", 0, 50]]),
+    "unread-listings": partial(unread_replies, 1, [["KEYS", "*"]]),
+    "unread-command-docs": partial(unread_replies, 1, [["COMMAND", "DOCS"]] * 20),
+    "many-stream-readers": partial(fan_out, 1, XREAD, ["XADD", "stream", "*", "field"]),
+    "remote-stream-readers": partial(fan_out, 4, XREAD, ["XADD", "stream", "*", "field"]),
+    "many-monitors": partial(fan_out, 1, ["MONITOR"], ["SET", "key"]),
     "many-subscribers": many_subscribers,
     "stalled-subscribers": stalled_subscribers,
     "few-large-cursors": partial(search_cursors, 4, 80 * MB),

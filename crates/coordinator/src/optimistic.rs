@@ -247,7 +247,7 @@ impl Coordinator {
             peeked_bytes_max: None,
             inline_bytes_max: u64::MAX,
             keys_max: usize::MAX,
-            allowance: raft.least_allowance(env),
+            allowance: raft.fit_to_resident(env, raft.least_allowance(env)),
             reads_ahead: true,
             predicts_sequences: raft.has_value_caches(),
             can_ask: env.supports(Feature::Receipts),

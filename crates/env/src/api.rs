@@ -12,6 +12,7 @@ use base::{Duration, GroupId, Index, NodeId, UnixMillis};
 use bytes::Bytes;
 pub use catalog::member::{Addresses, JoinRequest, PeerAddress};
 pub use config::{AdmissionLimits, Config, OutputLimit, OutputLimits, PipelineOrder, SizeLogLimits};
+pub use search::task::Task as SearchTask;
 pub use shard::bugs::Bugs;
 use shard::scripting::ScriptTask;
 pub use shard::state_machine::cold::task::ValueTask;

@@ -21,6 +21,9 @@ const SHARE_BYTES_MAX: u64 = 1 << 30;
 /// The room that a request has under any cap. It is part of the margin in `BASE_MEMORY_BYTES`.
 const REQUEST_ROOM_BYTES_MIN: u64 = 4 << 20;
 
+/// The work that a request may do however much memory is resident.
+const SPARE_WORK_BYTES_MIN: u64 = 32 << 10;
+
 /// How often a request's bytes are in memory until it is applied, and a reply's until it has reached its
 /// gateway. Both are measured peaks.
 pub const WRITE_COPIES: u64 = 6;
@@ -70,6 +73,14 @@ impl crate::api::Config {
     #[inline]
     pub fn resident_bytes_max(&self) -> Option<u64> {
         Some(self.memory_cap_bytes? - self.usable_bytes()? / 20 * 3)
+    }
+
+    /// The work that one request may still do while this engine has this much resident memory. Many requests
+    /// at once may have used up what their allowances count on.
+    #[inline]
+    pub fn spare_work_bytes(&self, resident_bytes: u64) -> Option<usize> {
+        let spare = (self.memory_cap_bytes? - self.usable_bytes()? / 20).saturating_sub(resident_bytes);
+        Some((spare * self.memory_cap_shares / BYTES_PER_CHARGE.1).max(SPARE_WORK_BYTES_MIN) as usize)
     }
 
     /// The size of each share beside the data: for requests, for work, and for output.

@@ -104,8 +104,7 @@ pub struct Connections {
     over_soft: BTreeSet<ConnectionId>,
     /// The messages whose buffers several clients share, until all have been sent.
     shared_messages: Vec<bytes::Bytes>,
-    /// The input and output since the clients' memory was last checked.
-    unchecked_bytes: u64,
+    memory: eviction::ClientMemory,
     refusals: Refusals,
     admission: Admission,
     /// The node is about to exit, and takes no more input.
@@ -115,7 +114,7 @@ pub struct Connections {
 impl Connections {
     /// An empty table.
     pub fn new(config: &env::api::Config) -> Self {
-        Self { admission: Admission::new(config), ..Self::default() }
+        Self { admission: Admission::new(config), memory: eviction::ClientMemory::new(), ..Self::default() }
     }
 
     /// Takes the time from the environment, for the latency of commands.
@@ -283,22 +282,37 @@ impl Connections {
 
     /// Replies to a pending command. Does nothing if its client has disconnected.
     pub fn reply(&mut self, ticket: ReplyTicket, reply: &[u8]) {
-        let Some(client) = self.clients[ticket.connection().index()].as_deref_mut() else { return };
+        if self.is_awaited(ticket, reply.len()) {
+            let reply = self.refuse_reply(ticket, reply.len()).unwrap_or(reply);
+            self.deliver(ticket, reply);
+        }
+    }
+
+    /// Whether a ticket's client still waits for its reply. If that is dropped, its command will be repeated.
+    #[inline]
+    fn is_awaited(&mut self, ticket: ReplyTicket, bytes: usize) -> bool {
+        let Some(client) = self.clients[ticket.connection().index()].as_deref_mut() else { return false };
         if client.id != ticket.client()
             || ticket.sequence() < client.first
             || client.reroute.is_rejected(ticket)
         {
-            return;
+            return false;
         }
+        let is_dropped = self.admission.drop_reply(client, ticket, bytes);
+        self.resumable.extend(is_dropped.then_some(ticket.connection()));
+        !is_dropped
+    }
+
+    #[inline]
+    fn deliver(&mut self, ticket: ReplyTicket, reply: &[u8]) {
+        let Some(client) = self.clients[ticket.connection().index()].as_deref_mut() else { return };
         let at = (ticket.sequence() - client.first) as usize;
         let failed = reply.first() == Some(&b'-');
         if failed && let Some(reads) = client.discard_run(ticket) {
             self.reply(ticket, &reply.repeat(reads));
             return self.release_runs(ticket.connection());
         }
-        if failed && client.take_rejection(ticket, reply)
-            || self.admission.drop_reply(client, ticket, reply.len())
-        {
+        if failed && client.take_rejection(ticket, reply) {
             return self.resumable.push(ticket.connection());
         }
         let is_busy = failed && reply == RequestError::MemoryBusy.to_resp();
@@ -356,6 +370,7 @@ impl Connections {
             client.remove_pending(group);
         }
         client.count_late_reply(reply.len());
+        self.admission.record_reply(spec, reply.len());
         self.admission.release(client, now);
         if client.is_suspended() && !failed {
             // This command succeeded, so those suspended behind it get their full request timeout.
@@ -372,7 +387,7 @@ impl Connections {
         let out = client.held_pushes.as_mut().unwrap_or(&mut client.output);
         let before = out.len();
         write(out);
-        self.unchecked_bytes += (out.len() - before) as u64;
+        self.memory.unchecked_bytes += (out.len() - before) as u64;
         mark_dirty(&mut self.dirty, client, connection);
     }
 

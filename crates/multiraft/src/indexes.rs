@@ -96,10 +96,13 @@ fn inline_steps(env: &Env) -> u64 {
     env.config().inline_work_bytes_max / BYTES_PER_STEP
 }
 
+/// Under a memory cap, a search with larger results runs on another thread, where few run at once.
+const INLINE_BYTES_MAX: usize = 256 << 10;
+
 impl Shared {
     /// Does a shard's part of a search, or else returns it as a task for another thread.
     pub(crate) fn try_search(&mut self, env: &Env, mut work: Work) -> Result<Bytes, Box<Task>> {
-        work.try_within(inline_steps(env)).map(Bytes::from).ok_or_else(|| {
+        self.try_inline(env, &mut work).ok_or_else(|| {
             // Before its gateway gives up, so that the client learns the cause.
             let limit = env.config().request_timeout * 4 / 5;
             let deadline = env.now() + work.timeout().map_or(limit, |it| it.min(limit));
@@ -107,6 +110,13 @@ impl Shared {
             self.search_deadlines.push((deadline, task.cancellation()));
             task
         })
+    }
+
+    /// The output of a search's work, unless that takes too long or too much memory for this thread.
+    fn try_inline(&self, env: &Env, work: &mut Work) -> Option<Bytes> {
+        let allowance = self.fit_to_resident(env, self.allowance(env));
+        let bytes = allowance.map_or(usize::MAX, |it| it.work_bytes.min(INLINE_BYTES_MAX));
+        work.try_within_bytes(inline_steps(env), bytes).map(Bytes::from)
     }
 
     /// Cancels the shards' parts of searches that have run out of time.
@@ -204,7 +214,7 @@ impl MultiRaft {
     /// Does a gateway's part of a search. If that takes long, it runs on another thread, its output goes to
     /// `waiter`, and the error can cancel it.
     pub fn run_search(&self, env: &mut Env, mut work: Work, waiter: Waiter) -> Result<Bytes, Cancellation> {
-        work.try_within(inline_steps(env)).map(Bytes::from).ok_or_else(|| {
+        self.shared.try_inline(env, &mut work).ok_or_else(|| {
             let task = Task::new(work).within(self.allowance(env));
             start_task(env, task, waiter)
         })

@@ -3,6 +3,7 @@
 use crate::error::{Error, Result, check_limit};
 use crate::limits::RESULTS_BYTES_MAX;
 use base::meter::Overdraft;
+use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The steps of a lookup in a tree or a document.
@@ -15,15 +16,29 @@ pub(crate) struct Budget<'a> {
     cancelled: Option<&'a AtomicBool>,
     /// The size of results that the node's memory cap leaves room for.
     pub(crate) allowed_bytes: usize,
+    /// Larger results end the work as a lack of steps does, so that it is repeated where it has more room.
+    pub(crate) trial_bytes: usize,
+    /// Whether that has happened.
+    pub(crate) has_exceeded_trial: Cell<bool>,
 }
 
 impl<'a> Budget<'a> {
     pub(crate) fn new(steps: u64, cancelled: Option<&'a AtomicBool>) -> Self {
-        Self { left: steps, cancelled, allowed_bytes: usize::MAX }
+        Self {
+            left: steps,
+            cancelled,
+            allowed_bytes: usize::MAX,
+            trial_bytes: usize::MAX,
+            has_exceeded_trial: Cell::new(false),
+        }
     }
 
     /// Fails if results of this size are too large.
     pub(crate) fn check_bytes(&self, bytes: usize) -> Result<()> {
+        if bytes > self.trial_bytes {
+            self.has_exceeded_trial.set(true);
+            return Err(Error::OverBudget);
+        }
         if bytes > self.allowed_bytes {
             return Err(Error::Overdraft(Overdraft {
                 needed_bytes: bytes,

@@ -49,6 +49,8 @@ pub struct Task {
     work: Option<Work>,
     cancellation: Cancellation,
     allowed_bytes: usize,
+    /// The size of results at which its next run ends without an output.
+    trial_bytes: usize,
     output: Vec<u8>,
 }
 
@@ -76,6 +78,7 @@ impl Task {
             work: Some(work),
             cancellation: Cancellation::default(),
             allowed_bytes: usize::MAX,
+            trial_bytes: usize::MAX,
             output: Vec::new(),
         }
     }
@@ -84,6 +87,21 @@ impl Task {
     #[must_use]
     pub fn within(self, allowance: Option<Allowance>) -> Self {
         Self { allowed_bytes: allowance.map_or(usize::MAX, |it| it.work_bytes), ..self }
+    }
+
+    /// Lowers that limit, if less memory is left when the task starts.
+    pub fn limit_to(&mut self, work_bytes: usize) {
+        self.allowed_bytes = self.allowed_bytes.min(work_bytes);
+    }
+
+    /// Makes its next run a trial, which leaves the task undone if its results exceed this size.
+    pub fn begin_trial(&mut self, bytes: usize) {
+        self.trial_bytes = bytes;
+    }
+
+    /// Whether it has its output.
+    pub fn is_done(&self) -> bool {
+        self.work.is_none()
     }
 
     /// The means to end it early.
@@ -96,8 +114,11 @@ impl Task {
         let Some(mut work) = self.work.take() else { return };
         let mut budget = Budget::new(STEPS_MAX, Some(&self.cancellation.0));
         budget.allowed_bytes = self.allowed_bytes;
-        let result = work.run(&mut budget);
-        self.output = result.unwrap_or_else(|error| work.failure(&error));
+        budget.trial_bytes = std::mem::replace(&mut self.trial_bytes, usize::MAX);
+        match work.run(&mut budget) {
+            Err(_) if budget.has_exceeded_trial.get() => self.work = Some(work),
+            result => self.output = result.unwrap_or_else(|error| work.failure(&error)),
+        }
     }
 
     /// The output, once it has run.
@@ -120,7 +141,14 @@ impl Work {
 
     /// The output, unless it takes more than `steps`.
     pub fn try_within(&mut self, steps: u64) -> Option<Vec<u8>> {
-        match self.run(&mut Budget::new(steps, None)) {
+        self.try_within_bytes(steps, usize::MAX)
+    }
+
+    /// The output, unless it takes more than `steps`, or its results exceed `bytes`.
+    pub fn try_within_bytes(&mut self, steps: u64, bytes: usize) -> Option<Vec<u8>> {
+        let mut budget = Budget::new(steps, None);
+        budget.trial_bytes = bytes;
+        match self.run(&mut budget) {
             Err(crate::Error::OverBudget) => None,
             result => Some(result.unwrap_or_else(|error| self.failure(&error))),
         }

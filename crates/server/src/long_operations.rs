@@ -1,6 +1,7 @@
 //! The threads for the shards' long operations, long searches and cold values. They are apart from the script
 //! workers, because a shard must not wait behind an endless script.
 
+use node::api::SearchTask;
 use node::api::{LongOperation, LongWork, ValueTask};
 use std::sync::{LazyLock, OnceLock};
 use std::thread;
@@ -22,6 +23,7 @@ static SEARCH_THREADS: LazyLock<Semaphore> = LazyLock::new(|| per_processor(SEAR
 /// These mostly wait for the disk. Each kind has its own, so that no shard pauses behind clients' reads or a
 /// snapshot.
 static COLD_READ_THREADS: Semaphore = Semaphore::const_new(16);
+static LARGE_SEARCH: Semaphore = Semaphore::const_new(1);
 static LOAD_THREADS: Semaphore = Semaphore::const_new(8);
 static SPILL_THREADS: Semaphore = Semaphore::const_new(2);
 static BACKGROUND_THREADS: Semaphore = Semaphore::const_new(8);
@@ -39,8 +41,19 @@ const PERMITS_MAX: u64 = 8;
 
 const BYTES_PER_CAPPED_THREAD: u64 = 2 << 30;
 
+/// The engines' configuration, if the process has a memory cap.
+static CAPPED_CONFIG: OnceLock<node::Config> = OnceLock::new();
+
+/// The work that a search may still do. The results of those before it in the queue may be in memory by now.
+fn spare_work_bytes() -> Option<usize> {
+    let config = CAPPED_CONFIG.get()?;
+    let engines = config.memory_cap_shares;
+    config.spare_work_bytes(crate::machine::counted_bytes(engines as usize) / engines)
+}
+
 /// Limits the long operations that run at once to what this memory cap has room for.
-pub(crate) fn fit_to_memory_cap(cap_bytes: u64) {
+pub(crate) fn fit_to_memory_cap(cap_bytes: u64, config: &node::Config) {
+    CAPPED_CONFIG.get_or_init(|| config.clone());
     let permits =
         ((cap_bytes / BYTES_PER_CAPPED_THREAD) as usize).clamp(1, THREADS.available_permits().max(1));
     CAPPED_THREADS.get_or_init(|| [permits; 2].map(Semaphore::new));
@@ -63,7 +76,13 @@ fn threads_for(work: &LongWork) -> &'static Semaphore {
 }
 
 fn per_processor(permits: usize) -> Semaphore {
-    Semaphore::new(permits * thread::available_parallelism().map_or(1, usize::from))
+    Semaphore::new(permits * processors())
+}
+
+fn processors() -> usize {
+    static PROCESSORS: LazyLock<usize> =
+        LazyLock::new(|| thread::available_parallelism().map_or(1, usize::from));
+    *PROCESSORS
 }
 
 /// The work of one thread: one operation, or several short cold reads.
@@ -87,7 +106,28 @@ fn is_short_read(operation: &LongOperation) -> bool {
 }
 
 /// Runs a batch on another thread, and returns it.
-pub async fn run(mut batch: Batch) -> Batch {
+///
+/// Under a memory cap, the searches that run at once divide the spare memory. One that needs more than its
+/// part begins again, and only one such search runs at a time.
+pub async fn run(batch: Batch) -> Batch {
+    let mut batch = run_once(batch, |task, spare_bytes| {
+        task.begin_trial(spare_bytes / (SEARCHES_PER_PROCESSOR * processors()))
+    })
+    .await;
+    if search_of(&mut batch[0].work).is_some_and(|task| !task.is_done()) {
+        let _turn = LARGE_SEARCH.acquire().await;
+        batch = run_once(batch, SearchTask::limit_to).await;
+    }
+    batch
+}
+
+fn search_of(work: &mut LongWork) -> Option<&mut SearchTask> {
+    let (LongWork::Search(_, task) | LongWork::Pin(.., task)) = work else { return None };
+    Some(task)
+}
+
+/// Like `run`. Under a memory cap, `limit` gets a search and the spare memory just before that search starts.
+async fn run_once(mut batch: Batch, limit: impl FnOnce(&mut SearchTask, usize)) -> Batch {
     let work = &mut batch[0].work;
     let is_search = matches!(work, LongWork::Search(..) | LongWork::Pin(..));
     let (is_large, bytes) = match work {
@@ -98,6 +138,11 @@ pub async fn run(mut batch: Batch) -> Batch {
     };
     let permits = (bytes / BYTES_PER_PERMIT).clamp(1, PERMITS_MAX) as u32;
     let _permit = threads_for(work).acquire_many(permits).await;
+    if let Some(task) = search_of(work)
+        && let Some(work_bytes) = spare_work_bytes()
+    {
+        limit(task, work_bytes);
+    }
     let done = match (is_search || is_large).then(|| OwnThread::start(is_search)).flatten() {
         Some(thread) => thread.run(batch).await,
         None => tokio::task::spawn_blocking(|| run_here(batch)).await.ok(),

@@ -201,6 +201,7 @@ impl Coordinator {
             txn.record_unbatchable_runs(&execution);
         }
         let Execution { results, halt, .. } = execution;
+        raft.record_result(results.iter().map(|result| result.reply.len()).sum());
         if let Some(halt) = halt {
             return self.handle_occ_halt(io, raft, id, results, halt);
         }

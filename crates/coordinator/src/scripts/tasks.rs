@@ -177,7 +177,7 @@ impl Scripts {
             reports_step_needs: false,
             batch_write_bytes_max: raft.memory().write_window_left(database, env.peers().len() + 1),
             inline_instructions_max: env.config().inline_instructions_max,
-            allowance: raft.allowance(env),
+            allowance: raft.fit_to_resident(env, raft.allowance(env)),
             databases: databases
                 .map(|other| other.map(|other| (other, have_same_mode(database, other))))
                 .collect(),

@@ -17,7 +17,7 @@ use env::request::{ConnectionId, ReplyTicket};
 use env::stats::AdmissionStats;
 use limit::Limit;
 use multiraft::MultiRaft;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 mod budget;
 mod dropped_replies;
@@ -57,6 +57,8 @@ pub(super) struct Admission {
     /// The clients whose output is large, and the size from which it is. That is `u64::MAX` without a cap.
     output_holders: BTreeSet<ClientId>,
     small_reply_bytes: u64,
+    /// The size of the last reply to each script command, search and listing, if that was large.
+    last_large_replies: BTreeMap<&'static str, u64>,
     /// Whether the output must be counted again. No input follows if the sockets take all that a flush has
     /// sent.
     is_count_due: bool,
@@ -359,9 +361,14 @@ impl Frontend<'_> {
     /// Adds the command that was just dispatched to the load.
     #[inline]
     pub(super) fn charge(&mut self, connection: ConnectionId, turn: &mut Turn, args: &[&[u8]], bytes: usize) {
-        let Connections { clients, admission, now, .. } = &mut *self.connections;
-        let client = clients[connection.index()].as_deref_mut();
-        let Some(client) = client.filter(|client| needs_admission(client.current)) else { return };
+        let Connections { clients, admission, now, memory, .. } = &mut *self.connections;
+        let Some(client) = clients[connection.index()].as_deref_mut() else { return };
+        if let super::ReplyState::Replied { bytes, .. } = client.reply_state {
+            memory.unchecked_bytes += bytes as u64;
+        }
+        if !needs_admission(client.current) {
+            return;
+        }
         if !client.transaction.in_multi() {
             admission.end_input_turn(client);
         }

@@ -75,6 +75,8 @@ pub(crate) struct Client {
     pub(crate) observed: Observed,
     /// The connection closes after its last reply, and no more input is parsed.
     pub(super) closing: bool,
+    /// One of its replies has had no room, so it is disconnected without any further output.
+    pub(super) is_evicted: bool,
     /// The client has closed its sending side. The connection closes once all its commands are answered.
     pub(super) input_closed: bool,
     /// It had waited for a reply before it did that, so it has probably closed both sides.
@@ -217,6 +219,7 @@ impl Client {
             can_redirect: false,
             observed: Observed::default(),
             closing: false,
+            is_evicted: false,
             input_closed: false,
             has_given_up: false,
             has_waited_unread: false,
@@ -311,7 +314,7 @@ impl Client {
             + self.held_bytes()
             + self.output_capacity()
             + self.shared.piece_bytes()
-            + self.backlog
+            + self.shared.driver_bytes(self.backlog)
     }
 
     /// Output bytes that haven't reached the socket.

@@ -2,13 +2,16 @@
 //! memory than the limit, the largest is disconnected. Clients with CLIENT NO-EVICT are exempt.
 //!
 //! A memory cap implies such a limit, as the last resort against input and output that couldn't be made to
-//! wait. CLIENT NO-EVICT exempts no client from that limit.
+//! wait. CLIENT NO-EVICT exempts no client from that limit. Many replies can arrive between two checks, so a
+//! large reply that would exceed that limit by a share is refused as it arrives.
 
-use super::Connections;
+use super::{Client, Connections, QueuedReply};
 use crate::frontend::Frontend;
 use base::{Duration, Time};
 use catalog::memory::MemorySize;
+use command::id;
 use env::api::{ClientId, Effect, Level};
+use env::request::ReplyTicket;
 
 /// The interval at which idle clients are looked for.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -20,10 +23,36 @@ const UNCHECKED_BYTES_MAX: u64 = 4 << 20;
 /// Clients may use this much under any memory cap.
 const CAPPED_BYTES_MIN: u64 = 32 << 20;
 
+/// A reply of up to this size always has room.
+const SMALL_REPLY_BYTES_MAX: usize = 32 << 10;
+
+const NO_ROOM: &[u8] = b"-OOM the reply was discarded, and nothing was changed: replies to other clients are using \
+    the memory that the node's memory cap leaves. Retry, send fewer large reads at once, or raise the cap\r\n";
+
+/// The clients' memory, between two checks of its limits.
+#[derive(Debug, Default)]
+pub(super) struct ClientMemory {
+    /// The input and output since the last check.
+    pub(super) unchecked_bytes: u64,
+    /// The clients' memory at the last check.
+    checked_bytes: u64,
+    /// The memory beyond which large replies are refused, under a memory cap.
+    refusal_bytes: Option<u64>,
+    /// The clients that were disconnected for that since the last check.
+    refused_clients: u64,
+}
+
 /// The timer of the search for idle clients.
 #[derive(Debug)]
 pub(crate) struct IdleCheck {
     next: Time,
+}
+
+impl ClientMemory {
+    /// The first check is due at once, since it sets the limit.
+    pub(super) fn new() -> Self {
+        Self { unchecked_bytes: UNCHECKED_BYTES_MAX, ..Self::default() }
+    }
 }
 
 impl IdleCheck {
@@ -44,12 +73,41 @@ impl Connections {
     }
 }
 
+impl Connections {
+    /// Counts a reply to a pending command, and returns what replaces it if it has no room. A read gets an
+    /// error. Any other command may have had an effect, so its client is disconnected.
+    #[inline]
+    pub(super) fn refuse_reply(&mut self, ticket: ReplyTicket, bytes: usize) -> Option<&'static [u8]> {
+        let memory = &mut self.memory;
+        memory.unchecked_bytes += bytes as u64;
+        let limit = memory.refusal_bytes.filter(|_| bytes > SMALL_REPLY_BYTES_MAX)?;
+        // A buffer may have twice the capacity of its content.
+        if memory.checked_bytes + 2 * memory.unchecked_bytes <= limit {
+            return None;
+        }
+        let own =
+            |client: &Client| client.memory_bytes().saturating_sub(client.shared.message_bytes()) as u64;
+        let total = self.shared_message_bytes() + self.iter().map(own).sum::<u64>();
+        let client = self.of(ticket).filter(|_| total > limit)?;
+        let entry = client.queue.get(ticket.sequence().checked_sub(client.first)? as usize)?;
+        let QueuedReply::Pending { spec, .. } = entry else { return None };
+        base::mark!("reply_has_no_room");
+        if spec.is_readonly() && spec.container() != id::FT_CURSOR {
+            return Some(NO_ROOM);
+        }
+        (client.is_evicted, client.closing) = (true, true);
+        self.memory.refused_clients += 1;
+        self.touch(ticket.connection());
+        Some(b"")
+    }
+}
+
 impl Frontend<'_> {
     /// Enforces both limits of the clients' memory, if there has been much traffic since the last time.
     #[inline]
     pub(super) fn evict_clients_after_traffic(&mut self) {
-        if self.connections.unchecked_bytes >= UNCHECKED_BYTES_MAX {
-            self.connections.unchecked_bytes = 0;
+        if self.connections.memory.unchecked_bytes >= UNCHECKED_BYTES_MAX {
+            self.connections.memory.unchecked_bytes = 0;
             self.evict_clients();
             self.evict_clients_for_cap();
         }
@@ -73,32 +131,36 @@ impl Frontend<'_> {
     /// Enforces the limit that follows from a memory cap. It lies above the shares in which requests and
     /// replies take turns, and leaves room for the largest request beside them.
     fn evict_clients_for_cap(&mut self) {
-        let Some((share, allowance)) = self.env.config().share_bytes().zip(self.raft.allowance(self.env))
-        else {
+        let allowance = self.raft.fit_to_resident(self.env, self.raft.allowance(self.env));
+        let Some((share, allowance)) = self.env.config().share_bytes().zip(allowance) else {
             return;
         };
+        if let count @ 1.. = std::mem::take(&mut self.connections.memory.refused_clients) {
+            self.env.counters_mut().clients_evicted += count;
+            let text =
+                format!("disconnected {count} clients, whose replies had no room under the memory cap");
+            self.env.log(Level::Warn, text);
+        }
         self.connections.free_sent_messages();
         let shared_bytes = self.connections.shared_message_bytes();
         let clients = self.connections.iter().filter(|client| !self.state.sync.serves(client.id));
         let clients = clients.map(|it| (it.memory_bytes() as u64, it.shared.message_bytes() as u64, it.id));
-        let limit = (3 * share + 2 * allowance.work_bytes as u64).max(CAPPED_BYTES_MIN);
-        self.evict_largest(
-            clients.collect(),
-            shared_bytes,
-            limit,
-            "which is what the memory cap leaves for them",
-        );
+        let limit = (2 * share + 2 * allowance.work_bytes as u64).max(CAPPED_BYTES_MIN);
+        let why = "which is what the memory cap leaves for them";
+        self.connections.memory.checked_bytes =
+            self.evict_largest(clients.collect(), shared_bytes, limit, why);
+        self.connections.memory.refusal_bytes = Some(limit + share);
     }
 
     /// Disconnects the largest clients until the rest fit the limit. Each comes with its memory, and the part
-    /// of that which belongs to the `shared_bytes` of all.
+    /// of that which belongs to the `shared_bytes` of all. Returns the memory of the rest.
     fn evict_largest(
         &mut self,
         mut clients: Vec<(u64, u64, ClientId)>,
         shared_bytes: u64,
         limit: u64,
         why: &str,
-    ) {
+    ) -> u64 {
         let mut total =
             shared_bytes + clients.iter().map(|(all, shared, _)| all.saturating_sub(*shared)).sum::<u64>();
         if total > limit {
@@ -116,6 +178,7 @@ impl Frontend<'_> {
             self.handle_client_closed(id);
             self.env.emit(Effect::Abort { client: id });
         }
+        total
     }
 
     /// Closes connections that have been idle, with nothing pending, for longer than `timeout`.

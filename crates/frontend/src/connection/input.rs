@@ -58,7 +58,7 @@ impl Frontend<'_> {
     pub fn handle_client_input(&mut self, id: ClientId, bytes: Bytes) {
         let Some(connection) = self.connections.find(id) else { return };
         self.env.counters_mut().bytes_in += bytes.len() as u64;
-        self.connections.unchecked_bytes += bytes.len() as u64;
+        self.connections.memory.unchecked_bytes += bytes.len() as u64;
         if self.connections.is_closing {
             return;
         }

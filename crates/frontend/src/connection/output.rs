@@ -46,7 +46,8 @@ impl Connections {
                 client.soft_since = None;
             }
             let soft_expired = client.soft_since.is_some_and(|since| now.since(since) > limit.soft_time);
-            let overfull = soft_expired || (limit.hard_bytes > 0 && unsent > limit.hard_bytes);
+            let overfull =
+                client.is_evicted || soft_expired || (limit.hard_bytes > 0 && unsent > limit.hard_bytes);
             if overfull {
                 // The connection is about to close, so free its unread output.
                 (client.output, client.shared) = Default::default();
@@ -56,8 +57,12 @@ impl Connections {
                 sent += length as u64;
                 let before = if client.backlog > 0 { client.oversized_bytes } else { 0 };
                 client.oversized_bytes = if length > output_bytes_max { length.max(before) } else { before };
+                client.shared.forget_sent(client.backlog);
                 for bytes in client.shared.take_pieces(client.output.len()) {
                     out.push(Effect::Send { client: client.id, bytes });
+                }
+                if client.output.len() >= OUTPUT_REUSE_BYTES_MAX {
+                    client.shared.record_buffer(client.output.capacity());
                 }
                 if !client.output.is_empty() {
                     out.push(Effect::Send { client: client.id, bytes: take_output(&mut client.output) });
@@ -77,7 +82,7 @@ impl Connections {
             }
         }
         self.admission.end_flush(now, sent > 0);
-        self.unchecked_bytes += sent;
+        self.memory.unchecked_bytes += sent;
         sent
     }
 }

@@ -18,6 +18,10 @@ pub(super) struct SharedOutput {
     /// Where each shared message ends in the client's output, and its size.
     messages: VecDeque<(u64, usize)>,
     message_bytes: usize,
+    /// Where each of the client's own large buffers ends in its output, and its capacity. The driver frees a
+    /// buffer only once its socket has taken all of it.
+    buffers: VecDeque<(u64, usize)>,
+    buffer_bytes: usize,
 }
 
 impl SharedOutput {
@@ -39,11 +43,25 @@ impl SharedOutput {
         std::mem::take(&mut self.pieces)
     }
 
-    /// Forgets the messages that precede the last `backlog` bytes that have gone to the driver.
+    /// Records that the last output that has gone to the driver is in a large buffer of this capacity.
+    pub(super) fn record_buffer(&mut self, capacity: usize) {
+        self.buffers.push_back((self.flushed_bytes, capacity));
+        self.buffer_bytes += capacity;
+    }
+
+    /// The memory of the output that the driver holds, if `backlog` bytes of it are unsent.
+    pub(super) fn driver_bytes(&self, backlog: usize) -> usize {
+        if backlog == 0 { 0 } else { backlog.max(self.buffer_bytes + self.message_bytes) }
+    }
+
+    /// Forgets the messages and buffers that precede the last `backlog` bytes that have gone to the driver.
     pub(super) fn forget_sent(&mut self, backlog: usize) {
         let sent = self.flushed_bytes.saturating_sub(backlog as u64);
         while let Some((_, bytes)) = self.messages.pop_front_if(|(end, _)| *end <= sent) {
             self.message_bytes -= bytes;
+        }
+        while let Some((_, bytes)) = self.buffers.pop_front_if(|(end, _)| *end <= sent) {
+            self.buffer_bytes -= bytes;
         }
     }
 
@@ -57,7 +75,7 @@ impl Connections {
     /// Makes a message's encoding a buffer that clients can share.
     pub(crate) fn share_message(&mut self, encoded: Vec<u8>) -> Bytes {
         let message = Bytes::from(encoded.into_boxed_slice());
-        self.unchecked_bytes += message.len() as u64;
+        self.memory.unchecked_bytes += message.len() as u64;
         // This frees what was sent, at a constant cost for each message.
         if self.shared_messages.len() == self.shared_messages.capacity() {
             self.free_sent_messages();

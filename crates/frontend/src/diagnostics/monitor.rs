@@ -92,9 +92,10 @@ impl Frontend<'_> {
         line.push_str("\r\n");
         let watchers: Vec<ClientId> =
             self.state.monitors.clients.iter().copied().filter(|id| Some(*id) != except).collect();
+        let line = self.connections.share_message(line.into_bytes());
         for id in watchers {
             if let Some(connection) = self.connections.find_open(id) {
-                self.connections.push(connection, |out| out.extend_from_slice(line.as_bytes()));
+                self.connections.push_shared(connection, &line);
             }
         }
     }

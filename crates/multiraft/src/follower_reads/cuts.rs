@@ -192,9 +192,10 @@ impl Replica {
         let input = point.map(|Point { time, .. }| cx.shared.read_input(cx.env, time));
         let cuts = &mut cx.shared.follower_reads.cuts;
         let Some(Cut { waiter, parts, result }) = cuts.active.get_mut(&part.cut) else { return };
+        let mut result_bytes = 0;
         let is_read = input.is_some_and(|input| match &part.work {
             Work::Operations(operations) => {
-                let outcome = self.machine.read_part(operations, input);
+                let outcome = self.machine.read_part(operations, input).inspect(|it| result_bytes = it.len());
                 outcome.map(|it| result.outcomes.push((self.group, it))).is_some()
             }
             Work::Fork(request) => request
@@ -208,6 +209,7 @@ impl Replica {
         if !is_read || result.outcomes.len() + result.forks.len() == *parts {
             cuts.finish(cx.env, part.cut, is_read);
         }
+        cx.shared.record_result(result_bytes);
         self.make_room_for_accesses(cx.env, cx.shared);
     }
 }

@@ -193,7 +193,8 @@ impl Shared {
     /// Like `read_input`, with a given seed.
     #[inline]
     pub(crate) fn seeded_read_input(&self, env: &Env, time: UnixMillis, seed: u64) -> ReadInput {
-        ReadInput { time, seed, allowance: self.allowance(env), shards: self.turns.groups.max(1) }
+        let allowance = self.fit_to_resident(env, self.allowance(env));
+        ReadInput { time, seed, allowance, shards: self.turns.groups.max(1) }
     }
 
     /// The bytes of data that this node may hold under its process's memory cap. A `maxmemory` that fits

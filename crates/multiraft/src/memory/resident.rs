@@ -1,10 +1,13 @@
 //! Resident memory, the backstop of a memory cap (`docs/decisions/0060-memory.md`).
 //!
 //! The sizes of keys and requests don't show the allocator's partly used pages. So a node also watches what
-//! the system counts. Close to the cap it takes no more data. Memory that stays unexplained for a second
-//! shrinks the allowances, and makes the node compact its records. None of this evicts a key.
+//! the system counts. Close to the cap it takes no more data, and refuses large reads. Memory that stays
+//! unexplained for a second shrinks the allowances, and makes the node compact its records. None of this
+//! evicts a key.
 
 use crate::groups::{MultiRaft, ReplicaState};
+use crate::shared::Shared;
+use base::meter::Allowance;
 use base::{Duration, Slot, Time};
 use env::Env;
 use env::api::Effect;
@@ -18,11 +21,16 @@ const STEP_BYTES: u64 = 8 << 20;
 /// The cost of looking at one slot of one replica, in the same unit.
 const SLOT_BYTES: u64 = 256;
 
+/// A result is in memory this often: in a buffer that has grown by doubling, or as a part and as a reply.
+const RESULT_COPIES: u64 = 2;
+
 /// A node's measurements of its resident memory, and the progress of its compaction.
 #[derive(Debug, Default)]
 pub(crate) struct Resident {
     /// This engine's part of the last measurement.
     pub(super) bytes: u64,
+    /// The results of reads and scripts since that measurement.
+    result_bytes: u64,
     /// The least unexplained memory of the present period and of the one before, and when the present one
     /// began.
     unexplained: [u64; 2],
@@ -50,7 +58,36 @@ impl Resident {
     }
 }
 
+impl Shared {
+    /// Counts the result of a read or a script, which may stay in memory until its client has taken it.
+    #[inline]
+    pub(crate) fn record_result(&mut self, bytes: usize) {
+        self.memory.resident.result_bytes += bytes as u64 * RESULT_COPIES;
+    }
+
+    /// Lowers an allowance to what the resident memory and the latest results leave, once that is measured.
+    #[inline]
+    pub(crate) fn fit_to_resident(&self, env: &Env, allowance: Option<Allowance>) -> Option<Allowance> {
+        let (mut allowance, Resident { bytes, result_bytes, .. }) = (allowance?, &self.memory.resident);
+        if let Some(spare) = env.config().spare_work_bytes(bytes + result_bytes).filter(|_| *bytes > 0) {
+            allowance.work_bytes = allowance.work_bytes.min(spare);
+        }
+        Some(allowance)
+    }
+}
+
 impl MultiRaft {
+    /// Like `Shared::record_result`.
+    #[inline]
+    pub fn record_result(&mut self, bytes: usize) {
+        self.shared.record_result(bytes);
+    }
+
+    /// Like `Shared::fit_to_resident`.
+    pub fn fit_to_resident(&self, env: &Env, allowance: Option<Allowance>) -> Option<Allowance> {
+        self.shared.fit_to_resident(env, allowance)
+    }
+
     /// Handles a measurement of the process's resident memory.
     pub fn handle_resident_memory(&mut self, env: &mut Env, process_bytes: u64) {
         let config = env.config();
@@ -58,7 +95,7 @@ impl MultiRaft {
         let bytes = process_bytes / config.memory_cap_shares;
         let unexplained = bytes.saturating_sub(self.shared.capped_bytes(env) + overhead);
         let resident = &mut self.shared.memory.resident;
-        resident.bytes = bytes;
+        (resident.bytes, resident.result_bytes) = (bytes, 0);
         resident.record_unexplained(env.now(), unexplained);
         if resident.next_slot.is_none() && unexplained > resident.compacted_to + share / 2 {
             base::mark!("compaction_begins");

@@ -122,7 +122,8 @@ pub(super) fn whole_size(machine: &mut StateMachine, op: &Op<'_>) -> ReadSize {
 
 fn size_of_values(machine: &mut StateMachine, op: &Op<'_>, with_cold: bool) -> ReadSize {
     let mut size = ReadSize::default();
-    for command in op.commands() {
+    let woken = if let Op::Wakeup { invocation, .. } = op { Some(invocation) } else { None };
+    for command in op.commands().iter().chain(woken) {
         for key in returned_keys(command) {
             let is_cold = machine.keyspace().is_some_and(|it| it.is_cold(command.database, key));
             if with_cold || !is_cold {

@@ -319,6 +319,9 @@ pub(super) fn execute_read(
     machine.set_clock(cx.env.wall());
     cx.shared.wake_if_indexed(group, machine);
     if let Some(outcome) = run_query(machine, cx, group, &read, op.ok(), time) {
+        if let Outcome::Done(result) = &outcome {
+            cx.shared.record_result(result.len());
+        }
         cx.complete_read(group, read.waiter, outcome);
     }
     cx.shared.collect_events(cx.env, machine);

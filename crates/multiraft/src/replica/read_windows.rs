@@ -70,6 +70,7 @@ impl Replica {
             cx.env.trace(key, self.group, Kind::Holds, 0);
         }
         let result = result?;
+        cx.shared.record_result(result.len());
         cx.shared.served_reads.add(cx.env, read, result.len() as u64);
         part.reply(Progress::Done(result))
     }

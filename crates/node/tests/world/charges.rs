@@ -97,8 +97,8 @@ fn keyspace_for(args: &Args, values: &mut BTreeMap<&str, Vec<Vec<u8>>>) -> Keysp
 }
 
 /// Checks one case, in which `DUMP:key` stands for the payload of a value and `HEADER` for that of a filter.
-/// The error says how the command has exceeded its charges.
-fn check(line: &str, values: &mut BTreeMap<&str, Vec<Vec<u8>>>) -> Result<(), String> {
+/// Returns the charges, or else how the command has exceeded them.
+fn check(line: &str, values: &mut BTreeMap<&str, Vec<Vec<u8>>>) -> Result<Allowance, String> {
     let mut args = parse(line, 0);
     for arg in &mut args {
         if let Some(key) = arg.strip_prefix(b"DUMP:").map(<[u8]>::to_vec) {
@@ -140,7 +140,7 @@ fn check(line: &str, values: &mut BTreeMap<&str, Vec<Vec<u8>>>) -> Result<(), St
         return Err(format!("it took only {peak_bytes} bytes, and was charged {charges:?}"));
     }
     if work_bytes + growth_bytes < BASE_BYTES {
-        return Ok(());
+        return Ok(charges);
     }
     let mut again = keyspace_for(&args, values);
     let before = again.digest();
@@ -171,7 +171,7 @@ fn check(line: &str, values: &mut BTreeMap<&str, Vec<Vec<u8>>>) -> Result<(), St
     assert!(run(&mut unmetered, &args, None).reply == reply, "{line} has another reply without a meter");
     assert!(run(&mut again, &args, Some(charges)).reply == reply, "{line} needs more than its charges");
     assert_eq!([unmetered.digest(), again.digest()], [keyspace.digest(); 2], "{line}");
-    Ok(())
+    Ok(charges)
 }
 
 fn cases() -> impl Iterator<Item = &'static str> {
@@ -181,9 +181,26 @@ fn cases() -> impl Iterator<Item = &'static str> {
 #[test]
 fn every_command_stays_within_its_charges() {
     let mut values = BTreeMap::new();
-    let failures =
-        BTreeMap::from_iter(cases().filter_map(|line| Some((line, check(line, &mut values).err()?))));
+    let outcomes = Vec::from_iter(cases().map(|line| (line, check(line, &mut values))));
+    let failures = Vec::from_iter(outcomes.iter().filter(|(_, outcome)| outcome.is_err()));
     assert!(failures.is_empty(), "{failures:#?}");
+    assert_charges_are_pinned(outcomes.into_iter().filter_map(|(line, outcome)| Some((line, outcome.ok()?))));
+}
+
+/// Charges decide how logs replay. `charges/golden.txt` has the growth and the work of each case that has
+/// any.
+fn assert_charges_are_pinned<'a>(charges: impl Iterator<Item = (&'a str, Allowance)>) {
+    let charged = charges.filter(|(_, charges)| *charges != Allowance::default());
+    let found = String::from_iter(
+        charged.map(|(line, it)| format!("{} {} {line}\n", it.growth_bytes, it.work_bytes)),
+    );
+    let pinned = include_str!("charges/golden.txt");
+    let (found, pinned) = (BTreeSet::from_iter(found.lines()), BTreeSet::from_iter(pinned.lines()));
+    let changes = Vec::from_iter(found.symmetric_difference(&pinned));
+    assert!(
+        changes.is_empty(),
+        "a changed charge needs a new dialect; add the line of a new case: {changes:#?}"
+    );
 }
 
 #[test]

@@ -77,10 +77,10 @@ pub fn fit_to_memory_cap(settings: &mut Settings, engines: usize) {
         bytes(cap)
     );
     crate::clients::fit_read_ahead(cap);
-    crate::long_operations::fit_to_memory_cap(cap);
     let share = cap / engines as u64;
     let node = &mut settings.node;
     (node.memory_cap_bytes, node.memory_cap_shares) = (Some(share), engines as u64);
+    crate::long_operations::fit_to_memory_cap(cap, node);
     // The cluster may have more shards than a new one would get.
     let groups = u64::from(node.shards.max(16) + 1);
     node.log_cache_bytes = node.log_cache_bytes.min(share / CACHES_PER_CAP / groups);

@@ -5,7 +5,7 @@ use super::dropped_replies::GuessedShards;
 use crate::connection::{Client, QueuedReply};
 use crate::frontend::Frontend;
 use base::Time;
-use command::{Scope, Spec, id};
+use command::{Scope, Spec};
 use env::request::ConnectionId;
 use multiraft::{ReadSize, returns_values};
 
@@ -103,8 +103,8 @@ impl Client {
 }
 
 impl Frontend<'_> {
-    /// The values that a command returns, as far as this node knows them. A script, or a write such as
-    /// `LPOP`, counts as one unknown value.
+    /// The values that a command returns, as far as this node knows them. Any other command whose arguments
+    /// don't limit its reply, such as a script, a search or `LPOP`, counts as one unknown value.
     #[inline]
     pub(super) fn estimate_reply(
         &mut self,
@@ -112,9 +112,9 @@ impl Frontend<'_> {
         spec: &'static Spec,
         args: &[&[u8]],
     ) -> ReadSize {
-        if !returns_values(spec) || spec.scope == Scope::Script {
-            let is_metered = spec.is_write() && !command::is_bounded(spec, args);
-            let is_unknown = spec.id != id::EXEC && (is_metered || spec.scope == Scope::Script);
+        if !returns_values(spec) || spec.scope != Scope::Keys {
+            let is_unknown = matches!(spec.scope, Scope::Keys | Scope::Script | Scope::Cluster)
+                && !command::is_bounded(spec, args);
             return ReadSize { unknown_keys: is_unknown.into(), ..ReadSize::default() };
         }
         let client = self.connections.at(connection).filter(|_| spec.accepts_argc(args.len()));

@@ -9,7 +9,7 @@ use super::{Admission, Class, SHARE_TIMEOUT};
 use crate::connection::{Client, Connections, ReplyState};
 use crate::frontend::Frontend;
 use base::{Duration, Time};
-use command::id;
+use command::{Scope, Spec, id};
 use env::REPLY_COPIES;
 use env::request::ConnectionId;
 
@@ -115,10 +115,22 @@ impl Admission {
         self.budgets[Class::Output].limit / 2
     }
 
-    /// The guess for a value that this node lacks, until its connection has had replies. It is small, so a
-    /// new connection's first read never waits.
-    fn first_guess_bytes(&self) -> u64 {
-        self.small_reply_bytes / 2
+    /// The guess for a reply until its connection has had others. It is small, so that a new connection's
+    /// first read never waits, unless the same command has just returned much to another client.
+    fn first_guess_bytes(&self, spec: &Spec) -> u64 {
+        self.last_large_replies.get(spec.name).copied().unwrap_or(self.small_reply_bytes / 2)
+    }
+
+    /// Learns the size of a command's replies, if no key tells it.
+    #[inline]
+    pub(in crate::connection) fn record_reply(&mut self, spec: &'static Spec, bytes: usize) {
+        if spec.scope == Scope::Keys || spec.id == id::EXEC {
+            return;
+        }
+        match bytes as u64 > self.small_reply_bytes {
+            true => self.last_large_replies.insert(spec.name, bytes as u64),
+            false => self.last_large_replies.remove(spec.name),
+        };
     }
 
     /// Whether fast clients have room. Slow clients exceed their part when fast ones turn slow. That excess
@@ -206,8 +218,9 @@ impl Frontend<'_> {
         };
         let Connections { clients, admission, .. } = &mut *self.connections;
         let client = clients[connection.index()].as_deref_mut().filter(|_| size.keys() > 0)?;
-        let bytes = client.share.replies.bytes_of(size, admission.first_guess_bytes());
-        let is_modest = bytes <= admission.budgets[Class::Output].limit / NEW_CLIENTS_PART;
+        let bytes = client.share.replies.bytes_of(size, admission.first_guess_bytes(spec));
+        let is_modest =
+            size.range_keys == 0 && bytes <= admission.budgets[Class::Output].limit / NEW_CLIENTS_PART;
         let is_trusted = client.share.output.pace == Pace::Unknown && is_modest && !size.is_cold;
         let class = if is_trusted { Class::Output } else { client.output_class(size.is_cold) };
         let is_open = admission.is_open_to(class, connection);
@@ -240,7 +253,7 @@ impl Frontend<'_> {
         if in_multi {
             client.share.replies.queued = size;
         } else if is_pending && size.keys() > 0 {
-            client.expect_reply(size, admission.first_guess_bytes(), *now);
+            client.expect_reply(size, admission.first_guess_bytes(spec), *now);
         }
         admission.reserve_output(client, *now);
     }

@@ -130,3 +130,21 @@ fn restarts_do_not_raise_the_limit_of_a_full_cache() {
     let last = world.status(1).memory_limit_bytes.expect("there is a cap");
     assert!(last < first + first / 200, "{first} has become {last}");
 }
+
+#[test]
+fn one_entry_for_many_blocked_readers_does_not_exceed_the_cap() {
+    let mut world = World::with(Config { memory_cap_bytes: Some(144 << 20), ..config() });
+    let readers = [(); 200].map(|()| world.connect(1));
+    for reader in readers {
+        world.client(reader).backlog = Some(0);
+        world.send(reader, &request(&["XREAD", "BLOCK", "0", "STREAMS", "stream", "$"]));
+    }
+    world.run_for(Duration::from_millis(100));
+    world.inject(1, Input::ResidentMemory(60 << 20));
+    let writer = world.connect(1);
+    world.call(writer, &format!("XADD stream * field {}", "v".repeat(1 << 20)));
+    world.run_for(Duration::from_millis(100));
+    let replies = readers.map(|reader| world.take(reader));
+    let refused = replies.iter().filter(|reply| reply.starts_with("-OOM")).count();
+    assert!((120..190).contains(&refused), "{refused}");
+}

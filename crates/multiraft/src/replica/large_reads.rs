@@ -35,11 +35,6 @@ impl ReadSize {
         self.known_keys + self.unknown_keys
     }
 
-    /// Whether the reply may be far larger than `bytes`.
-    pub fn is_guessed(self) -> bool {
-        self.unknown_keys + self.range_keys > 0
-    }
-
     /// Whether it takes turns with other reads.
     pub(super) fn is_large(self, env: &Env) -> bool {
         self.range_keys > 0 || env.is_large_read(self.bytes)

@@ -1,5 +1,6 @@
-//! A gateway guesses the size of a value that it lacks, and of a range. If a reply is far above that guess
-//! and has no room, the gateway drops it, and repeats its read in its turn (`docs/decisions/0060-memory.md`).
+//! A gateway guesses the size of a value that it lacks, and its own replica may be behind. If a reply is far
+//! above what it has expected and has no room, the gateway drops it, and repeats its read in its turn
+//! (`docs/decisions/0060-memory.md`).
 //!
 //! Invariant: a shard's commands keep their order, and so do those of a pipeline transaction. So a reply is
 //! dropped only if all later ones of its shard are pending reads, which are then dropped too. The next guess
@@ -11,7 +12,7 @@ use base::GroupId;
 use command::Scope;
 use env::request::ReplyTicket;
 
-/// The shards of a connection's pending reads whose size is guessed.
+/// The shards of a connection's pending reads.
 #[derive(Debug, Default)]
 pub(super) struct GuessedShards(Vec<GuessedShard>);
 
@@ -63,7 +64,7 @@ impl Admission {
             && self.drop_guessed_reply(client, ticket, bytes as u64).unwrap_or(false)
     }
 
-    /// Returns `None` if the reply's size wasn't guessed.
+    /// Returns `None` if no size was expected of the reply.
     fn drop_guessed_reply(&self, client: &mut Client, ticket: ReplyTicket, bytes: u64) -> Option<bool> {
         let sequence = ticket.sequence();
         let QueuedReply::Pending { group, .. } = *client.queue.get((sequence - client.first) as usize)?
@@ -82,7 +83,7 @@ impl Admission {
         if is_dropped {
             base::mark!("unexpected_reply_dropped");
             shard.first_dropped = Some(first_dropped.unwrap_or(sequence).min(sequence));
-            client.share.replies.raise_guess(bytes);
+            client.share.replies.record_dropped(bytes);
             client.reject(ticket);
         } else {
             shard.last_taken = last_taken.max(Some(sequence));

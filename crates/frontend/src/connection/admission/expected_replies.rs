@@ -23,6 +23,8 @@ pub(super) struct ExpectedReplies {
     arrived_bytes: u64,
     /// The guess for each of those values. Before any reply, callers pass the `first` guess.
     guess_bytes: Option<u64>,
+    /// The size of the reply that was dropped last, until a read is dispatched again.
+    dropped_bytes: u64,
 }
 
 /// A connection's pending replies whose size its arguments don't limit.
@@ -43,12 +45,11 @@ impl ExpectedReplies {
         self.pending.as_ref().map_or(0, |pending| pending.bytes)
     }
 
-    /// The expected size of a further reply. Unknown values probably resemble its known ones. They never
-    /// count for less than the guess, or a read whose reply was dropped would be dropped again.
+    /// The expected size of a further reply. Unknown values probably resemble its known ones.
     pub(super) fn bytes_of(&self, size: ReadSize, first: u64) -> u64 {
         let guess = self.guess_bytes(first);
-        let each = size.bytes.checked_div(size.known_keys).unwrap_or(0).max(guess);
-        size.bytes + size.range_bytes_beyond(guess) + size.unknown_keys * each
+        let each = size.bytes.checked_div(size.known_keys).unwrap_or(guess);
+        (size.bytes + size.range_bytes_beyond(guess) + size.unknown_keys * each).max(self.dropped_bytes)
     }
 
     /// Whether a reply of this size takes the pending ones to twice their expected size, and `margin` beyond.
@@ -56,8 +57,9 @@ impl ExpectedReplies {
         self.arrived_bytes + bytes > 2 * self.pending_bytes() + margin
     }
 
-    /// Makes the next guess at least this size.
-    pub(super) fn raise_guess(&mut self, bytes: u64) {
+    /// Expects at least this size of the next reply, so that it isn't dropped again, and of the next guess.
+    pub(super) fn record_dropped(&mut self, bytes: u64) {
+        self.dropped_bytes = self.dropped_bytes.max(bytes);
         self.arrived_bytes = self.arrived_bytes.max(bytes * self.values);
     }
 
@@ -77,11 +79,11 @@ impl Client {
             (replies.guess_bytes, replies.values, replies.arrived_bytes) =
                 (Some(replies.guess_bytes(first)), 0, 0);
         }
-        replies.values += size.keys();
+        (replies.values, replies.dropped_bytes) = (replies.values + size.keys(), 0);
         let pending = replies.pending.get_or_insert_default();
         (pending.bytes, pending.since, pending.end) = (pending.bytes + bytes, now, end);
         pending.is_cold |= size.is_cold;
-        if let Some(QueuedReply::Pending { group, .. }) = self.queue.back().filter(|_| size.is_guessed()) {
+        if let Some(QueuedReply::Pending { group, .. }) = self.queue.back() {
             pending.guessed.add(*group);
         }
     }

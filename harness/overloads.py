@@ -22,7 +22,7 @@ from .checks import Failure, expect, wait_until
 from .nodes import sum_of_metric
 from .recipes import OK, PIECE, Recipe
 from .resp import Client, encode
-from .survival import CAP_BYTES, MIB, PATIENCE_S, Request, Trial, Words
+from .survival import CAP_BYTES, MIB, PATIENCE_S, Request, Trial, Words, exchange
 
 Case = Callable[[Trial], None]
 T = TypeVar("T")
@@ -113,10 +113,11 @@ def send_without_reading(trial: Trial, count: int, commands: list[Words], node: 
     """Sends the same commands from new clients that read nothing. The node may disconnect any of them."""
     clients = [trial.stack.enter_context(trial.connect(node)) for _ in range(count)]
     for client in clients:
-        client.socket.sendall(b"".join(encode(*words) for words in commands))
+        with suppress(ConnectionError):
+            client.socket.sendall(b"".join(encode(*words) for words in commands))
 
 
-def unread_replies(nodes: int, commands: list[Words], trial: Trial) -> None:
+def unread_replies(nodes: int, commands: list[Words], trial: Trial, count: int = 400) -> None:
     """Hundreds of clients ask the last node for megabytes each, all at once."""
     trial.start(nodes)
     trial.prepare([Request(["SET", "key", b"v" * 3 * MIB], OK)])
@@ -124,7 +125,7 @@ def unread_replies(nodes: int, commands: list[Words], trial: Trial) -> None:
         client.pipeline(["SET", f"{number}:{'k' * 1000}", 1] for number in range(8000))
     write_documents(trial, 100, lambda _: "word " * 40_000)
     create_index(trial, "text", "TEXT")
-    send_without_reading(trial, 400, commands, nodes - 1)
+    send_without_reading(trial, count, commands, nodes - 1)
     time.sleep(6)
 
 
@@ -135,6 +136,33 @@ def fan_out(nodes: int, wait: Words, write: Words, trial: Trial) -> None:
     time.sleep(1)
     trial.ask(*write, b"v" * MIB)
     time.sleep(3)
+
+
+def connection_state(command: Callable[[list[str]], list[Words]], trial: Trial) -> None:
+    """Each client leaves ten thousand names with its connection. The node may refuse or disconnect any of them."""
+    trial.start(1)
+    for client in range(150):
+        send_without_reading(trial, 1, command([f"{client}:{number}:{'n' * 100}" for number in range(10_000)]))
+    time.sleep(3)
+
+
+def long_names(command: Callable[[int, str], list[Words]], trial: Trial) -> None:
+    """Commands that a full node doesn't refuse add 600 MB of names."""
+    trial.start(1)
+    trial.prepare([Request(["XGROUP", "CREATE", "stream", "group", 0, "MKSTREAM"], OK)])
+    with trial.connect() as client:
+        client.pipeline(["SET", number, 1] for number in range(1200))
+        for number in range(1200):
+            exchange(client, command(number, f"{number}:{'n' * 500_000}"))
+
+
+def delete_available_set(trial: Trial) -> None:
+    trial.start(1)
+    trial.ask("DATABASE", "CREATE", "carts", "MODE", "available")
+    with trial.connect() as client:
+        client("SELECT", "carts")
+        exchange(client, [["SADD", "set", *range(first, first + 5000)] for first in range(0, 2 * MB, 5000)])
+        expect("the deleted keys", client("DEL", "set"), 1)
 
 
 def subscribe(trial: Trial, count: int) -> list[Client]:
@@ -391,6 +419,14 @@ CASES: dict[str, Case] = {
     "many-stream-readers": partial(fan_out, 1, XREAD, ["XADD", "stream", "*", "field"]),
     "remote-stream-readers": partial(fan_out, 4, XREAD, ["XADD", "stream", "*", "field"]),
     "many-monitors": partial(fan_out, 1, ["MONITOR"], ["SET", "key"]),
+    "many-watches": partial(connection_state, lambda keys: [["WATCH", *keys]]),
+    "many-channels": partial(connection_state, lambda channels: [["SUBSCRIBE", *channels]]),
+    "many-blocked-keys": partial(connection_state, lambda keys: [["BLPOP", *keys, 0]]),
+    "many-tracked-keys": partial(connection_state, lambda keys: [["CLIENT", "TRACKING", "ON"], ["MGET", *keys]]),
+    "repeated-command-docs": partial(unread_replies, 1, [["COMMAND", "DOCS", *["set"] * 200_000]], count=1),
+    "long-key-names": partial(long_names, lambda number, name: [["RENAME", number, name]]),
+    "long-consumer-names": partial(long_names, lambda _, name: [["XREADGROUP", "GROUP", "group", name, "STREAMS", "stream", ">"]]),
+    "delete-available-set": delete_available_set,
     "many-subscribers": many_subscribers,
     "stalled-subscribers": stalled_subscribers,
     "few-large-cursors": partial(search_cursors, 4, 80 * MB),

@@ -25,6 +25,11 @@ use alloc::vec::Vec;
 use base::database::annotations::{Annotated, Annotations};
 use base::{Context, DatabaseId, Dot, Dots, Origin, UnixMillis};
 
+/// A key with more parts is removed in `REMOVAL_STEPS` ranges of their hashes, because the edits for all
+/// parts at once would take more memory than the key.
+const UNDIVIDED_PARTS_MAX: usize = 4096;
+const REMOVAL_STEPS: u64 = 16;
+
 /// This node's replica of all available databases, without the materialized view.
 ///
 /// It changes in three ways: by local writes through a `View`, which `Store::take_delta` returns for the
@@ -403,12 +408,23 @@ impl Store {
         wanted: impl Fn(Part<'_>) -> bool,
     ) {
         let Some(entry) = self.entry(database, key) else { return };
-        let mut edits = Vec::new();
-        for (_, part, elements) in entry.parts(0, u64::MAX) {
-            if wanted(part) && cell::has_data(elements) {
-                edits.push((PartName::of(part), self.removal(elements)));
-            }
+        // A bitmap's deletion is marked once, before any of its parts is removed.
+        let is_divided = entry.parts(0, u64::MAX).nth(UNDIVIDED_PARTS_MAX).is_some()
+            && !entry.parts(0, u64::MAX).any(|(_, part, _)| matches!(part, Part::Bits(_)));
+        let width = if is_divided { u64::MAX / REMOVAL_STEPS } else { u64::MAX };
+        let mut next_hash = Some(0);
+        while let Some((first, entry)) = next_hash.and_then(|hash| Some((hash, self.entry(database, key)?))) {
+            let last = width.saturating_add(first);
+            let removed =
+                entry.parts(first, last).filter(|(_, part, all)| wanted(*part) && cell::has_data(all));
+            let edits =
+                removed.map(|(_, part, elements)| (PartName::of(part), self.removal(elements))).collect();
+            self.apply_removals(database, key, edits);
+            next_hash = last.checked_add(1);
         }
+    }
+
+    fn apply_removals(&mut self, database: DatabaseId, key: &[u8], edits: Vec<(PartName, Edit<'_>)>) {
         let plain = edits.iter().filter(|(_, edit)| edit.new.is_empty());
         let removed: Vec<Dot> = plain.flat_map(|(_, edit)| edit.removed.iter().copied()).collect();
         if !removed.is_empty() {

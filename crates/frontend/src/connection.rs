@@ -40,6 +40,7 @@ pub(crate) mod pause;
 mod prefetch;
 pub(crate) mod reply;
 mod reroute;
+mod retained;
 mod shared_output;
 
 pub(crate) use client::{Batch, Client, ClientOption, GrantMin, ReplyMode, ReplyState};

@@ -173,6 +173,7 @@ impl Frontend<'_> {
             return false;
         }
         if self.reject_by_state(connection, spec)
+            || self.refuse_if_retaining(connection, spec, args)
             || (has_failed && self.reject_behind_failure(connection, spec))
         {
             self.record_rejected(connection, spec);

@@ -42,6 +42,10 @@ pub(crate) struct Tracker {
     flushed: bool,
 }
 
+/// The memory of a tracked key besides its name, and of each client that has read it.
+const KEY_BYTES: usize = 200;
+const ITEM_BYTES: usize = 16;
+
 /// The tracking clients, and the keys that they have read.
 #[derive(Debug, Default)]
 pub(crate) struct TrackingTable {
@@ -50,6 +54,8 @@ pub(crate) struct TrackingTable {
     keys: BTreeMap<Bytes, BTreeSet<ClientId>>,
     /// The number of (key, client) pairs in `keys`.
     items: usize,
+    /// The total length of those keys.
+    key_bytes: usize,
     /// By prefix, the clients in broadcast mode.
     prefixes: BTreeMap<Bytes, BTreeSet<ClientId>>,
     /// The last evicted key. The next eviction continues after it.
@@ -134,14 +140,17 @@ impl TrackingTable {
         }
         let added = match self.keys.get_mut(key) {
             Some(clients) => clients.insert(client),
-            None => self.keys.entry(Bytes::copy_from_slice(key)).or_default().insert(client),
+            None => {
+                self.key_bytes += key.len();
+                self.keys.entry(Bytes::copy_from_slice(key)).or_default().insert(client)
+            }
         };
         self.items += usize::from(added);
     }
 
     /// Removes a key's entry, and returns those of its clients that still track in the default mode.
     pub(crate) fn take(&mut self, key: &[u8]) -> BTreeSet<ClientId> {
-        let mut clients = self.keys.remove(key).unwrap_or_default();
+        let mut clients = self.keys.remove(key).inspect(|_| self.key_bytes -= key.len()).unwrap_or_default();
         self.items -= clients.len();
         clients.retain(|client| self.of(*client).is_some_and(|tracker| !tracker.broadcast));
         clients
@@ -150,7 +159,7 @@ impl TrackingTable {
     /// Removes all tracked keys.
     pub(crate) fn clear(&mut self) {
         self.keys = BTreeMap::new();
-        self.items = 0;
+        (self.items, self.key_bytes) = (0, 0);
     }
 
     /// Records that a client is told to flush its cache. Returns false if that is unnecessary, because it has
@@ -162,10 +171,11 @@ impl TrackingTable {
         had
     }
 
-    /// The next key to evict if there are more than `keys_max`, where 0 is no limit. Eviction rotates through
-    /// the keys in name order.
-    fn next_victim(&mut self, keys_max: usize) -> Option<Bytes> {
-        if keys_max == 0 || self.keys.len() <= keys_max {
+    /// The next key to evict if there are more than `keys_max`, where 0 is no limit, or if the keys take more
+    /// than `bytes_max`. Eviction rotates through the keys in name order.
+    fn next_victim(&mut self, keys_max: usize, bytes_max: Option<u64>) -> Option<Bytes> {
+        let bytes = self.key_bytes + self.keys.len() * KEY_BYTES + self.items * ITEM_BYTES;
+        if (keys_max == 0 || self.keys.len() <= keys_max) && bytes_max.is_none_or(|max| bytes as u64 <= max) {
             return None;
         }
         let after = (Bound::Excluded(self.eviction_cursor.clone()), Bound::Unbounded);
@@ -215,14 +225,14 @@ mod tests {
         for key in ["a", "b", "c"] {
             tracking.mark(ONE, key.as_bytes());
         }
-        assert_eq!(tracking.next_victim(3), None);
-        assert_eq!(tracking.next_victim(0), None);
-        let first = tracking.next_victim(1).expect("there are three");
+        assert_eq!(tracking.next_victim(3, None), None);
+        assert_eq!(tracking.next_victim(0, None), None);
+        let first = tracking.next_victim(1, None).expect("there are three");
         tracking.take(&first);
-        let second = tracking.next_victim(1).expect("there are two");
+        let second = tracking.next_victim(1, None).expect("there are two");
         assert_ne!(first, second);
         tracking.take(&second);
-        assert_eq!(tracking.next_victim(1), None);
+        assert_eq!(tracking.next_victim(1, None), None);
     }
 
     #[test]

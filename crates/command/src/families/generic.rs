@@ -152,7 +152,7 @@ fn rename(c: &mut Context<'_>) -> Result<(), Error> {
         return Err(Error::NoSuchKey);
     }
     if from != to {
-        rename_and_notify(c, from, to);
+        rename_and_notify(c, from, to)?;
     }
     c.reply.ok();
     Ok(())
@@ -165,18 +165,21 @@ fn renamenx(c: &mut Context<'_>) -> Result<(), Error> {
     }
     let free = c.db.kind(to).is_none();
     if free {
-        rename_and_notify(c, from, to);
+        rename_and_notify(c, from, to)?;
     }
     c.reply.integer(i64::from(free));
     Ok(())
 }
 
-fn rename_and_notify(c: &mut Context<'_>, from: &[u8], to: &[u8]) {
+fn rename_and_notify(c: &mut Context<'_>, from: &[u8], to: &[u8]) -> Result<(), Error> {
+    // A full node doesn't refuse RENAME, so only this charge limits what longer names add.
+    c.meter.charge_growth(to.len().saturating_sub(from.len()))?;
     let before = c.overwritten_kind(to);
     c.db.rename(from, to);
     c.db.notify(EventClass::Generic, "rename_from", from);
     c.db.notify(EventClass::Generic, "rename_to", to);
     c.notify_overwrite(to, before);
+    Ok(())
 }
 
 /// The options of COPY.

@@ -305,12 +305,16 @@ fn run(c: &mut Context<'_>, may_store: bool) -> Result<(), Error> {
     match options.store {
         None => {
             let start = c.reply.position();
+            // Without STORE, this write changes nothing, so its reply is charged as that of a read.
+            let outer = c.reply.meter();
+            c.reply.set_meter(c.meter);
             c.reply.array(elements.len() * get.len());
-            for value in found {
+            let written = found.into_iter().try_for_each(|value| {
                 write_string(&mut c.reply, value);
-                check_length(c.reply.position() - start, c.meter)?;
-            }
-            Ok(())
+                check_length(c.reply.position() - start, c.meter)
+            });
+            c.reply.set_meter(outer);
+            written
         }
         Some(target) => {
             let mut bytes = 0;

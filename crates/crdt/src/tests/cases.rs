@@ -40,6 +40,19 @@ fn context_keeps_gaps() {
 }
 
 #[test]
+fn a_large_set_is_removed_whole_and_keeps_a_concurrent_member() {
+    let [mut a, mut b] = replicas(Bugs::default());
+    let members = String::from_iter((0..5_000).map(|number| format!(" {number}")));
+    let added = a.run_batch(&[&format!("SADD s{members}")]);
+    b.merge_all(&[&added]);
+    let (removed, concurrent) = (a.run_batch(&["DEL s"]), b.run_batch(&["SADD s new"]));
+    a.merge_all(&[&concurrent]);
+    b.merge_all(&[&removed]);
+    assert_eq!([a.call("SCARD s"), b.call("SCARD s")], [":1", ":1"]);
+    assert_converged(&mut [a, b]);
+}
+
+#[test]
 fn range_context_applies_only_to_its_range() {
     fn case(bugs: Bugs) {
         let [mut a, mut b, mut c] = replicas(bugs);

@@ -7,7 +7,6 @@ use catalog::state::databases::{is_available, is_consistent};
 use command::families::server::{check_waitaof, write_waitaof_reply};
 use command::{Error, Spec};
 use env::request::ConnectionId;
-use resp::Writer;
 use resp::number::parse_integer;
 use status::format::redis_version;
 use std::borrow::Cow;
@@ -70,11 +69,13 @@ impl Frontend<'_> {
         spec: &'static Spec,
         args: &[&[u8]],
     ) -> CommandResult {
-        let Some(client) = self.connections.get(connection) else { return Ok(()) };
-        let mut bytes = Vec::new();
-        command::introspect::command(spec, args, &mut Writer::new(&mut bytes, client.protocol()))
-            .map_err(|error| error.text().into_owned())?;
-        self.reply(connection, |reply| reply.raw(&bytes));
+        self.reply(connection, |reply| {
+            let start = reply.position();
+            if let Err(error) = command::introspect::command(spec, args, reply) {
+                reply.truncate(start);
+                reply.error(error.text());
+            }
+        });
         Ok(())
     }
 

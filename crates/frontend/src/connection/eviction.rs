@@ -142,6 +142,12 @@ impl Frontend<'_> {
             self.env.log(Level::Warn, text);
         }
         self.connections.free_sent_messages();
+        if self.connections.memory.checked_bytes > share {
+            // Thousands of idle clients each keep a buffer for their next reply.
+            let idle =
+                self.connections.clients.iter_mut().flatten().filter(|client| client.output.is_empty());
+            idle.for_each(|client| client.output = Vec::new());
+        }
         let shared_bytes = self.connections.shared_message_bytes();
         let clients = self.connections.iter().filter(|client| !self.state.sync.serves(client.id));
         let clients = clients.map(|it| (it.memory_bytes() as u64, it.shared.message_bytes() as u64, it.id));

@@ -1,6 +1,7 @@
 //! Immediate replies to the command that is being dispatched.
 
 use crate::frontend::Frontend;
+use base::meter::{Account, Meter};
 use env::request::ConnectionId;
 use resp::Writer;
 use std::borrow::Cow;
@@ -9,11 +10,22 @@ use std::borrow::Cow;
 pub(crate) type CommandResult = Result<(), Cow<'static, str>>;
 
 impl Frontend<'_> {
-    /// Replies at once, in the client's protocol version.
+    /// Replies at once, in the client's protocol version. A reply that exceeds the allowance of a memory cap
+    /// becomes an error, so a command with effects must have a short one.
     pub(crate) fn reply(&mut self, connection: ConnectionId, write: impl FnOnce(&mut Writer<'_>)) {
         let Some(client) = self.connections.get(connection) else { return };
         let protocol = client.protocol;
-        self.connections.reply_now(connection, |out| write(&mut Writer::new(out, protocol)));
+        let account = self.raft.allowance(self.env).map(Account::new);
+        self.connections.reply_now(connection, |out| {
+            let (start, meter) = (out.len(), Meter::of(&account));
+            let mut writer = Writer::new(out, protocol);
+            writer.set_meter(meter);
+            write(&mut writer);
+            if let Err(overdraft) = meter.check() {
+                out.truncate(start);
+                Writer::new(out, protocol).error(command::Error::Overdraft(overdraft));
+            }
+        });
     }
 
     /// Replies with a simple string.

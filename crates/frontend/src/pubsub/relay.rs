@@ -26,7 +26,8 @@ const RELAY_AFTER: Duration = Duration::from_millis(500);
 /// After this time without a reply, the next node is asked.
 const FETCH_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The memory for the messages of all streams, in equal shares.
+/// The memory for the messages of all streams, in equal parts. Under a memory cap, it is at most half a
+/// share.
 const KEPT_BYTES_MAX: usize = 64 << 20;
 
 /// This node's own stream, and what it has of the others'.
@@ -105,7 +106,12 @@ impl PubSub<'_> {
     }
 
     fn kept_bytes_max(&self) -> usize {
-        if self.env.peers().is_empty() { 0 } else { KEPT_BYTES_MAX / (self.env.peers().len() + 1) }
+        let bytes = self
+            .env
+            .config()
+            .share_bytes()
+            .map_or(KEPT_BYTES_MAX, |share| KEPT_BYTES_MAX.min(share as usize / 2));
+        if self.env.peers().is_empty() { 0 } else { bytes / (self.env.peers().len() + 1) }
     }
 
     /// Whether the others would take this node's exit for a gap.

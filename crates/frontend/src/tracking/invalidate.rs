@@ -160,9 +160,11 @@ impl Frontend<'_> {
         }
     }
 
-    /// Evicts tracked keys beyond `tracking-table-max-keys`, and invalidates them at their clients.
+    /// Evicts tracked keys beyond `tracking-table-max-keys` or one share of a memory cap, and invalidates
+    /// them at their clients.
     pub(crate) fn trim_tracking_table(&mut self) {
-        while let Some(key) = self.state.tracking.next_victim(self.env.config().tracking_keys_max) {
+        let (keys_max, bytes_max) = (self.env.config().tracking_keys_max, self.env.config().share_bytes());
+        while let Some(key) = self.state.tracking.next_victim(keys_max, bytes_max) {
             // The invalidation follows all tracked replies in flight, so the key needn't be tracked again.
             for id in self.state.tracking.take(&key) {
                 self.invalidate(id, Some(&[&key]));

@@ -29,7 +29,7 @@ const RESULT_COPIES: u64 = 2;
 pub(crate) struct Resident {
     /// This engine's part of the last measurement.
     pub(super) bytes: u64,
-    /// The results of reads and scripts since that measurement.
+    /// The results of reads and scripts, and the connections' new state, since that measurement.
     result_bytes: u64,
     /// The least unexplained memory of the present period and of the one before, and when the present one
     /// began.
@@ -81,6 +81,17 @@ impl MultiRaft {
     #[inline]
     pub fn record_result(&mut self, bytes: usize) {
         self.shared.record_result(bytes);
+    }
+
+    /// Counts state that a connection is about to keep, unless the resident memory leaves no room for it.
+    /// Returns whether it fits. New data is refused earlier, so a node that is merely full has that room.
+    pub fn retain_beside_resident(&mut self, env: &Env, bytes: usize) -> bool {
+        let (config, resident) = (env.config(), &mut self.shared.memory.resident);
+        let Some((limit, share)) = config.resident_bytes_max().zip(config.share_bytes()) else { return true };
+        let fits =
+            resident.bytes == 0 || resident.bytes + resident.result_bytes + bytes as u64 <= limit + share / 4;
+        resident.result_bytes += if fits { bytes as u64 } else { 0 };
+        fits
     }
 
     /// Like `Shared::fit_to_resident`.

@@ -142,6 +142,7 @@ pub(super) fn xclaim(c: &mut Context<'_>) -> Result<(), Error> {
     if c.meter.is_on() && !options.just_ids {
         all.iter().try_for_each(|id| ids::charge_entry(stream, *id, c.meter))?;
     }
+    groups::charge_consumer(stream, group, consumer, c.meter)?;
     if let Some(mut info) = stream.group(group)
         && options.last_delivered > info.last_delivered
     {
@@ -269,6 +270,7 @@ pub(super) fn xautoclaim(c: &mut Context<'_>) -> Result<(), Error> {
     if c.meter.is_on() && !just_ids {
         found.stale.iter().try_for_each(|(id, _)| ids::charge_entry(stream, *id, c.meter))?;
     }
+    groups::charge_consumer(stream, group, consumer, c.meter)?;
     c.meter.check()?;
     groups::touch_consumer(c, key, group, consumer)?;
     for id in &found.deleted {

@@ -3,10 +3,12 @@
 use super::{ids, wrong_options};
 use crate::Dialect;
 use crate::args::{integer, is};
+use crate::charges::PENDING_ENTRY_BYTES;
 use crate::error::Error;
 use crate::execute::Context;
 use base::database::streams::{ConsumerInfo, GroupInfo};
 use base::database::{Database, EventClass, Stream, StreamId};
+use base::meter::{Meter, Overdraft};
 
 /// The options of XGROUP CREATE and SETID.
 struct Options {
@@ -146,6 +148,17 @@ pub(super) fn delete_consumer(c: &mut Context<'_>) -> Result<(), Error> {
     }
     c.reply.count(pending.unwrap_or(0) as u64);
     Ok(())
+}
+
+/// Charges a consumer if it is new. A full node doesn't refuse the commands that create one implicitly.
+pub(super) fn charge_consumer(
+    stream: &dyn Stream,
+    group: &[u8],
+    consumer: &[u8],
+    meter: Meter<'_>,
+) -> Result<(), Overdraft> {
+    let is_new = meter.is_on() && stream.consumer(group, consumer).is_none();
+    if is_new { meter.charge_growth(consumer.len() + PENDING_ENTRY_BYTES) } else { Ok(()) }
 }
 
 /// Updates the consumer's seen time, creating the consumer if it is new. Its group must exist.

@@ -455,6 +455,7 @@ fn charge_reads(
     let (mut seen, meter) = (BTreeSet::new(), c.meter);
     for (key, read) in reads {
         let Some(stream) = c.db.stream(key)? else { continue };
+        groups::charge_consumer(stream, group, consumer, meter)?;
         let (mut left, mut first_new) =
             (options.count, stream.group(group).and_then(|it| it.last_delivered.next()));
         match (read, options.claim) {

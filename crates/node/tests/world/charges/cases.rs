@@ -60,7 +60,7 @@ BLMPOP 0 1 list RIGHT COUNT 90000
 SADD set (x@); SREM set (@); SISMEMBER set 1; SMISMEMBER set (@); SMEMBERS set; SCARD set; SPOP ints 15000; SPOP set 90000; SRANDMEMBER ints -90000
 SRANDMEMBER ints 15000; SMOVE set new 1; SINTER set ints; SINTERCARD 2 set ints; SINTERSTORE new set ints; SUNION set ints set ints
 SUNIONSTORE new set ints; SDIFF set none; SDIFFSTORE set set none; SSCAN set 0 COUNT 10000
-SORT ints; SORT list ALPHA LIMIT 0 1; SORT ints BY x* ALPHA; SORT list BY nosort STORE new; SORT zset ALPHA GET # GET # STORE new; SORT_RO set ALPHA
+SORT ints; SORT list BY nosort GET # GET # GET # GET # GET # GET # GET # GET # GET # GET # GET # GET #; SORT list ALPHA LIMIT 0 1; SORT ints BY x* ALPHA; SORT list BY nosort STORE new; SORT zset ALPHA GET # GET # STORE new; SORT_RO set ALPHA
 ZADD zset (@ x@); ZINCRBY zset 1 1; ZREM zset (@); ZCARD zset; ZSCORE zset 1; ZMSCORE zset (@); ZRANK zset 1; ZREVRANK zset 1
 ZRANDMEMBER geo -90000 WITHSCORES; ZSCAN zset 0 COUNT 10000; ZCOUNT zset 0 inf; ZLEXCOUNT zset - +; ZRANGE zset 0 -1 WITHSCORES; ZRANGE zset 5 9
 ZRANGESTORE new zset 0 -1; ZRANGESTORE new geo 0 -1; ZREVRANGE zset 0 -1; ZRANGEBYSCORE zset -inf inf; ZREVRANGEBYSCORE zset inf -inf; ZRANGEBYLEX zset - +

@@ -1,0 +1,49 @@
+//! Refuses the commands that leave state besides data, such as watches, subscriptions and definitions of
+//! indexes, while a node is close to its memory cap. That state belongs to no share, so resident memory is
+//! its only limit (`docs/decisions/0060-memory.md`).
+
+use crate::frontend::Frontend;
+use command::{Flags, Spec, id};
+use env::request::ConnectionId;
+
+/// A retained argument takes about twice its length, and this much in the tables that find it.
+const ARGUMENT_BYTES: usize = 256;
+
+/// A connection has only one name and one blocked command, and an operator must be able to change a user. Up
+/// to this size, those commands are never refused.
+const REPLACED_BYTES_MAX: usize = 4 << 10;
+
+const NO_ROOM: &str = "OOM not executed: the node is close to its memory cap, and has no room for what this command \
+                       would keep. End watches and subscriptions, delete keys, or raise the cap";
+
+impl Frontend<'_> {
+    /// Refuses a command if there is no room for the state that it leaves. Returns whether it did.
+    #[inline]
+    pub(crate) fn refuse_if_retaining(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> bool {
+        if self.env.config().memory_cap_bytes.is_none() {
+            return false;
+        }
+        let is_added = matches!(
+            spec.id,
+            id::WATCH | id::SUBSCRIBE | id::PSUBSCRIBE | id::SSUBSCRIBE | id::CLIENT_TRACKING | id::FT_CREATE
+        );
+        let is_replaced = spec.flags.has(Flags::BLOCKING)
+            || matches!(spec.name, "client|setname" | "client|setinfo" | "hello" | "acl|setuser");
+        if !(is_added || is_replaced) {
+            return false;
+        }
+        let bytes: usize = args.iter().map(|arg| 2 * arg.len() + ARGUMENT_BYTES).sum();
+        if is_replaced && bytes <= REPLACED_BYTES_MAX || self.raft.retain_beside_resident(self.env, bytes) {
+            return false;
+        }
+        base::mark!("retaining_command_refused");
+        self.connections.get(connection).into_iter().for_each(|client| client.transaction.abort());
+        self.reply_error(connection, NO_ROOM);
+        true
+    }
+}

@@ -87,7 +87,7 @@ fn write_kept_after_an_overdraft_is_detected() {
 #[test]
 #[ignore = "second tier"]
 fn replies_without_a_reservation_are_detected() {
-    RESERVATION_SKIPPED.assert_detected();
+    RESERVATION_SKIPPED.assert_detected_as(|violation| violation.checker == "memory");
 }
 
 #[test]

@@ -162,7 +162,7 @@ impl Admission {
         self.release_input(client);
     }
 
-    /// The same except for its input and its output, which still take memory.
+    /// Gives back a client's share, except for its input and its output, which still take memory.
     fn release_cost(&mut self, client: &mut Client) {
         let share = &mut client.share;
         (share.commands, share.unknown_writes) = (0, 0);

@@ -146,7 +146,8 @@ impl Frontend<'_> {
             return self.reply_ok(connection);
         };
         let page = cursors.read(id as u64, Cursor { options, read_at: self.env.now(), ..cursor }, protocol);
-        self.reply(connection, |reply| reply.raw(&page));
+        // The cursor has advanced, so a memory cap must not refuse this page.
+        self.connections.reply_now(connection, |out| out.extend_from_slice(&page));
         Ok(())
     }
 }

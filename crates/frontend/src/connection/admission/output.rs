@@ -86,7 +86,7 @@ impl Client {
         (if self.reroute.has_backlog() { self.output_bytes() } else { self.unsent_bytes() }) as u64
     }
 
-    /// The same with the replies that are expected.
+    /// The size of the sendable replies and of those that are expected.
     #[inline]
     fn earlier_reply_bytes(&self) -> u64 {
         self.sendable_bytes() + self.share.replies.pending_bytes()

@@ -156,6 +156,20 @@ def long_names(command: Callable[[int, str], list[Words]], trial: Trial) -> None
             exchange(client, command(number, f"{number}:{'n' * 500_000}"))
 
 
+def diagnostic_logs(trial: Trial) -> None:
+    """The slow log, the logs of large commands and ACL LOG are told to keep 500 MB each."""
+    trial.start(1)
+    for log in ("slowlog", "commandlog-large-request", "commandlog-large-reply", "acllog"):
+        trial.ask("CONFIG", "SET", f"{log}-max-len", 1_000_000)
+    for threshold in ("slowlog-log-slower-than", "commandlog-request-larger-than", "commandlog-reply-larger-than"):
+        trial.ask("CONFIG", "SET", threshold, 0)
+    with trial.connect() as client:
+        client("CLIENT", "SETNAME", "n" * 500_000)
+        for number in range(1000):
+            exchange(client, [["GET", "small"], ["AUTH", f"user-{number}", "wrong"]])
+    expect("the newest slow commands", len(trial.ask("SLOWLOG", "GET", 2)), 2)
+
+
 def delete_available_set(trial: Trial) -> None:
     trial.start(1)
     trial.ask("DATABASE", "CREATE", "carts", "MODE", "available")
@@ -280,6 +294,24 @@ def growing_values(trial: Trial) -> None:
             trial.delete(*(key for number, key in enumerate(keys) if number % 8 != 1))
 
 
+def fragmented_cache(trial: Trial) -> None:
+    """Hashes can't be compacted, and a tenth of them stays in use. The cache must evict keys, not refuse writes."""
+    trial.start(1, "--maxmemory=1gb")
+    trial.ask("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
+    in_use = list[str]()
+    with trial.connect() as client:
+        for value_bytes in (7000, 17_000, 33_000, 66_000, 100_000):
+            keys, value = [f"{value_bytes}:{number}" for number in range(200 * MB // value_bytes)], b"v" * value_bytes
+            for first in range(0, len(keys), 40):
+                exchange(client, [["HSET", key, "field", value] for key in keys[first : first + 40]])
+                in_use += keys[first : first + 40 : 10]
+                client("TOUCH", *in_use)
+        # The node acts on resident memory that has lasted for two seconds.
+        time.sleep(3)
+        for number in range(4000):
+            client("SET", f"later:{number}", b"v" * 5000)
+
+
 def smaller_cap(trial: Trial) -> None:
     """The data is only 2 MB, but the writes that have replaced it fill a log segment that exceeds the new cap."""
     trial.start(1, "--segment-bytes=256mb", "--log-bytes-max=256mb")
@@ -349,6 +381,17 @@ def import_beside_node(recipe: Recipe, size: int, trial: Trial) -> None:
     trial.run_subcommand("export", dump, prefix=prefix)
     trial.ask("FLUSHALL")
     trial.run_subcommand("import", dump, prefix=prefix)
+
+
+def failed_import(trial: Trial) -> None:
+    """A large key doesn't fit beside the key that it would replace. The import must leave no staging key behind."""
+    trial.start(1)
+    trial.prepare(recipes.hgetall("key", 100 * MB)[:-1])
+    dump, keys = str(trial.directory / "dump.rdb"), trial.ask("DBSIZE")
+    trial.run_subcommand("export", dump)
+    with suppress(Failure):
+        trial.run_subcommand("import", "--replace", dump)
+    expect("the number of keys", trial.ask("DBSIZE"), keys)
 
 
 def blocked_client_leaves(trial: Trial) -> None:
@@ -434,10 +477,13 @@ CASES: dict[str, Case] = {
     "script-writes-80mb": partial(single, 3, recipes.script_writes, 80 * MB),
     "script-writes-180mb": partial(single, 1, recipes.script_writes, 180 * MB),
     "script-setbit": partial(then_snapshot, partial(single, 1, recipes.script_setbit, 512 * MIB)),
+    "diagnostic-logs": diagnostic_logs,
+    "fragmented-cache": fragmented_cache,
     "growing-values": growing_values,
     "restore-beside-node": restore_beside_node,
     "outgrown-while-down": outgrown_while_down,
     "import-beside-node": partial(import_beside_node, recipes.hgetall, 60 * MB),
+    "failed-import": failed_import,
     "disk-after-flushall": disk_after_flushall,
     "blocked-client-leaves": blocked_client_leaves,
     "random-mix": random_mix,

@@ -115,7 +115,12 @@ pub struct Connections {
 impl Connections {
     /// An empty table.
     pub fn new(config: &env::api::Config) -> Self {
-        Self { admission: Admission::new(config), memory: eviction::ClientMemory::new(), ..Self::default() }
+        Self {
+            admission: Admission::new(config),
+            memory: eviction::ClientMemory::new(),
+            traffic: Traffic::new(config),
+            ..Self::default()
+        }
     }
 
     /// Takes the time from the environment, for the latency of commands.
@@ -283,15 +288,16 @@ impl Connections {
 
     /// Replies to a pending command. Does nothing if its client has disconnected.
     pub fn reply(&mut self, ticket: ReplyTicket, reply: &[u8]) {
-        if self.is_awaited(ticket, reply.len()) {
+        if self.accept_or_drop(ticket, reply.len()) {
             let reply = self.refuse_reply(ticket, reply.len()).unwrap_or(reply);
             self.deliver(ticket, reply);
         }
     }
 
-    /// Whether a ticket's client still waits for its reply. If that is dropped, its command will be repeated.
+    /// Returns whether a reply of this size goes to its client. If the client waits for the reply but has no
+    /// room for it, the reply is dropped, and its command will be repeated.
     #[inline]
-    fn is_awaited(&mut self, ticket: ReplyTicket, bytes: usize) -> bool {
+    fn accept_or_drop(&mut self, ticket: ReplyTicket, bytes: usize) -> bool {
         let Some(client) = self.clients[ticket.connection().index()].as_deref_mut() else { return false };
         if client.id != ticket.client()
             || ticket.sequence() < client.first

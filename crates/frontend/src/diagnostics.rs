@@ -10,6 +10,7 @@ pub(crate) mod inspector;
 pub(crate) mod key_counts;
 pub(crate) mod monitor;
 pub(crate) mod rates;
+pub(crate) mod recent;
 pub(crate) mod sleep;
 pub(crate) mod slowlog;
 mod trace;

@@ -94,7 +94,7 @@ pub struct Frontend<'a> {
 
 impl FrontendState {
     /// The state of a node that starts at these times.
-    pub fn new(now: Time, wall: UnixMillis) -> Self {
+    pub fn new(config: &env::api::Config, now: Time, wall: UnixMillis) -> Self {
         Self {
             startup: Startup::new(now),
             idle_check: IdleCheck::new(now),
@@ -103,7 +103,7 @@ impl FrontendState {
             swaps: Default::default(),
             swap_hold: Default::default(),
             users: Users::unknown(),
-            acl_log: AccessLog::default(),
+            acl_log: AccessLog::new(config),
             catalog_syncs: CatalogSyncs::default(),
             catalog_changes: CatalogChanges::default(),
             placement_changes: Default::default(),
@@ -122,7 +122,7 @@ impl FrontendState {
             migrations: Migrations::default(),
             sync: SyncState::default(),
             monitors: Monitors::default(),
-            slow_log: SlowLog::default(),
+            slow_log: SlowLog::new(config),
             sleepers: Sleepers::default(),
             stats_baseline: StatsBaseline::default(),
             history: History::new(now, wall),

@@ -116,7 +116,7 @@ impl Shared {
     fn try_inline(&self, env: &Env, work: &mut Work) -> Option<Bytes> {
         let allowance = self.fit_to_resident(env, self.allowance(env));
         let bytes = allowance.map_or(usize::MAX, |it| it.work_bytes.min(INLINE_BYTES_MAX));
-        work.try_within_bytes(inline_steps(env), bytes).map(Bytes::from)
+        work.try_within(inline_steps(env), bytes).map(Bytes::from)
     }
 
     /// Cancels the shards' parts of searches that have run out of time.

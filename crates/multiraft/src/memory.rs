@@ -95,6 +95,11 @@ impl Memory {
         self.limits.bytes != 0 || self.budgets.has_limits()
     }
 
+    /// Whether `maxmemory` and its policy evict keys.
+    pub(crate) fn is_cache(&self) -> bool {
+        self.limits.bytes != 0 && self.limits.policy.strategy.is_some()
+    }
+
     /// Whether any limit is exceeded.
     #[inline]
     pub(crate) fn has_excess(&self) -> bool {

@@ -78,7 +78,7 @@ impl Node {
             coordinator: Coordinator::new(&env),
             available: Replicator::new(&env),
             backups: Backups::default(),
-            frontend: FrontendState::new(now, wall),
+            frontend: FrontendState::new(env.config(), now, wall),
             connections,
             env,
             joins: BTreeMap::new(),

@@ -437,7 +437,7 @@ pub fn stop_message(reason: StopReason) -> String {
             return "ERR Script killed by user with SCRIPT KILL. Nothing that it did took effect".into();
         }
         StopReason::Instructions => "instructions (script-instructions-max)",
-        StopReason::Memory => "memory (script-memory-bytes-max)",
+        StopReason::Memory => "memory (script-memory-bytes-max, or what the node's memory cap leaves)",
     };
     format!(
         "ERR the script was ended, and nothing that it did took effect: it has used all its {resource}. Do less in one script"

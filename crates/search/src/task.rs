@@ -139,13 +139,8 @@ impl Work {
         }
     }
 
-    /// The output, unless it takes more than `steps`.
-    pub fn try_within(&mut self, steps: u64) -> Option<Vec<u8>> {
-        self.try_within_bytes(steps, usize::MAX)
-    }
-
     /// The output, unless it takes more than `steps`, or its results exceed `bytes`.
-    pub fn try_within_bytes(&mut self, steps: u64, bytes: usize) -> Option<Vec<u8>> {
+    pub fn try_within(&mut self, steps: u64, bytes: usize) -> Option<Vec<u8>> {
         let mut budget = Budget::new(steps, None);
         budget.trial_bytes = bytes;
         match self.run(&mut budget) {

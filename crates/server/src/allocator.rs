@@ -45,9 +45,14 @@ pub(crate) fn purge() {
     std::hint::black_box(impossible);
 }
 
-/// Trades speed for memory: purges often, and keeps the kernel from rounding partly used pages up to 2 MiB.
+/// Trades speed for memory: purges often, and avoids huge pages.
 pub(crate) fn save_memory() {
     SAVES_MEMORY.store(true, Ordering::Relaxed);
+    avoid_huge_pages();
+}
+
+/// Keeps the kernel from rounding partly used memory up to pages of 2 MiB. That would undo each purge.
+pub(crate) fn avoid_huge_pages() {
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }

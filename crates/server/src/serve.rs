@@ -284,6 +284,7 @@ async fn watch_resident_memory(engine: Rc<Engine<Node>>, bytes_max: u64, engines
         ticks.tick().await;
         let mut bytes = machine::counted_bytes(engines as usize);
         if bytes > bytes_max * engines / 4 * 3 {
+            crate::allocator::avoid_huge_pages();
             crate::allocator::purge();
             bytes = machine::counted_bytes(engines as usize);
         }

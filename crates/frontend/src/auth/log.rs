@@ -1,7 +1,8 @@
 //! ACL LOG: the latest denials at this node. Equal denials within a minute share one entry.
 
+use crate::diagnostics::recent::{Measured, Recent};
 use base::UnixMillis;
-use std::collections::VecDeque;
+use env::api::Config;
 
 #[cfg(test)]
 mod tests;
@@ -92,12 +93,22 @@ pub(crate) struct Entry {
 /// This node's denials, latest first, with counts by reason.
 #[derive(Debug, Default)]
 pub(crate) struct AccessLog {
-    entries: VecDeque<Entry>,
+    entries: Recent<Entry>,
     next_id: u64,
     counts: [u64; 4],
 }
 
+impl Measured for Entry {
+    fn heap_bytes(&self) -> usize {
+        self.denial.object.len() + self.denial.user.len() + self.client.len()
+    }
+}
+
 impl AccessLog {
+    pub(crate) fn new(config: &Config) -> Self {
+        Self { entries: Recent::new(config), ..Self::default() }
+    }
+
     /// Records a denial, keeping at most `length_max` entries.
     pub(crate) fn record(&mut self, denial: Denial, client: String, now: UnixMillis, length_max: usize) {
         self.counts[denial.reason as usize] += 1;
@@ -113,8 +124,7 @@ impl AccessLog {
                 Entry { id, denial, count: 1, client, created: now, updated: now }
             }
         };
-        self.entries.push_front(entry);
-        self.entries.truncate(length_max);
+        self.entries.push(entry, length_max);
     }
 
     /// The entries, the latest first.

@@ -35,7 +35,7 @@ impl Frontend<'_> {
             }
             [step] if is(step, "read") => {
                 let piece = self.backups.read_download(client, self.env.now()).map_err(failed)?;
-                self.reply(connection, |reply| {
+                self.reply_consumed(connection, |reply| {
                     let Some(piece) = piece else { return reply.array(0) };
                     reply.array(5);
                     reply.bulk(piece.name.as_bytes());

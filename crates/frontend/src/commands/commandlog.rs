@@ -62,7 +62,7 @@ impl Frontend<'_> {
     ) -> CommandResult {
         match spec.short_name() {
             "len" => {
-                let length = self.size_log(log).map(|log| log.entries.len());
+                let length = self.size_log(log).map(|log| log.entries.iter().len());
                 let length = length.unwrap_or_else(|| self.state.slow_log.len());
                 self.reply(connection, |reply| reply.count(length as u64));
                 Ok(())

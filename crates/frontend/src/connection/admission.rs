@@ -40,7 +40,7 @@ const SHARDS_PER_COST: u64 = 64;
 /// A small write may pause its shard for a large cold value. This cost comes on top of `COST_MAX`.
 const LOADED_BYTES_PER_COST: u64 = 2 << 10;
 /// A connection's replies of up to this size, or a 256th of a smaller budget, are never reserved.
-const SMALL_REPLY_BYTES_MAX: u64 = 32 << 10;
+pub(super) const SMALL_REPLY_BYTES_MAX: u64 = 32 << 10;
 /// A connection that has had no reply for this long waits for something else than load, such as a lock.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
 

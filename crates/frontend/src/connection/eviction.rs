@@ -5,6 +5,7 @@
 //! wait. CLIENT NO-EVICT exempts no client from that limit. Many replies can arrive between two checks, so a
 //! large reply that would exceed that limit by a share is refused as it arrives.
 
+use super::admission::SMALL_REPLY_BYTES_MAX;
 use super::{Client, Connections, QueuedReply};
 use crate::frontend::Frontend;
 use base::{Duration, Time};
@@ -22,9 +23,6 @@ const UNCHECKED_BYTES_MAX: u64 = 4 << 20;
 
 /// Clients may use this much under any memory cap.
 const CAPPED_BYTES_MIN: u64 = 32 << 20;
-
-/// A reply of up to this size always has room.
-const SMALL_REPLY_BYTES_MAX: usize = 32 << 10;
 
 const NO_ROOM: &[u8] = b"-OOM the reply was discarded, and nothing was changed: replies to other clients are using \
     the memory that the node's memory cap leaves. Retry, send fewer large reads at once, or raise the cap\r\n";
@@ -80,7 +78,7 @@ impl Connections {
     pub(super) fn refuse_reply(&mut self, ticket: ReplyTicket, bytes: usize) -> Option<&'static [u8]> {
         let memory = &mut self.memory;
         memory.unchecked_bytes += bytes as u64;
-        let limit = memory.refusal_bytes.filter(|_| bytes > SMALL_REPLY_BYTES_MAX)?;
+        let limit = memory.refusal_bytes.filter(|_| bytes as u64 > SMALL_REPLY_BYTES_MAX)?;
         // A buffer may have twice the capacity of its content.
         if memory.checked_bytes + 2 * memory.unchecked_bytes <= limit {
             return None;

@@ -28,6 +28,13 @@ impl Frontend<'_> {
         });
     }
 
+    /// Like `reply`, for a long reply that the command has consumed, such as the page of a cursor. That reply
+    /// is never refused, because the client can't ask for it again.
+    pub(crate) fn reply_consumed(&mut self, connection: ConnectionId, write: impl FnOnce(&mut Writer<'_>)) {
+        let Some(protocol) = self.connections.at(connection).map(|client| client.protocol) else { return };
+        self.connections.reply_now(connection, |out| write(&mut Writer::new(out, protocol)));
+    }
+
     /// Replies with a simple string.
     pub(crate) fn reply_status(&mut self, connection: ConnectionId, status: &str) -> CommandResult {
         self.reply(connection, |reply| reply.simple(status));

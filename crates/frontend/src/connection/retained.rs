@@ -13,7 +13,7 @@ const ARGUMENT_BYTES: usize = 256;
 /// to this size, those commands are never refused.
 const REPLACED_BYTES_MAX: usize = 4 << 10;
 
-const NO_ROOM: &str = "OOM not executed: the node is close to its memory cap, and has no room for what this command \
+const NO_ROOM: &str = "OOM not executed: a node is close to its memory cap, and has no room for what this command \
                        would keep. End watches and subscriptions, delete keys, or raise the cap";
 
 impl Frontend<'_> {
@@ -25,7 +25,7 @@ impl Frontend<'_> {
         spec: &Spec,
         args: &[&[u8]],
     ) -> bool {
-        if self.env.config().memory_cap_bytes.is_none() {
+        if !self.raft.may_grant(self.env) && self.env.config().memory_cap_bytes.is_none() {
             return false;
         }
         let is_added = matches!(
@@ -38,7 +38,14 @@ impl Frontend<'_> {
             return false;
         }
         let bytes: usize = args.iter().map(|arg| 2 * arg.len() + ARGUMENT_BYTES).sum();
-        if is_replaced && bytes <= REPLACED_BYTES_MAX || self.raft.retain_beside_resident(self.env, bytes) {
+        if is_replaced && bytes <= REPLACED_BYTES_MAX {
+            return false;
+        }
+        // Every node keeps the catalog, so an index or a user needs room on all of them.
+        let is_in_catalog = spec.id == id::FT_CREATE || spec.name == "acl|setuser";
+        let fits_everywhere =
+            || self.raft.least_allowance(self.env).is_none_or(|it| bytes <= it.growth_bytes);
+        if (!is_in_catalog || fits_everywhere()) && self.raft.retain_beside_resident(self.env, bytes) {
             return false;
         }
         base::mark!("retaining_command_refused");

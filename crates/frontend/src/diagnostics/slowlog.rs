@@ -2,16 +2,16 @@
 //! from a command's arrival to its reply, so it includes replication and fsync.
 
 use super::monitor::redacted;
+use super::recent::{Measured, Recent};
 use crate::frontend::Frontend;
 use base::{Duration, Time};
 use bytes::Bytes;
 use command::{Flags, Spec};
-use env::api::Level;
+use env::api::{Config, Level};
 use env::request::{ConnectionId, ReplyTicket};
 use env::trace::TraceKey;
 use env::trace::record::{Trace, TraceEvent};
 use shard::op::{Invocation, Op, decode_op};
-use std::collections::VecDeque;
 
 /// Arguments beyond this number are replaced by their count.
 const ARGS_MAX: usize = 32;
@@ -25,18 +25,28 @@ const WARN_THRESHOLD: Duration = Duration::from_secs(1);
 /// The newest slow commands, with ids that count from 0.
 #[derive(Debug, Default)]
 pub(crate) struct SlowLog {
-    entries: VecDeque<(u64, Trace)>,
+    entries: Recent<(u64, Trace)>,
     next: u64,
     /// The Unix second of the last warning in the node's log.
     warned_at_s: u64,
 }
 
+impl Measured for (u64, Trace) {
+    fn heap_bytes(&self) -> usize {
+        let (_, Trace { args, address, name, events, .. }) = self;
+        shortened_bytes(args) + address.len() + name.len() + size_of_val(&events[..])
+    }
+}
+
 impl SlowLog {
+    pub(crate) fn new(config: &Config) -> Self {
+        Self { entries: Recent::new(config), ..Self::default() }
+    }
+
     /// Adds an entry, and drops the oldest beyond `entries_max`.
     pub(crate) fn add(&mut self, trace: Trace, entries_max: usize) {
-        self.entries.push_front((self.next, trace));
+        self.entries.push((self.next, trace), entries_max);
         self.next += 1;
-        self.entries.truncate(entries_max);
     }
 
     /// Rate limit for warnings: true only for the first call in a second.
@@ -46,7 +56,7 @@ impl SlowLog {
 
     /// The number of entries.
     pub(crate) fn len(&self) -> usize {
-        self.entries.len()
+        self.entries.iter().len()
     }
 
     /// The entries, newest first.
@@ -129,6 +139,11 @@ impl Frontend<'_> {
             }
         }
     }
+}
+
+/// The bytes that a result of [`shortened`] holds on the heap.
+pub(super) fn shortened_bytes(args: &[Bytes]) -> usize {
+    size_of_val(args) + args.iter().map(Bytes::len).sum::<usize>()
 }
 
 /// The arguments as the slow log stores them, truncated in number and length.

@@ -5,13 +5,14 @@
 
 use super::hot_keys::{HotKeys, Sample};
 use super::monitor::redacted;
-use super::slowlog::{ARG_BYTES_MAX, shortened};
+use super::recent::{Measured, Recent};
+use super::slowlog::{ARG_BYTES_MAX, shortened, shortened_bytes};
 use crate::connection::{Client, ReplyState};
 use base::{Duration, Time, UnixMillis};
 use bytes::Bytes;
 use command::{Flags, Spec};
-use env::api::SizeLogLimits;
-use std::collections::{BTreeMap, VecDeque};
+use env::api::{Config, SizeLogLimits};
+use std::collections::BTreeMap;
 
 /// The most bytes that RESP adds to an argument.
 const FRAMING_BYTES_MAX: usize = 16;
@@ -28,8 +29,7 @@ pub(crate) struct Traffic {
 #[derive(Debug, Default)]
 pub(crate) struct SizeLog {
     pub(crate) limits: SizeLogLimits,
-    /// Newest first.
-    pub(crate) entries: VecDeque<LogEntry>,
+    pub(crate) entries: Recent<LogEntry>,
     next_id: u64,
 }
 
@@ -59,6 +59,12 @@ pub(crate) fn request_bytes(args: &[&[u8]]) -> usize {
     header(args.len()) + args.iter().map(|arg| header(arg.len()) + arg.len() + 2).sum::<usize>()
 }
 
+impl Measured for LogEntry {
+    fn heap_bytes(&self) -> usize {
+        shortened_bytes(&self.args) + self.address.len() + self.name.len()
+    }
+}
+
 impl SizeLog {
     #[inline]
     fn is_large(&self, bytes: usize) -> bool {
@@ -72,13 +78,22 @@ impl SizeLog {
         }
         let (id, at_s, amount) = (self.next_id, wall.0 / 1000, bytes as u64);
         let (address, name) = (client.address().to_string(), client.name().to_vec());
-        self.entries.push_front(LogEntry { id, at_s, amount, args: shortened(args), address, name });
-        self.entries.truncate(self.limits.entries_max);
+        let entry = LogEntry { id, at_s, amount, args: shortened(args), address, name };
+        self.entries.push(entry, self.limits.entries_max);
         self.next_id += 1;
     }
 }
 
 impl Traffic {
+    pub(crate) fn new(config: &Config) -> Self {
+        let log = |limits| SizeLog { limits, entries: Recent::new(config), next_id: 0 };
+        Self {
+            large_requests: log(config.large_requests),
+            large_replies: log(config.large_replies),
+            hot_keys: None,
+        }
+    }
+
     /// Takes a command that was just dispatched. `sequence` is that of the last pending reply.
     #[inline]
     pub(crate) fn record_command(

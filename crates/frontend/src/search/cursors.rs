@@ -146,8 +146,7 @@ impl Frontend<'_> {
             return self.reply_ok(connection);
         };
         let page = cursors.read(id as u64, Cursor { options, read_at: self.env.now(), ..cursor }, protocol);
-        // The cursor has advanced, so a memory cap must not refuse this page.
-        self.connections.reply_now(connection, |out| out.extend_from_slice(&page));
+        self.reply_consumed(connection, |reply| reply.raw(&page));
         Ok(())
     }
 }

@@ -4,8 +4,8 @@
 //! that must store it has no capacity; deletions are always admitted, so that space can be freed. Nothing
 //! here evicts, and `maxmemory` is enforced separately.
 
-use super::OVERSHOOT_BYTES_MAX;
 use super::quotas::CAPPED_PERCENT;
+use super::{Memory, OVERSHOOT_BYTES_MAX};
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
 use crate::shared::{Context, Shared};
@@ -13,6 +13,7 @@ use base::meter::Allowance;
 use base::{DatabaseId, Duration, NodeId, Time, UnixMillis};
 use bytes::Bytes;
 use catalog::Feature;
+use catalog::memory::KEY_OVERHEAD_BYTES;
 use catalog::state::databases::is_available;
 use env::Env;
 use env::api::Level;
@@ -37,9 +38,15 @@ const REFUSAL_PAUSE: Duration = Duration::from_secs(60);
 pub(crate) struct Capacity {
     next_reclaim: Time,
     next_compaction: Time,
-    was_memory_full: bool,
+    /// When this node was last at the limit of its memory cap.
+    full_at: Option<Time>,
     /// When this node last refused writes for `maxmemory`, or a database's.
     refused_at: Option<Time>,
+}
+
+/// Records that writes are refused `now`, and returns whether that must be logged.
+fn is_first_after_pause(refused_at: &mut Option<Time>, now: Time) -> bool {
+    refused_at.replace(now).is_none_or(|at| now.since(at) > REFUSAL_PAUSE)
 }
 
 impl MultiRaft {
@@ -79,12 +86,9 @@ impl MultiRaft {
             env.peers().keys().any(|node| self.shared.health_of(env, *node).is_constrained()),
         );
         let health = Health { disk_full: false, ..self.shared.health_of(env, env.me()) };
-        if !std::mem::replace(&mut capacity.was_memory_full, health.memory_full()) {
+        if health.memory_full() && is_first_after_pause(&mut capacity.full_at, env.now()) {
             health.warnings(env.me()).for_each(|warning| env.log(Level::Error, warning));
-            if health.memory_full() {
-                let mib = env.config().cap_for_data(self.shared.capped_bytes(env)).div_ceil(1 << 20);
-                env.log(Level::Info, format!("this node's data needs a memory cap above {mib} MiB"));
-            }
+            env.log(Level::Info, self.shared.cause_of_full_memory(env));
         }
         let memory = &self.shared.memory;
         let refusal = match memory.refuses_writes(env.me()) {
@@ -92,7 +96,7 @@ impl MultiRaft {
             false => memory.full_databases(env.me()).first().map(|title| database_warning(title)),
         };
         if let Some(warning) = refusal
-            && capacity.refused_at.replace(env.now()).is_none_or(|at| env.now().since(at) > REFUSAL_PAUSE)
+            && is_first_after_pause(&mut capacity.refused_at, env.now())
         {
             env.log(Level::Error, warning);
         }
@@ -217,6 +221,23 @@ impl Shared {
         Some(beside_resident.min(below_limit.unwrap_or(u64::MAX)))
     }
 
+    /// Tells the operator whether data or other memory has filled this node.
+    fn cause_of_full_memory(&self, env: &Env) -> String {
+        let (data_bytes, mib) = (self.capped_bytes(env), |bytes: u64| bytes.div_ceil(1 << 20));
+        if self.memory_limit(env).is_some_and(|limit| data_bytes + KEY_OVERHEAD_BYTES > limit) {
+            return format!(
+                "this node's data needs a memory cap above {} MiB",
+                mib(env.config().cap_for_data(data_bytes))
+            );
+        }
+        format!(
+            "this node's data takes only {} MiB of its {} MiB of resident memory. The rest belongs to clients, to requests \
+             in progress, or to partly used pages, which the node compacts",
+            mib(data_bytes),
+            mib(self.memory.resident.bytes)
+        )
+    }
+
     /// The health of this node or a peer. A peer without a link counts as healthy: a dead node must not block
     /// writes.
     pub(crate) fn health_of(&self, env: &Env, node: NodeId) -> Health {
@@ -272,14 +293,21 @@ impl Replica {
         };
         match [cx.env.me()].iter().chain(cx.env.peers().keys()).copied().filter(holds).find(lacks_memory) {
             None => Ok(()),
-            Some(node) => Err(memory_limit_error(node)),
+            Some(node) => Err(cx.shared.memory.limit_error(node)),
         }
     }
 }
 
-pub(crate) fn memory_limit_error(node: NodeId) -> RequestError {
-    RequestError::Other(Bytes::from(format!(
-        "-OOM command not allowed: node {node} would exceed its memory limit, which follows from the memory cap of its \
-         process. Delete keys, raise the cap, or set 'maxmemory' and an eviction policy\r\n"
-    )))
+impl Memory {
+    /// The refusal of a write for which `node` has no room under its memory cap.
+    pub(crate) fn limit_error(&self, node: NodeId) -> RequestError {
+        let advice = match self.is_cache() {
+            true => "Retry with fewer large writes at once, delete keys, or raise the cap",
+            false => "Delete keys, raise the cap, or set 'maxmemory' and an eviction policy",
+        };
+        RequestError::Other(Bytes::from(format!(
+            "-OOM command not allowed: node {node} would exceed its memory limit, which follows from the memory cap of its \
+             process. {advice}\r\n"
+        )))
+    }
 }

@@ -64,7 +64,7 @@ impl MultiRaft {
         let is_level = gap <= share && self.replicas().all(is_known);
         let (held, catch_up) = (self.shared.capped_bytes(env), &mut self.shared.memory.catch_up);
         if is_level {
-            catch_up.proven_bytes = catch_up.proven_bytes.max(held + gap);
+            catch_up.proven_bytes = catch_up.proven_bytes.max(held);
         }
         let Some(limit) = catch_up.limit_bytes(env) else { return };
         let is_request_due = env.now() >= catch_up.next_request;
@@ -133,7 +133,7 @@ impl Replica {
     }
 
     /// Asks a leader for a snapshot that includes this entry.
-    fn request_snapshot_of(&self, env: &mut Env, leader: NodeId, index: Index) {
+    pub(crate) fn request_snapshot_of(&self, env: &mut Env, leader: NodeId, index: Index) {
         env.send(leader, &PeerMessage::Value(ValueMessage::SnapshotRequest(self.group, index)));
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! The sizes of keys and requests don't show the allocator's partly used pages. So a node also watches what
 //! the system counts. Close to the cap it takes no more data, and refuses large reads. Memory that stays
-//! unexplained for a second shrinks the allowances, and makes the node compact its records. None of this
-//! evicts a key.
+//! unexplained for a second shrinks the allowances, and makes the node compact its records. Only a cache
+//! also evicts keys for that memory, since it would otherwise refuse writes for good.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Shared;
@@ -63,6 +63,15 @@ impl Shared {
     #[inline]
     pub(crate) fn record_result(&mut self, bytes: usize) {
         self.memory.resident.result_bytes += bytes as u64 * RESULT_COPIES;
+    }
+
+    /// The lower capacity of a cache whose unexplained memory would take it to the backstop. Evictions may
+    /// free no page, so the cache keeps at least half of its usual `capacity_bytes`.
+    pub(super) fn lowered_cache_bytes(&self, env: &Env, capacity_bytes: u64) -> Option<u64> {
+        let room = env.config().raised_data_bytes_max()?.max(capacity_bytes);
+        let bytes = room.saturating_sub(self.memory.resident.unexplained_bytes()).max(capacity_bytes / 2);
+        (bytes < capacity_bytes && self.memory.is_cache() && env.config().value_cache.is_none())
+            .then_some(bytes)
     }
 
     /// Lowers an allowance to what the resident memory and the latest results leave, once that is measured.

@@ -124,9 +124,11 @@ impl MultiRaft {
         replicas.retain(|group, _| !group.is_meta() && has_own_keys(group) && !self.is_quarantined(*group));
         let held = self.replicas().filter(|replica| replica.machine.keyspace().is_some());
         replicas.extend(held.map(|replica| (replica.group, self.usage_of(replica))));
+        let capacity_bytes = self.capacity_bytes(env);
+        let lowered_bytes = self.shared.lowered_cache_bytes(env, capacity_bytes);
         MemoryReport {
-            capacity_bytes: self.capacity_bytes(env),
-            is_capped: self.memory_limit(env).is_some(),
+            capacity_bytes: lowered_bytes.unwrap_or(capacity_bytes),
+            is_capped: self.memory_limit(env).is_some() || lowered_bytes.is_some(),
             disk_free_bytes: usable_disk_bytes(env),
             replicas,
             cache: self.cache_usage(env),

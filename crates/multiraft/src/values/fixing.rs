@@ -2,7 +2,6 @@
 //! memory, and so does any change while spills fail.
 
 use crate::groups::MultiRaft;
-use crate::memory::capacity::memory_limit_error;
 use crate::replica::Replica;
 use crate::shared::{Context, Shared};
 use base::DatabaseId;
@@ -44,7 +43,7 @@ impl Replica {
         }
         let (changes, fixes) = effects_on_values(keyspace, op);
         match full.find(|node| fixes || changes && cx.shared.health_of(cx.env, *node).disk_full) {
-            Some(node) if fixes || node != cx.env.me() => Err(memory_limit_error(node)),
+            Some(node) if fixes || node != cx.env.me() => Err(cx.shared.memory.limit_error(node)),
             Some(_) => Err(RequestError::LeaderDiskFull),
             None if changes && is_unspillable => Err(RequestError::LeaderDiskFull),
             None => Ok(()),

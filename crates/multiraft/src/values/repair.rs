@@ -287,10 +287,7 @@ impl Replica {
         if let Some(leader) =
             leader.filter(|_| self.is_stopped_by_value() && cx.env.supports(Feature::ColdValues))
         {
-            cx.env.send(
-                leader,
-                &PeerMessage::Value(ValueMessage::SnapshotRequest(self.group, self.raft.last_index())),
-            );
+            self.request_snapshot_of(cx.env, leader, self.raft.last_index());
         }
     }
 

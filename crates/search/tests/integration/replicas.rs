@@ -106,7 +106,9 @@ fn a_selective_search_takes_the_same_steps_in_a_large_index() {
     let steps = |count| {
         let mut cluster = numbered(count);
         let query = "FT.SEARCH index `common @n:[0 inf] -word8 @id:{7|8|9}` DIALECT 2";
-        (1..).map(|tens| 10 * tens).find(|steps| begin(&mut cluster, query).try_within(*steps).is_some())
+        (1..)
+            .map(|tens| 10 * tens)
+            .find(|steps| begin(&mut cluster, query).try_within(*steps, usize::MAX).is_some())
     };
     assert_eq!(steps(200), steps(10_000));
 }
@@ -114,7 +116,7 @@ fn a_selective_search_takes_the_same_steps_in_a_large_index() {
 #[test]
 fn a_long_search_leaves_its_budget_and_can_be_cancelled() {
     let mut search = begin(&mut numbered(2000), "FT.SEARCH index word*");
-    assert_eq!(search.try_within(10_000), None);
+    assert_eq!(search.try_within(10_000, usize::MAX), None);
     let mut task = Task::new(search);
     task.cancellation().cancel();
     task.run();
@@ -127,11 +129,14 @@ fn a_search_that_leaves_its_budget_keeps_the_shards_that_it_has_finished() {
     (0..3).for_each(|shard| cluster.split(shard / 2));
     cluster.finish_work();
     let command = "FT.SEARCH index common WITHSCORES NOCONTENT";
-    let is_enough = |steps: &u64| begin(&mut cluster, command).try_within(*steps).is_some();
+    let is_enough = |steps: &u64| begin(&mut cluster, command).try_within(*steps, usize::MAX).is_some();
     let steps = (1..).map(|hundreds| 100 * hundreds).find(is_enough).expect("it ends");
     let mut search = begin(&mut cluster, command);
-    assert_eq!(search.try_within(steps * 4 / 5), None);
-    assert_eq!(search.try_within(steps * 4 / 5), begin(&mut cluster, command).try_within(steps));
+    assert_eq!(search.try_within(steps * 4 / 5, usize::MAX), None);
+    assert_eq!(
+        search.try_within(steps * 4 / 5, usize::MAX),
+        begin(&mut cluster, command).try_within(steps, usize::MAX)
+    );
 }
 
 /// Each question and its answer, as lines of hexadecimal digits. The questions are those of one command.

@@ -491,7 +491,9 @@ impl<'a> Run<'a> {
             (_, None, None) => " Progress isn't saved for a pipe without --state: start over with --replace.",
             (_, None, Some(_)) => &format!(" A copy of a running Redis can't be resumed: {START_OVER}."),
         };
-        format!("{message}.\nNOT complete: {}{more}.{advice}{unsaved}", self.counts.describe())
+        let counts =
+            if self.counts.read == 0 { "no key is confirmed".into() } else { self.counts.describe() };
+        format!("{message}.\nNOT complete: {counts}{more}.{advice}{unsaved}")
     }
 
     /// Removes the state file of an import that is done.

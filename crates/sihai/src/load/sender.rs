@@ -236,15 +236,22 @@ impl Worker {
             let plan = RestorePlan::new(key, replace).map_err(Failure::permanent)?;
             items.push(PendingKey { plan, at, maybe_sent: self.target.resumed });
         }
-        self.retry(|worker, deadline| {
+        let staging_keys = items.iter().filter_map(|item| item.plan.assembly.as_ref());
+        let deletions = Vec::from_iter(staging_keys.map(|assembly| to_command(&[b"DEL", &assembly.name])));
+        let delivered = self.retry(|worker, deadline| {
             let before = items.len();
             let result = worker.attempt(batch, &mut items, &mut counts);
             if items.len() < before {
                 deadline.renew();
             }
             result
-        })?;
-        Ok(counts)
+        });
+        if delivered.is_err() && !deletions.is_empty() && self.database == Some(batch.database) {
+            // Staging keys take memory that a full node needs. If this deletion fails too, their TTL removes
+            // them.
+            let _ = self.call_all(&deletions);
+        }
+        delivered.map(|()| counts)
     }
 
     /// Retries until the pool is stopped.

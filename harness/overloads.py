@@ -8,6 +8,7 @@ fails every time.
 import operator
 import os
 import random
+import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -18,11 +19,11 @@ from pathlib import Path
 from typing import TypeVar
 
 from . import recipes
-from .checks import Failure, expect, wait_until
+from .checks import Failure, expect, require, wait_until
 from .nodes import sum_of_metric
 from .recipes import OK, PIECE, Recipe
 from .resp import Client, encode
-from .survival import CAP_BYTES, MIB, PATIENCE_S, Request, Trial, Words, exchange
+from .survival import CAP_BYTES, MIB, PATIENCE_S, Request, Trial, Words, exchange, is_oom
 
 Case = Callable[[Trial], None]
 T = TypeVar("T")
@@ -30,6 +31,7 @@ T = TypeVar("T")
 MB = 1_000_000
 SMALL_CAP_BYTES, TINY_CAP_BYTES = 192 * MIB, 80 * MIB
 MIX_CLIENTS, MIX_KEYS_PER_CLIENT = 24, 2
+UPLOADING_CLIENTS = 900
 XREAD: Words = ["XREAD", "BLOCK", 0, "STREAMS", "stream", "$"]
 
 
@@ -97,6 +99,23 @@ def hget_from_many_clients(trial: Trial) -> None:
     trial.prepare([Request(["HSET", "key", "field", value], 1)])
     for node in range(3):
         in_parallel(count, partial(send_one, trial, Request(["HGET", "key", "field"], value), node))
+
+
+def set_from_many_clients(trial: Trial) -> None:
+    """Each of many clients has begun a large write before any completes its own. None may be disconnected."""
+    trial.start(1)
+    request, begun = encode("SET", "key", b"v" * 2 * MIB), threading.Barrier(UPLOADING_CLIENTS)
+
+    def upload(_client: int) -> None:
+        with trial.connect() as client:
+            client.socket.sendall(request[:150_000])
+            begun.wait(PATIENCE_S)
+            client.socket.sendall(request[150_000:])
+            reply = client.read()
+            require(reply == OK or is_oom(reply), f"the reply to SET is {reply!r}")
+            expect("the reply to the next command", client("GET", "small"), b"value")
+
+    in_parallel(UPLOADING_CLIENTS, upload)
 
 
 def send_one(trial: Trial, request: Request, node: int, _client: int) -> None:
@@ -310,6 +329,7 @@ def fragmented_cache(trial: Trial) -> None:
         time.sleep(3)
         for number in range(4000):
             client("SET", f"later:{number}", b"v" * 5000)
+    trial.write_small_keys()
 
 
 def smaller_cap(trial: Trial) -> None:
@@ -452,6 +472,7 @@ CASES: dict[str, Case] = {
     "large-set": partial(single, 3, recipes.large_set, 130 * MIB),
     "export-stream": export_stream,
     "hget-from-many-clients": hget_from_many_clients,
+    "set-from-many-clients": set_from_many_clients,
     "unread-values": partial(unread_replies, 4, [["GET", "key"]]),
     "unread-transactions": partial(unread_replies, 3, [["MULTI"], ["INCR", "n"], ["GET", "key"], ["EXEC"]]),
     "unread-scripts": partial(unread_replies, 3, [["EVAL", "return redis.call('GET', KEYS[1])", 1, "key"]]),

@@ -71,7 +71,7 @@ class Trial:
         )
         wait_until_replicated(self.nodes)
         self.nodes[0].ask("CONFIG", "SET", "auto-balance", "no")
-        self.nodes[0].ask("MSET", "small", "value", "spare-1", "value", "spare-2", "value")
+        self.write_small_keys()
         for number in range(REPLICAS + 1, count + 1):
             self.nodes.append(self._start_node(f"node-{number}", self.nodes[0].join_flag).ready())
         stop = threading.Event()
@@ -79,6 +79,10 @@ class Trial:
         watcher.start()
         self.stack.callback(watcher.join)
         self.stack.callback(stop.set)
+
+    def write_small_keys(self) -> None:
+        """Writes the keys that `judge` reads and deletes. A case that evicts keys calls this again at its end."""
+        self.nodes[0].ask("MSET", "small", "value", "spare-1", "value", "spare-2", "value")
 
     @contextmanager
     def connect(self, node: int = 0) -> Iterator[Client]:

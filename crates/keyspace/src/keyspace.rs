@@ -367,13 +367,6 @@ impl Keyspace {
             .all(|_| self.lazy_free.free_some(limit.min(RECLAIMED_PER_STEP)))
     }
 
-    /// Copies the records of one slot, in all databases, and returns their bytes. The allocator puts the
-    /// copies next to each other, so a pass over all slots frees the pages that deletions have left nearly
-    /// empty.
-    pub fn compact_slot(&mut self, slot: u16) -> u64 {
-        self.stores.iter_mut().map(|store| store.table.reallocate_records(slot)).sum()
-    }
-
     /// Releases a value from `View::share`. If its key has changed since, the unshared data is freed lazily.
     pub fn release_shared(&mut self, value: SharedValue) {
         value.release(&mut self.lazy_free);

@@ -15,6 +15,7 @@
 /// Watches on missing keys.
 pub mod absent;
 pub mod cold;
+pub mod compaction;
 /// Sampling and removal of eviction candidates.
 pub mod eviction;
 /// Writes as commands for an attached Redis.

@@ -1,6 +1,7 @@
 //! A persistent array of bytes, for long strings and the bits of filters. It is stored in pages, so that a
 //! write to a shared array copies little. Lengths and offsets are in bytes, and positions in bits.
 
+use crate::compaction::Window;
 use crate::tree::{Element, Tree, slot_bytes};
 use std::sync::Arc;
 
@@ -24,6 +25,10 @@ impl Element for Page {
 
     fn bytes(&self) -> u64 {
         slot_bytes::<Self>() + PAGE_OVERHEAD_BYTES + self.0.len() as u64
+    }
+
+    fn relocate(&mut self, window: Window) {
+        window.move_bytes(&mut self.0);
     }
 }
 
@@ -107,6 +112,10 @@ impl<const PAGE_BYTES: u64> PagedBytes<PAGE_BYTES> {
             (offset, bytes) = (offset + piece.len() as u64, rest);
         }
         true
+    }
+
+    pub(crate) fn relocate(&mut self, window: Window) {
+        self.pages.relocate(window);
     }
 
     pub(crate) fn free_some(&mut self, limit: usize) -> bool {

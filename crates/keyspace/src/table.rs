@@ -107,18 +107,16 @@ impl Table {
         Some(&mut self.pages.get_mut(page)?.as_mut()?.slots[slot])
     }
 
-    /// Moves the records of one slot to new allocations, and returns their bytes.
-    pub(crate) fn reallocate_records(&mut self, slot: u16) -> u64 {
-        let ((page, slot), mut bytes) = (page_and_slot(slot), 0);
+    /// Visits the arrays of one slot's entries in order, each with the collections that they refer to.
+    pub(crate) fn for_each_array_of(
+        &mut self,
+        slot: u16,
+        mut visit: impl FnMut(&mut [Entry], &mut Collections),
+    ) {
+        let (page, slot) = page_and_slot(slot);
         if let Some(Some(page)) = self.pages.get_mut(page) {
-            page.slots[slot].for_each_array(|entries| {
-                for Entry { record, .. } in entries {
-                    bytes += record.cost();
-                    *record = record.clone();
-                }
-            });
+            page.slots[slot].for_each_array(|entries| visit(entries, &mut self.collections));
         }
-        bytes
     }
 
     /// The entry of `key`.

@@ -4,6 +4,7 @@ mod assemble;
 mod bulk;
 mod changed;
 mod collections;
+mod compaction;
 mod documents;
 mod eviction;
 mod filters;

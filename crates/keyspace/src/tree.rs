@@ -7,6 +7,7 @@
 //! The shape of a tree depends on its history and differs between replicas. Nothing that replicas compare may
 //! depend on it.
 
+use crate::compaction::Window;
 use node::Child;
 use std::fmt::Debug;
 
@@ -30,6 +31,8 @@ pub trait Element: Clone + Debug {
     fn key(&self) -> Self::Key;
     /// The element's memory, including its slot in a node. Must depend only on the element.
     fn bytes(&self) -> u64;
+    /// Moves the element's own allocations within the window, for [compaction](crate::compaction).
+    fn relocate(&mut self, _window: Window) {}
 }
 
 /// The memory charged for an element's slot, including its share of node overhead. Independent of how full
@@ -78,6 +81,13 @@ impl<T: Element> Tree<T> {
     /// The element at `rank`.
     pub fn get(&self, rank: usize) -> Option<&T> {
         self.slice_from(rank).first()
+    }
+
+    /// Moves the nodes and elements within the window to new allocations.
+    pub(crate) fn relocate(&mut self, window: Window) {
+        if let Some(root) = &mut self.root {
+            root.relocate(window);
+        }
     }
 
     /// The first element.

@@ -40,6 +40,15 @@ pub(super) struct ClientMemory {
     refused_clients: u64,
 }
 
+/// The limit that the clients exceed.
+#[derive(Clone, Copy, Debug)]
+enum Cause {
+    /// `maxmemory-clients`, which disconnects clients as in Redis.
+    Setting,
+    /// The memory cap. A client whose memory is an incomplete request gets an error, and stays connected.
+    Cap,
+}
+
 /// The timer of the search for idle clients.
 #[derive(Debug)]
 pub(crate) struct IdleCheck {
@@ -69,9 +78,14 @@ impl Connections {
             (requests + own_requests as u64, output + own_output as u64)
         })
     }
-}
 
-impl Connections {
+    /// The memory of all clients. A message that several of them share counts once.
+    fn memory_bytes(&self) -> u64 {
+        let own =
+            |client: &Client| client.memory_bytes().saturating_sub(client.shared.message_bytes()) as u64;
+        self.shared_message_bytes() + self.iter().map(own).sum::<u64>()
+    }
+
     /// Counts a reply to a pending command, and returns what replaces it if it has no room. A read gets an
     /// error. Any other command may have had an effect, so its client is disconnected.
     #[inline]
@@ -83,9 +97,7 @@ impl Connections {
         if memory.checked_bytes + 2 * memory.unchecked_bytes <= limit {
             return None;
         }
-        let own =
-            |client: &Client| client.memory_bytes().saturating_sub(client.shared.message_bytes()) as u64;
-        let total = self.shared_message_bytes() + self.iter().map(own).sum::<u64>();
+        let total = self.memory_bytes();
         let client = self.of(ticket).filter(|_| total > limit)?;
         let entry = client.queue.get(ticket.sequence().checked_sub(client.first)? as usize)?;
         let QueuedReply::Pending { spec, .. } = entry else { return None };
@@ -122,7 +134,7 @@ impl Frontend<'_> {
             let open = self.connections.iter().filter(|client| !client.closing && !client.no_evict);
             let open = open.filter(|client| !self.state.sync.serves(client.id));
             let clients = open.map(|client| (client.memory_bytes() as u64, 0, client.id)).collect();
-            self.evict_largest(clients, 0, limit, "maxmemory-clients");
+            self.evict_largest(clients, 0, limit, Cause::Setting);
         }
     }
 
@@ -146,14 +158,34 @@ impl Frontend<'_> {
                 self.connections.clients.iter_mut().flatten().filter(|client| client.output.is_empty());
             idle.for_each(|client| client.output = Vec::new());
         }
+        let limit = (2 * share + 2 * allowance.work_bytes as u64).max(CAPPED_BYTES_MIN);
+        // Refusals begin before disconnections.
+        self.refuse_incomplete_beyond(limit / 8 * 7, share);
         let shared_bytes = self.connections.shared_message_bytes();
         let clients = self.connections.iter().filter(|client| !self.state.sync.serves(client.id));
         let clients = clients.map(|it| (it.memory_bytes() as u64, it.shared.message_bytes() as u64, it.id));
-        let limit = (2 * share + 2 * allowance.work_bytes as u64).max(CAPPED_BYTES_MIN);
-        let why = "which is what the memory cap leaves for them";
         self.connections.memory.checked_bytes =
-            self.evict_largest(clients.collect(), shared_bytes, limit, why);
+            self.evict_largest(clients.collect(), shared_bytes, limit, Cause::Cap);
         self.connections.memory.refusal_bytes = Some(limit + share);
+    }
+
+    /// Refuses incomplete requests while the clients exceed the limit, and their input exceeds its `share`.
+    /// The smallest requests go first, because they are the furthest from being served.
+    fn refuse_incomplete_beyond(&mut self, limit: u64, share: u64) {
+        let excess = self.connections.memory_bytes().saturating_sub(limit);
+        if excess == 0 {
+            return;
+        }
+        let inputs = self.connections.iter().map(|client| (client.input.capacity() as u64, client.id));
+        let mut sending = Vec::from_iter(inputs.filter(|(bytes, _)| *bytes > SMALL_REPLY_BYTES_MAX));
+        let mut excess =
+            excess.min(sending.iter().map(|(bytes, _)| bytes).sum::<u64>().saturating_sub(share));
+        sending.sort_unstable();
+        for (bytes, id) in sending {
+            if excess > 0 && self.connections.find(id).is_some_and(|it| self.refuse_incomplete(it)) {
+                excess = excess.saturating_sub(bytes);
+            }
+        }
     }
 
     /// Disconnects the largest clients until the rest fit the limit. Each comes with its memory, and the part
@@ -163,7 +195,7 @@ impl Frontend<'_> {
         mut clients: Vec<(u64, u64, ClientId)>,
         shared_bytes: u64,
         limit: u64,
-        why: &str,
+        cause: Cause,
     ) -> u64 {
         let mut total =
             shared_bytes + clients.iter().map(|(all, shared, _)| all.saturating_sub(*shared)).sum::<u64>();
@@ -174,6 +206,13 @@ impl Frontend<'_> {
             && let Some((bytes, _, id)) = clients.pop()
         {
             total = total.saturating_sub(bytes);
+            let why = match cause {
+                Cause::Cap if self.connections.find(id).is_some_and(|it| self.refuse_incomplete(it)) => {
+                    continue;
+                }
+                Cause::Cap => "which is what the memory cap leaves for them",
+                Cause::Setting => "maxmemory-clients",
+            };
             self.env.counters_mut().clients_evicted += 1;
             self.env.log(
                 Level::Warn,

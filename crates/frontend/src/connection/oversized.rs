@@ -1,10 +1,11 @@
 //! Refuses a request that is too large for a memory cap. The parser decides at an argument's length, and
-//! discards the rest of the request as it arrives, so the node never holds it.
+//! discards the rest of the request as it arrives, so the node never holds it. If very many large requests
+//! arrive at once, some of them are discarded in the same way.
 
 use crate::frontend::Frontend;
 use base::meter::Overdraft;
 use env::request::ConnectionId;
-use resp::request::Reader;
+use resp::request::{Progress, Reader};
 use shard::errors::RequestError;
 use shard::limits::request_bytes_max;
 
@@ -13,6 +14,9 @@ pub(crate) const ARGUMENT_BYTES: usize = 16;
 
 /// A request of up to this size fits under any cap.
 const SMALL_BYTES_MAX: usize = 512 << 10;
+
+const NO_ROOM: &str = "OOM not executed: other clients' requests are using the memory that the node's memory cap leaves. \
+                       Retry, send fewer large requests at once, or raise the cap";
 
 impl Frontend<'_> {
     /// The error for a request of this size, if a node that it may pass through can't hold it.
@@ -39,6 +43,47 @@ impl Frontend<'_> {
         let Err(error) = self.check_request_size(input.len() + needed + reader.len() * ARGUMENT_BYTES) else {
             return false;
         };
+        self.discard_request(connection, reader, input, error)
+    }
+
+    /// Refuses a client's incomplete command, if that takes most of the client's memory, and frees its input.
+    /// Returns whether it did.
+    pub(super) fn refuse_incomplete(&mut self, connection: ConnectionId) -> bool {
+        let client = self.connections.get(connection).filter(|client| {
+            client.reader.is_mid_command()
+                && client.input.capacity() > client.memory_bytes() / 2
+                && client.pending() == 0
+                && !client.reroute.has_backlog()
+        });
+        let Some(client) = client else { return false };
+        let (mut reader, input) = (std::mem::take(&mut client.reader), std::mem::take(&mut client.input));
+        let is_refused = self.discard_request(connection, &mut reader, &input, NO_ROOM);
+        let mut discarded = 0;
+        while is_refused
+            && reader.is_mid_command()
+            && let Ok(Progress::Empty { consumed }) = reader.next(&input[discarded..])
+        {
+            discarded += consumed;
+        }
+        if let Some(client) = self.connections.get(connection) {
+            client.consume_failure(discarded);
+            (client.reader, client.input) = (reader, input[discarded..].to_vec());
+        }
+        if is_refused {
+            self.connections.end_wait_for_input(connection);
+        }
+        is_refused
+    }
+
+    /// Answers the incomplete command at the start of `input` with an error, and makes the reader skip it.
+    /// Returns false if the reader can't.
+    fn discard_request(
+        &mut self,
+        connection: ConnectionId,
+        reader: &mut Reader,
+        input: &[u8],
+        error: impl std::fmt::Display,
+    ) -> bool {
         let name = reader.args(input).next().map(<[u8]>::to_vec);
         if !reader.discard_command() {
             return false;

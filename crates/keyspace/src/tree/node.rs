@@ -1,6 +1,7 @@
 //! Tree nodes, with splitting and merging. Every node but the root is at least a quarter full.
 
 use super::{Element, Tree};
+use crate::compaction::{Window, move_node};
 use crate::prefetch::{PREFETCH_BATCH_MAX, prefetch_slice};
 use std::sync::Arc;
 
@@ -97,6 +98,23 @@ impl<T: Element> Child<T> {
     /// Whether another tree shares the node.
     pub(super) fn is_shared(&self) -> bool {
         Arc::strong_count(&self.node) > 1
+    }
+
+    /// See `Tree::relocate`.
+    pub(super) fn relocate(&mut self, mut window: Window) {
+        match move_node(&mut self.node) {
+            Some(Node::Leaf(elements)) => {
+                for element in elements {
+                    window.next_part(element.bytes()).into_iter().for_each(|part| element.relocate(part));
+                }
+            }
+            Some(Node::Inner(children)) => {
+                for child in children {
+                    window.next_part(child.bytes).into_iter().for_each(|part| child.relocate(part));
+                }
+            }
+            None => {}
+        }
     }
 
     /// The number of levels below it.

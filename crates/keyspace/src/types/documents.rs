@@ -4,6 +4,7 @@
 use super::{Collection, Contents, OTHER_TYPE, Typed, digest_bytes};
 use crate::blob::Blob;
 use crate::chunk::BadChunk;
+use crate::compaction::{Window, move_node};
 use crate::encodings::Encodings;
 use crate::journal::modules;
 use crate::part::Cursor;
@@ -42,6 +43,15 @@ impl Element for Stored {
 
     fn bytes(&self) -> u64 {
         self.size()
+    }
+
+    fn relocate(&mut self, window: Window) {
+        match self {
+            Stored::Null | Stored::Bool(_) | Stored::Number(_) => {}
+            Stored::String(text, _) => text.relocate(window),
+            Stored::Array(elements) => elements.relocate(window),
+            Stored::Object(object) => move_node(object).into_iter().for_each(|it| it.relocate(window)),
+        }
     }
 }
 
@@ -221,6 +231,10 @@ impl Contents for Stored {
         let Value::Json(value) = part else { return Err(OTHER_TYPE) };
         *self = Stored::new(&value);
         Ok(())
+    }
+
+    fn relocate(&mut self, window: Window) {
+        Element::relocate(self, window);
     }
 
     fn free_some(&mut self, limit: usize) -> bool {

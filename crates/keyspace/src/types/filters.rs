@@ -3,6 +3,7 @@
 
 use super::{COLLECTION_BYTES, Collection, Contents, OTHER_TYPE, Typed, digest_bytes};
 use crate::chunk::BadChunk;
+use crate::compaction::Window;
 use crate::encodings::Encodings;
 use crate::journal::modules;
 use crate::paged::PagedBytes;
@@ -188,6 +189,10 @@ impl Contents for FilterValue {
         }
         let fits = self.info == info && self.bits.write(offset, &bits);
         if fits { Ok(()) } else { Err(BadChunk("parts of different filters under one key")) }
+    }
+
+    fn relocate(&mut self, window: Window) {
+        self.bits.relocate(window);
     }
 
     fn free_some(&mut self, limit: usize) -> bool {

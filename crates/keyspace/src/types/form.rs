@@ -4,6 +4,7 @@
 
 use super::{COLLECTION_BYTES, Collection, Contents, Typed};
 use crate::chunk::BadChunk;
+use crate::compaction::Window;
 use crate::encodings::Encodings;
 use crate::packed::{Packed, Row, packed_len};
 use crate::part::{Budget, Cursor};
@@ -39,6 +40,8 @@ pub(crate) trait TreeForm: Clone + Debug + Sized {
     fn rows_from(&self, rank: usize) -> impl Iterator<Item = Self::Row<'_>>;
     /// Adds a new element. If `IS_ORDERED_WHEN_PACKED`, it must sort after all others.
     fn push(&mut self, row: Self::Row<'_>);
+    /// See `Contents::relocate`.
+    fn relocate(&mut self, window: Window);
     /// See `Contents::free_some`.
     fn free_some(&mut self, limit: usize) -> bool;
     /// Panics if an invariant of this form is broken.
@@ -146,6 +149,12 @@ where
 
     fn load_part(&mut self, part: Value, order: MemberOrder) -> Result<(), BadChunk> {
         T::load_part(self, part, order)
+    }
+
+    fn relocate(&mut self, window: Window) {
+        if let Form::Tree(tree) = self {
+            tree.relocate(window);
+        }
     }
 
     fn free_some(&mut self, limit: usize) -> bool {

@@ -6,6 +6,7 @@ use super::members::{Members, Named};
 use super::{Collection, FieldExpiry, OTHER_TYPE, Typed, digest_bytes};
 use crate::blob::Blob;
 use crate::chunk::BadChunk;
+use crate::compaction::Window;
 use crate::encodings::Encodings;
 use crate::journal::collections;
 use crate::packed::FieldRow;
@@ -45,6 +46,11 @@ impl Element for Field {
 
     fn bytes(&self) -> u64 {
         slot_bytes::<Self>() + self.name.heap_bytes() + self.value.heap_bytes()
+    }
+
+    fn relocate(&mut self, window: Window) {
+        self.name.relocate(window);
+        self.value.relocate(window);
     }
 }
 
@@ -306,6 +312,11 @@ impl TreeForm for HashTree {
 
     fn push(&mut self, row: FieldRow<'_>) {
         self.put(row);
+    }
+
+    fn relocate(&mut self, window: Window) {
+        self.fields.relocate(window);
+        self.deadlines.relocate(window);
     }
 
     fn free_some(&mut self, limit: usize) -> bool {

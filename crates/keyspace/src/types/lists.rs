@@ -4,6 +4,7 @@ use super::form::{Form, TreeForm};
 use super::{Collection, OTHER_TYPE, Typed, digest_bytes};
 use crate::blob::Blob;
 use crate::chunk::BadChunk;
+use crate::compaction::Window;
 use crate::encodings::Encodings;
 use crate::journal::collections;
 use crate::position::MemberOrder;
@@ -23,6 +24,12 @@ impl Element for Blob {
 
     fn bytes(&self) -> u64 {
         slot_bytes::<Self>() + self.heap_bytes()
+    }
+
+    fn relocate(&mut self, window: Window) {
+        if let Blob::Shared(bytes) = self {
+            window.move_bytes(bytes);
+        }
     }
 }
 
@@ -111,6 +118,10 @@ impl TreeForm for Tree<Blob> {
 
     fn push(&mut self, row: &[u8]) {
         self.push(Blob::new(row));
+    }
+
+    fn relocate(&mut self, window: Window) {
+        self.relocate(window);
     }
 
     fn free_some(&mut self, limit: usize) -> bool {

@@ -2,6 +2,7 @@
 //! The order is replicated state, so a scan cursor (a hash) is valid on every replica, and a random pick
 //! gives the same result on each.
 
+use crate::compaction::Window;
 use crate::position::MemberOrder;
 use crate::prefetch::PREFETCH_BATCH_MAX;
 use crate::tree::{Element, Tree};
@@ -187,6 +188,10 @@ impl<T: Named> Members<T> {
             last = Some(place);
         }
         None
+    }
+
+    pub(crate) fn relocate(&mut self, window: Window) {
+        self.tree.relocate(window);
     }
 
     pub(crate) fn free_some(&mut self, limit: usize) -> bool {

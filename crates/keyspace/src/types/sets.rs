@@ -5,6 +5,7 @@ use super::members::{Members, Named};
 use super::{Collection, OTHER_TYPE, Typed, digest_bytes};
 use crate::blob::Blob;
 use crate::chunk::BadChunk;
+use crate::compaction::Window;
 use crate::encodings::Encodings;
 use crate::journal::{Command, collections};
 use crate::position::MemberOrder;
@@ -30,6 +31,10 @@ impl Element for Member {
 
     fn bytes(&self) -> u64 {
         slot_bytes::<Self>() + self.bytes.heap_bytes()
+    }
+
+    fn relocate(&mut self, window: Window) {
+        self.bytes.relocate(window);
     }
 }
 
@@ -157,6 +162,10 @@ impl TreeForm for SetTree {
     fn push(&mut self, row: &[u8]) {
         let member = self.member(row);
         self.0.add(member);
+    }
+
+    fn relocate(&mut self, window: Window) {
+        self.0.relocate(window);
     }
 
     fn free_some(&mut self, limit: usize) -> bool {

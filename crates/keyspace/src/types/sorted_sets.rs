@@ -6,6 +6,7 @@ use super::members::{Members, Named};
 use super::{Collection, OTHER_TYPE, Typed, digest_bytes};
 use crate::blob::Blob;
 use crate::chunk::BadChunk;
+use crate::compaction::Window;
 use crate::encodings::Encodings;
 use crate::journal::collections;
 use crate::packed::ScoredRow;
@@ -252,6 +253,12 @@ impl TreeForm for SortedSetTree {
 
     fn push(&mut self, row: ScoredRow<'_>) {
         self.put(row.member, row.score);
+    }
+
+    fn relocate(&mut self, window: Window) {
+        // The two trees share each long member, so only their nodes move.
+        self.ranked.relocate(window);
+        self.scored.relocate(window);
     }
 
     fn free_some(&mut self, limit: usize) -> bool {

@@ -3,6 +3,7 @@
 use super::{COLLECTION_BYTES, Collection, Contents, OTHER_TYPE, Typed};
 use crate::blob::Blob;
 use crate::chunk::BadChunk;
+use crate::compaction::Window;
 use crate::encodings::Encodings;
 use crate::journal::{Command, Translation, streams};
 use crate::part::Cursor;
@@ -43,6 +44,10 @@ impl Element for Entry {
 
     fn bytes(&self) -> u64 {
         slot_bytes::<Self>() + self.fields.heap_bytes()
+    }
+
+    fn relocate(&mut self, window: Window) {
+        self.fields.relocate(window);
     }
 }
 
@@ -141,6 +146,10 @@ impl Contents for StreamValue {
             Value::Stream(part) => self.load_stream_part(part),
             _ => Err(OTHER_TYPE),
         }
+    }
+
+    fn relocate(&mut self, window: Window) {
+        self.entries.relocate(window);
     }
 
     fn free_some(&mut self, limit: usize) -> bool {

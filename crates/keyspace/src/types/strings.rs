@@ -3,6 +3,7 @@
 
 use super::{COLLECTION_BYTES, Collection, Contents, OTHER_TYPE, Typed};
 use crate::chunk::BadChunk;
+use crate::compaction::Window;
 use crate::encodings::Encodings;
 use crate::paged::PagedBytes;
 use crate::part::Cursor;
@@ -91,6 +92,10 @@ impl Contents for LongString {
     /// A snapshot holds a string as fragments, each with its offset.
     fn load_part(&mut self, _: Value, _: MemberOrder) -> Result<(), BadChunk> {
         Err(OTHER_TYPE)
+    }
+
+    fn relocate(&mut self, window: Window) {
+        self.0.relocate(window);
     }
 
     fn free_some(&mut self, limit: usize) -> bool {

@@ -2,24 +2,22 @@
 //!
 //! The sizes of keys and requests don't show the allocator's partly used pages. So a node also watches what
 //! the system counts. Close to the cap it takes no more data, and refuses large reads. Memory that stays
-//! unexplained for a second shrinks the allowances, and makes the node compact its records. Only a cache
+//! unexplained for a second shrinks the allowances, and makes the node compact its data. Only a cache
 //! also evicts keys for that memory, since it would otherwise refuse writes for good.
 
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::groups::MultiRaft;
 use crate::shared::Shared;
 use base::meter::Allowance;
-use base::{Duration, Slot, Time};
+use base::{Duration, Time};
 use env::Env;
 use env::api::Effect;
+use keyspace::compaction::CompactionCursor;
 
 /// Memory that is freed within this time was that of a request.
 const PERSISTENCE: Duration = Duration::from_secs(1);
 
 /// The bytes that compaction copies after one measurement. That takes a few milliseconds.
 const STEP_BYTES: u64 = 8 << 20;
-
-/// The cost of looking at one slot of one replica, in the same unit.
-const SLOT_BYTES: u64 = 256;
 
 /// A result is in memory this often: in a buffer that has grown by doubling, or as a part and as a reply.
 const RESULT_COPIES: u64 = 2;
@@ -35,8 +33,8 @@ pub(crate) struct Resident {
     /// began.
     unexplained: [u64; 2],
     period_since: Time,
-    /// The next slot of the running compaction.
-    next_slot: Option<u16>,
+    /// The replica that the running compaction has reached, and the place in it.
+    compaction: Option<(usize, CompactionCursor)>,
     /// The least unexplained memory since the last compaction. Another one is useless until that has grown.
     compacted_to: u64,
 }
@@ -117,29 +115,32 @@ impl MultiRaft {
         let resident = &mut self.shared.memory.resident;
         (resident.bytes, resident.result_bytes) = (bytes, 0);
         resident.record_unexplained(env.now(), unexplained);
-        if resident.next_slot.is_none() && unexplained > resident.compacted_to + share / 2 {
+        if resident.compaction.is_none() && unexplained > resident.compacted_to + share / 2 {
             base::mark!("compaction_begins");
-            resident.next_slot = Some(0);
+            resident.compaction = Some(Default::default());
         }
-        if let Some(first) = resident.next_slot {
-            let next_slot = self.compact_from(first);
+        if let Some((first, cursor)) = resident.compaction {
+            let next = self.compact_from(first, cursor);
             let resident = &mut self.shared.memory.resident;
-            (resident.next_slot, resident.compacted_to) = (next_slot, unexplained);
+            (resident.compaction, resident.compacted_to) = (next, unexplained);
             env.emit(Effect::PurgeMemory);
         }
     }
 
-    /// Compacts some slots of all replicas, and returns the next slot unless they were the last.
-    fn compact_from(&mut self, first: u16) -> Option<u16> {
-        let replicas = self.replicas.iter_mut().filter_map(ReplicaState::active_mut);
-        let mut keyspaces = Vec::from_iter(replicas.filter_map(|replica| replica.machine.keyspace_mut()));
-        let mut bytes = 0;
-        (first..Slot::COUNT).find(|slot| {
-            let is_beyond_step = bytes >= STEP_BYTES;
-            if !is_beyond_step {
-                bytes += keyspaces.iter_mut().map(|it| it.compact_slot(*slot) + SLOT_BYTES).sum::<u64>();
+    /// Compacts a part of the replicas, and returns where to go on unless that part was the last.
+    fn compact_from(
+        &mut self,
+        first: usize,
+        mut cursor: CompactionCursor,
+    ) -> Option<(usize, CompactionCursor)> {
+        let mut budget_bytes = STEP_BYTES;
+        for (at, state) in self.replicas.iter_mut().enumerate().skip(first) {
+            let keyspace = state.active_mut().and_then(|replica| replica.machine.keyspace_mut());
+            if keyspace.is_some_and(|keyspace| !keyspace.compact(&mut cursor, &mut budget_bytes)) {
+                return Some((at, cursor));
             }
-            is_beyond_step
-        })
+            cursor = CompactionCursor::default();
+        }
+        None
     }
 }

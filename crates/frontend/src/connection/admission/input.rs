@@ -61,6 +61,20 @@ impl Admission {
     }
 }
 
+impl Connections {
+    /// Lets a client go on whose incomplete request was discarded. The rest of that request takes no memory.
+    pub(in crate::connection) fn end_wait_for_input(&mut self, connection: ConnectionId) {
+        let Some(client) = self.clients[connection.index()].as_deref_mut() else { return };
+        let waiting = &mut self.admission.budgets[Class::Input].waiting;
+        if let Some(at) = waiting.iter().position(|(id, _)| *id == client.id) {
+            waiting.remove(at);
+            client.share.is_waiting = false;
+        }
+        self.admission.release_input(client);
+        self.resume(connection);
+    }
+}
+
 impl Frontend<'_> {
     /// Whether a blocked client that holds this much input may get more.
     pub(in crate::connection) fn has_room_when_blocked(&self, bytes: usize) -> bool {

@@ -3,6 +3,7 @@
 
 use super::Stored;
 use crate::blob::Blob;
+use crate::compaction::Window;
 use crate::tree::{Element, Tree};
 use base::database::documents::{Json, Node, text_size};
 
@@ -39,6 +40,11 @@ impl Element for Member {
     fn bytes(&self) -> u64 {
         text_size(self.name.text.bytes()) + self.value.size()
     }
+
+    fn relocate(&mut self, window: Window) {
+        self.name.text.relocate(window);
+        self.value.relocate(window);
+    }
 }
 
 impl Element for Name {
@@ -62,6 +68,10 @@ impl Object {
         let mut object = Self { members: Tree::from_ordered(members), index: Tree::default() };
         object.index_if_large();
         object
+    }
+
+    pub(super) fn relocate(&mut self, window: Window) {
+        self.members.relocate(window);
     }
 
     pub(super) fn len(&self) -> usize {

@@ -1,0 +1,110 @@
+//! Compaction moves keys and their values to new allocations. The allocator puts the copies next to each
+//! other, so a pass over all keys frees the pages that deletions have left nearly empty.
+//!
+//! A pass runs in steps of a bounded size, also through one large collection. It changes no state that
+//! replicas compare, and it skips what a snapshot or another owner shares, since a copy would add memory.
+
+use crate::keyspace::Keyspace;
+use crate::slab::Collections;
+use crate::slot::Entry;
+use base::Slot;
+use std::sync::Arc;
+
+/// The cost of looking at one slot, counted as bytes.
+const SLOT_BYTES: u64 = 16;
+
+/// A larger allocation has pages of its own, so moving it frees nothing.
+const MOVED_BYTES_MAX: usize = 512 << 10;
+
+/// The place at which a keyspace's compaction goes on. Writes between two steps may shift the keys, so a
+/// pass can miss some of them, or move them twice.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CompactionCursor {
+    store: usize,
+    slot: u16,
+    entry: usize,
+    /// The offset in the entry's collection, in bytes of memory.
+    offset: u64,
+}
+
+/// The bytes of a value that one step moves, as offsets from the value's start.
+#[derive(Clone, Copy, Debug)]
+pub struct Window {
+    start: u64,
+    end: u64,
+}
+
+impl Window {
+    /// Passes the value's next part of this size, and returns the window within that part, if they overlap.
+    pub(crate) fn next_part(&mut self, bytes: u64) -> Option<Self> {
+        let part = *self;
+        *self = Self { start: part.start.saturating_sub(bytes), end: part.end.saturating_sub(bytes) };
+        (part.start < bytes && part.end > 0).then_some(part)
+    }
+
+    /// Moves a byte string that has no other owner, if the window includes the start of its value.
+    pub(crate) fn move_bytes(self, bytes: &mut Arc<[u8]>) {
+        if self.start == 0 && bytes.len() <= MOVED_BYTES_MAX && Arc::strong_count(bytes) == 1 {
+            *bytes = Arc::from(&**bytes);
+        }
+    }
+}
+
+/// Moves a node that has no other owner, and returns it so that its children can be moved too.
+pub(crate) fn move_node<T: Clone>(node: &mut Arc<T>) -> Option<&mut T> {
+    *node = Arc::new(Arc::get_mut(node)?.clone());
+    Arc::get_mut(node)
+}
+
+impl Keyspace {
+    /// Moves about `budget_bytes` of data from `cursor` on, and deducts them. Returns whether the pass has
+    /// ended.
+    pub fn compact(&mut self, cursor: &mut CompactionCursor, budget_bytes: &mut u64) -> bool {
+        while let Some(store) = self.stores.get_mut(cursor.store) {
+            while cursor.slot < Slot::COUNT && store.table.len() > 0 {
+                let mut skipped = cursor.entry;
+                store.table.for_each_array_of(cursor.slot, |entries, collections| {
+                    let first = skipped.min(entries.len());
+                    skipped -= first;
+                    for entry in &mut entries[first..] {
+                        if *budget_bytes == 0 {
+                            break;
+                        }
+                        cursor.move_entry(entry, collections, budget_bytes);
+                    }
+                });
+                if *budget_bytes == 0 {
+                    return false;
+                }
+                *budget_bytes = budget_bytes.saturating_sub(SLOT_BYTES);
+                *cursor = CompactionCursor { slot: cursor.slot + 1, entry: 0, offset: 0, ..*cursor };
+            }
+            *cursor = CompactionCursor { store: cursor.store + 1, ..CompactionCursor::default() };
+        }
+        true
+    }
+}
+
+impl CompactionCursor {
+    /// Moves as much of the entry at this cursor as the budget allows, and advances the cursor.
+    fn move_entry(
+        &mut self,
+        Entry { record, .. }: &mut Entry,
+        collections: &mut Collections,
+        budget_bytes: &mut u64,
+    ) {
+        let (window, mut bytes) =
+            (Window { start: self.offset, end: self.offset.saturating_add(*budget_bytes) }, 0);
+        *record = record.clone();
+        if record.has_reference() {
+            let collection = collections.get_mut(record.reference());
+            // A clone shares the trees, so it moves only the packed rows or the trees' header.
+            *collection = collection.clone();
+            collection.contents_mut().relocate(window);
+            bytes = collection.cost();
+        }
+        *budget_bytes = budget_bytes.saturating_sub(record.cost() + bytes.saturating_sub(window.start));
+        (self.entry, self.offset) =
+            if window.end < bytes { (self.entry, window.end) } else { (self.entry + 1, 0) };
+    }
+}

@@ -165,6 +165,27 @@ def connection_state(command: Callable[[list[str]], list[Words]], trial: Trial) 
     time.sleep(3)
 
 
+def clients_at_backstop(data: bytes, trial: Trial) -> None:
+    """Data and indexes' definitions take all resident memory that they may. Then 800 clients send `data`."""
+    trial.start(1)
+    trial.prepare([Request(["SET", "key", b"v" * 60_000], OK)])
+    fill(trial, 20_000)
+    schema = [word for field in range(1000) for word in (f"field-{field}", "TAG")]
+    trial.send_until_refused(Request(["FT.CREATE", n, "PREFIX", 1, "none", "SCHEMA", *schema], OK) for n in range(4000))
+    # The node acts on resident memory that has lasted for two seconds.
+    time.sleep(3)
+    clients = [trial.stack.enter_context(trial.connect()) for _ in range(800)]
+
+    def send(number: int) -> None:
+        clients[number].socket.settimeout(5)
+        # The node may stop reading, or close the connection.
+        with suppress(OSError):
+            clients[number].socket.sendall(data)
+
+    in_parallel(len(clients), send)
+    time.sleep(3)
+
+
 def long_names(command: Callable[[int, str], list[Words]], trial: Trial) -> None:
     """Commands that a full node doesn't refuse add 600 MB of names."""
     trial.start(1)
@@ -313,8 +334,24 @@ def growing_values(trial: Trial) -> None:
             trial.delete(*(key for number, key in enumerate(keys) if number % 8 != 1))
 
 
+def growing_elements(add: Callable[[int, bytes], Words], remove: Callable[[int], Words], trial: Trial) -> None:
+    """Like `growing_values`, within one collection. After each round, the node must take new data again."""
+    trial.start(1)
+    with trial.connect() as client:
+        for size in (1500, 3500, 7000, 14_000, 28_000):
+            numbers = range(size * MB, size * MB + 90 * MB // size)
+            for first in range(0, len(numbers), 20):
+                batch = [add(number, f"{number:0{size}}".encode()) for number in numbers[first : first + 20]]
+                wait_until(f"elements of {size} bytes are taken", partial(is_served, client, batch), PATIENCE_S, 0.5)
+            client.pipeline(remove(number) for number in numbers if number % 8 != 1)
+
+
+def is_served(client: Client, commands: list[Words]) -> bool:
+    return not any(map(is_oom, exchange(client, commands)))
+
+
 def fragmented_cache(trial: Trial) -> None:
-    """Hashes can't be compacted, and a tenth of them stays in use. The cache must evict keys, not refuse writes."""
+    """The values grow, and a tenth of each size stays in use. The cache must evict keys, not refuse writes."""
     trial.start(1, "--maxmemory=1gb")
     trial.ask("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
     in_use = list[str]()
@@ -432,7 +469,8 @@ def blocked_client_leaves(trial: Trial) -> None:
 def random_mix(trial: Trial) -> None:
     """Many clients send random recipes to random nodes. Each client has its own keys, so it knows the right replies."""
     seed, seconds = os.environ.get("MEMORY_SEED", "1"), float(os.environ.get("MEMORY_SECONDS", "60"))
-    trial.start(4, shards=4)
+    # On a busy machine, a node that waits for the processor must not lose its leaderships.
+    trial.start(4, "--election-timeout=5s", shards=4)
     deadline = time.monotonic() + seconds
 
     def run_client(number: int) -> None:
@@ -488,6 +526,8 @@ CASES: dict[str, Case] = {
     "many-blocked-keys": partial(connection_state, lambda keys: [["BLPOP", *keys, 0]]),
     "many-tracked-keys": partial(connection_state, lambda keys: [["CLIENT", "TRACKING", "ON"], ["MGET", *keys]]),
     "repeated-command-docs": partial(unread_replies, 1, [["COMMAND", "DOCS", *["set"] * 200_000]], count=1),
+    "unread-at-backstop": partial(clients_at_backstop, encode("GET", "key") * 1000),
+    "uploads-at-backstop": partial(clients_at_backstop, encode("SET", "key", b"v" * 900_000)[:-9]),
     "long-key-names": partial(long_names, lambda number, name: [["RENAME", number, name]]),
     "long-consumer-names": partial(long_names, lambda _, name: [["XREADGROUP", "GROUP", "group", name, "STREAMS", "stream", ">"]]),
     "delete-available-set": delete_available_set,
@@ -498,6 +538,10 @@ CASES: dict[str, Case] = {
     "script-writes-80mb": partial(single, 3, recipes.script_writes, 80 * MB),
     "script-writes-180mb": partial(single, 1, recipes.script_writes, 180 * MB),
     "script-setbit": partial(then_snapshot, partial(single, 1, recipes.script_setbit, 512 * MIB)),
+    "growing-fields": partial(growing_elements, lambda n, text: ["HSET", "key", n, text], lambda n: ["HDEL", "key", n]),
+    "growing-members": partial(
+        growing_elements, lambda n, text: ["ZADD", "key", n, text], lambda n: ["ZREMRANGEBYSCORE", "key", n, n]
+    ),
     "diagnostic-logs": diagnostic_logs,
     "fragmented-cache": fragmented_cache,
     "growing-values": growing_values,

@@ -44,9 +44,17 @@ impl Window {
 
     /// Moves a byte string that has no other owner, if the window includes the start of its value.
     pub(crate) fn move_bytes(self, bytes: &mut Arc<[u8]>) {
-        if self.start == 0 && bytes.len() <= MOVED_BYTES_MAX && Arc::strong_count(bytes) == 1 {
+        self.move_bytes_of(1, bytes);
+    }
+
+    /// Like `move_bytes`, for a string with this many owners. Returns whether the string has moved. The
+    /// caller must then give the new one to the other owners.
+    pub(crate) fn move_bytes_of(self, owners: usize, bytes: &mut Arc<[u8]>) -> bool {
+        let moves = self.start == 0 && bytes.len() <= MOVED_BYTES_MAX && Arc::strong_count(bytes) == owners;
+        if moves {
             *bytes = Arc::from(&**bytes);
         }
+        moves
     }
 }
 

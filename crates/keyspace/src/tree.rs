@@ -85,8 +85,13 @@ impl<T: Element> Tree<T> {
 
     /// Moves the nodes and elements within the window to new allocations.
     pub(crate) fn relocate(&mut self, window: Window) {
+        self.relocate_with(window, T::relocate);
+    }
+
+    /// Like `relocate`, but `move_element` moves each element. It must keep the element's key and size.
+    pub(crate) fn relocate_with(&mut self, window: Window, mut move_element: impl FnMut(&mut T, Window)) {
         if let Some(root) = &mut self.root {
-            root.relocate(window);
+            root.relocate(window, &mut move_element);
         }
     }
 

@@ -24,6 +24,12 @@ const UNCHECKED_BYTES_MAX: u64 = 4 << 20;
 /// Clients may use this much under any memory cap.
 const CAPPED_BYTES_MIN: u64 = 32 << 20;
 
+/// One byte of a client's buffers can keep this many bytes resident, since the buffers grow by doubling.
+const RESIDENT_PER_BYTE: u64 = 3;
+
+/// The memory of an idle client, with a margin.
+const IDLE_BYTES: usize = 2 * size_of::<Client>();
+
 const NO_ROOM: &[u8] = b"-OOM the reply was discarded, and nothing was changed: replies to other clients are using \
     the memory that the node's memory cap leaves. Retry, send fewer large reads at once, or raise the cap\r\n";
 
@@ -139,7 +145,8 @@ impl Frontend<'_> {
     }
 
     /// Enforces the limit that follows from a memory cap. It lies above the shares in which requests and
-    /// replies take turns, and leaves room for the largest request beside them.
+    /// replies take turns, and leaves room for the largest request beside them. If other memory has taken
+    /// the place of those shares, the limit is lower.
     fn evict_clients_for_cap(&mut self) {
         let allowance = self.raft.fit_to_resident(self.env, self.raft.allowance(self.env));
         let Some((share, allowance)) = self.env.config().share_bytes().zip(allowance) else {
@@ -151,22 +158,27 @@ impl Frontend<'_> {
                 format!("disconnected {count} clients, whose replies had no room under the memory cap");
             self.env.log(Level::Warn, text);
         }
+        let mut limit = (2 * share + 2 * allowance.work_bytes as u64).max(CAPPED_BYTES_MIN);
+        if let Some(room) = self.raft.room_beside_unexplained(self.env) {
+            // Idle clients are part of what is resident already.
+            let idle_bytes = (self.connections.len() * IDLE_BYTES) as u64;
+            limit = limit.min((room / RESIDENT_PER_BYTE).max(UNCHECKED_BYTES_MAX) + idle_bytes);
+        }
         self.connections.free_sent_messages();
-        if self.connections.memory.checked_bytes > share {
+        if self.connections.memory.checked_bytes > share.min(limit / 2) {
             // Thousands of idle clients each keep a buffer for their next reply.
             let idle =
                 self.connections.clients.iter_mut().flatten().filter(|client| client.output.is_empty());
             idle.for_each(|client| client.output = Vec::new());
         }
-        let limit = (2 * share + 2 * allowance.work_bytes as u64).max(CAPPED_BYTES_MIN);
         // Refusals begin before disconnections.
-        self.refuse_incomplete_beyond(limit / 8 * 7, share);
+        self.refuse_incomplete_beyond(limit / 8 * 7, share.min(limit / 2));
         let shared_bytes = self.connections.shared_message_bytes();
         let clients = self.connections.iter().filter(|client| !self.state.sync.serves(client.id));
         let clients = clients.map(|it| (it.memory_bytes() as u64, it.shared.message_bytes() as u64, it.id));
         self.connections.memory.checked_bytes =
             self.evict_largest(clients.collect(), shared_bytes, limit, Cause::Cap);
-        self.connections.memory.refusal_bytes = Some(limit + share);
+        self.connections.memory.refusal_bytes = Some(limit + share.min(limit));
     }
 
     /// Refuses incomplete requests while the clients exceed the limit, and their input exceeds its `share`.

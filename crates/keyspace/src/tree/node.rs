@@ -100,17 +100,23 @@ impl<T: Element> Child<T> {
         Arc::strong_count(&self.node) > 1
     }
 
-    /// See `Tree::relocate`.
-    pub(super) fn relocate(&mut self, mut window: Window) {
+    /// See `Tree::relocate_with`.
+    pub(super) fn relocate(&mut self, mut window: Window, move_element: &mut dyn FnMut(&mut T, Window)) {
         match move_node(&mut self.node) {
             Some(Node::Leaf(elements)) => {
                 for element in elements {
-                    window.next_part(element.bytes()).into_iter().for_each(|part| element.relocate(part));
+                    window
+                        .next_part(element.bytes())
+                        .into_iter()
+                        .for_each(|part| move_element(element, part));
                 }
             }
             Some(Node::Inner(children)) => {
                 for child in children {
-                    window.next_part(child.bytes).into_iter().for_each(|part| child.relocate(part));
+                    window
+                        .next_part(child.bytes)
+                        .into_iter()
+                        .for_each(|part| child.relocate(part, move_element));
                 }
             }
             None => {}

@@ -315,7 +315,7 @@ impl TreeForm for HashTree {
     }
 
     fn relocate(&mut self, window: Window) {
-        self.fields.relocate(window);
+        self.fields.relocate_with(window, Field::relocate);
         self.deadlines.relocate(window);
     }
 

@@ -190,8 +190,8 @@ impl<T: Named> Members<T> {
         None
     }
 
-    pub(crate) fn relocate(&mut self, window: Window) {
-        self.tree.relocate(window);
+    pub(crate) fn relocate_with(&mut self, window: Window, move_element: impl FnMut(&mut T, Window)) {
+        self.tree.relocate_with(window, move_element);
     }
 
     pub(crate) fn free_some(&mut self, limit: usize) -> bool {

@@ -165,7 +165,7 @@ impl TreeForm for SetTree {
     }
 
     fn relocate(&mut self, window: Window) {
-        self.0.relocate(window);
+        self.0.relocate_with(window, Member::relocate);
     }
 
     fn free_some(&mut self, limit: usize) -> bool {

@@ -89,14 +89,15 @@ impl Ranked {
     }
 }
 
-impl SortedSetTree {
-    fn rank_of(&self, score: f64, member: &[u8]) -> usize {
-        let key = order_of(score);
-        self.ranked.search(key, |found| (found.key(), found.member.bytes()) < (key, member))
-    }
+/// The number of members that sort before this one.
+fn rank_of(ranked: &Tree<Ranked>, score: f64, member: &[u8]) -> usize {
+    let key = order_of(score);
+    ranked.search(key, |found| (found.key(), found.member.bytes()) < (key, member))
+}
 
+impl SortedSetTree {
     fn unrank(&mut self, score: f64, member: &[u8]) {
-        let rank = self.rank_of(score, member);
+        let rank = rank_of(&self.ranked, score, member);
         let removed = self.ranked.remove(rank);
         base::invariant!("a member has its rank", removed.member.bytes() == member);
     }
@@ -109,7 +110,7 @@ impl SortedSetTree {
         if let Some(old) = before {
             self.unrank(old, member);
         }
-        let rank = self.rank_of(score, member);
+        let rank = rank_of(&self.ranked, score, member);
         self.ranked.insert(rank, Ranked { score, member: name });
         before
     }
@@ -256,9 +257,16 @@ impl TreeForm for SortedSetTree {
     }
 
     fn relocate(&mut self, window: Window) {
-        // The two trees share each long member, so only their nodes move.
         self.ranked.relocate(window);
-        self.scored.relocate(window);
+        self.scored.relocate_with(window, |Scored { score, member, .. }, window| {
+            // The two trees share each long member.
+            if let Blob::Shared(bytes) = member
+                && window.move_bytes_of(2, bytes)
+            {
+                let rank = rank_of(&self.ranked, *score, member.bytes());
+                self.ranked.update(rank, |ranked| ranked.member = member.clone());
+            }
+        });
     }
 
     fn free_some(&mut self, limit: usize) -> bool {
@@ -324,7 +332,7 @@ impl SortedSet for SortedSetValue {
     fn rank(&self, member: &[u8]) -> Option<usize> {
         match self {
             Form::Packed(_) => self.rows().position(|row| row.member == member),
-            Form::Tree(set) => self.score(member).map(|score| set.rank_of(score, member)),
+            Form::Tree(set) => self.score(member).map(|score| rank_of(&set.ranked, score, member)),
         }
     }
 

@@ -232,7 +232,7 @@ impl Shared {
         }
         format!(
             "this node's data takes only {} MiB of its {} MiB of resident memory. The rest belongs to clients, to requests \
-             in progress, or to partly used pages, which the node compacts",
+             in progress, or to partly used pages, which the node compacts. A restart frees all of that",
             mib(data_bytes),
             mib(self.memory.resident.bytes)
         )

@@ -5,6 +5,7 @@
 //! unexplained for a second shrinks the allowances, and makes the node compact its data. Only a cache
 //! also evicts keys for that memory, since it would otherwise refuse writes for good.
 
+use super::quotas::CAPPED_PERCENT;
 use crate::groups::MultiRaft;
 use crate::shared::Shared;
 use base::meter::Allowance;
@@ -17,7 +18,12 @@ use keyspace::compaction::CompactionCursor;
 const PERSISTENCE: Duration = Duration::from_secs(1);
 
 /// The bytes that compaction copies after one measurement. That takes a few milliseconds.
-const STEP_BYTES: u64 = 8 << 20;
+const STEP_BYTES: u64 = 4 << 20;
+
+/// While much memory stays unexplained, compaction is repeated after this pause, or after `PAUSE_PER_PASS` times
+/// the duration of its last pass. That pass has skipped the values that a snapshot was sharing.
+const PAUSE_MIN: Duration = Duration::from_secs(3);
+const PAUSE_PER_PASS: u32 = 4;
 
 /// A result is in memory this often: in a buffer that has grown by doubling, or as a part and as a reply.
 const RESULT_COPIES: u64 = 2;
@@ -35,8 +41,9 @@ pub(crate) struct Resident {
     period_since: Time,
     /// The replica that the running compaction has reached, and the place in it.
     compaction: Option<(usize, CompactionCursor)>,
-    /// The least unexplained memory since the last compaction. Another one is useless until that has grown.
-    compacted_to: u64,
+    /// When the next pass of the compaction may begin, and when the last one has begun.
+    next_pass: Time,
+    pass_since: Time,
 }
 
 impl Resident {
@@ -52,7 +59,6 @@ impl Resident {
         if now.since(self.period_since) >= PERSISTENCE {
             (self.unexplained, self.period_since) = ([bytes, present], now);
         }
-        self.compacted_to = self.compacted_to.min(bytes);
     }
 }
 
@@ -61,15 +67,6 @@ impl Shared {
     #[inline]
     pub(crate) fn record_result(&mut self, bytes: usize) {
         self.memory.resident.result_bytes += bytes as u64 * RESULT_COPIES;
-    }
-
-    /// The lower capacity of a cache whose unexplained memory would take it to the backstop. Evictions may
-    /// free no page, so the cache keeps at least half of its usual `capacity_bytes`.
-    pub(super) fn lowered_cache_bytes(&self, env: &Env, capacity_bytes: u64) -> Option<u64> {
-        let room = env.config().raised_data_bytes_max()?.max(capacity_bytes);
-        let bytes = room.saturating_sub(self.memory.resident.unexplained_bytes()).max(capacity_bytes / 2);
-        (bytes < capacity_bytes && self.memory.is_cache() && env.config().value_cache.is_none())
-            .then_some(bytes)
     }
 
     /// Lowers an allowance to what the resident memory and the latest results leave, once that is measured.
@@ -101,9 +98,31 @@ impl MultiRaft {
         fits
     }
 
+    /// The memory between the cap and what has been resident for a while, if that is more than the shares
+    /// explain.
+    pub fn room_beside_unexplained(&self, env: &Env) -> Option<u64> {
+        let (config, unexplained) = (env.config(), self.shared.memory.resident.unexplained_bytes());
+        let resident = self.shared.capped_bytes(env) + config.overhead_bytes_max()? + unexplained;
+        (unexplained > 0).then_some(config.memory_cap_bytes?.saturating_sub(resident))
+    }
+
     /// Like `Shared::fit_to_resident`.
     pub fn fit_to_resident(&self, env: &Env, allowance: Option<Allowance>) -> Option<Allowance> {
         self.shared.fit_to_resident(env, allowance)
+    }
+
+    /// The lower capacity of a cache whose unexplained memory would take it to the backstop. Evictions may
+    /// free no page, so the cache keeps at least half of its usual `capacity_bytes`.
+    pub(super) fn lowered_cache_bytes(&self, env: &Env, capacity_bytes: u64) -> Option<u64> {
+        let room = env.config().raised_data_bytes_max()?.max(capacity_bytes);
+        // Evictions would only add to the old values that a running snapshot keeps.
+        let kept = self.replicas().filter_map(|replica| Some(replica.machine.keyspace()?.retained_bytes()));
+        let unexplained = kept.fold(self.shared.memory.resident.unexplained_bytes(), u64::saturating_sub);
+        // A snapshot that is being loaded is unexplained too, but it only takes the place of the data.
+        let is_tight = self.shared.capped_bytes(env) + unexplained > room / 100 * CAPPED_PERCENT;
+        let bytes = room.saturating_sub(unexplained).max(capacity_bytes / 2);
+        let can_evict = self.shared.memory.is_cache() && env.config().value_cache.is_none();
+        (is_tight && can_evict && bytes < capacity_bytes).then_some(bytes)
     }
 
     /// Handles a measurement of the process's resident memory.
@@ -115,14 +134,16 @@ impl MultiRaft {
         let resident = &mut self.shared.memory.resident;
         (resident.bytes, resident.result_bytes) = (bytes, 0);
         resident.record_unexplained(env.now(), unexplained);
-        if resident.compaction.is_none() && unexplained > resident.compacted_to + share / 2 {
+        let is_due = resident.unexplained_bytes() > share / 2 && env.now() >= resident.next_pass;
+        if resident.compaction.is_none() && is_due {
             base::mark!("compaction_begins");
-            resident.compaction = Some(Default::default());
+            (resident.compaction, resident.pass_since) = (Some(Default::default()), env.now());
         }
         if let Some((first, cursor)) = resident.compaction {
             let next = self.compact_from(first, cursor);
             let resident = &mut self.shared.memory.resident;
-            (resident.compaction, resident.compacted_to) = (next, unexplained);
+            let pause = PAUSE_MIN.max(env.now().since(resident.pass_since) * PAUSE_PER_PASS);
+            (resident.compaction, resident.next_pass) = (next, env.now() + pause);
             env.emit(Effect::PurgeMemory);
         }
     }

@@ -125,7 +125,7 @@ impl MultiRaft {
         let held = self.replicas().filter(|replica| replica.machine.keyspace().is_some());
         replicas.extend(held.map(|replica| (replica.group, self.usage_of(replica))));
         let capacity_bytes = self.capacity_bytes(env);
-        let lowered_bytes = self.shared.lowered_cache_bytes(env, capacity_bytes);
+        let lowered_bytes = self.lowered_cache_bytes(env, capacity_bytes);
         MemoryReport {
             capacity_bytes: lowered_bytes.unwrap_or(capacity_bytes),
             is_capped: self.memory_limit(env).is_some() || lowered_bytes.is_some(),

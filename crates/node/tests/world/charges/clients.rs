@@ -3,6 +3,7 @@
 use crate::common::{World, config, converse, request};
 use base::Duration;
 use node::{Config, Input};
+use std::collections::BTreeSet;
 
 const CAP_BYTES: u64 = 16 << 20;
 
@@ -78,6 +79,45 @@ fn a_node_whose_resident_memory_nears_its_cap_takes_no_more_data() {
     world.inject(1, Input::ResidentMemory(CAP_BYTES / 2));
     world.run_for(Duration::from_millis(50));
     assert_eq!(world.call(client, "SET c 3"), "+OK\r\n");
+}
+
+#[test]
+fn a_cache_gives_up_at_most_half_of_its_keys_for_memory_that_stays_resident() {
+    let mut world = capped();
+    let client = world.connect(1);
+    world.call(client, "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru");
+    for number in 0..180 {
+        world.call(client, &format!("SET {number} {}", "v".repeat(10_000)));
+    }
+    let mut keys_after = |resident_bytes, seconds| {
+        for _ in 0..seconds * 10 {
+            world.inject(1, Input::ResidentMemory(resident_bytes));
+            world.run_for(Duration::from_millis(100));
+        }
+        world.call(client, "DBSIZE").trim()[1..].parse::<u64>().unwrap()
+    };
+    assert_eq!(keys_after(CAP_BYTES / 100 * 92, 5), 180);
+    assert_eq!(keys_after(CAP_BYTES, 1), 180, "a request's memory lasts less long");
+    let keys = keys_after(CAP_BYTES, 10);
+    assert!((85..100).contains(&keys), "{keys}");
+}
+
+#[test]
+fn uploads_that_do_not_fit_together_are_refused_and_their_connections_go_on() {
+    let mut world = capped();
+    let set = request(&["SET", "a", &"v".repeat(400_000)]);
+    let clients = Vec::from_iter((0..120).map(|_| world.connect(1)));
+    for client in &clients {
+        world.send(*client, &[&request(&["MULTI"])[..], &set[..390_000]].concat());
+        world.run_until_idle();
+    }
+    for client in &clients {
+        world.send(*client, &[&set[390_000..], &request(&["EXEC"])[..], &request(&["PING"])].concat());
+        world.run_until_idle();
+    }
+    world.run_for(Duration::from_secs(30));
+    let outcomes = BTreeSet::from_iter(clients.iter().map(|client| codes(&world.take(*client)).join(" ")));
+    assert_eq!(Vec::from_iter(outcomes), ["+OK +QUEUED *1 +OK +PONG", "+OK -OOM -EXECABORT +PONG"]);
 }
 
 #[test]

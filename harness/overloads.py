@@ -186,6 +186,24 @@ def clients_at_backstop(data: bytes, trial: Trial) -> None:
     time.sleep(3)
 
 
+def scripts_delete_first(trial: Trial) -> None:
+    """As in Redis, a full node doesn't refuse a script that has begun with a deletion. The scripts add 400 MB."""
+    trial.start(3)
+    script, value = "redis.call('DEL', KEYS[1]) return redis.call('SET', KEYS[1], ARGV[1])", b"v" * 20_000
+    with trial.connect() as client:
+        for first in range(0, 20_000, 50):
+            exchange(client, [["EVAL", script, 1, number, value] for number in range(first, first + 50)])
+
+
+def thousands_not_reading(value_bytes: int, trial: Trial) -> None:
+    """On a full node, each of 3,000 clients pipelines reads of a medium value."""
+    trial.start(1)
+    trial.prepare([Request(["SET", "key", b"v" * value_bytes], OK)])
+    fill(trial, 100_000)
+    send_without_reading(trial, 3000, [["GET", "key"]] * 300)
+    time.sleep(12)
+
+
 def long_names(command: Callable[[int, str], list[Words]], trial: Trial) -> None:
     """Commands that a full node doesn't refuse add 600 MB of names."""
     trial.start(1)
@@ -526,6 +544,8 @@ CASES: dict[str, Case] = {
     "many-blocked-keys": partial(connection_state, lambda keys: [["BLPOP", *keys, 0]]),
     "many-tracked-keys": partial(connection_state, lambda keys: [["CLIENT", "TRACKING", "ON"], ["MGET", *keys]]),
     "repeated-command-docs": partial(unread_replies, 1, [["COMMAND", "DOCS", *["set"] * 200_000]], count=1),
+    "unread-10kb-by-thousands": partial(thousands_not_reading, 10_000),
+    "unread-60kb-by-thousands": partial(thousands_not_reading, 60_000),
     "unread-at-backstop": partial(clients_at_backstop, encode("GET", "key") * 1000),
     "uploads-at-backstop": partial(clients_at_backstop, encode("SET", "key", b"v" * 900_000)[:-9]),
     "long-key-names": partial(long_names, lambda number, name: [["RENAME", number, name]]),
@@ -537,6 +557,7 @@ CASES: dict[str, Case] = {
     "many-cursors": partial(search_cursors, 30, 20 * MB),
     "script-writes-80mb": partial(single, 3, recipes.script_writes, 80 * MB),
     "script-writes-180mb": partial(single, 1, recipes.script_writes, 180 * MB),
+    "scripts-delete-first": scripts_delete_first,
     "script-setbit": partial(then_snapshot, partial(single, 1, recipes.script_setbit, 512 * MIB)),
     "growing-fields": partial(growing_elements, lambda n, text: ["HSET", "key", n, text], lambda n: ["HDEL", "key", n]),
     "growing-members": partial(

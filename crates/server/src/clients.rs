@@ -103,6 +103,8 @@ impl Client {
     /// Closes the connection without the queued output.
     pub(crate) fn abort(&self) {
         self.broken.set(true);
+        // The node counts this memory as free at once.
+        self.outgoing.borrow_mut().discard_queued();
         self.finish();
     }
 

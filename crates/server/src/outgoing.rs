@@ -48,6 +48,11 @@ impl Outgoing {
         self.buffers.is_empty()
     }
 
+    /// Drops the queued bytes, and keeps the count of the written ones.
+    pub fn discard_queued(&mut self) {
+        *self = Self { written: self.written, ..Self::default() };
+    }
+
     /// Drops everything.
     pub fn clear(&mut self) {
         *self = Self::default();

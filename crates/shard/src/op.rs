@@ -13,6 +13,7 @@ use crate::workspace::write_set::{Action, Mutation};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::filters::FilterEdit;
 use base::database::{Database, ScanPosition};
+use base::meter::STORED_ELEMENT_BYTES;
 use base::{
     DatabaseId, Entry, GroupId, JobId, MappingEpoch, Membership, NodeId, Payload, Revision, SessionId, Slot,
     UnixMillis,
@@ -467,6 +468,18 @@ impl<'a> WriteSet<'a> {
         let mut rest = self.bytes;
         // Decoding the operation has validated all of them.
         std::iter::from_fn(move || if rest.is_empty() { None } else { Mutation::decode(&mut rest).ok() })
+    }
+
+    /// The logical size of the keys and elements that it stores. Its removals aren't subtracted.
+    pub fn stored_bytes(&self) -> u64 {
+        let (mut rest, mut before, mut bytes) = (self.bytes, self.bytes.len(), 0);
+        while let Ok(mutation) = Mutation::decode(&mut rest) {
+            if let elements @ 1.. = mutation.stored_elements() {
+                bytes += before - rest.len() + elements * STORED_ELEMENT_BYTES;
+            }
+            before = rest.len();
+        }
+        bytes as u64
     }
 
     /// The bytes that it adds beyond its own size: padding, copies and empty filters. `stored_bytes` gives

@@ -25,7 +25,7 @@ const UNCHECKED_BYTES_MAX: u64 = 4 << 20;
 const CAPPED_BYTES_MIN: u64 = 32 << 20;
 
 /// One byte of a client's buffers can keep this many bytes resident, since the buffers grow by doubling.
-const RESIDENT_PER_BYTE: u64 = 3;
+const RESIDENT_PER_BYTE: i64 = 3;
 
 /// The memory of an idle client, with a margin.
 const IDLE_BYTES: usize = 2 * size_of::<Client>();
@@ -40,6 +40,8 @@ pub(super) struct ClientMemory {
     pub(super) unchecked_bytes: u64,
     /// The clients' memory at the last check.
     checked_bytes: u64,
+    /// The room that the last measurement of the resident memory has shown, and the clients' memory then.
+    measured: Option<(i64, u64)>,
     /// The memory beyond which large replies are refused, under a memory cap.
     refusal_bytes: Option<u64>,
     /// The clients that were disconnected for that since the last check.
@@ -90,6 +92,19 @@ impl Connections {
         let own =
             |client: &Client| client.memory_bytes().saturating_sub(client.shared.message_bytes()) as u64;
         self.shared_message_bytes() + self.iter().map(own).sum::<u64>()
+    }
+
+    /// The memory that the clients may use until the next measurement of the resident memory: what they had
+    /// at the last one, and a part of the `room` that it has shown.
+    fn limit_beside_resident(&mut self, room: i64, share: u64) -> u64 {
+        if self.memory.measured.is_none_or(|(known, _)| known != room) {
+            self.memory.measured = Some((room, self.memory.checked_bytes.min(self.memory_bytes())));
+        }
+        let bytes = self.memory.measured.map_or(0, |(_, bytes)| bytes);
+        // Disconnecting a few small clients would free too little.
+        bytes
+            .saturating_add_signed(room / RESIDENT_PER_BYTE)
+            .max(share / 2 + (self.len() * IDLE_BYTES) as u64)
     }
 
     /// Counts a reply to a pending command, and returns what replaces it if it has no room. A read gets an
@@ -145,8 +160,8 @@ impl Frontend<'_> {
     }
 
     /// Enforces the limit that follows from a memory cap. It lies above the shares in which requests and
-    /// replies take turns, and leaves room for the largest request beside them. If other memory has taken
-    /// the place of those shares, the limit is lower.
+    /// replies take turns, and leaves room for the largest request beside them. The limit is lower if
+    /// the resident memory is close to the cap.
     fn evict_clients_for_cap(&mut self) {
         let allowance = self.raft.fit_to_resident(self.env, self.raft.allowance(self.env));
         let Some((share, allowance)) = self.env.config().share_bytes().zip(allowance) else {
@@ -158,12 +173,9 @@ impl Frontend<'_> {
                 format!("disconnected {count} clients, whose replies had no room under the memory cap");
             self.env.log(Level::Warn, text);
         }
-        let mut limit = (2 * share + 2 * allowance.work_bytes as u64).max(CAPPED_BYTES_MIN);
-        if let Some(room) = self.raft.room_beside_unexplained(self.env) {
-            // Idle clients are part of what is resident already.
-            let idle_bytes = (self.connections.len() * IDLE_BYTES) as u64;
-            limit = limit.min((room / RESIDENT_PER_BYTE).max(UNCHECKED_BYTES_MAX) + idle_bytes);
-        }
+        let usual = (2 * share + 2 * allowance.work_bytes as u64).max(CAPPED_BYTES_MIN);
+        let room = self.raft.resident_room_bytes(self.env);
+        let limit = room.map_or(usual, |room| self.connections.limit_beside_resident(room, share).min(usual));
         self.connections.free_sent_messages();
         if self.connections.memory.checked_bytes > share.min(limit / 2) {
             // Thousands of idle clients each keep a buffer for their next reply.
@@ -178,7 +190,8 @@ impl Frontend<'_> {
         let clients = clients.map(|it| (it.memory_bytes() as u64, it.shared.message_bytes() as u64, it.id));
         self.connections.memory.checked_bytes =
             self.evict_largest(clients.collect(), shared_bytes, limit, Cause::Cap);
-        self.connections.memory.refusal_bytes = Some(limit + share.min(limit));
+        self.connections.memory.refusal_bytes =
+            Some(limit + share.min(room.map_or(share, |room| room.max(0) as u64 / 4)));
     }
 
     /// Refuses incomplete requests while the clients exceed the limit, and their input exceeds its `share`.
@@ -212,7 +225,15 @@ impl Frontend<'_> {
         let mut total =
             shared_bytes + clients.iter().map(|(all, shared, _)| all.saturating_sub(*shared)).sum::<u64>();
         if total > limit {
-            clients.sort_unstable();
+            // Under a memory cap, clients whose sockets take no more go before those that keep up.
+            let is_behind = |id| {
+                self.connections
+                    .find(id)
+                    .and_then(|it| self.connections.at(it))
+                    .is_some_and(|it| it.backlog > 0)
+            };
+            clients
+                .sort_by_cached_key(|client| (matches!(cause, Cause::Cap) && is_behind(client.2), *client));
         }
         while total > limit
             && let Some((bytes, _, id)) = clients.pop()

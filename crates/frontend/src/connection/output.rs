@@ -8,6 +8,9 @@ use env::api::{Effect, OutputLimits};
 /// An output buffer with less content than this is reused for the next replies.
 const OUTPUT_REUSE_BYTES_MAX: usize = 64 << 10;
 
+/// One flush copies at most this much small output. Copies for thousands of clients would double their memory.
+const COPIED_BYTES_MAX: u64 = 2 << 20;
+
 impl Connections {
     /// Schedules the clients that are over their soft limit for another check, and frees the shared messages
     /// that were sent.
@@ -61,10 +64,13 @@ impl Connections {
                 for bytes in client.shared.take_pieces(client.output.len()) {
                     out.push(Effect::Send { client: client.id, bytes });
                 }
-                if client.output.len() >= OUTPUT_REUSE_BYTES_MAX {
+                if client.output.len() >= OUTPUT_REUSE_BYTES_MAX
+                    || sent > COPIED_BYTES_MAX && !client.output.is_empty()
+                {
                     client.shared.record_buffer(client.output.capacity());
-                }
-                if !client.output.is_empty() {
+                    let bytes = Bytes::from(std::mem::take(&mut client.output));
+                    out.push(Effect::Send { client: client.id, bytes });
+                } else if !client.output.is_empty() {
                     out.push(Effect::Send { client: client.id, bytes: take_output(&mut client.output) });
                 }
                 if client.throttled {

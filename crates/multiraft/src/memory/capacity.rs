@@ -231,8 +231,8 @@ impl Shared {
             );
         }
         format!(
-            "this node's data takes only {} MiB of its {} MiB of resident memory. The rest belongs to clients, to requests \
-             in progress, or to partly used pages, which the node compacts. A restart frees all of that",
+            "this node's data takes {} MiB of its {} MiB of resident memory. The rest belongs to clients, to requests \
+             in progress, to a snapshot that is being loaded or written, or to partly used pages, which the node compacts",
             mib(data_bytes),
             mib(self.memory.resident.bytes)
         )

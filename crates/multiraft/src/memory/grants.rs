@@ -158,7 +158,7 @@ impl Replica {
     }
 
     /// The least memory that one request may use on any connected replica.
-    fn least_allowance(&self, cx: &Context) -> Option<Allowance> {
+    pub(crate) fn least_allowance(&self, cx: &Context) -> Option<Allowance> {
         // The node's total may not have the entries that this replica has just applied.
         let uncounted = self.machine.data_bytes().saturating_sub(cx.shared.memory.counted[0].of(self.group));
         // Every node stores the available databases of the local group.

@@ -98,12 +98,12 @@ impl MultiRaft {
         fits
     }
 
-    /// The memory between the cap and what has been resident for a while, if that is more than the shares
-    /// explain.
-    pub fn room_beside_unexplained(&self, env: &Env) -> Option<u64> {
-        let (config, unexplained) = (env.config(), self.shared.memory.resident.unexplained_bytes());
-        let resident = self.shared.capped_bytes(env) + config.overhead_bytes_max()? + unexplained;
-        (unexplained > 0).then_some(config.memory_cap_bytes?.saturating_sub(resident))
+    /// The resident memory that the clients' buffers may still take, by the last measurement. They may use half
+    /// a share more than new data. The result is negative beyond that, and `None` without a measurement.
+    pub fn resident_room_bytes(&self, env: &Env) -> Option<i64> {
+        let bytes = Some(self.shared.memory.resident.bytes).filter(|bytes| *bytes > 0)?;
+        let limit = env.config().resident_bytes_max()? + env.config().share_bytes()? / 2;
+        Some(limit as i64 - bytes as i64)
     }
 
     /// Like `Shared::fit_to_resident`.

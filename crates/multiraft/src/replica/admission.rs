@@ -5,6 +5,7 @@ use super::Replica;
 use crate::memory::offset_bytes;
 use crate::shared::{Context, Shared};
 use base::database::Database;
+use base::meter::Overdraft;
 use base::{DatabaseId, UnixMillis};
 use bytes::Bytes;
 use catalog::memory::KEY_OVERHEAD_BYTES;
@@ -92,7 +93,12 @@ impl Replica {
         if self.lacks_time_for(cx.env, op) {
             return Err(RequestError::UnknownTime);
         }
-        let Some(mut bytes) = growth_of(op) else { return self.check_fixed_values(cx, op) };
+        let Some(mut bytes) = growth_of(op) else {
+            let bytes = self.check_exempt(cx, op)?;
+            self.admission.batch.growth += bytes;
+            cx.shared.memory.pending_growth += bytes;
+            return Ok(());
+        };
         // Like any other write, a large one is checked against `maxmemory` once, and may then exceed it.
         let is_reserved = matches!(op, Op::Upload(UploadOp::Piece(Piece { offset: 1.., .. })));
         let group = self.group;
@@ -116,6 +122,22 @@ impl Replica {
             self.admission.batch.of_databases.entry(database).or_default().0 += bytes;
         }
         Ok(())
+    }
+
+    /// Checks an operation that a full node doesn't refuse, and returns the bytes that it adds under a memory
+    /// cap. As in Redis, a script that begins with a deletion is exempt, whatever it writes afterwards. Its
+    /// write set has no meter, so the leader holds it to the allowance that a metered command would have.
+    pub(super) fn check_exempt(&self, cx: &Context, op: &Op<'_>) -> Result<u64, RequestError> {
+        self.check_fixed_values(cx, op)?;
+        let Op::Transaction(Transaction { write_set: Some(writes), .. }) = op else { return Ok(0) };
+        let Some(allowance) = self.least_allowance(cx) else { return Ok(0) };
+        let bytes = writes.stored_bytes().saturating_add(self.computed_bytes(op));
+        let overdraft = Overdraft { needed_bytes: bytes as usize, allowed_bytes: allowance.growth_bytes };
+        if overdraft.needed_bytes > overdraft.allowed_bytes {
+            base::mark!("exempt_write_set_refused");
+            return Err(RequestError::of_overdraft(overdraft));
+        }
+        Ok(bytes)
     }
 
     /// The bytes of padding that SETBIT or SETRANGE adds when it writes past the end of a string.

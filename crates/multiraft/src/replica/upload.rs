@@ -48,9 +48,9 @@ impl Replica {
         }
     }
 
-    /// Checks an operation that adds no data. The first piece of any other was checked.
+    /// Checks an operation that a full node doesn't refuse. The first piece of any other was checked.
     fn check_moves(&self, cx: &Context, op: &Op<'_>) -> Result<(), RequestError> {
-        super::growth_of(op).map_or_else(|| self.check_fixed_values(cx, op), |_| Ok(()))
+        super::growth_of(op).map_or_else(|| self.check_exempt(cx, op).map(drop), |_| Ok(()))
     }
 
     /// Proposes an entry if that would drop an abandoned upload. An idle shard would keep it forever.

@@ -11,6 +11,12 @@ const SEGMENTS_PER_CAP: u64 = 32;
 /// The log caches of all groups together take at most this fraction of the cap.
 const CACHES_PER_CAP: u64 = 16;
 
+/// The position of the resident pages of files, such as the binary, among the sizes of a process.
+const FILE_FIELD: usize = 2;
+
+/// A node needs about this much of its binary in memory. Under a cap, the kernel drops the rest of its pages.
+const NEEDED_FILE_BYTES: u64 = 24 << 20;
+
 /// A resource limit. It counts mappings, whether or not they are resident.
 struct ResourceLimit {
     resource: Resource,
@@ -66,7 +72,8 @@ pub(crate) fn counted_bytes(engines: usize) -> u64 {
     let size = |field: usize| sizes.get(field).copied().unwrap_or(0);
     let mapped =
         resource_limits(engines).map(|(field, _, unused_bytes)| size(field).saturating_sub(unused_bytes));
-    mapped.fold(size(super::RESIDENT_FIELD), u64::max)
+    let droppable = size(FILE_FIELD).saturating_sub(NEEDED_FILE_BYTES);
+    mapped.fold(size(super::RESIDENT_FIELD).saturating_sub(droppable), u64::max)
 }
 
 /// Gives each of the `engines` its share of the cap, if there is one, and sizes the log to it.

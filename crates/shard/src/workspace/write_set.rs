@@ -118,6 +118,31 @@ impl<'a> Mutation<'a> {
         )
     }
 
+    /// The number of values or elements that the mutation may add. That is 0 for a removal.
+    pub(crate) fn stored_elements(&self) -> usize {
+        match &self.action {
+            Action::Remove
+            | Action::SetExpiry { .. }
+            | Action::SetUsage { .. }
+            | Action::ListRemove { .. }
+            | Action::SetRemove { .. }
+            | Action::HashRemove { .. }
+            | Action::HashSetExpiry { .. }
+            | Action::SortedSetRemove { .. }
+            | Action::StreamRemove { .. }
+            | Action::StreamTrim { .. }
+            | Action::StreamSetInfo { .. }
+            | Action::GroupRemove { .. }
+            | Action::ConsumerRemove { .. }
+            | Action::PendingRemove { .. }
+            | Action::Notify { .. } => 0,
+            Action::ListInsert { elements, .. } | Action::SetAdd { members: elements } => elements.len(),
+            Action::HashSet { fields, .. } => fields.len(),
+            Action::SortedSetPut { members } => members.len(),
+            _ => 1,
+        }
+    }
+
     /// Whether its key's state afterwards doesn't depend on that before.
     pub(super) fn overwrites(&self) -> bool {
         match self.action {

@@ -16,6 +16,9 @@ use env::request::ConnectionId;
 /// A new client counts as slow only for a reply of more than one part in this many of the budget.
 const NEW_CLIENTS_PART: u64 = 128;
 
+/// The budget holds the replies of this many long pipelines.
+const PIPELINES_PER_BUDGET: u64 = 8;
+
 /// A client is slow if a reply waits this long for its socket.
 const SLOW_AFTER: Duration = Duration::from_millis(500);
 
@@ -115,6 +118,13 @@ impl Admission {
         self.budgets[Class::Output].limit / 2
     }
 
+    /// A connection's further reads wait while its replies exceed this. The replies of one pipeline share a
+    /// buffer, and a long one would be copied each time that it doubles.
+    #[inline]
+    fn pipelined_bytes_max(&self) -> u64 {
+        self.budgets[Class::Output].limit / PIPELINES_PER_BUDGET
+    }
+
     /// The guess for a reply until its connection has had others. It is small, so that a new connection's
     /// first read never waits, unless the same command has just returned much to another client.
     fn first_guess_bytes(&self, spec: &Spec) -> u64 {
@@ -202,7 +212,7 @@ impl Frontend<'_> {
     #[inline]
     pub(super) fn admit_reply(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
         let admission = &self.connections.admission;
-        let is_free = |client: &Client| client.earlier_reply_bytes() <= admission.client_bytes_max();
+        let is_free = |client: &Client| client.earlier_reply_bytes() <= admission.pipelined_bytes_max();
         admission.is_open_to(Class::SlowOutput, connection)
             && admission.is_next(Class::Output, connection)
             && self.connections.at(connection).is_none_or(is_free)
@@ -224,7 +234,7 @@ impl Frontend<'_> {
         let is_trusted = client.share.output.pace == Pace::Unknown && is_modest && !size.is_cold;
         let class = if is_trusted { Class::Output } else { client.output_class(size.is_cold) };
         let is_open = admission.is_open_to(class, connection);
-        let bytes_max = if is_open { admission.client_bytes_max() } else { admission.small_reply_bytes };
+        let bytes_max = if is_open { admission.pipelined_bytes_max() } else { admission.small_reply_bytes };
         if client.earlier_reply_bytes() > bytes_max {
             base::mark!("read_waits_for_own_output");
             client.share.output.awaited_bytes = Some(bytes_max);

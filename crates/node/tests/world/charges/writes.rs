@@ -150,3 +150,19 @@ fn scripts_whose_writes_are_too_large_are_refused() {
     assert!(reply[1..].starts_with(OOM), "{reply}");
     assert_eq!(world.call(client, "EXISTS hash"), ":0\r\n");
 }
+
+#[test]
+fn scripts_that_delete_first_may_exceed_the_limit_only_by_the_share_for_work() {
+    for shards in [1, 4] {
+        let mut world = capped(3, shards);
+        let (client, value) = (world.connect(1), "v".repeat(10_000));
+        let script = "redis.call('DEL',KEYS[1])redis.call('SET',KEYS[2],ARGV[1])";
+        let mut call = |number| world.call(client, &format!("EVAL {script} 2 old-{number} {number} {value}"));
+        let refused =
+            (0..1000).find(|number| call(*number).starts_with("-OOM")).expect("a script is refused");
+        let limit = world.status(1).memory_limit_bytes.expect("there is a cap");
+        assert!((limit..limit / 10 * 14).contains(&(refused * 10_000)), "{refused} scripts, {limit} bytes");
+        assert_eq!(world.call(client, &format!("EXISTS {refused}")), ":0\r\n");
+        assert_eq!(world.call(client, "EVAL return(redis.call('DEL',KEYS[1])) 1 0"), ":1\r\n");
+    }
+}

@@ -185,7 +185,10 @@ impl Client {
         let sequence = ticket.sequence();
         let entry = self.queue.get((sequence - self.first) as usize);
         // The later commands of a pipeline get the same rejection. Any others may have taken effect.
-        let is_last = sequence + 1 == self.next_sequence() || self.batch() == Some(Batch::Pipeline);
+        // A push that has waited behind an earlier attempt is no command.
+        let is_push = |entry: &QueuedReply| matches!(entry, QueuedReply::Ready { reply, .. } if reply.starts_with(b">"));
+        let mut later = self.queue.iter().skip((sequence + 1 - self.first) as usize);
+        let is_last = self.batch() == Some(Batch::Pipeline) || later.all(is_push);
         if !(matches!(entry, Some(QueuedReply::Pending { .. })) && is_last && self.reroute.is_kept(sequence))
         {
             return Err(Bytes::from_static(MEMORY_IN_USE));

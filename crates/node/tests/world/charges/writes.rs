@@ -166,3 +166,20 @@ fn scripts_that_delete_first_may_exceed_the_limit_only_by_the_share_for_work() {
         assert_eq!(world.call(client, "EVAL return(redis.call('DEL',KEYS[1])) 1 0"), ":1\r\n");
     }
 }
+
+#[test]
+fn messages_to_a_client_do_not_end_its_wait_for_memory() {
+    let mut world = World::cluster_with(3, Config { starves_entries: true, ..config() });
+    let (client, publisher) = (world.connect(2), world.connect(2));
+    converse(&mut world, client, "HELLO 3; CLIENT TRACKING ON; SUBSCRIBE news");
+    let mut received = String::new();
+    for number in 1..=100 {
+        world.send(client, &request(&["JSON.SET", "key", "$", "1"]));
+        while received.matches("+OK").count() < number {
+            world.send(publisher, &request(&["PUBLISH", "news", "text"]));
+            world.run_for(Duration::from_millis(1));
+            received += &world.take(client);
+            assert!(!received.contains("-OOM"), "write {number}");
+        }
+    }
+}

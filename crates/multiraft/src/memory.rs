@@ -69,6 +69,8 @@ pub struct Memory {
     pub(crate) retained_bytes: u64,
     /// The data that the node has had at its start, or before an upgrade, as far as it still has as much.
     inherited_bytes: u64,
+    /// Whether this process has run at a cluster version without grants.
+    is_upgraded: bool,
     /// Since when a limit has been exceeded.
     exceeded_since: Option<Time>,
     /// Each replica's size, and what its pending operations may add and will free, when it was last counted.

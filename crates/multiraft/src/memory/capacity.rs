@@ -30,6 +30,10 @@ const RECLAIM_INTERVAL: Duration = Duration::from_millis(500);
 /// snapshot.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(5);
 
+/// After an upgrade, the limit is one part in this many above the inherited data. Without that margin, each
+/// write in flight would evict a key, and the limit would follow the data down.
+const UPGRADE_MARGIN_SHARE: u64 = 32;
+
 /// Refused writes are logged again after a pause of this length.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(60);
 
@@ -145,6 +149,7 @@ impl MultiRaft {
     pub fn track_inherited_data(&mut self, env: &Env, is_starting: bool) {
         let (bytes, memory) = (self.shared.capped_bytes(env), &mut self.shared.memory);
         let is_settled = !is_starting && env.supports(Feature::Grants);
+        memory.is_upgraded |= env.cluster_version() > 0 && !env.supports(Feature::Grants);
         memory.inherited_bytes = if is_settled { memory.inherited_bytes.min(bytes) } else { bytes };
     }
 
@@ -210,7 +215,9 @@ impl Shared {
         }
         // Eviction begins below the limit, and must not begin below the inherited data.
         let percent = if self.memory.limits.policy.strategy.is_some() { CAPPED_PERCENT } else { 100 };
-        let limit = config.raised_data_bytes_max()?.max(self.memory.inherited_bytes.div_ceil(percent) * 100);
+        let Memory { inherited_bytes, is_upgraded, .. } = self.memory;
+        let margin = if is_upgraded { inherited_bytes / UPGRADE_MARGIN_SHARE } else { 0 };
+        let limit = config.raised_data_bytes_max()?.max((inherited_bytes + margin).div_ceil(percent) * 100);
         (maxmemory > limit && env.supports(Feature::Grants)).then_some(limit)
     }
 

@@ -114,7 +114,8 @@ impl MultiRaft {
     /// The lower capacity of a cache whose unexplained memory would take it to the backstop. Evictions may
     /// free no page, so the cache keeps at least half of its usual `capacity_bytes`.
     pub(super) fn lowered_cache_bytes(&self, env: &Env, capacity_bytes: u64) -> Option<u64> {
-        let room = env.config().raised_data_bytes_max()?.max(capacity_bytes);
+        // A higher capacity is that of inherited data, which must not be evicted.
+        let room = env.config().raised_data_bytes_max().filter(|room| capacity_bytes <= *room)?;
         // Evictions would only add to the old values that a running snapshot keeps.
         let kept = self.replicas().filter_map(|replica| Some(replica.machine.keyspace()?.retained_bytes()));
         let unexplained = kept.fold(self.shared.memory.resident.unexplained_bytes(), u64::saturating_sub);

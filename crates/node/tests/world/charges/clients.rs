@@ -188,3 +188,25 @@ fn one_entry_for_many_blocked_readers_does_not_exceed_the_cap() {
     let refused = replies.iter().filter(|reply| reply.starts_with("-OOM")).count();
     assert!((120..190).contains(&refused), "{refused}");
 }
+
+#[test]
+fn an_upgrade_evicts_nothing_from_a_cache_above_its_new_limit() {
+    let old = Config { memory_cap_bytes: Some(CAP_BYTES), cluster_version_max: 26, ..config() };
+    let mut world = World::with(old);
+    let client = world.connect(1);
+    world.call(client, &format!("CONFIG SET maxmemory {} maxmemory-policy allkeys-lru", CAP_BYTES / 4));
+    for number in 0..300 {
+        assert_eq!(world.call(client, &format!("SET {number} {}", "v".repeat(10_000))), "+OK\r\n");
+    }
+    world.member(1).config.cluster_version_max = config().cluster_version_max;
+    world.crash(1);
+    world.restart(1);
+    world.run_for(Duration::from_secs(2));
+    assert!(world.status(1).memory_limit_bytes.is_some(), "the cap's limit is in force");
+    let client = world.connect(1);
+    for count in 1..=50 {
+        assert_eq!(world.call(client, "INCR counter"), format!(":{count}\r\n"));
+        world.run_for(Duration::from_millis(100));
+    }
+    assert_eq!(world.call(client, "DBSIZE"), ":301\r\n");
+}

@@ -20,8 +20,9 @@ const PERSISTENCE: Duration = Duration::from_secs(1);
 /// The bytes that compaction copies after one measurement. That takes a few milliseconds.
 const STEP_BYTES: u64 = 4 << 20;
 
-/// While much memory stays unexplained, compaction is repeated after this pause, or after `PAUSE_PER_PASS` times
-/// the duration of its last pass. That pass has skipped the values that a snapshot was sharing.
+/// While much memory stays unexplained, compaction is repeated after this pause, or after
+/// `PAUSE_PER_PASS` times the duration of its last pass. That pass has skipped the values that a snapshot was
+/// sharing.
 const PAUSE_MIN: Duration = Duration::from_secs(3);
 const PAUSE_PER_PASS: u32 = 4;
 
@@ -98,8 +99,8 @@ impl MultiRaft {
         fits
     }
 
-    /// The resident memory that the clients' buffers may still take, by the last measurement. They may use half
-    /// a share more than new data. The result is negative beyond that, and `None` without a measurement.
+    /// The resident memory that the clients' buffers may still take, by the last measurement. They may use
+    /// half a share more than new data. The result is negative beyond that, and `None` without a measurement.
     pub fn resident_room_bytes(&self, env: &Env) -> Option<i64> {
         let bytes = Some(self.shared.memory.resident.bytes).filter(|bytes| *bytes > 0)?;
         let limit = env.config().resident_bytes_max()? + env.config().share_bytes()? / 2;

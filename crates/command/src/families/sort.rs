@@ -314,7 +314,8 @@ fn run(c: &mut Context<'_>, may_store: bool) -> Result<(), Error> {
                 check_length(c.reply.position() - start, c.meter)
             });
             c.reply.set_meter(outer);
-            written
+            // The writer may also have refused the header of an empty array.
+            written.and_then(|()| Ok(c.meter.check()?))
         }
         Some(target) => {
             let mut bytes = 0;

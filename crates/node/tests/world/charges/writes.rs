@@ -183,3 +183,12 @@ fn messages_to_a_client_do_not_end_its_wait_for_memory() {
         }
     }
 }
+
+#[test]
+fn an_empty_sort_without_memory_for_its_reply_is_repeated() {
+    let mut world = World::cluster_with(3, Config { starves_entries: true, ..config() });
+    let client = world.connect(2);
+    for _ in 0..30 {
+        assert_eq!(converse(&mut world, client, "SORT missing; MULTI; SORT missing; EXEC"), "*0 +OK *1 *0");
+    }
+}

@@ -46,7 +46,8 @@ fuzz_target!(|bytes: &[u8]| {
     indexes.work(&mut keyspace, usize::MAX);
     let fork = indexes.fork(1, &mut keyspace, NOW).expect("the index is complete");
     let protocol = if kind % 2 == 0 { Protocol::Resp2 } else { Protocol::Resp3 };
-    if let Some(reply) = Work::Whole(Arc::new(request), protocol, vec![fork].into()).try_within(STEPS) {
+    let mut work = Work::Whole(Arc::new(request), protocol, vec![fork].into());
+    if let Some(reply) = work.try_within(STEPS, usize::MAX) {
         assert!(matches!(Frame::parse(&reply), Ok(Some((_, length))) if length == reply.len()));
     }
 });

@@ -356,8 +356,9 @@ def growing_elements(add: Callable[[int, bytes], Words], remove: Callable[[int],
     """Like `growing_values`, within one collection. After each round, the node must take new data again."""
     trial.start(1)
     with trial.connect() as client:
+        round_bytes = int(client.info()["node_memory_limit"]) // 2
         for size in (1500, 3500, 7000, 14_000, 28_000):
-            numbers = range(size * MB, size * MB + 90 * MB // size)
+            numbers = range(size * MB, size * MB + round_bytes // size)
             for first in range(0, len(numbers), 20):
                 batch = [add(number, f"{number:0{size}}".encode()) for number in numbers[first : first + 20]]
                 wait_until(f"elements of {size} bytes are taken", partial(is_served, client, batch), PATIENCE_S, 0.5)

@@ -10,7 +10,7 @@ import os
 import random
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
@@ -352,11 +352,18 @@ def growing_values(trial: Trial) -> None:
             trial.delete(*(key for number, key in enumerate(keys) if number % 8 != 1))
 
 
-def growing_elements(add: Callable[[int, bytes], Words], remove: Callable[[int], Words], trial: Trial) -> None:
-    """Like `growing_values`, within one collection. After each round, the node must take new data again."""
+def growing_elements(
+    add: Callable[[int, bytes], Words],
+    remove: Callable[[int], Words],
+    trial: Trial,
+    setup: Sequence[Words] = (),
+    copies: int = 1,
+) -> None:
+    """Like `growing_values`, for elements that are stored `copies` times. After each round, new data must be taken."""
     trial.start(1)
     with trial.connect() as client:
-        round_bytes = int(client.info()["node_memory_limit"]) // 2
+        client.pipeline(setup)
+        round_bytes = int(client.info()["node_memory_limit"]) // 2 // copies
         for size in (1500, 3500, 7000, 14_000, 28_000):
             numbers = range(size * MB, size * MB + round_bytes // size)
             for first in range(0, len(numbers), 20):
@@ -566,6 +573,20 @@ CASES: dict[str, Case] = {
     ),
     "diagnostic-logs": diagnostic_logs,
     "fragmented-cache": fragmented_cache,
+    "growing-documents": partial(
+        growing_elements,
+        lambda n, text: ["HSET", f"document:{n}", "tag", text],
+        lambda n: ["DEL", f"document:{n}"],
+        setup=[["FT.CREATE", "index", "PREFIX", 1, "document:", "SCHEMA", "tag", "TAG"]],
+        copies=2,
+    ),
+    "growing-available": partial(
+        growing_elements,
+        lambda n, text: ["HSET", "key", n, text],
+        lambda n: ["HDEL", "key", n],
+        setup=[["DATABASE", "CREATE", "carts", "MODE", "available"], ["SELECT", "carts"]],
+        copies=2,
+    ),
     "growing-values": growing_values,
     "restore-beside-node": restore_beside_node,
     "outgrown-while-down": outgrown_while_down,

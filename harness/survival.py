@@ -183,7 +183,8 @@ class Trial:
         time.sleep(0.5)
         if dead := self._dead():
             return f"{self._stage}, {ending(dead[0].process)}, and {len(dead)} of {len(self.nodes)} nodes are down"
-        return f"{self._stage}, {str(error).splitlines()[0]}"
+        lines = [line for node in self.nodes for line in node.process.output().splitlines() if "disconnect" in line]
+        return f"{self._stage}, {str(error).splitlines()[0]}" + "".join(f" (logged: {line})" for line in lines[-1:])
 
     def _require_service(self, spare_key: str) -> None:
         for node in range(len(self.nodes)):

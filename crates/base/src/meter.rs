@@ -14,6 +14,10 @@ const TEMPORARY_ELEMENT_BYTES: usize = 32;
 /// The charge for one element of a stored value, besides the element's own bytes.
 pub const STORED_ELEMENT_BYTES: usize = 64;
 
+/// Compaction moves allocations of up to this size. A larger one has pages of its own, so moving it would
+/// free nothing.
+pub const MOVED_BYTES_MAX: usize = 512 << 10;
+
 /// The memory that a request may use, or that it has used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Allowance {

@@ -4,6 +4,7 @@
 
 use crate::annotations::dots_in;
 use crate::bitmap::COMPACTED_FROM;
+use crate::compaction::CompactionCursor;
 use crate::element::{Element, Elements, dots};
 use crate::encoding::Part;
 use crate::entry::Entry;
@@ -154,6 +155,12 @@ pub(crate) fn sort_by_dot(elements: &mut Elements) {
 }
 
 impl DatabaseState {
+    /// Moves the keys from `cursor` on, and deducts them from `budget_bytes`. Returns whether all have moved.
+    pub(crate) fn relocate(&mut self, cursor: &mut CompactionCursor, budget_bytes: &mut u64) -> bool {
+        let CompactionCursor { key, part, .. } = cursor;
+        self.keys.relocate(key, budget_bytes, |entry, budget_bytes| entry.relocate(part, budget_bytes))
+    }
+
     pub(crate) fn new(id: DatabaseId) -> Self {
         Self {
             id,

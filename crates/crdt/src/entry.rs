@@ -1,6 +1,7 @@
 //! `Entry`: the elements of one key, by part.
 
 use crate::cell;
+use crate::compaction::{PartCursor, relocate_elements};
 use crate::element::{Deadline, Element, Elements};
 use crate::encoding::{BITS, Part};
 use crate::field_ttl::{self, FieldDue};
@@ -67,6 +68,25 @@ impl Entry {
         }
         let index = self.collections.as_ref()?.iter().position(|collection| collection.live > 0)?;
         Some(COLLECTIONS[index].0)
+    }
+
+    /// Moves the parts from `cursor` on, and deducts them from `budget_bytes`. Returns whether all have
+    /// moved.
+    pub(crate) fn relocate(&mut self, cursor: &mut PartCursor, budget_bytes: &mut u64) -> bool {
+        for collection in self.collections.iter_mut().flat_map(|all| all.iter_mut()).skip(cursor.collection) {
+            let move_part = |elements: &mut Elements, budget_bytes: &mut u64| {
+                relocate_elements(elements, budget_bytes);
+                true
+            };
+            if !collection.parts.relocate(&mut cursor.name, budget_bytes, move_part) {
+                return false;
+            }
+            *cursor = PartCursor { collection: cursor.collection + 1, name: 0 };
+        }
+        self.collections = self.collections.as_deref_mut().map(|all| Box::new(core::mem::take(all)));
+        relocate_elements(&mut self.string, budget_bytes);
+        *cursor = PartCursor::default();
+        true
     }
 
     /// Whether a part is of the visible type.

@@ -3,6 +3,7 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use base::meter::MOVED_BYTES_MAX;
 use core::cmp::Ordering;
 use core::fmt;
 use core::ops::Deref;
@@ -28,6 +29,13 @@ impl InlineBytes {
         both[..front.len()].copy_from_slice(front);
         both[front.len()..].copy_from_slice(back);
         InlineBytes::Inline((front.len() + back.len()) as u8, inline)
+    }
+
+    /// Moves the bytes to a new allocation, for [compaction](crate::compaction).
+    pub(crate) fn relocate(&mut self) {
+        if self.len() <= MOVED_BYTES_MAX {
+            *self = self.clone();
+        }
     }
 
     /// The heap memory that storing `bytes` takes.

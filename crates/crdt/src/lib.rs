@@ -54,7 +54,7 @@
 //! | `repair`, `range_contexts`, `staged`, `deferred` | anti-entropy |
 //! | `collect`, `inherit`, `retire`, `rewind`, `copies` | garbage collection, and clock correction |
 //! | `snapshot`, `rules` | persistence, and behaviour that depends on the cluster version |
-//! | `annotations`, `prefetch`, `name_map` | memory and speed |
+//! | `annotations`, `prefetch`, `name_map`, `compaction` | memory and speed |
 //!
 //! docs/decisions/0013-available-data.md gives the reasons for the design, and docs/formats/available.md
 //! specifies the encodings.
@@ -79,6 +79,8 @@ pub mod bugs;
 mod cell;
 /// Garbage collection of what all replicas have seen.
 mod collect;
+/// Moving elements to new allocations.
+pub mod compaction;
 /// Copies of elements that were written under a wrong clock.
 mod copies;
 /// The elements of one database, with digests and expiry indexes.

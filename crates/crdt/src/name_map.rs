@@ -254,6 +254,36 @@ impl<T> NameMap<T> {
         self.range(0..=u64::MAX)
     }
 
+    /// Moves the entries from the hash `from` on to new allocations, and deducts them from `budget_bytes`.
+    /// `move_value` does the same for a value, and returns whether it has finished. If this method returns
+    /// false, `from` is the hash at which to go on.
+    #[expect(clippy::replace_box, reason = "the new allocation is the purpose")]
+    pub(crate) fn relocate(
+        &mut self,
+        from: &mut u64,
+        budget_bytes: &mut u64,
+        mut move_value: impl FnMut(&mut T, &mut u64) -> bool,
+    ) -> bool
+    where
+        T: Default,
+    {
+        loop {
+            let Some((hash, ..)) = self.range(*from..=u64::MAX).next() else { return true };
+            let number = self.array_of(hash);
+            let place = self.arrays[number].lower_bound(hash);
+            let node = &mut self.arrays[number].nodes[place].1;
+            if *budget_bytes == 0 || !move_value(&mut node.value, budget_bytes) {
+                return false;
+            }
+            let name = core::mem::replace(&mut node.name, InlineBytes::from(&[][..]));
+            *node = Box::new(Node { name, value: core::mem::take(&mut node.value), next: node.next.take() });
+            node.name.relocate();
+            *budget_bytes = budget_bytes.saturating_sub(Self::bytes_of(&node.name));
+            let Some(next) = hash.checked_add(1) else { return true };
+            *from = next;
+        }
+    }
+
     /// Prefetch step 1: the array header.
     pub(crate) fn prefetch(&self, hash: u64) -> Option<Lookup<'_, T>> {
         let array = self.arrays.get(self.array_of(hash))?;

@@ -42,6 +42,18 @@ const COPIES_PER_CAP: u64 = 8;
 /// The percentage of the memory beside the data that they may copy. Each copy takes about twice its size.
 const COPY_PERCENT: u64 = 40;
 
+/// The kinds of growth, in the order in which a node refuses them as its resident memory nears the cap. Each
+/// value is the distance from the cap, in fortieths of the memory that the shares divide.
+#[derive(Clone, Copy, Debug)]
+pub enum ResidentGrowth {
+    /// Keys and values.
+    Data = 6,
+    /// The clients' buffers, and state such as subscriptions. A node that is merely full has room for these.
+    Clients = 5,
+    /// The temporary data and the reply of one request.
+    Work = 2,
+}
+
 impl crate::api::Config {
     fn usable_bytes(&self) -> Option<u64> {
         self.memory_cap_bytes.map(|cap| cap - BASE_MEMORY_BYTES.min(cap / 4 * 3))
@@ -69,17 +81,17 @@ impl crate::api::Config {
         Some(self.memory_cap_bytes? - self.usable_bytes()? / 10 * 8)
     }
 
-    /// The resident memory beyond which this engine takes no more data, whatever it is used for.
+    /// The resident memory beyond which this engine refuses `growth`, whatever that memory is used for.
     #[inline]
-    pub fn resident_bytes_max(&self) -> Option<u64> {
-        Some(self.memory_cap_bytes? - self.usable_bytes()? / 20 * 3)
+    pub fn resident_bytes_max(&self, growth: ResidentGrowth) -> Option<u64> {
+        Some(self.memory_cap_bytes? - self.usable_bytes()? / 40 * growth as u64)
     }
 
     /// The work that one request may still do while this engine has this much resident memory. Many requests
     /// at once may have used up what their allowances count on.
     #[inline]
     pub fn spare_work_bytes(&self, resident_bytes: u64) -> Option<usize> {
-        let spare = (self.memory_cap_bytes? - self.usable_bytes()? / 20).saturating_sub(resident_bytes);
+        let spare = self.resident_bytes_max(ResidentGrowth::Work)?.saturating_sub(resident_bytes);
         Some((spare * self.memory_cap_shares / BYTES_PER_CHARGE.1).max(SPARE_WORK_BYTES_MIN) as usize)
     }
 

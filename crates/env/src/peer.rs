@@ -593,7 +593,7 @@ pub fn refusal_warning(subject: &str) -> String {
 pub fn cap_warning(node: NodeId) -> String {
     format!(
         "node {node} has reached its memory limit: writes that add data to its shards get OOM. Delete keys, or raise the \
-         memory cap of its process"
+         memory cap of its process. If INFO memory shows its data below the limit, clients and their requests use the rest"
     )
 }
 

@@ -24,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 mod admission;
+mod capped_memory;
 mod client;
 mod drain;
 pub(crate) mod eviction;
@@ -105,7 +106,7 @@ pub struct Connections {
     over_soft: BTreeSet<ConnectionId>,
     /// The messages whose buffers several clients share, until all have been sent.
     shared_messages: Vec<bytes::Bytes>,
-    memory: eviction::ClientMemory,
+    memory: capped_memory::ClientMemory,
     refusals: Refusals,
     admission: Admission,
     /// The node is about to exit, and takes no more input.
@@ -117,7 +118,7 @@ impl Connections {
     pub fn new(config: &env::api::Config) -> Self {
         Self {
             admission: Admission::new(config),
-            memory: eviction::ClientMemory::new(),
+            memory: capped_memory::ClientMemory::new(),
             traffic: Traffic::new(config),
             ..Self::default()
         }

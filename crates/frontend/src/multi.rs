@@ -80,6 +80,8 @@ struct QueuedCommands {
     args: usize,
     /// A command was rejected, so EXEC will abort.
     aborted: bool,
+    /// The commands were dropped for lack of memory, so EXEC will abort with OOM.
+    is_dropped: bool,
 }
 
 #[derive(Debug)]
@@ -173,6 +175,14 @@ impl MultiState {
         if let Some(queued) = &mut self.commands {
             queued.aborted = true;
         }
+    }
+
+    /// Frees the queued commands for lack of memory, and makes EXEC abort. Returns whether there were any.
+    pub(crate) fn drop_queued(&mut self) -> bool {
+        let Some(queued) = self.commands.as_mut().filter(|queued| queued.bytes > 0) else { return false };
+        base::mark!("queued_transaction_dropped");
+        *queued = QueuedCommands { aborted: true, is_dropped: true, ..QueuedCommands::default() };
+        true
     }
 
     /// Whether an EXEC has been submitted, and its commands haven't all run.

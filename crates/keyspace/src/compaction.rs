@@ -5,16 +5,17 @@
 //! replicas compare, and it skips what a snapshot or another owner shares, since a copy would add memory.
 
 use crate::keyspace::Keyspace;
+use crate::shared::{Repr, SharedValue};
 use crate::slab::Collections;
 use crate::slot::Entry;
-use base::Slot;
+use base::meter::MOVED_BYTES_MAX;
+use base::{DatabaseId, Slot};
+use bytes::Bytes;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The cost of looking at one slot, counted as bytes.
 const SLOT_BYTES: u64 = 16;
-
-/// A larger allocation has pages of its own, so moving it frees nothing.
-const MOVED_BYTES_MAX: usize = 512 << 10;
 
 /// The place at which a keyspace's compaction goes on. Writes between two steps may shift the keys, so a
 /// pass can miss some of them, or move them twice.
@@ -29,27 +30,48 @@ pub struct CompactionCursor {
 
 /// The bytes of a value that one step moves, as offsets from the value's start.
 #[derive(Clone, Copy, Debug)]
-pub struct Window {
+pub struct MovedRange {
     start: u64,
     end: u64,
 }
 
-impl Window {
-    /// Passes the value's next part of this size, and returns the window within that part, if they overlap.
-    pub(crate) fn next_part(&mut self, bytes: u64) -> Option<Self> {
+impl MovedRange {
+    /// The whole of any value.
+    pub const ALL: Self = Self { start: 0, end: u64::MAX };
+
+    /// The range of this many `bytes` from the offset `start` on.
+    pub fn new(start: u64, bytes: u64) -> Self {
+        Self { start, end: start.saturating_add(bytes) }
+    }
+
+    /// The bytes of this range that lie behind the parts that it has passed.
+    pub fn bytes_left(self) -> u64 {
+        self.end - self.start
+    }
+
+    /// Passes `count` parts that take `bytes` together, and returns the numbers of those that begin in this
+    /// range. The parts count as equally large.
+    pub fn next_parts(&mut self, count: usize, bytes: u64) -> Range<usize> {
+        let each = bytes.div_ceil(count.max(1) as u64).max(1);
+        let number = |offset: u64| offset.div_ceil(each).min(count as u64) as usize;
+        self.next_part(each * count as u64).map_or(0..0, |part| number(part.start)..number(part.end))
+    }
+
+    /// Passes the value's next part of this size, and returns the range within that part, if they overlap.
+    pub fn next_part(&mut self, bytes: u64) -> Option<Self> {
         let part = *self;
         *self = Self { start: part.start.saturating_sub(bytes), end: part.end.saturating_sub(bytes) };
         (part.start < bytes && part.end > 0).then_some(part)
     }
 
-    /// Moves a byte string that has no other owner, if the window includes the start of its value.
-    pub(crate) fn move_bytes(self, bytes: &mut Arc<[u8]>) {
+    /// Moves a byte string that has no other owner, if the range includes the start of its value.
+    pub fn move_bytes(self, bytes: &mut Arc<[u8]>) {
         self.move_bytes_of(1, bytes);
     }
 
     /// Like `move_bytes`, for a string with this many owners. Returns whether the string has moved. The
     /// caller must then give the new one to the other owners.
-    pub(crate) fn move_bytes_of(self, owners: usize, bytes: &mut Arc<[u8]>) -> bool {
+    pub fn move_bytes_of(self, owners: usize, bytes: &mut Arc<[u8]>) -> bool {
         let moves = self.start == 0 && bytes.len() <= MOVED_BYTES_MAX && Arc::strong_count(bytes) == owners;
         if moves {
             *bytes = Arc::from(&**bytes);
@@ -59,7 +81,7 @@ impl Window {
 }
 
 /// Moves a node that has no other owner, and returns it so that its children can be moved too.
-pub(crate) fn move_node<T: Clone>(node: &mut Arc<T>) -> Option<&mut T> {
+pub fn move_node<T: Clone>(node: &mut Arc<T>) -> Option<&mut T> {
     *node = Arc::new(Arc::get_mut(node)?.clone());
     Arc::get_mut(node)
 }
@@ -91,6 +113,26 @@ impl Keyspace {
         }
         true
     }
+
+    /// Moves a key's collection, which the search indexes share. Their `shares` of it then refer to the moved
+    /// collection. Returns the size of the collection.
+    pub fn relocate_shared(
+        &mut self,
+        database: DatabaseId,
+        key: &[u8],
+        shares: &mut [&mut SharedValue],
+    ) -> u64 {
+        let position = self.placement.of(key);
+        let table = self.store(database).map(|store| &mut self.stores[store].table);
+        let Some(collection) = table.and_then(|table| table.collection_of_key(position, key)) else {
+            return 0;
+        };
+        // Only memory without another owner moves.
+        shares.iter_mut().for_each(|share| share.0 = Repr::String(Bytes::new()));
+        collection.contents_mut().relocate(MovedRange::ALL);
+        shares.iter_mut().for_each(|share| share.0 = Repr::Collection(collection.clone()));
+        collection.cost()
+    }
 }
 
 impl CompactionCursor {
@@ -101,18 +143,17 @@ impl CompactionCursor {
         collections: &mut Collections,
         budget_bytes: &mut u64,
     ) {
-        let (window, mut bytes) =
-            (Window { start: self.offset, end: self.offset.saturating_add(*budget_bytes) }, 0);
+        let (range, mut bytes) = (MovedRange::new(self.offset, *budget_bytes), 0);
         *record = record.clone();
         if record.has_reference() {
             let collection = collections.get_mut(record.reference());
             // A clone shares the trees, so it moves only the packed rows or the trees' header.
             *collection = collection.clone();
-            collection.contents_mut().relocate(window);
+            collection.contents_mut().relocate(range);
             bytes = collection.cost();
         }
-        *budget_bytes = budget_bytes.saturating_sub(record.cost() + bytes.saturating_sub(window.start));
+        *budget_bytes = budget_bytes.saturating_sub(record.cost() + bytes.saturating_sub(range.start));
         (self.entry, self.offset) =
-            if window.end < bytes { (self.entry, window.end) } else { (self.entry + 1, 0) };
+            if range.end < bytes { (self.entry, range.end) } else { (self.entry + 1, 0) };
     }
 }

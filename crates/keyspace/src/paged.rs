@@ -1,7 +1,7 @@
 //! A persistent array of bytes, for long strings and the bits of filters. It is stored in pages, so that a
 //! write to a shared array copies little. Lengths and offsets are in bytes, and positions in bits.
 
-use crate::compaction::Window;
+use crate::compaction::MovedRange;
 use crate::tree::{Element, Tree, slot_bytes};
 use std::sync::Arc;
 
@@ -27,8 +27,8 @@ impl Element for Page {
         slot_bytes::<Self>() + PAGE_OVERHEAD_BYTES + self.0.len() as u64
     }
 
-    fn relocate(&mut self, window: Window) {
-        window.move_bytes(&mut self.0);
+    fn relocate(&mut self, range: MovedRange) {
+        range.move_bytes(&mut self.0);
     }
 }
 
@@ -114,8 +114,8 @@ impl<const PAGE_BYTES: u64> PagedBytes<PAGE_BYTES> {
         true
     }
 
-    pub(crate) fn relocate(&mut self, window: Window) {
-        self.pages.relocate(window);
+    pub(crate) fn relocate(&mut self, range: MovedRange) {
+        self.pages.relocate(range);
     }
 
     pub(crate) fn free_some(&mut self, limit: usize) -> bool {

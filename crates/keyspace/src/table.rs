@@ -200,6 +200,15 @@ impl Table {
         record.has_reference().then(|| self.collections.get(record.reference()))
     }
 
+    /// The collection of `key`, to change it in place.
+    pub(crate) fn collection_of_key(&mut self, position: Position, key: &[u8]) -> Option<&mut Collection> {
+        let record = &self.get(position, key)?.record;
+        record
+            .has_reference()
+            .then(|| record.reference())
+            .map(|reference| self.collections.get_mut(reference))
+    }
+
     /// The string of a record in this table, if it has that type.
     #[inline]
     pub(crate) fn string<'a>(&'a self, record: &'a Record) -> Option<StringRef<'a>> {

@@ -7,7 +7,7 @@
 //! The shape of a tree depends on its history and differs between replicas. Nothing that replicas compare may
 //! depend on it.
 
-use crate::compaction::Window;
+use crate::compaction::MovedRange;
 use node::Child;
 use std::fmt::Debug;
 
@@ -31,8 +31,8 @@ pub trait Element: Clone + Debug {
     fn key(&self) -> Self::Key;
     /// The element's memory, including its slot in a node. Must depend only on the element.
     fn bytes(&self) -> u64;
-    /// Moves the element's own allocations within the window, for [compaction](crate::compaction).
-    fn relocate(&mut self, _window: Window) {}
+    /// Moves the element's own allocations within the range, for [compaction](crate::compaction).
+    fn relocate(&mut self, _range: MovedRange) {}
 }
 
 /// The memory charged for an element's slot, including its share of node overhead. Independent of how full
@@ -83,15 +83,19 @@ impl<T: Element> Tree<T> {
         self.slice_from(rank).first()
     }
 
-    /// Moves the nodes and elements within the window to new allocations.
-    pub(crate) fn relocate(&mut self, window: Window) {
-        self.relocate_with(window, T::relocate);
+    /// Moves the nodes and elements within the range to new allocations.
+    pub fn relocate(&mut self, range: MovedRange) {
+        self.relocate_with(range, T::relocate);
     }
 
     /// Like `relocate`, but `move_element` moves each element. It must keep the element's key and size.
-    pub(crate) fn relocate_with(&mut self, window: Window, mut move_element: impl FnMut(&mut T, Window)) {
+    pub(crate) fn relocate_with(
+        &mut self,
+        range: MovedRange,
+        mut move_element: impl FnMut(&mut T, MovedRange),
+    ) {
         if let Some(root) = &mut self.root {
-            root.relocate(window, &mut move_element);
+            root.relocate(range, &mut move_element);
         }
     }
 

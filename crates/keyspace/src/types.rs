@@ -3,7 +3,7 @@
 //! bounded time at any size.
 
 use crate::chunk::BadChunk;
-use crate::compaction::Window;
+use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
 use crate::journal::Translation;
 use crate::lazy_free::LazyFree;
@@ -81,8 +81,8 @@ pub(crate) trait Contents {
     fn part(&self, cursor: Cursor, budget_bytes: usize) -> (Value, Option<Cursor>);
     /// Adds the elements of a value of the same type.
     fn load_part(&mut self, part: Value, order: MemberOrder) -> Result<(), BadChunk>;
-    /// Moves the trees' nodes and elements within the window to new allocations.
-    fn relocate(&mut self, window: Window);
+    /// Moves the trees' nodes and elements within the range to new allocations.
+    fn relocate(&mut self, range: MovedRange);
     /// Frees about `limit` elements. Returns whether any are left.
     fn free_some(&mut self, limit: usize) -> bool;
     /// Panics if an invariant is broken.

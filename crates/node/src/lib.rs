@@ -28,6 +28,7 @@ mod node;
 mod tick;
 
 pub use crate::node::Node;
+pub use env::ResidentGrowth;
 pub use env::api::{Config, Effect, Input};
 
 // The types in the interface of `Node`.

@@ -20,6 +20,7 @@ use vectors::Vectors;
 
 pub(crate) mod array;
 pub(crate) mod backlog;
+mod compaction;
 pub(crate) mod dictionary;
 pub(crate) mod distance;
 mod entries;

@@ -19,7 +19,10 @@ use routing::SlotRange;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+mod compaction;
 mod local;
+
+pub use compaction::CompactionCursor;
 
 /// A pin first spends this much on an incomplete index, so that a small one is never seen incomplete.
 const PIN_BUILD_STEPS: usize = 200_000;

@@ -137,7 +137,7 @@ pub(crate) async fn run(
     spawn_local(forward_disk_completions(engine.clone(), completions));
     spawn_local(forward_script_results(engine.clone(), script_results));
     spawn_local(tick(engine.clone(), settings.dirs.clone()));
-    if let Some(bytes_max) = settings.node.resident_bytes_max() {
+    if let Some(bytes_max) = settings.node.resident_bytes_max(node::ResidentGrowth::Data) {
         spawn_local(watch_resident_memory(engine.clone(), bytes_max, settings.node.memory_cap_shares));
     }
     spawn_local(serve_status(engine.clone(), status_handle.open()));

@@ -33,6 +33,7 @@ use twophase::{TxnStatus, TxnTable};
 
 mod access;
 pub mod cold;
+pub mod compaction;
 pub mod crdt;
 mod execute;
 pub mod fences;

@@ -94,3 +94,19 @@ fn local_deletes_leave_no_state() {
     assert_eq!((stats.keys, stats.elements, stats.gaps, stats.conflicts), (0, 0, 0, 0));
     assert_eq!(replica.store.next_expiry(), None);
 }
+
+#[test]
+fn compaction_takes_bounded_steps_and_changes_no_state() {
+    let (mut rng, mut replica) = (Rng::new(1), Replica::new(1));
+    (0..300).for_each(|_| _ = replica.call(&random_command(&mut rng, COMMANDS)));
+    for number in 0..200 {
+        replica.call(&format!("HSET large {number} {}", "v".repeat(1000)));
+        replica.call(&format!("SADD set-{number} {}", "v".repeat(1000)));
+    }
+    replica.step();
+    let (before, mut cursor) = (replica.state(), Default::default());
+    let steps = (1..1000).find(|_| replica.store.compact(&mut cursor, &mut 10_000));
+    assert!(steps.is_some_and(|steps| (35..60).contains(&steps)), "{steps:?}");
+    assert_eq!(replica.state(), before);
+    replica.check();
+}

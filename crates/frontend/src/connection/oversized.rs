@@ -1,7 +1,8 @@
 //! Refuses a request that is too large for a memory cap. The parser decides at an argument's length, and
 //! discards the rest of the request as it arrives, so the node never holds it. If very many large requests
-//! arrive at once, some of them are discarded in the same way.
+//! arrive at once, some of them are discarded in the same way, and so are queued transactions.
 
+use super::Client;
 use crate::frontend::Frontend;
 use base::meter::Overdraft;
 use env::request::ConnectionId;
@@ -15,8 +16,15 @@ pub(crate) const ARGUMENT_BYTES: usize = 16;
 /// A request of up to this size fits under any cap.
 const SMALL_BYTES_MAX: usize = 512 << 10;
 
-const NO_ROOM: &str = "OOM not executed: other clients' requests are using the memory that the node's memory cap leaves. \
+pub(crate) const NO_ROOM: &str = "OOM not executed: other clients' requests are using the memory that the node's memory cap leaves. \
                        Retry, send fewer large requests at once, or raise the cap";
+
+impl Client {
+    /// The memory of the client's incomplete command and of its queued transaction.
+    pub(super) fn unexecuted_bytes(&self) -> usize {
+        self.transaction.bytes() + if self.reader.is_mid_command() { self.input.capacity() } else { 0 }
+    }
+}
 
 impl Frontend<'_> {
     /// The error for a request of this size, if a node that it may pass through can't hold it.
@@ -46,15 +54,26 @@ impl Frontend<'_> {
         self.discard_request(connection, reader, input, error)
     }
 
-    /// Refuses a client's incomplete command, if that takes most of the client's memory, and frees its input.
-    /// Returns whether it did.
-    pub(super) fn refuse_incomplete(&mut self, connection: ConnectionId) -> bool {
+    /// Refuses a client's incomplete command and its queued transaction, if they take most of the client's
+    /// memory, and frees them. Returns whether it did.
+    pub(super) fn refuse_unexecuted(&mut self, connection: ConnectionId) -> bool {
         let client = self.connections.get(connection).filter(|client| {
-            client.reader.is_mid_command()
-                && client.input.capacity() > client.memory_bytes() / 2
+            client.unexecuted_bytes() > client.memory_bytes() / 2
                 && client.pending() == 0
                 && !client.reroute.has_backlog()
         });
+        let Some(client) = client else { return false };
+        let had_transaction = client.transaction.drop_queued();
+        let is_refused = self.refuse_incomplete(connection) || had_transaction;
+        if is_refused {
+            self.connections.end_wait_for_input(connection);
+        }
+        is_refused
+    }
+
+    /// Refuses a client's incomplete command, and frees its input. Returns false if there is none.
+    fn refuse_incomplete(&mut self, connection: ConnectionId) -> bool {
+        let client = self.connections.get(connection).filter(|client| client.reader.is_mid_command());
         let Some(client) = client else { return false };
         let (mut reader, input) = (std::mem::take(&mut client.reader), std::mem::take(&mut client.input));
         let is_refused = self.discard_request(connection, &mut reader, &input, NO_ROOM);
@@ -68,9 +87,6 @@ impl Frontend<'_> {
         if let Some(client) = self.connections.get(connection) {
             client.consume_failure(discarded);
             (client.reader, client.input) = (reader, input[discarded..].to_vec());
-        }
-        if is_refused {
-            self.connections.end_wait_for_input(connection);
         }
         is_refused
     }

@@ -174,7 +174,7 @@ impl Client {
     }
 
     /// Has a command that a shard had no memory for dispatched again. The error is its reply instead, if it
-    /// can't be repeated or has waited for longer than `timeout`.
+    /// can't be repeated or has waited for most of `timeout`.
     #[cold]
     pub(super) fn await_memory(
         &mut self,
@@ -196,8 +196,12 @@ impl Client {
         // The timeout begins anew if an earlier command has been served, or waits too.
         let is_first = self.reroute.kept.first().is_some_and(|first| first.sequence == sequence);
         let since = if is_first { ticket.since() } else { now };
-        if now.since(since) >= timeout || self.failure.is_some() {
+        if self.failure.is_some() {
             return Err(RequestError::MemoryBusy.to_resp());
+        }
+        // The last attempt must end before the timeout, or the client wouldn't learn the cause.
+        if now.since(since) >= timeout * 4 / 5 {
+            return Err(Bytes::from_static(MEMORY_IN_USE));
         }
         base::mark!("command_repeated_for_memory");
         self.repeat_within_timeout(&[sequence], since);

@@ -3,6 +3,7 @@
 use super::order::Ordered;
 use super::plan::{ExecPlan, exec_abort};
 use super::{PendingExec, QueuedCommands, ReplyPart, WatchedKey};
+use crate::connection::oversized::NO_ROOM;
 use crate::frontend::Frontend;
 use base::{DatabaseIndex, GroupId};
 use bytes::Bytes;
@@ -53,6 +54,10 @@ impl Frontend<'_> {
         let (protocol, database) = (client.protocol(), client.database());
         let Some(queued) = client.transaction.commands.take() else { return };
         let watched = std::mem::take(&mut client.transaction.watched);
+        if queued.is_dropped {
+            return self
+                .reply_error(connection, format!("EXECABORT Transaction discarded because of: {NO_ROOM}"));
+        }
         if queued.aborted {
             self.reply_error(connection, "EXECABORT Transaction discarded because of previous errors.");
             return;

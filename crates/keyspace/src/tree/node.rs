@@ -1,7 +1,7 @@
 //! Tree nodes, with splitting and merging. Every node but the root is at least a quarter full.
 
 use super::{Element, Tree};
-use crate::compaction::{Window, move_node};
+use crate::compaction::{MovedRange, move_node};
 use crate::prefetch::{PREFETCH_BATCH_MAX, prefetch_slice};
 use std::sync::Arc;
 
@@ -101,19 +101,20 @@ impl<T: Element> Child<T> {
     }
 
     /// See `Tree::relocate_with`.
-    pub(super) fn relocate(&mut self, mut window: Window, move_element: &mut dyn FnMut(&mut T, Window)) {
+    pub(super) fn relocate(
+        &mut self,
+        mut range: MovedRange,
+        move_element: &mut dyn FnMut(&mut T, MovedRange),
+    ) {
         match move_node(&mut self.node) {
             Some(Node::Leaf(elements)) => {
                 for element in elements {
-                    window
-                        .next_part(element.bytes())
-                        .into_iter()
-                        .for_each(|part| move_element(element, part));
+                    range.next_part(element.bytes()).into_iter().for_each(|part| move_element(element, part));
                 }
             }
             Some(Node::Inner(children)) => {
                 for child in children {
-                    window
+                    range
                         .next_part(child.bytes)
                         .into_iter()
                         .for_each(|part| child.relocate(part, move_element));

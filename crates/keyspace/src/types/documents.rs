@@ -4,7 +4,7 @@
 use super::{Collection, Contents, OTHER_TYPE, Typed, digest_bytes};
 use crate::blob::Blob;
 use crate::chunk::BadChunk;
-use crate::compaction::{Window, move_node};
+use crate::compaction::{MovedRange, move_node};
 use crate::encodings::Encodings;
 use crate::journal::modules;
 use crate::part::Cursor;
@@ -45,12 +45,12 @@ impl Element for Stored {
         self.size()
     }
 
-    fn relocate(&mut self, window: Window) {
+    fn relocate(&mut self, range: MovedRange) {
         match self {
             Stored::Null | Stored::Bool(_) | Stored::Number(_) => {}
-            Stored::String(text, _) => text.relocate(window),
-            Stored::Array(elements) => elements.relocate(window),
-            Stored::Object(object) => move_node(object).into_iter().for_each(|it| it.relocate(window)),
+            Stored::String(text, _) => text.relocate(range),
+            Stored::Array(elements) => elements.relocate(range),
+            Stored::Object(object) => move_node(object).into_iter().for_each(|it| it.relocate(range)),
         }
     }
 }
@@ -233,8 +233,8 @@ impl Contents for Stored {
         Ok(())
     }
 
-    fn relocate(&mut self, window: Window) {
-        Element::relocate(self, window);
+    fn relocate(&mut self, range: MovedRange) {
+        Element::relocate(self, range);
     }
 
     fn free_some(&mut self, limit: usize) -> bool {

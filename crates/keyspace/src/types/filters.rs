@@ -3,7 +3,7 @@
 
 use super::{COLLECTION_BYTES, Collection, Contents, OTHER_TYPE, Typed, digest_bytes};
 use crate::chunk::BadChunk;
-use crate::compaction::Window;
+use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
 use crate::journal::modules;
 use crate::paged::PagedBytes;
@@ -191,8 +191,8 @@ impl Contents for FilterValue {
         if fits { Ok(()) } else { Err(BadChunk("parts of different filters under one key")) }
     }
 
-    fn relocate(&mut self, window: Window) {
-        self.bits.relocate(window);
+    fn relocate(&mut self, range: MovedRange) {
+        self.bits.relocate(range);
     }
 
     fn free_some(&mut self, limit: usize) -> bool {

@@ -4,7 +4,7 @@
 
 use super::{COLLECTION_BYTES, Collection, Contents, Typed};
 use crate::chunk::BadChunk;
-use crate::compaction::Window;
+use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
 use crate::packed::{Packed, Row, packed_len};
 use crate::part::{Budget, Cursor};
@@ -41,7 +41,7 @@ pub(crate) trait TreeForm: Clone + Debug + Sized {
     /// Adds a new element. If `IS_ORDERED_WHEN_PACKED`, it must sort after all others.
     fn push(&mut self, row: Self::Row<'_>);
     /// See `Contents::relocate`.
-    fn relocate(&mut self, window: Window);
+    fn relocate(&mut self, range: MovedRange);
     /// See `Contents::free_some`.
     fn free_some(&mut self, limit: usize) -> bool;
     /// Panics if an invariant of this form is broken.
@@ -151,9 +151,9 @@ where
         T::load_part(self, part, order)
     }
 
-    fn relocate(&mut self, window: Window) {
+    fn relocate(&mut self, range: MovedRange) {
         if let Form::Tree(tree) = self {
-            tree.relocate(window);
+            tree.relocate(range);
         }
     }
 

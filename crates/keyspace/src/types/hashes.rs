@@ -6,7 +6,7 @@ use super::members::{Members, Named};
 use super::{Collection, FieldExpiry, OTHER_TYPE, Typed, digest_bytes};
 use crate::blob::Blob;
 use crate::chunk::BadChunk;
-use crate::compaction::Window;
+use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
 use crate::journal::collections;
 use crate::packed::FieldRow;
@@ -48,9 +48,9 @@ impl Element for Field {
         slot_bytes::<Self>() + self.name.heap_bytes() + self.value.heap_bytes()
     }
 
-    fn relocate(&mut self, window: Window) {
-        self.name.relocate(window);
-        self.value.relocate(window);
+    fn relocate(&mut self, range: MovedRange) {
+        self.name.relocate(range);
+        self.value.relocate(range);
     }
 }
 
@@ -314,9 +314,9 @@ impl TreeForm for HashTree {
         self.put(row);
     }
 
-    fn relocate(&mut self, window: Window) {
-        self.fields.relocate_with(window, Field::relocate);
-        self.deadlines.relocate(window);
+    fn relocate(&mut self, range: MovedRange) {
+        self.fields.relocate_with(range, Field::relocate);
+        self.deadlines.relocate(range);
     }
 
     fn free_some(&mut self, limit: usize) -> bool {

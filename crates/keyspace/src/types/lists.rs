@@ -4,7 +4,7 @@ use super::form::{Form, TreeForm};
 use super::{Collection, OTHER_TYPE, Typed, digest_bytes};
 use crate::blob::Blob;
 use crate::chunk::BadChunk;
-use crate::compaction::Window;
+use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
 use crate::journal::collections;
 use crate::position::MemberOrder;
@@ -26,9 +26,9 @@ impl Element for Blob {
         slot_bytes::<Self>() + self.heap_bytes()
     }
 
-    fn relocate(&mut self, window: Window) {
+    fn relocate(&mut self, range: MovedRange) {
         if let Blob::Shared(bytes) = self {
-            window.move_bytes(bytes);
+            range.move_bytes(bytes);
         }
     }
 }
@@ -120,8 +120,8 @@ impl TreeForm for Tree<Blob> {
         self.push(Blob::new(row));
     }
 
-    fn relocate(&mut self, window: Window) {
-        self.relocate(window);
+    fn relocate(&mut self, range: MovedRange) {
+        self.relocate(range);
     }
 
     fn free_some(&mut self, limit: usize) -> bool {

@@ -2,7 +2,7 @@
 //! The order is replicated state, so a scan cursor (a hash) is valid on every replica, and a random pick
 //! gives the same result on each.
 
-use crate::compaction::Window;
+use crate::compaction::MovedRange;
 use crate::position::MemberOrder;
 use crate::prefetch::PREFETCH_BATCH_MAX;
 use crate::tree::{Element, Tree};
@@ -190,8 +190,8 @@ impl<T: Named> Members<T> {
         None
     }
 
-    pub(crate) fn relocate_with(&mut self, window: Window, move_element: impl FnMut(&mut T, Window)) {
-        self.tree.relocate_with(window, move_element);
+    pub(crate) fn relocate_with(&mut self, range: MovedRange, move_element: impl FnMut(&mut T, MovedRange)) {
+        self.tree.relocate_with(range, move_element);
     }
 
     pub(crate) fn free_some(&mut self, limit: usize) -> bool {

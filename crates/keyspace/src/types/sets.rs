@@ -5,7 +5,7 @@ use super::members::{Members, Named};
 use super::{Collection, OTHER_TYPE, Typed, digest_bytes};
 use crate::blob::Blob;
 use crate::chunk::BadChunk;
-use crate::compaction::Window;
+use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
 use crate::journal::{Command, collections};
 use crate::position::MemberOrder;
@@ -33,8 +33,8 @@ impl Element for Member {
         slot_bytes::<Self>() + self.bytes.heap_bytes()
     }
 
-    fn relocate(&mut self, window: Window) {
-        self.bytes.relocate(window);
+    fn relocate(&mut self, range: MovedRange) {
+        self.bytes.relocate(range);
     }
 }
 
@@ -164,8 +164,8 @@ impl TreeForm for SetTree {
         self.0.add(member);
     }
 
-    fn relocate(&mut self, window: Window) {
-        self.0.relocate_with(window, Member::relocate);
+    fn relocate(&mut self, range: MovedRange) {
+        self.0.relocate_with(range, Member::relocate);
     }
 
     fn free_some(&mut self, limit: usize) -> bool {

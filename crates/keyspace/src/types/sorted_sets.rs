@@ -6,7 +6,7 @@ use super::members::{Members, Named};
 use super::{Collection, OTHER_TYPE, Typed, digest_bytes};
 use crate::blob::Blob;
 use crate::chunk::BadChunk;
-use crate::compaction::Window;
+use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
 use crate::journal::collections;
 use crate::packed::ScoredRow;
@@ -256,12 +256,12 @@ impl TreeForm for SortedSetTree {
         self.put(row.member, row.score);
     }
 
-    fn relocate(&mut self, window: Window) {
-        self.ranked.relocate(window);
-        self.scored.relocate_with(window, |Scored { score, member, .. }, window| {
+    fn relocate(&mut self, range: MovedRange) {
+        self.ranked.relocate(range);
+        self.scored.relocate_with(range, |Scored { score, member, .. }, range| {
             // The two trees share each long member.
             if let Blob::Shared(bytes) = member
-                && window.move_bytes_of(2, bytes)
+                && range.move_bytes_of(2, bytes)
             {
                 let rank = rank_of(&self.ranked, *score, member.bytes());
                 self.ranked.update(rank, |ranked| ranked.member = member.clone());

@@ -3,7 +3,7 @@
 use super::{COLLECTION_BYTES, Collection, Contents, OTHER_TYPE, Typed};
 use crate::blob::Blob;
 use crate::chunk::BadChunk;
-use crate::compaction::Window;
+use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
 use crate::journal::{Command, Translation, streams};
 use crate::part::Cursor;
@@ -46,8 +46,8 @@ impl Element for Entry {
         slot_bytes::<Self>() + self.fields.heap_bytes()
     }
 
-    fn relocate(&mut self, window: Window) {
-        self.fields.relocate(window);
+    fn relocate(&mut self, range: MovedRange) {
+        self.fields.relocate(range);
     }
 }
 
@@ -148,8 +148,9 @@ impl Contents for StreamValue {
         }
     }
 
-    fn relocate(&mut self, window: Window) {
-        self.entries.relocate(window);
+    fn relocate(&mut self, range: MovedRange) {
+        self.entries.relocate(range);
+        self.groups.relocate(range);
     }
 
     fn free_some(&mut self, limit: usize) -> bool {

@@ -3,7 +3,7 @@
 
 use super::{COLLECTION_BYTES, Collection, Contents, OTHER_TYPE, Typed};
 use crate::chunk::BadChunk;
-use crate::compaction::Window;
+use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
 use crate::paged::PagedBytes;
 use crate::part::Cursor;
@@ -94,8 +94,8 @@ impl Contents for LongString {
         Err(OTHER_TYPE)
     }
 
-    fn relocate(&mut self, window: Window) {
-        self.0.relocate(window);
+    fn relocate(&mut self, range: MovedRange) {
+        self.0.relocate(range);
     }
 
     fn free_some(&mut self, limit: usize) -> bool {

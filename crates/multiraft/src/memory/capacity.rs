@@ -15,9 +15,9 @@ use bytes::Bytes;
 use catalog::Feature;
 use catalog::memory::KEY_OVERHEAD_BYTES;
 use catalog::state::databases::is_available;
-use env::Env;
 use env::api::Level;
 use env::peer::{Health, database_warning, refusal_warning};
+use env::{Env, ResidentGrowth};
 use keyspace::cold::STRING_BYTES_MAX;
 use shard::errors::RequestError;
 use shard::op::Op;
@@ -42,8 +42,8 @@ const REFUSAL_PAUSE: Duration = Duration::from_secs(60);
 pub(crate) struct Capacity {
     next_reclaim: Time,
     next_compaction: Time,
-    /// When this node was last at the limit of its memory cap.
-    full_at: Option<Time>,
+    /// When other memory than data has last filled this node under its memory cap, and when data has.
+    full_at: [Option<Time>; 2],
     /// When this node last refused writes for `maxmemory`, or a database's.
     refused_at: Option<Time>,
 }
@@ -90,7 +90,8 @@ impl MultiRaft {
             env.peers().keys().any(|node| self.shared.health_of(env, *node).is_constrained()),
         );
         let health = Health { disk_full: false, ..self.shared.health_of(env, env.me()) };
-        if health.memory_full() && is_first_after_pause(&mut capacity.full_at, env.now()) {
+        let full_at = &mut capacity.full_at[usize::from(self.shared.is_full_of_data(env))];
+        if health.memory_full() && is_first_after_pause(full_at, env.now()) {
             health.warnings(env.me()).for_each(|warning| env.log(Level::Error, warning));
             env.log(Level::Info, self.shared.cause_of_full_memory(env));
         }
@@ -134,9 +135,11 @@ impl MultiRaft {
         self.shared.least_allowance(env, 0, |_| true)
     }
 
-    /// The bytes that count as data under a memory cap, and their limit.
+    /// The bytes that count as data under a memory cap, and their limit. The limit of a cache is lower while
+    /// its memory is fragmented.
     pub fn data_share(&self, env: &Env) -> (u64, u64) {
-        (self.shared.capped_bytes(env), self.memory_limit(env).unwrap_or(self.shared.memory.limits.bytes))
+        let limit = self.memory_limit(env).unwrap_or(self.shared.memory.limits.bytes);
+        (self.shared.capped_bytes(env), self.lowered_cache_bytes(env, limit).unwrap_or(limit))
     }
 
     /// Sets the bytes that the layers above keep between requests. They count as data under a memory cap.
@@ -223,15 +226,21 @@ impl Shared {
 
     /// The bytes of data that this node can still take, if its memory is capped.
     fn free_bytes(&self, env: &Env) -> Option<u64> {
-        let beside_resident = env.config().resident_bytes_max()?.saturating_sub(self.memory.resident.bytes);
+        let beside_resident =
+            env.config().resident_bytes_max(ResidentGrowth::Data)?.saturating_sub(self.memory.resident.bytes);
         let below_limit = self.memory_limit(env).map(|limit| limit.saturating_sub(self.capped_bytes(env)));
         Some(beside_resident.min(below_limit.unwrap_or(u64::MAX)))
+    }
+
+    /// Whether this node's data has reached the limit that follows from its memory cap.
+    fn is_full_of_data(&self, env: &Env) -> bool {
+        self.memory_limit(env).is_some_and(|limit| self.capped_bytes(env) + KEY_OVERHEAD_BYTES > limit)
     }
 
     /// Tells the operator whether data or other memory has filled this node.
     fn cause_of_full_memory(&self, env: &Env) -> String {
         let (data_bytes, mib) = (self.capped_bytes(env), |bytes: u64| bytes.div_ceil(1 << 20));
-        if self.memory_limit(env).is_some_and(|limit| data_bytes + KEY_OVERHEAD_BYTES > limit) {
+        if self.is_full_of_data(env) {
             return format!(
                 "this node's data needs a memory cap above {} MiB",
                 mib(env.config().cap_for_data(data_bytes))

@@ -79,8 +79,7 @@ impl MultiRaft {
             true => self.memory_limit(env).is_some(),
             false => self.usage_reports.of(node).is_some_and(|report| report.is_capped),
         };
-        let limits = self.shared.memory.limits();
-        let is_capped_cache = is_capped && limits.bytes > 0 && limits.policy.strategy.is_some();
+        let is_capped_cache = is_capped && self.shared.memory.is_cache();
         let lower = [has_local.then_some(LOCAL_PERCENT), is_capped_cache.then_some(CAPPED_PERCENT)];
         lower.into_iter().flatten().min().unwrap_or(100)
     }

@@ -10,9 +10,9 @@ use crate::groups::MultiRaft;
 use crate::shared::Shared;
 use base::meter::Allowance;
 use base::{Duration, Time};
-use env::Env;
 use env::api::Effect;
-use keyspace::compaction::CompactionCursor;
+use env::{Env, ResidentGrowth};
+use shard::state_machine::compaction::CompactionCursor;
 
 /// Memory that is freed within this time was that of a request.
 const PERSISTENCE: Duration = Duration::from_secs(1);
@@ -89,22 +89,19 @@ impl MultiRaft {
     }
 
     /// Counts state that a connection is about to keep, unless the resident memory leaves no room for it.
-    /// Returns whether it fits. New data is refused earlier, so a node that is merely full has that room.
+    /// Returns whether it fits.
     pub fn retain_beside_resident(&mut self, env: &Env, bytes: usize) -> bool {
-        let (config, resident) = (env.config(), &mut self.shared.memory.resident);
-        let Some((limit, share)) = config.resident_bytes_max().zip(config.share_bytes()) else { return true };
-        let fits =
-            resident.bytes == 0 || resident.bytes + resident.result_bytes + bytes as u64 <= limit + share / 4;
+        let (room, resident) = (self.resident_room_bytes(env), &mut self.shared.memory.resident);
+        let fits = room.is_none_or(|room| (resident.result_bytes + bytes as u64) as i64 <= room);
         resident.result_bytes += if fits { bytes as u64 } else { 0 };
         fits
     }
 
-    /// The resident memory that the clients' buffers may still take, by the last measurement. They may use
-    /// half a share more than new data. The result is negative beyond that, and `None` without a measurement.
+    /// The resident memory that the clients may still take, by the last measurement. The result is negative
+    /// beyond their limit, and `None` without a measurement.
     pub fn resident_room_bytes(&self, env: &Env) -> Option<i64> {
         let bytes = Some(self.shared.memory.resident.bytes).filter(|bytes| *bytes > 0)?;
-        let limit = env.config().resident_bytes_max()? + env.config().share_bytes()? / 2;
-        Some(limit as i64 - bytes as i64)
+        Some(env.config().resident_bytes_max(ResidentGrowth::Clients)? as i64 - bytes as i64)
     }
 
     /// Like `Shared::fit_to_resident`.
@@ -115,6 +112,9 @@ impl MultiRaft {
     /// The lower capacity of a cache whose unexplained memory would take it to the backstop. Evictions may
     /// free no page, so the cache keeps at least half of its usual `capacity_bytes`.
     pub(super) fn lowered_cache_bytes(&self, env: &Env, capacity_bytes: u64) -> Option<u64> {
+        if !self.shared.memory.is_cache() || env.config().value_cache.is_some() {
+            return None;
+        }
         // A higher capacity is that of inherited data, which must not be evicted.
         let room = env.config().raised_data_bytes_max().filter(|room| capacity_bytes <= *room)?;
         // Evictions would only add to the old values that a running snapshot keeps.
@@ -123,8 +123,8 @@ impl MultiRaft {
         // A snapshot that is being loaded is unexplained too, but it only takes the place of the data.
         let is_tight = self.shared.capped_bytes(env) + unexplained > room / 100 * CAPPED_PERCENT;
         let bytes = room.saturating_sub(unexplained).max(capacity_bytes / 2);
-        let can_evict = self.shared.memory.is_cache() && env.config().value_cache.is_none();
-        (is_tight && can_evict && bytes < capacity_bytes).then_some(bytes)
+
+        (is_tight && bytes < capacity_bytes).then_some(bytes)
     }
 
     /// Handles a measurement of the process's resident memory.
@@ -158,8 +158,10 @@ impl MultiRaft {
     ) -> Option<(usize, CompactionCursor)> {
         let mut budget_bytes = STEP_BYTES;
         for (at, state) in self.replicas.iter_mut().enumerate().skip(first) {
-            let keyspace = state.active_mut().and_then(|replica| replica.machine.keyspace_mut());
-            if keyspace.is_some_and(|keyspace| !keyspace.compact(&mut cursor, &mut budget_bytes)) {
+            if state
+                .active_mut()
+                .is_some_and(|replica| !replica.machine.compact(&mut cursor, &mut budget_bytes))
+            {
                 return Some((at, cursor));
             }
             cursor = CompactionCursor::default();

@@ -8,6 +8,7 @@ use super::array::{Array, Id};
 use super::postings::{Posting, Postings};
 use crate::text::head;
 use hashbrown::HashTable;
+use keyspace::compaction::{MovedRange, move_node};
 use keyspace::prefetch::prefetch_slice;
 use keyspace::tree::{Element, Tree, slot_bytes};
 use siphasher::sip::SipHasher13;
@@ -122,6 +123,22 @@ impl Dictionary {
         is_gone
     }
 
+    /// Moves the terms within `range` and their postings, and lets `range` pass the whole dictionary.
+    pub(crate) fn relocate(&mut self, range: &mut MovedRange) {
+        self.texts.relocate(range);
+        for number in range.next_parts(self.tables.len(), self.memory_bytes()) {
+            let Some(table) = self.tables.get_mut(Id(number as u32)).and_then(move_node) else { continue };
+            // The order within a table is never seen.
+            for Term { text, postings } in table.iter_mut() {
+                postings.relocate();
+                // The table shares each text with the ordered texts.
+                if MovedRange::ALL.move_bytes_of(2, &mut text.bytes) {
+                    self.texts.0.update(self.texts.rank(&text.bytes), |ordered| *ordered = text.clone());
+                }
+            }
+        }
+    }
+
     /// Splits the table whose turn it is.
     fn add_table(&mut self) {
         let (count, mut table) = (self.tables.len(), HashTable::new());
@@ -164,6 +181,10 @@ impl Element for Text {
     fn bytes(&self) -> u64 {
         slot_bytes::<Self>() + ALLOCATION_BYTES + self.bytes.len() as u64
     }
+
+    fn relocate(&mut self, range: MovedRange) {
+        range.move_bytes(&mut self.bytes);
+    }
 }
 
 impl Texts {
@@ -174,6 +195,11 @@ impl Texts {
     /// Those that begin with `prefix`, in order.
     pub(crate) fn with_prefix<'a>(&'a self, prefix: &[u8]) -> impl Iterator<Item = &'a [u8]> {
         self.0.iter_from(self.rank(prefix)).map(|it| &*it.bytes).take_while(move |it| it.starts_with(prefix))
+    }
+
+    /// Moves the texts within `range`, and lets `range` pass all texts.
+    pub(crate) fn relocate(&mut self, range: &mut MovedRange) {
+        range.next_part(self.memory_bytes()).into_iter().for_each(|part| self.0.relocate(part));
     }
 
     /// Adds a text that it lacks.

@@ -1,6 +1,7 @@
 //! Documents in the order of a number: a NUMERIC value, a latitude, a deadline, or the hash of a key.
 
 use super::array::Id;
+use keyspace::compaction::MovedRange;
 use keyspace::tree::{Element, Tree, slot_bytes};
 
 /// A set of pairs of a number and a document. Counting a range takes logarithmic time.
@@ -28,6 +29,11 @@ impl Element for Entry {
 impl Numbers {
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.0.bytes()
+    }
+
+    /// Moves the pairs within `range`, and lets `range` pass all pairs.
+    pub(crate) fn relocate(&mut self, range: &mut MovedRange) {
+        range.next_part(self.memory_bytes()).into_iter().for_each(|part| self.0.relocate(part));
     }
 
     pub(crate) fn insert(&mut self, number: u64, id: Id) {

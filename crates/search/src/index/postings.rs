@@ -4,6 +4,7 @@
 //! tree, so a write beside a fork copies little.
 
 use super::array::Id;
+use keyspace::compaction::{MovedRange, move_node};
 use keyspace::prefetch::prefetch_slice;
 use keyspace::tree::{Element, Tree};
 use smallvec::SmallVec;
@@ -57,12 +58,25 @@ impl Element for Block {
     fn bytes(&self) -> u64 {
         bytes_of(&self.postings)
     }
+
+    fn relocate(&mut self, _: MovedRange) {
+        move_node(&mut self.postings);
+    }
 }
 
 impl Postings {
     /// The number of documents.
     pub(crate) fn len(&self) -> usize {
         if let Postings::Many(list) = self { list.len } else { 1 }
+    }
+
+    /// Moves the postings to new allocations, unless a fork shares them.
+    pub(crate) fn relocate(&mut self) {
+        if let Postings::Many(list) = self
+            && let Some(list) = move_node(list)
+        {
+            list.blocks.relocate(MovedRange::ALL);
+        }
     }
 
     pub(crate) fn get(&self, id: Id) -> Option<&Posting> {

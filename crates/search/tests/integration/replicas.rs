@@ -236,3 +236,35 @@ fn an_invalid_write_during_a_build_is_one_failure() {
     cluster.finish_work();
     assert_eq!((cluster.status().documents, cluster.status().failures.count), (1, 1));
 }
+
+#[test]
+fn compaction_moves_values_that_an_index_shares_and_changes_no_result() {
+    use base::database::Hashes;
+    let mut cluster = numbered(300);
+    (0..300).for_each(|n| cluster.run(&format!("HSET k{n} long {}", "x".repeat(5000))));
+    let addresses = |cluster: &mut Cluster| {
+        let database = cluster.shards[0].keyspace.database(DATABASE, cluster.now);
+        let hash = |n| database.hash(format!("k{n}").as_bytes()).unwrap().unwrap();
+        Vec::from_iter((0..300).map(|n| hash(n).get(b"long", cluster.now).unwrap().as_ptr().addr()))
+    };
+    let results = |cluster: &mut Cluster| {
+        let found = ["common", "word7*", "@id:{42}", "@n:[10 20]"].map(|it| cluster.search(it, "RETURN 1 n"));
+        (found, cluster.shards[0].indexes.memory_bytes(None))
+    };
+    let before = results(&mut cluster);
+    for has_fork in [true, false] {
+        let fork = has_fork.then(|| begin(&mut cluster, "FT.SEARCH index common"));
+        let (mut cursor, mut moved, mut has_ended) = (Default::default(), 0, false);
+        while !has_ended {
+            let (old, shard) = (addresses(&mut cluster), &mut cluster.shards[0]);
+            has_ended = shard.indexes.compact(&mut shard.keyspace, &mut cursor, &mut 50_000);
+            let count = old.iter().zip(addresses(&mut cluster)).filter(|(old, new)| *old != new).count();
+            assert!(count <= 10, "{count} values in one step");
+            moved += count;
+        }
+        assert_eq!(moved, if fork.is_some() { 0 } else { 300 }, "a copy beside a fork would add memory");
+        assert_eq!(results(&mut cluster), before);
+    }
+    (0..300).for_each(|n| cluster.run(&format!("DEL k{n}")));
+    assert_eq!(results(&mut cluster).1, 0);
+}

@@ -5,7 +5,7 @@
 //! connection that already has large replies waits for its own socket before it queues with the others.
 
 use super::budget::Reservation;
-use super::{Admission, Class, SHARE_TIMEOUT};
+use super::{Admission, Class, SHARE_TIMEOUT, Share};
 use crate::connection::{Client, Connections, ReplyState};
 use crate::frontend::Frontend;
 use base::{Duration, Time};
@@ -78,6 +78,13 @@ impl Output {
         } else if now.since(unsent.grown_at) >= SLOW_AFTER {
             self.pace = Pace::Slow(now);
         }
+    }
+}
+
+impl Share {
+    /// Whether the connection expects or is taking large replies, and hasn't stalled.
+    pub(in crate::connection) fn has_reserved_output(&self) -> bool {
+        self.output.all.amount() > 0
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::Stored;
 use crate::blob::Blob;
-use crate::compaction::Window;
+use crate::compaction::MovedRange;
 use crate::tree::{Element, Tree};
 use base::database::documents::{Json, Node, text_size};
 
@@ -41,9 +41,9 @@ impl Element for Member {
         text_size(self.name.text.bytes()) + self.value.size()
     }
 
-    fn relocate(&mut self, window: Window) {
-        self.name.text.relocate(window);
-        self.value.relocate(window);
+    fn relocate(&mut self, range: MovedRange) {
+        self.name.text.relocate(range);
+        self.value.relocate(range);
     }
 }
 
@@ -70,8 +70,8 @@ impl Object {
         object
     }
 
-    pub(super) fn relocate(&mut self, window: Window) {
-        self.members.relocate(window);
+    pub(super) fn relocate(&mut self, range: MovedRange) {
+        self.members.relocate(range);
     }
 
     pub(super) fn len(&self) -> usize {

@@ -2,6 +2,7 @@
 //! its own pending ids.
 
 use crate::blob::Blob;
+use crate::compaction::MovedRange;
 use crate::tree::{Element, Tree, slot_bytes};
 use base::UnixMillis;
 use base::database::streams::{ConsumerInfo, GroupInfo, PendingEntry, StreamId};
@@ -70,6 +71,10 @@ impl Element for Consumer {
     fn bytes(&self) -> u64 {
         slot_bytes::<Self>() + self.name.heap_bytes() + self.pending_ids.bytes()
     }
+
+    fn relocate(&mut self, range: MovedRange) {
+        self.pending_ids.relocate(range);
+    }
 }
 
 impl Element for Group {
@@ -79,6 +84,11 @@ impl Element for Group {
 
     fn bytes(&self) -> u64 {
         slot_bytes::<Self>() + self.name.heap_bytes() + self.consumers.bytes() + self.pending.bytes()
+    }
+
+    fn relocate(&mut self, range: MovedRange) {
+        self.consumers.relocate(range);
+        self.pending.relocate(range);
     }
 }
 

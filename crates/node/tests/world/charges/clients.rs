@@ -100,6 +100,8 @@ fn a_cache_gives_up_at_most_half_of_its_keys_for_memory_that_stays_resident() {
     assert_eq!(keys_after(CAP_BYTES, 1), 180, "a request's memory lasts less long");
     let keys = keys_after(CAP_BYTES, 10);
     assert!((85..100).contains(&keys), "{keys}");
+    let data = world.status(1).memory_shares[0];
+    assert!(data.limit_bytes < data.used_bytes / 4 * 5, "the status shows the lowered limit: {data:?}");
 }
 
 #[test]
@@ -209,4 +211,48 @@ fn an_upgrade_evicts_nothing_from_a_cache_above_its_new_limit() {
         world.run_for(Duration::from_millis(100));
     }
     assert_eq!(world.call(client, "DBSIZE"), ":301\r\n");
+}
+
+#[test]
+fn clients_that_keep_up_stay_connected_while_a_request_fills_the_resident_memory() {
+    let cap_bytes = 144 << 20;
+    let mut world = World::with(Config { memory_cap_bytes: Some(cap_bytes), ..config() });
+    let ([reader, consumer, writer], value) = ([(); 3].map(|()| world.connect(1)), "v".repeat(5 << 20));
+    world.inject(1, Input::ResidentMemory(cap_bytes / 2));
+    world.call(writer, &format!("SET key {value}"));
+    world.call(writer, &format!("RPUSH list {}", &value[..1 << 20]));
+    world.client(reader).backlog = Some(0);
+    world.send(reader, &request(&["GET", "key"]));
+    world.run_for(Duration::from_millis(20));
+    let mut send_traffic = |resident_bytes| {
+        world.inject(1, Input::ResidentMemory(resident_bytes));
+        (0..50).for_each(|_| _ = world.call(writer, &format!("EXISTS {}", &value[..100_000])));
+    };
+    send_traffic(cap_bytes / 2);
+    send_traffic(cap_bytes);
+    assert!(!world.client(reader).closed);
+    assert!(world.call(consumer, "LPOP list").starts_with("$1048576\r\n"));
+    // A client that has stopped reading loses that protection.
+    world.run_for(Duration::from_secs(11));
+    (0..50).for_each(|_| _ = world.call(writer, &format!("EXISTS {}", &value[..100_000])));
+    assert!(world.client(reader).closed);
+}
+
+#[test]
+fn queued_transactions_that_do_not_fit_together_are_refused_and_their_connections_go_on() {
+    let mut world = capped();
+    let set = request(&["SET", "a", &"v".repeat(400_000)]);
+    let clients = Vec::from_iter((0..120).map(|_| world.connect(1)));
+    for client in &clients {
+        world.send(*client, &[&request(&["MULTI"])[..], &set].concat());
+        world.run_for(Duration::from_millis(200));
+    }
+    clients.iter().for_each(|client| world.send(*client, &[request(&["EXEC"]), request(&["PING"])].concat()));
+    world.run_for(Duration::from_secs(30));
+    let replies = Vec::from_iter(clients.iter().map(|client| world.take(*client)));
+    let outcomes = BTreeSet::from_iter(replies.iter().map(|replies| codes(replies).join(" ")));
+    assert_eq!(Vec::from_iter(outcomes), ["+OK +QUEUED *1 +OK +PONG", "+OK +QUEUED -EXECABORT +PONG"]);
+    assert!(
+        replies.iter().all(|replies| !replies.contains("EXECABORT") || replies.contains("because of: OOM "))
+    );
 }

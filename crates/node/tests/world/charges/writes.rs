@@ -192,3 +192,21 @@ fn an_empty_sort_without_memory_for_its_reply_is_repeated() {
         assert_eq!(converse(&mut world, client, "SORT missing; MULTI; SORT missing; EXEC"), "*0 +OK *1 *0");
     }
 }
+
+#[test]
+fn a_write_that_has_waited_too_long_for_memory_gets_oom() {
+    let request_timeout = Duration::from_millis(200);
+    let mut world = World::cluster_with(3, Config { starves_entries: true, request_timeout, ..config() });
+    let leader = world.leader_of("key");
+    let client = world.connect(leader);
+    let mut codes = std::collections::BTreeSet::new();
+    for _ in 0..20 {
+        (1..=3).for_each(|node| world.member(node).disk_hangs = true);
+        world.send(client, &request(&["JSON.SET", "key", "$", "1"]));
+        world.run_for(Duration::from_millis(170));
+        (1..=3).for_each(|node| world.resume_disk(node));
+        world.run_for(Duration::from_millis(100));
+        codes.insert(world.take(client)[..3].to_string());
+    }
+    assert_eq!(Vec::from_iter(codes), ["+OK", "-OO"]);
+}

@@ -1,0 +1,258 @@
+//! Keeps the clients' memory within a memory cap. This is the last resort against input and output that
+//! admission control couldn't make wait (`docs/decisions/0060-memory.md`).
+//!
+//! There are two limits, and both fall while the resident memory is close to the cap:
+//! - Beyond the *soft limit*, requests that haven't been executed and the replies of large reads are refused
+//!   with OOM. Their clients stay connected.
+//! - Beyond the *hard limit*, clients are disconnected, and those that don't read go first. CLIENT NO-EVICT
+//!   exempts nobody.
+//!
+//! The hard limit never falls below the memory that it has *promised*: what the clients that keep up have
+//! taken within the soft limit. So one client's large request never costs another client its connection.
+
+use super::admission::SMALL_REPLY_BYTES_MAX;
+use super::{Client, Connections, QueuedReply};
+use crate::frontend::Frontend;
+use command::id;
+use env::api::{ClientId, Level};
+use env::request::ReplyTicket;
+
+/// Large replies can fill the memory between two ticks, so the limits are enforced after this much traffic.
+const UNCHECKED_BYTES_MAX: u64 = 4 << 20;
+
+/// Clients may use this much under any memory cap.
+const CAPPED_BYTES_MIN: u64 = 32 << 20;
+
+/// One byte of a client's buffers can keep this many bytes resident, since the buffers grow by doubling.
+const RESIDENT_PER_BYTE: i64 = 3;
+
+/// The memory of an idle client, with a margin.
+const IDLE_BYTES: usize = 2 * size_of::<Client>();
+
+/// A client whose requests or replies take less memory is never the cause of a shortage.
+const HARMLESS_BYTES_MAX: u64 = 2 << 10;
+
+const NO_ROOM: &[u8] = b"-OOM the reply was discarded, and nothing was changed: replies to other clients are using \
+    the memory that the node's memory cap leaves. Retry, send fewer large reads at once, or raise the cap\r\n";
+
+/// The clients' memory, between two checks of its limits.
+#[derive(Debug, Default)]
+pub(super) struct ClientMemory {
+    /// The input and output since the last check.
+    pub(super) unchecked_bytes: u64,
+    /// The clients' memory at the last check.
+    checked_bytes: u64,
+    /// The room that the last measurement of the resident memory has shown, and the clients' memory then.
+    measured: Option<(i64, u64)>,
+    /// The soft limit and the promised memory at the last check.
+    soft_bytes: u64,
+    promised_bytes: u64,
+    /// Many replies can arrive between two checks. These are the limits for a large one as it arrives.
+    reply_limits: Option<ReplyLimits>,
+    /// The clients that were disconnected for such a reply since the last check.
+    refused_clients: u64,
+}
+
+/// The clients' memory beyond which a large reply is refused.
+#[derive(Clone, Copy, Debug)]
+struct ReplyLimits {
+    of_reads: u64,
+    /// This limit is higher, because the client of a write must be disconnected.
+    of_writes: u64,
+}
+
+/// A client that may be disconnected. The greatest goes first.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    is_behind: bool,
+    /// The unsent output and the unparsed input. Commands in progress end by themselves, and don't count.
+    waiting_bytes: u64,
+    bytes: u64,
+    id: ClientId,
+}
+
+impl ClientMemory {
+    /// The first check is due at once, since it sets the limits.
+    pub(super) fn new() -> Self {
+        Self { unchecked_bytes: UNCHECKED_BYTES_MAX, ..Self::default() }
+    }
+}
+
+impl Client {
+    /// The client's memory without the messages that it shares with other subscribers.
+    fn own_bytes(&self) -> u64 {
+        self.memory_bytes().saturating_sub(self.shared.message_bytes()) as u64
+    }
+
+    /// Whether the client has taken all its replies, or is taking a large one.
+    fn keeps_up(&self) -> bool {
+        self.backlog == 0 || self.share.has_reserved_output()
+    }
+}
+
+impl Connections {
+    /// The size of all clients' unanswered requests, and that of their unsent output.
+    pub(crate) fn request_and_output_bytes(&self) -> (u64, u64) {
+        self.iter().fold((0, self.shared_message_bytes()), |(requests, output), client| {
+            let own_output = client.unsent_bytes().saturating_sub(client.shared.message_bytes());
+            let own_requests = client.input.len() + client.transaction.bytes() + client.reroute.bytes();
+            (requests + own_requests as u64, output + own_output as u64)
+        })
+    }
+
+    /// The memory of all clients. A message that several of them share counts once.
+    fn memory_bytes(&self) -> u64 {
+        self.shared_message_bytes() + self.iter().map(Client::own_bytes).sum::<u64>()
+    }
+
+    /// The memory that the clients may use until the next measurement of the resident memory: what they had
+    /// at the last one, and a part of the `room` that it has shown. Their memory now is `total`.
+    fn limit_beside_resident(&mut self, total: u64, room: i64, share: u64) -> u64 {
+        if self.memory.measured.is_none_or(|(known, _)| known != room) {
+            self.memory.measured =
+                Some((room, total.min(self.memory.checked_bytes).min(self.memory.soft_bytes)));
+        }
+        let bytes = self.memory.measured.map_or(0, |(_, bytes)| bytes);
+        // Disconnecting a few small clients would free too little.
+        bytes
+            .saturating_add_signed(room / RESIDENT_PER_BYTE)
+            .max(share / 2 + (self.len() * IDLE_BYTES) as u64)
+    }
+
+    /// The hard limit that belongs to a `soft` one. It leaves room for the promised memory, and for one
+    /// further request or reply.
+    fn renew_promise(&mut self, soft: u64, share: u64) -> u64 {
+        let sizes = self.iter().filter(|client| client.keeps_up()).map(Client::own_bytes);
+        let (sum, largest) = sizes.fold((0, 0), |(sum, largest), bytes| (sum + bytes, bytes.max(largest)));
+        self.memory.promised_bytes = sum.min(self.memory.promised_bytes.max(soft));
+        soft.max(self.memory.promised_bytes + largest.max(share / 8))
+    }
+
+    /// Counts a reply to a pending command, and returns what replaces it if it has no room. A read gets an
+    /// error. Any other command may have had an effect, so its client is disconnected.
+    #[inline]
+    pub(super) fn refuse_reply(&mut self, ticket: ReplyTicket, bytes: usize) -> Option<&'static [u8]> {
+        let memory = &mut self.memory;
+        memory.unchecked_bytes += bytes as u64;
+        let limits = memory.reply_limits.filter(|_| bytes as u64 > SMALL_REPLY_BYTES_MAX)?;
+        // A buffer may have twice the capacity of its content.
+        if memory.checked_bytes + 2 * memory.unchecked_bytes <= limits.of_reads {
+            return None;
+        }
+        let total = self.memory_bytes();
+        let client = self.of(ticket)?;
+        let entry = client.queue.get(ticket.sequence().checked_sub(client.first)? as usize)?;
+        let QueuedReply::Pending { spec, .. } = entry else { return None };
+        let is_read = spec.is_readonly() && spec.container() != id::FT_CURSOR;
+        if total <= if is_read || !client.keeps_up() { limits.of_reads } else { limits.of_writes } {
+            return None;
+        }
+        base::mark!("reply_has_no_room");
+        if is_read {
+            return Some(NO_ROOM);
+        }
+        (client.is_evicted, client.closing) = (true, true);
+        self.memory.refused_clients += 1;
+        self.touch(ticket.connection());
+        Some(b"")
+    }
+}
+
+impl Frontend<'_> {
+    /// Enforces `maxmemory-clients` and the memory cap, if there has been much traffic since the last time.
+    #[inline]
+    pub(super) fn evict_clients_after_traffic(&mut self) {
+        if self.connections.memory.unchecked_bytes >= UNCHECKED_BYTES_MAX {
+            self.connections.memory.unchecked_bytes = 0;
+            self.evict_clients();
+            self.limit_clients_to_cap();
+        }
+    }
+
+    fn limit_clients_to_cap(&mut self) {
+        let Some((share, allowance)) = self.env.config().share_bytes().zip(self.raft.allowance(self.env))
+        else {
+            return;
+        };
+        self.log_refused_clients();
+        self.connections.free_sent_messages();
+        if self.connections.memory.checked_bytes > share / 4 {
+            // Thousands of idle clients each keep a buffer for their next reply.
+            let idle =
+                self.connections.clients.iter_mut().flatten().filter(|client| client.output.is_empty());
+            idle.for_each(|client| client.output = Vec::new());
+        }
+        // While memory is plentiful, the limits lie above the shares in which requests and replies take
+        // turns, and leave room for the largest request beside them.
+        let usual = (2 * share + 2 * allowance.work_bytes as u64).max(CAPPED_BYTES_MIN);
+        let (mut total, room) = (self.connections.memory_bytes(), self.raft.resident_room_bytes(self.env));
+        let soft =
+            room.map_or(usual, |room| self.connections.limit_beside_resident(total, room, share).min(usual));
+        // Refusals begin before disconnections, also if both limits are equal.
+        if total > soft / 8 * 7 {
+            self.refuse_requests(total - soft / 8 * 7, share.min(soft / 2));
+            total = self.connections.memory_bytes();
+        }
+        let hard = self.connections.renew_promise(soft, share).min(usual);
+        let memory_left = if total > hard { self.disconnect_beyond(total, hard) } else { total };
+        let margin = share.min(room.map_or(share, |room| room.max(0) as u64 / 4));
+        let memory = &mut self.connections.memory;
+        (memory.checked_bytes, memory.soft_bytes) = (memory_left, soft);
+        memory.reply_limits = Some(ReplyLimits { of_reads: soft + margin, of_writes: usual + margin });
+    }
+
+    fn log_refused_clients(&mut self) {
+        if let count @ 1.. = std::mem::take(&mut self.connections.memory.refused_clients) {
+            self.env.counters_mut().clients_evicted += count;
+            let text =
+                format!("disconnected {count} clients, whose replies had no room under the memory cap");
+            self.env.log(Level::Warn, text);
+        }
+    }
+
+    /// Refuses incomplete commands and queued transactions to free `excess` bytes, but leaves them their
+    /// `share`. The smallest of the large ones go first, because they are the furthest from being served.
+    fn refuse_requests(&mut self, excess: u64, share: u64) {
+        let requests = self.connections.iter().map(|client| (client.unexecuted_bytes() as u64, client.id));
+        let mut requests = Vec::from_iter(requests.filter(|(bytes, _)| *bytes > HARMLESS_BYTES_MAX));
+        let mut excess =
+            excess.min(requests.iter().map(|(bytes, _)| bytes).sum::<u64>().saturating_sub(share));
+        requests.sort_unstable_by_key(|(bytes, id)| (*bytes <= SMALL_REPLY_BYTES_MAX, *bytes, *id));
+        for (bytes, id) in requests {
+            if excess > 0 && self.connections.find(id).is_some_and(|it| self.refuse_unexecuted(it)) {
+                excess = excess.saturating_sub(bytes);
+            }
+        }
+    }
+
+    /// Disconnects clients until their `total` memory fits the limit, and returns what is left of it. As in
+    /// Redis, replicas and SYNC clients are exempt.
+    fn disconnect_beyond(&mut self, mut total: u64, limit: u64) -> u64 {
+        let mut candidates = Vec::new();
+        for client in self.connections.iter() {
+            let waiting_bytes =
+                (client.unsent_bytes() + client.input.len() + client.transaction.bytes()) as u64;
+            // Any client's small reply waits a moment for its socket.
+            let is_behind = !client.keeps_up() && waiting_bytes > HARMLESS_BYTES_MAX;
+            let bytes = client.memory_bytes() as u64;
+            match self.state.sync.serves(client.id) {
+                true => total -= client.own_bytes(),
+                false => candidates.push(Candidate { is_behind, waiting_bytes, bytes, id: client.id }),
+            }
+        }
+        candidates.sort_unstable();
+        while total > limit
+            && let Some(Candidate { bytes, id, .. }) = candidates.pop()
+        {
+            total = total.saturating_sub(bytes);
+            if !self.connections.find(id).is_some_and(|it| self.refuse_unexecuted(it)) {
+                self.evict_client(
+                    id,
+                    bytes,
+                    format_args!("{limit} (which is what the memory cap leaves for them)"),
+                );
+            }
+        }
+        total
+    }
+}

@@ -395,6 +395,28 @@ def fragmented_cache(trial: Trial) -> None:
     trial.write_small_keys()
 
 
+def cold_loads(trial: Trial) -> None:
+    """The data is twice the cap, and mostly on disk. Many clients at once then need several large values each."""
+    trial.start(1, "--value-cache-bytes=64mb")
+    value, count = b"v" * 4 * MIB, 200
+    trial.prepare(Request(["SET", number, value], OK) for number in range(count))
+    script = "return #redis.call('GET', KEYS[1]) + #redis.call('GET', KEYS[2])"
+
+    def run_client(number: int) -> None:
+        keys = [(number + offset) % count for offset in range(0, count, 25)]
+        reads = [Request(["GETRANGE", key, 0, 0], b"v") for key in keys]
+        requests = [
+            [Request(["MGET", *keys[:3]], [value] * 3)],
+            reads,
+            [Request(["SETRANGE", keys[0], 0, "v"], len(value)), *reads],
+            [Request(["EVAL", script, 2, *keys[:2]], 2 * len(value))],
+            [Request(["BITOP", "AND", f"result-{number}", *keys[:4]], len(value))],
+        ]
+        trial.send(*requests[number % len(requests)], in_multi=number % 2 == 0)
+
+    in_parallel(count, run_client)
+
+
 def smaller_cap(trial: Trial) -> None:
     """The data is only 2 MB, but the writes that have replaced it fill a log segment that exceeds the new cap."""
     trial.start(1, "--segment-bytes=256mb", "--log-bytes-max=256mb")
@@ -588,6 +610,7 @@ CASES: dict[str, Case] = {
         copies=2,
     ),
     "growing-values": growing_values,
+    "cold-loads": cold_loads,
     "restore-beside-node": restore_beside_node,
     "outgrown-while-down": outgrown_while_down,
     "import-beside-node": partial(import_beside_node, recipes.hgetall, 60 * MB),

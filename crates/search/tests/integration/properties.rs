@@ -18,6 +18,7 @@ enum Step {
     Split(usize),
     Work(usize),
     Restart,
+    Compact(u64),
 }
 
 /// A command, with `%` for its key.
@@ -128,6 +129,7 @@ fn steps() -> impl Strategy<Value = Step> {
         3 => (0..5000usize).prop_map(Step::Work),
         10 => (0..500usize).prop_map(Step::Work),
         1 => Just(Step::Restart),
+        3 => (1..2000u64).prop_map(Step::Compact),
     ]
 }
 
@@ -162,6 +164,12 @@ impl Cluster {
             Step::Split(shard) => self.split(shard % self.shards.len()),
             Step::Work(steps) => self.work(*steps),
             Step::Restart => self.restart(),
+            Step::Compact(step_bytes) => {
+                for shard in &mut self.shards {
+                    let mut cursor = Default::default();
+                    while !shard.indexes.compact(&mut shard.keyspace, &mut cursor, &mut { *step_bytes }) {}
+                }
+            }
         }
     }
 

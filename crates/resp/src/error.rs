@@ -25,6 +25,8 @@ pub enum ErrorKind {
     CommandDenied,
     /// The user may not use a key, a channel or a job.
     AccessDenied,
+    /// Not executed: a memory limit leaves no room for the command.
+    OutOfMemory,
     /// The key has another type.
     WrongType,
     /// RESTORE's key exists.
@@ -62,6 +64,7 @@ const WORDINGS: &[(&str, &str, ErrorKind)] = &[
     ("DENIED", "", Protected),
     ("NOPERM this user has no permissions to run", "", CommandDenied),
     ("NOPERM", "", AccessDenied),
+    ("OOM", "", OutOfMemory),
     ("WRONGTYPE", "", WrongType),
     ("BUSYKEY", "", KeyExists),
     ("ERR no such key", "", NoSuchKey),

@@ -5,8 +5,8 @@
 mod memory_cap;
 
 use crate::tls::NodeTls;
+pub use memory_cap::{Cgroup, fit_to_memory_cap, fit_value_cache, memory_cap};
 pub(crate) use memory_cap::{counted_bytes, limit_of_mappings};
-pub use memory_cap::{fit_to_memory_cap, fit_value_cache, memory_cap};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use node::api::{LOCAL_SET_ASIDE_PREFIX, SystemStats, set_aside_warning};

@@ -15,6 +15,10 @@ pub fn run() -> Exit {
     let (cli, warnings) = Cli::read();
     if !matches!(cli.command, Command::Serve(_) | Command::Demo(_)) {
         print_warnings(&warnings);
+        crate::buffers::protect_container(|reason| {
+            print_error(reason);
+            std::process::exit(Exit::Failure as i32)
+        });
     }
     // Data directories, exports and backups are private. Certificates and man pages are for other users too.
     if !matches!(cli.command, Command::Certs(_) | Command::Manual { .. }) {

@@ -4,7 +4,7 @@ use crate::config::Settings;
 use client::human::bytes;
 use node::api::ValueCache;
 use rustix::process::{Resource, getrlimit};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Segments of the log per cap: a start checks each in memory, with a copy from every mirror.
 const SEGMENTS_PER_CAP: u64 = 32;
@@ -44,13 +44,36 @@ const AMPLE_BYTES_MIN: u64 = 1 << 30;
 
 /// The memory that a process with this many engines may use, if it is limited.
 pub fn memory_cap(engines: usize) -> Option<u64> {
-    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let of_rlimits = resource_limits(engines)
         .map(|(_, limit, unused_bytes)| (limit - unused_bytes) / 100 * FILLED_PERCENT);
-    // Version 1 of cgroups writes "no limit" as a huge number.
-    let of_cgroups =
-        cgroup_limit(Path::new("/sys/fs/cgroup"), &groups).filter(|cap| *cap < super::total_bytes());
-    of_rlimits.chain(of_cgroups).min()
+    of_rlimits.chain(Cgroup::of_this_process().map(|cgroup| cgroup.limit_bytes)).min()
+}
+
+/// The cgroup that has the lowest memory limit among those of a process.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Cgroup {
+    /// The memory that all its processes may use together.
+    pub limit_bytes: u64,
+    directory: PathBuf,
+}
+
+impl Cgroup {
+    /// The cgroup that limits this process, if any does.
+    pub fn of_this_process() -> Option<Self> {
+        let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        // Version 1 of cgroups writes "no limit" as a huge number.
+        lowest_cgroup(Path::new("/sys/fs/cgroup"), &groups).filter(|it| it.limit_bytes < super::total_bytes())
+    }
+
+    /// The memory of all its processes that the kernel can't drop, and this process's part of it.
+    pub fn used_bytes(&self) -> Option<(u64, u64)> {
+        let text = std::fs::read_to_string(self.directory.join("memory.stat")).ok()?;
+        // The field's name differs between the two versions of cgroups.
+        let all =
+            text.lines().find_map(|line| line.strip_prefix("anon ").or(line.strip_prefix("total_rss ")))?;
+        let sizes = super::process_sizes();
+        Some((all.parse().ok()?, sizes.get(super::RESIDENT_FIELD)?.saturating_sub(*sizes.get(FILE_FIELD)?)))
+    }
 }
 
 /// The resource limits that are set. Each comes with its field, and the part of it that holds nothing.
@@ -124,9 +147,9 @@ pub fn fit_value_cache(node: &mut node::Config, engines: u64) -> Result<(), Stri
     Ok(())
 }
 
-/// The lowest memory limit of the cgroups in `groups` (the text of `/proc/self/cgroup`) and their ancestors,
-/// mounted at `root`.
-fn cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
+/// The one with the lowest memory limit among the cgroups in `groups` (the text of `/proc/self/cgroup`) and
+/// their ancestors, mounted at `root`.
+fn lowest_cgroup(root: &Path, groups: &str) -> Option<Cgroup> {
     let limits = groups.lines().filter_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
         let (mount, files): (_, &[&str]) = match controllers {
@@ -141,7 +164,8 @@ fn cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
         let read = |group: &Path| {
             let texts =
                 files.iter().filter_map(|file| std::fs::read_to_string(mount.join(group).join(file)).ok());
-            texts.filter_map(|text| text.trim().parse::<u64>().ok()).min()
+            let limit_bytes = texts.filter_map(|text| text.trim().parse::<u64>().ok()).min()?;
+            Some(Cgroup { limit_bytes, directory: mount.join(group) })
         };
         Path::new(path.trim_start_matches('/')).ancestors().filter_map(read).min()
     });
@@ -150,7 +174,9 @@ fn cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::cgroup_limit;
+    fn cgroup_limit(root: &std::path::Path, groups: &str) -> Option<u64> {
+        super::lowest_cgroup(root, groups).map(|cgroup| cgroup.limit_bytes)
+    }
 
     #[test]
     fn the_lowest_limit_of_a_cgroup_and_its_ancestors_counts_in_both_versions() {

@@ -18,7 +18,7 @@ use catalog::backup::RESTORE_KEY;
 use catalog::state::databases::Mode;
 use client::human::{self, grouped};
 use keyspace::rdb::Piece;
-use resp::Frame;
+use resp::{ErrorKind, Frame};
 use shard::state_machine::revisions::revision_floor;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -272,10 +272,11 @@ impl<'a> Writer<'a> {
     fn save(&mut self, destination: &Destination, cluster: &mut Cluster) -> Result<(), String> {
         let index = destination.number();
         let Some(text) = self.records.get(&index).map(encode) else { return Ok(()) };
-        if cluster.call_in(&destination.gateways, index, &[&[b"SET", RESTORE_KEY, &text, b"XX"]])?
-            != Frame::Null
-        {
-            return Ok(());
+        match cluster.call_in(&destination.gateways, index, &[&[b"SET", RESTORE_KEY, &text, b"XX"]]) {
+            Ok(Frame::Null) => {}
+            // The last keys may have filled the cluster. With the earlier record, a restore only repeats more.
+            Err(failure) if failure.is(ErrorKind::OutOfMemory) => return Ok(()),
+            stored => return Ok(stored.map(drop)?),
         }
         self.has_lost_record = true;
         Err(match cluster.has_evicted() {

@@ -105,7 +105,11 @@ impl Side {
             let broken = |error| Failure::permanent(Failure::broken(address, &error).message);
             let mut replies = connection.call_all(&commands).map_err(broken)?;
             // A refused DUMP concerns only its key.
-            match replies.iter().filter_map(Frame::error).find(|error| !error.starts_with("OOM ")) {
+            match replies
+                .iter()
+                .filter_map(Frame::error)
+                .find(|error| ErrorKind::of(error) != ErrorKind::OutOfMemory)
+            {
                 Some(error) => Err(Failure::answered(address, &error)),
                 None => Ok(replies.split_off(1)),
             }

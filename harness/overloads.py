@@ -8,6 +8,7 @@ fails every time.
 import operator
 import os
 import random
+import shutil
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -22,7 +23,7 @@ from . import recipes
 from .checks import Failure, expect, require, wait_until
 from .nodes import sum_of_metric
 from .recipes import OK, PIECE, Recipe
-from .resp import Client, encode
+from .resp import Client, ReplyError, encode
 from .survival import CAP_BYTES, MIB, PATIENCE_S, Request, Trial, Words, exchange, is_oom
 
 Case = Callable[[Trial], None]
@@ -235,6 +236,70 @@ def delete_available_set(trial: Trial) -> None:
         client("SELECT", "carts")
         exchange(client, [["SADD", "set", *range(first, first + 5000)] for first in range(0, 2 * MB, 5000)])
         expect("the deleted keys", client("DEL", "set"), 1)
+
+
+def start_available(trial: Trial, *flags: str) -> None:
+    """Starts three nodes with the available database `carts`."""
+    trial.start(3, *flags)
+    trial.ask("DATABASE", "CREATE", "carts", "MODE", "available")
+    for node in range(3):
+        with trial.connect(node) as client:
+            wait_until("all nodes know the database", partial(is_selected, client, "carts"))
+
+
+def is_selected(client: Client, database: str) -> bool:
+    return exchange(client, [["SELECT", database]]) == [OK]
+
+
+def write_available(trial: Trial, node: int, commands: list[Words]) -> None:
+    """Sends a pipeline to the database `carts`. Its commands may be refused, but must get no other error."""
+    with trial.connect(node) as client:
+        client("SELECT", "carts")
+        for reply in exchange(client, commands):
+            require(not isinstance(reply, ReplyError) or is_oom(reply) or reply.code == "EXECABORT", f"a write got {reply}")
+
+
+def available_writes(clients: int, commands: Callable[[str], list[Words]], trial: Trial) -> None:
+    """The clients of all nodes write at once, and faster than the nodes merge each other's deltas."""
+    start_available(trial)
+    for _ in range(3):
+        in_parallel(clients, lambda number: write_available(trial, number % 3, commands(f"key-{number}")))
+        write_available(trial, 0, [["FLUSHDB"]])
+
+
+def large_transaction(key: str) -> list[Words]:
+    keys = [f"{key}:{number}" for number in range(5)]
+    sets: list[Words] = [["SET", key, b"v" * MIB] for key in keys]
+    commands: list[Words] = [["MULTI"], *sets, ["EXEC"], ["DEL", *keys]]
+    return commands * 2
+
+
+def largest_strings(key: str) -> list[Words]:
+    sets: list[Words] = [["SET", key, b"v" * size * MIB] for size in (8, 16, 30)]
+    ranges: list[Words] = [["SETRANGE", f"{key}:{size}", size * MIB, "v"] for size in (8, 16, 30)]
+    return sets + ranges
+
+
+def available_cache(trial: Trial) -> None:
+    """The values of a cache grow. One node is down for a while, and must then replace all its keys."""
+    start_available(trial, "--maxmemory=1gb")
+    trial.ask("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
+
+    def write(value_bytes: int, client: int) -> None:
+        value, count = b"v" * value_bytes, max(1, MIB // value_bytes)
+        for batch in range(100 * MB // (count * value_bytes)):
+            keys = [f"{value_bytes}:{client}:{batch}:{number}" for number in range(count)]
+            write_available(trial, client % len(trial.nodes), [["SET", key, value] for key in keys])
+
+    for value_bytes in (10_000, 300_000, 2 * MIB):
+        in_parallel(4, partial(write, value_bytes))
+    with trial.last_node_down(CAP_BYTES):
+        in_parallel(4, partial(write, MIB))
+    wait_until("the node returns", trial.nodes[2].is_ready, PATIENCE_S)
+    time.sleep(10)
+    write_available(trial, 0, [["FLUSHDB"]])
+    time.sleep(3)
+    trial.write_small_keys()
 
 
 def subscribe(trial: Trial, count: int) -> list[Client]:
@@ -478,6 +543,29 @@ def restore_beside_node(trial: Trial) -> None:
     trial.run_subcommand("restore", backups, prefix=trial.nodes[0].prefix)
 
 
+def restore_full_node(trial: Trial) -> None:
+    """The backup of a full node is restored under the same cap, from within the node's cgroup."""
+    trial.start(1)
+    fill(trial, 10_000)
+    backups, keys = str(trial.directory / "backups"), trial.ask("DBSIZE")
+    trial.run_subcommand("backup", "create", backups, prefix=trial.nodes[0].prefix)
+    trial.ask("FLUSHALL")
+    trial.run_subcommand("restore", backups, prefix=trial.nodes[0].prefix)
+    expect("the restored keys", trial.ask("DBSIZE"), keys)
+
+
+def large_subcommand(trial: Trial) -> None:
+    """A subcommand loads a second copy of a full node's data into that node's cgroup. It must stop before the node dies."""
+    trial.start(1)
+    fill(trial, 200)
+    trial.ask("SAVE")
+    copy = shutil.copytree(trial.nodes[0].directory, trial.directory / "copy")
+    try:
+        trial.run_subcommand("export", f"--dir={copy}", str(trial.directory / "dump.rdb"), prefix=trial.nodes[0].prefix)
+    except Failure as failure:
+        require("stopped, because this command uses" in str(failure), str(failure))
+
+
 def import_beside_node(recipe: Recipe, size: int, trial: Trial) -> None:
     """`sihai export` and `sihai import` run in the node's cgroup, and move the recipe's data out and in again."""
     trial.start(1)
@@ -581,6 +669,9 @@ CASES: dict[str, Case] = {
     "long-key-names": partial(long_names, lambda number, name: [["RENAME", number, name]]),
     "long-consumer-names": partial(long_names, lambda _, name: [["XREADGROUP", "GROUP", "group", name, "STREAMS", "stream", ">"]]),
     "delete-available-set": delete_available_set,
+    "available-transactions": partial(available_writes, 30, large_transaction),
+    "available-strings": partial(available_writes, 3, largest_strings),
+    "available-cache": available_cache,
     "many-subscribers": many_subscribers,
     "stalled-subscribers": stalled_subscribers,
     "few-large-cursors": partial(search_cursors, 4, 80 * MB),
@@ -612,6 +703,8 @@ CASES: dict[str, Case] = {
     "growing-values": growing_values,
     "cold-loads": cold_loads,
     "restore-beside-node": restore_beside_node,
+    "restore-full-node": restore_full_node,
+    "large-subcommand": large_subcommand,
     "outgrown-while-down": outgrown_while_down,
     "import-beside-node": partial(import_beside_node, recipes.hgetall, 60 * MB),
     "failed-import": failed_import,

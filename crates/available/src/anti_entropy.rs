@@ -4,13 +4,15 @@
 //! That takes about a second per million keys, so it proceeds one range per flush. The node's other groups
 //! keep running, and requests to the local group wait as they would for a slow disk (decision 27 in
 //! `docs/decisions`).
+//!
+//! Under a memory cap, a node takes no repair that wouldn't fit. It keeps its own data, and tries again.
 
-use crate::local::local_store;
+use crate::local::{local_machine, local_store};
 use crate::replicator::Replicator;
-use base::{Duration, NodeId, Time};
+use base::{Duration, NodeId, Range, Time};
 use crdt::Store;
-use env::Io;
 use env::events::NodeEvent;
+use env::{Env, Io};
 use gossip::Message;
 use multiraft::MultiRaft;
 
@@ -19,6 +21,9 @@ const COMMIT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The maximum number of deferred repair messages. A peer whose message is dropped asks again.
 const DEFERRED_MAX: usize = 1024;
+
+/// A refused repair is reported for this long, which covers the start of the next attempt.
+const REFUSAL_REPORTED_FOR: Duration = Duration::from_secs(30);
 
 /// The state of the repair commit.
 #[derive(Debug, Default)]
@@ -29,6 +34,11 @@ pub(crate) struct RepairCommit {
     deferred: Vec<(NodeId, Message)>,
     /// Ranges were fetched, and the repair hasn't been reported yet.
     has_ranges: bool,
+    /// The size of the fetched ranges, and the estimated growth of the data by their merge.
+    staged_bytes: u64,
+    growth_bytes: i64,
+    /// Whether a fetched range had no room, so that the later ones would be useless.
+    lacks_room: bool,
 }
 
 impl RepairCommit {
@@ -51,6 +61,28 @@ impl Replicator {
     pub fn is_committing_repair(&self, raft: &MultiRaft) -> bool {
         let local = raft.replica(raft.view().local_group);
         local.is_some_and(|replica| replica.is_applying())
+    }
+
+    /// Counts a fetched range, and returns whether the memory cap leaves room to stage and to merge it.
+    pub(crate) fn reserve_range(
+        &mut self,
+        env: &Env,
+        raft: &mut MultiRaft,
+        range: &Range,
+        bytes: &[u8],
+    ) -> bool {
+        let Some(room) = raft.repair_room_bytes(env) else { return true };
+        let parts = local_machine(raft).and_then(|machine| machine.crdt_parts());
+        let growth = parts.and_then(|(store, keyspace)| store.estimate_growth(range, bytes, keyspace));
+        let repair = &mut self.repair;
+        repair.staged_bytes += bytes.len() as u64;
+        repair.growth_bytes += growth.unwrap_or(0);
+        repair.lacks_room |= repair.growth_bytes.max(repair.staged_bytes as i64) > room as i64;
+        if repair.lacks_room {
+            base::mark!("repair_lacks_room");
+            raft.report_paused_merge(env.now() + REFUSAL_REPORTED_FOR);
+        }
+        !repair.lacks_room
     }
 
     /// Whether the ranges that are staged now would show a part of a batch.
@@ -76,8 +108,18 @@ impl Replicator {
             return;
         }
         let is_repairing = local_store(raft).is_some_and(Store::is_repairing);
-        if self.repair.has_ranges && !is_repairing && !self.is_committing_repair(raft) {
+        if !is_repairing && raft.replica(raft.view().local_group).is_some_and(|local| local.is_idle()) {
+            let repair = &mut self.repair;
+            repair.has_ranges &= !std::mem::take(&mut repair.lacks_room);
+            (repair.staged_bytes, repair.growth_bytes) = (0, 0);
+        }
+        if self.repair.has_ranges
+            && !self.repair.lacks_room
+            && !is_repairing
+            && !self.is_committing_repair(raft)
+        {
             self.repair.has_ranges = false;
+            raft.report_paused_merge(Time::ZERO);
             io.env.record_event(NodeEvent::Repaired);
         }
         let is_due = is_repairing && self.repair.commit_at <= now && !io.env.disk().is_full();

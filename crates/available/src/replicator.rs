@@ -3,7 +3,7 @@
 //! and a local change is sent only after the log has committed it.
 //!
 //! `flush` drives everything, and `handle_gossip` takes peers' messages. `source` shows the local data to
-//! gossip, and `progress` reports how far local writes have spread.
+//! gossip, `progress` reports how far local writes have spread, and `in_flight` bounds those on their way.
 
 use crate::anti_entropy::RepairCommit;
 use crate::catch_up::CatchUp;
@@ -20,11 +20,13 @@ use env::environment::should_warn;
 use env::wire::PeerMessage;
 use env::{Env, Io};
 use gossip::{Config, Delta, Effect, Gossip, Input, PeerState};
+use in_flight::InFlight;
 use multiraft::MultiRaft;
 use shard::state_machine::crdt::{CrdtEvent, CrdtOp, CrdtState};
 use source::{Delivered, GossipSource};
 use std::collections::{BTreeMap, VecDeque};
 
+mod in_flight;
 mod progress;
 mod source;
 
@@ -70,6 +72,7 @@ pub struct Replicator {
     /// No store rule is proposed again before this time.
     rule_retry_at: Time,
     delivered: Delivered,
+    in_flight: InFlight,
     /// Sampled times of this node's writes, by sequence number, for reporting replication lag.
     write_times: VecDeque<(Time, u64)>,
 
@@ -103,6 +106,7 @@ impl Replicator {
             origin_term: Term(0),
             rule_retry_at: Time::ZERO,
             delivered: Delivered::default(),
+            in_flight: InFlight::default(),
             write_times: VecDeque::new(),
 
             warned_at: None,
@@ -115,6 +119,7 @@ impl Replicator {
     /// Passes the local group's CRDT events to gossip and executes gossip's effects. Also drives incarnation
     /// numbering and the initial sync.
     pub fn flush(&mut self, io: &mut Io, raft: &mut MultiRaft) {
+        self.confirm_deltas(io.env, raft);
         let local = raft.view().local_group;
         let Some(replica) = raft.replica(local) else { return };
         if !raft.view().known {
@@ -177,7 +182,7 @@ impl Replicator {
 
     /// When the replicator must be flushed next.
     pub fn deadline(&self) -> Option<Time> {
-        self.gossip.deadline()
+        self.gossip.deadline().into_iter().chain(self.in_flight.query_at).min()
     }
 
     /// Hands the local group's events and any change of the members to the gossip core, and executes its
@@ -203,6 +208,9 @@ impl Replicator {
             let input = match event {
                 CrdtEvent::Delta(delta) => {
                     self.record_write_time(now, delta.dots.last);
+                    if self.bytes_in_flight(io.env).is_some() {
+                        self.in_flight.record(now, delta.dots, delta.bytes.len() as u64);
+                    }
                     Input::LocalDelta(Delta { dots: delta.dots, bytes: delta.bytes })
                 }
                 CrdtEvent::Compared(number, differing) => Input::Compared { request_id: number, differing },
@@ -278,6 +286,11 @@ impl Replicator {
             }
             if let Some(error) = self.validate_crdt_op(io.env, raft, &op) {
                 self.handle_rejected_merge(io.env, raft, error.to_string());
+                continue;
+            }
+            if let CrdtOp::Range(range, bytes) = &op
+                && !self.reserve_range(io.env, raft, range, bytes)
+            {
                 continue;
             }
             let delivered = &mut self.delivered;

@@ -15,7 +15,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use base::codec::{DecodeError, Encode};
 use base::compact::{byte, put_slice};
-use base::database::annotations::Annotations;
+use base::database::annotations::{ANNOTATED_BYTES_MAX, Annotations};
 use base::{Context, DatabaseId, Digest, Dot, Range, UnixMillis};
 use bytes::Bytes;
 
@@ -25,6 +25,8 @@ const VERSION: u8 = 1;
 const GROUP_MIN: u64 = 64;
 /// The approximate size of an element in a range, without its payload.
 const ELEMENT_BYTES: usize = 8;
+/// The approximate memory of a stored element and of its materialized value, without names and payload.
+const STORED_ELEMENT_BYTES: usize = 160;
 
 /// Decodes a range bound: its first 16 bytes, padded with zeros.
 fn position(bytes: &[u8]) -> Position {
@@ -215,6 +217,21 @@ impl Store {
         (touched, incoming)
     }
 
+    /// Estimates how much the memory of the data would grow if a fetched range were merged. The fetched
+    /// elements replace all local ones that their sender has seen. Returns `None` if the range can't be
+    /// decoded.
+    pub fn estimate_growth(&self, range: &Range, bytes: &[u8], annotations: &dyn Annotations) -> Option<i64> {
+        let FetchedRange { first, last, seen, parts } = read_range(range, bytes).ok()?;
+        let added =
+            parts.iter().flat_map(|(_, key, part, new)| new.iter().map(|it| stored_bytes(key, *part, it)));
+        let local = self.databases.values().flat_map(|data| data.parts((first, last), annotations));
+        let replaced = local.map(|(_, key, part, elements)| {
+            let known = elements.iter().filter(|element| seen.contains(element.dot));
+            known.map(|element| stored_bytes(key, part, element)).sum::<i64>()
+        });
+        Some(added.sum::<i64>() - replaced.sum::<i64>())
+    }
+
     /// Validates a range as `Store::merge_range` would, without changing anything.
     ///
     /// # Errors
@@ -260,6 +277,15 @@ impl Store {
             self.range_contexts.prune(&self.context);
         }
     }
+}
+
+/// The approximate memory of an element. Only a short string shares its bytes with its materialized value.
+fn stored_bytes(key: &[u8], part: Part<'_>, element: &Element) -> i64 {
+    let (name, copies) = match part {
+        Part::String => (key, if element.payload.len() <= ANNOTATED_BYTES_MAX { 1 } else { 2 }),
+        _ => (part.name(), 2),
+    };
+    (STORED_ELEMENT_BYTES + copies * (name.len() + element.payload.len())) as i64
 }
 
 /// A decoded range: the elements from `first` to `last` of a replica whose context was `seen`.

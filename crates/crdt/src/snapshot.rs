@@ -6,7 +6,7 @@ use crate::deferred::DeferredFlushes;
 use crate::encoding::{Item, Reader, Writer, take_decoded, take_fixed_origin};
 use crate::staged::StagedRepair;
 use crate::store::{PendingFlush, Store};
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use base::codec::{Decode, DecodeError, Encode};
 use base::compact::{byte, put_slice, put_varint, take, varint};
@@ -19,6 +19,9 @@ const HEAD: u8 = 0;
 const ENTRIES: u8 = 1;
 const STAGED: u8 = 2;
 const DEFERRED: u8 = 3;
+
+/// Preserved elements become a chunk at this size. One chunk for all of them would be copied several times.
+const PRESERVED_CHUNK_BYTES: usize = 512 << 10;
 
 /// The unwritten remainder of a snapshot.
 #[derive(Clone, Debug)]
@@ -35,6 +38,8 @@ pub(crate) struct Snapshot {
     /// written.
     changed: BTreeSet<(DatabaseId, Position)>,
     preserved: Writer,
+    /// The earlier preserved elements, as chunks that wait to be written.
+    preserved_chunks: VecDeque<Vec<u8>>,
     /// The old state of databases that were flushed or dropped before the cursor passed them.
     flushed: BTreeMap<DatabaseId, DatabaseState>,
 }
@@ -67,6 +72,9 @@ impl Snapshot {
             {
                 self.preserved.part((database, key), part, &[], elements);
             }
+            if self.preserved.len() >= PRESERVED_CHUNK_BYTES {
+                self.preserved_chunks.push_back(chunk_of(&core::mem::take(&mut self.preserved)));
+            }
         }
     }
 
@@ -92,6 +100,9 @@ impl Snapshot {
         if let Some(delta) = self.deferred.pop() {
             return Some([&[VERSION, DEFERRED], &delta[..]].concat());
         }
+        if let Some(chunk) = self.preserved_chunks.pop_front() {
+            return Some(chunk);
+        }
         let mut writer = core::mem::take(&mut self.preserved);
         while writer.len() < bytes_max
             && let Some(next) = self.next
@@ -99,12 +110,7 @@ impl Snapshot {
             self.next = self.walk(next, databases, &mut writer, bytes_max);
             self.changed = self.next.map_or_else(BTreeSet::new, |next| self.changed.split_off(&next));
         }
-        if writer.is_empty() {
-            return None;
-        }
-        let mut chunk = alloc::vec![VERSION, ENTRIES];
-        writer.finish(&mut chunk);
-        Some(chunk)
+        (!writer.is_empty()).then(|| chunk_of(&writer))
     }
 
     /// Advances the cursor within one database, and returns its new position.
@@ -139,7 +145,19 @@ impl Snapshot {
     }
 }
 
+/// The chunk that holds the elements in `writer`.
+fn chunk_of(writer: &Writer) -> Vec<u8> {
+    let mut chunk = alloc::vec![VERSION, ENTRIES];
+    writer.finish(&mut chunk);
+    chunk
+}
+
 impl Store {
+    /// About the memory of the old elements that the running snapshot keeps.
+    pub fn preserved_bytes(&self) -> u64 {
+        self.snapshot.iter().flat_map(|it| &it.preserved_chunks).map(|chunk| chunk.len() as u64).sum()
+    }
+
     /// Begins a snapshot of the current state, to be written by `Store::next_chunk`. Abandons a running one.
     pub fn begin_snapshot(&mut self) {
         base::invariant!("no batch is open when a snapshot begins", self.batch.is_none());
@@ -151,6 +169,7 @@ impl Store {
             next: Some((DatabaseId(0), Position::default())),
             changed: BTreeSet::new(),
             preserved: Writer::default(),
+            preserved_chunks: VecDeque::new(),
             flushed: BTreeMap::new(),
         });
     }

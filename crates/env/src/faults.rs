@@ -49,13 +49,15 @@ pub enum Fault {
     ReplicaDamaged(GroupId),
     /// Its local group is corrupt on its disk, and may hold the only copy of a database.
     LocalGroupDamaged,
+    /// Its memory cap leaves no room to merge the writes to available databases that it has missed.
+    MergePaused,
     /// A kind that a later release reports.
     Other,
 }
 
 impl Fault {
     /// The names of all kinds.
-    pub const NAMES: [&str; 13] = [
+    pub const NAMES: [&str; 14] = [
         "disk_stalled",
         "directory_gone",
         "slow",
@@ -69,6 +71,7 @@ impl Fault {
         "shard_stopped",
         "replica_damaged",
         "local_data_damaged",
+        "merge_paused",
     ];
 
     /// The faults with which a node can't store anything.
@@ -98,6 +101,7 @@ impl Fault {
             | Self::UnreadableValue(_)
             | Self::ReplicaDamaged(_)
             | Self::LocalGroupDamaged
+            | Self::MergePaused
             | Self::Other => None,
         }
     }
@@ -176,6 +180,10 @@ impl Fault {
                  Their files are kept. Stop a single node, and run 'sihai recover --dir DIR'. In a cluster, 'sihai \
                  rebuild --local --node {node}' sets the files aside for an export"
             ),
+            Self::MergePaused => format!(
+                "node {node} lacks writes to available databases, because its memory cap leaves no room to merge them. \
+                 Other nodes keep them, so nothing is lost. Delete keys, or restart that node with a higher cap"
+            ),
             Self::Other => format!("node {node} reports a fault that this release doesn't know: see its log"),
         }
     }
@@ -195,6 +203,7 @@ impl Fault {
             Self::ShardStopped(group) => (11, group.0),
             Self::ReplicaDamaged(group) => (12, group.0),
             Self::LocalGroupDamaged => (13, 0),
+            Self::MergePaused => (14, 0),
             Self::Other => (u8::MAX, 0),
         }
     }
@@ -275,6 +284,7 @@ impl Decode for Fault {
             (11, group) => Self::ShardStopped(GroupId(group)),
             (12, group) => Self::ReplicaDamaged(GroupId(group)),
             (13, _) => Self::LocalGroupDamaged,
+            (14, _) => Self::MergePaused,
             _ => Self::Other,
         })
     }

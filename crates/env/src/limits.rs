@@ -139,6 +139,12 @@ impl Env {
         self.config.budget_bytes().or(self.has_constrained_peer().then_some(UNCAPPED_BUDGET_BYTES))
     }
 
+    /// One write to an available database may use one part in this many of an allowance. Its delta takes as
+    /// much memory again, and every peer may send such a delta at the same moment.
+    pub fn available_write_parts(&self) -> usize {
+        self.peers().len() + 2
+    }
+
     /// `write-bytes-max`: the most that one command, one transaction or a script's writes to one shard take.
     #[inline]
     pub fn write_bytes_max(&self) -> usize {

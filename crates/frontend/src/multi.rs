@@ -259,8 +259,8 @@ impl Frontend<'_> {
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();
         let held = self.connections.at(connection).and_then(|client| client.transaction.commands.as_ref());
         let (held_bytes, held_args) = held.map_or((0, 0), |queued| (queued.bytes, queued.args));
-        let oversized =
-            self.check_request_size(held_bytes + bytes + (held_args + args.len()) * ARGUMENT_BYTES);
+        let oversized = self
+            .check_request_size(connection, held_bytes + bytes + (held_args + args.len()) * ARGUMENT_BYTES);
         let Some(client) = self.connections.get(connection) else { return };
         let Some(queued) = &mut client.transaction.commands else { return };
         let bytes_max = self.env.write_bytes_max();

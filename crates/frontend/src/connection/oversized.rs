@@ -5,6 +5,7 @@
 use super::Client;
 use crate::frontend::Frontend;
 use base::meter::Overdraft;
+use catalog::state::databases::is_available;
 use env::request::ConnectionId;
 use resp::request::{Progress, Reader};
 use shard::errors::RequestError;
@@ -29,10 +30,19 @@ impl Client {
 impl Frontend<'_> {
     /// The error for a request of this size, if a node that it may pass through can't hold it.
     #[inline]
-    pub(crate) fn check_request_size(&self, needed_bytes: usize) -> Result<(), RequestError> {
+    pub(crate) fn check_request_size(
+        &self,
+        connection: ConnectionId,
+        needed_bytes: usize,
+    ) -> Result<(), RequestError> {
         let allowance =
             (needed_bytes > SMALL_BYTES_MAX).then(|| self.raft.least_allowance(self.env)).flatten();
-        match allowance.map(request_bytes_max).filter(|allowed_bytes| needed_bytes > *allowed_bytes) {
+        let allowed_bytes = allowance.map(|allowance| {
+            let database = self.connections.at(connection).and_then(|it| self.raft.database(it.database()));
+            let parts = if database.is_some_and(is_available) { self.env.available_write_parts() } else { 1 };
+            request_bytes_max(allowance) / parts
+        });
+        match allowed_bytes.filter(|allowed_bytes| needed_bytes > *allowed_bytes) {
             Some(allowed_bytes) => Err(RequestError::of_overdraft(Overdraft { needed_bytes, allowed_bytes })),
             None => Ok(()),
         }
@@ -48,7 +58,9 @@ impl Frontend<'_> {
         input: &[u8],
         needed: usize,
     ) -> bool {
-        let Err(error) = self.check_request_size(input.len() + needed + reader.len() * ARGUMENT_BYTES) else {
+        let Err(error) =
+            self.check_request_size(connection, input.len() + needed + reader.len() * ARGUMENT_BYTES)
+        else {
             return false;
         };
         self.discard_request(connection, reader, input, error)

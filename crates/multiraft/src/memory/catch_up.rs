@@ -38,6 +38,8 @@ pub(crate) struct CatchUp {
     /// A shard whose replica is paused.
     pub(crate) paused: Option<GroupId>,
     next_request: Time,
+    /// Until this time, the node reports that a repair of the available databases has no room.
+    pub(crate) merge_paused_until: Time,
 }
 
 impl CatchUp {
@@ -51,6 +53,18 @@ impl CatchUp {
 }
 
 impl MultiRaft {
+    /// The memory that a repair of the available databases may take beside this node's data, under a memory
+    /// cap.
+    pub fn repair_room_bytes(&self, env: &Env) -> Option<u64> {
+        let limit = self.shared.memory.catch_up.limit_bytes(env)? + env.config().share_bytes()? / 2;
+        Some(limit.saturating_sub(self.shared.capped_bytes(env)))
+    }
+
+    /// Reports until this time that a repair of the available databases has no room.
+    pub fn report_paused_merge(&mut self, until: Time) {
+        self.shared.memory.catch_up.merge_paused_until = until;
+    }
+
     /// Pauses and resumes this node's followers. Runs at every heartbeat.
     pub fn tick_catch_up(&mut self, env: &mut Env) {
         let Some(share) = env.config().share_bytes() else { return };

@@ -143,7 +143,11 @@ impl Replica {
             return Some(Grant { since, room, limit, work_bytes_min: 0 });
         }
         let least = self.least_allowance(cx)?;
-        let leaders = groups.min(cx.env.peers().len() + 1);
+        let leaders = match self.id().is_local() && !cx.env.peers().is_empty() {
+            // The growth of an available database is also in memory as a delta, at every node.
+            true => 2 * cx.env.available_write_parts(),
+            false => groups.min(cx.env.peers().len() + 1),
+        };
         let all = Allowance { growth_bytes: least.growth_bytes / leaders, ..least };
         let (room, limit) = if groups == 1 {
             (all, all)

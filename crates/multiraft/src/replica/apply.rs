@@ -57,6 +57,7 @@ impl Replica {
             {
                 entries.push_front(entry);
                 self.unapplied = entries;
+                self.postpone_snapshot_for_repair(cx.env);
                 break;
             }
             let (waiters, reads, barriers) = self.take_proposal(cx, &entry);

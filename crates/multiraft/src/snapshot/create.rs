@@ -304,6 +304,19 @@ impl Replica {
         followers.map(|(_, progress)| progress.matched().next()).min().unwrap_or(Index(u64::MAX))
     }
 
+    /// Under a memory cap, repeats a snapshot later if a repair of the available databases is replacing much
+    /// of its data. The snapshot would keep all the old values.
+    pub(crate) fn postpone_snapshot_for_repair(&mut self, env: &mut Env) {
+        let store = self.machine.available().map(|it| it.store()).filter(|it| it.is_committing_repair());
+        if store
+            .zip(env.config().share_bytes())
+            .is_some_and(|(store, share)| store.preserved_bytes() > share / 2)
+        {
+            self.abort_snapshot(env);
+            self.request_snapshot();
+        }
+    }
+
     /// Aborts the snapshot being created, unless its manifest is already being written: then it is as good as
     /// complete.
     pub(crate) fn abort_snapshot(&mut self, env: &mut Env) {

@@ -19,6 +19,8 @@ pub(super) enum Class {
     Growth,
     /// The memory of the large writes in flight.
     Writes,
+    /// The deltas of available databases that are on their way to the peers.
+    Deltas,
     /// The memory of the large requests that aren't dispatched yet.
     Input,
     /// The memory of the large replies that are expected or unsent.
@@ -29,9 +31,9 @@ pub(super) enum Class {
 
 impl Class {
     pub(super) const COSTS: [Self; 3] = [Self::SmallCost, Self::OtherCost, Self::ColdCost];
-    pub(super) const ALL: [Self; 8] = {
+    pub(super) const ALL: [Self; 9] = {
         use Class::*;
-        [SmallCost, OtherCost, ColdCost, Growth, Writes, Input, Output, SlowOutput]
+        [SmallCost, OtherCost, ColdCost, Growth, Writes, Deltas, Input, Output, SlowOutput]
     };
 }
 

@@ -75,7 +75,7 @@ impl Frontend<'_> {
     }
 }
 
-fn may_grow(spec: &Spec) -> bool {
+pub(super) fn may_grow(spec: &Spec) -> bool {
     spec.flags.has(Flags::DENYOOM)
         || spec.id == id::EXEC
         || spec.scope == Scope::Script && !spec.is_readonly()

@@ -210,3 +210,46 @@ fn a_write_that_has_waited_too_long_for_memory_gets_oom() {
     }
     assert_eq!(Vec::from_iter(codes), ["+OK", "-OO"]);
 }
+
+#[test]
+fn writes_to_an_available_database_wait_for_a_slow_peer_but_not_for_long() {
+    let mut world = World::cluster_with(3, Config { memory_cap_bytes: Some(144 << 20), ..config() });
+    let client = world.connect(1);
+    world.call(client, "DATABASE CREATE carts MODE available");
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(world.call(client, "SELECT carts"), "+OK\r\n");
+    let value = "v".repeat(200_000);
+    let served_within = |world: &mut World, millis| {
+        (0..30).for_each(|key| world.send(client, &request(&["SET", &key.to_string(), &value])));
+        world.run_for(Duration::from_millis(millis));
+        world.take(client).matches("+OK").count()
+    };
+    assert_eq!(served_within(&mut world, 500), 30);
+    world.member(3).disk_hangs = true;
+    let served = served_within(&mut world, 500);
+    assert!((5..20).contains(&served), "{served}");
+    world.run_for(Duration::from_secs(7));
+    assert_eq!(served + world.take(client).matches("+OK").count(), 30);
+}
+
+#[test]
+fn a_node_takes_no_repair_that_would_exceed_its_cap() {
+    let mut world = World::cluster(3);
+    let client = world.connect(1);
+    world.call(client, "DATABASE CREATE carts MODE available");
+    world.run_for(Duration::from_secs(1));
+    world.call(client, "SELECT carts");
+    world.kill(3);
+    (0..60).for_each(|key| _ = world.call(client, &format!("SET {key} {}", "v".repeat(400_000))));
+    world.restart_with_cap(3, 96 << 20);
+    let size_after_repair = |world: &mut World| {
+        world.run_for(Duration::from_secs(12));
+        let reader = world.connect(3);
+        converse(world, reader, "SELECT carts; DBSIZE")
+    };
+    assert_eq!(size_after_repair(&mut world), "+OK :0");
+    assert!(world.call(client, "SIHAI STATUS").contains("merge_paused"));
+    (10..60).for_each(|key| _ = world.call(client, &format!("DEL {key}")));
+    assert_eq!(size_after_repair(&mut world), "+OK :10");
+    assert!(!world.call(client, "SIHAI STATUS").contains("merge_paused"));
+}

@@ -274,7 +274,7 @@ impl<'a> Writer<'a> {
         let Some(text) = self.records.get(&index).map(encode) else { return Ok(()) };
         match cluster.call_in(&destination.gateways, index, &[&[b"SET", RESTORE_KEY, &text, b"XX"]]) {
             Ok(Frame::Null) => {}
-            // The last keys may have filled the cluster. With the earlier record, a restore only repeats more.
+            // The last keys may have filled the cluster. The earlier record is still valid for resuming.
             Err(failure) if failure.is(ErrorKind::OutOfMemory) => return Ok(()),
             stored => return Ok(stored.map(drop)?),
         }

@@ -37,7 +37,14 @@ impl MultiRaft {
             // may know one.
             let hint = self.shared.leaders.get(group.0 as usize);
             let is_old = hint.is_some_and(|hint| hint.term > replica.raft.term());
-            if !is_old && env.is_connected(leader.node) {
+            // A learner has no election timeout, so only heartbeats tell it that its leader has stepped down.
+            let has_stepped_down = hint.is_some_and(|hint| {
+                env.now().since(hint.updated_at) > env.silence_timeout()
+                    && hint.serving_term == replica.raft.term()
+                    && !replica.raft.membership().is_voter(replica.id())
+                    && self.shared.leader_hint(env, group).is_none()
+            });
+            if !is_old && !has_stepped_down && env.is_connected(leader.node) {
                 return Some(leader.node);
             }
         }

@@ -115,3 +115,15 @@ fn a_starting_node_refuses_no_select_on_a_connection_that_stays_open() {
     assert_eq!(world.take(client), "+OK\r\n");
     assert!(world.call(client, "CLIENT INFO").contains(" db=3 "));
 }
+
+#[test]
+fn a_learner_notices_that_its_leader_has_stepped_down() {
+    let mut world = World::cluster(4);
+    world.run_for(Duration::from_secs(4));
+    let meta = world.status(1).groups.swap_remove(0);
+    let learner = meta.replicas.iter().find(|it| !it.voter).expect("three nodes vote").id.node.0;
+    let followers = meta.replicas.iter().filter(|it| it.voter && Some(it.id.node) != meta.leader);
+    followers.for_each(|it| world.kill(it.id.node.0));
+    world.run_for(Duration::from_secs(8));
+    assert_eq!(world.status(learner).groups[0].leader, None);
+}

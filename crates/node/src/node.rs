@@ -163,6 +163,11 @@ impl Node {
         self.raft.catalog().is_some_and(|catalog| !catalog.dead_hosts().is_empty())
     }
 
+    /// Ends the fault that `Config::starves_entries` injects. For simulations.
+    pub fn end_starvation(&mut self) {
+        self.env.config_mut().starves_entries = false;
+    }
+
     /// The times of the backups' marks that are being confirmed, for checkers.
     pub fn pending_marks(&self) -> Vec<UnixMillis> {
         self.backups.pending_marks()

@@ -64,6 +64,7 @@ const WORDINGS: &[(&str, &str, ErrorKind)] = &[
     ("DENIED", "", Protected),
     ("NOPERM this user has no permissions to run", "", CommandDenied),
     ("NOPERM", "", AccessDenied),
+    ("OOM not executed: it has waited too long", "", TryAgain),
     ("OOM", "", OutOfMemory),
     ("WRONGTYPE", "", WrongType),
     ("BUSYKEY", "", KeyExists),

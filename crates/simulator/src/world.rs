@@ -517,6 +517,9 @@ impl<P: Program> World<P> {
         self.injector = injector;
         self.heal_links();
         self.heal_hosts();
+        self.settings.config.starves_entries = false;
+        let processes = self.hosts.iter_mut().filter_map(|host| host.process.as_mut());
+        processes.for_each(|process| process.program.end_starvation());
         self.set_archive_outage(0);
     }
 

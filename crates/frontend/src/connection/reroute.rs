@@ -33,6 +33,11 @@ const MEMORY_IN_USE: &[u8] =
     b"-OOM not executed: other requests are using the memory that the node's memory cap \
     leaves for it. Retry, send fewer large requests at once, or raise the cap\r\n";
 
+/// The reply to a command that has waited for such memory until its timeout was near.
+const MEMORY_WAIT_ENDED: &[u8] =
+    b"-OOM not executed: it has waited too long for memory that other requests are using. \
+    Retry, send fewer large requests at once, or raise the node's memory cap\r\n";
+
 /// A connection's state for routing commands again.
 #[derive(Debug, Default)]
 pub(crate) struct Reroute {
@@ -201,7 +206,7 @@ impl Client {
         }
         // The last attempt must end before the timeout, or the client wouldn't learn the cause.
         if now.since(since) >= timeout * 4 / 5 {
-            return Err(Bytes::from_static(MEMORY_IN_USE));
+            return Err(Bytes::from_static(MEMORY_WAIT_ENDED));
         }
         base::mark!("command_repeated_for_memory");
         self.repeat_within_timeout(&[sequence], since);

@@ -53,7 +53,7 @@ type Handled = Result<bool, String>;
 /// full. Unreachable peers are no valid reason. `UNKNOWN` is allowed only while the node's own disk hangs,
 /// which after a pause can outlast the request timeout.
 fn is_allowed_error(error: &str, disk_hangs: bool) -> bool {
-    ["LOADING", "TRYAGAIN"].iter().any(|code| error.starts_with(code))
+    ["LOADING", "TRYAGAIN"].contains(&codec::error_code(error))
         || (disk_hangs && error.starts_with("UNKNOWN"))
 }
 

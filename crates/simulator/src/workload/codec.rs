@@ -2,7 +2,7 @@
 
 use crate::history::{Action, Condition, KeyIndex, Lifetime, Outcome, QUEUES, QueueIndex, Reply};
 use base::Rng;
-use resp::Frame;
+use resp::{ErrorKind, Frame};
 
 /// The name of a key in a family. The hash tag puts the whole family in one slot.
 pub fn family_key(family: usize, key: KeyIndex) -> Vec<u8> {
@@ -222,15 +222,23 @@ fn set_args(
     args
 }
 
-/// The outcome that a reply implies. An error's first word tells whether the command may have been executed.
+/// An error's first word. An OOM error whose cause will pass counts as `TRYAGAIN`.
+pub fn error_code(error: &str) -> &str {
+    match error.split(' ').next().unwrap_or_default() {
+        "OOM" if ErrorKind::of(error).is_retryable() => "TRYAGAIN",
+        code => code,
+    }
+}
+
+/// The outcome that a reply implies. An error's code tells whether the command may have been executed.
 pub fn outcome_of(frame: Frame) -> Outcome {
     match frame {
         Frame::Error(text) => {
-            let code = text.split(|&byte| byte == b' ').next().unwrap_or_default();
-            match code {
-                b"NOQUORUM" | b"TRYAGAIN" | b"LOADING" => Outcome::Rejected,
-                b"UNKNOWN" => Outcome::Unknown,
-                _ => Outcome::Done(Reply::Error(String::from_utf8_lossy(&text).into_owned())),
+            let text = String::from_utf8_lossy(&text);
+            match error_code(&text) {
+                "NOQUORUM" | "TRYAGAIN" | "LOADING" => Outcome::Rejected,
+                "UNKNOWN" => Outcome::Unknown,
+                _ => Outcome::Done(Reply::Error(text.into_owned())),
             }
         }
         other => Outcome::Done(reply_of(other)),

@@ -126,9 +126,9 @@ impl PoolWorkload for Flushes {
     ) -> Result<bool, String> {
         history.flushes.gateway = None;
         if let Some(error) = frame.error() {
-            match error.split(' ').next() {
-                Some("TRYAGAIN" | "NOQUORUM" | "LOADING") if self.sent != Step::Flush => {}
-                Some("TRYAGAIN" | "NOQUORUM" | "LOADING" | "UNKNOWN") => self.give_up(),
+            match codec::error_code(&error) {
+                "TRYAGAIN" | "NOQUORUM" | "LOADING" if self.sent != Step::Flush => {}
+                "TRYAGAIN" | "NOQUORUM" | "LOADING" | "UNKNOWN" => self.give_up(),
                 _ => {
                     return Err(format!(
                         "{:?} in database {} was answered {error}",

@@ -128,9 +128,9 @@ impl PoolWorkload for Jobs {
             return Ok(true);
         };
         let text = String::from_utf8_lossy(text).into_owned();
-        call.status = match text.split(' ').next() {
-            Some("NOQUORUM" | "TRYAGAIN" | "LOADING") => Status::Rejected(text),
-            Some("UNKNOWN") => Status::RepliedUnknown,
+        call.status = match codec::error_code(&text) {
+            "NOQUORUM" | "TRYAGAIN" | "LOADING" => Status::Rejected(text),
+            "UNKNOWN" => Status::RepliedUnknown,
             _ => return Err(format!("{:?} was answered {text}", call.kind)),
         };
         history.unknown += u64::from(call.status == Status::RepliedUnknown);

@@ -259,7 +259,7 @@ impl PoolWorkload for KeyspaceJobs {
                 "ERR no such job",
                 "ERR job",
             ];
-            if !expected.iter().any(|start| error.starts_with(start)) {
+            if !expected.iter().any(|start| error.starts_with(start) || codec::error_code(&error) == *start) {
                 return Err(format!("{:?} was answered {error}", worker.step));
             }
             worker.has_failed = true;

@@ -126,9 +126,9 @@ impl PoolWorkload for Pipelines {
             return Ok(true);
         }
         let error = frame.error().unwrap_or_default();
-        match error.split(' ').next() {
-            Some("TRYAGAIN" | "NOQUORUM" | "LOADING") => pipeline.rejected.push(id.1),
-            Some("UNKNOWN") => {}
+        match codec::error_code(&error) {
+            "TRYAGAIN" | "NOQUORUM" | "LOADING" => pipeline.rejected.push(id.1),
+            "UNKNOWN" => {}
             _ => return Err(format!("command {id:?} of a pipeline was answered {frame:?}")),
         }
         self.in_doubt.extend((id == write).then_some(id));

@@ -190,12 +190,12 @@ impl PoolWorkload for Swaps {
         let (request, mut results) = (&mut history.swaps[at], Vec::new());
         let is_healthy = history.healthy_since.is_some_and(|since| since <= request.called);
         let error = collect_numbers(&frame, &mut results).err();
-        request.outcome = match error.as_ref().map_or(Ok(()), |it| Err(it.split(' ').next())) {
+        request.outcome = match error.as_ref().map_or(Ok(()), |it| Err(codec::error_code(it))) {
             _ if frame == Frame::NullArray => Outcome::Rejected,
             Ok(()) => Outcome::Done(now, results),
-            Err(Some("EXECABORT")) if !is_healthy || request.steps[0] == Step::Swap => Outcome::Rejected,
-            Err(Some("TRYAGAIN" | "NOQUORUM" | "LOADING")) if !is_healthy => Outcome::Rejected,
-            Err(Some("UNKNOWN")) if !is_healthy => Outcome::Unknown,
+            Err("EXECABORT") if !is_healthy || request.steps[0] == Step::Swap => Outcome::Rejected,
+            Err("TRYAGAIN" | "NOQUORUM" | "LOADING") if !is_healthy => Outcome::Rejected,
+            Err("UNKNOWN") if !is_healthy => Outcome::Unknown,
             Err(_) => return Err(format!("{request:?} was answered {}", error.unwrap_or_default())),
         };
         let value =

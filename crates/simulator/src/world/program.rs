@@ -48,6 +48,9 @@ pub trait Program: Core<Input = Input, Effect = Effect> + Sized {
         false
     }
 
+    /// Ends the fault that `Config::starves_entries` injects.
+    fn end_starvation(&mut self) {}
+
     /// Its status.
     fn status(&self, _now: Time) -> Option<Status> {
         None
@@ -117,6 +120,10 @@ impl Program for Node {
 
     fn drives_bound_swap(&self) -> bool {
         Node::drives_bound_swap(self)
+    }
+
+    fn end_starvation(&mut self) {
+        Node::end_starvation(self);
     }
 
     fn knows_dead_host(&self) -> bool {

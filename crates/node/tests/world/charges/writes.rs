@@ -206,7 +206,12 @@ fn a_write_that_has_waited_too_long_for_memory_gets_oom() {
         world.run_for(Duration::from_millis(170));
         (1..=3).for_each(|node| world.resume_disk(node));
         world.run_for(Duration::from_millis(100));
-        codes.insert(world.take(client)[..3].to_string());
+        let reply = world.take(client);
+        assert!(
+            reply.strip_prefix('-').is_none_or(|error| resp::ErrorKind::of(error).is_retryable()),
+            "{reply}"
+        );
+        codes.insert(reply[..3].to_string());
     }
     assert_eq!(Vec::from_iter(codes), ["+OK", "-OO"]);
 }

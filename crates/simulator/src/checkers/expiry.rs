@@ -14,8 +14,6 @@ const MILLI: u64 = 1_000_000;
 const TOLERANCE: u64 = 1_300 * MILLI;
 /// Clocks that differ by more than this may be corrected by an estimate, whose error isn't recorded.
 const UNCORRECTED_SPREAD_MAX: u64 = 400 * MILLI;
-/// Heartbeats confirm a clock within this time.
-const CONFIRMATION_MAX: u64 = 500 * MILLI;
 /// Clocks count whole milliseconds, both when a TTL begins and when it ends.
 const ROUNDING: u64 = 2 * MILLI;
 
@@ -41,11 +39,7 @@ fn check_key(kind: &str, number: usize, key: &TtlKey, history: &History) -> Opti
     let (ttl, wrong_clocks) = (key.millis * MILLI, history.wrong_clocks);
     // The write took effect between its call and its reply.
     let early = (key.called + ttl).saturating_sub(early_max(key, history));
-    let late = history.still_clocks.iter().fold(key.returned + ttl + TOLERANCE, |late, pause| {
-        // If a node's monotonic clock has stood still, its wall clock seems to jump ahead after the pause.
-        // It expires no key until its peers' heartbeats have confirmed that clock.
-        if pause.start < late { late.max(pause.end + CONFIRMATION_MAX) } else { late }
-    });
+    let late = key.returned + ttl + TOLERANCE;
     let (too_early, too_late) = match wrong_clocks.map(|wrong| (wrong.until + 2 * TOLERANCE, wrong.are_ahead))
     {
         Some((until, true)) if key.called < until => (0, u64::MAX),
@@ -107,16 +101,6 @@ mod tests {
         history.clock_errors.record(1_000 * MILLI, -40);
         history.clock_errors.record(5_900 * MILLI, 60);
         assert!(check(&history).is_empty());
-    }
-
-    #[test]
-    fn a_suspended_machine_delays_expiry_only_until_its_clock_is_confirmed() {
-        let violations = |read_ms| {
-            let mut history = read_at(&[(read_ms, true)]);
-            history.still_clocks.push(5_000 * MILLI..9_000 * MILLI);
-            check(&history).len()
-        };
-        assert_eq!([9_100, 9_600].map(violations), [0, 1]);
     }
 
     #[test]

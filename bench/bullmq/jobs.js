@@ -35,11 +35,8 @@ function fail(error) {
   process.exit(1);
 }
 
-/**
- * @param {Queue} queue
- * @returns {Promise<void>}
- */
-async function produce(queue) {
+/** @returns {Promise<void>} */
+async function produce() {
   while (running) {
     if (added - completed >= BACKLOG_MAX) {
       await once(progress, "changed");
@@ -61,7 +58,7 @@ const workers = Array.from({ length: WORKERS }, (_, index) =>
     }),
 );
 await Promise.all([queue, ...workers].map((client) => client.waitUntilReady()));
-const producers = Array.from({ length: PRODUCERS }, () => produce(queue).catch(fail));
+const producers = Array.from({ length: PRODUCERS }, () => produce().catch(fail));
 
 await sleep(WARM_UP_MS);
 // Until the backlog has built up, additions crowd out the workers.

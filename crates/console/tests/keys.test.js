@@ -15,7 +15,7 @@ after(() => Promise.all([browser?.close(), cluster?.stop()]));
 
 const ROWS = "#key-list tbody tr";
 
-const exactly = (text) => new RegExp(`^${text.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")}$`);
+const exactly = (text) => new RegExp(`^${RegExp.escape(text)}$`);
 
 /** Runs `commands` in a database, and opens its page. Returns the page, and `call` for that database. */
 async function setUp(t, db, commands, query = "") {

@@ -38,12 +38,8 @@ function save(parent, step, order) {
  * @param {object} [filter] With a filter, even an empty one, the library searches its index.
  * @returns {Promise<string[]>}
  */
-async function orders(id, filter = {}) {
-  const found = [];
-  for await (const { checkpoint } of saver.list(thread(id), { filter })) {
-    found.push(checkpoint.channel_values.order);
-  }
-  return found;
+function orders(id, filter = {}) {
+  return Array.fromAsync(saver.list(thread(id), { filter }), ({ checkpoint }) => checkpoint.channel_values.order);
 }
 
 const first = await save(thread("table-1"), 1, "tea");

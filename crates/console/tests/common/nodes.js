@@ -27,8 +27,8 @@ export async function until(what, check) {
 }
 
 async function isFree(port) {
-  const server = createServer().listen(port, "127.0.0.1");
-  return once(server, "listening").then(() => new Promise((resolve) => server.close(() => resolve(true))), () => false);
+  await using server = createServer().listen(port, "127.0.0.1");
+  return await once(server, "listening").then(() => true, () => false);
 }
 
 /** The first of `count` free client ports, whose HTTP and peer ports are free too. */

@@ -3,9 +3,10 @@
 # of the repository.
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-# Where `.ci/install` puts the programs that don't come from the system's packages.
+# Where `.ci/install` puts the programs that don't come from the system's packages. They come first, because the system's
+# Node.js may be too old.
 tools=$target/tools
-PATH=$PATH:$tools/bin
+PATH=$tools/bin:$PATH
 
 # The names of the steps that were skipped.
 skipped=()

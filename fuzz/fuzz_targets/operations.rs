@@ -34,7 +34,7 @@ fn batch_of(entry: &Entry<'_>) -> Option<Vec<u8>> {
         epoch: base::MappingEpoch::FIRST,
         protocol: if *resp3 { Protocol::Resp3 } else { Protocol::Resp2 },
         dialect: if database % 5 == 0 { command::Dialect::Redis7 } else { command::Dialect::LATEST },
-        args: Args::from_slice(args),
+        args: Args::from(args),
     };
     let mut batch = BatchWriter::default();
     batch.push(None, &Op::Command(invocation));

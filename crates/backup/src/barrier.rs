@@ -74,7 +74,7 @@ impl Barrier {
             nodes.insert(leader.ok_or_else(|| format!("{group} has no leader"))?, false);
         }
         let databases = || catalog.databases().values();
-        let own = Some(cx.io.env.me()).filter(|_| snapshots != Snapshots::None && cx.has_available);
+        let own = (snapshots != Snapshots::None && cx.has_available).then_some(cx.io.env.me());
         let source = source.filter(|node| cx.reaches(*node)).or(own);
         let source = source.filter(|_| databases().any(|database| database.mode == Mode::Available));
         let homes =

@@ -129,7 +129,7 @@ impl Download {
             is_last: object.bytes() == 0,
             progress: full.progress(),
         };
-        self.object = Some(object).filter(|_| !piece.is_last);
+        self.object = (!piece.is_last).then_some(object);
         Ok(Some(piece))
     }
 }

@@ -324,7 +324,7 @@ impl Shipper {
             (Err(why), Some(_)) => return self.fail_full(cx, why),
             (Err(why), None) => {
                 self.mark_at = now + MARK_RETRY_INTERVAL;
-                self.errors.mark = Some(why).filter(|_| now.since(self.marked_at) >= MARK_OVERDUE);
+                self.errors.mark = (now.since(self.marked_at) >= MARK_OVERDUE).then_some(why);
                 return;
             }
         };

@@ -127,7 +127,7 @@ impl Area {
 
     /// Score ranges that cover the area, and possibly more: the center's cell and those of its eight
     /// neighbours that the area can overlap, in the order in which Redis scans them.
-    pub(crate) fn score_ranges(&self) -> SmallVec<[Range<f64>; 9]> {
+    pub(crate) fn score_ranges(&self) -> SmallVec<Range<f64>, 9> {
         let (longitudes, latitudes) = self.bounds();
         self.score_ranges_covering(longitudes, latitudes)
     }
@@ -137,7 +137,7 @@ impl Area {
         &self,
         longitudes: Range<f64>,
         latitudes: Range<f64>,
-    ) -> SmallVec<[Range<f64>; 9]> {
+    ) -> SmallVec<Range<f64>, 9> {
         let mut steps = self.steps();
         let mut cell = Cell::containing(self.center, steps);
         // Near a cell's edge or a pole, the area may extend past the neighbours: use larger cells. The four
@@ -154,7 +154,7 @@ impl Area {
                     || dx < 0 && east_west.start < longitudes.start
                     || dx > 0 && east_west.end > longitudes.end)
         };
-        let mut cells: SmallVec<[Cell; 9]> = SmallVec::new();
+        let mut cells: SmallVec<Cell, 9> = SmallVec::new();
         for (dx, dy) in [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)] {
             for other in cell.neighbour(dx, dy).with_edges() {
                 // With cells of half the world, neighbours wrap around and repeat.

@@ -285,7 +285,7 @@ pub struct KeyRef {
 }
 
 /// A request's keys. Those of most commands fit on the stack.
-pub type Keys<'a> = SmallVec<[&'a [u8]; 4]>;
+pub type Keys<'a> = SmallVec<&'a [u8], 4>;
 
 /// The metadata and handler of a command or subcommand.
 #[derive(Clone, Copy, Debug)]
@@ -502,7 +502,7 @@ impl Spec {
 
     /// The key positions in `args`, each with its access flags. Variable flags are resolved from this
     /// request's options.
-    pub fn key_refs(&self, args: &[&[u8]]) -> SmallVec<[KeyRef; 4]> {
+    pub fn key_refs(&self, args: &[&[u8]]) -> SmallVec<KeyRef, 4> {
         let mut refs = SmallVec::new();
         self.visit_keys(args, |key| {
             let flags = if key.flags.has(KeyFlags::VARIABLE_FLAGS) {

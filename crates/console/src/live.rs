@@ -7,7 +7,6 @@ use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
 use maud::{Markup, html};
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
@@ -45,7 +44,7 @@ pub(crate) fn stream<V: LiveView>(viewer: Viewer, view: V) -> Response {
             Some(changes) => {
                 (Ok(Event::default().data(changes.replace('\r', "&#13;") + "\n")), Some(subscription))
             }
-            None => (Ok::<_, Infallible>(Event::default().event("login").data("required")), None),
+            None => (Ok::<_, !>(Event::default().event("login").data("required")), None),
         })
     });
     // Reverse proxies would otherwise buffer the events.

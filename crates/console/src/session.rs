@@ -132,7 +132,7 @@ impl Reply for Frame {
     }
 
     fn field(&self, name: &str) -> &Frame {
-        let pair = self.items().chunks_exact(2).find(|pair| pair[0].bytes() == name.as_bytes());
+        let pair = self.items().as_chunks::<2>().0.iter().find(|pair| pair[0].bytes() == name.as_bytes());
         pair.map_or(&Frame::Null, |pair| &pair[1])
     }
 }

@@ -10,7 +10,6 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use maud::Markup;
 use resp::ErrorKind;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -34,9 +33,9 @@ pub(crate) struct Viewer {
 }
 
 impl FromRequestParts<Console> for Viewer {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request_parts(parts: &mut Parts, console: &Console) -> Result<Self, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, console: &Console) -> Result<Self, !> {
         Ok(Self::of(parts, console))
     }
 }

@@ -20,7 +20,7 @@ pub struct Split<'a> {
     /// The original command.
     args: Args<'a>,
     /// Each key's shard and position in `args`, sorted by shard and then by position.
-    keys: SmallVec<[(GroupId, u32); 16]>,
+    keys: SmallVec<(GroupId, u32), 16>,
     /// The number of arguments per key, including the key.
     step: usize,
     /// For MSETEX, each shard's `numkeys` argument.
@@ -45,7 +45,7 @@ pub enum Merge {
 
 /// A cursor over each shard's unconsumed replies, in shard order.
 #[derive(Debug, Default)]
-pub struct Replies<'a>(SmallVec<[(GroupId, &'a [u8]); 16]>);
+pub struct Replies<'a>(SmallVec<(GroupId, &'a [u8]), 16>);
 
 impl<'a> Split<'a> {
     /// Splits a command. Returns `None` if it isn't splittable or is malformed; a shard rejects a malformed
@@ -62,14 +62,14 @@ impl<'a> Split<'a> {
         };
         // A request has far fewer than 4 Gi arguments.
         let keys = positions.step_by(step).map(|pos| (slots.group_of_key(args[pos]), pos as u32));
-        let mut keys: SmallVec<_> = keys.collect();
+        let mut keys: SmallVec<_, _> = keys.collect();
         let merge = match spec.id {
             id::MGET => Merge::Elements(keys.iter().map(|(group, _)| *group).collect()),
             _ if step == 1 => Merge::Sum,
             _ => Merge::Same,
         };
         keys.sort_unstable();
-        let mut split = Self { args: Args::from_slice(args), keys, step, counts: Vec::new(), merge };
+        let mut split = Self { args: Args::from(args), keys, step, counts: Vec::new(), merge };
         if spec.id == id::MSETEX {
             split.counts = split.keys_by_shard().map(|keys| keys.len().to_string()).collect();
         }
@@ -97,7 +97,7 @@ impl<'a> Split<'a> {
                 self.args[*pos as usize..][..self.step].iter().for_each(|arg| args.push(arg));
             }
             if count.is_some() {
-                args.extend_from_slice(&self.args[2 + 2 * self.keys.len()..]);
+                args.extend(&self.args[2 + 2 * self.keys.len()..]);
             }
             (keys[0].0, Invocation { spec, database, target, epoch, protocol, dialect, args })
         })

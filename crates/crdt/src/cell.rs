@@ -58,7 +58,7 @@ struct Chain {
     has_baseline: bool,
 }
 
-type Chains = SmallVec<[Chain; 3]>;
+type Chains = SmallVec<Chain, 3>;
 
 impl Chain {
     /// Whether the chain contributes to the visible value, given the stamp of the winning register, if any.
@@ -126,7 +126,7 @@ pub(crate) fn newest(elements: &[Element]) -> Option<(Register<'_>, Ttl)> {
 }
 
 /// The values and chains that aren't deleted.
-pub(crate) fn sources(elements: &[Element]) -> SmallVec<[LiveSource; 2]> {
+pub(crate) fn sources(elements: &[Element]) -> SmallVec<LiveSource, 2> {
     let base = newest(elements).map(|(register, _)| register.stamp);
     let values = elements.iter().filter_map(|element| {
         let stamp = element.register()?.stamp;
@@ -147,7 +147,7 @@ pub(crate) fn sources(elements: &[Element]) -> SmallVec<[LiveSource; 2]> {
 
 /// The number of concurrent values (siblings).
 pub(crate) fn sibling_count(elements: &[Element]) -> usize {
-    let mut stamps: SmallVec<[Stamp; 2]> = SmallVec::new();
+    let mut stamps: SmallVec<Stamp, 2> = SmallVec::new();
     for register in elements.iter().filter_map(Element::register) {
         if !stamps.contains(&register.stamp) {
             stamps.push(register.stamp);
@@ -175,7 +175,7 @@ pub(crate) fn effective_ttl(elements: &[Element]) -> Ttl {
 }
 
 /// The generations of the elements that aren't deleted, each with the latest key deadline that they carry.
-pub(crate) fn carried_deadlines(elements: &[Element]) -> SmallVec<[(Generation, Deadline); 2]> {
+pub(crate) fn carried_deadlines(elements: &[Element]) -> SmallVec<(Generation, Deadline), 2> {
     let chains = if elements.iter().any(Element::has_baseline) { chains(elements) } else { Chains::new() };
     let is_dead = |element: &Element| match element.decode().content {
         Content::Counter(counter) => {
@@ -183,7 +183,7 @@ pub(crate) fn carried_deadlines(elements: &[Element]) -> SmallVec<[(Generation, 
         }
         _ => false,
     };
-    let mut all: SmallVec<[(Generation, Deadline); 2]> = SmallVec::new();
+    let mut all: SmallVec<(Generation, Deadline), 2> = SmallVec::new();
     for element in elements.iter().filter(|it| it.is_data() && (chains.is_empty() || !is_dead(it))) {
         let Ttl { key, label, .. } = element.ttl();
         let generation = label.map_or(Generation::UNLABELLED, |label| label.generation);
@@ -218,7 +218,7 @@ pub(crate) fn value<'a>(elements: &'a [Element], unit: Unit, hll_merge: HllMerge
 
 /// The newest value or, if it is a HyperLogLog, its union with all siblings that are HyperLogLogs too.
 fn merge_hlls<'a>(elements: &'a [Element], newest: Register<'a>, hll_merge: HllMerge) -> Cow<'a, [u8]> {
-    let mut others: SmallVec<[Register<'a>; 2]> = SmallVec::new();
+    let mut others: SmallVec<Register<'a>, 2> = SmallVec::new();
     for register in elements.iter().filter_map(Element::register) {
         if register.stamp != newest.stamp && !others.iter().any(|other| other.stamp == register.stamp) {
             others.push(register);
@@ -234,8 +234,8 @@ fn merge_hlls<'a>(elements: &'a [Element], newest: Register<'a>, hll_merge: HllM
 /// A local change to one part: the dots to remove, and the payloads to add under new dots.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Edit<'a> {
-    pub(crate) removed: SmallVec<[Dot; 2]>,
-    pub(crate) new: SmallVec<[Payload<'a>; 1]>,
+    pub(crate) removed: SmallVec<Dot, 2>,
+    pub(crate) new: SmallVec<Payload<'a>, 1>,
 }
 
 /// Deletes the part's data. Chains of origins for which `is_local` is false leave a baseline until their
@@ -270,7 +270,7 @@ pub(crate) fn removal<'a>(elements: &[Element], is_own: impl Fn(Origin) -> bool)
 pub(crate) fn surviving_baselines<'a>(
     elements: &[Element],
     is_own: impl Fn(Origin) -> bool,
-) -> SmallVec<[Payload<'a>; 1]> {
+) -> SmallVec<Payload<'a>, 1> {
     baselines(&chains(elements), is_own, |_| true)
 }
 
@@ -278,7 +278,7 @@ fn baselines<'a>(
     chains: &[Chain],
     is_own: impl Fn(Origin) -> bool,
     wanted: impl Fn(&Chain) -> bool,
-) -> SmallVec<[Payload<'a>; 1]> {
+) -> SmallVec<Payload<'a>, 1> {
     let others = chains.iter().filter(|chain| !is_own(chain.counter.chain.origin) && wanted(chain));
     let baseline = |Chain { counter, .. }: &Chain| {
         let (baseline_sequence, baseline) = if counter.is_live() {

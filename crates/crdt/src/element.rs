@@ -21,7 +21,7 @@ pub(crate) struct Element {
 }
 
 /// The elements of one part of a key, sorted by dot.
-pub(crate) type Elements = SmallVec<[Element; 1]>;
+pub(crate) type Elements = SmallVec<Element, 1>;
 
 /// The decoded payload of an element.
 #[derive(Clone, Debug, PartialEq)]

@@ -76,7 +76,7 @@ impl<'a> Part<'a> {
 }
 
 /// The dots of removed elements; usually one.
-pub(crate) type RemovedDots = smallvec::SmallVec<[Dot; 1]>;
+pub(crate) type RemovedDots = smallvec::SmallVec<Dot, 1>;
 
 /// One decoded item.
 #[derive(Clone, Debug, PartialEq)]

@@ -192,7 +192,7 @@ impl Entry {
     /// All parts with name hashes from `first` to `last`, in hash order.
     pub(crate) fn parts(&self, first: u64, last: u64) -> impl Iterator<Item = (u64, Part<'_>, &[Element])> {
         let string = (first == 0 && !self.string.is_empty()).then_some((0, Part::String, &self.string[..]));
-        let mut kinds: SmallVec<[_; 4]> = SmallVec::new();
+        let mut kinds: SmallVec<_, 4> = SmallVec::new();
         for (collection, (_, tag)) in self.collections.iter().flat_map(|all| all.iter()).zip(COLLECTIONS) {
             let parts = collection.parts.range(first..=last);
             let parts = parts.map(move |(hash, name, elements)| (hash, Part::of(tag, name), &elements[..]));

@@ -18,7 +18,7 @@ use smallvec::SmallVec;
 const VALUE: u8 = 0;
 const CHAIN: u8 = 1;
 
-type Sources = SmallVec<[Source; 2]>;
+type Sources = SmallVec<Source, 2>;
 
 /// A decoded TTL element of a field.
 #[derive(Clone, Debug)]
@@ -130,16 +130,16 @@ pub(crate) fn without_ended(elements: &[Element]) -> Cow<'_, [Element]> {
 }
 
 /// The TTLs of a field's data, which are deleted with it.
-pub(crate) fn attached(elements: &[Element]) -> SmallVec<[Dot; 2]> {
+pub(crate) fn attached(elements: &[Element]) -> SmallVec<Dot, 2> {
     ttls_with(elements, true)
 }
 
 /// The TTLs whose data was deleted, or hasn't arrived yet.
-pub(crate) fn orphans(elements: &[Element]) -> SmallVec<[Dot; 2]> {
+pub(crate) fn orphans(elements: &[Element]) -> SmallVec<Dot, 2> {
     ttls_with(elements, false)
 }
 
-fn ttls_with(elements: &[Element], has_data: bool) -> SmallVec<[Dot; 2]> {
+fn ttls_with(elements: &[Element], has_data: bool) -> SmallVec<Dot, 2> {
     if !has_ttls(elements) {
         return SmallVec::new();
     }
@@ -153,8 +153,8 @@ fn deadline_of_current(elements: &[Element]) -> Deadline {
 
 /// A field's data, and the TTLs that apply to its visible value.
 struct Field {
-    sources: SmallVec<[LiveSource; 2]>,
-    ttls: SmallVec<[FieldTtl; 1]>,
+    sources: SmallVec<LiveSource, 2>,
+    ttls: SmallVec<FieldTtl, 1>,
 }
 
 impl Field {
@@ -173,7 +173,7 @@ impl Field {
     }
 
     /// The sources and the TTLs that have ended.
-    fn ended(&self) -> (Sources, SmallVec<[Dot; 2]>) {
+    fn ended(&self) -> (Sources, SmallVec<Dot, 2>) {
         let is_chain = |it: &LiveSource| matches!(it.source, Source::Chain(_));
         // Later than all that the TTLs have seen, whatever the writers' clocks.
         let until_ms = self.deadline().time().map_or(u64::MAX, |at| at.0);

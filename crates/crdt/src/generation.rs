@@ -34,14 +34,14 @@ pub(crate) struct Lifetime {
     pub(crate) carried: Deadline,
 }
 
-pub(crate) type Lifetimes = SmallVec<[Lifetime; 2]>;
+pub(crate) type Lifetimes = SmallVec<Lifetime, 2>;
 
 /// What a write to a key gives its elements.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Target {
     pub(crate) deadline: Deadline,
     /// The generations that live as long as the key; empty if the elements get no label.
-    pub(crate) generations: SmallVec<[Generation; 2]>,
+    pub(crate) generations: SmallVec<Generation, 2>,
     pub(crate) now: UnixMillis,
 }
 

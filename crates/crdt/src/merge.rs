@@ -459,8 +459,8 @@ impl Store {
         self.open(key, keyspace);
         if self.rules.has_generations {
             // A TTL concerns all parts.
-            let changed: SmallVec<[_; 2]> = parts.iter().map(Touched::location).collect();
-            let changed = Some(&changed[..]).filter(|_| parts[0].location().part != Part::String);
+            let changed: SmallVec<_, 2> = parts.iter().map(Touched::location).collect();
+            let changed = (parts[0].location().part != Part::String).then_some(&changed[..]);
             if self.remove_deleted_blocks(key, changed) | self.separate_ended(key, changed, keyspace.now()) {
                 return self.rematerialize(key, keyspace);
             }

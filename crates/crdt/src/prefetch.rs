@@ -29,7 +29,7 @@ impl Store {
         keyspace: &dyn MaterializedView,
     ) {
         let lookups = hashes.clone().filter_map(|(database, hash)| self.prefetch(database, hash));
-        let lookups: SmallVec<[Prefetch<'_>; PREFETCH_BATCH_MAX]> = lookups.collect();
+        let lookups: SmallVec<Prefetch<'_>, PREFETCH_BATCH_MAX> = lookups.collect();
         lookups.iter().for_each(Prefetch::slots);
         keyspace.prefetch(&mut { hashes });
         lookups.iter().for_each(Prefetch::entry);

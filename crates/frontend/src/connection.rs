@@ -50,7 +50,7 @@ pub(crate) use client::{Batch, Client, ClientOption, GrantMin, ReplyMode, ReplyS
 const SPARE_BYTES_MAX: usize = 1 << 20;
 
 /// A queued reply. Small ones are stored inline, without an allocation.
-type ReplyBuf = SmallVec<[u8; 24]>;
+type ReplyBuf = SmallVec<u8, 24>;
 
 /// An entry of the reply queue: a reply that is pending, or one that is ready and waits for earlier ones.
 #[derive(Debug)]
@@ -365,8 +365,8 @@ impl Connections {
             client.send_ready();
             mark_dirty(&mut self.dirty, client, ticket.connection());
         } else {
-            let mut reply = ReplyBuf::from_slice(reply);
-            reply.extend_from_slice(&pushes);
+            let mut reply = ReplyBuf::from(reply);
+            reply.extend(&pushes);
             client.queued_bytes += reply.len();
             client.queue[at] = QueuedReply::Ready { reply, tracked, continues };
             if matches!(client.queue.front(), Some(QueuedReply::Ready { .. })) {

@@ -82,7 +82,7 @@ impl Frontend<'_> {
                 CommitOwner::Command { ticket, spec, protocol, groups, merge: strategy },
                 Ok(Some(mut replies)),
             ) => {
-                let replies: SmallVec<[_; 16]> =
+                let replies: SmallVec<_, 16> =
                     groups.iter().map(|group| (*group, replies.next(*group))).collect();
                 let (mut reply, seed) = (Vec::new(), self.env.rng().next_u64());
                 merge(&strategy, spec, protocol, &replies, seed, &mut reply);

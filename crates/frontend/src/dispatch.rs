@@ -515,7 +515,7 @@ impl Frontend<'_> {
         let dialect = self.env.dialect().with_legacy_xinfo(spec, is_legacy);
         spec.check_dialect(dialect).map_err(error_text)?;
         let epoch = self.raft.mapping_epoch(database);
-        Ok(Invocation { spec, database, target, epoch, protocol, dialect, args: Args::from_slice(args) })
+        Ok(Invocation { spec, database, target, epoch, protocol, dialect, args: Args::from(args) })
     }
 
     fn submit_write(&mut self, connection: ConnectionId, group: GroupId, op: &Op<'_>) {

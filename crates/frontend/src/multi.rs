@@ -111,7 +111,7 @@ struct PendingExec {
 #[derive(Debug)]
 enum ReplyPart {
     /// A command on a database, the shards that each give one reply to it, and the rule that merges those.
-    Shard(&'static Spec, DatabaseId, SmallVec<[GroupId; 2]>, Merge),
+    Shard(&'static Spec, DatabaseId, SmallVec<GroupId, 2>, Merge),
     /// A search, with the shards that it has pinned.
     Search(Box<crate::search::Prepared>, Vec<GroupId>),
     /// A command that runs on this node.

@@ -50,7 +50,7 @@ pub struct PubSub<'a> {
     started: Time,
     /// The first of its earlier incarnations that have all published nothing.
     silent_since: Option<u64>,
-    events: SmallVec<[Event; 1]>,
+    events: SmallVec<Event, 1>,
 }
 
 /// An event that concerns other features.

@@ -185,7 +185,7 @@ impl<D: Disk> Survivor<D> {
         let is_intact = self.has_intact_snapshot(group);
         let mut machine = StateMachine::new(State::Shard(Keyspace::new(load.hash_key)));
         machine.set_applied(index);
-        let cache = Some(self.cache).filter(|_| !is_local);
+        let cache = (!is_local).then_some(self.cache);
         cache.iter().for_each(|cache| cache.attach(&mut machine));
         let (mut damage, mut split) = (SnapshotDamage::default(), SplitValues::default());
         for (number, chunk) in self.reader.chunks(group).enumerate() {

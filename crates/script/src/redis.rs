@@ -251,14 +251,14 @@ fn with_command<T>(args: &Arguments<'_>, use_command: impl FnOnce(&[&[u8]]) -> T
     if args.len() == 0 {
         return Err(reply_error("Please specify at least one argument for this redis lib call"));
     }
-    let mut converted = SmallVec::<[_; 8]>::with_capacity(args.len());
+    let mut converted = SmallVec::<_, 8>::with_capacity(args.len());
     for value in args.all() {
         let Some(arg) = CommandArg::of(value) else {
             return Err(reply_error("Lua redis lib command arguments must be strings or integers"));
         };
         converted.push(arg);
     }
-    let command: SmallVec<[&[u8]; 16]> = converted.iter().map(CommandArg::bytes).collect();
+    let command: SmallVec<&[u8], 16> = converted.iter().map(CommandArg::bytes).collect();
     // The host may copy them.
     let bytes = command.iter().map(|arg| arg.len()).sum();
     args.meter.charge_growth(bytes, bytes).map_err(stop)?;

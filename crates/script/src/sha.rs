@@ -19,7 +19,7 @@ impl Sha {
             return None;
         }
         let mut sha = [0; 20];
-        for (byte, pair) in sha.iter_mut().zip(digits.chunks_exact(2)) {
+        for (byte, pair) in sha.iter_mut().zip(digits.as_chunks::<2>().0) {
             let digit = |digit: u8| char::from(digit).to_digit(16);
             *byte = (digit(pair[0])? * 16 + digit(pair[1])?) as u8;
         }

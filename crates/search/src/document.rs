@@ -12,7 +12,7 @@ use crate::text::{Token, compare, head, pieces};
 use base::database::documents::{Content, Node};
 use base::{Slot, UnixMillis};
 use keyspace::SharedValue;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::borrow::Cow;
 
 /// The time at which stored values are read: before any deadline. A fork removes what has expired.
@@ -44,8 +44,8 @@ pub(crate) struct TextSize {
 pub(crate) enum Values<'a> {
     Missing,
     Texts(Vec<&'a [u8]>),
-    Numbers(SmallVec<[f64; 2]>),
-    Points(SmallVec<[Point; 1]>),
+    Numbers(SmallVec<f64, 2>),
+    Points(SmallVec<Point, 1>),
     Vector(Vec<f64>),
 }
 
@@ -142,14 +142,14 @@ impl<'a> Values<'a> {
             FieldKind::Text { .. } | FieldKind::Tag { .. } | FieldKind::Shape { .. } => {
                 Values::Texts(vec![value])
             }
-            FieldKind::Numeric => Values::Numbers(smallvec![number(value)?]),
-            FieldKind::Geo => Values::Points(smallvec![Point::parse(value)?]),
+            FieldKind::Numeric => Values::Numbers([number(value)?].into()),
+            FieldKind::Geo => Values::Points([Point::parse(value)?].into()),
             FieldKind::Vector(options) => Values::Vector(options.element.decode(value)?),
         })
     }
 
     fn of_nodes(kind: FieldKind, nodes: &[&'a dyn Node]) -> Option<Self> {
-        let mut scalars: SmallVec<[Content<'a>; 2]> = SmallVec::new();
+        let mut scalars: SmallVec<Content<'a>, 2> = SmallVec::new();
         for node in nodes {
             match node.content() {
                 Content::Array => scalars.extend(node.children().map(|(_, element)| element.content())),
@@ -199,7 +199,7 @@ impl<'a> Values<'a> {
     }
 
     /// The numbers under which it is ordered. Those of points are their latitudes.
-    pub(crate) fn numbers(&self) -> SmallVec<[f64; 2]> {
+    pub(crate) fn numbers(&self) -> SmallVec<f64, 2> {
         match self {
             Values::Numbers(numbers) => numbers.clone(),
             Values::Points(points) => points.iter().map(|point| point.latitude).collect(),

@@ -32,7 +32,7 @@ pub(crate) struct Row {
     /// The ranking distance from the vector of KNN.
     pub(crate) distance: f64,
     /// By column.
-    pub(crate) values: SmallVec<[Value; 2]>,
+    pub(crate) values: SmallVec<Value, 2>,
     /// The returned parts of the content.
     pub(crate) content: Vec<(Bytes, Value)>,
 }

@@ -33,7 +33,7 @@ use crate::stream::Stream;
 use base::codec::{DecodeError, Decoder, Encoder};
 use base::{Duration, NodeId};
 use bytes::Bytes;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use std::fmt;
 use std::sync::Arc;

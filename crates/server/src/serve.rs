@@ -225,8 +225,8 @@ fn serve_ports(
 }
 
 /// Closes the connections to the Sentinel port of a node that is loading, so that their clients ask another.
-async fn turn_away(sentinel: Option<&Listener>) -> std::convert::Infallible {
-    let Some(listener) = sentinel else { return std::future::pending().await };
+async fn turn_away(sentinel: Option<&Listener>) -> ! {
+    let Some(listener) = sentinel else { std::future::pending().await };
     loop {
         if listener.accept().await.is_err() {
             tokio::time::sleep(clients::ACCEPT_PAUSE).await;

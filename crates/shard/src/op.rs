@@ -35,7 +35,7 @@ pub(crate) use codec::{HAS_EPOCH, slice};
 pub use codec::{begin_transaction, decode_op, encode_invocation, encode_op, fenced_epoch};
 
 /// A command's name and arguments, usually few enough for the stack.
-pub type Args<'a> = SmallVec<[&'a [u8]; 8]>;
+pub type Args<'a> = SmallVec<&'a [u8], 8>;
 
 /// Borrows stored arguments as `Args`. Built at the point of use, because `Args` is often larger than the
 /// bytes it refers to.

@@ -390,7 +390,7 @@ fn set_for(c: &mut Context<'_>, unit: Unit, command: &'static str) -> Result<(),
 
 fn mget(c: &mut Context<'_>) -> Result<(), Error> {
     // MGET treats a key of another type as missing.
-    let values: SmallVec<[_; 16]> = c.args[1..].iter().map(|key| c.db.string(key).unwrap_or(None)).collect();
+    let values: SmallVec<_, 16> = c.args[1..].iter().map(|key| c.db.string(key).unwrap_or(None)).collect();
     c.reply.reserve_strings(values.len(), values.iter().flatten().map(|value| value.len()).sum());
     c.reply.array(values.len());
     values.iter().for_each(|value| write_string(&mut c.reply, *value));

@@ -36,7 +36,7 @@ impl Polygon {
     }
 
     /// Score ranges that cover its bounding box.
-    pub(crate) fn score_ranges(&self) -> SmallVec<[Range<f64>; 9]> {
+    pub(crate) fn score_ranges(&self) -> SmallVec<Range<f64>, 9> {
         let extent = |of: fn(&Point) -> f64| {
             let all = || self.vertices.iter().map(of);
             all().fold(f64::MAX, f64::min)..all().fold(f64::MIN, f64::max)

@@ -168,7 +168,7 @@ impl Stage<'_> {
             client.call(&format!("DATABASE CREATE {AVAILABLE_DATABASE} MODE available")).await?.number()?;
             info = client.call(&format!("DATABASE INFO {AVAILABLE_DATABASE}")).await?;
         }
-        let mut fields = info.frame.elements().unwrap_or_default().chunks_exact(2);
+        let mut fields = info.frame.elements().unwrap_or_default().as_chunks::<2>().0.iter();
         let is_available = fields
             .any(|pair| pair[0].as_bytes() == Some(b"mode") && pair[1].as_bytes() == Some(b"available"));
         if is_available { Ok(()) } else { Err(info.unexpected()) }

@@ -244,12 +244,13 @@ fn field_ttl(reply: &Frame) -> Option<u64> {
 
 fn scored(pairs: &[Frame]) -> Vec<Element> {
     let member =
-        |pair: &[Frame]| Element::Member { name: pair[0].bytes().into(), score: Some(pair[1].text()) };
-    pairs.chunks_exact(2).map(member).collect()
+        |pair: &[Frame; 2]| Element::Member { name: pair[0].bytes().into(), score: Some(pair[1].text()) };
+    pairs.as_chunks::<2>().0.iter().map(member).collect()
 }
 
 fn entry(reply: &Frame) -> Option<Element> {
     let [id, fields] = reply.items() else { return None };
-    let fields = fields.items().chunks_exact(2).map(|pair| (pair[0].bytes().into(), pair[1].bytes().into()));
+    let fields =
+        fields.items().as_chunks::<2>().0.iter().map(|pair| (pair[0].bytes().into(), pair[1].bytes().into()));
     Some(Element::Entry { id: id.text(), fields: fields.collect() })
 }

@@ -32,7 +32,7 @@ pub(super) async fn read_all(session: &mut Session<'_>, keys: &[&[u8]]) -> Resul
     let commands: Vec<_> = keys.iter().flat_map(|key| [command!["TYPE", key], read_probe(key)]).collect();
     let mut lookups = Vec::new();
     let mut lengths = Vec::new();
-    for (key, replies) in keys.iter().zip(session.call_all(&commands).await?.chunks_exact(2)) {
+    for (key, replies) in keys.iter().zip(session.call_all(&commands).await?.as_chunks::<2>().0) {
         let ttl_ms = replies[1].error().is_none().then(|| replies[1].count());
         let is_write_only = is_key_denied(&replies[1]);
         let kind = checked(replies[0].clone()).map(|name| kind_named(&name.text()));

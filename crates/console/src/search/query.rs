@@ -169,8 +169,8 @@ fn fields(language: Language, pairs: &[Frame]) -> Vec<(Markup, Markup)> {
         return members.iter().map(pair).collect();
     }
     let pair =
-        |pair: &[Frame]| (text::preview(language, pair[0].bytes()), hash_value(language, pair[1].bytes()));
-    pairs.chunks_exact(2).map(pair).collect()
+        |pair: &[Frame; 2]| (text::preview(language, pair[0].bytes()), hash_value(language, pair[1].bytes()));
+    pairs.as_chunks::<2>().0.iter().map(pair).collect()
 }
 
 fn hash_value(language: Language, bytes: &[u8]) -> Markup {

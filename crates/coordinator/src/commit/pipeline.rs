@@ -55,7 +55,7 @@ pub struct Pipeline {
     /// One part for each command and shard, in the order of `requests`.
     pub(super) commands: Commands,
     /// The number of parts on each shard, in shard order.
-    pub(super) shards: SmallVec<[(GroupId, usize); 16]>,
+    pub(super) shards: SmallVec<(GroupId, usize), 16>,
     /// The number of commands, with those of each EXEC.
     command_count: usize,
     /// The number of ordinary commands on one shard.

@@ -125,7 +125,7 @@ impl Coordinator {
         if is_map_reduce {
             self.handle_map_reduce_task(io, task.id, &execution);
         } else {
-            self.handle_job_function(io, raft, task.id, Some(&execution).filter(|_| !is_killed));
+            self.handle_job_function(io, raft, task.id, (!is_killed).then_some(&execution));
         }
         let effects =
             execution.results.into_iter().map(|result| Event::ScriptEffects(Box::new(result.effects)));

@@ -19,7 +19,7 @@ use smallvec::SmallVec;
 #[derive(Debug, Default)]
 struct PlainCounter<'a> {
     /// The dots and payloads of all other origins, in order.
-    others: SmallVec<[(Dot, &'a [u8]); 4]>,
+    others: SmallVec<(Dot, &'a [u8]), 4>,
     /// The sum of their totals.
     others_total: I256,
     /// The element of the incrementing origin.

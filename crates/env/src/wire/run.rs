@@ -125,7 +125,8 @@ mod tests {
     #[test]
     fn run_encodings_are_stable() {
         let (group, session) = (GroupId(2), SessionId { node: NodeId(3), incarnation: 5 });
-        let (spec, args) = (command::lookup(b"get").expect("there is GET"), Args::from_slice(&[b"g", b"k"]));
+        let (spec, args) =
+            (command::lookup(b"get").expect("there is GET"), Args::from_iter([&b"g"[..], b"k"]));
         let get = Invocation {
             spec,
             database: DatabaseId(1),

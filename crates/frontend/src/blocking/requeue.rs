@@ -78,7 +78,8 @@ impl Frontend<'_> {
     /// log, it sees the same state as the pop, and its reply is equally recoverable after a partition.
     pub(super) fn look_up_expiries(&mut self, id: u64, group: GroupId, pop: &Invocation<'_>) {
         let keys = pop.spec.keys(&pop.args);
-        let lookup = |key: &_| invocation(self.env, pop.database, Args::from_slice(&[b"pexpiretime", *key]));
+        let lookup =
+            |key: &_| invocation(self.env, pop.database, Args::from_iter([&b"pexpiretime"[..], *key]));
         let commands = keys.iter().filter_map(lookup).collect();
         self.write_recoverably(
             group,
@@ -151,7 +152,7 @@ impl Frontend<'_> {
     fn key_with_expiry(&self, requeue: &Requeue) -> Option<SubTransaction> {
         let Requeue { database, ref key, .. } = *requeue;
         let at = requeue.expires_at?.0.to_string();
-        let expire = Args::from_slice(&[b"pexpireat", key, at.as_bytes()]);
+        let expire = Args::from_iter([&b"pexpireat"[..], key, at.as_bytes()]);
         let commands = [
             invocation(self.env, database, args_of(&requeue.args))?,
             invocation(self.env, database, expire)?,

@@ -151,7 +151,7 @@ pub(crate) struct Client {
     /// The number of tracked entries in `queue`.
     pub(super) tracked: u32,
     /// The pending commands per group.
-    pub(super) pending_by_group: SmallVec<[PendingAt; 4]>,
+    pub(super) pending_by_group: SmallVec<PendingAt, 4>,
     pub(super) grant_min: GrantMin,
     pub(super) dirty: bool,
 }

@@ -194,11 +194,7 @@ impl Client {
     /// Appends a ready reply to the queue.
     pub(super) fn push_ready(&mut self, reply: &[u8], continues: bool) {
         self.queued_bytes += reply.len();
-        self.queue.push_back(QueuedReply::Ready {
-            reply: ReplyBuf::from_slice(reply),
-            tracked: false,
-            continues,
-        });
+        self.queue.push_back(QueuedReply::Ready { reply: ReplyBuf::from(reply), tracked: false, continues });
     }
 
     /// Moves the complete replies at the front of the queue to the output.
@@ -271,7 +267,7 @@ impl QueuedReply {
                 0
             }
             QueuedReply::Ready { reply, .. } => {
-                reply.extend_from_slice(bytes);
+                reply.extend(bytes);
                 bytes.len()
             }
         }

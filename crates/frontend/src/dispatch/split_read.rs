@@ -32,7 +32,7 @@ impl Frontend<'_> {
             return false;
         }
         let mut parts = Vec::with_capacity(invocation.args.len().min(self.raft.view().shards.len()));
-        let mut reads = SmallVec::<[_; 16]>::new();
+        let mut reads = SmallVec::<_, 16>::new();
         for (group, part) in split.parts(invocation) {
             let io = &mut Io::new(self.env, self.connections);
             let Some(read) = self.raft.begin_local_read(io, group, &part, &mut false) else { return false };
@@ -42,14 +42,14 @@ impl Frontend<'_> {
         base::mark!("cross_shard_read_in_one_step");
         self.env.counters_mut().transactions.reads += 1;
         self.prefetch_keys(invocation.database, &invocation.args[1..]);
-        let (mut output, mut ranges) = (Vec::new(), SmallVec::<[_; 16]>::new());
+        let (mut output, mut ranges) = (Vec::new(), SmallVec::<_, 16>::new());
         for ((group, part), read) in parts.into_iter().zip(&reads) {
             let start = output.len();
             self.raft.run_local_read(self.env, read, &part, &mut output);
             ranges.push((group, start..output.len()));
             self.trace_read(connection, group, Kind::Read, 0);
         }
-        let replies: SmallVec<[_; 16]> =
+        let replies: SmallVec<_, 16> =
             ranges.into_iter().map(|(group, range)| (group, &output[range])).collect();
         let Invocation { spec, protocol, .. } = *invocation;
         self.reply_to_local_read(connection, &invocation.args, &reads, |_, _, out| {

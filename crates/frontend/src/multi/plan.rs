@@ -207,7 +207,7 @@ impl Frontend<'_> {
             let invocation = self
                 .invocation_in(database, protocols[plan.parts.len()], spec, &args)
                 .map_err(|error| exec_abort(&error))?;
-            let mut databases = SmallVec::<[_; 1]>::from([invocation.database]);
+            let mut databases = SmallVec::<_, 1>::from([invocation.database]);
             if spec.id == id::FLUSHALL && !matches!(route, ExecRoute::Optimistic) {
                 // For a shard, FLUSHALL is one operation per database.
                 let others = self.raft.view().databases_like(invocation.database);

@@ -232,7 +232,7 @@ impl Frontend<'_> {
                     let (_, args) = &commands[commands.len() - assembly.rest.len() - 1];
                     cached_source(spec, args).map(|source| self.coordinator.cache_script(self.raft, source));
                 }
-                let given: SmallVec<[(GroupId, &[u8]); 2]> =
+                let given: SmallVec<(GroupId, &[u8]), 2> =
                     groups.iter().map(|group| (*group, replies.next(*group))).collect();
                 if let ([(_, only)], Merge::Same) = (&given[..], &how) {
                     return self.add_shard_part(assembly, spec, database, effects, only);

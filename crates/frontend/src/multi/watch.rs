@@ -32,7 +32,7 @@ impl Frontend<'_> {
         let mut keys: BTreeMap<GroupId, Args<'_>> = BTreeMap::new();
         for key in &args[1..] {
             let of_group = keys.entry(self.raft.view().group_of(invocation.database, key));
-            of_group.or_insert_with(|| Args::from_slice(&args[..1])).push(key);
+            of_group.or_insert_with(|| Args::from(&args[..1])).push(key);
         }
         let ticket = self.connections.ticket(connection, None);
         let Some(client) = self.connections.get(connection) else { return };

@@ -100,7 +100,7 @@ fn compile_unicode(
 
 impl ast::Visitor for ClassCounter {
     type Output = usize;
-    type Err = std::convert::Infallible;
+    type Err = !;
 
     fn finish(self) -> Result<usize, Self::Err> {
         Ok(self.0)

@@ -382,7 +382,7 @@ impl Run {
         for id in number..number + 30 {
             let id = StreamId { ms: id, sequence: id % 2 };
             let (delivered_at, deliveries) = (UnixMillis(number), number + 1);
-            let owner = Some(consumer.to_vec()).filter(|_| !(id.ms + number).is_multiple_of(5));
+            let owner = (!(id.ms + number).is_multiple_of(5)).then_some(consumer.to_vec());
             let is_known = owner.is_none() || group.consumers.contains_key(consumer);
             let entry = PendingEntry { consumer: owner, delivered_at, deliveries };
             assert_eq!(view.pending_put(key, name, id, entry.clone()), Ok(is_known));

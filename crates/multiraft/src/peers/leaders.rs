@@ -31,7 +31,7 @@ impl MultiRaft {
             && let Some(leader) = replica.raft.leader()
         {
             if leader.node == env.me() {
-                return Some(leader.node).filter(|_| replica.is_serving());
+                return replica.is_serving().then_some(leader.node);
             }
             // A replica that was removed from its group never learns of later leaders, but the leader hint
             // may know one.

@@ -83,7 +83,7 @@ impl Node {
         let Some(measured) = self.measurements(catalog, is_degraded) else {
             if is_degraded {
                 let why = "the balancer waits until every shard has a healthy leader";
-                self.raft.record_balanced(epoch, Some(why.into()).filter(|_| self.raft.memory().is_short()));
+                self.raft.record_balanced(epoch, self.raft.memory().is_short().then_some(why.into()));
             }
             return;
         };

@@ -203,7 +203,8 @@ fn overwrites_and_the_fields_of_hashes_are_published_on_every_path() {
         world.run_for(base::Duration::from_millis(300));
         let text = world.take(subscriber);
         let lines: Vec<&str> = text.split("\r\n").collect();
-        let messages: Vec<String> = lines.chunks_exact(9).map(|it| format!("{} {}", it[6], it[8])).collect();
+        let messages: Vec<String> =
+            lines.as_chunks::<9>().0.iter().map(|it| format!("{} {}", it[6], it[8])).collect();
         assert_eq!(messages.join(", "), expected, "{command}");
     };
     check("HSET h f 1 gg 2", hset);

@@ -73,7 +73,7 @@ impl Dictionary {
     /// Loads the places of a document's postings into the cache. A change waits for each miss in turn, while
     /// here those of different terms overlap.
     pub(crate) fn prefetch<'a>(&self, texts: impl Iterator<Item = &'a [u8]>, id: Id) {
-        let tables = SmallVec::<[_; 32]>::from_iter(texts.filter_map(|text| {
+        let tables = SmallVec::<_, 32>::from_iter(texts.filter_map(|text| {
             let hash = self.hasher.hash(text);
             let table = &**self.tables.get(table_of(hash, self.tables.len()))?;
             prefetch_slice(std::slice::from_ref(table));
@@ -83,7 +83,7 @@ impl Dictionary {
         let terms = tables.iter().filter_map(|(table, hash)| table.find(*hash, |_| true));
         let all =
             terms.inspect(|term| prefetch_slice(std::slice::from_ref(*term))).map(|term| &term.postings);
-        Postings::prefetch(&SmallVec::<[_; 32]>::from_iter(all), id);
+        Postings::prefetch(&SmallVec::<_, 32>::from_iter(all), id);
     }
 
     /// Adds a posting, or adds to the one that its document has. Returns the frequency then, and whether the

@@ -19,7 +19,7 @@ pub(super) struct FieldChange<'a> {
 impl<'a> FieldChange<'a> {
     /// The fields whose entries differ between two versions of a document, each of which has a value for
     /// every field or for none. A posting covers all TEXT fields, so those change together.
-    pub(super) fn all(schema: &Schema, old: &'a [Values<'a>], new: &'a [Values<'a>]) -> SmallVec<[Self; 8]> {
+    pub(super) fn all(schema: &Schema, old: &'a [Values<'a>], new: &'a [Values<'a>]) -> SmallVec<Self, 8> {
         let value =
             |all: &'a [Values<'a>], field: usize| all.get(field).unwrap_or(const { &Values::Missing });
         let indexed = (0..schema.fields.len()).filter(|field| !schema.fields[*field].has(Flag::NoIndex));
@@ -94,6 +94,6 @@ impl Index {
 fn difference<'a, 'b>(
     some: &'a [Occurrences<'b>],
     others: &[Occurrences<'b>],
-) -> SmallVec<[&'a Occurrences<'b>; 32]> {
+) -> SmallVec<&'a Occurrences<'b>, 32> {
     some.iter().filter(|it| others.binary_search(it).is_err()).collect()
 }

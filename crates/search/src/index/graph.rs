@@ -17,7 +17,6 @@ use base::Rng;
 use prefetch_index::prefetch_index;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
-use std::convert::Infallible;
 use std::sync::Arc;
 
 mod sweep;
@@ -246,7 +245,7 @@ impl Graph {
         for layer in (0..=level.min(top)).rev() {
             let count = |count| {
                 distances += count;
-                Ok::<_, Infallible>(())
+                Ok::<_, !>(())
             };
             let mut beam = Beam::new(ef, f64::INFINITY);
             let Ok(()) = self.search_layer(vector, (start, layer), &mut beam, |_| true, count);

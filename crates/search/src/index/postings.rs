@@ -105,7 +105,7 @@ impl Postings {
         let lists =
             all.iter().filter_map(|it| if let Postings::Many(list) = it { Some(&**list) } else { None });
         lists.clone().for_each(|list| prefetch_slice(std::slice::from_ref(list)));
-        let mut blocks = SmallVec::<[_; 32]>::new();
+        let mut blocks = SmallVec::<_, 32>::new();
         for list in lists {
             match list.block_of(id).and_then(|rank| list.blocks.get(rank)) {
                 Some(block) => blocks.push(&*block.postings),

@@ -14,7 +14,7 @@ use resp::Protocol;
 
 fn set<'a>(key: &'a [u8], value: &'a [u8]) -> Invocation<'a> {
     let spec = command::lookup(b"set").expect("there is SET");
-    let args = Args::from_slice(&[b"set", key, value]);
+    let args = Args::from_iter([&b"set"[..], key, value]);
     Invocation {
         spec,
         database: DatabaseId(1),

@@ -23,7 +23,7 @@ pub struct CallObservers {
 #[derive(Debug, Default)]
 pub struct CallLog {
     /// The statistics of each command.
-    pub counts: SmallVec<[(CommandId, Count); 4]>,
+    pub counts: SmallVec<(CommandId, Count), 4>,
     /// Counts of the errors that the script received and didn't return, by error code.
     pub errors: BTreeMap<String, u64>,
     /// The last error that the script received. If the script returns it, it is counted as the

@@ -304,7 +304,7 @@ impl ScriptHost {
             epoch: self.epoch,
             protocol,
             dialect: self.dialect.with_legacy_xinfo(spec, || self.context.has_legacy_xinfo),
-            args: Args::from_slice(args),
+            args: Args::from(args),
         })
     }
 

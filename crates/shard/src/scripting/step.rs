@@ -138,7 +138,7 @@ impl Step {
     }
 
     /// The keys that it names.
-    pub fn keys(&self) -> smallvec::SmallVec<[&[u8]; 4]> {
+    pub fn keys(&self) -> smallvec::SmallVec<&[u8], 4> {
         match &self.kind {
             StepKind::Script(script) => script.call.keys.iter().map(|key| &key[..]).collect(),
             StepKind::Page(_) | StepKind::Rejected(_) => Default::default(),

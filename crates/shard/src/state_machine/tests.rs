@@ -65,7 +65,7 @@ mod prepared {
     fn command<'a>(args: &[&'a [u8]]) -> Invocation<'a> {
         let spec = command::resolve(args).expect("there is such a command");
         let protocol = resp::Protocol::Resp2;
-        let args = Args::from_slice(args);
+        let args = Args::from(args);
         Invocation {
             spec,
             database: DatabaseId(1),

@@ -30,7 +30,7 @@ impl NamedKey<'_> {
 }
 
 /// The keys that a command names.
-pub type NamedKeys<'a> = SmallVec<[NamedKey<'a>; 4]>;
+pub type NamedKeys<'a> = SmallVec<NamedKey<'a>, 4>;
 
 /// Lists the keys that a command names. For a script, those are its declared keys. A value of more than
 /// `small_bytes_max` is left where it is.

@@ -123,12 +123,12 @@ impl Workspace {
         let db = self.execution.keyspace.database(invocation.database, self.execution.now);
         let nth = named.iter().position(|key| db.kind(key.key).is_some()).unwrap_or(0);
         let first = invocation.spec.key_refs(&invocation.args)[0].index;
-        let mut args = Args::from_slice(&invocation.args[..first]);
+        let mut args = Args::from(&invocation.args[..first]);
         if matches!(invocation.spec.id, id::LMPOP | id::BLMPOP | id::ZMPOP | id::BZMPOP) {
             args[first - 1] = b"1";
         }
         args.push(invocation.args[first + nth]);
-        args.extend_from_slice(&invocation.args[first + named.len()..]);
+        args.extend(&invocation.args[first + named.len()..]);
         Invocation { args, ..invocation.clone() }
     }
 
@@ -221,7 +221,7 @@ impl Workspace {
             epoch,
             protocol,
             dialect,
-            args: Args::from_slice(&invocation.args),
+            args: invocation.args.clone(),
         });
         let evaluation = Evaluation {
             time: self.execution.now,
@@ -311,6 +311,6 @@ fn part_of<'a>(whole: &Invocation<'_>, args: &[&'a [u8]]) -> Invocation<'a> {
         epoch: whole.epoch,
         protocol: whole.protocol,
         dialect: whole.dialect,
-        args: Args::from_slice(args),
+        args: Args::from(args),
     }
 }

@@ -8,7 +8,6 @@ use clap::{ArgMatches, Args, Command, Error, FromArgMatches};
 use client::connection::Credentials;
 use client::tls::{Connector, ConnectorOptions};
 use client::url::Url;
-use std::convert::Infallible;
 use std::net::Ipv6Addr;
 use std::path::PathBuf;
 
@@ -80,12 +79,12 @@ struct Flags {
 #[derive(Args, Clone, Debug)]
 struct RedisCliFlags {
     #[arg(long, short = 'p', alias = "host", hide = true, value_parser = UnknownArgumentValueParser::suggest_arg("--addr HOST:PORT"))]
-    port: Option<Infallible>,
+    port: Option<!>,
     /// Not supported: command-line arguments are visible to all users of the machine.
     #[arg(long, short = 'a', alias = "password", hide = true, value_parser = UnknownArgumentValueParser::suggest_arg("--password-file FILE"))]
-    auth: Option<Infallible>,
+    auth: Option<!>,
     #[arg(long, hide = true, value_parser = UnknownArgumentValueParser::suggest_arg("--tls-ca-file FILE"))]
-    cacert: Option<Infallible>,
+    cacert: Option<!>,
 }
 
 impl Args for NodeArgs {

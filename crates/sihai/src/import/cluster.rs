@@ -49,7 +49,7 @@ pub fn masters(origin: &Origin, connection: &mut Connection) -> Result<Option<Ve
     // Every user may send HELLO. It is asked first because a Sihai node, which has all keys, answers CLUSTER
     // NODES too.
     let hello = connection.call(&[b"HELLO", b"2"]).map_err(|error| origin.connection_error(&error))?;
-    let mut fields = hello.elements().unwrap_or_default().chunks_exact(2);
+    let mut fields = hello.elements().unwrap_or_default().as_chunks::<2>().0.iter();
     let mode = fields.find(|pair| pair[0].as_bytes() == Some(b"mode")).and_then(|pair| pair[1].as_bytes());
     if mode.is_some_and(|mode| mode != b"cluster") {
         return Ok(None);

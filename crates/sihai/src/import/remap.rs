@@ -29,7 +29,7 @@ pub fn remap(mapping: DbMapping, from: u64, command: Command) -> Result<(u64, Ve
         // The keys may be on several shards, and each can be handled separately.
         b"del" | b"unlink" => command[1..].iter().map(|key| vec![command[0].clone(), key.clone()]).collect(),
         b"mset" => {
-            let pairs = command[1..].chunks_exact(2);
+            let pairs = command[1..].as_chunks::<2>().0.iter();
             pairs.map(|pair| vec![b"SET".to_vec(), pair[0].clone(), pair[1].clone()]).collect()
         }
         _ => vec![command],

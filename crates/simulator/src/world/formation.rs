@@ -6,7 +6,6 @@ use crate::checkers::Violation;
 use base::NodeId;
 use node::api::{Input, PeerAddress};
 use node::formation::{Answer, Decision, Formation, Query};
-use std::convert::Infallible;
 
 /// An empty host's process.
 pub(super) struct Survey {
@@ -109,7 +108,7 @@ impl<P: Program> World<P> {
         }
         let store = |cluster| {
             there.promise = Some(cluster);
-            Ok::<_, Infallible>(())
+            Ok::<_, !>(())
         };
         there.survey.as_mut()?.formation.handle_query(query, store).ok()
     }

@@ -25,7 +25,7 @@ const SPARSE_SHARDS_MAX: usize = 16;
 
 /// The quorums that a transaction needs, sorted. Each is identified by the first group with that set of voter
 /// nodes.
-pub(super) type Quorums = SmallVec<[GroupId; 2]>;
+pub(super) type Quorums = SmallVec<GroupId, 2>;
 
 /// The properties that the members of a batch share.
 #[derive(Clone, Debug, PartialEq, Eq)]

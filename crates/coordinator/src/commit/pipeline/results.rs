@@ -58,7 +58,7 @@ impl Pipeline {
         for Request { ticket, parts, kind, .. } in self.requests {
             merged.clear();
             let mut append = |command: &Merged, to: &mut Vec<u8>| {
-                let (own, encoded): (SmallVec<[_; 16]>, SmallVec<[_; 16]>) =
+                let (own, encoded): (SmallVec<_, 16>, SmallVec<_, 16>) =
                     replies.by_ref().take(command.parts).unzip();
                 merge(&command.merge, command.spec, command.protocol, &own, 0, to);
                 encoded.first().copied().filter(|_| command.parts == 1)

@@ -139,7 +139,7 @@ impl Converter {
             key.value = earlier;
         }
         if !is_last {
-            let held = Some(key.value).filter(|_| is_whole && bytes <= self.held_bytes_max);
+            let held = (is_whole && bytes <= self.held_bytes_max).then_some(key.value);
             let held_bytes = if held.is_some() { bytes } else { 0 };
             self.incomplete.insert(name, Incomplete { first_chunk, outline, held, held_bytes });
         } else if is_whole {

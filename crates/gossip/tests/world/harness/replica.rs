@@ -203,9 +203,8 @@ impl Source for Replica {
         let (from, to) = (self.slot_of(first), self.slot_of(last));
         let width = u64::MAX / self.slots.len() as u64 + 1;
         let mut all = Digest::default();
-        for number in from..=to {
+        for (number, slot) in (from..).zip(&self.slots[from..=to]) {
             let start = (number as u64).wrapping_mul(width);
-            let slot = &self.slots[number];
             if first <= start && last >= start.wrapping_add(width).wrapping_sub(1) {
                 all += slot.digest;
             } else {

@@ -4,7 +4,6 @@ use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::routing::get;
 use hyper::body::{Body as HttpBody, Frame};
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -27,12 +26,12 @@ struct Events {
 
 impl HttpBody for Events {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = !;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, !>>> {
         ready!(self.ticks.poll_tick(context));
         Poll::Ready(Some(Ok(Frame::data(self.event.clone()))))
     }

@@ -30,7 +30,7 @@ fn write(machine: &mut StateMachine, op: &Op<'_>) {
 fn add(machine: &mut StateMachine, member: &[u8]) {
     let args: [&[u8]; 3] = [b"sadd", b"set", member];
     let spec = command::resolve(&args).expect("there is such a command");
-    let args = Args::from_slice(&args);
+    let args = Args::from(&args);
     let protocol = resp::Protocol::Resp2;
     write(
         machine,
@@ -65,7 +65,7 @@ fn inline_metadata_rule_is_logged_and_survives_snapshots() {
     let set = |machine: &mut StateMachine, key: &'static [u8]| {
         let args: [&[u8]; 3] = [b"set", key, b"v"];
         let spec = command::resolve(&args).expect("there is such a command");
-        let (protocol, args) = (resp::Protocol::Resp2, Args::from_slice(&args));
+        let (protocol, args) = (resp::Protocol::Resp2, Args::from(&args));
         write(
             machine,
             &Op::Command(Invocation {
@@ -189,7 +189,7 @@ fn expired_keys_can_be_evicted() {
     write(&mut machine, &Op::Crdt(&CrdtOp::Begin(Origin { node: NodeId(1), incarnation: 7 }).to_bytes()));
     let args: [&[u8]; 5] = [b"set", b"k", b"v", b"px", b"10"];
     let spec = command::resolve(&args).expect("there is such a command");
-    let (protocol, args) = (resp::Protocol::Resp2, Args::from_slice(&args));
+    let (protocol, args) = (resp::Protocol::Resp2, Args::from(&args));
     write(
         &mut machine,
         &Op::Command(Invocation {

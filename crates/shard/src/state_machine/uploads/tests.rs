@@ -15,7 +15,7 @@ fn shard() -> StateMachine {
 
 fn command<'a>(args: &[&'a [u8]]) -> Op<'a> {
     let spec = command::resolve(args).expect("there is such a command");
-    let (protocol, args) = (resp::Protocol::Resp2, Args::from_slice(args));
+    let (protocol, args) = (resp::Protocol::Resp2, Args::from(args));
     Op::Command(Invocation {
         spec,
         database: DatabaseId(1),

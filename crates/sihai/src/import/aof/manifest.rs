@@ -89,7 +89,8 @@ fn entries(manifest: &Path) -> Result<Vec<(Kind, PathBuf)>, String> {
 /// A line is pairs of a name and a value, in any order.
 fn entry(line: &str) -> Option<(Kind, String)> {
     let words = split(line)?;
-    let value = |name: &str| words.chunks_exact(2).find(|pair| pair[0] == name).map(|pair| &pair[1]);
+    let value =
+        |name: &str| words.as_chunks::<2>().0.iter().find(|pair| pair[0] == name).map(|pair| &pair[1]);
     let kind = match value("type")?.as_str() {
         "b" => Kind::Base,
         "i" => Kind::Incremental,

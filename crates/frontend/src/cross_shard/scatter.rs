@@ -325,6 +325,11 @@ impl Frontend<'_> {
         };
         let is_empty = |part: Bytes| Part::from_bytes(part).is_ok_and(|part| part.count == 0);
         match failed {
+            Some(error) if error == RequestError::DatabaseGone.to_resp() => {
+                let error =
+                    format!("-TRYAGAIN not executed: database {} is being dropped or replaced\r\n", index.0);
+                self.reply_to_catalog_change(ticket, error.as_bytes());
+            }
             Some(error) => self.reply_to_catalog_change(ticket, &error),
             None if parts.into_values().all(is_empty) => self.change_catalog_for(ticket, &change, None),
             None => {

@@ -17,7 +17,7 @@ peers      Redis, Valkey and etcd
 writes     random runs of every write command, and the comparison of their results
 survival   capped nodes, and the judge of their replies and their survival
 recipes    requests that need much memory, with their right replies
-overloads  the cases of `.ci/long.d/memory`
+overloads  the cases of `.ci/long.d/memory`; `available_overloads` has those for available databases
 
 Whatever takes an `ExitStack` ends with that stack. A process also ends with its script, even if that is killed.
 """

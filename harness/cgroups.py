@@ -42,7 +42,7 @@ def capped(stack: ExitStack, cap_bytes: int) -> list[str]:
 
 
 def data_limited(_stack: ExitStack, cap_bytes: int) -> list[str]:
-    """Returns the prefix that runs a command under `ulimit -d`, where an allocation beyond the cap fails."""
-    # The stacks of a node's threads alone count as 64 MiB, so the manual asks for at least this limit.
-    cap_bytes = max(cap_bytes, 144 << 20)
-    return ["sh", "-c", 'ulimit -c 0 && ulimit -d "$0" && exec "$@"', str(cap_bytes >> 10)]
+    """Returns the prefix that runs a command under `ulimit -d`, where an allocation beyond the limit fails."""
+    # A resource limit also counts unused mappings. This is the limit from which the manual derives that cap.
+    limit_bytes = cap_bytes * 100 // 80 + (64 << 20)
+    return ["sh", "-c", 'ulimit -c 0 && ulimit -d "$0" && exec "$@"', str(limit_bytes >> 10)]

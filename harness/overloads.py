@@ -12,24 +12,21 @@ import shutil
 import threading
 import time
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import TypeVar
 
-from . import recipes
+from . import available_overloads, recipes
 from .checks import Failure, expect, require, wait_until
 from .nodes import sum_of_metric
 from .recipes import OK, PIECE, Recipe
-from .resp import Client, ReplyError, encode
-from .survival import CAP_BYTES, MIB, PATIENCE_S, Request, Trial, Words, exchange, is_oom
+from .resp import Client, encode
+from .survival import CAP_BYTES, MB, MIB, PATIENCE_S, Case, Request, Trial, Words, exchange, in_parallel, is_oom
 
-Case = Callable[[Trial], None]
 T = TypeVar("T")
 
-MB = 1_000_000
 SMALL_CAP_BYTES, TINY_CAP_BYTES = 192 * MIB, 80 * MIB
 MIX_CLIENTS, MIX_KEYS_PER_CLIENT = 24, 2
 UPLOADING_CLIENTS = 900
@@ -121,12 +118,6 @@ def set_from_many_clients(trial: Trial) -> None:
 
 def send_one(trial: Trial, request: Request, node: int, _client: int) -> None:
     trial.send(request, node=node)
-
-
-def in_parallel(count: int, client: Callable[[int], None]) -> None:
-    """Runs `count` clients at once, each with its number, and raises the error of the first one that has failed."""
-    with ThreadPoolExecutor(count) as pool:
-        list(pool.map(client, range(count)))
 
 
 def send_without_reading(trial: Trial, count: int, commands: list[Words], node: int = 0) -> None:
@@ -227,79 +218,6 @@ def diagnostic_logs(trial: Trial) -> None:
         for number in range(1000):
             exchange(client, [["GET", "small"], ["AUTH", f"user-{number}", "wrong"]])
     expect("the newest slow commands", len(trial.ask("SLOWLOG", "GET", 2)), 2)
-
-
-def delete_available_set(trial: Trial) -> None:
-    trial.start(1)
-    trial.ask("DATABASE", "CREATE", "carts", "MODE", "available")
-    with trial.connect() as client:
-        client("SELECT", "carts")
-        exchange(client, [["SADD", "set", *range(first, first + 5000)] for first in range(0, 2 * MB, 5000)])
-        expect("the deleted keys", client("DEL", "set"), 1)
-
-
-def start_available(trial: Trial, *flags: str) -> None:
-    """Starts three nodes with the available database `carts`."""
-    trial.start(3, *flags)
-    trial.ask("DATABASE", "CREATE", "carts", "MODE", "available")
-    for node in range(3):
-        with trial.connect(node) as client:
-            wait_until("all nodes know the database", partial(is_selected, client, "carts"))
-
-
-def is_selected(client: Client, database: str) -> bool:
-    return exchange(client, [["SELECT", database]]) == [OK]
-
-
-def write_available(trial: Trial, node: int, commands: list[Words]) -> None:
-    """Sends a pipeline to the database `carts`. Its commands may be refused, but must get no other error."""
-    with trial.connect(node) as client:
-        client("SELECT", "carts")
-        for reply in exchange(client, commands):
-            require(not isinstance(reply, ReplyError) or is_oom(reply) or reply.code == "EXECABORT", f"a write got {reply}")
-
-
-def available_writes(clients: int, commands: Callable[[str], list[Words]], trial: Trial) -> None:
-    """The clients of all nodes write at once, and faster than the nodes merge each other's deltas."""
-    start_available(trial)
-    for _ in range(3):
-        in_parallel(clients, lambda number: write_available(trial, number % 3, commands(f"key-{number}")))
-        write_available(trial, 0, [["FLUSHDB"]])
-
-
-def large_transaction(key: str) -> list[Words]:
-    keys = [f"{key}:{number}" for number in range(5)]
-    sets: list[Words] = [["SET", key, b"v" * MIB] for key in keys]
-    commands: list[Words] = [["MULTI"], *sets, ["EXEC"], ["DEL", *keys]]
-    return commands * 2
-
-
-def largest_strings(key: str) -> list[Words]:
-    sets: list[Words] = [["SET", key, b"v" * size * MIB] for size in (8, 16, 30)]
-    ranges: list[Words] = [["SETRANGE", f"{key}:{size}", size * MIB, "v"] for size in (8, 16, 30)]
-    return sets + ranges
-
-
-def available_cache(trial: Trial) -> None:
-    """The values of a cache grow. One node is down for a while, and must then replace all its keys."""
-    start_available(trial, "--maxmemory=1gb")
-    trial.ask("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
-
-    def write(value_bytes: int, client: int) -> None:
-        value, count = b"v" * value_bytes, max(1, MIB // value_bytes)
-        for batch in range(100 * MB // (count * value_bytes)):
-            keys = [f"{value_bytes}:{client}:{batch}:{number}" for number in range(count)]
-            write_available(trial, client % len(trial.nodes), [["SET", key, value] for key in keys])
-
-    for value_bytes in (10_000, 300_000, 2 * MIB):
-        in_parallel(4, partial(write, value_bytes))
-    with trial.last_node_down(CAP_BYTES):
-        in_parallel(4, partial(write, MIB))
-    wait_until("the node returns", trial.nodes[2].is_ready, PATIENCE_S)
-    time.sleep(10)
-    write_available(trial, 0, [["FLUSHDB"]])
-    time.sleep(3)
-    trial.write_small_keys()
 
 
 def subscribe(trial: Trial, count: int) -> list[Client]:
@@ -668,10 +586,7 @@ CASES: dict[str, Case] = {
     "uploads-at-backstop": partial(clients_at_backstop, encode("SET", "key", b"v" * 900_000)[:-9]),
     "long-key-names": partial(long_names, lambda number, name: [["RENAME", number, name]]),
     "long-consumer-names": partial(long_names, lambda _, name: [["XREADGROUP", "GROUP", "group", name, "STREAMS", "stream", ">"]]),
-    "delete-available-set": delete_available_set,
-    "available-transactions": partial(available_writes, 30, large_transaction),
-    "available-strings": partial(available_writes, 3, largest_strings),
-    "available-cache": available_cache,
+    **available_overloads.CASES,
     "many-subscribers": many_subscribers,
     "stalled-subscribers": stalled_subscribers,
     "few-large-cursors": partial(search_cursors, 4, 80 * MB),

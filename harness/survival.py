@@ -7,7 +7,8 @@ A `Trial` starts the nodes. `Trial.send` accepts only the right reply or an OOM 
 import socket
 import threading
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any
@@ -18,7 +19,7 @@ from .nodes import Node, start_cluster, wait_until_replicated
 from .processes import Process, new_directory, variable
 from .resp import Client, ReplyError, Word, encode
 
-MIB = 1 << 20
+MB, MIB = 1_000_000, 1 << 20
 CAP_BYTES = 400 * MIB
 REPLICAS = 3
 # This only catches a hang. A dead node is noticed at once.
@@ -214,6 +215,15 @@ class Trial:
                 for client in self._clients if self._dead() else ():
                     with suppress(OSError):
                         client.socket.shutdown(socket.SHUT_RDWR)
+
+
+Case = Callable[[Trial], None]
+
+
+def in_parallel(count: int, client: Callable[[int], None]) -> None:
+    """Runs `count` clients at once, each with its number, and raises the error of the first one that has failed."""
+    with ThreadPoolExecutor(count) as pool:
+        list(pool.map(client, range(count)))
 
 
 def exchange(client: Client, commands: Sequence[Words]) -> list[Any]:

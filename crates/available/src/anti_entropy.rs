@@ -9,7 +9,7 @@
 
 use crate::local::{local_machine, local_store};
 use crate::replicator::Replicator;
-use base::{Duration, NodeId, Range, Time};
+use base::{Context, Duration, NodeId, Range, Time};
 use crdt::Store;
 use env::events::NodeEvent;
 use env::{Env, Io};
@@ -21,9 +21,6 @@ const COMMIT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The maximum number of deferred repair messages. A peer whose message is dropped asks again.
 const DEFERRED_MAX: usize = 1024;
-
-/// A refused repair is reported for this long, which covers the start of the next attempt.
-const REFUSAL_REPORTED_FOR: Duration = Duration::from_secs(30);
 
 /// The state of the repair commit.
 #[derive(Debug, Default)]
@@ -39,6 +36,8 @@ pub(crate) struct RepairCommit {
     growth_bytes: i64,
     /// Whether a fetched range had no room, so that the later ones would be useless.
     lacks_room: bool,
+    /// The writes that the peers had when a repair last had no room, until this node has them too.
+    awaited: Option<Context>,
 }
 
 impl RepairCommit {
@@ -64,25 +63,40 @@ impl Replicator {
     }
 
     /// Counts a fetched range, and returns whether the memory cap leaves room to stage and to merge it.
-    pub(crate) fn reserve_range(
-        &mut self,
-        env: &Env,
-        raft: &mut MultiRaft,
-        range: &Range,
-        bytes: &[u8],
-    ) -> bool {
+    pub(crate) fn reserve_range(&mut self, env: &Env, raft: &MultiRaft, range: &Range, bytes: &[u8]) -> bool {
         let Some(room) = raft.repair_room_bytes(env) else { return true };
+        if self.repair.lacks_room {
+            return false;
+        }
         let parts = local_machine(raft).and_then(|machine| machine.crdt_parts());
         let growth = parts.and_then(|(store, keyspace)| store.estimate_growth(range, bytes, keyspace));
         let repair = &mut self.repair;
         repair.staged_bytes += bytes.len() as u64;
         repair.growth_bytes += growth.unwrap_or(0);
-        repair.lacks_room |= repair.growth_bytes.max(repair.staged_bytes as i64) > room as i64;
+        repair.lacks_room = repair.growth_bytes.max(repair.staged_bytes as i64) > room as i64;
         if repair.lacks_room {
             base::mark!("repair_lacks_room");
-            raft.report_paused_merge(env.now() + REFUSAL_REPORTED_FOR);
+            self.repair.awaited = Some(self.writes_of_peers(env));
         }
-        !repair.lacks_room
+        !self.repair.lacks_room
+    }
+
+    /// The writes that the reachable peers have reported.
+    fn writes_of_peers(&self, env: &Env) -> Context {
+        let mut writes = Context::default();
+        env.active_peers().filter_map(|node| self.peer_state(node)).for_each(|it| writes.merge(&it.context));
+        writes
+    }
+
+    /// Reports a paused merge for as long as this node lacks the writes of a repair that had no room, and a
+    /// reachable peer is ahead of it.
+    pub(crate) fn tick_paused_merge(&mut self, env: &Env, raft: &mut MultiRaft) {
+        if let Some((awaited, own)) = self.repair.awaited.as_ref().zip(local_store(raft).map(Store::context))
+            && (own.covers(awaited) || own.covers(&self.writes_of_peers(env)))
+        {
+            self.repair.awaited = None;
+        }
+        raft.report_paused_merge(self.repair.awaited.is_some());
     }
 
     /// Whether the ranges that are staged now would show a part of a batch.
@@ -119,7 +133,6 @@ impl Replicator {
             && !self.is_committing_repair(raft)
         {
             self.repair.has_ranges = false;
-            raft.report_paused_merge(Time::ZERO);
             io.env.record_event(NodeEvent::Repaired);
         }
         let is_due = is_repairing && self.repair.commit_at <= now && !io.env.disk().is_full();

@@ -162,6 +162,7 @@ impl Replicator {
     /// Periodic work.
     pub fn tick(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         self.tick_catch_up(io, raft);
+        self.tick_paused_merge(io.env, raft);
         self.tick_retirement(io, raft);
         self.tick_collection(io, raft);
     }
@@ -208,7 +209,7 @@ impl Replicator {
             let input = match event {
                 CrdtEvent::Delta(delta) => {
                     self.record_write_time(now, delta.dots.last);
-                    if self.bytes_in_flight(io.env).is_some() {
+                    if InFlight::bytes_max(io.env).is_some() {
                         self.in_flight.record(now, delta.dots, delta.bytes.len() as u64);
                     }
                     Input::LocalDelta(Delta { dots: delta.dots, bytes: delta.bytes })

@@ -50,6 +50,8 @@ pub enum ResidentGrowth {
     Data = 6,
     /// The clients' buffers, and state such as subscriptions. A node that is merely full has room for these.
     Clients = 5,
+    /// The data of the commands that a full node doesn't refuse, such as `XREADGROUP` and `RENAME`.
+    Exempt = 4,
     /// The temporary data and the reply of one request.
     Work = 2,
 }
@@ -93,6 +95,14 @@ impl crate::api::Config {
     pub fn spare_work_bytes(&self, resident_bytes: u64) -> Option<usize> {
         let spare = self.resident_bytes_max(ResidentGrowth::Work)?.saturating_sub(resident_bytes);
         Some((spare * self.memory_cap_shares / BYTES_PER_CHARGE.1).max(SPARE_WORK_BYTES_MIN) as usize)
+    }
+
+    /// The growth that one request may still cause while this engine has this much resident memory. Data can
+    /// take more memory than it counts for.
+    #[inline]
+    pub fn spare_growth_bytes(&self, resident_bytes: u64) -> Option<usize> {
+        let spare = self.resident_bytes_max(ResidentGrowth::Exempt)?.saturating_sub(resident_bytes);
+        Some((spare / BYTES_PER_CHARGE.0) as usize)
     }
 
     /// The size of each share beside the data: for requests, for work, and for output.

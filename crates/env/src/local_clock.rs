@@ -7,8 +7,11 @@
 
 use crate::clock::{ClockAgreement, GROSS_SKEW_MS};
 use crate::environment::Env;
-use base::{DatabaseId, UnixMillis};
+use base::{DatabaseId, Duration, Time, UnixMillis};
 use catalog::state::databases::is_available;
+
+/// The time within which the peers' heartbeats show whether a jump of this node's wall clock was right.
+const CONFIRMATION_MAX: Duration = Duration::from_millis(500);
 
 /// What the local group's clock knows about the other nodes' clocks.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +28,8 @@ pub(crate) struct LocalClock {
     offset_ms: i64,
     basis: Basis,
     readings: ClockReadings,
+    /// Until this time, the peers may still confirm the last forward jump of the wall clock.
+    doubted_until: Time,
 }
 
 /// The evidence for the present time, apart from the wall clocks.
@@ -91,6 +96,17 @@ impl Env {
     /// Keeps the local group's clock steady when this node's wall clock has been set forward by `jump_ms`.
     pub fn shift_local_clock(&mut self, jump_ms: i64) {
         self.local_clock.offset_ms -= jump_ms;
+        if jump_ms > 0 {
+            self.local_clock.doubted_until = self.now() + CONFIRMATION_MAX;
+        }
+    }
+
+    /// Whether the local group's clock has just declined to follow a jump of the wall clock. That jump was
+    /// right if the machine was suspended, and its monotonic clock stood still. The local group's clock would
+    /// then bring expired keys back, and the writes to them would be lost.
+    #[inline]
+    pub fn is_local_clock_in_doubt(&self) -> bool {
+        self.now() < self.local_clock.doubted_until && self.local_clock.offset_ms < 0
     }
 
     /// Adjusts the local group's clock after the clocks have been compared.

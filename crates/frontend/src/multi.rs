@@ -11,11 +11,13 @@
 //! Commands that need no shard (PING, CLIENT …) run on the gateway after the transaction has committed, one
 //! after the other. `order` refuses a transaction for which that isn't the same as the queued order.
 
+use crate::connection::Client;
 use crate::connection::oversized::ARGUMENT_BYTES;
 use crate::frontend::Frontend;
 use base::{DatabaseId, DatabaseIndex, GroupId, MappingEpoch, Revision};
 use bytes::Bytes;
 use catalog::acl::permissions::Denied;
+use catalog::state::databases::is_available;
 use command::scatter::slots::{SLOTS_NOT_ATOMIC, has_slots_option};
 use command::{Scope, Spec, id};
 use coordinator::split::Merge;
@@ -78,6 +80,8 @@ struct QueuedCommands {
     bytes: usize,
     /// The number of all their arguments.
     args: usize,
+    /// One of them selects an available database.
+    selects_available: bool,
     /// A command was rejected, so EXEC will abort.
     aborted: bool,
     /// The commands were dropped for lack of memory, so EXEC will abort with OOM.
@@ -248,8 +252,21 @@ impl Frontend<'_> {
         }
     }
 
+    /// Whether a client has selected an available database, or its open transaction will.
+    pub(crate) fn uses_available_database(&self, client: &Client) -> bool {
+        client.transaction.commands.as_ref().is_some_and(|queued| queued.selects_available)
+            || self.raft.database(client.database()).is_some_and(is_available)
+    }
+
     /// Queues a command between MULTI and EXEC.
     pub(crate) fn queue_command(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) {
+        if spec.id == id::SELECT
+            && self.database_index_of(args[1]).and_then(|it| self.raft.database(it)).is_some_and(is_available)
+            && let Some(queued) =
+                self.connections.get(connection).and_then(|it| it.transaction.commands.as_mut())
+        {
+            queued.selects_available = true;
+        }
         // EXEC detects a shortage of memory on other nodes.
         self.raft.free_memory(&mut Io::new(self.env, self.connections));
         let full = self.raft.is_out_of_memory()

@@ -50,7 +50,7 @@ impl MultiRaft {
                     .or(self.shared.memory.catch_up.paused)
                     .map(Fault::ShardStopped),
             )
-            .chain((now < self.shared.memory.catch_up.merge_paused_until).then_some(Fault::MergePaused))
+            .chain(self.shared.memory.catch_up.is_merge_paused.then_some(Fault::MergePaused))
             .chain(confirmed.map(|(fault, _)| *fault))
             .collect();
         if faults == env.faults_of(me) {

@@ -116,6 +116,8 @@ pub struct Replica {
     batch_needs_sync: bool,
     /// The open batch needs a grant of memory.
     batch_is_metered: bool,
+    /// Whether a metered operation of the open batch writes to an available database.
+    batch_has_deltas: bool,
     batch_end: BatchEnd,
     /// The last write that has read the pending state, and so must not be forwarded to another leader.
     pending_reader: Waiter,
@@ -208,6 +210,7 @@ impl Replica {
             batch_reads: Vec::new(),
             batch_needs_sync: false,
             batch_is_metered: false,
+            batch_has_deltas: false,
             batch_end: BatchEnd::Open,
             pending_reader: Waiter::None,
             sync_through: Index::ZERO,
@@ -373,7 +376,8 @@ impl Replica {
         let time = self.time(cx.env);
         (self.last_time, self.values.batch_bytes) = (time, 0);
         self.record_time_jump(cx.env, time);
-        let grant = std::mem::take(&mut self.batch_is_metered).then(|| self.grant(cx)).flatten();
+        let has_deltas = std::mem::take(&mut self.batch_has_deltas);
+        let grant = std::mem::take(&mut self.batch_is_metered).then(|| self.grant(cx, has_deltas)).flatten();
         let batch = Bytes::from(self.batch.finish_with_grant(time, cx.env.rng().next_u64(), grant));
         let waiters = std::mem::take(&mut self.batch_waiters);
         let reads = std::mem::take(&mut self.batch_reads);

@@ -1,6 +1,6 @@
 //! The monotonic clock and the wall clock. They are read nowhere else.
 
-use base::{Duration, Time, UnixMillis};
+use base::{Time, UnixMillis};
 use rustix::time::{ClockId, clock_gettime};
 use std::cell::Cell;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -26,26 +26,25 @@ pub fn wall() -> UnixMillis {
     UnixMillis(elapsed.as_millis() as u64)
 }
 
-/// How often [`ClockJumpDetector`] compares the clocks.
-const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// The two clocks drift apart by microseconds per check; a larger change means that the wall clock was set.
 const JUMP_MS: u64 = 20;
 
 /// Detects wall-clock jumps by tracking the offset from the monotonic clock.
 #[derive(Debug, Default)]
 pub struct ClockJumpDetector {
-    checked_at: Cell<Time>,
     offset_ms: Cell<Option<i64>>,
 }
 
 impl ClockJumpDetector {
-    /// Returns the wall time if it has jumped since the last check. `now` is the monotonic time.
-    pub fn poll(&self, now: Time) -> Option<UnixMillis> {
-        if now.since(self.checked_at.get()) < CHECK_INTERVAL {
-            return None;
-        }
-        self.checked_at.set(now);
-        self.detect(now, wall())
+    /// Returns a reading of both clocks if the wall clock has jumped since the last check. `now` is a recent
+    /// monotonic time.
+    pub fn poll(&self, now: Time) -> Option<(Time, UnixMillis)> {
+        let before = self.offset_ms.get();
+        self.detect(now, wall())?;
+        // A thread that was preempted after reading `now` sees a jump too, so both clocks are read again.
+        self.offset_ms.set(before);
+        let now = self::now();
+        Some((now, self.detect(now, wall())?))
     }
 
     fn detect(&self, now: Time, wall: UnixMillis) -> Option<UnixMillis> {
@@ -65,6 +64,13 @@ mod tests {
             assert!(now >= last);
             last = now;
         }
+    }
+
+    #[test]
+    fn an_old_monotonic_time_is_not_taken_for_a_jump() {
+        let (jumps, old) = (super::ClockJumpDetector::default(), base::Time::ZERO);
+        assert_eq!(jumps.poll(super::now()), None);
+        assert_eq!(jumps.poll(old), None);
     }
 
     #[test]

@@ -157,8 +157,19 @@ impl<C: NodeCore> Engine<C> {
 
     /// Steps the core and asks for a flush at the end of this round.
     pub fn step(&self, now: Time, input: Input) {
+        self.check_wall_clock(now);
         self.core.borrow_mut().step(now, input, &mut self.out.borrow_mut());
         self.want_flush();
+    }
+
+    /// Tells the core at the start of a round if the wall clock has jumped. After a machine was suspended,
+    /// the core must know that before it sees the requests that have waited.
+    fn check_wall_clock(&self, now: Time) {
+        if !self.flush_wanted.get()
+            && let Some((now, wall)) = self.clock_jumps.poll(now)
+        {
+            self.core.borrow_mut().step(now, Input::WallClock(wall), &mut self.out.borrow_mut());
+        }
     }
 
     /// The node's current status.
@@ -322,9 +333,7 @@ impl<C: NodeCore> Engine<C> {
     }
 
     fn flush(self: &Rc<Self>, now: Time) {
-        if let Some(wall) = self.clock_jumps.poll(now) {
-            self.step(now, Input::WallClock(wall));
-        }
+        self.check_wall_clock(now);
         self.flush_wanted.set(false);
         self.links.keepalive.record_flush(now);
         self.core.borrow_mut().flush(now, &mut self.out.borrow_mut());

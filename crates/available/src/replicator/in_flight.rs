@@ -31,6 +31,13 @@ pub(super) struct InFlight {
 }
 
 impl InFlight {
+    /// The limit of the deltas in flight, if this node or a peer has a memory cap. Each node gets deltas from
+    /// all its peers, so they divide half of a budget.
+    #[inline]
+    pub(super) fn bytes_max(env: &Env) -> Option<u64> {
+        Some((env.budget_bytes()? / 2).checked_div(env.peers().len() as u64)?.max(BYTES_MIN))
+    }
+
     pub(super) fn record(&mut self, now: Time, dots: Dots, bytes: u64) {
         self.deltas.push_back((now, dots, bytes));
         self.bytes += bytes;
@@ -38,12 +45,10 @@ impl InFlight {
 }
 
 impl Replicator {
-    /// The size of this node's deltas in flight, and their limit if this node or a peer has a memory cap.
-    /// Each node gets deltas from all its peers, so they divide half of a budget.
+    /// The bytes of deltas that this node may still send before its writes wait.
     #[inline]
-    pub fn bytes_in_flight(&self, env: &Env) -> Option<(u64, u64)> {
-        let limit = (env.budget_bytes()? / 2).checked_div(env.peers().len() as u64)?;
-        Some((self.in_flight.bytes, limit.max(BYTES_MIN)))
+    pub fn room_for_deltas(&self, env: &Env) -> u64 {
+        InFlight::bytes_max(env).map_or(u64::MAX, |limit| limit.saturating_sub(self.in_flight.bytes))
     }
 
     /// Forgets the deltas that have arrived, and asks the peers about the others if they are many.
@@ -60,9 +65,7 @@ impl Replicator {
         {
             in_flight.bytes -= bytes;
         }
-        if self.in_flight.bytes == 0
-            || self.bytes_in_flight(env).is_none_or(|(bytes, limit)| bytes < limit / 2)
-        {
+        if InFlight::bytes_max(env).is_none_or(|limit| self.in_flight.bytes < limit / 2) {
             self.in_flight.query_at = None;
         } else if *self.in_flight.query_at.get_or_insert(now + QUERY_INTERVAL) <= now {
             self.in_flight.query_at = Some(now + QUERY_INTERVAL);

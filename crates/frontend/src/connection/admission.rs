@@ -5,8 +5,8 @@
 //! that waits by design, counts until the end of the flush, which bounds the work of a flush.
 //!
 //! Each resource has a `Budget`. Close to a memory limit, writes also reserve their `growth`. Under a memory
-//! cap, large requests reserve the memory of their `input`, their `writes` and their `output`, and writes to
-//! available databases wait for earlier `deltas`.
+//! cap, large requests reserve the memory of their `input`, their `writes` and their `output`. Commands on
+//! `available` databases may also wait for the peers.
 
 use super::{Client, Connections, QueuedReply};
 use crate::frontend::Frontend;
@@ -20,8 +20,8 @@ use limit::Limit;
 use multiraft::MultiRaft;
 use std::collections::{BTreeMap, BTreeSet};
 
+mod available;
 mod budget;
-mod deltas;
 mod dropped_replies;
 mod expected_replies;
 mod growth;
@@ -53,8 +53,6 @@ pub(super) struct Admission {
     budgets: Budgets,
     /// The cost that ends with this flush, for each of `Class::COSTS`.
     flush_costs: [Reservation; 3],
-    /// The replicator's part of `Class::Deltas`, which is all of it.
-    deltas: Reservation,
     /// The connection whose turn it is, and the class in which it has waited, while it is being resumed.
     admitted: Option<(ConnectionId, Class)>,
     input_turn: Option<input::InputTurn>,
@@ -236,7 +234,7 @@ impl Admission {
             Class::Input => budget.has_room() || self.input_turn.is_none(),
             Class::SlowOutput => budget.has_room() && self.budgets[Class::Output].has_room(),
             Class::Output => self.has_room_for_output(),
-            Class::Growth | Class::Writes | Class::Deltas => budget.has_room(),
+            Class::Growth | Class::Writes | Class::Deltas | Class::Clock => budget.has_room(),
         }
     }
 }
@@ -312,8 +310,8 @@ impl Frontend<'_> {
         if self.raft.memory().is_limited() && self.must_await_window(connection, turn, args) {
             return self.await_admission(connection, Class::Growth);
         }
-        if self.must_await_deltas(connection, args) {
-            return self.await_admission(connection, Class::Deltas);
+        if let Some(class) = self.awaited_by_available(connection, args) {
+            return self.await_admission(connection, class);
         }
         if self.must_await_writes(connection, args, bytes) {
             return self.await_admission(connection, Class::Writes);

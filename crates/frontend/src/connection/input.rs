@@ -251,7 +251,7 @@ impl Frontend<'_> {
 
     /// Resumes parsing for the suspended and throttled clients that can continue.
     pub fn resume_clients(&mut self) {
-        self.count_deltas();
+        self.update_available_classes();
         self.evict_clients_after_traffic();
         for connection in self.connections.take_resumable() {
             self.resume_client(connection);

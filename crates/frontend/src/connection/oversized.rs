@@ -5,7 +5,6 @@
 use super::Client;
 use crate::frontend::Frontend;
 use base::meter::Overdraft;
-use catalog::state::databases::is_available;
 use env::request::ConnectionId;
 use resp::request::{Progress, Reader};
 use shard::errors::RequestError;
@@ -38,8 +37,9 @@ impl Frontend<'_> {
         let allowance =
             (needed_bytes > SMALL_BYTES_MAX).then(|| self.raft.least_allowance(self.env)).flatten();
         let allowed_bytes = allowance.map(|allowance| {
-            let database = self.connections.at(connection).and_then(|it| self.raft.database(it.database()));
-            let parts = if database.is_some_and(is_available) { self.env.available_write_parts() } else { 1 };
+            let has_delta =
+                self.connections.at(connection).is_some_and(|it| self.uses_available_database(it));
+            let parts = if has_delta { self.env.available_write_parts() } else { 1 };
             request_bytes_max(allowance) / parts
         });
         match allowed_bytes.filter(|allowed_bytes| needed_bytes > *allowed_bytes) {

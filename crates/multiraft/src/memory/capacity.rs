@@ -178,8 +178,11 @@ impl Shared {
     /// The allowance that is left if `more_bytes` of data are added.
     #[inline]
     fn allowance_beside(&self, env: &Env, more_bytes: u64) -> Option<Allowance> {
-        env.config()
-            .allowance(|| self.capped_bytes(env) + self.memory.resident.unexplained_bytes() + more_bytes)
+        let (config, resident) = (env.config(), &self.memory.resident);
+        let allowance =
+            config.allowance(|| self.capped_bytes(env) + resident.unexplained_bytes() + more_bytes)?;
+        let spare_bytes = config.spare_growth_bytes(resident.bytes + more_bytes)?;
+        Some(Allowance { growth_bytes: allowance.growth_bytes.min(spare_bytes), ..allowance })
     }
 
     /// The least of this node's allowance beside `more_bytes` of data, and those of some connected peers.

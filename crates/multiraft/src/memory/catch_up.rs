@@ -38,17 +38,20 @@ pub(crate) struct CatchUp {
     /// A shard whose replica is paused.
     pub(crate) paused: Option<GroupId>,
     next_request: Time,
-    /// Until this time, the node reports that a repair of the available databases has no room.
-    pub(crate) merge_paused_until: Time,
+    /// Whether the node lacks writes to available databases, because their repair has no room.
+    pub(crate) is_merge_paused: bool,
 }
 
 impl CatchUp {
-    /// The limit, unless there is no cap or values can leave the memory.
+    /// The limit for the data in memory, if there is a cap.
     fn limit_bytes(&self, env: &Env) -> Option<u64> {
-        let config = env.config();
-        let limit = config.data_and_work_bytes()? + config.share_bytes()?;
-        (config.value_cache.is_none() && env.supports(Feature::Grants))
-            .then_some(limit.max(self.proven_bytes))
+        let limit = env.config().data_and_work_bytes()? + env.config().share_bytes()?;
+        env.supports(Feature::Grants).then_some(limit.max(self.proven_bytes))
+    }
+
+    /// The limit for the size of the shards. There is none if their values can leave the memory.
+    fn shards_limit_bytes(&self, env: &Env) -> Option<u64> {
+        self.limit_bytes(env).filter(|_| env.config().value_cache.is_none())
     }
 }
 
@@ -60,9 +63,9 @@ impl MultiRaft {
         Some(limit.saturating_sub(self.shared.capped_bytes(env)))
     }
 
-    /// Reports until this time that a repair of the available databases has no room.
-    pub fn report_paused_merge(&mut self, until: Time) {
-        self.shared.memory.catch_up.merge_paused_until = until;
+    /// Sets whether this node reports that a repair of the available databases has no room.
+    pub fn report_paused_merge(&mut self, is_paused: bool) {
+        self.shared.memory.catch_up.is_merge_paused = is_paused;
     }
 
     /// Pauses and resumes this node's followers. Runs at every heartbeat.
@@ -80,7 +83,7 @@ impl MultiRaft {
         if is_level {
             catch_up.proven_bytes = catch_up.proven_bytes.max(held);
         }
-        let Some(limit) = catch_up.limit_bytes(env) else { return };
+        let Some(limit) = catch_up.shards_limit_bytes(env) else { return };
         let is_request_due = env.now() >= catch_up.next_request;
         let mut room = limit.saturating_sub(held);
         catch_up.paused = None;
@@ -135,7 +138,7 @@ impl Replica {
         if self.misfit == Some(Misfit::State) {
             return true;
         }
-        let limit = cx.shared.memory.catch_up.limit_bytes(cx.env);
+        let limit = cx.shared.memory.catch_up.shards_limit_bytes(cx.env);
         let Some((limit, share)) = limit.zip(cx.env.config().share_bytes()) else { return false };
         let bytes: u64 = snapshot.chunks.iter().map(|chunk| chunk.bytes).sum();
         let growth = bytes.saturating_sub(self.machine.data_bytes());

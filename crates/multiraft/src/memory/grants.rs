@@ -133,7 +133,8 @@ impl Shared {
 
 impl Replica {
     /// The grant for the entry that is about to be proposed, if a connected replica has a memory cap.
-    pub(crate) fn grant(&self, cx: &mut Context) -> Option<Grant> {
+    /// `has_deltas` says whether the entry writes to an available database.
+    pub(crate) fn grant(&self, cx: &mut Context, has_deltas: bool) -> Option<Grant> {
         let (groups, since) = (cx.shared.turns.groups.max(1), self.machine.applied());
         if cx.env.config().starves_entries {
             let limit = Allowance { growth_bytes: usize::MAX, work_bytes: usize::MAX };
@@ -143,7 +144,7 @@ impl Replica {
             return Some(Grant { since, room, limit, work_bytes_min: 0 });
         }
         let least = self.least_allowance(cx)?;
-        let leaders = match self.id().is_local() && !cx.env.peers().is_empty() {
+        let leaders = match has_deltas {
             // The growth of an available database is also in memory as a delta, at every node.
             true => 2 * cx.env.available_write_parts(),
             false => groups.min(cx.env.peers().len() + 1),

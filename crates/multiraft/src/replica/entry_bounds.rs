@@ -5,6 +5,7 @@
 
 use super::{BATCH_BYTES, Replica};
 use crate::shared::Context;
+use catalog::state::databases::is_available;
 use shard::limits::WRITE_BYTES_MAX;
 use shard::op::upload::UploadOp;
 use shard::op::{Op, decode_op};
@@ -56,7 +57,13 @@ impl Replica {
             base::mark!("long_write_begins_an_entry");
             self.propose(cx);
         }
-        self.batch_is_metered |= cx.shared.may_grant(cx.env) && op.may_be_metered();
+        if cx.shared.may_grant(cx.env) && op.may_be_metered() {
+            self.batch_is_metered = true;
+            // An operation without commands, such as the end of an upload, may stand for any.
+            let commands = op.commands();
+            self.batch_has_deltas |= self.id().is_local()
+                && (commands.is_empty() || commands.iter().any(|it| is_available(it.database)));
+        }
         if may_read_revision(op)
             || cx.shared.values.is_used_anywhere() && self.fills_batch_with_values(&cx.shared.values, op)
         {

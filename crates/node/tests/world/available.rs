@@ -3,7 +3,7 @@
 
 use crate::common::{Connection, World, config, request};
 use base::{Duration, NodeId};
-use node::Config;
+use node::{Config, Input};
 
 /// A cluster with an available database, and one client per node that has selected it.
 pub fn world(nodes: u64) -> (World, Vec<Connection>) {
@@ -445,6 +445,23 @@ fn future_timestamp_of_an_isolated_node_does_not_win_forever() {
     assert_converges(&mut world, &clients, "GET k", "$5\r\nlater\r\n");
     world.run_for(Duration::from_secs(15));
     assert_eq!(world.call(clients[1], "WAIT 2 1000"), ":2\r\n", "nothing of it is missed for ever");
+}
+
+/// The monotonic clock of a suspended machine may stand still. Its node then sees the wall clock jump ahead
+/// of what it knows of the other clocks.
+#[test]
+fn a_write_right_after_a_suspension_does_not_revive_an_expired_key() {
+    let (mut world, clients) = world(3);
+    world.call(clients[0], "SADD cart old");
+    world.call(clients[0], "EXPIRE cart 30");
+    world.run_for(Duration::from_secs(2));
+    for node in 1..=3 {
+        world.member(node).clock_ahead_ms = 60_000;
+        world.inject(node, Input::WallClock(world.wall().plus(60_000)));
+    }
+    assert_eq!(world.call(clients[0], "SADD cart new"), ":1\r\n");
+    world.run_for(Duration::from_secs(2));
+    assert_converges(&mut world, &clients, "SMEMBERS cart", "*1\r\n$3\r\nnew\r\n");
 }
 
 fn set_clocks(world: &mut World, ahead_ms: u64) {

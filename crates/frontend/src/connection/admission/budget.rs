@@ -21,6 +21,8 @@ pub(super) enum Class {
     Writes,
     /// The deltas of available databases that are on their way to the peers.
     Deltas,
+    /// The time of available databases, which is unknown for a moment after the wall clock has jumped.
+    Clock,
     /// The memory of the large requests that aren't dispatched yet.
     Input,
     /// The memory of the large replies that are expected or unsent.
@@ -31,9 +33,9 @@ pub(super) enum Class {
 
 impl Class {
     pub(super) const COSTS: [Self; 3] = [Self::SmallCost, Self::OtherCost, Self::ColdCost];
-    pub(super) const ALL: [Self; 9] = {
+    pub(super) const ALL: [Self; 10] = {
         use Class::*;
-        [SmallCost, OtherCost, ColdCost, Growth, Writes, Deltas, Input, Output, SlowOutput]
+        [SmallCost, OtherCost, ColdCost, Growth, Writes, Deltas, Clock, Input, Output, SlowOutput]
     };
 }
 

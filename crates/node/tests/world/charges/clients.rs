@@ -82,6 +82,20 @@ fn a_node_whose_resident_memory_nears_its_cap_takes_no_more_data() {
 }
 
 #[test]
+fn resident_memory_also_limits_the_growth_that_a_full_node_allows() {
+    let mut world = capped();
+    let client = world.connect(1);
+    world.call(client, "SET a 1");
+    let mut rename_beside = |resident_bytes| {
+        world.inject(1, Input::ResidentMemory(resident_bytes));
+        world.run_for(Duration::from_millis(50));
+        world.call(client, &format!("RENAME a {}", "n".repeat(100_000)))
+    };
+    assert_eq!(codes(&rename_beside(CAP_BYTES - 1)), ["-OOM"]);
+    assert_eq!(rename_beside(CAP_BYTES / 2), "+OK\r\n");
+}
+
+#[test]
 fn a_cache_gives_up_at_most_half_of_its_keys_for_memory_that_stays_resident() {
     let mut world = capped();
     let client = world.connect(1);

@@ -238,6 +238,18 @@ fn writes_to_an_available_database_wait_for_a_slow_peer_but_not_for_long() {
 }
 
 #[test]
+fn a_transaction_that_selects_an_available_database_has_its_lower_limit() {
+    let mut world = World::cluster_with(3, Config { memory_cap_bytes: Some(144 << 20), ..config() });
+    let client = world.connect(1);
+    world.call(client, "DATABASE CREATE carts MODE available");
+    world.run_for(Duration::from_secs(1));
+    let set = format!("SET key {}", "v".repeat(4 << 20));
+    assert_eq!(world.call(client, &set), "+OK\r\n");
+    assert_eq!(["MULTI", "SELECT carts"].map(|line| world.call(client, line)), ["+OK\r\n", "+QUEUED\r\n"]);
+    assert!(world.call(client, &set).contains(OOM));
+}
+
+#[test]
 fn a_node_takes_no_repair_that_would_exceed_its_cap() {
     let mut world = World::cluster(3);
     let client = world.connect(1);
@@ -253,7 +265,10 @@ fn a_node_takes_no_repair_that_would_exceed_its_cap() {
         converse(world, reader, "SELECT carts; DBSIZE")
     };
     assert_eq!(size_after_repair(&mut world), "+OK :0");
-    assert!(world.call(client, "SIHAI STATUS").contains("merge_paused"));
+    for _ in 0..4 {
+        assert!(world.call(client, "SIHAI STATUS").contains("merge_paused"));
+        world.run_for(Duration::from_secs(10));
+    }
     (10..60).for_each(|key| _ = world.call(client, &format!("DEL {key}")));
     assert_eq!(size_after_repair(&mut world), "+OK :10");
     assert!(!world.call(client, "SIHAI STATUS").contains("merge_paused"));

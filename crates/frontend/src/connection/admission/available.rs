@@ -1,0 +1,37 @@
+//! Commands on available databases wait briefly for two reasons. Under a memory cap, writes wait while too
+//! many of this node's deltas are on their way to its peers. After this node's wall clock has jumped forward,
+//! all commands wait until the peers' clocks show which time is right.
+
+use super::growth::may_grow;
+use super::{Class, needs_admission};
+use crate::frontend::Frontend;
+use command::id;
+use env::request::ConnectionId;
+
+impl Frontend<'_> {
+    /// The class that a command on an available database must wait for, if any.
+    #[inline]
+    pub(super) fn awaited_by_available(&self, connection: ConnectionId, args: &[&[u8]]) -> Option<Class> {
+        let is_time_unknown = self.env.is_local_clock_in_doubt();
+        if !is_time_unknown && self.connections.admission.is_open_to(Class::Deltas, connection) {
+            return None;
+        }
+        let (client, spec) = self.connections.at(connection).zip(command::resolve(args).ok())?;
+        let is_queued = client.transaction.in_multi() && spec.id != id::EXEC;
+        if is_queued || !self.uses_available_database(client) {
+            None
+        } else if is_time_unknown {
+            needs_admission(spec).then_some(Class::Clock)
+        } else {
+            may_grow(spec).then_some(Class::Deltas)
+        }
+    }
+
+    /// Opens or closes the two classes. Nobody reserves anything in them, so their limit is their room.
+    #[inline]
+    pub(in crate::connection) fn update_available_classes(&mut self) {
+        let budgets = &mut self.connections.admission.budgets;
+        budgets[Class::Deltas].limit = self.available.room_for_deltas(self.env);
+        budgets[Class::Clock].limit = u64::from(!self.env.is_local_clock_in_doubt());
+    }
+}

@@ -1,0 +1,131 @@
+"""The cases of `.ci/long.d/memory` for available databases, whose nodes exchange deltas and repairs instead of a log."""
+
+import time
+from collections.abc import Callable
+from functools import partial
+
+from .checks import expect, require, wait_until
+from .recipes import OK
+from .resp import Client, ReplyError
+from .survival import CAP_BYTES, MB, MIB, PATIENCE_S, Case, Trial, Words, exchange, in_parallel, is_oom
+
+
+def delete_available_set(trial: Trial) -> None:
+    trial.start(1)
+    trial.ask("DATABASE", "CREATE", "carts", "MODE", "available")
+    with trial.connect() as client:
+        client("SELECT", "carts")
+        exchange(client, [["SADD", "set", *range(first, first + 5000)] for first in range(0, 2 * MB, 5000)])
+        expect("the deleted keys", client("DEL", "set"), 1)
+
+
+def start_available(trial: Trial, nodes: int, *flags: str, cap_bytes: int = CAP_BYTES) -> None:
+    """Starts nodes with the available database `carts`."""
+    trial.start(nodes, *flags, cap_bytes=cap_bytes)
+    trial.ask("DATABASE", "CREATE", "carts", "MODE", "available")
+    for node in range(nodes):
+        with trial.connect(node) as client:
+            wait_until("all nodes know the database", partial(is_selected, client, "carts"))
+
+
+def is_selected(client: Client, database: str) -> bool:
+    return exchange(client, [["SELECT", database]]) == [OK]
+
+
+def write_available(trial: Trial, node: int, commands: list[Words]) -> None:
+    """Sends a pipeline to the database `carts`. Its commands may be refused, but must get no other error."""
+    with trial.connect(node) as client:
+        client("SELECT", "carts")
+        for reply in exchange(client, commands):
+            require(not isinstance(reply, ReplyError) or is_oom(reply) or reply.code == "EXECABORT", f"a write got {reply}")
+
+
+def lengths(trial: Trial, node: int) -> dict[bytes, object] | None:
+    """The length of each string that a node has in the database `carts`, unless the node is still starting."""
+    with trial.connect(node) as client:
+        selected, keys = exchange(client, [["SELECT", "carts"], ["KEYS", "*"]])
+        if selected != OK or isinstance(keys, ReplyError):
+            return None
+        return dict(zip(keys, exchange(client, [["STRLEN", key] for key in keys]), strict=True))
+
+
+def await_convergence(trial: Trial) -> None:
+    def agree() -> bool:
+        first, *others = (lengths(trial, node) for node in range(len(trial.nodes)))
+        return first is not None and all(other == first for other in others)
+
+    wait_until("all nodes have the same strings", agree, PATIENCE_S, 0.2)
+
+
+def available_writes(nodes: int, clients: int, commands: Callable[[str], list[Words]], trial: Trial) -> None:
+    """The clients of all nodes write at once, and faster than the nodes merge each other's deltas."""
+    start_available(trial, nodes)
+    for _ in range(3):
+        in_parallel(clients, lambda number: write_available(trial, number % nodes, commands(f"key-{number}")))
+        await_convergence(trial)
+        write_available(trial, 0, [["FLUSHDB"]])
+
+
+def large_transaction(key: str) -> list[Words]:
+    keys = [f"{key}:{number}" for number in range(5)]
+    sets: list[Words] = [["SET", key, b"v" * MIB] for key in keys]
+    commands: list[Words] = [["MULTI"], *sets, ["EXEC"], ["DEL", *keys]]
+    return commands * 2
+
+
+def largest_strings(key: str) -> list[Words]:
+    sets: list[Words] = [["SET", key, b"v" * size * MIB] for size in (8, 16, 30)]
+    ranges: list[Words] = [["SETRANGE", f"{key}:{size}", size * MIB, "v"] for size in (8, 16, 30)]
+    return sets + ranges
+
+
+def available_cache(trial: Trial) -> None:
+    """The values of a cache grow. One node is down for a while, and must then replace all its keys."""
+    start_available(trial, 3, "--maxmemory=1gb")
+    trial.ask("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
+
+    def write(value_bytes: int, client: int) -> None:
+        value, count = b"v" * value_bytes, max(1, MIB // value_bytes)
+        for batch in range(100 * MB // (count * value_bytes)):
+            keys = [f"{value_bytes}:{client}:{batch}:{number}" for number in range(count)]
+            write_available(trial, client % len(trial.nodes), [["SET", key, value] for key in keys])
+
+    for value_bytes in (10_000, 300_000, 2 * MIB):
+        in_parallel(4, partial(write, value_bytes))
+    with trial.last_node_down(CAP_BYTES):
+        in_parallel(4, partial(write, MIB))
+    wait_until("the node returns", trial.nodes[2].is_ready, PATIENCE_S)
+    # The node attempts its repair within this time. The repair may have no room while the cache is full.
+    time.sleep(10)
+    write_available(trial, 0, [["FLUSHDB"]])
+    await_convergence(trial)
+    trial.write_small_keys()
+
+
+def outgrown_while_down(flags: list[str], trial: Trial) -> None:
+    """A node returns to a database that has grown beyond its cap, and merges it once most keys are deleted."""
+    start_available(trial, 3, *flags, cap_bytes=1536 * MIB)
+    with trial.last_node_down(256 * MIB):
+        for number in range(600):
+            write_available(trial, 0, [["SET", number, b"v" * 400_000]])
+    small = trial.nodes[-1]
+
+    def is_reported() -> bool:
+        return b"merge_paused" in trial.ask("SIHAI", "STATUS")
+
+    small.process.wait_until("its merge pauses", is_reported, PATIENCE_S)
+    write_available(trial, 0, [["DEL", number] for number in range(20, 600)])
+    await_convergence(trial)
+    expect("the keys of the returned node", len(lengths(trial, 2) or {}), 20)
+    wait_until("the fault ends", lambda: not is_reported(), 10)
+
+
+CASES: dict[str, Case] = {
+    "delete-available-set": delete_available_set,
+    "available-transactions": partial(available_writes, 3, 30, large_transaction),
+    "available-strings": partial(available_writes, 3, 3, largest_strings),
+    "available-strings-alone": partial(available_writes, 1, 3, largest_strings),
+    "available-cache": available_cache,
+    "available-outgrown": partial(outgrown_while_down, []),
+    "available-outgrown-cold": partial(outgrown_while_down, ["--value-cache-bytes=16mb"]),
+}

@@ -206,6 +206,26 @@ def long_names(command: Callable[[int, str], list[Words]], trial: Trial) -> None
             exchange(client, command(number, f"{number}:{'n' * 500_000}"))
 
 
+def mapping_churn(trial: Trial) -> None:
+    """Under `ulimit -d`, each large reply gets a mapping of its own. Thousands of them must leave no memory behind."""
+    trial.start(1)
+    value = b"v" * 3 * MB
+    trial.prepare([Request(["SET", "key", value], OK)])
+
+    def mapped_bytes_after(reads: int) -> int:
+        with trial.connect() as client:
+            for _ in range(reads):
+                expect("the length of the value", len(client("GET", "key")), len(value))
+        # The allocator releases its free pages within this time.
+        time.sleep(3)
+        words = Path(f"/proc/{trial.nodes[0].process.child.pid}/status").read_text().split()
+        return int(words[words.index("VmData:") + 1]) << 10
+
+    before = mapped_bytes_after(100)
+    growth = mapped_bytes_after(8000) - before
+    require(growth < 4 * MIB, f"the node's mappings have grown by {growth} bytes")
+
+
 def diagnostic_logs(trial: Trial) -> None:
     """The slow log, the logs of large commands and ACL LOG are told to keep 500 MB each."""
     trial.start(1)
@@ -599,6 +619,7 @@ CASES: dict[str, Case] = {
     "growing-members": partial(
         growing_elements, lambda n, text: ["ZADD", "key", n, text], lambda n: ["ZREMRANGEBYSCORE", "key", n, n]
     ),
+    "mapping-churn": mapping_churn,
     "diagnostic-logs": diagnostic_logs,
     "fragmented-cache": fragmented_cache,
     "growing-documents": partial(

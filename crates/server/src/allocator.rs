@@ -1,10 +1,11 @@
 //! Returns free memory to the operating system.
 //!
 //! mimalloc releases free pages only during later allocations, so a node that falls idle after a FLUSHALL
-//! would keep them. Its Rust crate has no safe call to release them, but mimalloc does so before it reports
-//! that an allocation has failed. `.ci/long bulk` checks that it still does.
+//! would keep them. A thread therefore asks it to release them. `.ci/long bulk` checks the effect.
 
 use base::Duration;
+// `build.rs` compiles the source of this crate.
+use libmimalloc_sys as _;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,11 +17,11 @@ const SHORT_PURGE_INTERVAL: Duration = Duration::from_millis(100);
 
 static SAVES_MEMORY: AtomicBool = AtomicBool::new(false);
 
-/// More than any address space holds.
-const IMPOSSIBLE_BYTES: usize = isize::MAX as usize / 2;
-
 /// With this variable, mimalloc maps each of its pages on its own, and unmaps it when it is free.
 const NO_ARENAS_VARIABLE: &str = "MIMALLOC_DISALLOW_ARENA_ALLOC";
+
+/// If this variable is 0, mimalloc reserves no spare addresses behind a large block that grows.
+const REMAP_VARIABLE: &str = "MIMALLOC_REMAP_THRESHOLD";
 
 /// With more memory, single pages of 64 KiB could exceed the kernel's usual limit of 65,530 mappings.
 const NO_ARENAS_BYTES_MAX: u64 = 8 << 30;
@@ -34,15 +35,13 @@ pub fn restart_if_mappings_are_limited() -> std::io::Result<()> {
         return Ok(());
     }
     let arguments = std::env::args_os().skip(1);
-    Err(Command::new(std::env::current_exe()?).args(arguments).env(NO_ARENAS_VARIABLE, "1").exec())
+    let variables = [(NO_ARENAS_VARIABLE, "1"), (REMAP_VARIABLE, "0")];
+    Err(Command::new(std::env::current_exe()?).args(arguments).envs(variables).exec())
 }
 
 /// Releases the free pages of the process, and those that the allocator caches for the calling thread.
 pub(crate) fn purge() {
-    let mut impossible = Vec::<u8>::new();
-    let _ = impossible.try_reserve_exact(IMPOSSIBLE_BYTES);
-    // The compiler may remove an allocation that isn't used.
-    std::hint::black_box(impossible);
+    mimalloc::collect(true);
 }
 
 /// Trades speed for memory: purges often, and avoids huge pages.

@@ -1,0 +1,31 @@
+//! Compiles mimalloc from the source in `libmimalloc-sys`, with two flags that its features don't offer. That
+//! crate takes flags only from the environment, which `cargo install` doesn't set.
+//!
+//! Under `ulimit -d`, mimalloc maps each of its pages on its own (see `src/allocator.rs`). By default it asks
+//! for a new address each time, and its table of pages grows with every address that it has ever used. That
+//! leak would end a node in the long run. The memory case `mapping-churn` of `.ci/long` detects it.
+
+use std::path::PathBuf;
+
+fn main() {
+    println!("cargo::rerun-if-changed=build.rs");
+    let include = PathBuf::from(std::env::var_os("DEP_MIMALLOC_INCLUDE").expect("libmimalloc-sys sets it"));
+    cc::Build::new()
+        .file(include.join("../src/static.c"))
+        .include(&include)
+        // The kernel chooses the addresses, and so reuses them.
+        .define("MI_NO_ALIGNED_HINT", "1")
+        // Otherwise every page outside an arena would need its own 256 MiB of addresses.
+        .define("MI_FREE_USE_PAGEMAP", "1")
+        // The other flags are those of `libmimalloc-sys`.
+        .define("MI_DEBUG", "0")
+        .define("NDEBUG", "1")
+        .define("MI_NO_CXX_NEW_HANDLER", "1")
+        .flag("-ftls-model=initial-exec")
+        .flag("-fvisibility=hidden")
+        .opt_level(2)
+        .warnings(false)
+        // The linker then has every symbol before it reaches the copy that `libmimalloc-sys` has compiled.
+        .link_lib_modifier("+whole-archive")
+        .compile("mimalloc_for_sihai");
+}

@@ -79,6 +79,56 @@ def largest_strings(key: str) -> list[Words]:
     return sets + ranges
 
 
+def resent_values(key: str) -> list[Words]:
+    """Each of these small commands sends a large value to the other nodes."""
+    script = "for _ = 1, 3 do redis.call('APPEND', KEYS[1], 'v') end"
+    append: Words = ["APPEND", key, "v"]
+    changes: list[list[Words]] = [
+        [append],
+        [["SETRANGE", key, 1, "w"]],
+        [["EVAL", script, 1, key]],
+        [["MULTI"], append, append, ["EXEC"]],
+    ]
+    first: Words = ["SET", key, b"v" * 3 * MIB]
+    return [first, *(command for commands in changes for command in commands * 20)]
+
+
+def renamed_value(trial: Trial) -> None:
+    start_available(trial, 3)
+    with trial.connect() as client:
+        client.pipeline([["SELECT", "carts"], ["SET", "one", b"v" * 5 * MIB]])
+        # After a refused RENAME, the next one finds no key.
+        exchange(client, [["RENAME", "one", "other"], ["RENAME", "other", "one"]] * 100)
+    await_convergence(trial)
+    expect("the length of the value", list((lengths(trial, 2) or {}).values()), [5 * MIB])
+
+
+def refilled_while_down(trial: Trial) -> None:
+    """A full node returns after the others have replaced all its keys, so its repair can't fit beside them."""
+    start_available(trial, 3, cap_bytes=256 * MIB)
+
+    def fill(prefix: str) -> None:
+        with trial.connect() as client:
+            client("SELECT", "carts")
+            for first in range(0, 256_000, 200):
+                replies = exchange(client, [["SET", f"{prefix}{n}", b"v" * 1000] for n in range(first, first + 200)])
+                if any(map(is_oom, replies)):
+                    return
+
+    fill("old")
+    await_convergence(trial)
+    with trial.last_node_down(256 * MIB):
+        write_available(trial, 0, [["FLUSHDB"]])
+        time.sleep(3)
+        fill("new")
+    returned = trial.nodes[-1].process
+    returned.wait_until("its merge pauses", lambda: "no room to merge" in returned.output(), PATIENCE_S)
+    # The node repeats its attempt within this time.
+    time.sleep(8)
+    write_available(trial, 0, [["FLUSHDB"]])
+    await_convergence(trial)
+
+
 def available_cache(trial: Trial) -> None:
     """The values of a cache grow. One node is down for a while, and must then replace all its keys."""
     start_available(trial, 3, "--maxmemory=1gb")
@@ -125,6 +175,9 @@ CASES: dict[str, Case] = {
     "available-transactions": partial(available_writes, 3, 30, large_transaction),
     "available-strings": partial(available_writes, 3, 3, largest_strings),
     "available-strings-alone": partial(available_writes, 1, 3, largest_strings),
+    "available-appends": partial(available_writes, 3, 6, resent_values),
+    "available-renames": renamed_value,
+    "available-refilled": refilled_while_down,
     "available-cache": available_cache,
     "available-outgrown": partial(outgrown_while_down, []),
     "available-outgrown-cold": partial(outgrown_while_down, ["--value-cache-bytes=16mb"]),

@@ -64,7 +64,7 @@ impl Replicator {
 
     /// Counts a fetched range, and returns whether the memory cap leaves room to stage and to merge it.
     pub(crate) fn reserve_range(&mut self, env: &Env, raft: &MultiRaft, range: &Range, bytes: &[u8]) -> bool {
-        let Some(room) = raft.repair_room_bytes(env) else { return true };
+        let Some(room) = raft.repair_room_bytes(env, self.repair.staged_bytes) else { return true };
         if self.repair.lacks_room {
             return false;
         }

@@ -54,6 +54,14 @@ pub(crate) fn charge_stored<'a>(
     meter.charge_growth(elements.map(|element| element.len() + STORED_ELEMENT_BYTES).sum())
 }
 
+/// Charges a change that an available database sends to its peers as the key's whole value.
+pub(crate) fn charge_rewrite(db: &dyn Database, key: &[u8], meter: Meter<'_>) -> Result<(), Error> {
+    if meter.is_on() && db.is_crdt() {
+        meter.charge_growth(value_bytes(db, key)?)?;
+    }
+    Ok(())
+}
+
 /// The logical size of a stream entry.
 pub(crate) fn entry_bytes(fields: Fields<'_>) -> usize {
     STORED_ELEMENT_BYTES + fields.items().map(|item| item.len() + FIELD_BYTES).sum::<usize>()

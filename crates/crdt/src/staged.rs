@@ -43,7 +43,10 @@ impl StagedRepair {
     /// Stages a fetched range, or a delta. The caller has validated it.
     pub(crate) fn push(&mut self, range: Option<&Range>, bytes: &[u8]) {
         let number = self.entries.last_key_value().map_or(0, |(last, _)| last + 1);
-        self.entries.insert(number, Staged { range: range.cloned(), bytes: Bytes::copy_from_slice(bytes) });
+        // The bounds of a decoded range share the buffer of its whole operation, and would keep it alive.
+        let copy = Bytes::copy_from_slice;
+        let range = range.map(|range| Range { from: copy(&range.from), to: copy(&range.to) });
+        self.entries.insert(number, Staged { range, bytes: copy(bytes) });
     }
 
     /// Moves entries into a snapshot chunk until it has about `bytes_max` bytes. Returns whether any were

@@ -50,7 +50,7 @@ pub enum ResidentGrowth {
     Data = 6,
     /// The clients' buffers, and state such as subscriptions. A node that is merely full has room for these.
     Clients = 5,
-    /// The data of the commands that a full node doesn't refuse, such as `XREADGROUP` and `RENAME`.
+    /// The data of the commands that a full node doesn't refuse, such as `XREADGROUP`, and of repairs.
     Exempt = 4,
     /// The temporary data and the reply of one request.
     Work = 2,
@@ -153,6 +153,11 @@ impl Env {
     /// much memory again, and every peer may send such a delta at the same moment.
     pub fn available_write_parts(&self) -> usize {
         self.peers().len() + 2
+    }
+
+    /// Like [`Self::available_write_parts`], for growth. A large string is stored twice in such a database.
+    pub fn available_growth_parts(&self) -> usize {
+        2 * self.available_write_parts()
     }
 
     /// `write-bytes-max`: the most that one command, one transaction or a script's writes to one shard take.

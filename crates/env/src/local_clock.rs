@@ -106,7 +106,13 @@ impl Env {
     /// then bring expired keys back, and the writes to them would be lost.
     #[inline]
     pub fn is_local_clock_in_doubt(&self) -> bool {
-        self.now() < self.local_clock.doubted_until && self.local_clock.offset_ms < 0
+        self.has_clock_just_jumped() && self.local_clock.offset_ms < 0
+    }
+
+    /// Whether the wall clock has jumped forward so recently that the peers may yet confirm it.
+    #[inline]
+    pub fn has_clock_just_jumped(&self) -> bool {
+        self.now() < self.local_clock.doubted_until
     }
 
     /// Adjusts the local group's clock after the clocks have been compared.

@@ -18,6 +18,7 @@ use base::{
     DatabaseId, Entry, GroupId, JobId, MappingEpoch, Membership, NodeId, Payload, Revision, SessionId, Slot,
     UnixMillis,
 };
+use catalog::state::databases::is_available;
 use command::{Context, Spec, id};
 use resp::{Protocol, Writer};
 use routing::{SlotMap, SlotRange};
@@ -503,6 +504,28 @@ impl<'a> WriteSet<'a> {
             sizes.insert(target, after.max(before));
         }
         growth
+    }
+
+    /// The bytes that its deltas have beyond its own size, if it writes to an available database. A change
+    /// inside a string, a rename and a copy each send a whole value. `stored_bytes` gives a key's size.
+    pub fn resent_bytes(&self, stored_bytes: impl Fn(DatabaseId, &[u8]) -> u64) -> u64 {
+        let (mut sizes, mut sum) = (BTreeMap::new(), 0u64);
+        for Mutation { database, key, action } in self.mutations().filter(|it| is_available(it.database)) {
+            let size = || sizes.get(&(database, key)).copied().unwrap_or_else(|| stored_bytes(database, key));
+            let (target, after, sent) = match action {
+                Action::Put { value, .. } | Action::PutString { value, .. } => (key, value.len() as u64, 0),
+                Action::Splice { offset, part } => {
+                    let after = size().max(offset.saturating_add(part.len() as u64));
+                    (key, after, after - part.len() as u64)
+                }
+                Action::SetBits { offset, .. } => (key, size().max(offset), offset.saturating_sub(size())),
+                Action::Rename { to } | Action::Copy { to, .. } => (to, size(), size()),
+                _ => continue,
+            };
+            sizes.insert((database, target), after);
+            sum = sum.saturating_add(sent);
+        }
+        sum
     }
 
     /// The sources of its copies. A fork has only the keys that its operation writes or watches, so these

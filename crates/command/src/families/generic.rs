@@ -2,7 +2,7 @@
 
 use crate::Dialect;
 use crate::args::{database_index, integer, is};
-use crate::charges::value_bytes;
+use crate::charges::{charge_rewrite, value_bytes};
 use crate::error::Error;
 use crate::execute::Context;
 use crate::spec::{self, Categories, Flags as F, Group, KeyFlags as K, KeySpec, Scope, Spec};
@@ -174,6 +174,7 @@ fn renamenx(c: &mut Context<'_>) -> Result<(), Error> {
 fn rename_and_notify(c: &mut Context<'_>, from: &[u8], to: &[u8]) -> Result<(), Error> {
     // A full node doesn't refuse RENAME, so only this charge limits what longer names add.
     c.meter.charge_growth(to.len().saturating_sub(from.len()))?;
+    charge_rewrite(c.db, from, c.meter)?;
     let before = c.overwritten_kind(to);
     c.db.rename(from, to);
     c.db.notify(EventClass::Generic, "rename_from", from);

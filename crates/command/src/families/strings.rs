@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use crate::Dialect;
 use crate::args::{integer, is};
+use crate::charges::charge_rewrite;
 use crate::error::Error;
 use crate::execute::Context;
 use crate::families::conditional::Comparison;
@@ -431,6 +432,7 @@ fn append(c: &mut Context<'_>) -> Result<(), Error> {
         Some(value) => {
             let before = value.len();
             check_length(before, more.len())?;
+            charge_rewrite(c.db, key, c.meter)?;
             c.db.splice_string(key, before, more)?
         }
         None => {
@@ -478,6 +480,7 @@ fn setrange(c: &mut Context<'_>) -> Result<(), Error> {
     } else {
         check_length(offset, part.len())?;
         c.meter.charge_growth(offset.saturating_sub(before))?;
+        charge_rewrite(c.db, key, c.meter)?;
         let length = c.db.splice_string(key, offset, part)?;
         c.db.notify(EventClass::String, "setrange", key);
         length

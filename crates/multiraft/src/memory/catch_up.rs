@@ -11,10 +11,10 @@ use crate::replica::Replica;
 use crate::shared::Context;
 use base::{Duration, GroupId, Index, NodeId, Time};
 use catalog::Feature;
-use env::Env;
 use env::api::Level;
 use env::wire::PeerMessage;
 use env::wire::values::ValueMessage;
+use env::{Env, ResidentGrowth};
 use storage::SnapshotRecord;
 
 /// The interval between two requests for a snapshot.
@@ -57,10 +57,12 @@ impl CatchUp {
 
 impl MultiRaft {
     /// The memory that a repair of the available databases may take beside this node's data, under a memory
-    /// cap.
-    pub fn repair_room_bytes(&self, env: &Env) -> Option<u64> {
+    /// cap. The `staged_bytes` of that repair are resident already.
+    pub fn repair_room_bytes(&self, env: &Env, staged_bytes: u64) -> Option<u64> {
         let limit = self.shared.memory.catch_up.limit_bytes(env)? + env.config().share_bytes()? / 2;
-        Some(limit.saturating_sub(self.shared.capped_bytes(env)))
+        let resident_max = env.config().resident_bytes_max(ResidentGrowth::Exempt)?;
+        let beside_resident = (resident_max + staged_bytes).saturating_sub(self.shared.memory.resident.bytes);
+        Some(limit.saturating_sub(self.shared.capped_bytes(env)).min(beside_resident))
     }
 
     /// Sets whether this node reports that a repair of the available databases has no room.

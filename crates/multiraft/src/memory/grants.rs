@@ -145,8 +145,7 @@ impl Replica {
         }
         let least = self.least_allowance(cx)?;
         let leaders = match has_deltas {
-            // The growth of an available database is also in memory as a delta, at every node.
-            true => 2 * cx.env.available_write_parts(),
+            true => cx.env.available_growth_parts(),
             false => groups.min(cx.env.peers().len() + 1),
         };
         let all = Allowance { growth_bytes: least.growth_bytes / leaders, ..least };

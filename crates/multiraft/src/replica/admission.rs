@@ -38,6 +38,8 @@ pub(crate) struct PendingMemory {
     pub(crate) freed: u64,
     /// Those keys.
     keys: Vec<DatabaseKey>,
+    /// The bytes of stored values that their write sets send to the peers again.
+    resent: u64,
     /// The parts of `growth` and `freed` in each database that has a limit.
     pub(crate) of_databases: BTreeMap<DatabaseId, (u64, u64)>,
 }
@@ -93,6 +95,7 @@ impl Replica {
         if self.lacks_time_for(cx.env, op) {
             return Err(RequestError::UnknownTime);
         }
+        self.admit_deltas(cx, op)?;
         let Some(mut bytes) = growth_of(op) else {
             let bytes = self.check_exempt(cx, op)?;
             self.admission.batch.growth += bytes;
@@ -124,6 +127,29 @@ impl Replica {
         Ok(())
     }
 
+    /// Reserves the deltas of a script's writes to an available database. A write set has no meter, so the
+    /// leader holds those in flight to the growth that the commands of one entry would be granted.
+    pub(super) fn admit_deltas(&mut self, cx: &Context, op: &Op<'_>) -> Result<(), RequestError> {
+        let Op::Transaction(Transaction { write_set: Some(writes), .. }) = op else { return Ok(()) };
+        let Some(least) = self.id().is_local().then(|| self.least_allowance(cx)).flatten() else {
+            return Ok(());
+        };
+        let bytes = writes.resent_bytes(|database, key| self.stored_bytes(database, key));
+        let allowed_bytes = least.growth_bytes / cx.env.available_growth_parts();
+        if bytes > allowed_bytes as u64 {
+            return Err(RequestError::of_overdraft(Overdraft {
+                needed_bytes: bytes as usize,
+                allowed_bytes,
+            }));
+        }
+        let pending: u64 = self.pending_memory().map(|it| it.resent).sum();
+        if bytes > 0 && pending + bytes > allowed_bytes as u64 {
+            return Err(RequestError::MemoryBusy);
+        }
+        self.admission.batch.resent += bytes;
+        Ok(())
+    }
+
     /// Checks an operation that a full node doesn't refuse, and returns the bytes that it adds under a memory
     /// cap. As in Redis, a script that begins with a deletion is exempt, whatever it writes afterwards. Its
     /// write set has no meter, so the leader holds it to the allowance that a metered command would have.
@@ -148,14 +174,14 @@ impl Replica {
 
     /// The bytes that a write set adds beyond its own size.
     pub(crate) fn computed_bytes(&self, op: &Op<'_>) -> u64 {
-        let (Op::Transaction(Transaction { write_set: Some(writes), .. }), Some(keyspace)) =
-            (op, self.machine.keyspace())
-        else {
-            return 0;
-        };
-        writes.implied_growth(|database, key| {
-            keyspace.candidate(database, key, self.machine.time()).map_or(0, |it| it.memory_bytes)
-        })
+        let Op::Transaction(Transaction { write_set: Some(writes), .. }) = op else { return 0 };
+        writes.implied_growth(|database, key| self.stored_bytes(database, key))
+    }
+
+    /// The memory of a key; 0 if it is missing.
+    fn stored_bytes(&self, database: DatabaseId, key: &[u8]) -> u64 {
+        let found = self.machine.keyspace().and_then(|it| it.candidate(database, key, self.machine.time()));
+        found.map_or(0, |it| it.memory_bytes)
     }
 
     pub(crate) fn gap_bytes_of(&mut self, spec: &Spec, database: DatabaseId, args: &[&[u8]]) -> u64 {

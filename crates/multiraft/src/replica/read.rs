@@ -80,7 +80,7 @@ impl Replica {
         cx: &mut Context,
         shows_time: impl FnOnce() -> bool,
     ) -> Option<UnixMillis> {
-        if self.must_apply_first() {
+        if self.must_apply_first() || self.lacks_time_for_reads(cx.env) {
             return None;
         }
         if self.is_past_time_bound(cx.env)
@@ -171,6 +171,8 @@ impl Replica {
         let is_placed = (comes_last || earlier.is_some()) && !self.is_idle();
         if !self.is_serving() {
             cx.complete(self.group, read.waiter, Outcome::NotLeader(Some(Request::Read(read.query))));
+        } else if self.lacks_time_for_reads(cx.env) {
+            cx.complete(self.group, read.waiter, Outcome::Rejected(RequestError::UnknownTime));
         } else if self.blocks_query(&read.query, is_placed) {
             self.handle_locked_read(cx, read);
         } else if let Some((entry, pos)) = earlier

@@ -112,6 +112,16 @@ impl Replica {
             || op.commands().iter().any(|it| env.would_shorten_ttl(it.database) && it.has_relative_ttl())
     }
 
+    /// Whether a read might show a key that has expired while this node's machine was suspended. The shard's
+    /// time stands still until the peers have confirmed the clock.
+    #[inline]
+    pub(super) fn lacks_time_for_reads(&self, env: &Env) -> bool {
+        env.clock_skewed()
+            && env.has_clock_just_jumped()
+            && self.is_shard()
+            && self.machine.next_expiry().is_some_and(|first| first <= env.wall())
+    }
+
     /// The span that this node's clock hasn't run through, if `time` is that far beyond the last entry's.
     #[inline]
     pub(super) fn time_jump_ms(&self, env: &Env, time: UnixMillis) -> Option<u64> {

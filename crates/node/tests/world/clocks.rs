@@ -19,6 +19,23 @@ fn few_heartbeats_suffice_to_detect_a_large_clock_jump() {
     assert!(logs.contains("ahead of the majority"), "{logs}");
 }
 
+/// The monotonic clock of a suspended machine may stand still, so that its wall clock seems to jump.
+#[test]
+fn a_leader_shows_no_key_that_has_expired_during_a_suspension() {
+    let mut world = World::cluster(3);
+    let (key, client) = (world.key_led_by(1), world.connect(1));
+    world.call(client, &format!("SET {key} v EX 10"));
+    world.run_for(Duration::from_secs(2));
+    for node in 1..=3 {
+        world.member(node).clock_ahead_ms = 20_000;
+        world.inject(node, node::Input::WallClock(world.wall().plus(20_000)));
+    }
+    let reply = world.call(client, &format!("EXISTS {key}"));
+    assert!(reply.starts_with("-TRYAGAIN") || reply == ":0\r\n", "{reply}");
+    world.run_for(Duration::from_secs(2));
+    assert_eq!(world.call(client, &format!("EXISTS {key}")), ":0\r\n");
+}
+
 /// The node starts with a clock that is hours ahead, and has only one peer to compare it with.
 #[test]
 fn later_of_two_skewed_clocks_expires_no_key() {

@@ -23,7 +23,8 @@ impl Frontend<'_> {
         } else if is_time_unknown {
             needs_admission(spec).then_some(Class::Clock)
         } else {
-            may_grow(spec).then_some(Class::Deltas)
+            // A write such as RENAME adds no data, but sends a whole value.
+            (may_grow(spec) || spec.is_write() && !command::is_bounded(spec, args)).then_some(Class::Deltas)
         }
     }
 

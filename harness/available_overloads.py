@@ -103,28 +103,63 @@ def renamed_value(trial: Trial) -> None:
     expect("the length of the value", list((lengths(trial, 2) or {}).values()), [5 * MIB])
 
 
-def refilled_while_down(trial: Trial) -> None:
-    """A full node returns after the others have replaced all its keys, so its repair can't fit beside them."""
+def string(name: str, number: int) -> Words:
+    return ["SET", f"{name}{number}", b"v" * 1000]
+
+
+def tiny_strings(name: str, number: int) -> Words:
+    return ["MSET", *(word for part in range(50) for word in (f"{name}{number}.{part}", part))]
+
+
+def scored_members(name: str, number: int) -> Words:
+    return ["ZADD", f"{name}{number % 8}", *(word for part in range(50) for word in (part, f"{number:08}.{part:03}"))]
+
+
+def small_set(name: str, number: int) -> Words:
+    return ["SADD", f"{name}{number}", 1]
+
+
+def fill(trial: Trial, write: Callable[[int], Words], count: int = MB) -> None:
+    """Sends `count` writes to the database `carts`, or fewer if it is full before."""
+    with trial.connect() as client:
+        client("SELECT", "carts")
+        for first in range(0, count, 100):
+            if any(map(is_oom, exchange(client, [write(number) for number in range(first, first + 100)]))):
+                return
+
+
+def key_counts(trial: Trial) -> set[object]:
+    """The nodes' replies to DBSIZE in the database `carts`."""
+    counts = set[object]()
+    for node in range(len(trial.nodes)):
+        with trial.connect(node) as client:
+            counts.add(str(exchange(client, [["SELECT", "carts"], ["DBSIZE"]])))
+    return counts
+
+
+def refilled_while_down(write: Callable[[str, int], Words], count: int, trial: Trial) -> None:
+    """A node with the data of `count` writes returns after the others have replaced all keys, and are full.
+
+    Its repair must fit or pause. A node without data must be able to take all of it.
+    """
     start_available(trial, 3, cap_bytes=256 * MIB)
-
-    def fill(prefix: str) -> None:
-        with trial.connect() as client:
-            client("SELECT", "carts")
-            for first in range(0, 256_000, 200):
-                replies = exchange(client, [["SET", f"{prefix}{n}", b"v" * 1000] for n in range(first, first + 200)])
-                if any(map(is_oom, replies)):
-                    return
-
-    fill("old")
-    await_convergence(trial)
+    fill(trial, partial(write, "old"), count)
+    wait_until("all nodes have the keys", lambda: len(key_counts(trial)) == 1, PATIENCE_S)
     with trial.last_node_down(256 * MIB):
         write_available(trial, 0, [["FLUSHDB"]])
         time.sleep(3)
-        fill("new")
-    returned = trial.nodes[-1].process
-    returned.wait_until("its merge pauses", lambda: "no room to merge" in returned.output(), PATIENCE_S)
-    # The node repeats its attempt within this time.
-    time.sleep(8)
+        fill(trial, partial(write, "new"))
+        # The others then no longer have the deltas that the node has missed.
+        time.sleep(5)
+    returned = trial.nodes[-1]
+
+    def has_paused() -> bool:
+        return count > 0 and "no room to merge" in returned.process.output()
+
+    returned.process.wait_until("it starts", lambda: has_paused() or returned.is_ready(), PATIENCE_S)
+    # The node finishes or repeats its attempt within this time.
+    time.sleep(10)
+    returned.process.wait_until("it merges", lambda: has_paused() or len(key_counts(trial)) == 1, PATIENCE_S)
     write_available(trial, 0, [["FLUSHDB"]])
     await_convergence(trial)
 
@@ -177,7 +212,10 @@ CASES: dict[str, Case] = {
     "available-strings-alone": partial(available_writes, 1, 3, largest_strings),
     "available-appends": partial(available_writes, 3, 6, resent_values),
     "available-renames": renamed_value,
-    "available-refilled": refilled_while_down,
+    "available-refill-strings": partial(refilled_while_down, string, MB),
+    "available-refill-zsets": partial(refilled_while_down, scored_members, 5500),
+    "available-refill-sets": partial(refilled_while_down, small_set, 90_000),
+    "available-refill-empty": partial(refilled_while_down, tiny_strings, 0),
     "available-cache": available_cache,
     "available-outgrown": partial(outgrown_while_down, []),
     "available-outgrown-cold": partial(outgrown_while_down, ["--value-cache-bytes=16mb"]),

@@ -46,6 +46,11 @@ impl RepairCommit {
         self.has_ranges = true;
     }
 
+    /// Whether this node lacks writes because their repair has had no room.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.awaited.is_some()
+    }
+
     /// Defers a message until the commit has finished.
     pub(crate) fn defer(&mut self, from: NodeId, message: Message) {
         if self.deferred.len() < DEFERRED_MAX {
@@ -64,7 +69,7 @@ impl Replicator {
 
     /// Counts a fetched range, and returns whether the memory cap leaves room to stage and to merge it.
     pub(crate) fn reserve_range(&mut self, env: &Env, raft: &MultiRaft, range: &Range, bytes: &[u8]) -> bool {
-        let Some(room) = raft.repair_room_bytes(env, self.repair.staged_bytes) else { return true };
+        let Some(allowed) = raft.repair_allowance(env, self.repair.staged_bytes) else { return true };
         if self.repair.lacks_room {
             return false;
         }
@@ -73,7 +78,8 @@ impl Replicator {
         let repair = &mut self.repair;
         repair.staged_bytes += bytes.len() as u64;
         repair.growth_bytes += growth.unwrap_or(0);
-        repair.lacks_room = repair.growth_bytes.max(repair.staged_bytes as i64) > room as i64;
+        repair.lacks_room = repair.growth_bytes > allowed.growth_bytes as i64
+            || repair.staged_bytes > allowed.work_bytes as u64;
         if repair.lacks_room {
             base::mark!("repair_lacks_room");
             self.repair.awaited = Some(self.writes_of_peers(env));
@@ -96,7 +102,7 @@ impl Replicator {
         {
             self.repair.awaited = None;
         }
-        raft.report_paused_merge(self.repair.awaited.is_some());
+        raft.report_paused_merge(self.repair.is_paused());
     }
 
     /// Whether the ranges that are staged now would show a part of a batch.

@@ -161,7 +161,9 @@ impl Replicator {
         let Some(available) = local_crdt(raft) else { return };
         let missing =
             available.store().context().missing(&sync.target).into_iter().map(Dots::count).sum::<u64>();
-        if sync.advance(missing, self.fetched()) || self.is_committing_repair(raft) {
+        // A new node whose memory cap leaves no room for the data would serve empty databases.
+        if sync.advance(missing, self.fetched()) || self.is_committing_repair(raft) || self.repair.is_paused()
+        {
             sync.since = now;
         }
         let mut unreported = others.iter().filter(|node| !sync.reported.contains(*node)).peekable();

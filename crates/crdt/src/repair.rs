@@ -25,8 +25,8 @@ const VERSION: u8 = 1;
 const GROUP_MIN: u64 = 64;
 /// The approximate size of an element in a range, without its payload.
 const ELEMENT_BYTES: usize = 8;
-/// The approximate memory of a stored element and of its materialized value, without names and payload.
-const STORED_ELEMENT_BYTES: usize = 160;
+/// The measured memory of a hash, a set or a sorted set, without its elements.
+const STORED_COLLECTION_BYTES: i64 = 740;
 
 /// Decodes a range bound: its first 16 bytes, padded with zeros.
 fn position(bytes: &[u8]) -> Position {
@@ -222,14 +222,15 @@ impl Store {
     /// decoded.
     pub fn estimate_growth(&self, range: &Range, bytes: &[u8], annotations: &dyn Annotations) -> Option<i64> {
         let FetchedRange { first, last, seen, parts } = read_range(range, bytes).ok()?;
-        let added =
-            parts.iter().flat_map(|(_, key, part, new)| new.iter().map(|it| stored_bytes(key, *part, it)));
         let local = self.databases.values().flat_map(|data| data.parts((first, last), annotations));
-        let replaced = local.map(|(_, key, part, elements)| {
-            let known = elements.iter().filter(|element| seen.contains(element.dot));
-            known.map(|element| stored_bytes(key, part, element)).sum::<i64>()
-        });
-        Some(added.sum::<i64>() - replaced.sum::<i64>())
+        let (mut added, mut replaced) = (StoredBytes::default(), StoredBytes::default());
+        for (_, key, part, elements) in local {
+            replaced.add(key, part, elements.iter().filter(|element| seen.contains(element.dot)));
+        }
+        for (_, key, part, elements) in &parts {
+            added.add(key, *part, elements.iter());
+        }
+        Some(added.sum - replaced.sum)
     }
 
     /// Validates a range as `Store::merge_range` would, without changing anything.
@@ -279,13 +280,31 @@ impl Store {
     }
 }
 
-/// The approximate memory of an element. Only a short string shares its bytes with its materialized value.
-fn stored_bytes(key: &[u8], part: Part<'_>, element: &Element) -> i64 {
-    let (name, copies) = match part {
-        Part::String => (key, if element.payload.len() <= ANNOTATED_BYTES_MAX { 1 } else { 2 }),
-        _ => (part.name(), 2),
-    };
-    (STORED_ELEMENT_BYTES + copies * (name.len() + element.payload.len())) as i64
+/// Adds up the approximate memory of parts, which must come key by key.
+#[derive(Default)]
+struct StoredBytes {
+    sum: i64,
+    /// The key of the last collection that was counted.
+    collection: Option<Vec<u8>>,
+}
+
+impl StoredBytes {
+    fn add<'a>(&mut self, key: &[u8], part: Part<'_>, elements: impl Iterator<Item = &'a Element>) {
+        for element in elements {
+            // Each overhead was measured. Only a short string shares its bytes with its materialized value.
+            let (overhead, name, copies) = match part {
+                Part::String => (88, key, if element.payload.len() <= ANNOTATED_BYTES_MAX { 1 } else { 2 }),
+                Part::Member(name) | Part::Bits(name) => (130, name, 2),
+                Part::Field(name) => (180, name, 2),
+                Part::Scored(name) => (194, name, 2),
+            };
+            self.sum += (overhead + copies * (name.len() + element.payload.len())) as i64;
+            if part != Part::String && self.collection.as_deref() != Some(key) {
+                self.sum += STORED_COLLECTION_BYTES + 2 * key.len() as i64;
+                self.collection = Some(key.to_vec());
+            }
+        }
+    }
 }
 
 /// A decoded range: the elements from `first` to `last` of a replica whose context was `seen`.

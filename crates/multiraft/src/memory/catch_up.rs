@@ -9,6 +9,7 @@ use super::usage::by_leaders;
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
 use crate::shared::Context;
+use base::meter::Allowance;
 use base::{Duration, GroupId, Index, NodeId, Time};
 use catalog::Feature;
 use env::api::Level;
@@ -57,12 +58,18 @@ impl CatchUp {
 
 impl MultiRaft {
     /// The memory that a repair of the available databases may take beside this node's data, under a memory
-    /// cap. The `staged_bytes` of that repair are resident already.
-    pub fn repair_room_bytes(&self, env: &Env, staged_bytes: u64) -> Option<u64> {
-        let limit = self.shared.memory.catch_up.limit_bytes(env)? + env.config().share_bytes()? / 2;
-        let resident_max = env.config().resident_bytes_max(ResidentGrowth::Exempt)?;
-        let beside_resident = (resident_max + staged_bytes).saturating_sub(self.shared.memory.resident.bytes);
-        Some(limit.saturating_sub(self.shared.capped_bytes(env)).min(beside_resident))
+    /// cap: as growth for its merge, and as work for its fetched ranges. The `staged_bytes` of those are
+    /// resident already.
+    pub fn repair_allowance(&self, env: &Env, staged_bytes: u64) -> Option<Allowance> {
+        let (config, memory) = (env.config(), &self.shared.memory);
+        let margin = config.share_bytes()? / 2;
+        let room = (memory.catch_up.limit_bytes(env)? + margin).saturating_sub(self.shared.capped_bytes(env));
+        let below = |bytes_max: u64| (bytes_max + staged_bytes).saturating_sub(memory.resident.bytes);
+        // While a merge runs, its growth takes up to half as much resident memory again.
+        let growth = below(config.resident_bytes_max(ResidentGrowth::Exempt)?) / 3 * 2;
+        // Fetched ranges must never make this node count as full, which would stop the writes on all nodes.
+        let work = below(config.resident_bytes_max(ResidentGrowth::Data)? - margin);
+        Some(Allowance { growth_bytes: growth.min(room) as usize, work_bytes: work.min(room) as usize })
     }
 
     /// Sets whether this node reports that a repair of the available databases has no room.

@@ -67,6 +67,25 @@ def pipelined_copies(recipe: Callable[[str, int, str], list[Request]], count: in
     trial.send(*(recipe("key", 20 * MB, f"copy-{number}")[-1] for number in range(count)))
 
 
+def renames_across_shards(keys: int, fields: int, trial: Trial) -> None:
+    """A hash of short fields takes many times more memory than the form in which it moves between shards."""
+    trial.start(3, cap_bytes=256 * MIB, shards=4)
+    with trial.connect() as client:
+        for key in range(keys):
+            for first in range(0, fields, 1000):
+                client("HSET", f"{key}:0", *(word for n in range(first, first + 1000) for word in (f"{n:06}", "vvvvvv")))
+
+    def rename(key: int) -> None:
+        # Some of these names lie on different shards.
+        name = f"{key}:0"
+        for target in (f"{key}:{number}" for number in range(1, 5)):
+            if trial.send(Request(["RENAME", name, target], OK)):
+                name = target
+        expect("the length of the hash", trial.ask("HLEN", name), fields)
+
+    in_parallel(keys, rename)
+
+
 def lcs_behind_mset(trial: Trial) -> None:
     """The texts don't exist yet when LCS arrives, so no check at its arrival can know its size."""
     trial.start(3)
@@ -573,6 +592,9 @@ CASES: dict[str, Case] = {
     "json-many-matches": partial(single, 3, recipes.json_matches, 500 * MB),
     "pipelined-zunionstore": partial(pipelined_copies, recipes.zunionstore, 24),
     "pipelined-copy": partial(then_snapshot, partial(pipelined_copies, recipes.copy, 24)),
+    "rename-large-hash": partial(renames_across_shards, 1, 800_000),
+    "rename-medium-hash": partial(renames_across_shards, 1, 400_000),
+    "rename-many-hashes": partial(renames_across_shards, 8, 120_000),
     "lcs-behind-mset": lcs_behind_mset,
     "index-of-ids": index_of_ids,
     "high-maxmemory": high_maxmemory,

@@ -53,6 +53,7 @@ mod write_pieces;
 mod ziplist;
 
 pub(crate) use charge::charge_dump;
+pub use charge::restored_bytes;
 pub use error::BadValue;
 pub use foreign::{
     FIELD_EXPIRY_MAX, is_known_version, portable_dump, read_any_dump, read_libraries, unsupported_value,

@@ -483,8 +483,8 @@ impl<'a> WriteSet<'a> {
         bytes as u64
     }
 
-    /// The bytes that it adds beyond its own size: padding, copies and empty filters. `stored_bytes` gives
-    /// the size of a key before the write set.
+    /// The bytes that it adds beyond its own size: padding, copies, decoded values and empty filters.
+    /// `stored_bytes` gives the size of a key before the write set.
     pub fn implied_growth(&self, stored_bytes: impl Fn(DatabaseId, &[u8]) -> u64) -> u64 {
         let (mut sizes, mut growth) = (BTreeMap::new(), 0u64);
         for Mutation { database, key, action } in self.mutations() {
@@ -495,6 +495,9 @@ impl<'a> WriteSet<'a> {
                     ((database, key), size_of(key), offset)
                 }
                 Action::Copy { into, to } => ((into, to), 0, size_of(key)),
+                Action::Put { value, .. } => {
+                    ((database, key), value.len() as u64, keyspace::rdb::restored_bytes(value) as u64)
+                }
                 Action::FilterEdit { edit: FilterEdit::Create(options) } => {
                     ((database, key), 0, options.layer_bytes())
                 }

@@ -7,7 +7,7 @@
 use super::read::text_score;
 use super::string::{compressed_length, read_number, read_string, take, take_byte};
 use super::{module, types};
-use base::meter::{Meter, Overdraft, STORED_ELEMENT_BYTES};
+use base::meter::{Account, Allowance, Meter, Overdraft, STORED_ELEMENT_BYTES};
 
 /// The number of elements in one of a value's strings.
 type CountElements = fn(&[u8]) -> usize;
@@ -16,6 +16,15 @@ type CountElements = fn(&[u8]) -> usize;
 pub(crate) fn charge_dump(mut dump: &[u8], meter: Meter<'_>) -> Result<(), Overdraft> {
     _ = charge_value(&mut dump, meter);
     meter.check()
+}
+
+/// The logical size of a serialized value together with that of its decoded form. Both are in memory while
+/// the value is stored.
+pub fn restored_bytes(dump: &[u8]) -> usize {
+    let account = Some(Account::new(Allowance { growth_bytes: usize::MAX, work_bytes: usize::MAX }));
+    let meter = Meter::of(&account);
+    _ = charge_dump(dump, meter);
+    meter.work_bytes() + account.map_or(0, |account| account.needed().growth_bytes)
 }
 
 fn charge_value(from: &mut &[u8], meter: Meter<'_>) -> Option<()> {

@@ -24,10 +24,8 @@ impl Replica {
         super::admission::growing_databases(&op)
             .into_iter()
             .try_for_each(|it| cx.shared.memory.check_budget(self.group, it))?;
-        match self.gap_bytes(&op) + self.computed_bytes(&op) {
-            0 => self.check_moves(cx, &op),
-            gap => self.check_capacity(cx, &op, gap),
-        }
+        let gap_bytes = self.gap_bytes(&op);
+        self.check_uploaded_growth(cx, &op, gap_bytes)
     }
 
     /// Gives a Prepare that refers to an upload the locks of the uploaded part, which the participant needs
@@ -41,7 +39,7 @@ impl Replica {
         let decoded = cx.shared.needs_admission(cx.env).then(|| lock_set::decode(&part.operations)).flatten();
         let error = decoded.map(|(_, transaction)| Op::Transaction(transaction)).and_then(|op| {
             let lacks_time = self.lacks_time_for(cx.env, &op).then_some(RequestError::UnknownTime);
-            lacks_time.or_else(|| self.check_moves(cx, &op).err())
+            lacks_time.or_else(|| self.check_uploaded_growth(cx, &op, 0).err())
         });
         match error {
             Some(error) => prepare.operations = lock_set::rejection(&error.to_resp()),
@@ -49,9 +47,15 @@ impl Replica {
         }
     }
 
-    /// Checks an operation that a full node doesn't refuse. The first piece of any other was checked.
-    fn check_moves(&self, cx: &Context, op: &Op<'_>) -> Result<(), RequestError> {
-        super::growth_of(op).map_or_else(|| self.check_exempt(cx, op).map(drop), |_| Ok(()))
+    /// Checks the growth of an uploaded operation that the admission of its first piece couldn't see.
+    fn check_uploaded_growth(&self, cx: &Context, op: &Op<'_>, gap_bytes: u64) -> Result<(), RequestError> {
+        if super::growth_of(op).is_none() {
+            return self.check_exempt(cx, op).map(drop);
+        }
+        match gap_bytes + self.computed_bytes(op) {
+            0 => Ok(()),
+            bytes => self.check_capacity(cx, op, bytes),
+        }
     }
 
     /// Proposes an entry if that would drop an abandoned upload. An idle shard would keep it forever.

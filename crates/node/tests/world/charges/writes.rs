@@ -249,15 +249,32 @@ fn a_transaction_that_selects_an_available_database_has_its_lower_limit() {
     assert!(world.call(client, &set).contains(OOM));
 }
 
-#[test]
-fn a_node_takes_no_repair_that_would_exceed_its_cap() {
+/// Node 3 goes down this long after the available database `carts` was created, and misses 24 MB of writes.
+fn outgrown_after(time: Duration) -> (World, Connection) {
     let mut world = World::cluster(3);
     let client = world.connect(1);
     world.call(client, "DATABASE CREATE carts MODE available");
-    world.run_for(Duration::from_secs(1));
+    world.run_for(time);
     world.call(client, "SELECT carts");
     world.kill(3);
     (0..60).for_each(|key| _ = world.call(client, &format!("SET {key} {}", "v".repeat(400_000))));
+    (world, client)
+}
+
+#[test]
+fn a_node_that_has_no_room_for_its_initial_sync_serves_no_empty_database() {
+    let (mut world, _) = outgrown_after(Duration::ZERO);
+    world.member(3).config.memory_cap_bytes = Some(96 << 20);
+    world.restart(3);
+    world.run_for(Duration::from_secs(60));
+    let reader = world.connect(3);
+    world.call(reader, "SELECT carts");
+    assert!(world.call(reader, "GET 0").starts_with("-LOADING"));
+}
+
+#[test]
+fn a_node_takes_no_repair_that_would_exceed_its_cap() {
+    let (mut world, client) = outgrown_after(Duration::from_secs(3));
     world.restart_with_cap(3, 96 << 20);
     let size_after_repair = |world: &mut World| {
         world.run_for(Duration::from_secs(12));

@@ -34,7 +34,7 @@ fn batch_of(entry: &Entry<'_>) -> Option<Vec<u8>> {
         epoch: base::MappingEpoch::FIRST,
         protocol: if *resp3 { Protocol::Resp3 } else { Protocol::Resp2 },
         dialect: if database % 5 == 0 { command::Dialect::Redis7 } else { command::Dialect::LATEST },
-        args: Args::from(args),
+        args: Args::from(args.as_slice()),
     };
     let mut batch = BatchWriter::default();
     batch.push(None, &Op::Command(invocation));

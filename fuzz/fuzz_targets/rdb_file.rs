@@ -4,6 +4,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use keyspace::rdb::file::{Checkpoint, Item, Reader, Writer};
+use sihai::load::held::HeldValue;
 use sihai::load::plan::RestorePlan;
 use sihai::origin::Origin;
 
@@ -50,9 +51,9 @@ fuzz_target!(|input: (u16, u8, bool, &[u8])| {
         _ => None,
     });
     let keys: Vec<_> = keys.collect();
-    for key in &keys {
-        RestorePlan::new(key, has_header);
-        writer.key(key).expect("such a file can hold everything");
+    for key in keys {
+        writer.key(&key).expect("such a file can hold everything");
+        _ = RestorePlan::new(&key.map(HeldValue::Whole), has_header);
     }
     assert!(read(Reader::new(), &writer.finish(), 100).2);
     if let Ok(text) = std::str::from_utf8(rest) {

@@ -103,6 +103,23 @@ def renamed_value(trial: Trial) -> None:
     expect("the length of the value", list((lengths(trial, 2) or {}).values()), [5 * MIB])
 
 
+def restored_hash(trial: Trial) -> None:
+    """A hash that is too large to be renamed under the cap is restored with all its fields, and without a TTL."""
+    start_available(trial, 3, cap_bytes=256 * MIB)
+    fill(trial, lambda number: ["HSET", "hash", number, b"v" * 1000], 20_000)
+    backups = str(trial.directory / "backups")
+    trial.run_subcommand("backup", "create", backups)
+    write_available(trial, 0, [["FLUSHDB"]])
+    trial.run_subcommand("restore", backups)
+
+    def is_restored(node: int) -> bool:
+        with trial.connect(node) as client:
+            replies = exchange(client, [["SELECT", "carts"], ["KEYS", "*"], ["HLEN", "hash"], ["TTL", "hash"]])
+            return replies == [OK, [b"hash"], 20_000, -1]
+
+    wait_until("all nodes have the hash", lambda: all(map(is_restored, range(3))), PATIENCE_S)
+
+
 def string(name: str, number: int) -> Words:
     return ["SET", f"{name}{number}", b"v" * 1000]
 
@@ -180,8 +197,7 @@ def available_cache(trial: Trial) -> None:
     with trial.last_node_down(CAP_BYTES):
         in_parallel(4, partial(write, MIB))
     wait_until("the node returns", trial.nodes[2].is_ready, PATIENCE_S)
-    # The node attempts its repair within this time. The repair may have no room while the cache is full.
-    time.sleep(10)
+    await_convergence(trial)
     write_available(trial, 0, [["FLUSHDB"]])
     await_convergence(trial)
     trial.write_small_keys()
@@ -212,6 +228,7 @@ CASES: dict[str, Case] = {
     "available-strings-alone": partial(available_writes, 1, 3, largest_strings),
     "available-appends": partial(available_writes, 3, 6, resent_values),
     "available-renames": renamed_value,
+    "available-restore": restored_hash,
     "available-refill-strings": partial(refilled_while_down, string, MB),
     "available-refill-zsets": partial(refilled_while_down, scored_members, 5500),
     "available-refill-sets": partial(refilled_while_down, small_set, 90_000),

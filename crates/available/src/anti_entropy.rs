@@ -69,10 +69,10 @@ impl Replicator {
 
     /// Counts a fetched range, and returns whether the memory cap leaves room to stage and to merge it.
     pub(crate) fn reserve_range(&mut self, env: &Env, raft: &MultiRaft, range: &Range, bytes: &[u8]) -> bool {
-        let Some(allowed) = raft.repair_allowance(env, self.repair.staged_bytes) else { return true };
         if self.repair.lacks_room {
             return false;
         }
+        let Some(allowed) = raft.repair_allowance(env, self.repair.staged_bytes) else { return true };
         let parts = local_machine(raft).and_then(|machine| machine.crdt_parts());
         let growth = parts.and_then(|(store, keyspace)| store.estimate_growth(range, bytes, keyspace));
         let repair = &mut self.repair;
@@ -82,27 +82,32 @@ impl Replicator {
             || repair.staged_bytes > allowed.work_bytes as u64;
         if repair.lacks_room {
             base::mark!("repair_lacks_room");
-            self.repair.awaited = Some(self.writes_of_peers(env));
+            self.repair.awaited = Some(self.writes_of(env.peers().keys().copied()));
         }
         !self.repair.lacks_room
     }
 
-    /// The writes that the reachable peers have reported.
-    fn writes_of_peers(&self, env: &Env) -> Context {
+    /// The writes that these peers have last reported.
+    fn writes_of(&self, peers: impl Iterator<Item = NodeId>) -> Context {
         let mut writes = Context::default();
-        env.active_peers().filter_map(|node| self.peer_state(node)).for_each(|it| writes.merge(&it.context));
+        peers.filter_map(|node| self.peer_state(node)).for_each(|it| writes.merge(&it.context));
         writes
     }
 
-    /// Reports a paused merge for as long as this node lacks the writes of a repair that had no room, and a
-    /// reachable peer is ahead of it.
+    /// Reports a paused merge until this node has the writes of the repair that had no room, or all writes of
+    /// its reachable peers. Without a reachable peer, the last reports of the others count.
     pub(crate) fn tick_paused_merge(&mut self, env: &Env, raft: &mut MultiRaft) {
         if let Some((awaited, own)) = self.repair.awaited.as_ref().zip(local_store(raft).map(Store::context))
-            && (own.covers(awaited) || own.covers(&self.writes_of_peers(env)))
         {
-            self.repair.awaited = None;
+            let mut known = self.writes_of(env.active_peers());
+            if known.is_empty() {
+                known = self.writes_of(env.peers().keys().copied());
+            }
+            if own.covers(awaited) || own.covers(&known) {
+                self.repair.awaited = None;
+            }
         }
-        raft.report_paused_merge(self.repair.is_paused());
+        raft.report_repair(self.repair.staged_bytes, self.repair.is_paused());
     }
 
     /// Whether the ranges that are staged now would show a part of a batch.

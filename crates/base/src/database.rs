@@ -210,11 +210,6 @@ pub trait Database: Lists + Sets + Hashes + SortedSets + Streams + Documents + F
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
-    /// True if replicas accept writes independently and merge them. Rewriting an existing value then counts
-    /// as a change, because it wins over a concurrent delete.
-    fn is_crdt(&self) -> bool {
-        false
-    }
     /// A key chosen nearly uniformly by `seed`. The same seed and state give the same key on every replica.
     fn pick(&self, seed: u64) -> Option<Vec<u8>>;
     /// Visits about `limit` keys in order, starting at `from` (slightly more, since keys with equal hashes

@@ -3,6 +3,7 @@
 
 use crate::args::is;
 use crate::error::Error;
+use crate::execute::Context;
 use crate::id;
 use crate::spec::Spec;
 use base::database::streams::Fields;
@@ -55,9 +56,9 @@ pub(crate) fn charge_stored<'a>(
 }
 
 /// Charges a change that an available database sends to its peers as the key's whole value.
-pub(crate) fn charge_rewrite(db: &dyn Database, key: &[u8], meter: Meter<'_>) -> Result<(), Error> {
-    if meter.is_on() && db.is_crdt() {
-        meter.charge_growth(value_bytes(db, key)?)?;
+pub(crate) fn charge_rewrite(c: &Context<'_>, key: &[u8]) -> Result<(), Error> {
+    if c.meter.is_on() && c.is_available {
+        c.meter.charge_growth(value_bytes(c.db, key)?)?;
     }
     Ok(())
 }

@@ -48,11 +48,14 @@ pub struct Context<'a> {
     pub has_waited: bool,
     /// True if a script called the command. SORT then orders an otherwise unordered result.
     pub in_script: bool,
+    /// True in an available database, whose replicas accept writes independently and merge them. Rewriting an
+    /// existing value then counts as a change, because it wins over a concurrent delete.
+    pub is_available: bool,
 }
 
 impl<'a> Context<'a> {
     /// The context of a command that comes from no log: in the latest dialect, with seed 0, no target and no
-    /// meter. A logged command must run in the dialect of its entry.
+    /// meter, in a consistent database. A logged command must run in the dialect of its entry.
     pub fn new(
         db: &'a mut dyn Database,
         database: DatabaseId,
@@ -71,6 +74,7 @@ impl<'a> Context<'a> {
             seed: 0,
             has_waited: false,
             in_script: false,
+            is_available: false,
         }
     }
 

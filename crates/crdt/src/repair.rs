@@ -291,7 +291,8 @@ struct StoredBytes {
 impl StoredBytes {
     fn add<'a>(&mut self, key: &[u8], part: Part<'_>, elements: impl Iterator<Item = &'a Element>) {
         for element in elements {
-            // Each overhead was measured. Only a short string shares its bytes with its materialized value.
+            // The overheads are measured, and bits count like members. Only a short string shares its bytes
+            // with its materialized value.
             let (overhead, name, copies) = match part {
                 Part::String => (88, key, if element.payload.len() <= ANNOTATED_BYTES_MAX { 1 } else { 2 }),
                 Part::Member(name) | Part::Bits(name) => (130, name, 2),

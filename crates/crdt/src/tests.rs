@@ -150,7 +150,8 @@ fn run(db: &mut dyn Database, line: &str, seed: u64) -> String {
     let spec = command::resolve(&args).unwrap_or_else(|error| panic!("{line}: {error}"));
     let mut out = Vec::new();
     let reply = Writer::new(&mut out, Protocol::Resp2);
-    let mut context = command::Context { seed, ..command::Context::new(db, DATABASE, &args, reply) };
+    let context = command::Context::new(db, DATABASE, &args, reply);
+    let mut context = command::Context { seed, is_available: true, ..context };
     // The reply shows whether it failed.
     let _ = command::run(spec, &mut context);
     String::from_utf8_lossy(&out).replace("\r\n", " ").trim_end().to_string()

@@ -251,10 +251,6 @@ impl Database for View<'_> {
         self.keyspace.len()
     }
 
-    fn is_crdt(&self) -> bool {
-        true
-    }
-
     fn pick(&self, seed: u64) -> Option<Vec<u8>> {
         self.keyspace.pick(seed)
     }

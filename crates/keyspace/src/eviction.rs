@@ -190,6 +190,11 @@ impl Keyspace {
         std::mem::take(&mut self.usage.lookups)
     }
 
+    /// Sets the hits and misses that `take_lookups` returns next.
+    pub fn set_lookups(&mut self, lookups: [u64; 2]) {
+        self.usage.lookups = lookups;
+    }
+
     /// Hides access data from commands while their replies must be the same on every replica.
     pub fn hide_usage(&mut self, hidden: bool) {
         self.usage.hidden = hidden;

@@ -260,7 +260,8 @@ impl Invocation<'_> {
         to: &'c mut Vec<u8>,
     ) -> Context<'c> {
         let context = Context::new(db, self.database, &self.args, Writer::new(to, self.protocol));
-        Context { target: self.target, dialect: self.dialect, seed, ..context }
+        let is_available = is_available(self.database);
+        Context { target: self.target, dialect: self.dialect, seed, is_available, ..context }
     }
 
     /// Whether its arguments limit its memory, so that it needs no meter.

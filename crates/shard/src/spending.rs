@@ -124,7 +124,7 @@ impl Spending {
         Self { shards, ..Self::new(allowance, allowance) }
     }
 
-    /// Takes over what the same operation has spent on a fork.
+    /// Takes over what the same operation has spent on a fork, or in a rehearsal.
     pub(crate) fn adopt(&self, fork: &Self) {
         self.kept.set(fork.kept.get());
         self.refused.set(fork.refused.get());

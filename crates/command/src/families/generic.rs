@@ -174,7 +174,7 @@ fn renamenx(c: &mut Context<'_>) -> Result<(), Error> {
 fn rename_and_notify(c: &mut Context<'_>, from: &[u8], to: &[u8]) -> Result<(), Error> {
     // A full node doesn't refuse RENAME, so only this charge limits what longer names add.
     c.meter.charge_growth(to.len().saturating_sub(from.len()))?;
-    charge_rewrite(c.db, from, c.meter)?;
+    charge_rewrite(c, from)?;
     let before = c.overwritten_kind(to);
     c.db.rename(from, to);
     c.db.notify(EventClass::Generic, "rename_from", from);

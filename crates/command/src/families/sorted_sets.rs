@@ -214,7 +214,7 @@ pub(crate) fn add(c: &mut Context<'_>, options: AddOptions, members: &[(&[u8], f
         // Only INCR can fail here, and it has one member: nothing has changed yet.
         last = options.score(before, *number)?;
         let Some(after) = last else { continue };
-        if before == Some(after) && !c.db.is_crdt() {
+        if before == Some(after) && !c.is_available {
             continue;
         }
         if options.increment {
@@ -242,7 +242,7 @@ pub(crate) fn add(c: &mut Context<'_>, options: AddOptions, members: &[(&[u8], f
 /// if the outcome for a member would depend on its old score.
 fn add_at_once(c: &mut Context<'_>, options: AddOptions, members: &[(&[u8], f64)]) -> Result<bool, Error> {
     let AddOptions { nx, xx, gt, lt, ch, increment } = options;
-    if nx || xx || gt || lt || ch || increment || c.db.is_crdt() {
+    if nx || xx || gt || lt || ch || increment || c.is_available {
         return Ok(false);
     }
     let (key, set) = (c.args[1], c.db.sorted_set(c.args[1])?);

@@ -432,7 +432,7 @@ fn append(c: &mut Context<'_>) -> Result<(), Error> {
         Some(value) => {
             let before = value.len();
             check_length(before, more.len())?;
-            charge_rewrite(c.db, key, c.meter)?;
+            charge_rewrite(c, key)?;
             c.db.splice_string(key, before, more)?
         }
         None => {
@@ -480,7 +480,7 @@ fn setrange(c: &mut Context<'_>) -> Result<(), Error> {
     } else {
         check_length(offset, part.len())?;
         c.meter.charge_growth(offset.saturating_sub(before))?;
-        charge_rewrite(c.db, key, c.meter)?;
+        charge_rewrite(c, key)?;
         let length = c.db.splice_string(key, offset, part)?;
         c.db.notify(EventClass::String, "setrange", key);
         length

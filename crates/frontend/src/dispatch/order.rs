@@ -118,8 +118,11 @@ impl Frontend<'_> {
             return if joins { Path::Collect } else { Path::Wait };
         }
         self.state.pipeline.takes_only_reads = is_spread;
+        // In `Batch::Log`, later commands would pass a write that has to wait for memory.
+        let may_await_memory =
+            spec.is_write() && self.raft.may_grant(self.env) && !command::is_bounded(spec, args);
         let batch = match *route {
-            Route::One(_) if !is_plain || collects => Batch::Pipeline,
+            Route::One(_) if !is_plain || collects || may_await_memory => Batch::Pipeline,
             Route::One(group) if group == self.raft.view().local_group => Batch::Log(group),
             Route::One(group) if !spec.is_write() && current != Some(Batch::Log(group)) => {
                 // Nothing would order the reads of different shards.
@@ -150,6 +153,9 @@ impl Frontend<'_> {
             // `look_ahead` misses inline commands, and local reads that wait for the disk or a lock.
             if let (Some(Batch::Reads(_)), Batch::Reads(_)) = (current, batch) {
                 client.record_spread_input();
+            }
+            if may_await_memory {
+                client.prefer_pipeline();
             }
             return path;
         }

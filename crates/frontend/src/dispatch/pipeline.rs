@@ -63,7 +63,8 @@ impl Frontend<'_> {
         let Some(first) = self.state.pipeline.first_ticket() else { return };
         let pipeline = std::mem::take(&mut self.state.pipeline);
         if let Some(client) = self.connections.get(connection) {
-            client.record_pipeline(pipeline.is_plain());
+            let is_needed = client.prefers_pipeline(true) && self.raft.may_grant(self.env);
+            client.record_pipeline(pipeline.is_plain() && !is_needed);
         }
         if let Some((ticket, group, mut command)) = pipeline.only_write() {
             let op = decode_op(&mut command).expect("the command was encoded here");

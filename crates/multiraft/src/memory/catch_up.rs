@@ -41,6 +41,8 @@ pub(crate) struct CatchUp {
     next_request: Time,
     /// Whether the node lacks writes to available databases, because their repair has no room.
     pub(crate) is_merge_paused: bool,
+    /// The size of the ranges that the running repair has fetched.
+    pub(super) staged_bytes: u64,
 }
 
 impl CatchUp {
@@ -72,9 +74,10 @@ impl MultiRaft {
         Some(Allowance { growth_bytes: growth.min(room) as usize, work_bytes: work.min(room) as usize })
     }
 
-    /// Sets whether this node reports that a repair of the available databases has no room.
-    pub fn report_paused_merge(&mut self, is_paused: bool) {
-        self.shared.memory.catch_up.is_merge_paused = is_paused;
+    /// Records how much a repair of the available databases has fetched, and whether it has had no room.
+    pub fn report_repair(&mut self, staged_bytes: u64, is_paused: bool) {
+        let catch_up = &mut self.shared.memory.catch_up;
+        (catch_up.staged_bytes, catch_up.is_merge_paused) = (staged_bytes, is_paused);
     }
 
     /// Pauses and resumes this node's followers. Runs at every heartbeat.

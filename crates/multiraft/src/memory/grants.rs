@@ -138,9 +138,10 @@ impl Replica {
         let (groups, since) = (cx.shared.turns.groups.max(1), self.machine.applied());
         if cx.env.config().starves_entries {
             let limit = Allowance { growth_bytes: usize::MAX, work_bytes: usize::MAX };
-            // A command that went straight into a sole replica's log may have others behind it.
-            let is_starved = self.raft.progress().count() > 1 && cx.env.rng().chance(1, 3);
-            let room = if is_starved { Allowance::default() } else { limit };
+            // A read that went straight into a sole replica's log may have other commands behind it.
+            let work_bytes = if self.raft.progress().count() > 1 { 0 } else { usize::MAX };
+            let room =
+                if cx.env.rng().chance(1, 3) { Allowance { growth_bytes: 0, work_bytes } } else { limit };
             return Some(Grant { since, room, limit, work_bytes_min: 0 });
         }
         let least = self.least_allowance(cx)?;

@@ -5,6 +5,7 @@
 //! unexplained for a second shrinks the allowances, and makes the node compact its data. Only a cache
 //! also evicts keys for that memory, since it would otherwise refuse writes for good.
 
+use super::Memory;
 use super::quotas::CAPPED_PERCENT;
 use crate::groups::MultiRaft;
 use crate::shared::Shared;
@@ -109,17 +110,24 @@ impl MultiRaft {
         self.shared.fit_to_resident(env, allowance)
     }
 
-    /// The lower capacity of a cache whose unexplained memory would take it to the backstop. Evictions may
-    /// free no page, so the cache keeps at least half of its usual `capacity_bytes`.
+    /// The lower capacity of a cache whose unexplained memory would take it to the backstop, or whose
+    /// repair has no room. Evictions may free no page, so the cache keeps at least half of its usual
+    /// `capacity_bytes`.
     pub(super) fn lowered_cache_bytes(&self, env: &Env, capacity_bytes: u64) -> Option<u64> {
         if !self.shared.memory.is_cache() || env.config().value_cache.is_some() {
             return None;
         }
         // A higher capacity is that of inherited data, which must not be evicted.
         let room = env.config().raised_data_bytes_max().filter(|room| capacity_bytes <= *room)?;
+        let Memory { catch_up, limits, resident, .. } = &self.shared.memory;
+        // A cache that can't evict every key might not get below the lower capacity, and would refuse writes.
+        if catch_up.is_merge_paused && !limits.policy.volatile {
+            return Some(capacity_bytes / 2);
+        }
         // Evictions would only add to the old values that a running snapshot keeps.
         let kept = self.replicas().filter_map(|replica| Some(replica.machine.keyspace()?.retained_bytes()));
-        let unexplained = kept.fold(self.shared.memory.resident.unexplained_bytes(), u64::saturating_sub);
+        let unexplained =
+            kept.chain([catch_up.staged_bytes]).fold(resident.unexplained_bytes(), u64::saturating_sub);
         // A snapshot that is being loaded is unexplained too, but it only takes the place of the data.
         let is_tight = self.shared.capped_bytes(env) + unexplained > room / 100 * CAPPED_PERCENT;
         let bytes = room.saturating_sub(unexplained).max(capacity_bytes / 2);

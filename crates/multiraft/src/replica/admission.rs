@@ -95,11 +95,10 @@ impl Replica {
         if self.lacks_time_for(cx.env, op) {
             return Err(RequestError::UnknownTime);
         }
-        self.admit_deltas(cx, op)?;
+        let resent = self.check_deltas(cx, op)?;
         let Some(mut bytes) = growth_of(op) else {
             let bytes = self.check_exempt(cx, op)?;
-            self.admission.batch.growth += bytes;
-            cx.shared.memory.pending_growth += bytes;
+            self.reserve(cx, bytes, resent);
             return Ok(());
         };
         // Like any other write, a large one is checked against `maxmemory` once, and may then exceed it.
@@ -116,8 +115,7 @@ impl Replica {
             self.check_capacity(cx, op, bytes + gap + computed)?;
             bytes += computed;
         }
-        self.admission.batch.growth += bytes;
-        cx.shared.memory.pending_growth += bytes;
+        self.reserve(cx, bytes, resent);
         cx.shared.memory.add_pending(group, None, bytes, 0);
         for database in
             budgeted.into_iter().filter(|it| cx.shared.memory.add_pending(group, Some(*it), bytes, 0))
@@ -127,27 +125,29 @@ impl Replica {
         Ok(())
     }
 
-    /// Reserves the deltas of a script's writes to an available database. A write set has no meter, so the
-    /// leader holds those in flight to the growth that the commands of one entry would be granted.
-    pub(super) fn admit_deltas(&mut self, cx: &Context, op: &Op<'_>) -> Result<(), RequestError> {
-        let Op::Transaction(Transaction { write_set: Some(writes), .. }) = op else { return Ok(()) };
+    /// Reserves the growth of an operation that has passed all checks, and the bytes that it sends again.
+    pub(super) fn reserve(&mut self, cx: &mut Context, growth: u64, resent: u64) {
+        self.admission.batch.growth += growth;
+        self.admission.batch.resent += resent;
+        cx.shared.memory.pending_growth += growth;
+    }
+
+    /// Checks the deltas of a script's writes to an available database, and returns the bytes that they send
+    /// again. A write set has no meter, so the leader holds those in flight to the growth that the commands
+    /// of one entry would be granted.
+    pub(super) fn check_deltas(&self, cx: &Context, op: &Op<'_>) -> Result<u64, RequestError> {
+        let Op::Transaction(Transaction { write_set: Some(writes), .. }) = op else { return Ok(0) };
         let Some(least) = self.id().is_local().then(|| self.least_allowance(cx)).flatten() else {
-            return Ok(());
+            return Ok(0);
         };
         let bytes = writes.resent_bytes(|database, key| self.stored_bytes(database, key));
         let allowed_bytes = least.growth_bytes / cx.env.available_growth_parts();
-        if bytes > allowed_bytes as u64 {
-            return Err(RequestError::of_overdraft(Overdraft {
-                needed_bytes: bytes as usize,
-                allowed_bytes,
-            }));
-        }
+        check_growth(bytes, allowed_bytes)?;
         let pending: u64 = self.pending_memory().map(|it| it.resent).sum();
         if bytes > 0 && pending + bytes > allowed_bytes as u64 {
             return Err(RequestError::MemoryBusy);
         }
-        self.admission.batch.resent += bytes;
-        Ok(())
+        Ok(bytes)
     }
 
     /// Checks an operation that a full node doesn't refuse, and returns the bytes that it adds under a memory
@@ -158,11 +158,8 @@ impl Replica {
         let Op::Transaction(Transaction { write_set: Some(writes), .. }) = op else { return Ok(0) };
         let Some(allowance) = self.least_allowance(cx) else { return Ok(0) };
         let bytes = writes.stored_bytes().saturating_add(self.computed_bytes(op));
-        let overdraft = Overdraft { needed_bytes: bytes as usize, allowed_bytes: allowance.growth_bytes };
-        if overdraft.needed_bytes > overdraft.allowed_bytes {
-            base::mark!("exempt_write_set_refused");
-            return Err(RequestError::of_overdraft(overdraft));
-        }
+        check_growth(bytes, allowance.growth_bytes)
+            .inspect_err(|_| base::mark!("exempt_write_set_refused"))?;
         Ok(bytes)
     }
 
@@ -242,6 +239,12 @@ impl Replica {
             self.admission.evicted += evicted;
         }
     }
+}
+
+/// Refuses a growth that exceeds its allowance.
+fn check_growth(bytes: u64, allowed_bytes: usize) -> Result<(), RequestError> {
+    let overdraft = Overdraft { needed_bytes: bytes as usize, allowed_bytes };
+    if overdraft.needed_bytes > allowed_bytes { Err(RequestError::of_overdraft(overdraft)) } else { Ok(()) }
 }
 
 /// The estimated bytes that an operation adds; `None` if it adds no data. An element that is handed to a

@@ -14,23 +14,22 @@ use twophase::{Locks, Operation, Prepare};
 impl Replica {
     /// Admission control for an uploaded operation. Its first piece has reserved the memory for its
     /// arguments.
-    pub(super) fn admit_uploaded(&mut self, cx: &Context, id: UploadId) -> Result<(), RequestError> {
+    pub(super) fn admit_uploaded(&mut self, cx: &mut Context, id: UploadId) -> Result<(), RequestError> {
         let Some(content) = self.machine.uploads().content(id).cloned() else { return Ok(()) };
         let Ok(op) = decode_op(&mut &content[..]) else { return Ok(()) };
         if self.lacks_time_for(cx.env, &op) {
             return Err(RequestError::UnknownTime);
         }
-        self.admit_deltas(cx, &op)?;
         super::admission::growing_databases(&op)
             .into_iter()
             .try_for_each(|it| cx.shared.memory.check_budget(self.group, it))?;
         let gap_bytes = self.gap_bytes(&op);
-        self.check_uploaded_growth(cx, &op, gap_bytes)
+        self.reserve_uploaded(cx, &op, gap_bytes)
     }
 
     /// Gives a Prepare that refers to an upload the locks of the uploaded part, which the participant needs
     /// for admission; or else turns it into a rejection.
-    pub(super) fn add_uploaded_locks(&self, cx: &Context, prepare: &mut Prepare) {
+    pub(super) fn add_uploaded_locks(&mut self, cx: &mut Context, prepare: &mut Prepare) {
         let Some(id) = UploadId::of_part(&prepare.operations) else { return };
         let Some(part) = self.machine.uploads().part(id) else {
             prepare.operations = lock_set::rejection(UPLOAD_LOST);
@@ -39,7 +38,7 @@ impl Replica {
         let decoded = cx.shared.needs_admission(cx.env).then(|| lock_set::decode(&part.operations)).flatten();
         let error = decoded.map(|(_, transaction)| Op::Transaction(transaction)).and_then(|op| {
             let lacks_time = self.lacks_time_for(cx.env, &op).then_some(RequestError::UnknownTime);
-            lacks_time.or_else(|| self.check_uploaded_growth(cx, &op, 0).err())
+            lacks_time.or_else(|| self.reserve_uploaded(cx, &op, 0).err())
         });
         match error {
             Some(error) => prepare.operations = lock_set::rejection(&error.to_resp()),
@@ -47,15 +46,21 @@ impl Replica {
         }
     }
 
-    /// Checks the growth of an uploaded operation that the admission of its first piece couldn't see.
-    fn check_uploaded_growth(&self, cx: &Context, op: &Op<'_>, gap_bytes: u64) -> Result<(), RequestError> {
-        if super::growth_of(op).is_none() {
-            return self.check_exempt(cx, op).map(drop);
+    /// Reserves the memory of an uploaded operation that the admission of its first piece couldn't see.
+    fn reserve_uploaded(
+        &mut self,
+        cx: &mut Context,
+        op: &Op<'_>,
+        gap_bytes: u64,
+    ) -> Result<(), RequestError> {
+        let resent = self.check_deltas(cx, op)?;
+        let grows = super::growth_of(op).is_some();
+        let bytes = if grows { self.computed_bytes(op) } else { self.check_exempt(cx, op)? };
+        if grows && gap_bytes + bytes > 0 {
+            self.check_capacity(cx, op, gap_bytes + bytes)?;
         }
-        match gap_bytes + self.computed_bytes(op) {
-            0 => Ok(()),
-            bytes => self.check_capacity(cx, op, bytes),
-        }
+        self.reserve(cx, bytes, resent);
+        Ok(())
     }
 
     /// Proposes an entry if that would drop an abandoned upload. An idle shard would keep it forever.

@@ -151,8 +151,11 @@ impl StateMachine {
         let transaction = blind.as_ref().unwrap_or(transaction);
         prefetch_transaction(keyspace, transaction);
         keyspace.hide_usage(true);
-        let is_undoable =
-            execution.spending.is_some() && transaction.may_need_undo() && is_atomic(transaction);
+        let may_need_undo = execution.spending.is_some() && transaction.may_need_undo();
+        let is_undoable = may_need_undo && !has_available_command(transaction);
+        if may_need_undo && !is_undoable && !rehearse(keyspace, transaction, execution) {
+            return keyspace.hide_usage(false);
+        }
         if is_undoable {
             begin_undoable(keyspace, transaction);
         }
@@ -259,12 +262,31 @@ pub(super) fn begin_undoable(keyspace: &mut Keyspace, transaction: &Transaction<
     keyspace.begin_undoable(keys);
 }
 
+/// Returns whether a transaction on an available database fits into its memory, and otherwise records the
+/// overdraft. The CRDT store has no undo log, so the transaction runs on the materialized values alone, and
+/// is rolled back.
+fn rehearse(keyspace: &mut Keyspace, transaction: &Transaction<'_>, execution: Execution<'_>) -> bool {
+    let Some(spending) = execution.spending else { return true };
+    let (trial, lookups) = (spending.clone(), keyspace.take_lookups());
+    begin_undoable(keyspace, transaction);
+    let execution = Execution { spending: Some(&trial), ..execution };
+    run_transaction(keyspace, Attached::default(), transaction, true, execution, &mut Vec::new());
+    let undo = keyspace.end_undoable();
+    keyspace.rollback(undo);
+    keyspace.set_lookups(lookups);
+    if trial.is_overdrawn() {
+        base::mark!("rehearsal_overdraws");
+        spending.adopt(&trial);
+    }
+    !trial.is_overdrawn()
+}
+
 /// Whether an overdraft of one command ends the transaction and undoes it. Otherwise the transaction is a
-/// pipeline, has no effects, or writes to an available database, which has no undo log.
+/// pipeline, or has no effects.
 fn is_atomic(transaction: &Transaction<'_>) -> bool {
     let Transaction { commands, is_pipeline, write_set, .. } = transaction;
     let writes = write_set.is_some() || commands.iter().any(|command| command.spec.is_write());
-    writes && !is_pipeline && !has_available_command(transaction)
+    writes && !is_pipeline
 }
 
 fn has_available_command(transaction: &Transaction<'_>) -> bool {
@@ -333,12 +355,16 @@ pub(super) fn run_transaction(
             );
         }
         if let Some(spending) = spending.filter(|spending| spending.is_overdrawn()) {
-            if is_atomic(transaction) {
+            // A rehearsal lets a counter be copied or renamed, which the CRDT store refuses. Only then can a
+            // transaction overdraw that has passed its rehearsal, and it is too late to undo it.
+            let is_rehearsed =
+                available.is_some() && transaction.may_need_undo() && has_available_command(transaction);
+            if is_atomic(transaction) && !is_rehearsed {
                 base::mark!("transaction_overdraws");
                 return false;
             }
             // A logged transaction without writes keeps the refusal, and so is refused as a whole.
-            let fails_alone = transaction.is_pipeline || has_available_command(transaction);
+            let fails_alone = transaction.is_pipeline || is_rehearsed;
             let refusal = fails_alone.then(|| spending.take_refusal_of_command()).flatten();
             if let Some(error) = refusal.filter(|_| transaction.is_pipeline) {
                 to.truncate(length_at + 4);

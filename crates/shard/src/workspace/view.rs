@@ -167,10 +167,6 @@ impl Database for RecordingView<'_> {
         self.view.len()
     }
 
-    fn is_crdt(&self) -> bool {
-        is_available(self.database)
-    }
-
     fn pick(&self, seed: u64) -> Option<Vec<u8>> {
         self.needs_whole_shard.set(true);
         self.view.pick(seed)
@@ -221,7 +217,7 @@ impl Database for RecordingView<'_> {
         self.track_overwrite(self.database, key);
         let existed = self.view.remove(key);
         // An available database hides what has expired, and an extension would bring it back.
-        if existed || self.is_crdt() {
+        if existed || is_available(self.database) {
             self.record(key, Action::Remove);
         }
         existed
@@ -370,7 +366,7 @@ impl Sets for RecordingView<'_> {
 
     fn set_add(&mut self, key: &[u8], members: &[&[u8]]) -> Result<usize, WrongType> {
         let action = Action::SetAdd { members: members.to_vec() };
-        let is_merged = self.is_crdt();
+        let is_merged = is_available(self.database);
         self.edit(key, |view| view.set_add(key, members), |new| (*new > 0 || is_merged).then_some(action))
     }
 
@@ -413,7 +409,7 @@ impl Hashes for RecordingView<'_> {
 
     fn hash_remove(&mut self, key: &[u8], fields: &[&[u8]]) -> Result<usize, WrongType> {
         let action = Action::HashRemove { fields: fields.to_vec() };
-        let may_hide = self.is_crdt();
+        let may_hide = is_available(self.database);
         self.edit(
             key,
             |view| view.hash_remove(key, fields),

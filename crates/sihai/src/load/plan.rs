@@ -2,7 +2,7 @@
 //!
 //! Most keys are one RESTORE. A value that is too large for one write is assembled in chunks under a staging
 //! key in the same slot, and renamed when it is complete, so no client sees a partial value even if the
-//! import is interrupted.
+//! import is interrupted. Only if a node has no memory for that rename is the value assembled in place.
 
 use super::held::{ELEMENT_BYTES, HeldValue, WHOLE_BYTES_MAX};
 use base::UnixMillis;
@@ -73,7 +73,15 @@ impl<'a> RestorePlan<'a> {
             // No command adds a piece to a document.
             HeldValue::Whole(value @ Value::Json(_)) => value,
             HeldValue::Whole(value) if key.value.approximate_bytes() <= WHOLE_BYTES_MAX => value,
-            _ => return Self::chunked(key, replace, CHUNK_BYTES, streams::FRAME_BYTES_MAX),
+            _ => {
+                return Self::chunked(
+                    key,
+                    staging_key(&key.key),
+                    replace,
+                    CHUNK_BYTES,
+                    streams::FRAME_BYTES_MAX,
+                );
+            }
         };
         let mut command = to_command(&[b"RESTORE", &key.key]);
         command.push(key.expires_at.map_or(0, absolute_ttl).to_string().into_bytes());
@@ -101,6 +109,7 @@ impl<'a> RestorePlan<'a> {
 
     fn chunked(
         key: &'a Key<HeldValue>,
+        name: Vec<u8>,
         replace: bool,
         chunk_bytes: usize,
         frame_bytes: usize,
@@ -111,14 +120,18 @@ impl<'a> RestorePlan<'a> {
         } else {
             (first_chunk(key.value.first_piece()?, chunk_bytes), None)
         };
-        let name = staging_key(&key.key);
         let mut command = to_command(&[b"RESTORE", &name, STAGING_TTL_MS, &write_dump(&first), b"REPLACE"]);
         command.extend(eviction_options(key));
         Ok(Self { first: command, assembly: Some(Assembly { name, key, replace, chunk_bytes, stream }) })
     }
 }
 
-impl Assembly<'_> {
+impl<'a> Assembly<'a> {
+    /// The plan that assembles the value under its own name, which makes the key its own staging key.
+    pub fn plan_in_place(&self) -> Result<RestorePlan<'a>, String> {
+        RestorePlan::chunked(self.key, self.key.key.clone(), true, self.chunk_bytes, streams::FRAME_BYTES_MAX)
+    }
+
     /// Emits the commands that add everything after the first chunk, and returns the check of the result.
     ///
     /// A staging key that is evicted or deleted meanwhile would begin anew with the next command. Only the

@@ -20,7 +20,7 @@ fn bytes(args: &[&str]) -> Vec<Vec<u8>> {
 /// The first chunk of a value and the further commands, in which the staging key is called `k`.
 fn split(value: HeldValue, chunk_bytes: usize, frame_bytes: usize) -> (Value, Vec<String>) {
     let key = key(Value::String(Vec::new())).map(|_| value);
-    let plan = RestorePlan::chunked(&key, true, chunk_bytes, frame_bytes).unwrap();
+    let plan = RestorePlan::chunked(&key, staging_key(&key.key), true, chunk_bytes, frame_bytes).unwrap();
     let (first, name) = (read_dump(&plan.first[3]).unwrap(), text(&vec![staging_key(b"k")]));
     let commands = plan.into_commands().unwrap();
     (first, commands[1..commands.len() - 2].iter().map(|it| text(it).replace(&name, "k")).collect())

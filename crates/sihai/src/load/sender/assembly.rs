@@ -1,5 +1,6 @@
 //! Sends the chunks of a large value to its staging key, checks the result, and renames it. A key never gets
-//! its name unless it is complete.
+//! its name unless it is complete, with one exception: an available database sends a renamed value to its
+//! peers at once, and under a memory cap may refuse that. The value is then sent again, under its own name.
 
 use super::{Existing, Worker};
 use crate::load::plan::{Assembly, Command, LengthCheck, to_command};
@@ -33,11 +34,30 @@ impl Worker {
             Existing::Discard => _ = self.run_step(key, to_command(&[b"DEL", key]))?,
             Existing::Replace => {}
         }
+        self.complete(assembly, key)?;
+        self.rename(assembly, key, assembly.rename())
+    }
+
+    /// Adds the remaining chunks to a staging key, and gives it its TTL.
+    fn complete(&mut self, assembly: &Assembly<'_>, key: &[u8]) -> Result<(), Failure> {
         if let Some(check) = self.send_chunks(assembly, key)? {
             self.check_length(check, assembly, key)?;
         }
-        self.run_step(key, assembly.expiry())?;
-        self.rename(key, assembly.rename())
+        self.run_step(key, assembly.expiry()).map(drop)
+    }
+
+    /// Deletes the staging key, and sends the value under its own name. This step repeats itself after a
+    /// transient failure, because another attempt of the whole batch would take its part for an existing key.
+    fn assemble_in_place(&mut self, staged: &Assembly<'_>, key: &[u8]) -> Result<(), Failure> {
+        let (plan, database) = (staged.plan_in_place().map_err(Failure::permanent)?, self.database);
+        let deletion = to_command(&[b"DEL", &staged.name, key]);
+        let result = self.retry(|worker, _| {
+            database.into_iter().try_for_each(|database| worker.prepare(database))?;
+            worker.run_steps(key, &[deletion.clone(), plan.first.clone()])?;
+            plan.assembly.iter().try_for_each(|assembly| worker.complete(assembly, key))
+        });
+        // If this deletion fails too, the TTL of a staging key removes the part.
+        result.inspect_err(|_| _ = self.call(&deletion)).map_err(|it| Failure { is_transient: false, ..it })
     }
 
     fn send_chunks(&mut self, assembly: &Assembly<'_>, key: &[u8]) -> Result<Option<LengthCheck>, Failure> {
@@ -81,7 +101,7 @@ impl Worker {
     }
 
     /// Gives the staging key its name. Returns false if the key already exists.
-    fn rename(&mut self, key: &[u8], mut command: Command) -> Result<bool, Failure> {
+    fn rename(&mut self, assembly: &Assembly<'_>, key: &[u8], mut command: Command) -> Result<bool, Failure> {
         let reply = self.call(&command)?;
         match reply.error_kind() {
             // The key has expired during assembly.
@@ -89,8 +109,9 @@ impl Worker {
             // An available database has no RENAMENX. The key didn't exist a moment ago.
             Some(ErrorKind::NeedsConsistency) if command[0] == b"RENAMENX" => {
                 command[0] = b"RENAME".to_vec();
-                self.rename(key, command)
+                self.rename(assembly, key, command)
             }
+            Some(ErrorKind::OutOfMemory) => self.assemble_in_place(assembly, key).map(|()| true),
             _ => self.require_success(key, &command, &reply).map(|()| reply != Frame::Integer(0)),
         }
     }

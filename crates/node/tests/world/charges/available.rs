@@ -1,0 +1,167 @@
+//! Available databases under a memory cap: their writes, their transactions and their repairs.
+
+use crate::common::{Connection, World, config, converse, pipeline, request};
+use base::Duration;
+use node::Config;
+
+const OOM: &str = "OOM the request needs at least";
+
+/// Nodes with a cap and the available database `carts`, and a client of the first.
+fn capped(nodes: u64) -> (World, Connection) {
+    let mut world = World::cluster_with(nodes, Config { memory_cap_bytes: Some(144 << 20), ..config() });
+    let client = world.connect(1);
+    world.call(client, "DATABASE CREATE carts MODE available");
+    world.run_for(Duration::from_secs(1));
+    (world, client)
+}
+
+#[test]
+fn a_transaction_that_overdraws_has_no_effect() {
+    let copies = String::from_iter((0..40).map(|number| format!("COPY large copy{number}; ")));
+    let appends = "APPEND large v; ".repeat(40);
+    let reads = "GET large; ".repeat(60);
+    let flush = format!("FLUSHDB; SETRANGE large 500000 v; {appends}");
+    for nodes in [1, 3] {
+        let (mut world, client) = capped(nodes);
+        let setup = format!("SELECT carts; SET large {}; SET stock 5; SADD cart old", "v".repeat(500_000));
+        assert_eq!(converse(&mut world, client, &setup), "+OK +OK +OK :1");
+        for middle in [&copies, &appends, &reads, &flush] {
+            let line = format!("MULTI; DECR stock; SADD cart new; {middle}INCR sold; EXEC");
+            let replies = converse(&mut world, client, &line);
+            assert!(replies.contains(&format!("discarded because of: {OOM}")), "{middle:.30}");
+        }
+        let fitting = "MULTI; DECR stock; APPEND large v; SREM cart old; EXEC";
+        assert!(converse(&mut world, client, fitting).ends_with("*3 :4 :500001 :1"));
+        world.crash(1);
+        world.restart(1);
+        world.until_ready();
+        world.run_for(Duration::from_secs(3));
+        for node in 1..=nodes as u32 {
+            let reader = world.connect(node);
+            let state = converse(&mut world, reader, "SELECT carts; DBSIZE; GET stock; STRLEN large");
+            assert_eq!(state, "+OK :2 $1 4 :500001");
+        }
+    }
+}
+
+#[test]
+fn pipelined_writes_that_only_fit_one_after_the_other_are_all_served() {
+    for nodes in [1, 3] {
+        let (mut world, client) = capped(nodes);
+        converse(&mut world, client, &format!("SELECT carts; SET log {}", "v".repeat(300_000)));
+        world.send(client, &pipeline(&["INCR count; APPEND log v"; 50].join("; ")));
+        world.run_for(Duration::from_secs(4));
+        let expected = (1..=50).map(|count| format!(":{count}\r\n:{}\r\n", 300_000 + count));
+        assert_eq!(world.take(client), String::from_iter(expected));
+    }
+}
+
+#[test]
+fn writes_to_an_available_database_wait_for_a_slow_peer_but_not_for_long() {
+    let (mut world, client) = capped(3);
+    assert_eq!(world.call(client, "SELECT carts"), "+OK\r\n");
+    let value = "v".repeat(200_000);
+    let served_within = |world: &mut World, millis| {
+        (0..30).for_each(|key| world.send(client, &request(&["SET", &key.to_string(), &value])));
+        world.run_for(Duration::from_millis(millis));
+        world.take(client).matches("+OK").count()
+    };
+    assert_eq!(served_within(&mut world, 500), 30);
+    world.member(3).disk_hangs = true;
+    let served = served_within(&mut world, 500);
+    assert!((5..20).contains(&served), "{served}");
+    world.run_for(Duration::from_secs(7));
+    assert_eq!(served + world.take(client).matches("+OK").count(), 30);
+}
+
+#[test]
+fn a_transaction_that_selects_an_available_database_has_its_lower_limit() {
+    let (mut world, client) = capped(3);
+    let set = format!("SET key {}", "v".repeat(4 << 20));
+    assert_eq!(world.call(client, &set), "+OK\r\n");
+    assert_eq!(["MULTI", "SELECT carts"].map(|line| world.call(client, line)), ["+OK\r\n", "+QUEUED\r\n"]);
+    assert!(world.call(client, &set).contains(OOM));
+}
+
+/// Node 3 goes down this long after the available database `carts` was created, and misses 24 MB of writes.
+fn outgrown_after(time: Duration) -> (World, Connection) {
+    let mut world = World::cluster(3);
+    let client = world.connect(1);
+    world.call(client, "DATABASE CREATE carts MODE available");
+    world.run_for(time);
+    world.call(client, "SELECT carts");
+    world.kill(3);
+    (0..60).for_each(|key| _ = world.call(client, &format!("SET {key} {}", "v".repeat(400_000))));
+    (world, client)
+}
+
+#[test]
+fn a_node_that_has_no_room_for_its_initial_sync_serves_no_empty_database() {
+    let (mut world, _) = outgrown_after(Duration::ZERO);
+    world.member(3).config.memory_cap_bytes = Some(96 << 20);
+    world.restart(3);
+    world.run_for(Duration::from_secs(60));
+    let reader = world.connect(3);
+    world.call(reader, "SELECT carts");
+    assert!(world.call(reader, "GET 0").starts_with("-LOADING"));
+}
+
+#[test]
+fn a_node_takes_no_repair_that_would_exceed_its_cap() {
+    let (mut world, client) = outgrown_after(Duration::from_secs(3));
+    world.restart_with_cap(3, 96 << 20);
+    let size_after_repair = |world: &mut World| {
+        world.run_for(Duration::from_secs(12));
+        let reader = world.connect(3);
+        converse(world, reader, "SELECT carts; DBSIZE")
+    };
+    assert_eq!(size_after_repair(&mut world), "+OK :0");
+    for _ in 0..4 {
+        assert!(world.call(client, "SIHAI STATUS").contains("merge_paused"));
+        world.run_for(Duration::from_secs(10));
+    }
+    (10..60).for_each(|key| _ = world.call(client, &format!("DEL {key}")));
+    assert_eq!(size_after_repair(&mut world), "+OK :10");
+    assert!(!world.call(client, "SIHAI STATUS").contains("merge_paused"));
+}
+
+#[test]
+fn a_merge_stays_paused_while_no_peer_is_reachable() {
+    let (mut world, _) = outgrown_after(Duration::from_secs(3));
+    world.restart_with_cap(3, 96 << 20);
+    world.run_for(Duration::from_secs(12));
+    (1..=2).for_each(|node| world.kill(node));
+    world.run_for(Duration::from_secs(30));
+    let client = world.connect(3);
+    assert!(world.call(client, "SIHAI STATUS").contains("merge_paused"));
+}
+
+#[test]
+fn a_full_cache_evicts_keys_to_make_room_for_its_repair() {
+    let mut world = World::cluster_with(3, Config { memory_cap_bytes: Some(96 << 20), ..config() });
+    let client = world.connect(1);
+    world.call(client, "DATABASE CREATE carts MODE available");
+    world.call(client, "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru");
+    world.run_for(Duration::from_secs(3));
+    world.call(client, "SELECT carts");
+    let fill = |world: &mut World, name| {
+        for key in 0..20_000 {
+            world.send(client, &request(&["SET", &format!("{name}{key}"), &"v".repeat(1_000)]));
+            if key % 100 == 99 {
+                world.run_for(Duration::from_millis(50));
+                assert_eq!(world.take(client), "+OK\r\n".repeat(100));
+            }
+        }
+    };
+    fill(&mut world, "old");
+    world.kill(3);
+    fill(&mut world, "new");
+    world.restart(3);
+    world.run_for(Duration::from_secs(20));
+    let sizes = [1, 3].map(|node| {
+        let reader = world.connect(node);
+        converse(&mut world, reader, "SELECT carts; EXISTS new19999; DBSIZE")
+    });
+    assert!(sizes[0] == sizes[1] && sizes[0].starts_with("+OK :1 "), "{sizes:?}");
+    assert!(!world.call(client, "SIHAI STATUS").contains("merge_paused"));
+}

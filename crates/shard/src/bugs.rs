@@ -69,6 +69,8 @@ pub struct Bugs {
     pub abort_skips_undo: bool,
     /// A transaction that overdraws its memory keeps the writes of its earlier commands.
     pub overdraft_skips_undo: bool,
+    /// A transaction on an available database runs without a check that it fits into its memory.
+    pub transactions_skip_rehearsal: bool,
     /// Single-shard commands ignore the locks of cross-shard transactions.
     pub plain_commands_ignore_locks: bool,
     /// Optimistic transactions commit without validating their read set.

@@ -12,6 +12,7 @@ use crate::shared::Shared;
 use base::meter::Allowance;
 use base::{Duration, Time};
 use env::api::Effect;
+use env::faults::Fault;
 use env::{Env, ResidentGrowth};
 use shard::state_machine::compaction::CompactionCursor;
 
@@ -110,9 +111,9 @@ impl MultiRaft {
         self.shared.fit_to_resident(env, allowance)
     }
 
-    /// The lower capacity of a cache whose unexplained memory would take it to the backstop, or whose
-    /// repair has no room. Evictions may free no page, so the cache keeps at least half of its usual
-    /// `capacity_bytes`.
+    /// The lower capacity of a cache whose unexplained memory would take it to the backstop, or while
+    /// a node has no room for a repair. Evictions may free no page, so the cache keeps at least half of its
+    /// usual `capacity_bytes`.
     pub(super) fn lowered_cache_bytes(&self, env: &Env, capacity_bytes: u64) -> Option<u64> {
         if !self.shared.memory.is_cache() || env.config().value_cache.is_some() {
             return None;
@@ -120,8 +121,10 @@ impl MultiRaft {
         // A higher capacity is that of inherited data, which must not be evicted.
         let room = env.config().raised_data_bytes_max().filter(|room| capacity_bytes <= *room)?;
         let Memory { catch_up, limits, resident, .. } = &self.shared.memory;
-        // A cache that can't evict every key might not get below the lower capacity, and would refuse writes.
-        if catch_up.is_merge_paused && !limits.policy.volatile {
+        // The paused node holds its own keys and those of a peer at once, so all nodes shrink. A cache that
+        // can't evict every key might not get below the lower capacity, and would refuse writes.
+        let is_paused = |node| env.faults_of(node).contains(&Fault::MergePaused);
+        if !limits.policy.volatile && env.active_peers().chain([env.me()]).any(is_paused) {
             return Some(capacity_bytes / 2);
         }
         // Evictions would only add to the old values that a running snapshot keeps.

@@ -153,7 +153,9 @@ impl StateMachine {
         keyspace.hide_usage(true);
         let may_need_undo = execution.spending.is_some() && transaction.may_need_undo();
         let is_undoable = may_need_undo && !has_available_command(transaction);
-        if may_need_undo && !is_undoable && !rehearse(keyspace, transaction, execution) {
+        let is_rehearsed =
+            may_need_undo && !is_undoable && !base::bug!(self.bugs.transactions_skip_rehearsal);
+        if is_rehearsed && !rehearse(keyspace, transaction, execution) {
             return keyspace.hide_usage(false);
         }
         if is_undoable {

@@ -1,6 +1,6 @@
-//! Scripts change many keys of an available database together, and readers check that the keys never differ.
-//! A batch must be atomically visible on every node, whether it arrived as a delta or by range repair. Uses
-//! the database that the `available` workload creates.
+//! Scripts and transactions change many keys of an available database together, and readers check that the
+//! keys never differ. A batch must be atomically visible on every node, whether it arrived as a delta or by
+//! range repair. Uses the database that the `available` workload creates.
 
 use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec};
@@ -28,11 +28,22 @@ pub struct Batches {
 #[derive(Clone, Copy, Debug)]
 enum Purpose {
     Select,
+    /// A script that changes all sets, or a command that a transaction queues.
     Change,
+    /// The EXEC of a transaction that changes all sets. None of its commands may fail alone.
+    Exec,
     /// SDIFF of two of the sets, which must be empty.
     Difference,
     /// A script that returns the sizes of all sets, which must be equal.
     Counts,
+}
+
+impl Batches {
+    fn put(&mut self, worker: usize, args: &[&[u8]], purpose: Purpose, out: &mut Submission) {
+        codec::put(&mut out.bytes, args);
+        out.commands.push(self.steps.len());
+        self.steps.push((worker, purpose));
+    }
 }
 
 impl PoolWorkload for Batches {
@@ -47,13 +58,20 @@ impl PoolWorkload for Batches {
         let script = |text| [&[&b"EVAL"[..], text, count.as_bytes()][..], &KEYS].concat();
         let (purpose, args) = match out.rng.below(8) {
             _ if !self.selected[worker] => (Purpose::Select, vec![&b"SELECT"[..], b"40"]),
+            0 if out.rng.chance(1, 2) => {
+                self.put(worker, &[b"MULTI"], Purpose::Change, out);
+                KEYS.iter()
+                    .for_each(|key| self.put(worker, &[verb, key, member.as_bytes()], Purpose::Change, out));
+                // The copy needs memory that a starved entry lacks.
+                self.put(worker, &[b"COPY", one, b"w-copy"], Purpose::Change, out);
+                self.put(worker, &[b"DEL", b"w-copy"], Purpose::Change, out);
+                (Purpose::Exec, vec![&b"EXEC"[..]])
+            }
             0 => (Purpose::Change, [script(CHANGE), vec![verb, member.as_bytes()]].concat()),
             1 | 2 => (Purpose::Counts, script(COUNT)),
             _ => (Purpose::Difference, vec![b"SDIFF", one, other]),
         };
-        codec::put(&mut out.bytes, &args);
-        out.commands.push(self.steps.len());
-        self.steps.push((worker, purpose));
+        self.put(worker, &args, purpose, out);
         out.think_time = if self.selected[worker] { out.rng.below(80) } else { 100 } * MILLI;
     }
 
@@ -80,6 +98,7 @@ impl PoolWorkload for Batches {
                 true
             }
             Purpose::Change => true,
+            Purpose::Exec => elements.iter().all(|reply| reply.error().is_none()),
             Purpose::Difference => elements.is_empty(),
             Purpose::Counts => elements.windows(2).all(|pair| pair[0] == pair[1]),
         };

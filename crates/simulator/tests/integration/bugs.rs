@@ -86,6 +86,12 @@ fn write_kept_after_an_overdraft_is_detected() {
 
 #[test]
 #[ignore = "second tier"]
+fn available_transaction_that_fails_in_part_is_detected() {
+    REHEARSAL_SKIPPED.assert_detected_as(|violation| violation.to_string().contains("partly visible: Exec"));
+}
+
+#[test]
+#[ignore = "second tier"]
 fn replies_without_a_reservation_are_detected() {
     RESERVATION_SKIPPED.assert_detected_as(|violation| violation.checker == "memory");
 }

@@ -487,6 +487,16 @@ pub const OVERDRAFT_NOT_UNDONE: Case = Case {
     workloads: LIST_APPEND,
 };
 
+pub const REHEARSAL_SKIPPED: Case = Case {
+    faults: Random(Style::Mixed),
+    bug: |settings| {
+        (settings.lossy, settings.config.starves_entries) = (true, true);
+        settings.config.pipeline_order = node::api::PipelineOrder::Connection;
+        settings.config.bugs.transactions_skip_rehearsal = true;
+    },
+    workloads: WorkloadSet { available: true, batches: true, ..BASE_ONLY },
+};
+
 pub const LOCKS_IGNORED: Case = Case {
     faults: Scripted(scripts::kill_coordinators_amid_prepares),
     bug: |settings| settings.config.bugs.plain_commands_ignore_locks = true,

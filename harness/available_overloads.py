@@ -103,6 +103,14 @@ def renamed_value(trial: Trial) -> None:
     expect("the length of the value", list((lengths(trial, 2) or {}).values()), [5 * MIB])
 
 
+def stored_unions(trial: Trial) -> None:
+    """The log of these short commands makes far more deltas than fit under the cap, again at each restart."""
+    start_available(trial, 1, cap_bytes=256 * MIB)
+    write_available(trial, 0, [["SADD", "set", *(f"{number:050}" for number in range(30_000))]])
+    for _ in range(100):
+        write_available(trial, 0, [["SUNIONSTORE", "union", "set"]])
+
+
 def restored_hash(trial: Trial) -> None:
     """A hash that is too large to be renamed under the cap is restored with all its fields, and without a TTL."""
     start_available(trial, 3, cap_bytes=256 * MIB)
@@ -110,7 +118,9 @@ def restored_hash(trial: Trial) -> None:
     backups = str(trial.directory / "backups")
     trial.run_subcommand("backup", "create", backups)
     write_available(trial, 0, [["FLUSHDB"]])
+    trial.ask("FLUSHALL")
     trial.run_subcommand("restore", backups)
+    trial.write_small_keys()
 
     def is_restored(node: int) -> bool:
         with trial.connect(node) as client:
@@ -228,6 +238,7 @@ CASES: dict[str, Case] = {
     "available-strings-alone": partial(available_writes, 1, 3, largest_strings),
     "available-appends": partial(available_writes, 3, 6, resent_values),
     "available-renames": renamed_value,
+    "available-unions": stored_unions,
     "available-restore": restored_hash,
     "available-refill-strings": partial(refilled_while_down, string, MB),
     "available-refill-zsets": partial(refilled_while_down, scored_members, 5500),

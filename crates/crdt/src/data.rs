@@ -110,7 +110,8 @@ impl Totals {
         elements: &Elements,
         is_added: bool,
     ) {
-        let spilled = if elements.spilled() { elements.capacity() * size_of::<Element>() } else { 0 };
+        // The capacity doesn't count, because it can change without an edit.
+        let spilled = if elements.len() > Elements::inline_size() { size_of_val(&elements[..]) } else { 0 };
         let bytes = spilled as u64 + elements.iter().map(Element::heap_bytes).sum::<u64>();
         self.memory_bytes = if is_added { self.memory_bytes + bytes } else { self.memory_bytes - bytes };
         self.update_digest(at, digest_of(database, at, part, dots(elements)), is_added);
@@ -238,10 +239,11 @@ impl DatabaseState {
             edit(elements);
             sort_by_dot(elements);
             field = before.map(|before| (before, FieldDue::of(elements)));
+            let fits_inline = elements.len() <= Elements::inline_size();
+            if elements.spilled() && (fits_inline || elements.capacity() > 2 * elements.len()) {
+                elements.shrink_to_fit();
+            }
             if matches!(part, Part::Bits(_)) {
-                if elements.capacity() > 2 * elements.len() {
-                    elements.shrink_to_fit();
-                }
                 indexes.set_compactable(at, elements.len() >= COMPACTED_FROM);
             }
             totals.update(*id, at, part, elements, true);
@@ -379,6 +381,7 @@ impl DatabaseState {
             "bucket digests match the elements",
             rebuilt.is_empty() || rebuilt.totals.digests == *digests
         );
+        base::invariant!("the memory adds up", rebuilt.totals.memory_bytes == self.totals.memory_bytes);
         base::invariant!("the indexes match the elements", rebuilt.indexes == self.indexes);
     }
 }

@@ -31,6 +31,9 @@ const FREED_PER_CHANGE: usize = 32;
 /// `Keyspace::reclaim` counts a small table or collection as this many entries.
 const RECLAIMED_PER_STEP: usize = 256;
 
+/// Hardly any entry takes less memory than this.
+const ENTRY_BYTES_MIN: u64 = 16;
+
 /// The state of one shard.
 #[derive(Debug)]
 pub struct Keyspace {
@@ -365,6 +368,15 @@ impl Keyspace {
         // A call frees parts of one table or collection only.
         (0..limit.div_ceil(RECLAIMED_PER_STEP))
             .all(|_| self.lazy_free.free_some(limit.min(RECLAIMED_PER_STEP)))
+    }
+
+    /// Lazily frees as much as the writes since the last call have allocated. Deleted values then can't pile
+    /// up in a keyspace that is never idle, as during the replay of a log.
+    #[inline]
+    pub fn reclaim_for_growth(&mut self) {
+        let data_bytes = || self.stores.iter().map(|store| store.memory_bytes.total()).sum();
+        let bytes = self.lazy_free.growth_since_last_call(data_bytes);
+        self.reclaim((bytes / ENTRY_BYTES_MIN) as usize);
     }
 
     /// Releases a value from `View::share`. If its key has changed since, the unshared data is freed lazily.

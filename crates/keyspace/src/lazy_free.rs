@@ -13,6 +13,11 @@ pub(crate) struct LazyFree {
     collections: Vec<Collection>,
     /// How many keys and large collections were freed.
     freed: u64,
+    /// The memory of all collections that were ever queued.
+    queued_bytes: u64,
+    /// That memory plus the memory of the data at the last call of `growth_since_last_call`, if anything was
+    /// left to free then.
+    allocated_bytes: Option<u64>,
 }
 
 impl LazyFree {
@@ -32,7 +37,17 @@ impl LazyFree {
 
     /// Queues a collection.
     pub(crate) fn push_collection(&mut self, collection: Collection) {
+        self.queued_bytes += collection.cost();
         self.collections.push(collection);
+    }
+
+    /// The bytes that writes have allocated since the last call, while something has waited to be freed. A
+    /// value that has replaced another counts in full. `data_bytes` gives the present memory of the data.
+    #[inline]
+    pub(crate) fn growth_since_last_call(&mut self, data_bytes: impl FnOnce() -> u64) -> u64 {
+        let present = (!self.is_empty()).then(|| data_bytes() + self.queued_bytes);
+        let before = std::mem::replace(&mut self.allocated_bytes, present);
+        present.zip(before).map_or(0, |(present, before)| present.saturating_sub(before))
     }
 
     /// How many keys and large collections are still to be freed.

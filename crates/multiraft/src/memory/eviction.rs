@@ -98,7 +98,7 @@ impl MultiRaft {
         if self.shared.memory.is_limited()
             && let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
         {
-            self.shared.memory.next_growth = replica.gap_bytes(op);
+            self.shared.memory.next_growth = replica.unmetered_gap_bytes(&self.shared.context(io), op);
         }
         self.free_memory(io);
         self.shared.memory.next_growth = 0;

@@ -111,7 +111,7 @@ impl Replica {
         let budgeted = if cx.shared.memory.has_budgets() { growing_databases(op) } else { BTreeSet::new() };
         budgeted.iter().try_for_each(|database| cx.shared.memory.check_budget(group, *database))?;
         if cx.shared.must_check_capacity(cx.env) {
-            let (gap, computed) = (self.gap_bytes(op), self.computed_bytes(op));
+            let (gap, computed) = (self.unmetered_gap_bytes(cx, op), self.computed_bytes(op));
             self.check_capacity(cx, op, bytes + gap + computed)?;
             bytes += computed;
         }
@@ -167,6 +167,13 @@ impl Replica {
     pub(crate) fn gap_bytes(&mut self, op: &Op<'_>) -> u64 {
         // The largest, not the sum: a pipeline usually extends one string many times.
         op.commands().iter().map(|it| self.gap_bytes_of(it.spec, it.database, &it.args)).max().unwrap_or(0)
+    }
+
+    /// The padding that the leader must make room for before it logs an operation. Under a grant, the meter
+    /// charges the padding instead, so that a command which doesn't fit fails alone and evicts nothing.
+    pub(crate) fn unmetered_gap_bytes(&mut self, cx: &Context, op: &Op<'_>) -> u64 {
+        let bytes = self.gap_bytes(op);
+        if bytes > 0 && cx.shared.may_grant(cx.env) && self.least_allowance(cx).is_some() { 0 } else { bytes }
     }
 
     /// The bytes that a write set adds beyond its own size.

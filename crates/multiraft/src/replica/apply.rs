@@ -75,6 +75,9 @@ impl Replica {
                 Payload::Config(_) => self.machine.skip(entry.index),
                 Payload::Command(batch) => self.apply_batch(cx, entry.index, batch, &waiters, reads),
             }
+            if leader_term != Some(entry.term) {
+                self.machine.limit_replayed_deltas();
+            }
             self.finish_step_back(cx.env);
             self.detach_half(cx, &entry);
             if let Some(request) = self.machine.take_digest_request() {

@@ -23,7 +23,7 @@ impl Replica {
         super::admission::growing_databases(&op)
             .into_iter()
             .try_for_each(|it| cx.shared.memory.check_budget(self.group, it))?;
-        let gap_bytes = self.gap_bytes(&op);
+        let gap_bytes = self.unmetered_gap_bytes(cx, &op);
         self.reserve_uploaded(cx, &op, gap_bytes)
     }
 

@@ -115,7 +115,7 @@ impl StateMachine {
 
     /// Takes what applied operations have produced for gossip.
     pub fn take_crdt_events(&mut self) -> Vec<CrdtEvent> {
-        self.available.as_mut().map(|available| std::mem::take(&mut available.events)).unwrap_or_default()
+        self.available.as_mut().map(|available| available.take_events()).unwrap_or_default()
     }
 
     /// Takes the keys that resolved cross-shard transactions have changed, and the databases that they have

@@ -33,6 +33,9 @@ pub use op::CrdtOp;
 /// The changes of one entry are split into several deltas once they reach this size.
 const BATCH_BYTES: usize = 1 << 20;
 
+/// A replay keeps at most about this many bytes of deltas for the peers, which repair what they lack.
+const REPLAYED_BYTES_MAX: usize = 4 << 20;
+
 /// The first byte of snapshot chunks that don't belong to the keyspace.
 pub const CRDT_CHUNK: u8 = 0xff;
 
@@ -76,7 +79,9 @@ pub struct CrdtState {
     /// One-byte flag chunks that the current snapshot still has to emit.
     pending_flags: Vec<u8>,
     /// Pending output, in order.
-    pub(crate) events: Vec<CrdtEvent>,
+    events: Vec<CrdtEvent>,
+    /// The size of the deltas among those events.
+    delta_bytes: usize,
     /// The bytes of remote deltas and ranges merged or rejected in this incarnation.
     pub(crate) received_bytes: u64,
 }
@@ -123,6 +128,7 @@ impl CrdtState {
             synced: false,
             pending_flags: Vec::new(),
             events: Vec::new(),
+            delta_bytes: 0,
             received_bytes: 0,
         }
     }
@@ -136,11 +142,20 @@ impl CrdtState {
 
     /// Ends the current delta. Peers merge it atomically.
     pub(super) fn end_batch(&mut self) {
-        self.events.extend(self.store.take_delta().map(CrdtEvent::Delta));
+        if let Some(delta) = self.store.take_delta() {
+            self.delta_bytes += delta.bytes.len();
+            self.events.push(CrdtEvent::Delta(delta));
+        }
         let evicted = self.store.take_evicted();
         if !evicted.is_empty() {
             self.events.push(CrdtEvent::Evicted(evicted));
         }
+    }
+
+    /// Takes the pending output.
+    pub(super) fn take_events(&mut self) -> Vec<CrdtEvent> {
+        self.delta_bytes = 0;
+        std::mem::take(&mut self.events)
     }
 
     /// Blocks writes until the new incarnation has its origin. Discards staged ranges, which may be older
@@ -366,6 +381,16 @@ impl StateMachine {
         }
         keyspace.set_revision(revision);
         available.commit_repair_step(keyspace, self.time.max(batch.time))
+    }
+
+    /// Discards the deltas that a replay has piled up. Many entries are replayed before anyone takes their
+    /// deltas, and a short entry such as a RENAME can make a large one.
+    #[inline]
+    pub fn limit_replayed_deltas(&mut self) {
+        if let Some(available) = self.available.as_mut().filter(|it| it.delta_bytes > REPLAYED_BYTES_MAX) {
+            available.events.retain(|event| !matches!(event, CrdtEvent::Delta(_)));
+            available.delta_bytes = 0;
+        }
     }
 
     /// Whether [`StateMachine::prepare_apply`] has partly committed a repair. The state must not be read

@@ -1,5 +1,6 @@
 //! Available databases under a memory cap: their writes, their transactions and their repairs.
 
+use crate::allocations::peak_bytes;
 use crate::common::{Connection, World, config, converse, pipeline, request};
 use base::Duration;
 use node::Config;
@@ -42,6 +43,38 @@ fn a_transaction_that_overdraws_has_no_effect() {
             assert_eq!(state, "+OK :2 $1 4 :500001");
         }
     }
+}
+
+/// The most memory that the first node takes while it restarts.
+fn peak_of_restart(world: &mut World) -> usize {
+    world.crash(1);
+    peak_bytes(|| {
+        world.restart(1);
+        world.until_ready();
+    })
+}
+
+#[test]
+fn a_restart_holds_few_of_the_deltas_that_its_log_makes() {
+    let (mut world, client) = capped(3);
+    converse(&mut world, client, &format!("SELECT carts; SET one {}", "v".repeat(1 << 20)));
+    for _ in 0..50 {
+        assert_eq!(converse(&mut world, client, "RENAME one other; RENAME other one"), "+OK +OK");
+    }
+    let peak = peak_of_restart(&mut world);
+    assert!(peak < 30 << 20, "{peak}");
+    let client = world.connect(1);
+    assert_eq!(converse(&mut world, client, "SELECT carts; STRLEN one"), "+OK :1048576");
+}
+
+#[test]
+fn a_restart_holds_few_of_the_values_that_its_log_overwrites() {
+    let (mut world, client) = capped(1);
+    let members = String::from_iter((0..3_000).map(|number| format!(" {number:0200}")));
+    converse(&mut world, client, &format!("SELECT carts; SADD set{members}"));
+    (0..60).for_each(|_| assert_eq!(world.call(client, "SUNIONSTORE union set"), ":3000\r\n"));
+    let peak = peak_of_restart(&mut world);
+    assert!(peak < 15 << 20, "{peak}");
 }
 
 #[test]

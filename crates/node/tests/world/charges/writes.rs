@@ -81,6 +81,22 @@ fn only_the_command_that_is_too_large_fails_in_a_pipeline() {
 }
 
 #[test]
+fn padding_that_is_too_large_fails_alone_and_evicts_nothing() {
+    for nodes in [1, 3] {
+        let mut world = capped(nodes, 1);
+        let client = world.connect(1);
+        world.call(client, "CONFIG SET maxmemory 1mb maxmemory-policy allkeys-lru");
+        world.run_for(Duration::from_secs(1));
+        world.send(client, &pipeline("SET a 1; SETRANGE large 300000000 v; SET b 1"));
+        let replies = receive(&mut world, client);
+        let lines = Vec::from_iter(replies.lines().map(|line| line.split(' ').next().unwrap_or_default()));
+        assert_eq!(lines, ["+OK", "-OOM", "+OK"], "{nodes} nodes");
+        assert!(world.call(client, "SETBIT large 4000000000 1")[1..].starts_with(OOM));
+        assert_eq!(world.call(client, "DBSIZE"), ":2\r\n");
+    }
+}
+
+#[test]
 fn writes_whose_replies_only_fit_one_after_the_other_are_all_served() {
     for shards in [1, 4] {
         let mut world = capped(4, shards);

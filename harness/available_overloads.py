@@ -1,5 +1,7 @@
 """The cases of `.ci/long.d/memory` for available databases, whose nodes exchange deltas and repairs instead of a log."""
 
+import os
+import random
 import time
 from collections.abc import Callable
 from functools import partial
@@ -231,6 +233,48 @@ def outgrown_while_down(flags: list[str], trial: Trial) -> None:
     wait_until("the fault ends", lambda: not is_reported(), 10)
 
 
+def random_commands(draw: random.Random, key: str, other: str) -> list[Words]:
+    """Commands that build a value of 64 KiB to 16 MiB, and then copy, rewrite or read it many times."""
+    size = int(2 ** draw.uniform(16, 24))
+    step = draw.choice([1000, 1000, size // 100 * 2])
+    numbers = [range(first, first + step) for first in range(0, size // 200, step)]
+    strings: list[Words] = [["APPEND", key, "v"], ["SETRANGE", other, size, "v"], ["GETSET", other, "v"], ["GET", key]]
+    bitmaps: list[Words] = [["BITOP", "NOT", other, key], ["SETBIT", other, size * 8, 1], ["APPEND", key, "v"]]
+    kinds: list[tuple[list[Words], list[Words]]] = [
+        ([["SET", key, b"v" * size]], strings),
+        ([["SETBIT", key, size * 8, 1]], bitmaps),
+        ([["SADD", key, *part] for part in numbers], [["SUNIONSTORE", other, key], ["SMEMBERS", key]]),
+        ([["ZADD", key, *sorted([*part, *part])] for part in numbers], [["ZUNIONSTORE", other, 1, key]]),
+        ([["HSET", key, *part] for part in numbers], [["HGETALL", key], ["EXPIRE", key, 1000], ["PERSIST", key]]),
+    ]
+    build, uses = draw.choice(kinds)
+    uses = [*uses, ["COPY", key, other, "REPLACE"], ["DEL", other]]
+    commands = draw.choices(uses, k=draw.choice([1, 4, 16]))
+    if draw.random() < 0.3:
+        commands = [["MULTI"], *commands, ["EXEC"]]
+    return [["DEL", key, other], *build, *commands, ["RENAME", key, other]]
+
+
+def random_mix(trial: Trial) -> None:
+    """Two clients of each node send random commands to their own keys. Afterwards all nodes must agree."""
+    seed, seconds = os.environ.get("MEMORY_SEED", "1"), float(os.environ.get("MEMORY_SECONDS", "60"))
+    start_available(trial, 3, "--election-timeout=5s")
+    deadline = time.monotonic() + seconds
+
+    def run_client(number: int) -> None:
+        draw = random.Random(f"{seed}:{number}")
+        with trial.connect(number % 3) as client:
+            client("SELECT", "carts")
+            while time.monotonic() < deadline:
+                for reply in exchange(client, random_commands(draw, f"key-{number}", f"other-{number}")):
+                    # After a refused write, a later command may find no key, or one of another type.
+                    is_expected = not isinstance(reply, ReplyError) or reply.code in ("ERR", "WRONGTYPE", "EXECABORT")
+                    require(is_expected or is_oom(reply), f"a command got {reply}")
+
+    in_parallel(6, run_client)
+    wait_until("all nodes have the same keys", lambda: len(key_counts(trial)) == 1, PATIENCE_S)
+
+
 CASES: dict[str, Case] = {
     "delete-available-set": delete_available_set,
     "available-transactions": partial(available_writes, 3, 30, large_transaction),
@@ -244,6 +288,7 @@ CASES: dict[str, Case] = {
     "available-refill-zsets": partial(refilled_while_down, scored_members, 5500),
     "available-refill-sets": partial(refilled_while_down, small_set, 90_000),
     "available-refill-empty": partial(refilled_while_down, tiny_strings, 0),
+    "available-mix": random_mix,
     "available-cache": available_cache,
     "available-outgrown": partial(outgrown_while_down, []),
     "available-outgrown-cold": partial(outgrown_while_down, ["--value-cache-bytes=16mb"]),

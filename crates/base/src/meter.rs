@@ -13,6 +13,8 @@ use core::fmt;
 const TEMPORARY_ELEMENT_BYTES: usize = 32;
 /// The charge for one element of a stored value, besides the element's own bytes.
 pub const STORED_ELEMENT_BYTES: usize = 64;
+/// That charge in an available database, where each element has metadata that its peers decode and merge.
+pub const MERGED_ELEMENT_BYTES: usize = 192;
 
 /// Compaction moves allocations of up to this size. A larger one has pages of its own, so moving it would
 /// free nothing.
@@ -88,12 +90,19 @@ pub struct Account {
     work_bytes: Cell<usize>,
     /// The most work that was charged before some was released.
     work_bytes_max: Cell<usize>,
+    element_bytes: Cell<usize>,
 }
 
 impl Account {
     /// An account without charges.
     pub fn new(allowance: Allowance) -> Self {
-        Self { allowance, growth_bytes: Cell::new(0), work_bytes: Cell::new(0), work_bytes_max: Cell::new(0) }
+        Self {
+            allowance,
+            growth_bytes: Cell::new(0),
+            work_bytes: Cell::new(0),
+            work_bytes_max: Cell::new(0),
+            element_bytes: Cell::new(STORED_ELEMENT_BYTES),
+        }
     }
 
     /// The least allowance that would have covered the growth so far, and the work that has been released.
@@ -145,6 +154,17 @@ impl<'a> Meter<'a> {
     #[inline]
     pub fn charge_growth(self, bytes: usize) -> Result<(), Overdraft> {
         self.0.map_or(Ok(()), |account| charge(&account.growth_bytes, bytes, account.allowance.growth_bytes))
+    }
+
+    /// The charge for one element that the request stores, besides the element's own bytes.
+    pub fn element_bytes(self) -> usize {
+        self.0.map_or(STORED_ELEMENT_BYTES, |account| account.element_bytes.get())
+    }
+
+    /// Makes the request's elements count as those of an available database.
+    #[inline]
+    pub fn count_merged_elements(self) {
+        self.0.into_iter().for_each(|account| account.element_bytes.set(MERGED_ELEMENT_BYTES));
     }
 
     /// Fails if a charge was refused.

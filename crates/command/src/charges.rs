@@ -52,13 +52,18 @@ pub(crate) fn charge_stored<'a>(
     if !meter.is_on() {
         return Ok(());
     }
-    meter.charge_growth(elements.map(|element| element.len() + STORED_ELEMENT_BYTES).sum())
+    meter.charge_growth(elements.map(|element| element.len() + meter.element_bytes()).sum())
 }
 
 /// Charges a change that an available database sends to its peers as the key's whole value.
 pub(crate) fn charge_rewrite(c: &Context<'_>, key: &[u8]) -> Result<(), Error> {
-    if c.meter.is_on() && c.is_available {
-        c.meter.charge_growth(value_bytes(c.db, key)?)?;
+    if c.is_available { charge_value(c, key) } else { Ok(()) }
+}
+
+/// Charges the growth by a copy of a key's value.
+pub(crate) fn charge_value(c: &Context<'_>, key: &[u8]) -> Result<(), Error> {
+    if c.meter.is_on() {
+        c.meter.charge_growth(size_with(c.db, key, c.meter.element_bytes())?)?;
     }
     Ok(())
 }
@@ -70,9 +75,14 @@ pub(crate) fn entry_bytes(fields: Fields<'_>) -> usize {
 
 /// The logical size of a key's value; 0 if the key is missing. It takes a walk over the value.
 pub(crate) fn value_bytes(db: &dyn Database, key: &[u8]) -> Result<usize, Error> {
+    size_with(db, key, STORED_ELEMENT_BYTES)
+}
+
+/// The size of a key's value if each of its elements counts `element_bytes` besides its own.
+fn size_with(db: &dyn Database, key: &[u8], element_bytes: usize) -> Result<usize, Error> {
     let mut bytes = 0;
     let mut add = |length: usize| {
-        bytes += length + STORED_ELEMENT_BYTES;
+        bytes += length + element_bytes;
         true
     };
     match db.kind(key) {

@@ -152,6 +152,9 @@ pub fn run(spec: &Spec, context: &mut Context<'_>) -> Result<(), Error> {
 fn run_metered(spec: &Spec, execute: Execute, context: &mut Context<'_>) -> Result<(), Error> {
     let (meter, work_bytes) = (context.meter, context.meter.work_bytes());
     let result = if spec.is_write() {
+        if context.is_available {
+            meter.count_merged_elements();
+        }
         execute(context)
     } else {
         context.reply.set_meter(meter);

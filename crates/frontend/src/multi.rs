@@ -12,7 +12,6 @@
 //! after the other. `order` refuses a transaction for which that isn't the same as the queued order.
 
 use crate::connection::Client;
-use crate::connection::oversized::ARGUMENT_BYTES;
 use crate::frontend::Frontend;
 use base::{DatabaseId, DatabaseIndex, GroupId, MappingEpoch, Revision};
 use bytes::Bytes;
@@ -276,8 +275,7 @@ impl Frontend<'_> {
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();
         let held = self.connections.at(connection).and_then(|client| client.transaction.commands.as_ref());
         let (held_bytes, held_args) = held.map_or((0, 0), |queued| (queued.bytes, queued.args));
-        let oversized = self
-            .check_request_size(connection, held_bytes + bytes + (held_args + args.len()) * ARGUMENT_BYTES);
+        let oversized = self.check_request_size(connection, held_bytes + bytes, held_args + args.len());
         let Some(client) = self.connections.get(connection) else { return };
         let Some(queued) = &mut client.transaction.commands else { return };
         let bytes_max = self.env.write_bytes_max();

@@ -13,7 +13,7 @@ use crate::workspace::write_set::{Action, Mutation};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::filters::FilterEdit;
 use base::database::{Database, ScanPosition};
-use base::meter::STORED_ELEMENT_BYTES;
+use base::meter::{MERGED_ELEMENT_BYTES, STORED_ELEMENT_BYTES};
 use base::{
     DatabaseId, Entry, GroupId, JobId, MappingEpoch, Membership, NodeId, Payload, Revision, SessionId, Slot,
     UnixMillis,
@@ -510,14 +510,20 @@ impl<'a> WriteSet<'a> {
         growth
     }
 
-    /// The bytes that its deltas have beyond its own size, if it writes to an available database. A change
-    /// inside a string, a rename and a copy each send a whole value. `stored_bytes` gives a key's size.
+    /// The memory that its deltas take beyond its own size, if it writes to an available database. Elements
+    /// have metadata, and a change inside a string, a rename and a copy each send a whole value.
+    /// `stored_bytes` gives a key's size.
     pub fn resent_bytes(&self, stored_bytes: impl Fn(DatabaseId, &[u8]) -> u64) -> u64 {
         let (mut sizes, mut sum) = (BTreeMap::new(), 0u64);
-        for Mutation { database, key, action } in self.mutations().filter(|it| is_available(it.database)) {
+        for mutation in self.mutations().filter(|it| is_available(it.database)) {
+            sum = sum.saturating_add((mutation.stored_elements() * MERGED_ELEMENT_BYTES) as u64);
+            let Mutation { database, key, action } = mutation;
             let size = || sizes.get(&(database, key)).copied().unwrap_or_else(|| stored_bytes(database, key));
             let (target, after, sent) = match action {
-                Action::Put { value, .. } | Action::PutString { value, .. } => (key, value.len() as u64, 0),
+                Action::PutString { value, .. } => (key, value.len() as u64, 0),
+                Action::Put { value, .. } => {
+                    (key, value.len() as u64, 2 * keyspace::rdb::restored_bytes(value) as u64)
+                }
                 Action::Splice { offset, part } => {
                     let after = size().max(offset.saturating_add(part.len() as u64));
                     (key, after, after - part.len() as u64)

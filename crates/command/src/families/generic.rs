@@ -2,7 +2,7 @@
 
 use crate::Dialect;
 use crate::args::{database_index, integer, is};
-use crate::charges::{charge_rewrite, value_bytes};
+use crate::charges::{charge_rewrite, charge_value, value_bytes};
 use crate::error::Error;
 use crate::execute::Context;
 use crate::spec::{self, Categories, Flags as F, Group, KeyFlags as K, KeySpec, Scope, Spec};
@@ -224,8 +224,8 @@ fn copy(c: &mut Context<'_>) -> Result<(), Error> {
     let (into, before) =
         (other_db.unwrap_or(c.database), other_db.map_or_else(|| c.overwritten_kind(to), |_| None));
     // The copy shares its memory with the source only until one of them is changed or loaded again.
-    if c.meter.is_on() && (options.replace || !taken) {
-        c.meter.charge_growth(value_bytes(c.db, from)?)?;
+    if options.replace || !taken {
+        charge_value(c, from)?;
     }
     let applies = (options.replace || !taken) && c.db.copy(from, into, to);
     if applies {

@@ -11,7 +11,10 @@ use shard::errors::RequestError;
 use shard::limits::request_bytes_max;
 
 /// The memory of an argument besides its bytes: its place in the parser, and in the lists of arguments.
-pub(crate) const ARGUMENT_BYTES: usize = 16;
+const ARGUMENT_BYTES: usize = 16;
+
+/// What an argument counts in an available database, where it may become an element that the peers merge.
+const MERGED_ARGUMENT_BYTES: usize = 112;
 
 /// A request of up to this size fits under any cap.
 const SMALL_BYTES_MAX: usize = 512 << 10;
@@ -27,21 +30,27 @@ impl Client {
 }
 
 impl Frontend<'_> {
-    /// The error for a request of this size, if a node that it may pass through can't hold it.
+    /// The error for a request with this many bytes and arguments, if a node that it may pass through can't
+    /// hold it.
     #[inline]
     pub(crate) fn check_request_size(
         &self,
         connection: ConnectionId,
-        needed_bytes: usize,
+        bytes: usize,
+        arguments: usize,
     ) -> Result<(), RequestError> {
+        if bytes + arguments * MERGED_ARGUMENT_BYTES <= SMALL_BYTES_MAX {
+            return Ok(());
+        }
+        let has_delta = self.connections.at(connection).is_some_and(|it| self.uses_available_database(it));
+        let (argument_bytes, parts) = match has_delta {
+            true => (MERGED_ARGUMENT_BYTES, self.env.available_write_parts()),
+            false => (ARGUMENT_BYTES, 1),
+        };
+        let needed_bytes = bytes + arguments * argument_bytes;
         let allowance =
             (needed_bytes > SMALL_BYTES_MAX).then(|| self.raft.least_allowance(self.env)).flatten();
-        let allowed_bytes = allowance.map(|allowance| {
-            let has_delta =
-                self.connections.at(connection).is_some_and(|it| self.uses_available_database(it));
-            let parts = if has_delta { self.env.available_write_parts() } else { 1 };
-            request_bytes_max(allowance) / parts
-        });
+        let allowed_bytes = allowance.map(|allowance| request_bytes_max(allowance) / parts);
         match allowed_bytes.filter(|allowed_bytes| needed_bytes > *allowed_bytes) {
             Some(allowed_bytes) => Err(RequestError::of_overdraft(Overdraft { needed_bytes, allowed_bytes })),
             None => Ok(()),
@@ -58,9 +67,7 @@ impl Frontend<'_> {
         input: &[u8],
         needed: usize,
     ) -> bool {
-        let Err(error) =
-            self.check_request_size(connection, input.len() + needed + reader.len() * ARGUMENT_BYTES)
-        else {
+        let Err(error) = self.check_request_size(connection, input.len() + needed, reader.len()) else {
             return false;
         };
         self.discard_request(connection, reader, input, error)

@@ -7,7 +7,7 @@
 use super::read::text_score;
 use super::string::{compressed_length, read_number, read_string, take, take_byte};
 use super::{module, types};
-use base::meter::{Account, Allowance, Meter, Overdraft, STORED_ELEMENT_BYTES};
+use base::meter::{Account, Allowance, Meter, Overdraft};
 
 /// The number of elements in one of a value's strings.
 type CountElements = fn(&[u8]) -> usize;
@@ -76,7 +76,7 @@ fn charge_string(from: &mut &[u8], count: CountElements, meter: Meter<'_>) -> Op
     let unpacked_bytes = compressed_length(from).unwrap_or(0);
     charge(unpacked_bytes)?;
     let string = read_string(from).ok()?;
-    charge(string.len() - unpacked_bytes + count(&string) * STORED_ELEMENT_BYTES)
+    charge(string.len() - unpacked_bytes + count(&string) * meter.element_bytes())
 }
 
 /// The count that a packed collection has at `at`. Its highest value means that the elements are too many.

@@ -11,8 +11,8 @@ use std::os::unix::fs::FileExt;
 
 /// The pieces of a value stay in memory up to this size. A larger value is also too large for one command.
 pub(crate) const WHOLE_BYTES_MAX: usize = 1 << 20;
-/// The approximate overhead per element.
-pub(super) const ELEMENT_BYTES: usize = 16;
+/// What an element counts besides its bytes. A node with a memory cap limits the elements of a request too.
+pub(super) const ELEMENT_BYTES: usize = 96;
 /// The approximate size of a stream's pending entry.
 pub(super) const PENDING_BYTES: usize = 64;
 

@@ -275,12 +275,16 @@ impl Frontend<'_> {
         admission.reserve_output(client, *now);
     }
 
-    /// Like `admit`, for a command that is dispatched again. It waits only for the memory of its reply.
+    /// Like `admit`, for a command that is dispatched again. It waits only for the memory of its reply, and
+    /// for what an available database needs.
     pub(in crate::connection) fn admit_repeated(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
         if let Some(client) = self.connections.get(connection)
             && client.share.output.awaited_bytes.take().is_some()
         {
             client.restart_timeout(self.env.now());
+        }
+        if let Some(class) = self.awaited_by_available(connection, args) {
+            return self.await_admission(connection, class);
         }
         !self.connections.admission.is_capped() || self.admit_reply(connection, args)
     }

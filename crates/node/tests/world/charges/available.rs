@@ -78,6 +78,22 @@ fn a_restart_holds_few_of_the_values_that_its_log_overwrites() {
 }
 
 #[test]
+fn small_elements_count_with_the_memory_that_their_merge_takes() {
+    let (mut world, client) = capped(3);
+    let members = |range: std::ops::Range<usize>| String::from_iter(range.map(|it| format!(" {it}")));
+    world.call(client, "SELECT carts");
+    for first in (0..20_000).step_by(1_000) {
+        assert_eq!(world.call(client, &format!("SADD set{}", members(first..first + 1_000))), ":1000\r\n");
+    }
+    let script = "EVAL return(redis.call('SUNIONSTORE','new','set')) 0";
+    let add = format!("MULTI; SADD new{}; EXEC", members(0..40_000));
+    for line in ["SUNIONSTORE new set", "COPY set new", "RENAME set new", script, &add] {
+        assert!(converse(&mut world, client, line).contains(OOM), "{line:.40}");
+    }
+    assert_eq!(world.call(client, "EXISTS new"), ":0\r\n");
+}
+
+#[test]
 fn pipelined_writes_that_only_fit_one_after_the_other_are_all_served() {
     for nodes in [1, 3] {
         let (mut world, client) = capped(nodes);
@@ -105,6 +121,21 @@ fn writes_to_an_available_database_wait_for_a_slow_peer_but_not_for_long() {
     assert!((5..20).contains(&served), "{served}");
     world.run_for(Duration::from_secs(7));
     assert_eq!(served + world.take(client).matches("+OK").count(), 30);
+}
+
+#[test]
+fn repeated_writes_wait_for_a_slow_peer_too() {
+    let (mut world, client) = capped(3);
+    world.call(client, "SELECT carts");
+    (0..20).for_each(|key| _ = world.call(client, &format!("SET {key} {}", "v".repeat(300_000))));
+    world.run_for(Duration::from_secs(1));
+    world.member(3).disk_hangs = true;
+    (0..60).for_each(|key| world.send(client, &request(&["APPEND", &(key % 20).to_string(), "v"])));
+    world.run_for(Duration::from_millis(500));
+    let served = world.take(client).lines().count();
+    assert!(served < 30, "{served}");
+    world.run_for(Duration::from_secs(20));
+    assert_eq!(served + world.take(client).matches(":3000").count(), 60);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use crate::copies;
 use crate::data::{FULL_RANGE, Location, Position};
 use crate::element::{Element, Elements};
 use crate::encoding::{Item, Part, Reader, take_fixed_origin};
+use crate::entry::Entry;
 use crate::field_ttl;
 use crate::inline_bytes::InlineBytes;
 use crate::materialize::MaterializedView;
@@ -17,8 +18,8 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use base::codec::DecodeError;
 use base::compact::{byte, varint};
-use base::database::EventClass;
 use base::database::annotations::Annotated;
+use base::database::{EventClass, Kind};
 use base::{Context, DatabaseId, Dot, Dots, UnixMillis};
 use core::fmt;
 use smallvec::SmallVec;
@@ -464,6 +465,14 @@ impl Store {
             if self.remove_deleted_blocks(key, changed) | self.separate_ended(key, changed, keyspace.now()) {
                 return self.rematerialize(key, keyspace);
             }
+        }
+        // Each of these parts would write the whole string again.
+        let rewrites_string = |entry: &Entry| {
+            let is_block = |it: &Touched| entry.has_bits() && matches!(it.location().part, Part::Bits(_));
+            entry.kind() == Some(Kind::String) && parts.iter().any(|it| !it.is_ttl && !is_block(it))
+        };
+        if parts.len() > 1 && self.entry_of(key).is_some_and(rewrites_string) {
+            return self.materialize(key, keyspace);
         }
         for (nth, part) in parts.iter().enumerate() {
             if nth > 0 {

@@ -373,10 +373,12 @@ impl Keyspace {
     /// Lazily frees as much as the writes since the last call have allocated. Deleted values then can't pile
     /// up in a keyspace that is never idle, as during the replay of a log.
     #[inline]
-    pub fn reclaim_for_growth(&mut self) {
+    fn reclaim_for_growth(&mut self) {
         let data_bytes = || self.stores.iter().map(|store| store.memory_bytes.total()).sum();
         let bytes = self.lazy_free.growth_since_last_call(data_bytes);
-        self.reclaim((bytes / ENTRY_BYTES_MIN) as usize);
+        if bytes > 0 {
+            self.reclaim((bytes / ENTRY_BYTES_MIN) as usize);
+        }
     }
 
     /// Releases a value from `View::share`. If its key has changed since, the unshared data is freed lazily.
@@ -459,6 +461,7 @@ impl Keyspace {
     #[inline]
     pub(crate) fn change(&mut self, store: usize, now: UnixMillis) -> Change<'_> {
         self.lazy_free.free_some(FREED_PER_CHANGE);
+        self.reclaim_for_growth();
         self.dirty = true;
         if let Some(snapshot) = &self.snapshot {
             base::invariant!(

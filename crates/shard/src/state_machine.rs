@@ -280,7 +280,6 @@ impl StateMachine {
             available.end_batch();
         }
         self.end_uploads();
-        self.keyspace_mut().into_iter().for_each(Keyspace::reclaim_for_growth);
         self.keyspace_mut().into_iter().for_each(Keyspace::track_changed_values);
         self.indexes_mut().into_iter().for_each(|(indexes, keyspace)| indexes.follow(keyspace));
         Ok(())

@@ -157,6 +157,15 @@ impl Frontend<'_> {
             ) {
                 Ok(Progress::Command { consumed }) => {
                     let args: Args<'_> = reader.args(&data[at..]).collect();
+                    if let Err(error) = self.check_request_size(connection, consumed, args.len()) {
+                        self.reject_oversized(connection, args.first().copied(), error);
+                        at += consumed;
+                        self.connections
+                            .get(connection)
+                            .into_iter()
+                            .for_each(|it| it.consume_failure(consumed));
+                        continue;
+                    }
                     if !self.admit(connection, &mut turn, &args, (consumed, data.len() - at))
                         || !self.process_command(connection, &args, at + consumed < data.len())
                     {

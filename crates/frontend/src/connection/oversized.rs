@@ -124,9 +124,20 @@ impl Frontend<'_> {
             return false;
         }
         base::mark!("oversized_request_discarded");
-        self.connections.get(connection).into_iter().for_each(|client| client.begin_command(false));
-        self.reject_command(connection, name.as_deref().as_slice(), error);
-        self.connections.command_done(connection);
+        self.reject_oversized(connection, name.as_deref(), error);
         true
+    }
+
+    /// Answers the command of this name with the error for its size.
+    #[cold]
+    pub(super) fn reject_oversized(
+        &mut self,
+        connection: ConnectionId,
+        name: Option<&[u8]>,
+        error: impl std::fmt::Display,
+    ) {
+        self.connections.get(connection).into_iter().for_each(|client| client.begin_command(false));
+        self.reject_command(connection, name.as_slice(), error);
+        self.connections.command_done(connection);
     }
 }

@@ -1,6 +1,6 @@
 //! Available databases under a memory cap: their writes, their transactions and their repairs.
 
-use crate::allocations::peak_bytes;
+use crate::allocations::{allocated_bytes, peak_bytes};
 use crate::common::{Connection, World, config, converse, pipeline, request};
 use base::Duration;
 use node::Config;
@@ -86,11 +86,26 @@ fn small_elements_count_with_the_memory_that_their_merge_takes() {
         assert_eq!(world.call(client, &format!("SADD set{}", members(first..first + 1_000))), ":1000\r\n");
     }
     let script = "EVAL return(redis.call('SUNIONSTORE','new','set')) 0";
-    let add = format!("MULTI; SADD new{}; EXEC", members(0..40_000));
-    for line in ["SUNIONSTORE new set", "COPY set new", "RENAME set new", script, &add] {
+    let add = format!("SADD new{}", members(0..40_000));
+    let queued = format!("MULTI; {add}; EXEC");
+    for line in ["SUNIONSTORE new set", "COPY set new", "RENAME set new", script, &add, &queued] {
         assert!(converse(&mut world, client, line).contains(OOM), "{line:.40}");
     }
     assert_eq!(world.call(client, "EXISTS new"), ":0\r\n");
+}
+
+#[test]
+fn a_string_that_replaces_a_large_set_is_merged_once() {
+    let (mut world, client) = capped(2);
+    let members = String::from_iter((0..2_000).map(|number| format!(" {number}")));
+    assert_eq!(converse(&mut world, client, &format!("SELECT carts; SADD key{members}")), "+OK :2000");
+    world.run_for(Duration::from_secs(1));
+    let before = allocated_bytes();
+    world.call(client, &format!("SET key {}", "v".repeat(200_000)));
+    world.run_for(Duration::from_secs(1));
+    assert!(allocated_bytes() - before < 30 << 20, "{}", allocated_bytes() - before);
+    let reader = world.connect(2);
+    assert_eq!(converse(&mut world, reader, "SELECT carts; STRLEN key"), "+OK :200000");
 }
 
 #[test]

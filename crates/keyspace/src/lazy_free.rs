@@ -4,6 +4,7 @@
 use crate::deadlines::Deadlines;
 use crate::table::Table;
 use crate::types::Collection;
+use base::database::Kind;
 
 /// Unreachable tables, indexes and collections that wait to be freed.
 #[derive(Debug, Default)]
@@ -13,7 +14,7 @@ pub(crate) struct LazyFree {
     collections: Vec<Collection>,
     /// How many keys and large collections were freed.
     freed: u64,
-    /// The memory of all collections that were ever queued.
+    /// The memory of all collections that were ever queued, other than documents.
     queued_bytes: u64,
     /// That memory plus the memory of the data at the last call of `growth_since_last_call`, if anything was
     /// left to free then.
@@ -37,7 +38,10 @@ impl LazyFree {
 
     /// Queues a collection.
     pub(crate) fn push_collection(&mut self, collection: Collection) {
-        self.queued_bytes += collection.cost();
+        // The old version of a document is queued even if the new one shares nearly all of its memory.
+        if collection.kind() != Kind::Json {
+            self.queued_bytes += collection.cost();
+        }
         self.collections.push(collection);
     }
 

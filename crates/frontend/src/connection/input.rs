@@ -157,13 +157,8 @@ impl Frontend<'_> {
             ) {
                 Ok(Progress::Command { consumed }) => {
                     let args: Args<'_> = reader.args(&data[at..]).collect();
-                    if let Err(error) = self.check_request_size(connection, consumed, args.len()) {
-                        self.reject_oversized(connection, args.first().copied(), error);
+                    if self.reject_if_oversized(connection, &args, consumed) {
                         at += consumed;
-                        self.connections
-                            .get(connection)
-                            .into_iter()
-                            .for_each(|it| it.consume_failure(consumed));
                         continue;
                     }
                     if !self.admit(connection, &mut turn, &args, (consumed, data.len() - at))
@@ -202,10 +197,7 @@ impl Frontend<'_> {
                 }
                 Ok(Progress::Empty { consumed }) => {
                     at += consumed;
-                    self.connections
-                        .get(connection)
-                        .into_iter()
-                        .for_each(|client| client.consume_failure(consumed));
+                    self.connections.get(connection).into_iter().for_each(|it| it.consume_failure(consumed));
                 }
                 Ok(Progress::Incomplete { needed }) => {
                     if !(reader.is_mid_command()

@@ -57,6 +57,20 @@ impl Frontend<'_> {
         }
     }
 
+    /// Rejects a complete command of this many `bytes` if it is too large. Returns whether it did.
+    #[inline]
+    pub(super) fn reject_if_oversized(
+        &mut self,
+        connection: ConnectionId,
+        args: &[&[u8]],
+        bytes: usize,
+    ) -> bool {
+        let Err(error) = self.check_request_size(connection, bytes, args.len()) else { return false };
+        self.reject_oversized(connection, args.first().copied(), error);
+        self.connections.get(connection).into_iter().for_each(|client| client.consume_failure(bytes));
+        true
+    }
+
     /// Refuses the incomplete command at the start of `input` if it is too large with the `needed` bytes that
     /// it has announced. Returns whether it did.
     #[inline]
@@ -130,7 +144,7 @@ impl Frontend<'_> {
 
     /// Answers the command of this name with the error for its size.
     #[cold]
-    pub(super) fn reject_oversized(
+    fn reject_oversized(
         &mut self,
         connection: ConnectionId,
         name: Option<&[u8]>,

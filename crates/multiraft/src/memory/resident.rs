@@ -36,8 +36,11 @@ const RESULT_COPIES: u64 = 2;
 pub(crate) struct Resident {
     /// This engine's part of the last measurement.
     pub(super) bytes: u64,
-    /// The results of reads and scripts, and the connections' new state, since that measurement.
+    /// The results of reads and scripts since that measurement.
     result_bytes: u64,
+    /// The connections' new state of the present period and of the one before. A measurement may not show it
+    /// yet: a blocking command, for example, registers its keys only after its first attempt.
+    retained: [u64; 2],
     /// The least unexplained memory of the present period and of the one before, and when the present one
     /// began.
     unexplained: [u64; 2],
@@ -61,6 +64,7 @@ impl Resident {
         self.unexplained[0] = present.min(bytes);
         if now.since(self.period_since) >= PERSISTENCE {
             (self.unexplained, self.period_since) = ([bytes, present], now);
+            self.retained = [0, self.retained[0]];
         }
     }
 }
@@ -94,8 +98,9 @@ impl MultiRaft {
     /// Returns whether it fits.
     pub fn retain_beside_resident(&mut self, env: &Env, bytes: usize) -> bool {
         let (room, resident) = (self.resident_room_bytes(env), &mut self.shared.memory.resident);
-        let fits = room.is_none_or(|room| (resident.result_bytes + bytes as u64) as i64 <= room);
-        resident.result_bytes += if fits { bytes as u64 } else { 0 };
+        let unmeasured = resident.result_bytes + resident.retained.iter().sum::<u64>();
+        let fits = room.is_none_or(|room| (unmeasured + bytes as u64) as i64 <= room);
+        resident.retained[0] += if fits { bytes as u64 } else { 0 };
         fits
     }
 

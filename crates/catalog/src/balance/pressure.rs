@@ -17,6 +17,8 @@ const SMALL_SHARE: u64 = 64;
 /// With this many replicas for each engine, only one above one part in `LARGE_SHARE` is.
 const REPLICAS_PER_ENGINE_MAX: usize = 24;
 const LARGE_SHARE: u64 = 12;
+/// No shard is split for balance once this many small ones can neither move nor be split.
+const INDIVISIBLE_MAX: usize = 2;
 
 /// Whether a node is short of memory, and not every node has every shard anyway. The first split costs most,
 /// so it waits longest.
@@ -46,6 +48,14 @@ pub(super) fn split(catalog: &Catalog, measured: &Measurements, thresholds: &Thr
     } else {
         LARGE_SHARE
     };
+    // If pieces that can't be halved again are small and still don't fit, the targets are as good as full.
+    let is_indivisible = |it: &&Move| {
+        let (shard, source) = (&measured.shards[&it.shard], &measured.nodes[&it.from]);
+        shard.cut.is_none() && loads.improves(**it) && shard.bytes <= source.capacity_bytes / LARGE_SHARE
+    };
+    if BTreeSet::from_iter(moves.iter().filter(is_indivisible).map(|it| it.shard)).len() >= INDIVISIBLE_MAX {
+        return None;
+    }
     let is_large =
         |it: &&Move| measured.shards[&it.shard].bytes > measured.nodes[&it.from].capacity_bytes / share;
     let shards = BTreeSet::from_iter(

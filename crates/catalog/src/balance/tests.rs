@@ -213,6 +213,26 @@ fn a_shard_is_split_only_if_that_relieves_something() {
 }
 
 #[test]
+fn no_shard_is_split_for_a_node_that_the_smallest_pieces_do_not_fit_into() {
+    for (sizes, is_split) in [([3_000, 700, 9_000], true), ([3_000, 700, 700], false)] {
+        let mut cluster = Cluster::new(3, &sizes);
+        cluster.balance();
+        cluster.set("auto-split", "yes");
+        cluster.join(4, None);
+        cluster.shard(1).cut = Slot::new(9);
+        for node in 1..=4 {
+            let (used_bytes, room_bytes) = if node < 4 { (20 << 30, 0) } else { (15 << 30, 500 * MIB) };
+            *cluster.node(node) = NodeLoad { used_bytes, room_bytes, ..*cluster.node(node) };
+        }
+        assert_eq!(
+            cluster.split().is_some_and(|(_, reason)| reason == Reason::Memory),
+            is_split,
+            "{sizes:?}"
+        );
+    }
+}
+
+#[test]
 fn a_saturated_leader_splits_its_shard_unless_one_key_is_hot() {
     let mut cluster = Cluster::new(4, &[1]);
     cluster.set("auto-split", "yes");

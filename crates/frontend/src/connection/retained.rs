@@ -9,6 +9,9 @@ use env::request::ConnectionId;
 /// A retained argument takes about twice its length, and this much in the tables that find it.
 const ARGUMENT_BYTES: usize = 256;
 
+/// The key of a blocking command takes this many times as much, since its shard has a queue for it too.
+const BLOCKING_FACTOR: usize = 5;
+
 /// A connection has only one name and one blocked command, and an operator must be able to change a user. Up
 /// to this size, those commands are never refused.
 const REPLACED_BYTES_MAX: usize = 4 << 10;
@@ -41,6 +44,7 @@ impl Frontend<'_> {
         if is_replaced && bytes <= REPLACED_BYTES_MAX {
             return false;
         }
+        let bytes = if spec.flags.has(Flags::BLOCKING) { bytes * BLOCKING_FACTOR } else { bytes };
         // Every node keeps the catalog, so an index or a user needs room on all of them.
         let is_in_catalog = spec.id == id::FT_CREATE || spec.name == "acl|setuser";
         let fits_everywhere =

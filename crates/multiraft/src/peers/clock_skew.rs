@@ -122,13 +122,18 @@ impl MultiRaft {
         !env.clock_skewed() && only.is_some_and(|peer| clock_differs(env, peer) && !peer.has_skewed_clock())
     }
 
-    /// One member of each other host, since engines that share a clock count once. Removed members don't
-    /// count, because their replacement may read the same clock.
+    /// One member of each other host, since engines that share a clock count once. Any engine whose clock is
+    /// known stands for its host, because its vote counts too. Removed members don't count, because their
+    /// replacement may read the same clock.
     pub(crate) fn other_hosts<'a>(&'a self, env: &'a Env) -> impl Iterator<Item = &'a Peer> {
         let own = self.host_of(env.me());
         let is_removed = |node| self.catalog().is_some_and(|catalog| catalog.is_removed(node));
         let is_witness = move |node: NodeId| node != own && self.host_of(node) == node && !is_removed(node);
-        env.peers().iter().filter(move |(node, _)| is_witness(**node)).map(|(_, peer)| peer)
+        env.peers().iter().filter(move |(node, _)| is_witness(**node)).map(move |(host, first)| {
+            let others = env.peers().iter().filter(|(node, _)| self.host_of(**node) == *host);
+            let mut engines = [first].into_iter().chain(others.map(|(_, peer)| peer));
+            engines.find(|peer| peer.clock_ahead_ms().is_some()).unwrap_or(first)
+        })
     }
 
     /// Updates the clock agreement used by the local group. `ahead` holds the offsets of all known clocks,

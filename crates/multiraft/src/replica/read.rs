@@ -20,6 +20,7 @@ use raft::Round;
 use shard::StateMachine;
 use shard::errors::RequestError;
 use shard::op::{Op, decode_op};
+use shard::state_machine::TIME_BOUND_AHEAD_MS;
 use shard::workspace::read_set::too_large;
 
 /// A read waits at most this many entries for an element that is moved from one blocked client to the next.
@@ -116,6 +117,23 @@ impl Replica {
         }
     }
 
+    /// Whether a read that began now would show a key that has long expired, if it ran at an entry's `time`.
+    /// That entry has then been in flight for long, or was proposed while this node doubted its clock.
+    fn is_outdated(&self, env: &Env, time: UnixMillis) -> bool {
+        let now = self.time(env);
+        time.until(now) > TIME_BOUND_AHEAD_MS && self.machine.next_expiry().is_some_and(|first| first <= now)
+    }
+
+    /// Opens an entry with the present time, if a read would otherwise be placed behind an outdated one.
+    fn renew_outdated_time(&mut self, cx: &mut Context) {
+        if self.batch.is_empty()
+            && self.inflight.back().is_some_and(|last| self.is_outdated(cx.env, last.time))
+        {
+            base::mark!("read_renews_outdated_time");
+            self.write(cx, Waiter::None, &Op::Tick);
+        }
+    }
+
     /// Submits a read that can't be answered at once. If `ordered`, it executes after the writes in flight,
     /// because some may be its own session's. A read that races with a pop always does.
     pub(crate) fn read(
@@ -177,6 +195,7 @@ impl Replica {
             self.handle_locked_read(cx, read);
         } else if let Some((entry, pos)) = earlier
             && !queries_revision(&read.query)
+            && !self.inflight.get(entry).is_some_and(|it| self.is_outdated(cx.env, it.time))
         {
             // Place it right after that read, not after everything since, or the reads of a busy session
             // would wait for each other forever.
@@ -184,6 +203,7 @@ impl Replica {
             let reads = self.inflight.get_mut(entry).map_or(&mut self.batch_reads, |entry| &mut entry.reads);
             reads.insert(pos + 1, (reads[pos].0, read));
         } else if is_placed {
+            self.renew_outdated_time(cx);
             self.confirm_for(cx, &mut read);
             self.place_read(read);
         } else {
@@ -262,6 +282,7 @@ impl Replica {
             if self.is_idle() {
                 self.write(cx, Waiter::None, &Op::Tick);
             }
+            self.renew_outdated_time(cx);
             if self.blocks_query(&read.query, true) {
                 return self.handle_locked_read(cx, read);
             }

@@ -1,6 +1,6 @@
 //! Clock skew must never expire a key of a consistent database early (decision 4).
 
-use crate::common::World;
+use crate::common::{World, request};
 use base::Duration;
 
 /// Regression, found by the simulator: a node's clock jumped by hours while the node was partitioned and had
@@ -73,6 +73,36 @@ fn node_without_clock_samples_is_not_elected() {
     world.member(2).paused = false;
     world.run_for(Duration::from_secs(10));
     assert_eq!(world.call(client, &format!("EXISTS {}", keys.join(" "))), ":100\r\n");
+}
+
+#[test]
+fn any_engine_of_a_host_shows_that_a_clock_is_far_ahead() {
+    let mut world = World::cluster(3);
+    world.join_on(Some(1));
+    world.until_ready();
+    world.crash(2);
+    world.member(2).clock_ahead_ms = 6 * 3_600_000;
+    [1, 3].into_iter().for_each(|node| world.cut_link(2, node));
+    world.restart(2);
+    world.run_for(Duration::from_secs(2));
+    assert!(detected_clock_skew(&mut world, 2));
+}
+
+#[test]
+fn a_read_behind_a_stalled_entry_shows_no_expired_key() {
+    let mut world = World::cluster(1);
+    let [first, second] = [(); 2].map(|()| world.connect(1));
+    world.call(first, "SET key v PX 1000");
+    world.member(1).disk_hangs = true;
+    world.run_for(Duration::from_millis(400));
+    // The reply of TTL needs an entry with a later time.
+    world.send(first, &request(&["TTL", "key"]));
+    world.run_for(Duration::from_secs(2));
+    world.send(second, &request(&["EXISTS", "key"]));
+    world.run_for(Duration::from_millis(10));
+    world.resume_disk(1);
+    world.run_for(Duration::from_millis(100));
+    assert_eq!(world.take(second), ":0\r\n");
 }
 
 const DAY_MS: u64 = 86_400_000;

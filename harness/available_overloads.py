@@ -132,6 +132,36 @@ def restored_hash(trial: Trial) -> None:
     wait_until("all nodes have the hash", lambda: all(map(is_restored, range(3))), PATIENCE_S)
 
 
+def restored_strings(trial: Trial) -> None:
+    """Strings that are too large for APPEND under the cap are restored: a bitmap, and others with a TTL."""
+    start_available(trial, 3, cap_bytes=256 * MIB)
+    values = {f"text-{number}": random.Random(number).randbytes(4 * MIB) for number in range(5)}
+    offsets = [number * 800_003 for number in range(110)]
+    checks: list[Words] = [
+        ["STRLEN", "bitmap"],
+        ["BITCOUNT", "bitmap"],
+        ["TTL", "bitmap"],
+        *(["GETBIT", "bitmap", offset] for offset in offsets),
+        *(words for key in values for words in (["GET", key], ["PEXPIRETIME", key])),
+    ]
+
+    def state(node: int) -> list[object]:
+        with trial.connect(node) as client:
+            client("SELECT", "carts")
+            return [exchange(client, [words])[0] for words in checks]
+
+    write_available(trial, 0, [["SET", key, value, "EX", 1000] for key, value in values.items()])
+    write_available(trial, 0, [["SETBIT", "bitmap", offset, 1] for offset in offsets])
+    before, backups = state(0), str(trial.directory / "backups")
+    expect("the bits and the last text", (before[1], before[-2]), (len(offsets), values["text-4"]))
+    trial.run_subcommand("backup", "create", backups)
+    write_available(trial, 0, [["FLUSHDB"]])
+    trial.ask("FLUSHALL")
+    trial.run_subcommand("restore", backups)
+    trial.write_small_keys()
+    wait_until("all nodes have the strings", lambda: all(state(node) == before for node in range(3)), PATIENCE_S)
+
+
 def string(name: str, number: int) -> Words:
     return ["SET", f"{name}{number}", b"v" * 1000]
 
@@ -283,7 +313,8 @@ CASES: dict[str, Case] = {
     "available-appends": partial(available_writes, 3, 6, resent_values),
     "available-renames": renamed_value,
     "available-unions": stored_unions,
-    "available-restore": restored_hash,
+    "available-restore-hash": restored_hash,
+    "available-restore-strings": restored_strings,
     "available-refill-strings": partial(refilled_while_down, string, MB),
     "available-refill-zsets": partial(refilled_while_down, scored_members, 5500),
     "available-refill-sets": partial(refilled_while_down, small_set, 90_000),

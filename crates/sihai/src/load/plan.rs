@@ -2,7 +2,7 @@
 //!
 //! Most keys are one RESTORE. A value that is too large for one write is assembled in chunks under a staging
 //! key in the same slot, and renamed when it is complete, so no client sees a partial value even if the
-//! import is interrupted. Only if a node has no memory for that rename is the value assembled in place.
+//! import is interrupted. Only if an available database has no memory for that is the value assembled in place.
 
 use super::held::{ELEMENT_BYTES, HeldValue, WHOLE_BYTES_MAX};
 use base::UnixMillis;
@@ -14,6 +14,7 @@ use std::ops::RangeInclusive;
 use streams::StreamPlan;
 
 mod streams;
+mod strings;
 
 /// A large value is sent in chunks of at most about this size, which a node with a small memory cap still
 /// takes.
@@ -132,6 +133,16 @@ impl<'a> Assembly<'a> {
         RestorePlan::chunked(self.key, self.key.key.clone(), true, self.chunk_bytes, streams::FRAME_BYTES_MAX)
     }
 
+    /// Whether the value is a string.
+    pub fn is_string(&self) -> bool {
+        self.key.value.kind() == Kind::String
+    }
+
+    /// Emits the bytes of one SET that writes a string under its own name.
+    pub fn emit_set<E: From<String>>(&self, emit: &mut dyn FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+        strings::emit_set(self.key, emit)
+    }
+
     /// Emits the commands that add everything after the first chunk, and returns the check of the result.
     ///
     /// A staging key that is evicted or deleted meanwhile would begin anew with the next command. Only the
@@ -139,11 +150,21 @@ impl<'a> Assembly<'a> {
     pub fn emit_chunks<E: From<String>>(&self, emit: Emit<'_, E>) -> Result<Option<LengthCheck>, E> {
         let (mut outline, mut expiring, mut skipped) = (Outline::default(), 0, 1);
         self.key.value.visit(|piece| {
+            let offset = outline.length();
             outline.add(piece);
             if let Value::Hash(fields) = piece {
                 expiring += fields.iter().filter(|field| field.expires_at.is_some()).count() as u64;
             }
-            emit_piece(&self.name, piece, self.chunk_bytes, std::mem::take(&mut skipped), emit)
+            let skipped = std::mem::take(&mut skipped);
+            match piece {
+                Value::String(bytes) if self.name == self.key.key => {
+                    let chunks = (offset..).step_by(self.chunk_bytes).zip(bytes.chunks(self.chunk_bytes));
+                    chunks
+                        .skip(skipped)
+                        .try_for_each(|(offset, chunk)| strings::emit_bits(&self.name, offset, chunk, emit))
+                }
+                _ => emit_piece(&self.name, piece, self.chunk_bytes, skipped, emit),
+            }
         })?;
         if let Some(stream) = &self.stream {
             stream.emit_rest(&self.name, &self.key.value, emit)?;

@@ -1,15 +1,20 @@
 //! Sends the chunks of a large value to its staging key, checks the result, and renames it. A key never gets
-//! its name unless it is complete, with one exception: an available database sends a renamed value to its
-//! peers at once, and under a memory cap may refuse that. The value is then sent again, under its own name.
+//! its name unless it is complete, with one exception. An available database sends a renamed value, or an
+//! appended string, to its peers as a whole, and under a memory cap may refuse that. The value is then sent
+//! again, under its own name.
 
 use super::{Existing, Worker};
 use crate::load::plan::{Assembly, Command, LengthCheck, to_command};
 use client::human::{grouped, quoted};
 use client::retry::Failure;
 use resp::{ErrorKind, Frame};
+use std::io;
 
 /// How many bytes of commands are pipelined before their replies are read.
 const PIPELINE_BYTES: usize = 256 << 10;
+
+/// The beginning of the error for a request that is too large for a node's memory cap.
+const TOO_LARGE: &str = "OOM the request needs at least";
 
 /// The reason why the chunks have stopped. The value itself may be unreadable, which a plain message reports.
 struct Stopped(Failure);
@@ -34,8 +39,16 @@ impl Worker {
             Existing::Discard => _ = self.run_step(key, to_command(&[b"DEL", key]))?,
             Existing::Replace => {}
         }
-        self.complete(assembly, key)?;
-        self.rename(assembly, key, assembly.rename())
+        let result = match self.complete(assembly, key) {
+            Ok(()) => self.rename(key, assembly.rename()),
+            Err(failure) if assembly.is_string() => Err(failure),
+            // An element that is too large would be refused under any name.
+            Err(failure) => return Err(failure),
+        };
+        match result {
+            Err(failure) if is_too_large(&failure) => self.assemble_in_place(assembly, key).map(|()| true),
+            result => result,
+        }
     }
 
     /// Adds the remaining chunks to a staging key, and gives it its TTL.
@@ -50,14 +63,40 @@ impl Worker {
     /// transient failure, because another attempt of the whole batch would take its part for an existing key.
     fn assemble_in_place(&mut self, staged: &Assembly<'_>, key: &[u8]) -> Result<(), Failure> {
         let (plan, database) = (staged.plan_in_place().map_err(Failure::permanent)?, self.database);
-        let deletion = to_command(&[b"DEL", &staged.name, key]);
+        let deletion = to_command(&[b"DEL", key]);
+        let mut has_part = false;
         let result = self.retry(|worker, _| {
             database.into_iter().try_for_each(|database| worker.prepare(database))?;
+            worker.run_step(key, to_command(&[b"DEL", &staged.name]))?;
+            if staged.is_string() {
+                match worker.set_whole(staged, key) {
+                    Err(failure) if is_too_large(&failure) => {}
+                    result => return result,
+                }
+            }
+            has_part = true;
             worker.run_steps(key, &[deletion.clone(), plan.first.clone()])?;
             plan.assembly.iter().try_for_each(|assembly| worker.complete(assembly, key))
         });
-        // If this deletion fails too, the TTL of a staging key removes the part.
-        result.inspect_err(|_| _ = self.call(&deletion)).map_err(|it| Failure { is_transient: false, ..it })
+        if result.is_err() && has_part {
+            // If this deletion fails too, the TTL of a staging key removes the part.
+            _ = self.call(&deletion);
+        }
+        result.map_err(|failure| Failure { is_transient: false, ..failure })
+    }
+
+    /// Sends a string in one SET, without holding all of it in memory.
+    fn set_whole(&mut self, string: &Assembly<'_>, key: &[u8]) -> Result<(), Failure> {
+        let address = self.target.address.clone();
+        let broken = |error| Failure::broken(&address, &error);
+        // A connection with a part of a command must not be used again.
+        let mut connection =
+            self.connection.take().ok_or_else(|| broken(io::ErrorKind::NotConnected.into()))?;
+        let sent = string.emit_set(&mut |bytes| connection.send(bytes).map_err(|it| Stopped(broken(it))));
+        sent.map_err(|Stopped(failure)| failure)?;
+        let reply = connection.receive().map_err(broken)?;
+        self.connection = Some(connection);
+        self.require_success(key, &to_command(&[b"SET"]), &reply)
     }
 
     fn send_chunks(&mut self, assembly: &Assembly<'_>, key: &[u8]) -> Result<Option<LengthCheck>, Failure> {
@@ -101,7 +140,7 @@ impl Worker {
     }
 
     /// Gives the staging key its name. Returns false if the key already exists.
-    fn rename(&mut self, assembly: &Assembly<'_>, key: &[u8], mut command: Command) -> Result<bool, Failure> {
+    fn rename(&mut self, key: &[u8], mut command: Command) -> Result<bool, Failure> {
         let reply = self.call(&command)?;
         match reply.error_kind() {
             // The key has expired during assembly.
@@ -109,9 +148,8 @@ impl Worker {
             // An available database has no RENAMENX. The key didn't exist a moment ago.
             Some(ErrorKind::NeedsConsistency) if command[0] == b"RENAMENX" => {
                 command[0] = b"RENAME".to_vec();
-                self.rename(assembly, key, command)
+                self.rename(key, command)
             }
-            Some(ErrorKind::OutOfMemory) => self.assemble_in_place(assembly, key).map(|()| true),
             _ => self.require_success(key, &command, &reply).map(|()| reply != Frame::Integer(0)),
         }
     }
@@ -139,4 +177,8 @@ impl Worker {
             )
         }))
     }
+}
+
+fn is_too_large(failure: &Failure) -> bool {
+    failure.is(ErrorKind::OutOfMemory) && failure.message.contains(TOO_LARGE)
 }

@@ -137,13 +137,9 @@ def restored_strings(trial: Trial) -> None:
     start_available(trial, 3, cap_bytes=256 * MIB)
     values = {f"text-{number}": random.Random(number).randbytes(4 * MIB) for number in range(5)}
     offsets = [number * 800_003 for number in range(110)]
-    checks: list[Words] = [
-        ["STRLEN", "bitmap"],
-        ["BITCOUNT", "bitmap"],
-        ["TTL", "bitmap"],
-        *(["GETBIT", "bitmap", offset] for offset in offsets),
-        *(words for key in values for words in (["GET", key], ["PEXPIRETIME", key])),
-    ]
+    checks: list[Words] = [["STRLEN", "bitmap"], ["BITCOUNT", "bitmap"], ["TTL", "bitmap"]]
+    checks += [["GETBIT", "bitmap", offset] for offset in offsets]
+    checks += [[name, key] for key in values for name in ("GET", "PEXPIRETIME")]
 
     def state(node: int) -> list[object]:
         with trial.connect(node) as client:

@@ -22,7 +22,7 @@ from . import available_overloads, recipes
 from .checks import Failure, expect, require, wait_until
 from .nodes import sum_of_metric
 from .recipes import OK, PIECE, Recipe
-from .resp import Client, encode
+from .resp import Client, ReplyError, encode
 from .survival import CAP_BYTES, MB, MIB, PATIENCE_S, Case, Request, Trial, Words, exchange, in_parallel, is_oom
 
 T = TypeVar("T")
@@ -95,6 +95,17 @@ def lcs_behind_mset(trial: Trial) -> None:
 def setbits_in_multi(trial: Trial) -> None:
     trial.start(3)
     trial.send(*(recipes.setbit(f"key-{number}", 100 * MB)[0] for number in range(5)), in_multi=True)
+
+
+def tiny_commands_in_multi(trial: Trial) -> None:
+    """Each transaction is longer than the last, so some are just within the limit."""
+    trial.start(3, cap_bytes=256 * MIB)
+    with trial.connect(2) as client:
+        exchange(client, [["SET", number, b"v" * 100_000] for number in range(600)])
+        for count in (50_000, 65_000, 80_000, 95_000, 200_000, 340_000):
+            increments: list[Words] = [["INCR", count]] * count
+            reply = exchange(client, [["MULTI"], *increments, ["EXEC"]])[-1]
+            expect("the counter", client("GET", count), None if isinstance(reply, ReplyError) else b"%d" % count)
 
 
 def unacknowledged_entries(trial: Trial) -> None:
@@ -313,6 +324,29 @@ def index_of_ids(trial: Trial) -> None:
     if create_index(trial, "text", "TEXT"):
         trial.restart()
         trial.ask("FT.DROPINDEX", "index")
+
+
+def second_index(trial: Trial) -> None:
+    """An index that fits is built again after a restart, although a newer one doesn't fit beside it."""
+    trial.start(1, cap_bytes=256 * MIB)
+    create = ["SCHEMA", "text", "TEXT"]
+    trial.ask("FT.CREATE", "first", *create)
+    with trial.connect() as client:
+        for first in range(0, MB, 100):
+            texts = {number: " ".join(f"w{number}x{word}" for word in range(20)) for number in range(first, first + 100)}
+            if any(map(is_oom, exchange(client, [["HSET", number, "text", text] for number, text in texts.items()]))):
+                break
+
+    def finds() -> bool:
+        with trial.connect() as client:
+            [reply] = exchange(client, [["FT.SEARCH", "first", "w1000x5", "NOCONTENT"]])
+            return isinstance(reply, list) and reply[0] == 1
+
+    trial.ask("FT.CREATE", "second", *create)
+    time.sleep(3)
+    require(finds(), "the first index doesn't serve beside the second")
+    trial.restart()
+    wait_until("the first index serves", finds, PATIENCE_S, 0.5)
 
 
 def search_cursors(count: int, size: int, trial: Trial) -> None:
@@ -596,6 +630,8 @@ CASES: dict[str, Case] = {
     "rename-medium-hash": partial(renames_across_shards, 1, 400_000),
     "rename-many-hashes": partial(renames_across_shards, 8, 120_000),
     "lcs-behind-mset": lcs_behind_mset,
+    "tiny-commands-in-multi": tiny_commands_in_multi,
+    "second-index": second_index,
     "index-of-ids": index_of_ids,
     "high-maxmemory": high_maxmemory,
     "bloom-filter": partial(then_snapshot, partial(single, 1, recipes.bloom_filter, 480 * MB)),

@@ -43,6 +43,9 @@ pub(crate) use reply::{ClosedInExec, exec_error};
 /// their arguments, from evading the limit on a transaction's size.
 pub(crate) const COMMANDS_MAX: usize = 2 << 20;
 
+/// What a queued command counts under a memory cap besides its arguments: its route, its part and its reply.
+const COMMAND_BYTES: usize = 128;
+
 /// The most keys that a client watches at once.
 pub(crate) const WATCHED_MAX: usize = 100_000;
 
@@ -274,7 +277,8 @@ impl Frontend<'_> {
                     && self.coordinator.script_needs_memory(self.raft, spec, args[1]));
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();
         let held = self.connections.at(connection).and_then(|client| client.transaction.commands.as_ref());
-        let (held_bytes, held_args) = held.map_or((0, 0), |queued| (queued.bytes, queued.args));
+        let (held_bytes, held_args) =
+            held.map_or((0, 0), |queued| (queued.bytes + queued.commands.len() * COMMAND_BYTES, queued.args));
         let oversized = self.check_request_size(connection, held_bytes + bytes, held_args + args.len());
         let Some(client) = self.connections.get(connection) else { return };
         let Some(queued) = &mut client.transaction.commands else { return };

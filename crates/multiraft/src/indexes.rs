@@ -53,6 +53,9 @@ pub(crate) struct Indexing {
     busy_until: Time,
     /// Whether the builds are stopped for lack of memory.
     is_paused: bool,
+    /// The oldest index that was incomplete when the memory ran out, until it is complete. Newer ones would
+    /// keep it from ever fitting, as after a restart, when all are built at once.
+    turn: Option<u64>,
     pins: pins::PinQuestions,
 }
 
@@ -260,7 +263,9 @@ impl MultiRaft {
         if indexes.define(definitions, keyspace, inline_bytes_max) | indexes.expire_pins(env.now()) {
             self.shared.wake(group);
         }
+        indexes.set_turn(indexing.turn, keyspace);
         if let Some(discarded) = indexes.take_discarded() {
+            self.shared.memory.uncounted.insert(group);
             start_task(env, Task::new(Work::Free(discarded)), Waiter::None);
         }
         if indexes.has_work() && !keyspace.has_unvisited_keys() {
@@ -272,9 +277,15 @@ impl MultiRaft {
     #[inline]
     fn pause_builds_if_full(&mut self, env: &mut Env) {
         let is_full = !self.indexing.definitions.is_empty() && self.shared.lacks_index_memory(env);
-        if is_full == std::mem::replace(&mut self.indexing.is_paused, is_full) {
+        let oldest = || self.replicas().filter_map(|it| it.machine.indexes().oldest_incomplete()).min();
+        let turn = match is_full {
+            true => oldest(),
+            false => self.indexing.turn.filter(|turn| oldest().is_some_and(|oldest| oldest <= *turn)),
+        };
+        if (is_full, turn) == (self.indexing.is_paused, self.indexing.turn) {
             return;
         }
+        (self.indexing.is_paused, self.indexing.turn) = (is_full, turn);
         if is_full && !std::mem::take(&mut self.indexing.unfinished).is_empty() {
             base::mark!("index_build_paused");
             env.log(Level::Error, BUILDS_PAUSED);

@@ -130,6 +130,7 @@ impl Indexes {
             let locals = self.locals.iter_mut().zip(self.definitions.iter());
             for (local, definition) in locals.filter(|(local, _)| local.database == database) {
                 match &change {
+                    Touched::Key(_) if local.is_held => {}
                     // Without memory, a write waits in the backlog, but a deletion frees its entries.
                     Touched::Key(key)
                         if self.is_paused
@@ -162,12 +163,30 @@ impl Indexes {
 
     /// Whether [`Indexes::work`] has anything to do.
     pub fn has_work(&self) -> bool {
-        !self.is_paused && self.locals.iter().any(LocalIndex::has_work)
+        !self.is_paused && self.locals.iter().any(|local| !local.is_held && local.has_work())
     }
 
     /// Stops or resumes the builds. While they are stopped, a search of an incomplete index gets OOM.
     pub fn set_paused(&mut self, is_paused: bool) {
         self.is_paused = is_paused;
+    }
+
+    /// Gives the memory to the index with the id `turn`, and to older ones. Any newer one that is incomplete is
+    /// emptied, and begins anew once the turn has ended.
+    pub fn set_turn(&mut self, turn: Option<u64>, keyspace: &Keyspace) {
+        for (local, definition) in self.locals.iter_mut().zip(self.definitions.iter()) {
+            let must_yield = turn.is_some_and(|turn| local.id > turn) && keyspace.len(local.database) > 0;
+            if must_yield && !local.is_held && !local.is_complete() {
+                self.discarded.push(std::mem::replace(local, LocalIndex::new(definition, keyspace)).index);
+                local.is_held = true;
+            }
+            local.is_held &= must_yield;
+        }
+    }
+
+    /// The id of the oldest index that can't be searched yet.
+    pub fn oldest_incomplete(&self) -> Option<u64> {
+        self.locals.iter().filter(|local| !local.is_complete()).map(|local| local.id).min()
     }
 
     /// Spends about `steps` on building, and returns how many it has. Searches wait for an incomplete index,
@@ -176,7 +195,7 @@ impl Indexes {
         self.follow(keyspace);
         let (mut spent, is_building) = (0, self.is_building());
         let mut spend = |step: &mut dyn FnMut(&mut LocalIndex) -> Option<usize>| {
-            for local in &mut self.locals {
+            for local in self.locals.iter_mut().filter(|local| !local.is_held) {
                 while let Some(cost) = (spent < steps).then(|| step(local)).flatten() {
                     spent += cost;
                 }
@@ -260,7 +279,9 @@ impl Indexes {
         }
         self.follow(keyspace);
         let mut spent = 0;
-        if let Some(local) = self.locals.iter_mut().find(|local| local.id == id && !self.is_paused) {
+        if let Some(local) =
+            self.locals.iter_mut().find(|local| local.id == id && !local.is_held && !self.is_paused)
+        {
             while let Some(cost) = (spent < PIN_BUILD_STEPS).then(|| local.build_step(keyspace)).flatten() {
                 spent += cost;
             }

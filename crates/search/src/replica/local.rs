@@ -35,6 +35,8 @@ pub(super) struct LocalIndex {
     pub(super) id: u64,
     pub(super) database: DatabaseId,
     pub(super) index: Index,
+    /// Whether it stays empty until an older index is complete.
+    pub(super) is_held: bool,
     /// Where the listing continues.
     scan: Option<ScanPosition>,
     /// The documents of the backlog that are still part of the build.
@@ -67,6 +69,7 @@ impl LocalIndex {
             id,
             database,
             index,
+            is_held: false,
             scan,
             build_documents: 0,
             purge: None,

@@ -14,6 +14,9 @@ use shard::sizing::Sizer;
 use status::json::{Node, Report};
 use std::sync::{Mutex, PoisonError};
 
+/// Under a memory cap, a full node takes a request of one part in this many of its capacity.
+const CAPACITY_PER_REQUEST: u64 = 15;
+
 /// Measures the keys of a dry run. The threads of all origins share it.
 #[derive(Debug)]
 pub struct Estimate {
@@ -86,6 +89,8 @@ impl Estimate {
             )
             .trim_end()
         );
+        let least_capacity = report.nodes.iter().filter_map(|node| node.capacity_bytes).min();
+        let request_bytes_max = least_capacity.map(|bytes| bytes / CAPACITY_PER_REQUEST);
         let command = demand.fit_command(1);
         match target
             .gateways
@@ -93,7 +98,15 @@ impl Estimate {
             .call(&target.credentials, &Vec::from_iter(command.iter().map(Vec::as_slice)))
             .map(|reply| shortage_in(&reply))
         {
-            Ok(None) => println!("The keys fit."),
+            Ok(None) => match request_bytes_max.filter(|it| demand.longest_element as u64 > *it) {
+                None => println!("The keys fit."),
+                Some(limit) => println!(
+                    "The keys fit in total, but one element has {}. Under a memory cap, a full node refuses a request \
+                     above about {}, so the import may need a higher cap.",
+                    bytes(demand.longest_element as u64),
+                    bytes(limit)
+                ),
+            },
             Ok(Some(figures)) => {
                 println!(
                     "The keys do NOT fit: {figures}. Raise the limit, add nodes, or import fewer databases with --db."

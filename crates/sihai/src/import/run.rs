@@ -491,8 +491,10 @@ impl<'a> Run<'a> {
             (_, None, None) => " Progress isn't saved for a pipe without --state: start over with --replace.",
             (_, None, Some(_)) => &format!(" A copy of a running Redis can't be resumed: {START_OVER}."),
         };
-        let counts =
-            if self.counts.read == 0 { "no key is confirmed".into() } else { self.counts.describe() };
+        let counts = match self.counts.read {
+            0 => "no key is confirmed".into(),
+            _ => format!("up to the failure, {}", self.counts.describe()),
+        };
         format!("{message}.\nNOT complete: {counts}{more}.{advice}{unsaved}")
     }
 

@@ -25,12 +25,14 @@ pub(crate) struct Demand {
     pub(crate) keys: u64,
     /// The size of all keys, without the margin.
     pub(crate) bytes: u64,
+    /// The length of the longest element, which can't be divided among requests.
+    pub(crate) longest_element: usize,
 }
 
 impl Demand {
     /// An empty demand.
     pub(crate) fn new(sizer: Sizer) -> Self {
-        Self { sizer, additions: BTreeMap::new(), keys: 0, bytes: 0 }
+        Self { sizer, additions: BTreeMap::new(), keys: 0, bytes: 0, longest_element: 0 }
     }
 
     /// Measures a key that will be written to a database with this number and mode.
@@ -41,6 +43,7 @@ impl Demand {
         key: AssembledKey<HeldValue>,
     ) -> Result<(), String> {
         let (source, slot) = (key.database, base::slot_of(&key.key));
+        self.longest_element = self.longest_element.max(key.value.longest_element());
         let bytes = self.measure(mode, key)?;
         let addition = self.additions.entry(source).or_insert_with(|| Addition {
             database,

@@ -63,6 +63,7 @@ impl Frontend<'_> {
         let Some(first) = self.state.pipeline.first_ticket() else { return };
         let pipeline = std::mem::take(&mut self.state.pipeline);
         if let Some(client) = self.connections.get(connection) {
+            // Under a memory cap, a connection that has needed a pipeline for a write keeps using them.
             let is_needed = client.prefers_pipeline(true) && self.raft.may_grant(self.env);
             client.record_pipeline(pipeline.is_plain() && !is_needed);
         }

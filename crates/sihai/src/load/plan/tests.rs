@@ -75,7 +75,7 @@ fn the_pieces_of_a_large_value_wait_in_a_file_and_are_sent_once_each() {
 
 #[test]
 fn collections_are_assembled_in_order() {
-    let split = |value: &Value| split(HeldValue::Whole(value.clone()), 40, 0);
+    let split = |value: &Value| split(HeldValue::Whole(value.clone()), 2 * ELEMENT_BYTES + 8, 0);
     let (first, rest) = split(&Value::List(bytes(&["a", "b", "c", "d", "e"])));
     assert_eq!(first, Value::List(bytes(&["a", "b"])));
     assert_eq!(rest, ["RPUSH k c d", "RPUSH k e"]);

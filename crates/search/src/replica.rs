@@ -171,8 +171,8 @@ impl Indexes {
         self.is_paused = is_paused;
     }
 
-    /// Gives the memory to the index with the id `turn`, and to older ones. Any newer one that is incomplete is
-    /// emptied, and begins anew once the turn has ended.
+    /// Gives the memory to the index with the id `turn`, and to older ones. Any newer one that is incomplete
+    /// is emptied, and begins anew once the turn has ended.
     pub fn set_turn(&mut self, turn: Option<u64>, keyspace: &Keyspace) {
         for (local, definition) in self.locals.iter_mut().zip(self.definitions.iter()) {
             let must_yield = turn.is_some_and(|turn| local.id > turn) && keyspace.len(local.database) > 0;

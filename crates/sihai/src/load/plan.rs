@@ -2,7 +2,8 @@
 //!
 //! Most keys are one RESTORE. A value that is too large for one write is assembled in chunks under a staging
 //! key in the same slot, and renamed when it is complete, so no client sees a partial value even if the
-//! import is interrupted. Only if an available database has no memory for that is the value assembled in place.
+//! import is interrupted. Only if an available database has no memory for that is the value assembled in
+//! place.
 
 use super::held::{ELEMENT_BYTES, HeldValue, WHOLE_BYTES_MAX};
 use base::UnixMillis;

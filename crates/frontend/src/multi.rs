@@ -43,7 +43,8 @@ pub(crate) use reply::{ClosedInExec, exec_error};
 /// their arguments, from evading the limit on a transaction's size.
 pub(crate) const COMMANDS_MAX: usize = 2 << 20;
 
-/// What a queued command counts under a memory cap besides its arguments: its route, its part and its reply.
+/// Under a memory cap, each command in MULTI adds this many bytes to its transaction's size, besides its
+/// arguments. EXEC needs that memory to route the command and to hold its reply.
 const COMMAND_BYTES: usize = 128;
 
 /// The most keys that a client watches at once.

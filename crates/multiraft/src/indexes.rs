@@ -53,8 +53,8 @@ pub(crate) struct Indexing {
     busy_until: Time,
     /// Whether the builds are stopped for lack of memory.
     is_paused: bool,
-    /// The oldest index that was incomplete when the memory ran out, until it is complete. Newer ones would
-    /// keep it from ever fitting, as after a restart, when all are built at once.
+    /// The id of the oldest index that was incomplete when the memory ran out. Newer incomplete indexes stay
+    /// empty until it is complete. Otherwise none might fit after a restart, when all are built at once.
     turn: Option<u64>,
     pins: pins::PinQuestions,
 }

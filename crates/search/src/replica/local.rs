@@ -35,7 +35,7 @@ pub(super) struct LocalIndex {
     pub(super) id: u64,
     pub(super) database: DatabaseId,
     pub(super) index: Index,
-    /// Whether it stays empty until an older index is complete.
+    /// Whether this index stays empty, so that an older one has the memory to become complete.
     pub(super) is_held: bool,
     /// Where the listing continues.
     scan: Option<ScanPosition>,

@@ -2,8 +2,8 @@
 //!
 //! Most keys are one RESTORE. A value that is too large for one write is assembled in chunks under a staging
 //! key in the same slot, and renamed when it is complete, so no client sees a partial value even if the
-//! import is interrupted. Only if an available database has no memory for that is the value assembled in
-//! place.
+//! import is interrupted. A value is assembled under its own name only if an available database refuses an
+//! append or the rename for lack of memory.
 
 use super::held::{ELEMENT_BYTES, HeldValue, WHOLE_BYTES_MAX};
 use base::UnixMillis;

@@ -43,9 +43,8 @@ pub(crate) use reply::{ClosedInExec, exec_error};
 /// their arguments, from evading the limit on a transaction's size.
 pub(crate) const COMMANDS_MAX: usize = 2 << 20;
 
-/// Under a memory cap, each command in MULTI adds this many bytes to its transaction's size, besides its
-/// arguments. EXEC needs that memory to route the command and to hold its reply.
-const COMMAND_BYTES: usize = 128;
+/// The memory that a queued command takes besides its arguments.
+const COMMAND_BYTES: usize = 64;
 
 /// The most keys that a client watches at once.
 pub(crate) const WATCHED_MAX: usize = 100_000;
@@ -71,17 +70,18 @@ pub(crate) struct KeptTransaction {
 }
 
 impl KeptTransaction {
-    /// The total size of its commands' arguments.
+    /// The memory of the transaction's commands.
     pub(crate) fn bytes(&self) -> usize {
-        self.commands.as_ref().map_or(0, |queued| queued.bytes)
+        self.commands.as_ref().map_or(0, QueuedCommands::memory_bytes)
     }
 }
 
 #[derive(Debug, Default)]
 struct QueuedCommands {
     commands: Vec<(&'static Spec, Vec<Bytes>)>,
+    /// The total length of all arguments.
     bytes: usize,
-    /// The number of all their arguments.
+    /// The number of all arguments.
     args: usize,
     /// One of them selects an available database.
     selects_available: bool,
@@ -89,6 +89,13 @@ struct QueuedCommands {
     aborted: bool,
     /// The commands were dropped for lack of memory, so EXEC will abort with OOM.
     is_dropped: bool,
+}
+
+impl QueuedCommands {
+    /// The memory of the commands. Short commands take many times the length of their arguments.
+    fn memory_bytes(&self) -> usize {
+        self.bytes + self.commands.len() * COMMAND_BYTES + self.args * size_of::<Bytes>()
+    }
 }
 
 #[derive(Debug)]
@@ -167,9 +174,9 @@ impl MultiState {
         queued.any(|(spec, args)| predicate(spec, &shard::op::args_of(args)))
     }
 
-    /// The total size of the queued commands' arguments.
+    /// The memory of the queued commands.
     pub(crate) fn bytes(&self) -> usize {
-        self.commands.as_ref().map_or(0, |queued| queued.bytes)
+        self.commands.as_ref().map_or(0, QueuedCommands::memory_bytes)
     }
 
     /// The queued commands.
@@ -278,8 +285,7 @@ impl Frontend<'_> {
                     && self.coordinator.script_needs_memory(self.raft, spec, args[1]));
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();
         let held = self.connections.at(connection).and_then(|client| client.transaction.commands.as_ref());
-        let (held_bytes, held_args) =
-            held.map_or((0, 0), |queued| (queued.bytes + queued.commands.len() * COMMAND_BYTES, queued.args));
+        let (held_bytes, held_args) = held.map_or((0, 0), |queued| (queued.memory_bytes(), queued.args));
         let oversized = self.check_request_size(connection, held_bytes + bytes, held_args + args.len());
         let Some(client) = self.connections.get(connection) else { return };
         let Some(queued) = &mut client.transaction.commands else { return };

@@ -108,6 +108,25 @@ def tiny_commands_in_multi(trial: Trial) -> None:
             expect("the counter", client("GET", count), None if isinstance(reply, ReplyError) else b"%d" % count)
 
 
+def tiny_commands_from_many_clients(execute: bool, trial: Trial) -> None:
+    """Each transaction is within the limit, but its commands take far more memory than their arguments."""
+    trial.start(3, cap_bytes=256 * MIB)
+    count, clients = 60_000, 48
+    queued = threading.Barrier(clients)
+
+    def run_client(number: int) -> None:
+        increments: list[Words] = [["INCR", number]] * count
+        with trial.connect(2) as client:
+            exchange(client, [["MULTI"], *increments])
+            if not execute:
+                queued.wait(10 * PATIENCE_S)
+            reply = exchange(client, [["EXEC"]])[0]
+            require(isinstance(reply, list) or is_oom(reply) or reply.code == "EXECABORT", f"EXEC got {reply!r:.200}")
+            expect("the counter", client("GET", number), b"%d" % count if isinstance(reply, list) else None)
+
+    in_parallel(clients, run_client)
+
+
 def unacknowledged_entries(trial: Trial) -> None:
     """The stream is small, but the pending entries of ever more consumer groups grow on a node that is full."""
     trial.start(1, cap_bytes=SMALL_CAP_BYTES)
@@ -545,6 +564,26 @@ def restore_full_node(trial: Trial) -> None:
     expect("the restored keys", trial.ask("DBSIZE"), keys)
 
 
+def restore_long_elements(trial: Trial) -> None:
+    """Some elements were written while the nodes were empty, and are too long for a request to a filled node."""
+    trial.start(3, cap_bytes=256 * MIB, shards=4)
+    # The hash tag puts these keys into the last shard, which is restored last.
+    values = {f"{{a}}long-{size}": random.Random(size).randbytes(size * MIB) for size in (12, 9, 7)}
+    trial.prepare(Request(["HSET", key, "field", value], 1) for key, value in values.items())
+    with trial.connect() as client:
+        for first in range(0, 5500, 100):
+            client.pipeline(["SET", number, b"v" * 10_000, "EX", 1000] for number in range(first, first + 100))
+    backups, keys = str(trial.directory / "backups"), trial.ask("DBSIZE")
+    trial.run_subcommand("backup", "create", backups)
+    trial.ask("FLUSHALL")
+    trial.run_subcommand("restore", backups)
+    require("Starting again" in (trial.directory / "restore.log").read_text(), "no element came too late")
+    expect("the restored keys", trial.ask("DBSIZE"), keys)
+    trial.delete(*map(str, range(5500)))
+    for key, value in values.items():
+        wait_until("the value fits into a reply", partial(trial.send, Request(["HGET", key, "field"], value)), PATIENCE_S)
+
+
 def large_subcommand(trial: Trial) -> None:
     """A subcommand loads a second copy of a full node's data into that node's cgroup. It must stop before the node dies."""
     trial.start(1)
@@ -631,6 +670,8 @@ CASES: dict[str, Case] = {
     "rename-many-hashes": partial(renames_across_shards, 8, 120_000),
     "lcs-behind-mset": lcs_behind_mset,
     "tiny-commands-in-multi": tiny_commands_in_multi,
+    "tiny-commands-executed": partial(tiny_commands_from_many_clients, True),
+    "tiny-commands-queued": partial(tiny_commands_from_many_clients, False),
     "second-index": second_index,
     "index-of-ids": index_of_ids,
     "high-maxmemory": high_maxmemory,
@@ -698,6 +739,7 @@ CASES: dict[str, Case] = {
     "cold-loads": cold_loads,
     "restore-beside-node": restore_beside_node,
     "restore-full-node": restore_full_node,
+    "restore-long-elements": restore_long_elements,
     "large-subcommand": large_subcommand,
     "outgrown-while-down": outgrown_while_down,
     "import-beside-node": partial(import_beside_node, recipes.hgetall, 60 * MB),

@@ -135,6 +135,15 @@ impl crate::api::Config {
         })
     }
 
+    /// What is left of a node's allowance once its data has grown by `bytes`.
+    pub fn allowance_after(&self, allowance: Allowance, bytes: u64) -> Allowance {
+        let taken = Allowance {
+            growth_bytes: (bytes / BYTES_PER_CHARGE.0) as usize,
+            work_bytes: (bytes.saturating_mul(self.memory_cap_shares) / BYTES_PER_CHARGE.1) as usize,
+        };
+        allowance.zip(taken, usize::saturating_sub)
+    }
+
     /// The bytes that transactions can copy beside this much data.
     pub fn copy_room_bytes(&self, data_bytes: u64) -> Option<u64> {
         let free_bytes = self.usable_bytes()?.saturating_sub(data_bytes);

@@ -27,6 +27,8 @@ pub enum ErrorKind {
     AccessDenied,
     /// Not executed: a memory limit leaves no room for the command.
     OutOfMemory,
+    /// Not executed: the request needs more memory than a node's memory cap leaves for one request.
+    RequestTooLarge,
     /// The key has another type.
     WrongType,
     /// RESTORE's key exists.
@@ -65,6 +67,7 @@ const WORDINGS: &[(&str, &str, ErrorKind)] = &[
     ("NOPERM this user has no permissions to run", "", CommandDenied),
     ("NOPERM", "", AccessDenied),
     ("OOM not executed: it has waited too long", "", TryAgain),
+    ("OOM the request needs at least", "", RequestTooLarge),
     ("OOM", "", OutOfMemory),
     ("WRONGTYPE", "", WrongType),
     ("BUSYKEY", "", KeyExists),
@@ -99,6 +102,11 @@ impl ErrorKind {
     /// Whether the cause will pass. The command may have been executed.
     pub fn is_transient(self) -> bool {
         self.is_retryable() || self == Unknown
+    }
+
+    /// Whether a memory limit has refused the command.
+    pub fn is_out_of_memory(self) -> bool {
+        matches!(self, OutOfMemory | RequestTooLarge)
     }
 
     /// Whether the user lacks a permission.

@@ -19,6 +19,8 @@ mod fit;
 mod indexes;
 /// Sends keys.
 mod keys;
+/// The order of the keys that have long elements.
+mod long_elements;
 /// Functions, jobs, settings and users.
 mod metadata;
 /// Shows the progress.

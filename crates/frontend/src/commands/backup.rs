@@ -84,6 +84,15 @@ impl Frontend<'_> {
                 let shortage = self.raft.shortage_with(self.env, catalog, &additions);
                 self.reply(connection, |reply| reply.bulk_or_null(shortage.as_deref().map(str::as_bytes)));
             }
+            [step, additions] if is(step, "elements") => {
+                let additions = parse_additions(additions).ok_or("ERR that is no step of a restore")?;
+                let catalog = self.raft.catalog().ok_or("TRYAGAIN this node doesn't know its cluster yet")?;
+                let limits = self.raft.element_limits(self.env, catalog, &additions).unwrap_or_default();
+                self.reply(connection, |reply| {
+                    reply.array(2 * limits.len());
+                    limits.iter().flatten().for_each(|bytes| reply.integer(*bytes as i64));
+                });
+            }
             [step, shard, floor] if is(step, "revisions") => {
                 let view = self.raft.view();
                 let group = match number(shard)? {

@@ -5,12 +5,14 @@ use super::budgets::{LOCAL_PERCENT, Limit};
 use super::quotas::CAPPED_PERCENT;
 use super::usage::{by_leaders, part_of};
 use crate::groups::MultiRaft;
+use base::meter::Allowance;
 use base::{GroupId, NodeId};
 use catalog::Catalog;
 use catalog::command::{CatalogCommand, CatalogOutcome};
 use catalog::forecast::{Addition, Forecast, NodeCapacity};
 use catalog::state::databases::{Mode, is_consistent};
 use env::Env;
+use shard::limits::request_bytes_max;
 use std::collections::BTreeMap;
 
 /// The size of each shard, and each node's capacity and contents.
@@ -71,6 +73,39 @@ impl MultiRaft {
         })
     }
 
+    /// The longest element that one request can write into the database of each addition. The first limit is
+    /// the highest that this node's cap allows, and the second holds once the connected nodes have all
+    /// additions. `None` if no connected node has a memory cap.
+    pub fn element_limits(
+        &self,
+        env: &Env,
+        catalog: &Catalog,
+        additions: &[Addition],
+    ) -> Option<Vec<[usize; 2]>> {
+        let [before, after] =
+            self.forecasts(catalog, self.measure(env, catalog, Limit::Node, None), additions);
+        let allowance_after = |(node, allowance): (NodeId, Option<Allowance>)| {
+            let added = after.planned_bytes(node).unwrap_or(0) - before.planned_bytes(node).unwrap_or(0);
+            // A node with a value cache keeps only a part of its data in memory.
+            let free = self.health_of(env, node).memory_free.unwrap_or(u64::MAX);
+            Some(env.config().allowance_after(allowance?, added.min(free)))
+        };
+        let peers = env.peers().iter().filter(|(node, _)| env.is_connected(**node));
+        let nodes =
+            peers.map(|(node, peer)| (*node, peer.allowance())).chain([(env.me(), self.allowance(env))]);
+        let afterwards = nodes.filter_map(allowance_after).reduce(|one, other| one.zip(other, usize::min))?;
+        let limits = |addition: &Addition| {
+            let has_deltas = addition.mode == Mode::Available;
+            let limit = |allowance: Allowance| {
+                let (_, granted) = self.shared.divide_room(env, allowance, has_deltas);
+                let parts = if has_deltas { env.available_write_parts() } else { 1 };
+                granted.growth_bytes.min(request_bytes_max(allowance) / parts)
+            };
+            [env.config().allowance(|| 0).map_or(env.write_bytes_max(), limit), limit(afterwards)]
+        };
+        Some(additions.iter().map(limits).collect())
+    }
+
     /// The percentage of a node's capacity that data can take before any key is evicted or refused.
     fn usable_percent(&self, env: &Env, catalog: &Catalog, node: NodeId, additions: &[Addition]) -> u64 {
         let has_local = catalog.databases().values().any(|record| record.is_local_to(node))
@@ -87,9 +122,20 @@ impl MultiRaft {
     fn shortage_of_additions(
         &self,
         catalog: &Catalog,
-        (mut sizes, mut nodes): Measures,
+        measures: Measures,
         additions: &[Addition],
     ) -> Option<String> {
+        let [before, after] = self.forecasts(catalog, measures, additions);
+        after.shortage(&before)
+    }
+
+    /// The forecasts before and after some data is added.
+    fn forecasts(
+        &self,
+        catalog: &Catalog,
+        (mut sizes, mut nodes): Measures,
+        additions: &[Addition],
+    ) -> [Forecast; 2] {
         let before = Forecast::new(catalog, sizes.clone(), nodes.clone());
         for Addition { mode, slot_bytes, .. } in additions {
             if *mode == Mode::Consistent {
@@ -102,7 +148,7 @@ impl MultiRaft {
                 capacity.local_bytes += slot_bytes.values().sum::<u64>();
             }
         }
-        Forecast::new(catalog, sizes, nodes).shortage(&before)
+        [before, Forecast::new(catalog, sizes, nodes)]
     }
 
     /// Describes the nodes that couldn't hold what these commands place on them.

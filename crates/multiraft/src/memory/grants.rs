@@ -129,6 +129,22 @@ impl Shared {
             || env.config().starves_entries)
             && env.supports(Feature::Grants)
     }
+
+    /// Divides this leader's part of the `least` allowance of any replica. Returns the small part, which all
+    /// groups share evenly, and the large part, which is the most that one operation can get.
+    pub(super) fn divide_room(
+        &self,
+        env: &Env,
+        least: Allowance,
+        has_deltas: bool,
+    ) -> (Allowance, Allowance) {
+        let groups = self.turns.groups.max(1);
+        let leaders =
+            if has_deltas { env.available_growth_parts() } else { groups.min(env.peers().len() + 1) };
+        let all = Allowance { growth_bytes: least.growth_bytes / leaders, ..least };
+        let small = all.zip(all, |bytes, _| if groups == 1 { 0 } else { bytes / SMALL_PART });
+        (small, all.zip(small, usize::saturating_sub))
+    }
 }
 
 impl Replica {
@@ -144,20 +160,13 @@ impl Replica {
                 if cx.env.rng().chance(1, 3) { Allowance { growth_bytes: 0, work_bytes } } else { limit };
             return Some(Grant { since, room, limit, work_bytes_min: 0 });
         }
-        let least = self.least_allowance(cx)?;
-        let leaders = match has_deltas {
-            true => cx.env.available_growth_parts(),
-            false => groups.min(cx.env.peers().len() + 1),
-        };
-        let all = Allowance { growth_bytes: least.growth_bytes / leaders, ..least };
-        let (room, limit) = if groups == 1 {
-            (all, all)
+        let (small, limit) = cx.shared.divide_room(cx.env, self.least_allowance(cx)?, has_deltas);
+        let room = if groups == 1 {
+            limit
         } else {
-            let small = all.zip(all, |bytes, _| bytes / SMALL_PART);
-            let large = all.zip(small, usize::saturating_sub);
             let reserved =
-                cx.shared.turns.reserve(self.group, self.raft.last_index().next(), large, cx.env.now());
-            (reserved.zip(small, |reserved, small| reserved + small / groups), large)
+                cx.shared.turns.reserve(self.group, self.raft.last_index().next(), limit, cx.env.now());
+            reserved.zip(small, |reserved, small| reserved + small / groups)
         };
         Some(Grant { since, room, limit, work_bytes_min: WORK_BYTES_MIN })
     }

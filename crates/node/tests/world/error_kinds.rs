@@ -42,6 +42,12 @@ fn rejected_commands_have_their_kinds() {
 }
 
 #[test]
+fn a_request_that_exceeds_a_memory_cap_is_too_large() {
+    let mut world = World::with(Config { memory_cap_bytes: Some(144 << 20), ..config() });
+    assert_kinds(&mut world, &[("SET one v; SETRANGE one 9000000 v; LCS one one", RequestTooLarge)]);
+}
+
+#[test]
 fn options_of_a_later_cluster_version_are_unsupported() {
     let mut world = World::with(Config { cluster_version_max: RELEASE_0_2, ..config() });
     let cases = [("JOB START j f LIBRARY code", Unsupported), ("JOB START j f LOAD code", Unsupported)];

@@ -1,21 +1,20 @@
 //! The estimate of a dry run: the memory that the keys would take on each node of the target, and whether
 //! they would fit.
 
-use crate::load::demand::{Demand, shortage_in};
+use crate::load::demand::{Demand, element_limits_command, element_limits_in, shortage_in};
 use crate::load::held::HeldValue;
+use crate::load::plan::Command;
 use crate::load::sender::Target;
 use base::{DatabaseId, DatabaseIndex, NodeId};
 use catalog::forecast::Addition;
 use catalog::state::databases::Mode;
 use client::human::{bytes, table};
+use client::retry::Failure;
 use keyspace::AssembledKey;
 use keyspace::rdb::file::Key;
 use shard::sizing::Sizer;
 use status::json::{Node, Report};
 use std::sync::{Mutex, PoisonError};
-
-/// Under a memory cap, a full node takes a request of one part in this many of its capacity.
-const CAPACITY_PER_REQUEST: u64 = 15;
 
 /// Measures the keys of a dry run. The threads of all origins share it.
 #[derive(Debug)]
@@ -89,33 +88,10 @@ impl Estimate {
             )
             .trim_end()
         );
-        let least_capacity = report.nodes.iter().filter_map(|node| node.capacity_bytes).min();
-        let request_bytes_max = least_capacity.map(|bytes| bytes / CAPACITY_PER_REQUEST);
-        let command = demand.fit_command(1);
-        match target
-            .gateways
-            .current()
-            .call(&target.credentials, &Vec::from_iter(command.iter().map(Vec::as_slice)))
-            .map(|reply| shortage_in(&reply))
-        {
-            Ok(None) => match request_bytes_max.filter(|it| demand.longest_element as u64 > *it) {
-                None => println!("The keys fit."),
-                Some(limit) => println!(
-                    "The keys fit in total, but one element has {}. Under a memory cap, a full node refuses a request \
-                     above about {}, so the import may need a higher cap.",
-                    bytes(demand.longest_element as u64),
-                    bytes(limit)
-                ),
-            },
-            Ok(Some(figures)) => {
-                println!(
-                    "The keys do NOT fit: {figures}. Raise the limit, add nodes, or import fewer databases with --db."
-                );
-                return false;
-            }
-            Err(why) => println!("The cluster can't tell whether the keys fit: {why}"),
-        }
-        true
+        let (verdict, may_fit) = verdict(&demand, target)
+            .unwrap_or_else(|why| (format!("The cluster can't tell whether the keys fit: {why}"), true));
+        println!("{verdict}");
+        may_fit
     }
 
     fn mode_of(&self, index: u64) -> Mode {
@@ -127,6 +103,40 @@ impl Estimate {
             .find(|mode| database.is_some_and(|it| it.mode == mode.name()))
             .unwrap_or(Mode::Consistent)
     }
+}
+
+/// Asks the target whether the keys fit. Returns a sentence for the user, and false if they don't.
+fn verdict(demand: &Demand, target: &Target) -> Result<(String, bool), Failure> {
+    let ask = |command: Command| {
+        let words = Vec::from_iter(command.iter().map(Vec::as_slice));
+        target.gateways.current().call(&target.credentials, &words)
+    };
+    if let Some(figures) = shortage_in(&ask(demand.fit_command(1))?) {
+        let advice = "Raise the limit, add nodes, or import fewer databases with --db";
+        return Ok((format!("The keys do NOT fit: {figures}. {advice}."), false));
+    }
+    let reply = ask(element_limits_command(demand.additions.values().cloned().collect()))?;
+    let lengths = demand.longest_elements.values().map(|length| *length as u64);
+    let databases = Vec::from_iter(lengths.zip(element_limits_in(&reply)));
+    let describe = |length, limit| {
+        format!(
+            "one element has {}, and the memory cap limits an element to about {}",
+            bytes(length),
+            bytes(limit)
+        )
+    };
+    if let Some((length, limits)) = databases.iter().find(|(length, limits)| *length > limits.when_empty) {
+        let figures = describe(*length, limits.when_empty);
+        return Ok((format!("The keys do NOT fit: {figures}. Raise the cap."), false));
+    }
+    let sentence = match databases.iter().find(|(length, limits)| *length > limits.afterwards) {
+        Some((length, limits)) => format!(
+            "The keys fit in total, but {} once the nodes have all keys. So the import may need a higher cap.",
+            describe(*length, limits.afterwards)
+        ),
+        None => "The keys fit.".into(),
+    };
+    Ok((sentence, true))
 }
 
 /// The part of an addition that a node would hold.

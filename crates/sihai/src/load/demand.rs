@@ -25,14 +25,23 @@ pub(crate) struct Demand {
     pub(crate) keys: u64,
     /// The size of all keys, without the margin.
     pub(crate) bytes: u64,
-    /// The length of the longest element, which can't be divided among requests.
-    pub(crate) longest_element: usize,
+    /// The length of each addition's longest element, which can't be divided among requests.
+    pub(crate) longest_elements: BTreeMap<DatabaseId, usize>,
+}
+
+/// The longest element that one request can write into a database under the nodes' memory caps.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ElementLimits {
+    /// The limit on a node without data. No order of the keys gets a longer element in.
+    pub(crate) when_empty: u64,
+    /// The limit once the nodes have the additions that the question has named.
+    pub(crate) afterwards: u64,
 }
 
 impl Demand {
     /// An empty demand.
     pub(crate) fn new(sizer: Sizer) -> Self {
-        Self { sizer, additions: BTreeMap::new(), keys: 0, bytes: 0, longest_element: 0 }
+        Self { sizer, additions: BTreeMap::new(), keys: 0, bytes: 0, longest_elements: BTreeMap::new() }
     }
 
     /// Measures a key that will be written to a database with this number and mode.
@@ -43,7 +52,8 @@ impl Demand {
         key: AssembledKey<HeldValue>,
     ) -> Result<(), String> {
         let (source, slot) = (key.database, base::slot_of(&key.key));
-        self.longest_element = self.longest_element.max(key.value.longest_element());
+        let longest = self.longest_elements.entry(source).or_default();
+        *longest = key.value.longest_element().max(*longest);
         let bytes = self.measure(mode, key)?;
         let addition = self.additions.entry(source).or_insert_with(|| Addition {
             database,
@@ -88,6 +98,21 @@ impl Demand {
         })?;
         Ok(bytes)
     }
+}
+
+/// The command that asks for the [`ElementLimits`] of each addition's database.
+pub(crate) fn element_limits_command(additions: Vec<Addition>) -> Command {
+    to_command(&[b"SIHAI", b"RESTORE", b"ELEMENTS", &additions.to_bytes()])
+}
+
+/// The limits in the reply to [`element_limits_command`]. There are none unless a node has a memory cap.
+pub(crate) fn element_limits_in(reply: &Frame) -> impl Iterator<Item = ElementLimits> {
+    reply.elements().unwrap_or_default().chunks(2).filter_map(|pair| match *pair {
+        [Frame::Integer(when_empty), Frame::Integer(afterwards)] => {
+            Some(ElementLimits { when_empty: when_empty as u64, afterwards: afterwards as u64 })
+        }
+        _ => None,
+    })
 }
 
 /// The limits that the keys would exceed, from the reply to [`Demand::fit_command`]. `None` if the keys fit.

@@ -19,7 +19,7 @@ mod strings;
 
 /// A large value is sent in chunks of at most about this size, which a node with a small memory cap still
 /// takes.
-const CHUNK_BYTES: usize = 512 << 10;
+pub(crate) const CHUNK_BYTES: usize = 512 << 10;
 
 /// A command's name and arguments.
 pub type Command = Vec<Vec<u8>>;

@@ -21,12 +21,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 mod assembly;
 
 /// The timeout for one reply. By default a node replies within five seconds.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
+/// A key that is too large for a memory cap is sent again for this long. A node's limit for one request is
+/// lower until the memory of earlier requests and of deleted keys has returned to the system.
+const ROOM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Queued batches per connection.
 const QUEUED_BATCHES: usize = 2;
 
@@ -184,6 +187,17 @@ struct PendingKey<'a> {
     at: usize,
     /// Whether an earlier attempt may have created the key.
     maybe_sent: bool,
+    /// When a node has first refused the key as too large.
+    too_large_since: Option<Instant>,
+}
+
+impl PendingKey<'_> {
+    /// Whether the key is sent again after this failure.
+    fn is_retried(&mut self, failure: &Failure) -> bool {
+        failure.is_transient
+            || failure.is(ErrorKind::RequestTooLarge)
+                && self.too_large_since.get_or_insert_with(Instant::now).elapsed() < ROOM_TIMEOUT
+    }
 }
 
 impl Worker {
@@ -234,7 +248,7 @@ impl Worker {
         let mut items = Vec::with_capacity(batch.keys.len());
         for (at, key) in batch.keys.iter().enumerate() {
             let plan = RestorePlan::new(key, replace).map_err(Failure::permanent)?;
-            items.push(PendingKey { plan, at, maybe_sent: self.target.resumed });
+            items.push(PendingKey { plan, at, maybe_sent: self.target.resumed, too_large_since: None });
         }
         let staging_keys = items.iter().filter_map(|item| item.plan.assembly.as_ref());
         let deletions = Vec::from_iter(staging_keys.map(|assembly| to_command(&[b"DEL", &assembly.name])));
@@ -305,8 +319,8 @@ impl Worker {
                     let message = exists_already(key, batch.database, address, item.maybe_sent);
                     return Err(Failure::permanent(message));
                 }
-                Err(failure) if failure.is_transient => {
-                    transient.get_or_insert(failure);
+                Err(failure) if item.is_retried(&failure) => {
+                    transient.get_or_insert(Failure { is_transient: true, ..failure });
                     items.push(item);
                 }
                 Err(permanent) => return Err(permanent),

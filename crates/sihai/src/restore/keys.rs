@@ -8,7 +8,9 @@ use crate::load::sender::{Batch, Existing, SenderPool, Target};
 use backup::AssembledKey;
 use base::database::Kind;
 use client::connection::Credentials;
+use client::retry::Failure;
 use keyspace::rdb::file::Key;
+use resp::ErrorKind;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
@@ -25,6 +27,8 @@ pub(super) struct KeySender<'a> {
     pools: BTreeMap<Option<&'a Endpoint>, (SenderPool, usize)>,
     /// The keys that wait, by database and by whether MSET can write them.
     batches: BTreeMap<(u32, bool), Pending<'a>>,
+    /// Whether a batch has failed because one request was too large for a node's memory cap.
+    pub(super) was_too_large: bool,
 }
 
 struct Pending<'a> {
@@ -35,7 +39,8 @@ struct Pending<'a> {
 
 impl<'a> KeySender<'a> {
     pub(super) fn new(credentials: &Credentials) -> Self {
-        Self { credentials: credentials.clone(), pools: BTreeMap::new(), batches: BTreeMap::new() }
+        let credentials = credentials.clone();
+        Self { credentials, pools: BTreeMap::new(), batches: BTreeMap::new(), was_too_large: false }
     }
 
     /// Sends a key soon.
@@ -66,7 +71,10 @@ impl<'a> KeySender<'a> {
         }
         for (pool, unanswered) in self.pools.values_mut() {
             for _ in 0..std::mem::take(unanswered) {
-                pool.wait_result().ok_or(ENDED)?.outcome?;
+                pool.wait_result()
+                    .ok_or(ENDED)?
+                    .outcome
+                    .inspect_err(|it| self.was_too_large |= is_too_large(it))?;
             }
         }
         Ok(())
@@ -94,8 +102,12 @@ impl<'a> KeySender<'a> {
         *unanswered += 1;
         while let Some(result) = pool.try_result() {
             *unanswered -= 1;
-            result.outcome?;
+            result.outcome.inspect_err(|it| self.was_too_large |= is_too_large(it))?;
         }
         is_queued.then_some(()).ok_or_else(|| ENDED.into())
     }
+}
+
+fn is_too_large(failure: &Failure) -> bool {
+    failure.is(ErrorKind::RequestTooLarge)
 }

@@ -38,13 +38,22 @@ impl<'a> Metered<'a> {
 
     /// Runs a pass over objects that will be read again.
     pub(super) fn checking<T>(&self, pass: impl FnOnce() -> T) -> T {
-        let (activity, read_bytes, keys) =
-            (self.activity.replace("checking"), self.read_bytes.get(), self.keys.get());
+        let (activity, position) = (self.activity.replace("checking"), self.position());
         let result = pass();
         self.activity.set(activity);
+        self.rewind(position);
+        result
+    }
+
+    /// The bytes and the keys that have been read.
+    pub(super) fn position(&self) -> (u64, u64) {
+        (self.read_bytes.get(), self.keys.get())
+    }
+
+    /// Goes back to an earlier [`Self::position`].
+    pub(super) fn rewind(&self, (read_bytes, keys): (u64, u64)) {
         self.read_bytes.set(read_bytes);
         self.keys.set(keys);
-        result
     }
 
     /// Counts an object as read.

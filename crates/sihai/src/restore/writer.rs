@@ -4,6 +4,7 @@ use super::cluster::Cluster;
 use super::databases::{Contents, Destination};
 use super::fit::Fit;
 use super::keys::KeySender;
+use super::long_elements::round_of;
 use super::metered::Metered;
 use super::record::{Record, Source, Tally};
 use crate::gateways::Gateways;
@@ -21,6 +22,8 @@ use keyspace::rdb::Piece;
 use resp::{ErrorKind, Frame};
 use shard::state_machine::revisions::revision_floor;
 use std::collections::{BTreeMap, BTreeSet};
+
+mod restart;
 
 /// The advice after a failure.
 pub(super) const RESUME: &str = "The restore is NOT complete: the same command resumes it, and may overwrite what clients have written to its keys";
@@ -58,6 +61,8 @@ pub(super) struct Writer<'a> {
     fit: Option<Fit>,
     /// Whether a record has gone, so that the same command would be refused.
     has_lost_record: bool,
+    /// Whether a request has been too large for a node's memory cap.
+    was_too_large: bool,
 }
 
 impl<'a> Writer<'a> {
@@ -79,6 +84,7 @@ impl<'a> Writer<'a> {
             totals: Totals::default(),
             fit: None,
             has_lost_record: false,
+            was_too_large: false,
         }
     }
 
@@ -117,7 +123,7 @@ impl<'a> Writer<'a> {
         // An interrupted restore has written the first keys of each database, and they take no more memory.
         let mut written = BTreeMap::from_iter(contents.iter().map(|it| (Some(it.index), it.keys)));
         archive.checking(|| {
-            self.read_all(destinations, cluster.now(), |destination, key| {
+            self.read_all(destinations, cluster.now(), |_, destination, key| {
                 match written.get_mut(&destination.index) {
                     Some(count @ 1..) => *count -= 1,
                     _ => fit.add(destination, cluster, key)?,
@@ -130,7 +136,7 @@ impl<'a> Writer<'a> {
 
     /// Reads and counts all keys, without writing any.
     pub(super) fn read(&mut self, destinations: &[Destination], cluster: &Cluster) -> Result<Totals, String> {
-        self.read_all(destinations, cluster.now(), |_, _| Ok(()))
+        self.read_all(destinations, cluster.now(), |_, _, _| Ok(()))
     }
 
     /// Writes all keys, and fails unless the cluster has them then.
@@ -140,7 +146,7 @@ impl<'a> Writer<'a> {
         cluster: &mut Cluster,
     ) -> Result<Totals, String> {
         let written = self
-            .write_parts(destinations, cluster)
+            .write_keys(destinations, cluster)
             .and_then(|()| destinations.iter().try_for_each(|destination| self.count(destination, cluster)));
         written
             .map_err(|why| format!("{why}. {}", if self.has_lost_record { START_AGAIN } else { RESUME }))?;
@@ -157,9 +163,29 @@ impl<'a> Writer<'a> {
         })
     }
 
-    fn write_parts(&mut self, destinations: &[Destination], cluster: &mut Cluster) -> Result<(), String> {
-        let mark = self.restore.mark();
+    /// Writes all keys, and starts again with the long elements if one of them came too late.
+    fn write_keys(&mut self, destinations: &[Destination], cluster: &mut Cluster) -> Result<(), String> {
+        let (archive, mark) = (self.archive, self.restore.mark());
         cluster.raise_revisions(revision_floor((mark.revision, mark.time), cluster.now()).0, destinations)?;
+        let start = archive.position();
+        let Err(why) = self.write_parts(destinations, cluster, u32::MAX) else { return Ok(()) };
+        if !self.was_too_large {
+            return Err(why);
+        }
+        archive.rewind(start);
+        let restarted = archive.checking(|| self.restart_with_long_elements(destinations, cluster))?;
+        self.totals = Totals::default();
+        self.write_parts(destinations, cluster, restarted.ok_or(why)?)
+    }
+
+    /// Writes the keys of the parts that the records lack. The keys of `written_round` and of all higher
+    /// rounds are in the cluster already, and are only counted.
+    fn write_parts(
+        &mut self,
+        destinations: &[Destination],
+        cluster: &mut Cluster,
+        written_round: u32,
+    ) -> Result<(), String> {
         let mut sent = 0u64;
         for (number, part) in self.restore.manifest().parts.iter().enumerate().skip(1) {
             let is_due = |destination: &&Destination| {
@@ -168,23 +194,24 @@ impl<'a> Writer<'a> {
             };
             let due: Vec<&Destination> = destinations.iter().filter(is_due).collect();
             let mut sender = KeySender::new(cluster.credentials());
-            self.read_part(part, due.clone(), cluster.now(), &mut |writer, destination, key| {
+            let read = self.read_part(part, due.clone(), cluster.now(), &mut |writer, destination, key| {
                 if let Some(fit) = writer.fit.as_ref().filter(|it| it.is_slice_end(sent)) {
                     // The cluster must have the earlier keys, or it wouldn't count them.
                     sender.flush()?;
                     fit.check_slice(cluster)?;
                 }
                 sent += 1;
-                if !writer.records.contains_key(&destination.number()) {
-                    writer.begin(destination, cluster)?;
-                }
+                writer.begin(destination, cluster)?;
                 writer
                     .records
                     .entry(destination.number())
                     .and_modify(|record| record.keys.add(deadline_of(&key)));
+                if round_of(key.value.longest_element()) >= written_round {
+                    return Ok(());
+                }
                 sender.push(destination, key)
-            })?;
-            sender.flush()?;
+            });
+            read.and_then(|()| sender.flush()).inspect_err(|_| self.was_too_large = sender.was_too_large)?;
             for destination in due {
                 self.records.entry(destination.number()).and_modify(|record| record.parts = number + 1);
                 self.save(destination, cluster)?;
@@ -193,19 +220,20 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Calls `visit` with all keys that belong to these databases and haven't expired, and counts them.
+    /// Calls `visit` with all keys that belong to these databases and haven't expired, each with the
+    /// number of its part, and counts them.
     fn read_all(
         &mut self,
         destinations: &[Destination],
         now: UnixMillis,
-        mut visit: impl FnMut(&Destination, HeldKey) -> Result<(), String>,
+        mut visit: impl FnMut(usize, &Destination, HeldKey) -> Result<(), String>,
     ) -> Result<Totals, String> {
         // The first part is the catalog.
-        for part in self.restore.manifest().parts.iter().skip(1) {
+        for (number, part) in self.restore.manifest().parts.iter().enumerate().skip(1) {
             let held = destinations.iter().filter(|destination| self.restore.holds(part, destination.mode));
             self.read_part(part, held.collect(), now, &mut |writer, destination, key| {
                 writer.totals.keys += 1;
-                visit(destination, key)
+                visit(number, destination, key)
             })?;
         }
         Ok(std::mem::take(&mut self.totals))
@@ -246,9 +274,12 @@ impl<'a> Writer<'a> {
         })
     }
 
-    /// Stores a database's first record, unless another restore has been faster.
+    /// Stores a database's first record if it has none. Fails if another restore has been faster.
     fn begin(&mut self, destination: &Destination, cluster: &mut Cluster) -> Result<(), String> {
         let (index, gateways) = (destination.number(), &destination.gateways);
+        if self.records.contains_key(&index) {
+            return Ok(());
+        }
         let (source, full) = (self.source.clone(), self.restore.full_name().into());
         let record = Record { source, full, parts: 0, keys: Tally::new(cluster.now()) };
         let text = encode(&record);
@@ -275,7 +306,7 @@ impl<'a> Writer<'a> {
         match cluster.call_in(&destination.gateways, index, &[&[b"SET", RESTORE_KEY, &text, b"XX"]]) {
             Ok(Frame::Null) => {}
             // The last keys may have filled the cluster. The earlier record is still valid for resuming.
-            Err(failure) if failure.is(ErrorKind::OutOfMemory) => return Ok(()),
+            Err(failure) if failure.kind.is_some_and(ErrorKind::is_out_of_memory) => return Ok(()),
             stored => return Ok(stored.map(drop)?),
         }
         self.has_lost_record = true;
@@ -287,6 +318,15 @@ impl<'a> Writer<'a> {
         })
     }
 
+    /// Makes a database's record say that no key is in, so that the next attempt sends everything again.
+    fn reset(&mut self, destination: &Destination, cluster: &mut Cluster) -> Result<(), String> {
+        let began = Tally::new(cluster.now());
+        self.records
+            .entry(destination.number())
+            .and_modify(|record| (record.parts, record.keys) = (0, began));
+        self.save(destination, cluster)
+    }
+
     /// Fails if a database has fewer keys than it was sent, beyond those that have expired since.
     fn count(&mut self, destination: &Destination, cluster: &mut Cluster) -> Result<(), String> {
         let index = destination.number();
@@ -295,14 +335,8 @@ impl<'a> Writer<'a> {
             cluster.count_keys(&destination.gateways, index, destination.is_consistent)?.saturating_sub(1);
         let alive = sent.alive_at(cluster.now().plus(CLOCK_MARGIN_MS));
         let was_evicted = found < *alive.end() && cluster.has_evicted();
-        let is_short = found < *alive.start() || was_evicted;
-        if is_short {
-            // The next attempt sends everything again.
-            let began = Tally::new(cluster.now());
-            self.records.entry(index).and_modify(|record| (record.parts, record.keys) = (0, began));
-        }
-        self.save(destination, cluster)?;
-        if is_short {
+        if found < *alive.start() || was_evicted {
+            self.reset(destination, cluster)?;
             let cause = if was_evicted {
                 format!("evicted: {EVICTION_ADVICE}")
             } else {
@@ -313,6 +347,7 @@ impl<'a> Writer<'a> {
                 "database {index} has only {found} of the {sent} that were restored. The others were {cause}"
             ));
         }
+        self.save(destination, cluster)?;
         self.totals.keys += sent.total();
         self.totals.others += found.saturating_sub(sent.total());
         Ok(())

@@ -165,7 +165,17 @@ impl Node {
         Self::start_by(sihai(&["serve"]), ports, flags)
     }
 
-    /// The same by another command that ends in `sihai serve`.
+    /// Starts a node under `ulimit -d`, which gives it a memory cap of about 150 MiB, and waits until it is
+    /// ready.
+    pub fn start_capped(ports: Ports, dir: &Dir) -> Self {
+        let mut command = Command::new("sh");
+        command.args(["-c", "ulimit -d 262144 && exec \"$0\" serve \"$@\"", env!("CARGO_BIN_EXE_sihai")]);
+        let mut node = Self::start_by(command, ports, &["--dir", &dir.at("data")]);
+        node.wait_ready();
+        node
+    }
+
+    /// Starts a node by another command that ends in `sihai serve`.
     pub fn start_by(mut command: Command, ports: Ports, flags: &[&str]) -> Self {
         command.args(ports.flags()).args(flags);
         Self::spawn(command, ports)

@@ -108,7 +108,7 @@ impl Side {
             match replies
                 .iter()
                 .filter_map(Frame::error)
-                .find(|error| ErrorKind::of(error) != ErrorKind::OutOfMemory)
+                .find(|error| !ErrorKind::of(error).is_out_of_memory())
             {
                 Some(error) => Err(Failure::answered(address, &error)),
                 None => Ok(replies.split_off(1)),

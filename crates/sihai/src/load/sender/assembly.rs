@@ -13,9 +13,6 @@ use std::io;
 /// How many bytes of commands are pipelined before their replies are read.
 const PIPELINE_BYTES: usize = 256 << 10;
 
-/// The beginning of the error for a request that is too large for a node's memory cap.
-const TOO_LARGE: &str = "OOM the request needs at least";
-
 /// The reason why the chunks have stopped. The value itself may be unreadable, which a plain message reports.
 struct Stopped(Failure);
 
@@ -46,7 +43,9 @@ impl Worker {
             Err(failure) => return Err(failure),
         };
         match result {
-            Err(failure) if is_too_large(&failure) => self.assemble_in_place(assembly, key).map(|()| true),
+            Err(failure) if failure.is(ErrorKind::RequestTooLarge) => {
+                self.assemble_in_place(assembly, key).map(|()| true)
+            }
             result => result,
         }
     }
@@ -70,7 +69,7 @@ impl Worker {
             worker.run_step(key, to_command(&[b"DEL", &staged.name]))?;
             if staged.is_string() {
                 match worker.set_whole(staged, key) {
-                    Err(failure) if is_too_large(&failure) => {}
+                    Err(failure) if failure.is(ErrorKind::RequestTooLarge) => {}
                     result => return result,
                 }
             }
@@ -177,8 +176,4 @@ impl Worker {
             )
         }))
     }
-}
-
-fn is_too_large(failure: &Failure) -> bool {
-    failure.is(ErrorKind::OutOfMemory) && failure.message.contains(TOO_LARGE)
 }

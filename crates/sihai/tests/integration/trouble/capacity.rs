@@ -2,18 +2,11 @@
 
 use crate::common::{Dir, Node, Ports, eventually, exclusive, fill, ok};
 use resp::Frame;
-use std::process::Command;
 
 #[test]
 fn under_a_memory_cap_writes_get_oom_and_the_node_restarts() {
     let (_exclusive, dir) = (exclusive(), Dir::new("capped"));
-    let start = |ports| {
-        let mut command = Command::new("sh");
-        command.args(["-c", "ulimit -d 262144 && exec \"$0\" serve \"$@\"", env!("CARGO_BIN_EXE_sihai")]);
-        let mut node = Node::start_by(command, ports, &["--dir", &dir.at("data")]);
-        node.wait_ready();
-        node
-    };
+    let start = |ports| Node::start_capped(ports, &dir);
     let mut node = start(Ports::free());
     let written = fill(&node, 100_000, "OOM command not allowed: node 1 would exceed its memory limit");
     node.kill();

@@ -67,6 +67,7 @@ const WORDINGS: &[(&str, &str, ErrorKind)] = &[
     ("NOPERM this user has no permissions to run", "", CommandDenied),
     ("NOPERM", "", AccessDenied),
     ("OOM not executed: it has waited too long", "", TryAgain),
+    ("OOM not executed: the node has no room for this request", "", TryAgain),
     ("OOM the request needs at least", "", RequestTooLarge),
     ("OOM", "", OutOfMemory),
     ("WRONGTYPE", "", WrongType),

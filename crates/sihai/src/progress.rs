@@ -18,8 +18,9 @@ pub struct Progress {
     began: Instant,
     shown: Option<Instant>,
     terminal: bool,
-    /// The byte position at which this run started.
+    /// The byte position at which this pass over the data has started, and when it has.
     first: u64,
+    pass_began: Instant,
     total: Option<u64>,
     width: usize,
     /// Precedes each line when several copies run at once.
@@ -30,7 +31,13 @@ impl Progress {
     /// From `first` to `total` bytes, if that is known.
     pub fn new(first: u64, total: Option<u64>) -> Self {
         let terminal = std::io::stderr().is_terminal();
-        Self { began: Instant::now(), shown: None, terminal, first, total, width: 0, prefix: String::new() }
+        let (began, prefix) = (Instant::now(), String::new());
+        Self { began, shown: None, terminal, first, pass_began: began, total, width: 0, prefix }
+    }
+
+    /// Measures the rate from this byte position on, because another pass over the data begins there.
+    pub fn begin_pass(&mut self, first: u64) {
+        (self.first, self.pass_began, self.shown) = (first, Instant::now(), Some(Instant::now()));
     }
 
     /// Begins lines with `label`, if there is one. Such lines are never overwritten, as others share the
@@ -67,7 +74,7 @@ impl Progress {
 
     fn show_line(&mut self, what: &str, keys_done: Option<u64>, bytes_done: u64) {
         if self.is_due() {
-            let line = line(what, self.began.elapsed(), keys_done, bytes_done, self.first, self.total);
+            let line = line(what, self.pass_began.elapsed(), keys_done, bytes_done, self.first, self.total);
             let bar =
                 self.total.filter(|_| self.terminal).map(|total| bar(bytes_done, total, BAR_WIDTH) + " ");
             self.write(&(bar.unwrap_or_default() + &line));

@@ -54,7 +54,7 @@ impl Estimate {
         Ok(())
     }
 
-    /// Prints the estimate. Returns false if the keys are known not to fit.
+    /// Prints the estimate. Returns false if the target says that the keys may not fit.
     pub fn print(self, target: &Target) -> bool {
         let demand = self.demand.into_inner().unwrap_or_else(PoisonError::into_inner);
         println!(
@@ -105,7 +105,7 @@ impl Estimate {
     }
 }
 
-/// Asks the target whether the keys fit. Returns a sentence for the user, and false if they don't.
+/// Asks the target whether the keys fit. Returns a sentence for the user, and false if they may not.
 fn verdict(demand: &Demand, target: &Target) -> Result<(String, bool), Failure> {
     let ask = |command: Command| {
         let words = Vec::from_iter(command.iter().map(Vec::as_slice));
@@ -129,14 +129,12 @@ fn verdict(demand: &Demand, target: &Target) -> Result<(String, bool), Failure> 
         let figures = describe(*length, limits.when_empty);
         return Ok((format!("The keys do NOT fit: {figures}. Raise the cap."), false));
     }
-    let sentence = match databases.iter().find(|(length, limits)| *length > limits.afterwards) {
-        Some((length, limits)) => format!(
-            "The keys fit in total, but {} once the nodes have all keys. So the import may need a higher cap.",
-            describe(*length, limits.afterwards)
-        ),
-        None => "The keys fit.".into(),
-    };
-    Ok((sentence, true))
+    if let Some((length, limits)) = databases.iter().find(|(length, limits)| *length > limits.afterwards) {
+        let figures = describe(*length, limits.afterwards);
+        let risk = "The import fails if that element comes late. Raise the cap";
+        return Ok((format!("The keys may NOT fit: {figures} once the nodes have all keys. {risk}."), false));
+    }
+    Ok(("The keys fit.".into(), true))
 }
 
 /// The part of an addition that a node would hold.

@@ -202,7 +202,7 @@ fn approximate_bytes(value: &Value) -> usize {
     }
 }
 
-/// The length of the longest element of a value or a piece.
+/// The length of the longest element of a value or a piece. A memory cap limits a document like one element.
 pub(super) fn longest_element(value: &Value) -> usize {
     let longest = match value {
         Value::String(_) | Value::Bloom(_) => None,

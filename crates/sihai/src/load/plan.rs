@@ -5,7 +5,7 @@
 //! import is interrupted. A value is assembled under its own name only if an available database refuses an
 //! append or the rename for lack of memory.
 
-use super::held::{ELEMENT_BYTES, HeldValue, WHOLE_BYTES_MAX};
+use super::held::{ELEMENT_BYTES, HeldValue, WHOLE_BYTES_MAX, longest_element};
 use base::UnixMillis;
 use base::database::Kind;
 use keyspace::rdb::file::Key;
@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use streams::StreamPlan;
 
+mod documents;
 mod streams;
 mod strings;
 
@@ -30,7 +31,7 @@ pub type Emit<'a, E> = &'a mut dyn FnMut(Command) -> Result<(), E>;
 /// The commands that restore one key.
 #[derive(Debug)]
 pub struct RestorePlan<'a> {
-    /// A RESTORE of the key, or of its staging key if the value is chunked.
+    /// A RESTORE of the key. If the value is chunked, the command that resets its staging key.
     pub first: Command,
     /// The remaining commands of a chunked value.
     pub assembly: Option<Assembly<'a>>,
@@ -45,6 +46,8 @@ pub struct Assembly<'a> {
     replace: bool,
     chunk_bytes: usize,
     stream: Option<StreamPlan>,
+    /// Whether the plan's first command has written the first chunk. Otherwise it has deleted the key.
+    has_first_chunk: bool,
 }
 
 /// A command that returns the length of a staging key, and the replies that show the key to be complete.
@@ -72,8 +75,6 @@ impl<'a> RestorePlan<'a> {
     /// Plans the restore of `key`. With `replace`, an existing key is overwritten.
     pub fn new(key: &'a Key<HeldValue>, replace: bool) -> Result<Self, String> {
         let value = match &key.value {
-            // No command adds a piece to a document.
-            HeldValue::Whole(value @ Value::Json(_)) => value,
             HeldValue::Whole(value) if key.value.approximate_bytes() <= WHOLE_BYTES_MAX => value,
             _ => {
                 return Self::chunked(
@@ -116,15 +117,24 @@ impl<'a> RestorePlan<'a> {
         chunk_bytes: usize,
         frame_bytes: usize,
     ) -> Result<Self, String> {
-        let (first, stream) = if key.value.kind() == Kind::Stream {
-            let (frame, plan) = StreamPlan::new(&key.value, frame_bytes)?;
-            (Value::Stream(frame), Some(plan))
-        } else {
-            (first_chunk(key.value.first_piece()?, chunk_bytes), None)
+        let (first, stream) = match &key.value {
+            value if value.kind() == Kind::Stream => {
+                let (frame, plan) = StreamPlan::new(value, frame_bytes)?;
+                (Value::Stream(frame), Some(plan))
+            }
+            HeldValue::Whole(Value::Json(document)) => (Value::Json(documents::first_chunk(document)), None),
+            value => (first_chunk(value.first_piece()?, chunk_bytes), None),
         };
-        let mut command = to_command(&[b"RESTORE", &name, STAGING_TTL_MS, &write_dump(&first), b"REPLACE"]);
-        command.extend(eviction_options(key));
-        Ok(Self { first: command, assembly: Some(Assembly { name, key, replace, chunk_bytes, stream }) })
+        // Under a memory cap, RESTORE takes shorter elements than the command that wrote them, such as HSET.
+        let has_first_chunk = first.kind() == Kind::Json || longest_element(&first) <= chunk_bytes;
+        let command = if has_first_chunk {
+            let restore = to_command(&[b"RESTORE", &name, STAGING_TTL_MS, &write_dump(&first), b"REPLACE"]);
+            restore.into_iter().chain(eviction_options(key)).collect()
+        } else {
+            to_command(&[b"DEL", &name])
+        };
+        let assembly = Assembly { name, key, replace, chunk_bytes, stream, has_first_chunk };
+        Ok(Self { first: command, assembly: Some(assembly) })
     }
 }
 
@@ -147,9 +157,14 @@ impl<'a> Assembly<'a> {
     /// Emits the commands that add everything after the first chunk, and returns the check of the result.
     ///
     /// A staging key that is evicted or deleted meanwhile would begin anew with the next command. Only the
-    /// check notices that. A filter needs none, since its command fails without the key.
+    /// check notices that. Filters and documents need none, since their commands fail without the key.
     pub fn emit_chunks<E: From<String>>(&self, emit: Emit<'_, E>) -> Result<Option<LengthCheck>, E> {
-        let (mut outline, mut expiring, mut skipped) = (Outline::default(), 0, 1);
+        let (mut outline, mut expiring, mut skipped) =
+            (Outline::default(), 0, usize::from(self.has_first_chunk));
+        // A staging key that its first chunk creates gets its TTL directly afterwards.
+        let mut ttl = (!self.has_first_chunk).then(|| to_command(&[b"PEXPIRE", &self.name, STAGING_TTL_MS]));
+        let emit: Emit<'_, E> =
+            &mut |command| [command].into_iter().chain(ttl.take()).try_for_each(&mut *emit);
         self.key.value.visit(|piece| {
             let offset = outline.length();
             outline.add(piece);
@@ -270,7 +285,8 @@ fn emit_piece<E>(
                 emit(to_command(&[b"BF.LOADCHUNK", key, cursor.to_string().as_bytes(), chunk]))
             })
         }
-        Value::Stream(_) | Value::Json(_) => Ok(()),
+        Value::Json(document) => documents::emit_children(key, (b"$", document), chunk_bytes, emit),
+        Value::Stream(_) => Ok(()),
     }
 }
 

@@ -36,9 +36,9 @@ impl<'a> Metered<'a> {
         }
     }
 
-    /// Runs a pass over objects that will be read again.
-    pub(super) fn checking<T>(&self, pass: impl FnOnce() -> T) -> T {
-        let (activity, position) = (self.activity.replace("checking"), self.position());
+    /// Runs a pass over objects that will be read again, and shows it as this `activity`.
+    pub(super) fn extra_pass<T>(&self, activity: &'static str, pass: impl FnOnce() -> T) -> T {
+        let (activity, position) = (self.activity.replace(activity), self.position());
         let result = pass();
         self.activity.set(activity);
         self.rewind(position);
@@ -54,6 +54,7 @@ impl<'a> Metered<'a> {
     pub(super) fn rewind(&self, (read_bytes, keys): (u64, u64)) {
         self.read_bytes.set(read_bytes);
         self.keys.set(keys);
+        self.progress.borrow_mut().begin_pass(read_bytes);
     }
 
     /// Counts an object as read.

@@ -99,7 +99,7 @@ impl<'a> Writer<'a> {
         for destination in destinations.iter().filter(|it| it.is_available && it.mode != Mode::Available) {
             let mut parts =
                 restore.manifest().parts.iter().filter(|part| restore.holds(part, destination.mode));
-            archive.checking(|| {
+            archive.extra_pass("checking", || {
                 parts.try_for_each(|part| {
                     self.read_part(part, vec![destination], cluster.now(), &mut |_, _, key| {
                         key.value.visit(|piece| available::check(&destination.name, &key.key, piece))
@@ -122,7 +122,7 @@ impl<'a> Writer<'a> {
         let (archive, mut fit) = (self.archive, Fit::new(catalog));
         // An interrupted restore has written the first keys of each database, and they take no more memory.
         let mut written = BTreeMap::from_iter(contents.iter().map(|it| (Some(it.index), it.keys)));
-        archive.checking(|| {
+        archive.extra_pass("checking", || {
             self.read_all(destinations, cluster.now(), |_, destination, key| {
                 match written.get_mut(&destination.index) {
                     Some(count @ 1..) => *count -= 1,
@@ -173,7 +173,7 @@ impl<'a> Writer<'a> {
             return Err(why);
         }
         archive.rewind(start);
-        let restarted = archive.checking(|| self.restart_with_long_elements(destinations, cluster))?;
+        let restarted = self.restart_with_long_elements(destinations, cluster)?;
         self.totals = Totals::default();
         self.write_parts(destinations, cluster, restarted.ok_or(why)?)
     }

@@ -99,6 +99,34 @@ impl Fixture {
 }
 
 #[test]
+fn a_large_document_arrives_unchanged_in_chunks() {
+    let numbers = "1,2.0,-0.0,1e300,0.1,18446744073709551615,-9223372036854775808,null,true,".repeat(4_000);
+    let names = [r#""""#, r#""a\"b""#, r#""c\\""#, r#""\n\u0000é中""#, r#""*""#, r#""']['""#, r#""0""#];
+    let members = names.map(|name| format!("{name}:[{numbers}{{}},[],[[{numbers}0]]]")).join(",");
+    let many = String::from_iter((0..20_000).rev().map(|number| format!(r#""{number}":null,"#)));
+    let long = "x".repeat(1_100_000);
+    let documents = [
+        format!(r#"{{{members},"many":{{{many}"last":"{long}"}},"end":1}}"#),
+        format!(r#"[{{"{long}":[{numbers}0]}},"{long}"]"#),
+        format!(r#"{{"{long}":1}}"#),
+        format!(r#""{long}""#),
+    ];
+    let fixture = Fixture::new("import-documents");
+    for text in documents {
+        let document = Value::Json(json::parse(text.as_bytes()).expect("it is JSON"));
+        let path = fixture.file("dump.rdb", &file_of(&[key(0, "document", document.clone())]));
+        let output = fixture.import(&[&path, "--replace"]);
+        assert_eq!(output.code, Some(0), "{}", output.err);
+        let dump = fixture.call(&["DUMP", "document"]);
+        assert!(dump.as_bytes() == Some(&keyspace::rdb::write_dump(&document)), "{text:.40}");
+        assert_eq!(
+            [fixture.call(&["TTL", "document"]), fixture.call(&["DBSIZE"])],
+            [-1, 1].map(Frame::Integer)
+        );
+    }
+}
+
+#[test]
 fn everything_in_a_file_arrives() {
     let fixture = Fixture::new("import-file");
     let path = fixture.file("dump.rdb", &file_of(&mixed()));

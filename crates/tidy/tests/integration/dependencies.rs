@@ -51,8 +51,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "sihai",
         &[
-            "base", "resp", "storage", "keyspace", "command", "catalog", "shard", "recovery", "status",
-            "backup", "node", "client", "console", "server",
+            "base", "resp", "json", "storage", "keyspace", "command", "catalog", "shard", "recovery",
+            "status", "backup", "node", "client", "console", "server",
         ],
     ),
     (

@@ -1,4 +1,4 @@
-//! Restore plans use only commands that Redis accepts too.
+//! The commands of restore plans.
 
 use super::*;
 use base::database::streams::Fields;
@@ -93,6 +93,15 @@ fn collections_are_assembled_in_order() {
     let fields = vec![field("a", None), field("b", None), field("c", Some(8)), field("d", Some(8))];
     let (_, rest) = split(&Value::Hash(fields));
     assert_eq!(rest, ["HSET k c v d v", "HPEXPIREAT k 8 FIELDS 2 c d"]);
+}
+
+#[test]
+fn a_long_first_element_travels_in_the_command_that_adds_it() {
+    let long = key(Value::List(bytes(&["long", "b"])));
+    let plan = RestorePlan::chunked(&long, b"s".to_vec(), true, 3, 0).unwrap();
+    let commands = Vec::from_iter(plan.into_commands().unwrap().iter().map(text));
+    let expected = ["DEL s", "RPUSH s long", "PEXPIRE s 86400000", "RPUSH s b", "PERSIST s", "RENAME s k"];
+    assert_eq!(commands, expected);
 }
 
 #[test]

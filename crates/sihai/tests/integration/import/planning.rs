@@ -39,10 +39,10 @@ fn a_dry_run_knows_the_longest_element_that_a_memory_cap_allows() {
     capped.call(&["DATABASE", "CREATE", "carts", "MODE", "available", "INDEX", "5"]);
     let cases = [
         (&uncapped, 0, 16, 0, 0, "The keys fit."),
-        (&capped, 0, 7, 0, 0, "The keys fit."),
-        (&capped, 0, 7, 26, 0, "The keys fit in total, but one element has 7"),
+        (&capped, 0, 6, 0, 0, "The keys fit."),
+        (&capped, 0, 6, 26, 3, "The keys may NOT fit: one element has 6"),
         (&capped, 0, 16, 0, 3, "The keys do NOT fit: one element has 16"),
-        (&capped, 5, 7, 0, 3, "The keys do NOT fit: one element has 7"),
+        (&capped, 5, 6, 0, 3, "The keys do NOT fit: one element has 6"),
     ];
     for (fixture, database, element_mib, other_mib, code, verdict) in cases {
         let others =

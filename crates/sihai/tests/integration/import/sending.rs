@@ -128,8 +128,8 @@ fn a_large_key_that_has_lost_chunks_does_not_get_its_name() {
     assert!(error.contains("has arrived with a length of 2 instead of 9"), "{error}");
     let mut received = received.lock().expect("nobody panics with it").clone();
     received.dedup();
-    let staged = received.split_off(received.len() - 6);
-    assert_eq!(staged, ["DEL", "RESTORE", "EXISTS", "RPUSH", "LLEN", "DEL"]);
+    let staged = received.split_off(received.len() - 7);
+    assert_eq!(staged, ["DEL", "EXISTS", "RPUSH", "PEXPIRE", "RPUSH", "LLEN", "DEL"]);
 }
 
 #[test]

@@ -14,16 +14,16 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import islice
+from itertools import chain, cycle, islice, product
 from pathlib import Path
 from typing import TypeVar
 
 from . import available_overloads, recipes
 from .checks import Failure, expect, require, wait_until
-from .nodes import sum_of_metric
+from .nodes import sum_of_metric, wait_until_balanced
 from .recipes import OK, PIECE, Recipe
 from .resp import Client, ReplyError, encode
-from .survival import CAP_BYTES, MB, MIB, PATIENCE_S, Case, Request, Trial, Words, exchange, in_parallel, is_oom
+from .survival import CAP_BYTES, MB, MIB, PATIENCE_S, REPLICAS, Case, Request, Trial, Words, exchange, in_parallel, is_oom
 
 T = TypeVar("T")
 
@@ -86,6 +86,52 @@ def renames_across_shards(keys: int, fields: int, trial: Trial) -> None:
     in_parallel(keys, rename)
 
 
+def growing_document(element: str, trial: Trial) -> None:
+    """A document grows in small steps until it is refused. Other keys then fill the node."""
+    trial.start(1, cap_bytes=256 * MIB)
+    trial.ask("JSON.SET", "key", "$", "[]")
+    count = 1 + 100_000 // (len(element) + 200)
+    totals = range(count, 2000 * count, count)
+    trial.send_until_refused(Request(["JSON.ARRAPPEND", "key", "$", *[element] * count], [it], ["JSON.ARRLEN", "key"], it) for it in totals)
+    fill(trial, 1000)
+
+
+def rename_full_list(trial: Trial) -> None:
+    """One list fills the node, and gets a name in another shard."""
+    trial.start(1, cap_bytes=256 * MIB, shards=4)
+    trial.send_until_refused(Request(["RPUSH", "{a}", *[b"v" * 1000] * 500], 500 * it) for it in range(1, 400))
+    trial.send(Request(["RENAME", "{a}", "{b}"], OK, ["EXISTS", "{b}"], 1))
+
+
+def mgets_from_many_clients(trial: Trial) -> None:
+    """Every node coordinates reads whose parts each fit, and leads shards for the reads of the others."""
+    trial.start(3, "--request-timeout=5s", "--election-timeout=5s", cap_bytes=256 * MIB, shards=16)
+    wait_until_balanced(trial.nodes)
+    keys, value = [f"key-{number}" for number in range(64)], b"v" * (MIB // 2)
+    trial.prepare(Request(["SET", key, value], OK) for key in keys)
+    for repeats in (3, 10, 10):
+        in_parallel(21, partial(send_to_own_node, trial, Request(["MGET", *keys * repeats], [value] * 64 * repeats)))
+
+
+def scripts_from_many_clients(clients: int, keys: int, value_bytes: int, trial: Trial) -> None:
+    """The writes of each script fit, but not those of all scripts at once."""
+    trial.start(1, cap_bytes=256 * MIB, shards=4)
+    script = "local value = string.rep('v', ARGV[1]) for _, key in ipairs(KEYS) do redis.call('SET', key, value) end"
+
+    def run_client(number: int) -> None:
+        names = [f"{number}:{key}" for key in range(keys)]
+        for _ in range(3):
+            trial.send(Request(["EVAL", script, keys, *names, value_bytes], None, ["EXISTS", *names], keys))
+            trial.delete(*names)
+
+    in_parallel(clients, run_client)
+    require(trial.served > 0, "no script was served")
+
+
+def send_to_own_node(trial: Trial, request: Request, client: int) -> None:
+    trial.send(request, node=client % len(trial.nodes))
+
+
 def lcs_behind_mset(trial: Trial) -> None:
     """The texts don't exist yet when LCS arrives, so no check at its arrival can know its size."""
     trial.start(3)
@@ -125,6 +171,50 @@ def tiny_commands_from_many_clients(execute: bool, trial: Trial) -> None:
             expect("the counter", client("GET", number), b"%d" % count if isinstance(reply, list) else None)
 
     in_parallel(clients, run_client)
+
+
+def replies_across_shards(nodes: int, placement: str, trial: Trial) -> None:
+    """Each shard's part of a reply fits, but all parts together would not fit into the client's node."""
+    # A transaction whose parts don't fit together waits until its timeout is near.
+    trial.start(nodes, "--request-timeout=5s", cap_bytes=256 * MIB, shards=6)
+    trial.ask("CONFIG", "SET", "leader-placement", placement)
+    if placement == "spread":
+        wait_until_balanced(trial.nodes[:REPLICAS])
+    keys, value = [f"key-{number}" for number in range(24)], b"v" * MIB
+    trial.prepare(Request(["SET", key, value], OK) for key in keys)
+    counted = 0
+    for node, count in product(range(nodes), (12, 48, 72, 120)):
+        names = list(islice(cycle(keys), count))
+        gets = [Request(["GET", key], value) for key in names]
+        trial.send(Request(["MGET", *names], [value] * count), node=node)
+        trial.send(*gets, node=node, in_multi=True)
+        counts = [Request(["INCR", f"{{{key}}}n"], counted + 1, ["GET", f"{{{key}}}n"], b"%d" % (counted + 1)) for key in keys]
+        counted += trial.send(*counts, *gets, node=node, in_multi=True)
+    require(counted > 0, "not even the smallest transaction was served")
+
+
+def read_behind_waiting_pipeline(trial: Trial) -> None:
+    """A pipeline never gets the memory for all its parts at once. The read behind it must not prolong that wait."""
+    trial.start(1, "--request-timeout=5s", cap_bytes=256 * MIB, shards=8)
+    keys, value = [f"key-{number}" for number in range(200)], b"v" * 300_000
+    trial.prepare(Request(["SET", key, value], OK) for key in keys)
+    write = Request(["MSET", "a", 1, "b", 1, "c", 1], OK, ["EXISTS", "a", "b", "c"], 3)
+    trial.send(write, Request(["MGET", *keys[:60]], [value] * 60), Request(["GET", keys[0]], value))
+
+
+def contended_transactions(trial: Trial) -> None:
+    """On full nodes, transactions over many shards compete for the memory of their replies. Most must get it."""
+    trial.start(3, "--request-timeout=30s", "--election-timeout=5s", cap_bytes=256 * MIB, shards=32)
+    wait_until_balanced(trial.nodes)
+    keys, value, clients = list(chain(*fill(trial, 100_000))), b"v" * 100_000, 24
+
+    def run_client(number: int) -> None:
+        own = keys[20 * number : 20 * (number + 1)]
+        trial.send(*(Request(["GETDEL", key], value, ["EXISTS", key], 0) for key in own), node=number % 3, in_multi=True)
+
+    trial.served = trial.refused = 0
+    in_parallel(clients, run_client)
+    require(trial.served > trial.refused, f"{trial.refused} commands were refused")
 
 
 def unacknowledged_entries(trial: Trial) -> None:
@@ -382,6 +472,26 @@ def search_cursors(count: int, size: int, trial: Trial) -> None:
         trial.send(request)
 
 
+def searches_from_many_clients(trial: Trial) -> None:
+    """Every shard returns a whole page of rows, so a search needs many times the size of its reply."""
+    trial.start(3, "--election-timeout=5s", cap_bytes=256 * MIB, shards=8)
+    wait_until_balanced(trial.nodes)
+    trial.ask("FT.CREATE", "index", "PREFIX", 1, "document:", "SCHEMA", "number", "NUMERIC", "SORTABLE")
+    with trial.connect() as client:
+        for first in range(0, 10_000, 100):
+            client.pipeline(["HSET", f"document:{n}", "number", n, "text", b"v" * 5000] for n in range(first, first + 100))
+    fill(trial, 100_000)
+    trial.served = 0
+    for rows in (100, 500, 10_000):
+        search = Request(["FT.SEARCH", "index", "*", "SORTBY", "number", "LIMIT", 0, rows], partial(has_rows, rows))
+        in_parallel(48, partial(send_to_own_node, trial, search))
+    require(trial.served >= 48, "the small searches were refused")
+
+
+def has_rows(count: int, reply: list[object]) -> bool:
+    return reply[1::2] == [b"document:%d" % number for number in range(count)]
+
+
 def fill(trial: Trial, value_bytes: int) -> list[list[str]]:
     """Writes values of one size until the node refuses more. Returns the keys of each MSET that was served."""
     value, batches = b"v" * value_bytes, list[list[str]]()
@@ -568,7 +678,7 @@ def restore_long_elements(trial: Trial) -> None:
     """Some elements were written while the nodes were empty, and are too long for a request to a filled node."""
     trial.start(3, cap_bytes=256 * MIB, shards=4)
     # The hash tag puts these keys into the last shard, which is restored last.
-    values = {f"{{a}}long-{size}": random.Random(size).randbytes(size * MIB) for size in (12, 9, 7)}
+    values = {f"{{a}}long-{size}": random.Random(size).randbytes(size * MIB) for size in (18, 7)}
     trial.prepare(Request(["HSET", key, "field", value], 1) for key, value in values.items())
     with trial.connect() as client:
         for first in range(0, 5500, 100):
@@ -582,6 +692,20 @@ def restore_long_elements(trial: Trial) -> None:
     trial.delete(*map(str, range(5500)))
     for key, value in values.items():
         wait_until("the value fits into a reply", partial(trial.send, Request(["HGET", key, "field"], value)), PATIENCE_S)
+
+
+def restore_document(trial: Trial) -> None:
+    """A document that has grown in small steps is too large for one RESTORE."""
+    trial.start(3, cap_bytes=256 * MIB, shards=4)
+    trial.ask("JSON.SET", "key", "$", '{"numbers":[]}')
+    for first in range(0, 350_000, 10_000):
+        trial.ask("JSON.ARRAPPEND", "key", "$.numbers", *range(first, first + 10_000))
+    backups = str(trial.directory / "backups")
+    trial.run_subcommand("backup", "create", backups)
+    trial.ask("FLUSHALL")
+    trial.run_subcommand("restore", backups)
+    expect("the length of the array", trial.ask("JSON.ARRLEN", "key", "$.numbers"), [350_000])
+    expect("two of its numbers", trial.ask("JSON.GET", "key", "$.numbers[77777,-1]"), b"[77777,349999]")
 
 
 def large_subcommand(trial: Trial) -> None:
@@ -632,11 +756,13 @@ def blocked_client_leaves(trial: Trial) -> None:
     trial.prepare([Request(["RPUSH", "key", "element"], 1, ["LLEN", "key"], 1)])
 
 
-def random_mix(trial: Trial) -> None:
+def random_mix(delay_ms: int, trial: Trial) -> None:
     """Many clients send random recipes to random nodes. Each client has its own keys, so it knows the right replies."""
     seed, seconds = os.environ.get("MEMORY_SEED", "1"), float(os.environ.get("MEMORY_SECONDS", "60"))
     # On a busy machine, a node that waits for the processor must not lose its leaderships.
     trial.start(4, "--election-timeout=5s", shards=4)
+    for node in trial.nodes:
+        node.ask("DEBUG", "DELAY", delay_ms)
     deadline = time.monotonic() + seconds
 
     def run_client(number: int) -> None:
@@ -668,10 +794,22 @@ CASES: dict[str, Case] = {
     "rename-large-hash": partial(renames_across_shards, 1, 800_000),
     "rename-medium-hash": partial(renames_across_shards, 1, 400_000),
     "rename-many-hashes": partial(renames_across_shards, 8, 120_000),
+    "rename-full-list": rename_full_list,
+    "document-of-objects": partial(then_snapshot, partial(growing_document, '{"id":1}')),
+    "document-of-strings": partial(then_snapshot, partial(growing_document, f'"{"v" * 1000}"')),
+    "mgets-from-many-clients": mgets_from_many_clients,
+    "many-large-scripts": partial(scripts_from_many_clients, 16, 4, 3 * MB),
+    "many-medium-scripts": partial(scripts_from_many_clients, 50, 35, 100_000),
+    "many-large-searches": searches_from_many_clients,
     "lcs-behind-mset": lcs_behind_mset,
     "tiny-commands-in-multi": tiny_commands_in_multi,
     "tiny-commands-executed": partial(tiny_commands_from_many_clients, True),
     "tiny-commands-queued": partial(tiny_commands_from_many_clients, False),
+    "replies-of-one-node": partial(replies_across_shards, 1, "primary"),
+    "replies-of-one-leader": partial(replies_across_shards, 4, "primary"),
+    "replies-of-many-leaders": partial(replies_across_shards, 4, "spread"),
+    "read-behind-waiting": read_behind_waiting_pipeline,
+    "contended-transactions": contended_transactions,
     "second-index": second_index,
     "index-of-ids": index_of_ids,
     "high-maxmemory": high_maxmemory,
@@ -740,11 +878,13 @@ CASES: dict[str, Case] = {
     "restore-beside-node": restore_beside_node,
     "restore-full-node": restore_full_node,
     "restore-long-elements": restore_long_elements,
+    "restore-document": restore_document,
     "large-subcommand": large_subcommand,
     "outgrown-while-down": outgrown_while_down,
     "import-beside-node": partial(import_beside_node, recipes.hgetall, 60 * MB),
     "failed-import": failed_import,
     "disk-after-flushall": disk_after_flushall,
     "blocked-client-leaves": blocked_client_leaves,
-    "random-mix": random_mix,
+    "random-mix": partial(random_mix, 0),
+    "distant-mix": partial(random_mix, 20),
 }

@@ -60,7 +60,9 @@ class Trial:
     def start(self, count: int, *flags: str, cap_bytes: int = CAP_BYTES, shards: int = 1) -> None:
         """Starts `count` nodes. The first three have every shard, and any further node has no replica."""
         self._cap_bytes = cap_bytes
-        self._flags += flags
+        # A flag of the case replaces the default of the same name.
+        names = {flag.split("=")[0] for flag in flags}
+        self._flags = [*(flag for flag in self._flags if flag.split("=")[0] not in names), *flags]
         self.nodes = start_cluster(
             self.stack,
             self.directory,

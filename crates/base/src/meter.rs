@@ -20,6 +20,12 @@ pub const MERGED_ELEMENT_BYTES: usize = 192;
 /// free nothing.
 pub const MOVED_BYTES_MAX: usize = 512 << 10;
 
+/// The size of the largest request or write set that fits beside an allowance. Until it is applied, each of
+/// its bytes is in memory six times, where a byte of work is there four times.
+pub fn request_bytes_max(allowance: Allowance) -> usize {
+    allowance.work_bytes / 3 * 2
+}
+
 /// The memory that a request may use, or that it has used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Allowance {
@@ -86,6 +92,8 @@ impl fmt::Display for Overdraft {
 #[derive(Debug)]
 pub struct Account {
     allowance: Allowance,
+    /// The allowance that the request could get by waiting for other requests.
+    limit: Allowance,
     growth_bytes: Cell<usize>,
     work_bytes: Cell<usize>,
     /// The most work that was charged before some was released.
@@ -95,9 +103,17 @@ pub struct Account {
 
 impl Account {
     /// An account without charges.
+    #[inline]
     pub fn new(allowance: Allowance) -> Self {
+        Self::within(allowance, allowance)
+    }
+
+    /// An account for a request that has `allowance` now, and could get `limit` by waiting.
+    #[inline]
+    pub fn within(allowance: Allowance, limit: Allowance) -> Self {
         Self {
             allowance,
+            limit,
             growth_bytes: Cell::new(0),
             work_bytes: Cell::new(0),
             work_bytes_max: Cell::new(0),
@@ -106,6 +122,7 @@ impl Account {
     }
 
     /// The least allowance that would have covered the growth so far, and the work that has been released.
+    #[inline]
     pub fn needed(&self) -> Allowance {
         Allowance { growth_bytes: self.growth_bytes.get(), work_bytes: self.work_bytes_max.get() }
     }
@@ -154,6 +171,18 @@ impl<'a> Meter<'a> {
     #[inline]
     pub fn charge_growth(self, bytes: usize) -> Result<(), Overdraft> {
         self.0.map_or(Ok(()), |account| charge(&account.growth_bytes, bytes, account.allowance.growth_bytes))
+    }
+
+    /// Fails if a value that a node can only copy as a whole, such as a document in a snapshot, would be too
+    /// large for one request. A value within that limit costs nothing.
+    pub fn check_indivisible(self, bytes: usize) -> Result<(), Overdraft> {
+        match self.0 {
+            Some(account) if bytes > request_bytes_max(account.limit) => {
+                let most = account.allowance.work_bytes.max(account.limit.work_bytes);
+                self.charge_work(bytes.saturating_add(bytes / 2).max(most.saturating_add(1)))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The charge for one element that the request stores, besides the element's own bytes.

@@ -4,7 +4,8 @@
 //!
 //! Entry points: `commit_parts`, `commit_two_phase` and `commit_under_locks`. `batch` combines transactions
 //! beforehand, `messages` drives the protocol, and `local_apply_wait` may hold back the result. `freeze`
-//! takes locks without a commit, `upload` sends large parts ahead, and `reads` chooses where a read runs.
+//! takes locks without a commit, `upload` sends large parts ahead, `reads` chooses where a read runs, and
+//! `reply_sizes` keeps a read's results within a memory cap.
 
 use crate::coordinator::Coordinator;
 use crate::event::{Committed, Event};
@@ -37,6 +38,7 @@ mod local_apply_wait;
 mod messages;
 pub mod pipeline;
 mod reads;
+mod reply_sizes;
 mod upload;
 
 /// The commits that this node coordinates.
@@ -406,6 +408,7 @@ impl Coordinator {
     fn finish_commit(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, result: CommitResult) {
         let Some(commit) = self.commits.pending.remove(&id) else { return };
         self.discard_uploaded_parts(raft, id);
+        let result = if commit.read_only { reply_sizes::limit_whole(io.env, raft, result) } else { result };
         self.notify_commit_owner(io, raft, id, commit.owner, result);
     }
 

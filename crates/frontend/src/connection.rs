@@ -33,6 +33,7 @@ mod held_replies;
 pub(crate) mod info;
 mod input;
 mod libraries;
+mod memory_backoff;
 pub(crate) mod multipart;
 mod outage;
 mod output;
@@ -88,6 +89,8 @@ pub struct Connections {
     dirty: Vec<ConnectionId>,
     /// Suspended or throttled clients that may be able to resume.
     resumable: Vec<ConnectionId>,
+    /// The clients whose requests pause before they ask for memory again.
+    backing_off: BTreeSet<ClientId>,
     spare: Vec<u8>,
     /// The number of error replies, by error name.
     errors: BTreeMap<String, u64>,

@@ -549,7 +549,7 @@ impl Frontend<'_> {
 
 /// Converts a RESTORE payload from a newer Redis or from Valkey before it is queued or logged, so that
 /// replicas of every release apply it identically.
-#[inline]
+#[inline(always)]
 fn portable_restore(spec: &Spec, args: &[&[u8]]) -> Option<Vec<Vec<u8>>> {
     let dump = args.get(3).filter(|_| spec.is_restore())?;
     let dump = keyspace::rdb::portable_dump(dump)?;

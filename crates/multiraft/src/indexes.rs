@@ -109,7 +109,10 @@ impl Shared {
             // Before its gateway gives up, so that the client learns the cause.
             let limit = env.config().request_timeout * 4 / 5;
             let deadline = env.now() + work.timeout().map_or(limit, |it| it.min(limit));
-            let task = Box::new(Task::new(work).within(self.allowance(env)));
+            // The results of all shards meet at one gateway, so the leading nodes divide the allowance.
+            let nodes = self.turns.leading_nodes.max(1);
+            let allowance = self.allowance(env).map(|all| all.zip(all, |bytes, _| bytes / nodes));
+            let task = Box::new(Task::new(work).within(allowance));
             self.search_deadlines.push((deadline, task.cancellation()));
             task
         })

@@ -13,6 +13,7 @@
 //! `split` divides the shard.
 
 use crate::forward::receiver::SessionState;
+use crate::memory::grants::Metering;
 use crate::observers::slow_ops::record_slow_batch;
 use crate::shared::Context;
 use crate::snapshot::Snapshots;
@@ -114,10 +115,8 @@ pub struct Replica {
     batch_reads: Vec<PlacedRead>,
     /// The open batch must be fsynced before it is acknowledged.
     batch_needs_sync: bool,
-    /// The open batch needs a grant of memory.
-    batch_is_metered: bool,
-    /// Whether a metered operation of the open batch writes to an available database.
-    batch_has_deltas: bool,
+    /// Set if the open batch has a metered operation, and so needs a grant.
+    batch_metering: Option<Metering>,
     batch_end: BatchEnd,
     /// The last write that has read the pending state, and so must not be forwarded to another leader.
     pending_reader: Waiter,
@@ -209,8 +208,7 @@ impl Replica {
             batch_waiters: Vec::new(),
             batch_reads: Vec::new(),
             batch_needs_sync: false,
-            batch_is_metered: false,
-            batch_has_deltas: false,
+            batch_metering: None,
             batch_end: BatchEnd::Open,
             pending_reader: Waiter::None,
             sync_through: Index::ZERO,
@@ -376,8 +374,7 @@ impl Replica {
         let time = self.time(cx.env);
         (self.last_time, self.values.batch_bytes) = (time, 0);
         self.record_time_jump(cx.env, time);
-        let has_deltas = std::mem::take(&mut self.batch_has_deltas);
-        let grant = std::mem::take(&mut self.batch_is_metered).then(|| self.grant(cx, has_deltas)).flatten();
+        let grant = self.batch_metering.take().and_then(|metering| self.grant(cx, metering));
         let batch = Bytes::from(self.batch.finish_with_grant(time, cx.env.rng().next_u64(), grant));
         let waiters = std::mem::take(&mut self.batch_waiters);
         let reads = std::mem::take(&mut self.batch_reads);

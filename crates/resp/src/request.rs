@@ -201,7 +201,7 @@ impl Reader {
 
     /// Parses one command from `input`, which holds all unconsumed bytes and starts at a command's first
     /// byte. After [`Progress::Incomplete`], pass the same bytes again with more appended.
-    #[inline]
+    #[inline(always)]
     pub fn next(&mut self, input: &[u8]) -> Result<Progress, ProtocolError> {
         if self.stage == Stage::Start {
             match input {
@@ -360,7 +360,7 @@ impl Reader {
     }
 
     /// Parses `$` and a length, and advances past them. Returns `None` if the header is incomplete.
-    #[inline]
+    #[inline(always)]
     fn header(&mut self, input: &[u8]) -> Result<Option<usize>, ProtocolError> {
         match input.get(self.at) {
             Some(b'$') => {}

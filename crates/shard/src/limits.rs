@@ -1,6 +1,5 @@
 //! Limits on what a shard accepts.
 
-use base::meter::Allowance;
 use catalog::Feature;
 
 /// The most that a write may take if it must be a single log entry: in an available database, whose deltas
@@ -17,12 +16,6 @@ pub const UPLOAD_BYTES_MAX: usize = u32::MAX as usize;
 #[inline]
 pub fn write_bytes_max(cluster_version: u32) -> usize {
     if Feature::Uploads.is_in(cluster_version) { SPLIT_WRITE_BYTES_MAX } else { WRITE_BYTES_MAX }
-}
-
-/// The size of the largest request or write set that fits beside an allowance. Until it is applied, each of
-/// its bytes is in memory six times, where a byte of work is there four times.
-pub fn request_bytes_max(allowance: Allowance) -> usize {
-    allowance.work_bytes / 3 * 2
 }
 
 /// A command with more work than this, as `command::work` measures it, doesn't run on the engine's thread.

@@ -138,19 +138,31 @@ impl Spending {
         to: &mut Vec<u8>,
         command: impl FnOnce(Meter<'_>, &mut Vec<u8>) -> Result<(), Error>,
     ) -> Result<(), Error> {
+        let (account, start) = (Some(self.open_account()), to.len());
+        let result = command(Meter::of(&account), to);
+        account.iter().for_each(|account| self.settle(account, &result, to.len() - start));
+        result
+    }
+
+    /// The account of the operation's next command, which has all the memory that is left.
+    #[inline]
+    pub(crate) fn open_account(&self) -> Account {
         let mut left = self.available.zip(self.kept.get(), usize::saturating_sub);
         left.work_bytes = left.work_bytes.max(REPLY_UNIT_BYTES.min(self.available.work_bytes));
-        let (account, start) = (Some(Account::new(left)), to.len());
-        let result = command(Meter::of(&account), to);
-        let needed = account.map(|account| account.needed()).unwrap_or_default();
+        Account::within(left, self.limit)
+    }
+
+    /// Records what a finished command keeps, or the memory for which it was refused.
+    #[inline]
+    pub(crate) fn settle(&self, account: &Account, result: &Result<(), Error>, reply_bytes: usize) {
+        let needed = account.needed();
         if let Err(Error::Overdraft(_)) = result {
             self.refused.set(Some(needed));
         } else {
-            let work_bytes = (to.len() - start) / REPLY_UNIT_BYTES * REPLY_UNIT_BYTES;
+            let work_bytes = reply_bytes / REPLY_UNIT_BYTES * REPLY_UNIT_BYTES;
             let growth_bytes = if result.is_ok() { needed.growth_bytes } else { 0 };
             self.kept.set(self.kept.get().zip(Allowance { growth_bytes, work_bytes }, usize::saturating_add));
         }
-        result
     }
 
     /// The error for the last command alone, if it was refused. The operation may go on.

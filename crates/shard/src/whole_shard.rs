@@ -61,7 +61,14 @@ pub(crate) fn admit_listing(
     spending: Option<&Spending>,
     to: &mut Vec<u8>,
 ) -> bool {
-    let charge = |it: &Spending| it.run(to, |meter, _| Ok(charge_listing(invocation, db, it.shards, meter)?));
+    let charge = |it: &Spending| {
+        it.run(to, |meter, _| {
+            let charged = charge_listing(invocation, db, it.shards, meter);
+            // Only released work counts as needed, and a refusal must say how much the listing needs.
+            meter.release_work_to(0);
+            Ok(charged?)
+        })
+    };
     let Some(Err(error)) = spending.map(charge) else { return true };
     Writer::new(to, invocation.protocol).error(error);
     false

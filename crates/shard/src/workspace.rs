@@ -13,13 +13,12 @@
 
 use crate::errors::RequestError;
 use crate::keyspace_events::record_lookups;
-use crate::limits::request_bytes_max;
 use crate::limits::{FIELD_EXPIRY_MARGIN_MS, INLINE_WORK_BYTES_MAX};
 use crate::lock_set::DatabaseKey;
 use crate::op::{FetchLevel, Invocation, seed_of};
 use base::database::EventClass;
 use base::database::{Database, EventClasses};
-use base::meter::{Account, Allowance, Meter, Overdraft};
+use base::meter::{Account, Allowance, Meter, Overdraft, request_bytes_max};
 use base::{DatabaseId, GroupId, Revision, UnixMillis};
 use bytes::Bytes;
 use catalog::modes;
@@ -71,6 +70,8 @@ pub struct Workspace {
     keys: KeyTable,
     /// The bytes that were copied to load the keys.
     bytes: u64,
+    /// The most bytes of mutations that an execution has produced.
+    written_bytes_max: usize,
     /// The values that may be cold, and that came straight from the local replicas.
     peeked: LoadedValues,
     answers: BTreeMap<Question, Bytes>,
@@ -199,6 +200,7 @@ impl Workspace {
             seed,
             keys,
             bytes: 0,
+            written_bytes_max: 0,
             peeked: LoadedValues::default(),
             answers,
             in_script: false,
@@ -339,6 +341,7 @@ impl Workspace {
         }
         self.execution.commands += 1;
         self.execution.grows |= spec.flags.has(Flags::DENYOOM);
+        self.written_bytes_max = self.written_bytes_max.max(self.execution.writes.produced_bytes());
         if replicas.is_some() && self.execution.writes.produced_bytes() > INLINE_WRITE_BYTES_MAX {
             return Err(Halt::TooLong);
         }
@@ -506,6 +509,12 @@ impl Workspace {
     /// A new workspace for the same transaction.
     pub fn without_keys(&self) -> Self {
         Self::new(self.layout.clone(), self.seed)
+    }
+
+    /// The size that its write set may reach. An execution that has written too much for the engine's thread
+    /// is stopped there, so the size is then unlimited.
+    pub fn expected_write_bytes(&self) -> u64 {
+        if self.written_bytes_max > INLINE_WRITE_BYTES_MAX { u64::MAX } else { self.written_bytes_max as u64 }
     }
 
     /// The number of mutations so far.

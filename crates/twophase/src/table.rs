@@ -203,6 +203,15 @@ impl<U> TxnTable<U> {
             .take(self.prepared)
     }
 
+    /// The size of the prepared transactions' results.
+    pub fn prepared_result_bytes(&self) -> usize {
+        let sizes = self.records.values().rev().filter_map(|record| match &record.state {
+            State::Prepared { result, .. } => Some(result.len()),
+            State::Committed { .. } | State::Aborted(_) => None,
+        });
+        sizes.take(self.prepared).sum()
+    }
+
     /// The undo records of prepared transactions, youngest first.
     pub fn undos(&self) -> impl Iterator<Item = &U> {
         let undos = self.records.values().rev().filter_map(|record| match &record.state {

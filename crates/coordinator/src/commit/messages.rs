@@ -153,9 +153,10 @@ impl Coordinator {
             TxnMessage::Reply { to: Requester::Shard(group), reply } => {
                 raft.deliver_txn_reply(io, group, reply)
             }
-            TxnMessage::Reply { to: Requester::Coordinator(session), reply }
+            TxnMessage::Reply { to: Requester::Coordinator(session), mut reply }
                 if session == io.env.session() =>
             {
+                self.limit_part(io.env, raft, &mut reply);
                 self.record_contention(now, &reply);
                 self.cancel_if_frozen(io.env, &reply);
                 if matches!(reply, Reply { body: ReplyBody::Watermark { .. }, .. }) {

@@ -35,11 +35,23 @@ pub(super) struct Copies {
     key_bytes: u64,
     /// The replies of the commands that other nodes have evaluated.
     answer_bytes: u64,
+    /// The size that the write set may reach.
+    write_bytes: u64,
     /// The memory of the values that their shards have withheld.
     withheld: BTreeMap<DatabaseKey, u64>,
 }
 
 impl Copies {
+    /// The memory of the attempt's write set until it is applied. It counts only under a memory cap.
+    pub(super) fn write_bytes(&self, env: &Env) -> u64 {
+        env.config().memory_cap_bytes.map_or(0, |_| self.write_bytes.saturating_mul(env::WRITE_COPIES / 2))
+    }
+
+    /// Call after each execution.
+    pub(super) fn count_writes(&mut self, workspace: &Workspace) {
+        self.write_bytes = workspace.expected_write_bytes();
+    }
+
     pub(super) fn add_key(&mut self, fetched: &FetchedKey) {
         (self.keys, self.key_bytes) = (self.keys + 1, self.key_bytes + fetched.copied_bytes());
         self.record_withheld(fetched);

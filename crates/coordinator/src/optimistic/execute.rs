@@ -6,7 +6,7 @@
 //! total work is a small multiple of one execution.
 
 use super::OccOwner;
-use super::txn::{Remainder, Stage, Thread, TxnKind, release};
+use super::txn::{Attempt, Remainder, Stage, Thread, TxnKind, release};
 use crate::coordinator::Coordinator;
 use crate::event::Event;
 use base::Duration;
@@ -199,6 +199,11 @@ impl Coordinator {
         }
         if let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.attempt.executions > EXECUTIONS_MAX) {
             txn.record_unbatchable_runs(&execution);
+        }
+        if let Some(Attempt { copies, workspace: Some(workspace), .. }) =
+            self.occ.txns.get_mut(&id).map(|txn| &mut txn.attempt)
+        {
+            copies.count_writes(workspace);
         }
         let Execution { results, halt, .. } = execution;
         raft.record_result(results.iter().map(|result| result.reply.len()).sum());

@@ -1,7 +1,8 @@
-//! Bounds the values that a node's transactions hold together: their copies of resident ones, and the cold
-//! ones that they load. A transaction that would exceed the bound ends its attempt, and begins the next when
-//! others have ended. Each class has its own bound and queue, so a small transaction doesn't wait for large
-//! ones, and one without cold values doesn't wait for the disk. Jobs bound their own pages.
+//! Bounds the values that a node's transactions hold together: their copies of resident ones, the cold ones
+//! that they load, and under a memory cap their write sets. A transaction that would exceed the bound ends
+//! its attempt, and begins the next when others have ended. Each class has its own bound and queue, so a
+//! small transaction doesn't wait for large ones, and one without cold values doesn't wait for the disk. Jobs
+//! bound their own pages.
 //!
 //! Invariant: one that waits holds neither values nor locks, so those that it waits for can end.
 
@@ -190,8 +191,8 @@ impl Coordinator {
         self.reserve_memory(io.env, raft, id, copied, cold)
     }
 
-    /// Reserves memory for an attempt with `copied` bytes of copies, which is about to load `cold` more.
-    /// Returns false if it has ended the attempt instead, to wait.
+    /// Reserves memory for an attempt with `copied` bytes of copies, which is about to load `cold` more,
+    /// and for its writes. Returns false if it has ended the attempt instead, to wait.
     pub(super) fn reserve_memory(
         &mut self,
         env: &Env,
@@ -202,6 +203,7 @@ impl Coordinator {
     ) -> bool {
         let Some(txn) = self.occ.txns.get_mut(&id) else { return false };
         let (held, large_max) = (txn.attempt.reservation, large_bytes_max(env, raft));
+        let copied = copied + txn.attempt.copies.write_bytes(env).min(large_max);
         let (class, bytes, limit) = if txn.attempt.has_cold_values || held.class == Class::Cold {
             (Class::Cold, txn.attempt.loaded.bytes.max(copied) + cold, cold_bytes_max(env, raft))
         } else if copied + cold > large_max / SMALL_PER_LARGE || held.class == Class::Large {

@@ -202,6 +202,10 @@ impl Client {
         while !self.assembling
             && let Some(count) = self.complete_len()
         {
+            if count > 1 {
+                // A buffer that grew with each part could take twice the size of a large reply.
+                self.output.reserve(self.queue.range(..count).map(QueuedReply::bytes).sum());
+            }
             for entry in self.queue.drain(..count) {
                 let QueuedReply::Ready { reply, tracked, .. } = entry else {
                     unreachable!("the reply is complete")

@@ -4,11 +4,10 @@
 
 use super::Client;
 use crate::frontend::Frontend;
-use base::meter::Overdraft;
+use base::meter::{Overdraft, request_bytes_max};
 use env::request::ConnectionId;
 use resp::request::{Progress, Reader};
 use shard::errors::RequestError;
-use shard::limits::request_bytes_max;
 
 /// The memory of an argument besides its bytes: its place in the parser, and in the lists of arguments.
 const ARGUMENT_BYTES: usize = 16;
@@ -19,8 +18,8 @@ const MERGED_ARGUMENT_BYTES: usize = 112;
 /// A request of up to this size fits under any cap.
 const SMALL_BYTES_MAX: usize = 512 << 10;
 
-pub(crate) const NO_ROOM: &str = "OOM not executed: other clients' requests are using the memory that the node's memory cap leaves. \
-                       Retry, send fewer large requests at once, or raise the cap";
+pub(crate) const NO_ROOM: &str = "OOM not executed: the node has no room for this request at the moment, because \
+    other requests are using, or have just used, the memory that its cap leaves. Retry, send fewer large requests at once, or raise the cap";
 
 impl Client {
     /// The memory of the client's incomplete command and of its queued transaction.

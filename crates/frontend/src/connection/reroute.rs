@@ -8,6 +8,7 @@
 //! Invariant: nothing behind a rejected command has taken effect, unless the two may run concurrently.
 //! Pending commands have one epoch, and one database unless they succeed or fail together.
 
+use super::memory_backoff::MemoryBackoff;
 use super::{Batch, Client, QueuedReply, ReplyMode, ReplyState};
 use crate::frontend::Frontend;
 use crate::multi::KeptTransaction;
@@ -35,8 +36,8 @@ const MEMORY_IN_USE: &[u8] =
 
 /// The reply to a command that has waited for such memory until its timeout was near.
 const MEMORY_WAIT_ENDED: &[u8] =
-    b"-OOM not executed: it has waited too long for memory that other requests are using. \
-    Retry, send fewer large requests at once, or raise the node's memory cap\r\n";
+    b"-OOM not executed: it has waited too long for memory that other requests, or its own \
+    parts on other shards, are using. Retry, send fewer or smaller large requests, or raise the node's memory cap\r\n";
 
 /// A connection's state for routing commands again.
 #[derive(Debug, Default)]
@@ -54,6 +55,9 @@ pub(crate) struct Reroute {
     is_swapped: bool,
     /// Whether their timeout goes on. It begins anew after a wait for memory.
     keeps_timeout: bool,
+    /// Whether one of them may need memory on several shards at once, and has lacked it.
+    backs_off: bool,
+    backoff: MemoryBackoff,
     /// The part of the old reply queue that isn't rebuilt yet.
     backlog: VecDeque<Step>,
 }
@@ -120,7 +124,7 @@ impl Reroute {
     /// Forgets the kept commands, and returns the rejected ones.
     fn take_rejected(&mut self) -> BTreeMap<u64, Time> {
         self.clear();
-        (self.is_swapped, self.keeps_timeout) = (false, false);
+        (self.is_swapped, self.keeps_timeout, self.backs_off) = (false, false, false);
         std::mem::take(&mut self.rejected)
     }
 
@@ -209,6 +213,7 @@ impl Client {
             return Err(Bytes::from_static(MEMORY_WAIT_ENDED));
         }
         base::mark!("command_repeated_for_memory");
+        self.reroute.backs_off |= matches!(entry, Some(QueuedReply::Pending { group: None, .. }));
         self.repeat_within_timeout(&[sequence], since);
         Ok(())
     }
@@ -323,6 +328,13 @@ impl Frontend<'_> {
         }
         self.connections.admission.release_all(client);
         if !client.reroute.is_swapped {
+            let (timeout, now) = (self.env.config().request_timeout, self.env.now());
+            if client.reroute.backs_off
+                && client.reroute.backoff.must_wait((since, timeout), now, self.env.rng())
+            {
+                self.connections.backing_off.insert(client.id);
+                return false;
+            }
             let since = if client.reroute.keeps_timeout { since } else { self.env.now() };
             client.detach_queue();
             client.restart_timeout(since);

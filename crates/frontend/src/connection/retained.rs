@@ -3,7 +3,7 @@
 //! its only limit (`docs/decisions/0060-memory.md`).
 
 use crate::frontend::Frontend;
-use command::{Flags, Spec, id};
+use command::{Flags, Scope, Spec, id};
 use env::request::ConnectionId;
 
 /// A retained argument takes about twice its length, and this much in the tables that find it.
@@ -28,16 +28,26 @@ impl Frontend<'_> {
         spec: &Spec,
         args: &[&[u8]],
     ) -> bool {
-        if !self.raft.may_grant(self.env) && self.env.config().memory_cap_bytes.is_none() {
-            return false;
-        }
         let is_added = matches!(
             spec.id,
             id::WATCH | id::SUBSCRIBE | id::PSUBSCRIBE | id::SSUBSCRIBE | id::CLIENT_TRACKING | id::FT_CREATE
         );
         let is_replaced = spec.flags.has(Flags::BLOCKING)
-            || matches!(spec.name, "client|setname" | "client|setinfo" | "hello" | "acl|setuser");
-        if !(is_added || is_replaced) {
+            || spec.scope != Scope::Keys
+                && matches!(spec.name, "client|setname" | "client|setinfo" | "hello" | "acl|setuser");
+        (is_added || is_replaced) && self.refuse_without_room(connection, spec, args, is_replaced)
+    }
+
+    /// Refuses a command that leaves state, unless that state fits. Returns whether it did. `is_replaced`
+    /// says that the state takes the place of the earlier one.
+    fn refuse_without_room(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+        is_replaced: bool,
+    ) -> bool {
+        if !self.raft.may_grant(self.env) && self.env.config().memory_cap_bytes.is_none() {
             return false;
         }
         let bytes: usize = args.iter().map(|arg| 2 * arg.len() + ARGUMENT_BYTES).sum();

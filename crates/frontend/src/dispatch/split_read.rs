@@ -48,6 +48,11 @@ impl Frontend<'_> {
             self.raft.run_local_read(self.env, read, &part, &mut output);
             ranges.push((group, start..output.len()));
             self.trace_read(connection, group, Kind::Read, 0);
+            // Each shard meters only its own part.
+            if let Err(error) = self.raft.check_reply_size(self.env, output.len()) {
+                self.reply_error(connection, error);
+                return true;
+            }
         }
         let replies: SmallVec<_, 16> =
             ranges.into_iter().map(|(group, range)| (group, &output[range])).collect();

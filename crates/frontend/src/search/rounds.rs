@@ -78,6 +78,8 @@ pub(super) struct Search {
     pins: BTreeMap<GroupId, Pin>,
     waiting: usize,
     replies: BTreeMap<GroupId, Bytes>,
+    /// The size of the shards' answers that this round has collected, or is merging.
+    answer_bytes: usize,
     failure: Option<RequestError>,
 }
 
@@ -137,6 +139,9 @@ impl Search {
     }
 
     fn begin_round(&mut self, round: Round, shards: usize) {
+        if !matches!(round, Round::Running(_)) {
+            self.answer_bytes = 0;
+        }
         (self.round, self.waiting, self.failure) = (round, shards, None);
     }
 }
@@ -204,10 +209,18 @@ impl Searcher<'_> {
         group: GroupId,
         reply: Result<Bytes, RequestError>,
     ) -> Ready {
+        let reply = reply.and_then(|reply| self.check_room(id, reply.len()).map(|()| reply));
         let search = self.active.get_mut(&id)?;
         match reply {
-            Ok(reply) => _ = search.replies.insert(group, reply),
-            Err(error) => _ = search.failure.get_or_insert(error),
+            Ok(_) if search.failure.is_some() => {}
+            Ok(reply) => {
+                search.answer_bytes += reply.len();
+                search.replies.insert(group, reply);
+            }
+            Err(error) => {
+                search.failure.get_or_insert(error);
+                (search.replies, search.answer_bytes) = (BTreeMap::new(), 0);
+            }
         }
         search.waiting = search.waiting.saturating_sub(1);
         if search.waiting > 0 {
@@ -215,6 +228,24 @@ impl Searcher<'_> {
         }
         let search = self.active.remove(&id)?;
         self.end_round(search)
+    }
+
+    /// Fails if a memory cap leaves no room for a shard's answer of this size. The answers of one search
+    /// share an allowance. So do those of all searches, but the oldest search never waits for the others.
+    fn check_room(&self, id: u64, bytes: usize) -> Result<(), RequestError> {
+        let search = self.active.get(&id).filter(|it| matches!(it.round, Round::Questions));
+        let own = search.map_or(0, |it| it.answer_bytes + bytes);
+        if !self.env.is_large_read(own as u64) {
+            return Ok(());
+        }
+        self.raft.check_reply_size(self.env, own)?;
+        let all = self.active.values().map(|it| it.answer_bytes).sum::<usize>() + bytes;
+        let is_oldest = self.active.range(..id).all(|(_, older)| older.answer_bytes == 0);
+        // A search in a transaction can't start again.
+        if is_oldest || search.is_some_and(|it| it.is_in_transaction) {
+            return Ok(());
+        }
+        self.raft.check_reply_size(self.env, all).map_err(|_| RequestError::MemoryBusy)
     }
 
     /// Restarts a paused command, or ends a search that has lost its client or reached its TIMEOUT.
@@ -268,6 +299,7 @@ impl Searcher<'_> {
             pins: BTreeMap::new(),
             waiting: 0,
             replies: BTreeMap::new(),
+            answer_bytes: 0,
             failure: None,
         })
     }

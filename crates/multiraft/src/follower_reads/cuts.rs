@@ -195,7 +195,8 @@ impl Replica {
         let mut result_bytes = 0;
         let is_read = input.is_some_and(|input| match &part.work {
             Work::Operations(operations) => {
-                let outcome = self.machine.read_part(operations, input).inspect(|it| result_bytes = it.len());
+                let outcome = self.machine.read_part(operations, input).and_then(Result::ok);
+                let outcome = outcome.inspect(|it| result_bytes = it.len());
                 outcome.map(|it| result.outcomes.push((self.group, it))).is_some()
             }
             Work::Fork(request) => request

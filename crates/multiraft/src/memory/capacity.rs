@@ -85,6 +85,7 @@ impl MultiRaft {
 
     /// Logs when the memory limit is reached, and tries to regain disk space while it is short.
     pub(crate) fn tick_capacity(&mut self, env: &mut Env) {
+        self.count_leading_nodes(env);
         let capacity = &mut self.capacity;
         env.set_has_constrained_peer(
             env.peers().keys().any(|node| self.shared.health_of(env, *node).is_constrained()),
@@ -127,6 +128,17 @@ impl MultiRaft {
     /// The memory that one request may use on this node, if its memory is capped.
     pub fn allowance(&self, env: &Env) -> Option<Allowance> {
         self.shared.allowance(env)
+    }
+
+    /// Fails if results of this total size, which several shards have computed for one read, exceed the
+    /// allowance of a request on this node.
+    #[inline]
+    pub fn check_reply_size(&self, env: &Env, work_bytes: usize) -> Result<(), RequestError> {
+        let Some(allowed) = self.allowance(env) else { return Ok(()) };
+        Allowance { growth_bytes: 0, work_bytes }.check_within(allowed).map_err(|overdraft| {
+            base::mark!("parts_overdraw_together");
+            RequestError::of_overdraft(overdraft)
+        })
     }
 
     /// The least memory that one request may use on this node or a connected one. A write may have to pass

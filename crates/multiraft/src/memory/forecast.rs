@@ -5,14 +5,13 @@ use super::budgets::{LOCAL_PERCENT, Limit};
 use super::quotas::CAPPED_PERCENT;
 use super::usage::{by_leaders, part_of};
 use crate::groups::MultiRaft;
-use base::meter::Allowance;
+use base::meter::{Allowance, request_bytes_max};
 use base::{GroupId, NodeId};
 use catalog::Catalog;
 use catalog::command::{CatalogCommand, CatalogOutcome};
 use catalog::forecast::{Addition, Forecast, NodeCapacity};
 use catalog::state::databases::{Mode, is_consistent};
 use env::Env;
-use shard::limits::request_bytes_max;
 use std::collections::BTreeMap;
 
 /// The size of each shard, and each node's capacity and contents.
@@ -96,12 +95,12 @@ impl MultiRaft {
         let afterwards = nodes.filter_map(allowance_after).reduce(|one, other| one.zip(other, usize::min))?;
         let limits = |addition: &Addition| {
             let has_deltas = addition.mode == Mode::Available;
-            let limit = |allowance: Allowance| {
-                let (_, granted) = self.shared.divide_room(env, allowance, has_deltas);
-                let parts = if has_deltas { env.available_write_parts() } else { 1 };
-                granted.growth_bytes.min(request_bytes_max(allowance) / parts)
-            };
-            [env.config().allowance(|| 0).map_or(env.write_bytes_max(), limit), limit(afterwards)]
+            let parts = if has_deltas { env.available_write_parts() } else { 1 };
+            let limit = |allowance| request_bytes_max(allowance) / parts;
+            // Some commands, such as JSON.SET, must also fit into their grant.
+            let (_, granted) = self.shared.divide_room(env, afterwards, has_deltas);
+            let highest = env.config().allowance(|| 0).map_or(env.write_bytes_max(), limit);
+            [highest, limit(granted).min(granted.growth_bytes)]
         };
         Some(additions.iter().map(limits).collect())
     }

@@ -6,6 +6,9 @@
 //! and the entries in flight reserve the rest. An operation that overdraws is repeated by its gateway, and
 //! its shard *claims* what it has needed until then. Several claims can be met at once, as the parts of a
 //! cross-shard transaction require.
+//!
+//! The replies of all those parts meet at one gateway. So the leading nodes also divide the room for the work
+//! of Prepares, and a prepared part's reply stays reserved until its transaction has ended.
 
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
@@ -15,6 +18,7 @@ use base::{Duration, GroupId, Index, Time};
 use catalog::Feature;
 use env::Env;
 use shard::spending::Grant;
+use std::collections::BTreeSet;
 
 /// The work that every operation gets.
 const WORK_BYTES_MIN: u32 = 4 << 10;
@@ -28,11 +32,22 @@ const CLAIM_TIMEOUT: Duration = Duration::from_millis(500);
 /// An entry loses its reservation after this time, even if it isn't applied. It may have lost its majority.
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The kinds of metered operations in an entry, which decide its grant.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Metering {
+    /// Whether an operation writes to an available database.
+    pub(crate) has_deltas: bool,
+    /// Whether an operation is one shard's part of a cross-shard transaction.
+    pub(crate) has_prepare: bool,
+}
+
 /// How the shards that this node leads share the large part of the room.
 #[derive(Debug, Default)]
 pub(crate) struct Turns {
     /// The groups whose entries may need memory here. The catalog decides their number.
     pub(crate) groups: usize,
+    /// The number of nodes that lead shards.
+    pub(crate) leading_nodes: usize,
     reservations: Vec<Reservation>,
     /// Earlier claims go first. One that has been met moves to the end.
     claims: Vec<Claim>,
@@ -105,14 +120,34 @@ impl Turns {
         }
     }
 
-    /// Ends a shard's reservation if it has applied its entries.
+    /// Ends a shard's reservation if it has applied its entries, except for the `prepared_bytes` of its
+    /// prepared transactions' replies.
     #[inline]
-    pub(crate) fn record_applied(&mut self, group: GroupId, applied: Index) {
-        self.reservations.retain(|it| it.group != group || it.index > applied);
+    pub(crate) fn record_applied(
+        &mut self,
+        group: GroupId,
+        applied: Index,
+        prepared_bytes: impl Fn() -> usize,
+    ) {
+        self.reservations.retain_mut(|it| {
+            if it.group != group || it.index > applied {
+                return true;
+            }
+            it.memory = Allowance { growth_bytes: 0, work_bytes: prepared_bytes() };
+            it.memory.work_bytes > WORK_BYTES_MIN as usize
+        });
     }
 }
 
 impl MultiRaft {
+    /// Counts the nodes that lead shards, if entries may get grants.
+    pub(super) fn count_leading_nodes(&mut self, env: &Env) {
+        if self.may_grant(env) {
+            let leaders = self.view.shards.iter().filter_map(|shard| self.leader_of(env, *shard));
+            self.shared.turns.leading_nodes = BTreeSet::from_iter(leaders).len();
+        }
+    }
+
     /// Whether the entries of some group may get grants.
     #[inline]
     pub fn may_grant(&self, env: &Env) -> bool {
@@ -145,12 +180,26 @@ impl Shared {
         let small = all.zip(all, |bytes, _| if groups == 1 { 0 } else { bytes / SMALL_PART });
         (small, all.zip(small, usize::saturating_sub))
     }
+
+    /// The small and the large part of the room, for an entry with a Prepare. The leading nodes divide the
+    /// work. The replies of aborted Prepares stay in memory until they are sent, so the large part has no
+    /// work while a link is full, and no more than the resident memory leaves.
+    fn room_for_prepares(&self, env: &Env, small: Allowance, large: Allowance) -> (Allowance, Allowance) {
+        let own = |all: Allowance| Allowance {
+            work_bytes: all.work_bytes / self.turns.leading_nodes.max(1),
+            ..all
+        };
+        let mut large = self.fit_to_resident(env, Some(own(large))).unwrap_or_default();
+        if env.active_peers().any(|node| env.is_link_full(node)) {
+            large.work_bytes = 0;
+        }
+        (own(small), large)
+    }
 }
 
 impl Replica {
     /// The grant for the entry that is about to be proposed, if a connected replica has a memory cap.
-    /// `has_deltas` says whether the entry writes to an available database.
-    pub(crate) fn grant(&self, cx: &mut Context, has_deltas: bool) -> Option<Grant> {
+    pub(crate) fn grant(&self, cx: &mut Context, metering: Metering) -> Option<Grant> {
         let (groups, since) = (cx.shared.turns.groups.max(1), self.machine.applied());
         if cx.env.config().starves_entries {
             let limit = Allowance { growth_bytes: usize::MAX, work_bytes: usize::MAX };
@@ -160,12 +209,16 @@ impl Replica {
                 if cx.env.rng().chance(1, 3) { Allowance { growth_bytes: 0, work_bytes } } else { limit };
             return Some(Grant { since, room, limit, work_bytes_min: 0 });
         }
-        let (small, limit) = cx.shared.divide_room(cx.env, self.least_allowance(cx)?, has_deltas);
+        let (small, limit) = cx.shared.divide_room(cx.env, self.least_allowance(cx)?, metering.has_deltas);
         let room = if groups == 1 {
             limit
         } else {
+            let (small, large) = match metering.has_prepare {
+                true => cx.shared.room_for_prepares(cx.env, small, limit),
+                false => (small, limit),
+            };
             let reserved =
-                cx.shared.turns.reserve(self.group, self.raft.last_index().next(), limit, cx.env.now());
+                cx.shared.turns.reserve(self.group, self.raft.last_index().next(), large, cx.env.now());
             reserved.zip(small, |reserved, small| reserved + small / groups)
         };
         Some(Grant { since, room, limit, work_bytes_min: WORK_BYTES_MIN })

@@ -122,7 +122,9 @@ impl MultiRaft {
         let placed = self.view.placement.iter().filter(|(_, placed)| placed.on_node(env.me()).is_some());
         let mut replicas = BTreeMap::from_iter(placed.map(|(group, _)| (*group, ReplicaUsage::default())));
         replicas.retain(|group, _| !group.is_meta() && has_own_keys(group) && !self.is_quarantined(*group));
-        let held = self.replicas().filter(|replica| replica.machine.keyspace().is_some());
+        // A local group that replays its log passes through past sizes, for which no key must be evicted.
+        let is_present = |replica: &Replica| replica.group != self.view.local_group || replica.is_serving();
+        let held = self.replicas().filter(|it| it.machine.keyspace().is_some() && is_present(it));
         replicas.extend(held.map(|replica| (replica.group, self.usage_of(replica))));
         let capacity_bytes = self.capacity_bytes(env);
         let lowered_bytes = self.lowered_cache_bytes(env, capacity_bytes);

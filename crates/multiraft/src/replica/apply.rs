@@ -87,7 +87,7 @@ impl Replica {
                 self.handle_barrier_passed(cx, token);
             }
             self.applied_term = entry.term;
-            cx.shared.turns.record_applied(self.group, entry.index);
+            cx.shared.turns.record_applied(self.group, entry.index, || self.machine.prepared_reply_bytes());
             self.serve_granted_reads(cx);
             self.raft.step(cx.env.now(), Input::Applied { index: entry.index }, &mut self.effects);
             if !cx.shared.skips_backlog {

@@ -58,11 +58,13 @@ impl Replica {
             self.propose(cx);
         }
         if cx.shared.may_grant(cx.env) && op.may_be_metered() {
-            self.batch_is_metered = true;
+            let is_local = self.id().is_local();
+            let metering = self.batch_metering.get_or_insert_default();
+            metering.has_prepare |= matches!(op, Op::Txn(_));
             // An operation without commands, such as the end of an upload, may stand for any.
             let commands = op.commands();
-            self.batch_has_deltas |= self.id().is_local()
-                && (commands.is_empty() || commands.iter().any(|it| is_available(it.database)));
+            metering.has_deltas |=
+                is_local && (commands.is_empty() || commands.iter().any(|it| is_available(it.database)));
         }
         if may_read_revision(op)
             || cx.shared.values.is_used_anywhere() && self.fills_batch_with_values(&cx.shared.values, op)

@@ -1,15 +1,20 @@
 //! Under a memory cap, a leader refuses the parts of cross-shard requests that their gateway has taken for
 //! small ones (`docs/decisions/0060-memory.md`). They can't wait, since their windows must overlap.
+//!
+//! The results of all parts of a read meet at one gateway, and share its allowance. The leading nodes divide
+//! that allowance evenly, and each node's parts use it up one after the other.
 
 use super::large_reads::{ReadSize, whole_size};
 use crate::shared::Context;
 use crate::values::reads::ReadPart;
-use base::NodeId;
+use base::meter::Allowance;
+use base::{GroupId, NodeId, UnixMillis};
 use bytes::Bytes;
 use env::Env;
 use shard::StateMachine;
 use shard::lock_set::{self, BATCH_REPLIES_BYTES_MAX, BATCH_TOO_LARGE, CommitCondition};
 use shard::op::Op;
+use shard::state_machine::ReadInput;
 use std::collections::{BTreeMap, VecDeque};
 use twophase::{Progress, ReadId, Rejection, ReplyBody};
 
@@ -22,26 +27,37 @@ const SERVED_READS_MAX: usize = 64;
 /// The large results of this node's parts.
 #[derive(Debug, Default)]
 pub(crate) struct ServedReads {
-    /// Their last reads. The other parts of those pass too, or a read that fills the link by itself would
-    /// never succeed.
-    recent: VecDeque<ReadId>,
+    /// The last reads with large results, and the size of each shard's result. The other parts of these reads
+    /// pass too, or a read that fills the link by itself would never succeed.
+    recent: VecDeque<(ReadId, BTreeMap<GroupId, u64>)>,
     /// The size of those that haven't reached a node's link yet.
     unsent_bytes: BTreeMap<NodeId, u64>,
 }
 
 impl ServedReads {
     #[inline]
-    pub(super) fn add(&mut self, env: &Env, read: ReadId, bytes: u64) {
-        if read.session.node != env.me() && env.is_large_read(bytes) {
-            self.remember(read);
+    pub(super) fn add(&mut self, env: &Env, read: ReadId, group: GroupId, bytes: u64) {
+        if !env.is_large_read(bytes) {
+            return;
+        }
+        self.remember(read).insert(group, bytes);
+        if read.session.node != env.me() {
             *self.unsent_bytes.entry(read.session.node).or_default() += bytes;
         }
     }
 
-    /// Lets the other parts of a read pass.
-    pub(crate) fn remember(&mut self, read: ReadId) {
-        self.recent.truncate(SERVED_READS_MAX - 1);
-        self.recent.push_front(read);
+    /// Lets the other parts of a read pass, and returns the sizes of its results so far.
+    pub(crate) fn remember(&mut self, read: ReadId) -> &mut BTreeMap<GroupId, u64> {
+        let at = self.recent.iter().position(|(known, _)| *known == read).unwrap_or_else(|| {
+            self.recent.truncate(SERVED_READS_MAX - 1);
+            self.recent.push_front((read, BTreeMap::new()));
+            0
+        });
+        &mut self.recent[at].1
+    }
+
+    fn results_of(&self, read: ReadId) -> Option<&BTreeMap<GroupId, u64>> {
+        self.recent.iter().find(|(known, _)| *known == read).map(|(_, sizes)| sizes)
     }
 
     #[inline]
@@ -50,13 +66,33 @@ impl ServedReads {
     }
 }
 
+/// The inputs of a shard's part of a read. Its allowance is this node's share of what the read may use, less
+/// the results of the read's other parts on this node.
+pub(crate) fn input_of_part(
+    cx: &mut Context,
+    (group, part): (GroupId, ReadPart),
+    time: UnixMillis,
+) -> ReadInput {
+    let input = cx.shared.read_input(cx.env, time);
+    let at_gateway = cx.env.peers().get(&part.read.session.node).and_then(|peer| peer.allowance());
+    let least = cx.shared.allowance(cx.env).into_iter().chain(at_gateway).map(|it| it.work_bytes).min();
+    let Some((least, shards)) = least.zip(part.shards) else { return input };
+    let nodes = cx.shared.turns.leading_nodes.min(shards as usize).max(1);
+    let results = cx.shared.served_reads.results_of(part.read).into_iter().flatten();
+    let used: u64 = results.filter(|(other, _)| **other != group).map(|(_, bytes)| bytes).sum();
+    let left = (least / nodes).saturating_sub(used as usize);
+    let work_bytes = input.allowance.map_or(left, |spare| spare.work_bytes.min(left));
+    // A listing needn't leave room for the other shards, since the allowance already does.
+    ReadInput { allowance: Some(Allowance { growth_bytes: 0, work_bytes }), shards: 1, ..input }
+}
+
 /// Whether the results for a read's node leave room for another. Those that wait for the disk count only
 /// against one that `is_cold` too.
 fn has_room(cx: &Context, read: ReadId, window: u64, is_cold: bool) -> bool {
     let (node, served) = (read.session.node, &cx.shared.served_reads);
     let queued = if is_cold { cx.shared.values.queued_part_bytes(node) } else { 0 };
     let unsent = served.unsent_bytes.get(&node).unwrap_or(&0) + queued;
-    cx.env.queued_reply_bytes(node) + unsent < WINDOWS_PER_LINK * window || served.recent.contains(&read)
+    cx.env.queued_reply_bytes(node) + unsent < WINDOWS_PER_LINK * window || served.results_of(read).is_some()
 }
 
 /// Whether a part belongs to a batch whose replies would be too large. That needs no execution.

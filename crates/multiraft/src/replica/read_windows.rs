@@ -1,7 +1,7 @@
 //! A shard's side of cross-shard reads: opens a read's window once the earlier proposals are applied,
 //! executes its part, and validates the window afterwards. The `twophase` participant keeps the locks.
 
-use super::large_parts::refuse_read;
+use super::large_parts::{input_of_part, refuse_read};
 use super::{Inflight, Replica};
 use crate::confirmations::{HeldResult, lease_time};
 use crate::shared::Context;
@@ -62,16 +62,24 @@ impl Replica {
                 start_if_cold(&mut self.machine, cx, reader, &Op::Transaction(it), time)
             },
         );
-        let result =
-            if is_cold { None } else { self.machine.read_part(query, cx.shared.read_input(cx.env, time)) };
+        let result = match is_cold {
+            true => None,
+            false => self.machine.read_part(query, input_of_part(cx, (self.group, part), time)),
+        };
         cx.shared.collect_events(cx.env, &mut self.machine);
         if cx.env.tracer().is_on() {
             let key = TraceKey::Span(self.group, SpanId::Read(read));
             cx.env.trace(key, self.group, Kind::Holds, 0);
         }
-        let result = result?;
+        let result = match result? {
+            Ok(result) => result,
+            Err(error) => {
+                base::mark!("part_of_read_overdraws");
+                return part.reply(Progress::Failed(error.to_resp()));
+            }
+        };
         cx.shared.record_result(result.len());
-        cx.shared.served_reads.add(cx.env, read, result.len() as u64);
+        cx.shared.served_reads.add(cx.env, read, self.group, result.len() as u64);
         part.reply(Progress::Done(result))
     }
 

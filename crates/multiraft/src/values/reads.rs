@@ -5,6 +5,7 @@ use super::limits::PARTS_MAX;
 use super::read_queue::Size;
 use super::{Purpose, Task, Values};
 use crate::groups::MultiRaft;
+use crate::replica::large_parts::input_of_part;
 use crate::replica::long_operations::{announce_long_read, end_long_read};
 use crate::shared::Context;
 use base::{Duration, GroupId, NodeId, Time, UnixMillis};
@@ -153,7 +154,10 @@ pub(crate) fn start_if_cold(
     time: UnixMillis,
 ) -> bool {
     let read = machine.begin_cold_read(op, || ReadContext {
-        input: cx.shared.read_input(cx.env, time),
+        input: match reader {
+            Reader::Waiter(_) => cx.shared.read_input(cx.env, time),
+            Reader::Coordinator(part) => input_of_part(cx, (group, part), time),
+        },
         is_part: matches!(reader, Reader::Coordinator(..)),
         settings: (cx.shared.encodings, cx.shared.event_classes),
     });

@@ -47,7 +47,8 @@ fn is_bounded(args: &Args) -> bool {
 }
 
 fn run(keyspace: &mut Keyspace, args: &Args, allowance: Option<Allowance>) -> Outcome {
-    let (account, mut reply, mut result) = (allowance.map(Account::new), Vec::new(), Ok(()));
+    let (account, mut reply, mut result) =
+        (allowance.map(|it| Account::within(it, UNLIMITED)), Vec::new(), Ok(()));
     let (spec, args) = (spec_of(args), shard::op::args_of(args));
     let mut db = keyspace.database(DATABASE, NOW);
     let context = Context::new(&mut db, DATABASE, &args, Writer::new(&mut reply, Protocol::Resp2));

@@ -268,7 +268,7 @@ fn leaders_refuse_cross_shard_reads_while_their_link_is_full() {
 fn a_pipeline_with_unexpected_replies_is_divided_before_it_is_executed() {
     for (first, mark) in [
         ("PING", "oversized_read_refused"),
-        ("PING", "reads_overdraw_together"),
+        ("PING", "part_of_read_overdraws"),
         ("SET small 1", "oversized_batch_refused"),
     ] {
         let (mut world, other) = narrow_gateway(PipelineOrder::Connection);

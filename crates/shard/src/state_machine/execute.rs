@@ -219,18 +219,22 @@ pub(super) fn run_command(
     Execution { now, seed, spending }: Execution<'_>,
     to: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    let run = |meter: Meter<'_>, to: &mut Vec<u8>| match available {
+    let spending = spending.filter(|_| !invocation.is_bounded());
+    let (account, start) = (spending.map(Spending::open_account), to.len());
+    let inputs = (now, seed, Meter::of(&account));
+    let result = match available {
         Some(available) if is_available(invocation.database) => {
-            available.run(keyspace, invocation, (now, seed, meter), to)
+            available.run(keyspace, invocation, inputs, to)
         }
-        _ => run_on_keyspace(keyspace, invocation, has_waited, (now, seed, meter), to),
+        _ => run_on_keyspace(keyspace, invocation, has_waited, inputs, to),
     };
-    match spending.filter(|_| !invocation.is_bounded()) {
-        Some(spending) => spending.run(to, run),
-        None => run(Meter::NONE, to),
+    if let (Some(spending), Some(account)) = (spending, &account) {
+        spending.settle(account, &result, to.len() - start);
     }
+    result
 }
 
+#[inline]
 fn run_on_keyspace(
     keyspace: &mut Keyspace,
     invocation: &Invocation<'_>,

@@ -110,8 +110,9 @@ impl StateMachine {
         op.is_some_and(|op| self.routing_error(&op).is_some())
     }
 
-    /// Serves a part of a read-only transaction, like [`StateMachine::read`].
-    pub fn read_part(&mut self, query: &[u8], input: ReadInput) -> Option<Bytes> {
+    /// Serves a part of a read-only transaction, like [`StateMachine::read`]. A part that exceeds its
+    /// allowance fails as a whole.
+    pub fn read_part(&mut self, query: &[u8], input: ReadInput) -> Option<Result<Bytes, RequestError>> {
         let State::Shard(keyspace) = &mut self.state else { return None };
         let (_, transaction) = lock_set::decode(query)?;
         if transaction.commands.iter().any(|invocation| invocation.spec.is_write()) {
@@ -119,17 +120,24 @@ impl StateMachine {
         }
         let mut result = Vec::new();
         let attached = Attached { available: None, indexes: Some(&mut self.indexes) };
-        if input.execute(|execution| {
-            run_transaction(keyspace, attached, &transaction, false, execution, &mut result)
-        }) {
+        let (is_valid, refusal) = input.execute(|execution| {
+            let is_valid = run_transaction(keyspace, attached, &transaction, false, execution, &mut result);
+            (is_valid, execution.spending.and_then(Spending::take_refusal).filter(RequestError::is_overdraft))
+        });
+        if is_valid && refusal.is_none() {
             notify_misses(keyspace, &transaction.commands, input.time);
         }
-        Some(result.into())
+        Some(refusal.map_or(Ok(result.into()), Err))
     }
 
     /// Whether no prepared transaction has changed anything, so that the keyspace holds only committed data.
     pub fn is_fully_committed(&self) -> bool {
         self.txns.undos().all(UndoLog::is_empty)
+    }
+
+    /// The size of the replies of the transactions that are prepared here.
+    pub fn prepared_reply_bytes(&self) -> usize {
+        self.txns.prepared_result_bytes()
     }
 
     /// Whether this transaction is prepared here. Its locked keys then don't change until it is resolved.

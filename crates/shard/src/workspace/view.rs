@@ -106,8 +106,10 @@ impl RecordingView<'_> {
     fn serialize(&mut self, key: &[u8]) -> (Vec<u8>, Option<UnixMillis>) {
         let bytes = self.view.key_info(key).map_or(0, |info| info.memory_bytes);
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-        if bytes > 2 * self.layout.write_bytes_max {
-            // Report the size as an oversized write set, without serializing the value in vain.
+        // Serializing copies the value, which is work under a memory cap.
+        let is_overdraft = self.layout.allowance.is_some_and(|allowance| bytes > allowance.work_bytes);
+        if is_overdraft || bytes > 2 * self.layout.write_bytes_max {
+            // Report the size as an oversized write set, without serializing the value.
             self.writes.oversized_bytes = bytes;
             return (Vec::new(), None);
         }

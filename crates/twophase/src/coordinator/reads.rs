@@ -84,6 +84,13 @@ struct Window {
 }
 
 impl Coordinator {
+    /// The size of the results that a read attempt has from all shards but one.
+    pub fn result_bytes(&self, read: ReadId, except: GroupId) -> usize {
+        let pending = self.read_attempts.get(&read).and_then(|ticket| self.reads.get(ticket));
+        let windows = pending.iter().flat_map(|it| &it.replies).filter(|(group, _)| **group != except);
+        windows.filter_map(|(_, window)| window.result.as_ref()).map(Bytes::len).sum()
+    }
+
     pub(super) fn begin_read(
         &mut self,
         now: Time,

@@ -43,6 +43,9 @@ impl<'m> Plan<'m> {
         if edit.depth() > DEPTH_MAX {
             return Err(BadJson::TooDeep.into());
         }
+        if added > removed {
+            self.meter.check_indivisible(self.size as usize)?;
+        }
         self.meter.charge_copy(added as usize + size_of_val(&edit.at[..]))?;
         self.meter.charge_growth(added.saturating_sub(removed) as usize)?;
         self.edits.push(edit);

@@ -77,7 +77,9 @@ fn plan_set(
         (Some(_), Mode::Add) if path.is_root() => return Ok(Vec::new()),
         _ if path.is_root() => {
             if meter.is_on() {
-                meter.charge_growth(value.size() as usize)?;
+                let bytes = value.size() as usize;
+                meter.check_indivisible(bytes)?;
+                meter.charge_growth(bytes)?;
             }
             return Ok(vec![Edit { at: Vec::new(), change: Change::Put(value) }]);
         }

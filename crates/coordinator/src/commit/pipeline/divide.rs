@@ -25,7 +25,9 @@ impl Pipeline {
                 self.partition(|at, request| usize::from(!grows(request) || is_known && !refused[at]));
             return (Some(pieces.remove(0)), pieces);
         }
-        if self.len() == 1 || !concerns_some_commands(error) {
+        // The parts on several shards need their memory at the same time, so they may never get it together.
+        let needs_less = *error == RequestError::MemoryBusy && self.only_shard().is_none();
+        if self.len() == 1 || !(needs_less || concerns_some_commands(error)) {
             return (Some(self), Vec::new());
         }
         base::mark!("pipeline_halved");

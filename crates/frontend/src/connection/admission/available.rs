@@ -16,6 +16,17 @@ impl Frontend<'_> {
         if !is_time_unknown && self.connections.admission.is_open_to(Class::Deltas, connection) {
             return None;
         }
+        self.awaited_while_unready(connection, args, is_time_unknown)
+    }
+
+    /// The class that a command must wait for while the time is unknown, or the peers are behind.
+    #[cold]
+    fn awaited_while_unready(
+        &self,
+        connection: ConnectionId,
+        args: &[&[u8]],
+        is_time_unknown: bool,
+    ) -> Option<Class> {
         let (client, spec) = self.connections.at(connection).zip(command::resolve(args).ok())?;
         let is_queued = client.transaction.in_multi() && spec.id != id::EXEC;
         if is_queued || !self.uses_available_database(client) {

@@ -193,9 +193,10 @@ impl Admission {
         reserved > 0 || output.unsent.is_some()
     }
 
-    /// Gives back a client's reservations for output, and forgets its pending replies.
+    /// Gives back a client's reservations for output, and forgets its pending replies. A wait for those
+    /// replies ends too, or it would count as progress, and renew the timeout of a command at each attempt.
     pub(super) fn release_output(&mut self, client: &mut Client) {
-        client.share.replies.pending = None;
+        (client.share.replies.pending, client.share.output.awaited_bytes) = (None, None);
         self.budgets[Class::Output].resize(&mut client.share.output.all, 0);
         self.budgets[Class::SlowOutput].resize(&mut client.share.output.slow, 0);
     }

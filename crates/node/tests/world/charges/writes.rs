@@ -231,3 +231,82 @@ fn a_write_that_has_waited_too_long_for_memory_gets_oom() {
     }
     assert_eq!(Vec::from_iter(codes), ["+OK", "-OO"]);
 }
+
+#[test]
+fn the_replies_of_all_parts_of_a_request_share_one_allowance() {
+    let keys = Vec::from_iter((0..32).map(|number| format!("key{number}")));
+    let gets = String::from_iter(keys.iter().map(|key| format!("GET {key}; ")));
+    let counts = String::from_iter(keys.iter().map(|key| format!("INCR {{{key}}}count; ")));
+    let lines = [
+        format!("MGET {}", keys.join(" ")),
+        format!("MULTI; {gets}EXEC"),
+        format!("MULTI; {counts}{gets}EXEC"),
+    ];
+    for (nodes, placement) in [(1, "primary"), (3, "primary"), (4, "spread")] {
+        let mut world = capped(nodes, 8);
+        let writer = world.connect(1);
+        assert_eq!(world.call(writer, &format!("CONFIG SET leader-placement {placement}")), "+OK\r\n");
+        for key in &keys {
+            assert_eq!(world.call(writer, &format!("SET {key} {}", "v".repeat(ELEMENT_BYTES))), "+OK\r\n");
+        }
+        world.run_for(Duration::from_secs(20));
+        for (node, line) in (1..=nodes as u32).flat_map(|node| lines.iter().map(move |line| (node, line))) {
+            let client = world.connect(node);
+            world.send(client, &pipeline(line));
+            world.run_for(Duration::from_secs(6));
+            let replies = world.take(client);
+            let is_refused = replies.contains("OOM ") && replies.len() < ELEMENT_BYTES;
+            assert!(is_refused, "{line:.30} through node {node} of {nodes}: {} bytes", replies.len());
+            // Each of these reads fits alone.
+            world.send(client, &pipeline(gets.trim_end_matches("; ")));
+            world.run_for(Duration::from_secs(1));
+            assert_eq!(world.take(client).matches("$50000\r\n").count(), keys.len());
+        }
+        assert_eq!(world.call(writer, "DBSIZE"), ":32\r\n");
+    }
+}
+
+#[test]
+fn a_document_grows_only_to_the_size_of_one_request() {
+    for (nodes, shards) in [(1, 1), (3, 4)] {
+        let mut world = capped(nodes, shards);
+        let client = world.connect(1);
+        world.call(client, "JSON.SET document $ []");
+        let append = format!("JSON.ARRAPPEND document . \"{}\"", "v".repeat(ELEMENT_BYTES));
+        let served = (0..30).take_while(|_| world.call(client, &append).starts_with(':')).count();
+        assert!((8..=14).contains(&served), "{served}");
+        let script = format!("EVAL return(redis.call(unpack(ARGV))) 0 {append}");
+        assert!(world.call(client, &append)[1..].starts_with(OOM));
+        let scripted = (0..30).take_while(|_| world.call(client, &script).starts_with(':')).count();
+        assert!(served + scripted <= 14, "{scripted}");
+        let shrunk = converse(&mut world, client, "JSON.ARRTRIM document . 0 1; JSON.ARRLEN document");
+        assert_eq!(shrunk, ":2 :2");
+        assert_eq!(world.call(client, &append), ":3\r\n");
+    }
+}
+
+#[test]
+fn a_pipeline_whose_shards_cannot_get_their_memory_together_is_divided() {
+    let mut world = capped(3, 8);
+    let client = world.connect(2);
+    let keys = Vec::from_iter((0..40).map(|number| format!("key{number}")));
+    keys.iter().for_each(|key| _ = world.call(client, &format!("SET {key} {}", "v".repeat(ELEMENT_BYTES))));
+    world.send(client, &pipeline(&Vec::from_iter(keys.iter().map(|key| format!("GETEX {key}"))).join("; ")));
+    world.run_for(Duration::from_secs(2));
+    assert_eq!(world.take(client).matches("$50000\r\n").count(), keys.len());
+}
+
+#[test]
+fn pipelined_reads_that_overdraw_together_on_one_shard_are_divided() {
+    let mut world = capped(4, 2);
+    let writer = world.connect(1);
+    world.call(writer, &format!("SET key {}", "v".repeat(4 * ELEMENT_BYTES)));
+    let _mark = base::marks::expect("reads_overdraw_together");
+    for node in 1..=4 {
+        let reader = world.connect(node);
+        // The first half of this pipeline has only one shard.
+        world.send(reader, &pipeline(&format!("{}; GET a; GET b", ["GET key"; 16].join("; "))));
+        world.run_for(Duration::from_secs(1));
+        assert_eq!(world.take(reader).matches("$200000\r\n").count(), 16);
+    }
+}

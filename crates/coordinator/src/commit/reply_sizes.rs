@@ -1,0 +1,45 @@
+//! Under a memory cap, the parts of a cross-shard read share one allowance at their gateway
+//! (`docs/decisions/0060-memory.md`). Leaders divide it by what they know, and followers meter only their own
+//! parts. So the gateway adds the results up before it builds a reply of them. A read has no effect, so the
+//! gateway may refuse it at any point.
+//!
+//! The parts of a write can't be refused once they are prepared. Their leaders divide the allowance instead.
+
+use super::CommitResult;
+use crate::coordinator::Coordinator;
+use bytes::Bytes;
+use env::Env;
+use multiraft::MultiRaft;
+use twophase::{Progress, Reply, ReplyBody};
+
+impl Coordinator {
+    /// Turns a shard's result into a failure of its read, if the result doesn't fit beside those of the
+    /// other shards. The gateway then never holds the results of the remaining shards.
+    pub(super) fn limit_part(&self, env: &Env, raft: &MultiRaft, reply: &mut Reply) {
+        let (ReplyBody::Served { read, hold, result }
+        | ReplyBody::Deferred { read, hold, progress: Progress::Done(result), .. }) = &reply.body
+        else {
+            return;
+        };
+        if !env.is_large_read(result.len() as u64) {
+            return;
+        }
+        let (held_bytes, token) = (self.commits.coordinator.result_bytes(*read, reply.from), token_of(reply));
+        if let Err(error) = raft.check_reply_size(env, held_bytes + result.len()) {
+            let progress = Progress::Failed(error.to_resp());
+            reply.body = ReplyBody::Deferred { read: *read, hold: *hold, token, progress };
+        }
+    }
+}
+
+fn token_of(reply: &Reply) -> u64 {
+    if let ReplyBody::Deferred { token, .. } = reply.body { token } else { 0 }
+}
+
+/// Refuses the result of a read whose parts don't fit together.
+pub(super) fn limit_whole(env: &Env, raft: &MultiRaft, result: CommitResult) -> CommitResult {
+    if let Ok(Some(parts)) = &result {
+        raft.check_reply_size(env, parts.values().map(Bytes::len).sum())?;
+    }
+    result
+}

@@ -23,7 +23,20 @@ from .checks import Failure, expect, require, wait_until
 from .nodes import sum_of_metric, wait_until_balanced
 from .recipes import OK, PIECE, Recipe
 from .resp import Client, ReplyError, encode
-from .survival import CAP_BYTES, MB, MIB, PATIENCE_S, REPLICAS, Case, Request, Trial, Words, exchange, in_parallel, is_oom
+from .survival import (
+    CAP_BYTES,
+    MB,
+    MIB,
+    PATIENCE_S,
+    REPLICAS,
+    Case,
+    Request,
+    Trial,
+    Words,
+    exchange,
+    in_parallel,
+    is_oom,
+)
 
 T = TypeVar("T")
 

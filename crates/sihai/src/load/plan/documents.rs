@@ -13,6 +13,9 @@ const PATH_BYTES_MAX: usize = 1 << 10;
 /// An object is divided only if its names are shorter than this, since a node limits the length of a path.
 const NAME_BYTES_MAX: usize = 256 << 10;
 
+/// The children of a container, each with its name if it is a member of an object.
+type Children<'a> = Box<dyn Iterator<Item = (Option<&'a [u8]>, &'a Json)> + 'a>;
+
 /// The first chunk of a value: a container without its children, or a whole value that can't be divided.
 pub(super) fn first_chunk(value: &Json) -> Json {
     match value {
@@ -33,7 +36,7 @@ pub(super) fn emit_children<E>(
     chunk_bytes: usize,
     emit: Emit<'_, E>,
 ) -> Result<(), E> {
-    let (start, children): (Command, Box<dyn Iterator<Item = (Option<&[u8]>, &Json)>>) = match container {
+    let (start, children): (Command, Children<'_>) = match container {
         Json::Array(elements) => {
             (to_command(&[b"JSON.ARRAPPEND", key, path]), Box::new(elements.iter().map(|it| (None, it))))
         }

@@ -16,7 +16,7 @@ from .survival import CAP_BYTES, MIB, PATIENCE_S
 
 # This data is above the most that `maxmemory` can give a node of the new release.
 KEYS, VALUE_BYTES = 2200, 100_000
-FLAGS = ["--maxmemory=260mb", "--maxmemory-policy=allkeys-lru", "--election-timeout=5s", "--shards=4"]
+FLAGS = ["--maxmemory=260mb", "--election-timeout=5s", "--request-timeout=20s", "--shards=4"]
 COUNTERS = 16
 
 
@@ -40,6 +40,7 @@ def main() -> None:
         directory = new_directory(stack)
         nodes = start_cluster(stack, directory, 3, FLAGS, binary=variable("OLD_SIHAI_0_4_0"), cap_bytes=CAP_BYTES)
         wait_until_replicated(nodes)
+        nodes[0].ask("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
         for key in range(KEYS):
             nodes[0].ask("SET", key, b"v" * VALUE_BYTES)
         for counter in range(COUNTERS):

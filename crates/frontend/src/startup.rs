@@ -172,7 +172,7 @@ impl Frontend<'_> {
         if is_done {
             self.state.startup.loading = false;
             self.state.startup.held.clear();
-            self.raft.set_loaded();
+            self.raft.set_loaded(self.env);
             self.raft.warn_of_ignored_seeds(self.env);
         }
     }

@@ -25,7 +25,8 @@ pub struct Outage {
 
 impl MultiRaft {
     /// Records that the node no longer answers LOADING.
-    pub fn set_loaded(&mut self) {
+    pub fn set_loaded(&mut self, env: &Env) {
+        self.track_inherited_data(env);
         self.shared.is_loaded = true;
     }
 

@@ -14,6 +14,9 @@ impl Node {
         self.env.tick();
         self.refresh_catalog();
         self.raft.plan_tick(&self.env);
+        if self.frontend.is_loading() {
+            self.raft.track_inherited_data(&self.env);
+        }
         if self.raft.view().removed
             || self.raft.has_readmitted()
             || (self.raft.view().any_removed && self.raft.has_awake_groups())
@@ -27,7 +30,7 @@ impl Node {
             self.tick_password_file();
             self.tick_drain_record();
             self.tick_primary();
-            self.raft.track_inherited_data(&self.env, self.frontend.is_loading());
+            self.raft.track_inherited_data(&self.env);
             self.raft.tick_catch_up(&mut self.env);
             if !self.frontend.is_loading() {
                 self.raft.report_usage(&mut self.env);

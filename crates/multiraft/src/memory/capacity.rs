@@ -160,10 +160,12 @@ impl MultiRaft {
     }
 
     /// Follows the data that a `maxmemory` above the cap's limit has let in before an upgrade. The limit
-    /// starts from there and only falls with the data, so that an upgrade evicts nothing.
-    pub fn track_inherited_data(&mut self, env: &Env, is_starting: bool) {
+    /// starts from there and only falls with the data, so that an upgrade evicts nothing. A starting node
+    /// must call this at every tick and when it has loaded, because a whole start may fit between two heartbeats.
+    pub fn track_inherited_data(&mut self, env: &Env) {
+        self.count_memory();
+        let is_settled = self.shared.is_loaded && env.supports(Feature::Grants);
         let (bytes, memory) = (self.shared.capped_bytes(env), &mut self.shared.memory);
-        let is_settled = !is_starting && env.supports(Feature::Grants);
         memory.is_upgraded |= env.cluster_version() > 0 && !env.supports(Feature::Grants);
         memory.inherited_bytes = if is_settled { memory.inherited_bytes.min(bytes) } else { bytes };
     }

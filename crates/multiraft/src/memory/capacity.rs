@@ -161,7 +161,8 @@ impl MultiRaft {
 
     /// Follows the data that a `maxmemory` above the cap's limit has let in before an upgrade. The limit
     /// starts from there and only falls with the data, so that an upgrade evicts nothing. A starting node
-    /// must call this at every tick and when it has loaded, because a whole start may fit between two heartbeats.
+    /// must call this at every tick and when it has loaded, because a whole start may fit between two
+    /// heartbeats.
     pub fn track_inherited_data(&mut self, env: &Env) {
         self.count_memory();
         let is_settled = self.shared.is_loaded && env.supports(Feature::Grants);

@@ -102,6 +102,8 @@ pub struct Workload {
     /// The remaining final reads, once they have started.
     final_reads: Option<Vec<Final>>,
     stopped: bool,
+    /// While this is set, the base clients stay connected but send no new commands.
+    pub is_quiet: bool,
     /// The record of all operations.
     pub history: History,
     /// The violations that clients detected themselves.
@@ -130,6 +132,7 @@ impl Workload {
             families: Vec::new(),
             final_reads: None,
             stopped: false,
+            is_quiet: false,
             history: History::default(),
             violations: Vec::new(),
         };
@@ -338,15 +341,7 @@ impl Workload {
     }
 
     fn think_time(&mut self, client: usize) -> u64 {
-        if self.final_reads.is_some() {
-            return MILLI;
-        }
-        let rng = &mut self.clients[client].rng;
-        match rng.below(10) {
-            0..=3 => rng.between(1, 10) * MILLI,
-            4..=8 => rng.between(10, 150) * MILLI,
-            _ => rng.between(100, 600) * MILLI,
-        }
+        if self.final_reads.is_some() { MILLI } else { self.clients[client].draw_think_time() }
     }
 
     fn set_timer(&mut self, client: usize, at: u64, out: &mut Vec<ClientEffect>) {
@@ -358,6 +353,9 @@ impl Workload {
     fn send_more(&mut self, client: usize, now: u64, out: &mut Vec<ClientEffect>) {
         if self.stopped || !self.clients[client].pending.is_empty() {
             return;
+        }
+        if self.is_quiet {
+            return self.set_timer(client, now + 100 * MILLI, out);
         }
         let mut bytes = Vec::new();
         if self.final_reads.is_some() {

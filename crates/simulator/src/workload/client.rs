@@ -1,6 +1,7 @@
 //! The state of one simulated client: its connection and its commands in flight.
 
 use crate::history::Scan;
+use crate::world::MILLI;
 use base::Rng;
 use resp::{Frame, FrameError};
 use std::collections::VecDeque;
@@ -109,6 +110,15 @@ impl<P> Client<P> {
             timeout: 0,
             last_reply: 0,
             succeeded: None,
+        }
+    }
+
+    /// Draws the pause between a reply and the client's next command.
+    pub fn draw_think_time(&mut self) -> u64 {
+        match self.rng.below(10) {
+            0..=3 => self.rng.between(1, 10) * MILLI,
+            4..=8 => self.rng.between(10, 150) * MILLI,
+            _ => self.rng.between(100, 600) * MILLI,
         }
     }
 

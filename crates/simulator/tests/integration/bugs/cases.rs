@@ -307,7 +307,7 @@ pub const COMMIT_BY_COUNTING: Case = Case {
 };
 
 pub const LEASE_OVER_PAUSE: Case = Case {
-    faults: Scripted(scripts::pause_the_leader_with_replies_in_flight),
+    faults: Scripted(scripts::read_from_a_leader_after_its_pause),
     // If links are replaced quickly, a paused leader learns of its successor later.
     bug: |settings| {
         settings.config.bugs.raft.lease_over_pause = true;
@@ -340,7 +340,7 @@ pub const ANY_FOLLOWER_CONFIRMS: Case = Case {
 pub const WINDOWS_NOT_VALIDATED: Case = Case {
     bug: |settings| without_clocks(settings).config.bugs.twophase.windows_not_compared = true,
     workloads: LIST_APPEND,
-    ..LEASE_OVER_PAUSE
+    faults: Scripted(scripts::pause_the_leader_with_replies_in_flight),
 };
 
 pub const READS_OF_SHARDS_RACE: Case = Case {

@@ -332,6 +332,41 @@ pub fn pause_the_leader_with_replies_in_flight(world: &mut Cluster) {
     }
 }
 
+/// Like `pause_the_leader_with_replies_in_flight`, but the script itself reads from the leader when that
+/// resumes. The clients are quiet meanwhile, because a read waits behind any write that the leader can't
+/// commit, and would then never show a stale value.
+pub fn read_from_a_leader_after_its_pause(world: &mut Cluster) {
+    let call =
+        |world: &mut Cluster, host, command: String| world.open_session(host, &["SELECT 12".into(), command]);
+    delay_messages(world, 20);
+    world.workload.is_quiet = true;
+    for round in 0..4 {
+        run_for(world, 2_000);
+        let Some(leader) = wait_for(world, leader) else { break };
+        call(world, leader, "SET probe old".into());
+        run_for(world, 100 + 13 * round);
+        let resumes_at = world.now() + 3 * SECOND;
+        world.start_fault(Fault::Pause(vec![leader], false), 3 * SECOND);
+        if !world.settings().config.lease_reads {
+            // Both clocks stand still. A jump of the wall clock would make the leader log the time first.
+            world.start_fault(Fault::WallClock(leader, -3_000), 3_400 * MILLI);
+        }
+        run_for(world, 45);
+        world.start_fault(Fault::Partition { side: vec![leader], both: true, breaks: false }, 3_400 * MILLI);
+        run_for(world, 1_500);
+        let is_written =
+            call(world, (leader + 1) % 3, "SET probe new".into()).is_some_and(|it| it.error().is_none());
+        world.run_until(resumes_at.max(world.now()) + MILLI);
+        if is_written
+            && call(world, leader, "GET probe".into()).is_some_and(|it| it.as_bytes() == Some(b"old"))
+        {
+            return world
+                .report(Violation::new("linearizability", "a former leader has served a stale value"));
+        }
+    }
+    world.workload.is_quiet = false;
+}
+
 /// The leader and one follower are cut off from three other voters, and the leader misses their election.
 pub fn pause_the_leader_of_five_beside_one_follower(world: &mut Cluster) {
     run_for(world, 2_000);

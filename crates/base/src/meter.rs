@@ -173,7 +173,7 @@ impl<'a> Meter<'a> {
         self.0.map_or(Ok(()), |account| charge(&account.growth_bytes, bytes, account.allowance.growth_bytes))
     }
 
-    /// Fails if a value that a node can only copy as a whole, such as a document in a snapshot, would be too
+    /// Fails if a value that a node can only copy as a whole, such as a document in a restore, would be too
     /// large for one request. A value within that limit costs nothing.
     pub fn check_indivisible(self, bytes: usize) -> Result<(), Overdraft> {
         match self.0 {

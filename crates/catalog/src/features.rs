@@ -169,4 +169,6 @@ features! {
     SearchEditions = 27,
     /// Nodes report how much memory a request may use, and leaders log that with their entries.
     Grants = 27,
+    /// Snapshots hold a large JSON document in parts.
+    DocumentParts = 27,
 }

@@ -1,5 +1,5 @@
-//! The encoding of snapshot chunks, specified in docs/formats/keyspace.md. Chunks are self-contained and can
-//! be loaded in any order. A long string is split into *fragments*, and a large collection into *parts*.
+//! The encoding of snapshot chunks, specified in docs/formats/keyspace.md. A long string is split into
+//! *fragments*, and a large collection into *parts*. Each chunk can be verified and decoded on its own.
 
 use std::ops::Range;
 
@@ -23,6 +23,8 @@ const TAG_DATABASE: u8 = 1;
 const TAG_WHOLE: u8 = 2;
 const TAG_FRAGMENT: u8 = 3;
 const TAG_PART: u8 = 4;
+/// A part of a document after its first.
+const TAG_ADDITION: u8 = 5;
 /// Tag flag: the key has a TTL.
 const VOLATILE: u8 = 0x80;
 /// Tag flag: the string has an annotation. Only with `TAG_WHOLE`.
@@ -48,6 +50,8 @@ pub(crate) struct Writer {
     has_items: bool,
     holes: Vec<Hole>,
     database: Option<DatabaseId>,
+    /// Whether a document is one part, whatever the budget.
+    pub(crate) keeps_documents_whole: bool,
 }
 
 impl Writer {
@@ -57,7 +61,8 @@ impl Writer {
         bytes.extend_from_slice(&MAGIC);
         bytes.extend_from_slice(&VERSION.to_le_bytes());
         bytes.extend_from_slice(&revision.0.to_le_bytes());
-        Self { bytes, budget_bytes, has_items: false, holes: Vec::new(), database: None }
+        let holes = Vec::new();
+        Self { bytes, budget_bytes, has_items: false, holes, database: None, keeps_documents_whole: false }
     }
 
     /// Whether it has reached its budget.
@@ -121,10 +126,14 @@ impl Writer {
         cursor: Cursor,
         budget_bytes: usize,
     ) -> Option<Cursor> {
-        self.head(TAG_PART, database, record);
+        let rank = cursor.rank as u64;
+        let is_document = record.kind() == Kind::Json;
+        let budget_bytes = if is_document && self.keeps_documents_whole { usize::MAX } else { budget_bytes };
+        self.head(if is_document && rank > 0 { TAG_ADDITION } else { TAG_PART }, database, record);
         let (value, next) = collection.contents().part(cursor, budget_bytes);
         let (total, offset) = match collection {
-            Collection::List(_) => (collection.contents().count() as u64, cursor.rank as u64),
+            Collection::List(_) => (collection.contents().count() as u64, rank),
+            Collection::Json(_) => (u64::from(next.is_none()), rank),
             _ => (u64::from(next.is_none()), 0),
         };
         self.bytes.extend_from_slice(&total.to_le_bytes());
@@ -184,12 +193,12 @@ pub(crate) enum Body<'a> {
     Part(Part, Value),
 }
 
-/// The position of a part within a list. For other types, it only marks the last part.
+/// The position of a part within a list or a document. For other types, it only marks the last part.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Part {
     /// The length of a list. For other types, 1 in the last part and 0 otherwise.
     pub(crate) total: u64,
-    /// The number of list elements before this part.
+    /// The number of list elements before this part, or the number of a document's earlier parts.
     pub(crate) offset: u64,
 }
 
@@ -292,10 +301,14 @@ impl<'a> Reader<'a> {
                     }
                     Body::Fragment { length, offset, bytes }
                 }
-                TAG_PART => {
+                tag @ (TAG_PART | TAG_ADDITION) => {
                     let total = u64::from_le_bytes(self.array()?);
                     let offset = u64::from_le_bytes(self.array()?);
-                    Body::Part(Part { total, offset }, self.value()?)
+                    let value = self.value()?;
+                    if (tag == TAG_ADDITION) != (value.kind() == Kind::Json && offset > 0) {
+                        return Err(BadChunk("a part whose tag doesn't match its value"));
+                    }
+                    Body::Part(Part { total, offset }, value)
                 }
                 _ => return Err(BadChunk("an unknown item tag")),
             };

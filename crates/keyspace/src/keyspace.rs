@@ -406,6 +406,12 @@ impl Keyspace {
         self.snapshot = Some(Snapshot::new(self.revision));
     }
 
+    /// Makes the snapshot that was just begun write each JSON document as one part, so that releases before
+    /// 0.5.0 can load it.
+    pub fn keep_documents_whole(&mut self) {
+        self.snapshot.iter_mut().for_each(|snapshot| snapshot.keeps_documents_whole = true);
+    }
+
     /// Whether a snapshot was begun and is neither complete nor abandoned.
     pub fn snapshot_running(&self) -> bool {
         self.snapshot.is_some()

@@ -2,12 +2,15 @@
 //! collection's type with some of its elements.
 
 /// The position in a value at which writing resumes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Cursor {
     /// For streams: 0 for the entries, n for the n-th consumer group, and one more for the producers.
     pub(crate) group: usize,
-    /// The rank of the next element; for a string or a filter, the byte offset.
+    /// The rank of the next element; for a string or a filter, the byte offset; for a document, the number
+    /// of parts so far.
     pub(crate) rank: usize,
+    /// For a document: the ranks that lead from its root to the next value.
+    pub(crate) path: Vec<usize>,
 }
 
 /// The approximate overhead of an element in a part.

@@ -5,7 +5,7 @@
 
 use crate::assemble::AssembledKey;
 use crate::chunk::{BadChunk, Body, Head, Reader};
-use crate::rdb::{Piece, Value};
+use crate::rdb::{DocumentText, Piece, Value};
 use base::DatabaseId;
 use base::database::Kind;
 use std::collections::BTreeMap;
@@ -17,9 +17,12 @@ const OTHER_VALUE: BadChunk = BadChunk("inconsistent parts of one key");
 pub struct PieceReader {
     /// The type of each incomplete value, and the offset at which its next piece must begin.
     incomplete: BTreeMap<(DatabaseId, Vec<u8>), (Kind, u64)>,
+    /// The open containers of each incomplete document.
+    documents: BTreeMap<(DatabaseId, Vec<u8>), DocumentText>,
 }
 
-/// The place of a piece in a string, a list or a filter. Pieces of the other types have no offsets.
+/// The place of a piece in a string, a list, a document or a filter. Pieces of the other types have no
+/// offsets.
 #[derive(Clone, Copy, Default)]
 struct Span {
     start: u64,
@@ -65,12 +68,22 @@ impl PieceReader {
             Body::Part(part, Value::Bloom(filter)) => {
                 (span(filter.offset, filter.bits.len()), part.total == 1, Value::Bloom(filter))
             }
+            Body::Part(part, Value::Json(value)) => {
+                (span(part.offset, 1), part.total == 1, Value::Json(value))
+            }
             Body::Part(part, value) => (Span::default(), part.total == 1, value),
         };
         let name = (database, head.key.to_vec());
         let earlier = self.incomplete.remove(&name);
         if earlier.unwrap_or((value.kind(), 0)) != (value.kind(), span.start) {
             return Err(OTHER_VALUE);
+        }
+        if let Value::Json(piece) = &value
+            && (earlier.is_some() || !is_last)
+        {
+            let mut text = self.documents.remove(&name).unwrap_or_default();
+            text.next(piece).ok_or(OTHER_VALUE)?;
+            self.documents.extend((!is_last).then(|| (name.clone(), text)));
         }
         if !is_last {
             self.incomplete.insert(name, (value.kind(), span.end));

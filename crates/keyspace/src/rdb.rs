@@ -15,6 +15,8 @@
 
 /// The memory that decoding a dump takes.
 mod charge;
+/// The pieces of a large JSON document.
+mod document_pieces;
 /// Decoding errors.
 mod error;
 /// Streaming reader and writer for RDB files.
@@ -54,6 +56,7 @@ mod ziplist;
 
 pub(crate) use charge::charge_dump;
 pub use charge::restored_bytes;
+pub(crate) use document_pieces::{Addition, DocumentText};
 pub use error::BadValue;
 pub use foreign::{
     FIELD_EXPIRY_MAX, is_known_version, portable_dump, read_any_dump, read_libraries, unsupported_value,

@@ -48,6 +48,8 @@ pub(crate) struct Snapshot {
     /// The number of flushed tables that are in undo logs. The snapshot pauses until each has been restored
     /// or preserved.
     pub(crate) tables_aside: usize,
+    /// Whether each document is one part, as releases before 0.5.0 need it.
+    pub(crate) keeps_documents_whole: bool,
 }
 
 /// A preserved record, with its collection and the progress on it.
@@ -80,6 +82,7 @@ impl Snapshot {
             long: BTreeMap::new(),
             restored: BTreeSet::new(),
             tables_aside: 0,
+            keeps_documents_whole: false,
         }
     }
 
@@ -164,6 +167,7 @@ impl Snapshot {
     ) -> Option<(Vec<u8>, Vec<Hole>)> {
         base::invariant!("a snapshot pauses during a prepared flush", self.tables_aside == 0);
         let mut chunk = Writer::new(self.revision, budget_bytes);
+        chunk.keeps_documents_whole = self.keeps_documents_whole;
         while !chunk.is_full()
             && (self.write_preserved(lazy_free, &mut chunk) || self.write_long(stores, &mut chunk))
         {}
@@ -181,7 +185,7 @@ impl Snapshot {
             preserved.database,
             &preserved.record,
             preserved.collection.as_ref(),
-            preserved.written,
+            std::mem::take(&mut preserved.written),
         ) {
             preserved.written = next;
         } else if let Some(preserved) = self.preserved.pop_front() {
@@ -200,7 +204,7 @@ impl Snapshot {
         let table = table_of(stores, &self.flushed, *database).expect("a long value is in a table");
         let entry = table.get(*position, key);
         let record = &entry.expect("a long value that changed was preserved").record;
-        match write(chunk, *database, record, table.collection(record), *first.get()) {
+        match write(chunk, *database, record, table.collection(record), first.get().clone()) {
             Some(next) => *first.into_mut() = next,
             None => _ = first.remove(),
         }

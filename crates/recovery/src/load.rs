@@ -210,8 +210,7 @@ impl<D: Disk> Survivor<D> {
                 && let Some(keyspace) = machine.keyspace_mut()
             {
                 // Only the values are kept: metadata that doesn't match them would be worse than none.
-                let loaded = keyspace.load_annotated_chunk(&chunk, |_, _| Ok(()));
-                loaded.and_then(|()| split.push_chunk(&chunk)).map_err(|error| undecodable(&error))?;
+                keyspace.salvage_chunk(&chunk, &mut split).map_err(|error| undecodable(&error))?;
             }
             self.cache.trim(&mut machine);
         }

@@ -10,6 +10,7 @@ use base::{
     UnixMillis,
 };
 use bytes::Bytes;
+use catalog::Feature;
 use keyspace::Keyspace;
 use shard::StateMachine;
 use shard::op::{BatchWriter, Op};
@@ -55,12 +56,12 @@ impl<D: Disk> Survivors<D> {
                     .for_each(|id| keyspace.drop_database(id));
             }
             detach(&mut machine, floor);
-            write_group(store, (group, replica), machine, progress)?;
+            write_group(store, (group, replica), machine, catalog.version(), progress)?;
         }
         let origin = Origin::unnumbered(node, cluster as u64);
         let machine = self.merge_local_groups(plan, origin, floor, progress)?;
         let replica = ReplicaId { node, generation: ReplicaId::LOCAL_GENERATIONS };
-        write_group(store, (plan.local_group(), replica), machine, progress)?;
+        write_group(store, (plan.local_group(), replica), machine, catalog.version(), progress)?;
         let identity = Identity { cluster, node, incarnation: 0, settings: Bytes::new() };
         store.write(&[DiskOp::Identity(identity)]).map_err(Error::Write)?;
         Ok(node)
@@ -127,12 +128,16 @@ pub(crate) fn write_group(
     store: &mut Store<impl Disk>,
     (group, replica): (GroupId, ReplicaId),
     mut machine: StateMachine,
+    cluster_version: u32,
     progress: Progress<'_>,
 ) -> Result<(), Error> {
     let mut write = |ops: &[DiskOp]| store.write(ops).map(drop).map_err(Error::Write);
     let (index, term): (Index, Term) = (machine.applied(), FIRST_TERM);
     let mut chunks = Vec::new();
     machine.begin_snapshot();
+    if !Feature::DocumentParts.is_in(cluster_version) {
+        machine.keyspace_mut().into_iter().for_each(Keyspace::keep_documents_whole);
+    }
     write(&[DiskOp::CreateReplica { group, replica }])?;
     while let Some(chunk) = machine.next_open_chunk(CHUNK_BYTES, None) {
         let chunk = OfflineCache::fill(chunk).map_err(Error::Temporary)?;

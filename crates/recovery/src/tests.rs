@@ -64,7 +64,14 @@ fn node_with(database: DatabaseId, change: impl FnOnce(&mut Catalog, &mut StateM
     let mut store = open(&disk);
     for (group, mut machine) in [(GroupId::META, meta), (SHARD, shard)] {
         machine.set_applied(Index(1));
-        write_group(&mut store, (group, ReplicaId::new(1, group.0 + 1)), machine, &mut |_, _| {}).unwrap();
+        write_group(
+            &mut store,
+            (group, ReplicaId::new(1, group.0 + 1)),
+            machine,
+            catalog::CLUSTER_VERSION,
+            &mut |_, _| {},
+        )
+        .unwrap();
     }
     let identity = Identity { cluster: 7, node: NodeId(1), incarnation: 0, settings: Default::default() };
     store.write(&[Op::Identity(identity)]).unwrap();

@@ -6,6 +6,7 @@ use crate::cold::FileId;
 use crate::cold::location::Place;
 use crate::rdb::Value;
 use crate::record::{Record, RecordMeta};
+use crate::split_values::SplitValues;
 use crate::types::strings::{CONTIGUOUS_BYTES_MAX, LongString};
 use crate::types::{Collection, FieldExpiry, Typed};
 use base::DatabaseId;
@@ -17,8 +18,8 @@ use base::value_file::address_in_chunk;
 const OTHER_VALUE: BadChunk = BadChunk("inconsistent parts of one key");
 
 impl Keyspace {
-    /// Loads one snapshot chunk. Loading all chunks, in any order, into an empty shard restores the state.
-    /// After an error the shard must be discarded.
+    /// Loads one snapshot chunk. Loading all chunks into an empty shard restores the state. Only the parts of
+    /// a document must be loaded in their order. After an error the shard must be discarded.
     pub fn load_chunk(&mut self, chunk: &[u8]) -> Result<(), BadChunk> {
         self.load_selected(chunk, |_, _| true)
     }
@@ -40,6 +41,12 @@ impl Keyspace {
         on_annotated: impl FnMut(DatabaseId, AnnotatedString<'_>) -> Result<(), BadChunk>,
     ) -> Result<(), BadChunk> {
         self.load_items(chunk, None, |_, _| true, on_annotated)
+    }
+
+    /// Loads a readable chunk of a snapshot in which others are lost. `split` learns which values lack parts.
+    pub fn salvage_chunk(&mut self, chunk: &[u8], split: &mut SplitValues) -> Result<(), BadChunk> {
+        split.push_chunk(chunk)?;
+        self.load_items(chunk, None, |database, key| !split.is_broken_document(database, key), |_, _| Ok(()))
     }
 
     /// Like `load_chunk`. If it has a `source`, an adopted file and a number, its eligible values become
@@ -176,6 +183,9 @@ impl Keyspace {
                     partial_lists.remove(&name);
                 }
                 Ok(())
+            }
+            (Collection::Json(document), Value::Json(value), Some(Part { offset: 1.., .. })) => {
+                document.load_addition(&value).ok_or(OTHER_VALUE)
             }
             (collection, value, _) => collection.contents_mut().load_part(value, order),
         })?;

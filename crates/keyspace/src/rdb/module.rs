@@ -84,6 +84,12 @@ pub(super) fn write_document(to: &mut Vec<u8>, document: &Json) {
     write(to, (Kind::Json.name(), JSON_TEXT), |to| write_bytes(to, &json::to_text(document)));
 }
 
+/// Begins a document whose text has this length. The caller appends the text, and ends the value.
+pub(super) fn write_document_head(to: &mut Vec<u8>, length: u64) {
+    write_id(to, (Kind::Json.name(), JSON_TEXT));
+    write_bytes_length(to, length);
+}
+
 /// Appends a value of this type and version, whose fields `write_fields` appends.
 pub(super) fn write(to: &mut Vec<u8>, module: (&str, u64), write_fields: impl FnOnce(&mut Vec<u8>)) {
     write_id(to, module);

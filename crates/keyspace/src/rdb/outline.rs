@@ -1,6 +1,7 @@
 //! The outline of a value: the counts that an RDB file gives before the elements. A value that is written in
 //! pieces is therefore read twice, first for its outline and then for its elements.
 
+use super::document_pieces::DocumentText;
 use super::stream::nodes_of;
 use super::value::{StreamValue, Value};
 use base::UnixMillis;
@@ -9,11 +10,13 @@ use base::database::streams::StreamId;
 /// The counts of the pieces so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outline {
-    /// The number of elements or stream entries, or the bytes of a string or a filter.
+    /// The number of elements or stream entries, or the bytes of a string, a filter or a document's text.
     pub(super) length: u64,
     /// The earliest expiry time of a hash's fields.
     pub(super) first_expiry: Option<UnixMillis>,
     pub(super) stream: StreamOutline,
+    /// The open containers of a document. `length` lacks their closing brackets.
+    pub(super) document: DocumentText,
 }
 
 /// The further counts of a stream.
@@ -44,7 +47,7 @@ impl Outline {
                 self.stream.add(stream);
                 stream.entries.len()
             }
-            Value::Json(_) => 1,
+            Value::Json(piece) => self.document.next(piece).map_or(0, |text| text.len()),
             Value::Bloom(filter) => filter.bits.len(),
         };
         self.length += length as u64;

@@ -2,8 +2,9 @@
 //!
 //! The pieces of a stream have first its entries, then its groups, and then its producers. A group may
 //! continue in the next piece, which repeats the consumers that its pending entries need. The last piece has
-//! the stream's final counters. A JSON document is always one piece.
+//! the stream's final counters. `document_pieces` describes the pieces of a JSON document.
 
+use super::document_pieces::Addition;
 use super::value::{FilterPart, GroupValue, Value};
 use base::database::documents::Node;
 use base::meter::STORED_ELEMENT_BYTES;
@@ -31,7 +32,7 @@ impl Value {
     /// Appends the next piece of this value.
     ///
     /// # Panics
-    /// If the piece has another type.
+    /// If the piece has another type, or doesn't continue a document.
     pub fn append(&mut self, piece: Value) {
         match (self, piece) {
             (Value::String(whole), Value::String(mut piece)) => whole.append(&mut piece),
@@ -46,7 +47,9 @@ impl Value {
                 whole.entries.append(&mut piece.entries);
                 piece.groups.into_iter().for_each(|group| append_group(&mut whole.groups, group));
             }
-            (Value::Json(whole), Value::Json(piece)) => *whole = piece,
+            (Value::Json(whole), Value::Json(piece)) => Addition::of_piece(&piece)
+                .and_then(|it| it.apply(whole))
+                .expect("a piece continues its document"),
             (Value::Bloom(whole), Value::Bloom(mut piece)) => {
                 whole.info = piece.info;
                 whole.bits.append(&mut piece.bits);

@@ -1,6 +1,7 @@
 //! Encodes a value piece by piece, once its [`Outline`] is known. Collections get the encodings that list
 //! their elements one after the other, which every version of Redis reads.
 
+use super::document_pieces::DocumentText;
 use super::outline::{Outline, StreamOutline};
 use super::stream::{self, Owners};
 use super::string::{write_number, write_string};
@@ -17,6 +18,7 @@ pub struct PieceEncoder {
     /// The outline of the pieces that are written.
     written: Outline,
     stream: StreamEncoder,
+    document: DocumentText,
 }
 
 /// A stream's consumers follow their group's pending entries in a file, and list their ids once more. So the
@@ -42,7 +44,8 @@ struct OpenGroup {
 impl PieceEncoder {
     /// An encoder for a file of this version.
     pub(super) fn new(version: u16, outline: Outline) -> Self {
-        Self { version, outline, written: Outline::default(), stream: StreamEncoder::default() }
+        let (written, stream, document) = Default::default();
+        Self { version, outline, written, stream, document }
     }
 
     /// The approximate memory that waits for later pieces.
@@ -58,7 +61,7 @@ impl PieceEncoder {
 
     /// Appends everything before the elements of the `first` piece, and returns the value's type.
     pub(super) fn write_head(&self, to: &mut Vec<u8>, first: &Value) -> u8 {
-        let Outline { length, first_expiry, ref stream } = self.outline;
+        let Outline { length, first_expiry, ref stream, ref document } = self.outline;
         let (kind, count) = match (first, first_expiry) {
             (Value::String(_), _) => (types::STRING, length),
             (Value::List(_), _) => (types::LIST, length),
@@ -73,7 +76,11 @@ impl PieceEncoder {
                 (types::HASH_EXPIRY, length)
             }
             (Value::Stream(_), _) => (self.stream_type(), stream.nodes),
-            (Value::Json(_) | Value::Bloom(_), _) => return types::MODULE,
+            (Value::Json(_), _) => {
+                module::write_document_head(to, length + document.end().len() as u64);
+                return types::MODULE;
+            }
+            (Value::Bloom(_), _) => return types::MODULE,
         };
         write_number(to, count);
         kind
@@ -109,7 +116,13 @@ impl PieceEncoder {
                     self.stream.finish(to, piece, &self.outline, kind);
                 }
             }
-            Value::Json(document) => module::write_document(to, document),
+            Value::Json(piece) => {
+                to.extend(self.document.next(piece).unwrap_or_default());
+                if is_last {
+                    to.extend(self.document.end());
+                    module::write_end(to);
+                }
+            }
             Value::Bloom(piece) => filter::write_piece(to, piece),
         }
     }

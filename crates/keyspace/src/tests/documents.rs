@@ -1,11 +1,18 @@
 //! Random edits of stored documents, compared with those of plain ones.
 
-use super::{NOW, ONE, shard, write_during_snapshot};
+use super::{NOW, ONE, chunks, shard, write_during_snapshot};
+use crate::part::Cursor;
+use crate::rdb::{DocumentText, Value};
 use crate::tree::visited;
+use crate::types::Contents;
+use crate::types::documents::Stored;
+use crate::{Assembler, Completeness, Keyspace, SplitValues};
 use base::Rng;
-use base::database::documents::{Change, Edit, Json, Node, Number};
+use base::database::documents::{Change, DEPTH_MAX, Edit, Json, Node, Number};
 use base::database::{Database, Document, Documents};
 use proptest::prelude::*;
+use siphasher::sip::SipHasher13;
+use std::hash::Hasher;
 
 fn name(rng: &mut Rng) -> Vec<u8> {
     format!("\"{}", "n".repeat(rng.below(30) as usize)).into_bytes()
@@ -75,6 +82,118 @@ proptest! {
                 assert!(json::are_equal(&model, stored, |one, other| one == other));
             });
         }
+    }
+
+    #[test]
+    fn the_parts_of_a_document_give_the_document_and_its_text(seed in any::<u64>(), budget in 0..3000usize) {
+        let model = Json::Array(vec![value(&mut Rng::new(seed), 4), wide(3), Json::Object(Vec::new())]);
+        let (mut stored, mut loaded, order) = (Stored::default(), Stored::default(), shard().placement.members());
+        stored.edit(&put(model.clone()));
+        let (mut assembled, mut next) = stored.part(Cursor::default(), budget);
+        loaded.load_part(assembled.clone(), order).unwrap();
+        let mut writer = DocumentText::default();
+        let mut text = writer.next(&Json::of(&loaded)).unwrap();
+        while let Some(cursor) = next {
+            let (Value::Json(part), rest) = stored.part(cursor, budget) else { panic!("another type") };
+            assert!(part.size() as usize <= 2 * budget + 500, "{part:?}");
+            loaded.load_addition(&part).unwrap();
+            text.extend(writer.next(&part).unwrap());
+            assembled.append(Value::Json(part));
+            next = rest;
+        }
+        loaded.check(order);
+        assert_eq!([text, writer.end()].concat(), json::to_text(&model));
+        assert_eq!((Json::of(&loaded), assembled), (model.clone(), Value::Json(model)));
+    }
+}
+
+/// A shard with a document of about 3 MB, which is nested as deeply as the limit allows.
+fn with_large_document() -> (Keyspace, Json) {
+    let deep = (3..DEPTH_MAX).fold(wide(5_000), |inner, _| Json::Array(vec![inner, Json::Null]));
+    let (mut keyspace, model) = (shard(), Json::Array(vec![wide(10_000), deep]));
+    keyspace.database(ONE, NOW).document_edit(b"d", &put(model.clone())).expect("the key is new");
+    keyspace.begin_snapshot();
+    (keyspace, model)
+}
+
+fn loaded_in_order(chunks: &[Vec<u8>]) -> Keyspace {
+    let mut loaded = shard();
+    chunks.iter().for_each(|chunk| loaded.load_chunk(chunk).unwrap());
+    loaded.check();
+    loaded
+}
+
+#[test]
+fn a_large_document_is_written_in_small_chunks_while_it_changes() {
+    let (mut keyspace, model) = with_large_document();
+    let (before, mut all) = (keyspace.digest(), Vec::from_iter(keyspace.next_chunk(10_000)));
+    keyspace.set_revision(keyspace.revision().next());
+    let removal = Edit { at: vec![0], change: Change::Remove(0..9_000) };
+    assert_eq!(keyspace.database(ONE, NOW).document_edit(b"d", &removal), Ok(true));
+    all.extend(chunks(&mut keyspace, 10_000));
+    assert!(all.iter().all(|chunk| chunk.len() < 30_000));
+    assert_eq!(loaded_in_order(&all).digest(), before);
+    let (mut assembler, mut values) = (Assembler::default(), Vec::new());
+    all.iter().for_each(|chunk| assembler.push_chunk(chunk, |key| values.push(key.value)).unwrap());
+    assert!(values == [Value::Json(model)]);
+}
+
+#[test]
+fn a_large_document_stays_whole_for_older_releases() {
+    let (mut keyspace, _) = with_large_document();
+    keyspace.keep_documents_whole();
+    let all = chunks(&mut keyspace, 10_000);
+    assert_eq!((all.len(), loaded_in_order(&all).digest()), (1, keyspace.digest()));
+}
+
+#[test]
+fn a_large_document_has_the_digest_of_its_whole_text() {
+    let (mut stored, model) = (Stored::default(), with_large_document().1);
+    stored.edit(&put(model.clone()));
+    let (mut in_parts, mut whole) = (SipHasher13::new(), SipHasher13::new());
+    stored.digest(&mut in_parts);
+    crate::types::digest_bytes(&mut whole, &json::to_text(&model));
+    assert_eq!(in_parts.finish(), whole.finish());
+}
+
+#[test]
+fn a_document_that_lacks_any_chunk_is_salvaged_as_incomplete() {
+    let all = chunks(&mut with_large_document().0, 60_000);
+    for lost in 0..=all.len() {
+        let (mut keyspace, mut split) = (shard(), SplitValues::default());
+        for (number, chunk) in all.iter().enumerate() {
+            match number == lost {
+                true => split.skip_chunk(),
+                false => keyspace.salvage_chunk(chunk, &mut split).unwrap(),
+            }
+        }
+        let expected = if lost < all.len() { Completeness::Incomplete } else { Completeness::Complete };
+        assert_eq!(Vec::from_iter(split.finish()), [(ONE, b"d".to_vec(), expected)]);
+    }
+}
+
+#[test]
+fn a_later_part_of_a_document_is_what_the_format_says() {
+    let text = "x".repeat(70_000);
+    let (mut keyspace, document) = (shard(), format!(r#"{{"a":["{text}",2],"b":3}}"#));
+    let document = json::parse(document.as_bytes()).unwrap();
+    keyspace.database(ONE, NOW).document_edit(b"d", &put(document)).expect("the key is new");
+    keyspace.begin_snapshot();
+    let expected = [
+        (4, 0, "{}".into()),
+        (5, 0, r#"[1,"a",[]]"#.into()),
+        (5, 0, format!(r#"[2,"{text}"]"#)),
+        (5, 0, "[2,2]".into()),
+        (5, 1, r#"[1,"b",3]"#.into()),
+    ];
+    let all = chunks(&mut keyspace, 1);
+    assert_eq!(all.len(), expected.len());
+    for (number, (chunk, (tag, is_last, part))) in (0u64..).zip(all.iter().zip(expected)) {
+        // The item follows the chunk's head and the database. Its revision and its key follow its tag.
+        let (item, mut tail) =
+            (&chunk[23..chunk.len() - 8], [is_last, number].map(u64::to_le_bytes).concat());
+        crate::rdb::write_typed(&mut tail, &Value::Json(json::parse(String::as_bytes(&part)).unwrap()));
+        assert!((item[0], &item[14..]) == (tag, &tail[..]), "part {number}");
     }
 }
 

@@ -10,6 +10,7 @@ use crate::journal::modules;
 use crate::part::Cursor;
 use crate::position::MemberOrder;
 use crate::rdb::Value;
+use crate::snapshot::WHOLE_BYTES_MAX;
 use crate::tree::{Element, Tree};
 use crate::view::View;
 use base::database::documents::{
@@ -18,10 +19,13 @@ use base::database::documents::{
 use base::database::{Document, Documents, WrongType};
 use object::Object;
 use siphasher::sip::SipHasher13;
+use std::hash::Hasher;
 use std::sync::Arc;
 
 /// The members of an object.
 mod object;
+/// A large document in parts.
+mod parts;
 
 /// A value in a stored document.
 #[derive(Clone, Debug, Default)]
@@ -219,12 +223,19 @@ impl Contents for Stored {
     }
 
     fn digest(&self, hasher: &mut SipHasher13) {
-        digest_bytes(hasher, &json::to_text(self));
+        if self.size() <= WHOLE_BYTES_MAX as u64 {
+            return digest_bytes(hasher, &json::to_text(self));
+        }
+        // The text of a large document is hashed in stretches, with the same result.
+        let mut length = 0;
+        self.visit_text(WHOLE_BYTES_MAX, |text| length += text.len() as u64);
+        hasher.write(&length.to_le_bytes());
+        self.visit_text(WHOLE_BYTES_MAX, |text| hasher.write(text));
     }
 
-    /// A document is always one part.
-    fn part(&self, _: Cursor, _: usize) -> (Value, Option<Cursor>) {
-        (Value::Json(Json::of(self)), None)
+    fn part(&self, cursor: Cursor, budget_bytes: usize) -> (Value, Option<Cursor>) {
+        let (part, next) = self.part_at(cursor, budget_bytes);
+        (Value::Json(part), next)
     }
 
     fn load_part(&mut self, part: Value, _: MemberOrder) -> Result<(), BadChunk> {

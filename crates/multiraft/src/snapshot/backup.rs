@@ -35,7 +35,7 @@ impl Replica {
                 return false;
             }
             self.discard_partial(env);
-            self.begin_snapshot();
+            self.begin_snapshot(env);
         }
         self.snapshots.pinned_until = env.now() + CATCH_UP_GRACE;
         true

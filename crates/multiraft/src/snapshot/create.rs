@@ -9,6 +9,7 @@ use base::codec::Encode;
 use base::value_file::ValueFile;
 use base::{Duration, Index, Membership, NodeId};
 use bytes::Bytes;
+use catalog::Feature;
 use env::Env;
 use env::api::Effect;
 use env::wal::DiskRead;
@@ -95,7 +96,7 @@ impl Replica {
         let due = wanted && cx.env.now() >= cx.shared.snapshot_retry_at && self.can_begin_snapshot();
         if due {
             self.discard_partial(cx.env);
-            self.begin_snapshot();
+            self.begin_snapshot(cx.env);
             self.advance_snapshot(cx);
         }
         due
@@ -155,7 +156,7 @@ impl Replica {
             return None;
         }
         self.discard_partial(env);
-        self.begin_snapshot();
+        self.begin_snapshot(env);
         self.snapshots.writer.as_ref().map(|writer| writer.id)
     }
 
@@ -164,7 +165,7 @@ impl Replica {
         self.snapshots.writer.as_ref().is_some_and(|writer| writer.id == id)
     }
 
-    pub(super) fn begin_snapshot(&mut self) {
+    pub(super) fn begin_snapshot(&mut self, env: &Env) {
         let mut index = self.machine.applied();
         let term = self.applied_term;
         let is_clean = self.machine.is_fully_committed();
@@ -176,6 +177,10 @@ impl Replica {
             self.machine.set_applied(applied);
         } else {
             self.machine.begin_snapshot();
+        }
+        if let Some(keyspace) = self.machine.keyspace_mut().filter(|_| !env.supports(Feature::DocumentParts))
+        {
+            keyspace.keep_documents_whole();
         }
         (self.log_bytes, self.snapshots.peak_bytes) = (0, self.machine.data_bytes());
         self.snapshots.queue = ChunkQueue::default();

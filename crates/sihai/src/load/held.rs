@@ -53,8 +53,10 @@ impl HeldValue {
         let mut spooled = match earlier {
             None => return Self::Whole(piece),
             Some(Self::Spooled(spooled)) => spooled,
+            // The commands for a document are planned from all of it.
             Some(Self::Whole(mut whole))
-                if approximate_bytes(&whole) + approximate_bytes(&piece) <= WHOLE_BYTES_MAX =>
+                if whole.kind() == Kind::Json
+                    || approximate_bytes(&whole) + approximate_bytes(&piece) <= WHOLE_BYTES_MAX =>
             {
                 whole.append(piece);
                 return Self::Whole(whole);

@@ -101,32 +101,32 @@ impl StreamValue {
         let mut budget = Budget::new(budget_bytes);
         let (info, deduplication) = (self.info, self.deduplication());
         let mut part = rdb::StreamValue { info, deduplication, ..rdb::StreamValue::default() };
-        let Cursor { mut group, mut rank } = cursor;
+        let Cursor { mut group, mut rank, .. } = cursor;
         if group == 0 {
             let entries = self.entries.iter_from(rank);
             let taken = entries.take_while(|entry| budget.take(16 + entry.fields.bytes().len()));
             part.entries = taken.map(|entry| (entry.id, entry.fields.bytes().to_vec())).collect();
             rank += part.entries.len();
             if rank < self.entries.len() {
-                return (part, Some(Cursor { group, rank }));
+                return (part, Some(Cursor { group, rank, ..cursor }));
             }
             (group, rank) = (1, 0);
         }
         for found in self.groups.iter_from(group - 1) {
             if !budget.take(found.name().len()) {
-                return (part, Some(Cursor { group, rank }));
+                return (part, Some(Cursor { group, rank, ..cursor }));
             }
             let (value, next) = found.part(rank, &mut budget);
             part.groups.push(value);
             if let Some(rank) = next {
-                return (part, Some(Cursor { group, rank }));
+                return (part, Some(Cursor { group, rank, ..cursor }));
             }
             (group, rank) = (group + 1, 0);
         }
         for (key, id) in self.producers.iter().flat_map(|producers| producers.iter_from(rank)) {
             if !budget.take(16 + key.producer.len() + key.message.len()) {
                 let rank = rank + part.recorded.len();
-                return (part, Some(Cursor { group, rank }));
+                return (part, Some(Cursor { group, rank, ..cursor }));
             }
             let (producer, message) = (key.producer.to_vec(), key.message.to_vec());
             part.recorded.push(rdb::RecordedMessage { producer, id, message });

@@ -1,7 +1,8 @@
 //! The conversion writes each key as it was in the snapshot, and holds little of a large value.
 
 use super::*;
-use base::database::{Database, Expiry, Hashes, Lists, Sets, SortedSets};
+use base::database::documents::{Change, Edit, Json};
+use base::database::{Database, Documents, Expiry, Hashes, Lists, Sets, SortedSets};
 use base::{Revision, UnixMillis};
 use keyspace::rdb::file::{Item, Reader};
 use keyspace::{Assembler, Keyspace};
@@ -23,6 +24,10 @@ fn interleaved_chunks() -> Vec<Vec<u8>> {
         .expect("a hash");
     view.sorted_set_put(b"zset", &Vec::from_iter(items.iter().map(|it| (*it, 1.5)))).expect("a sorted set");
     view.put_string(b"string", &members.concat(), Expiry::At(UnixMillis(9)));
+    let texts = Json::Array(members.iter().cloned().map(Json::String).collect());
+    let document = Json::Object(vec![(b"one".to_vec(), texts.clone()), (b"two".to_vec(), texts)]);
+    view.document_edit(b"document", &Edit { at: Vec::new(), change: Change::Put(document) })
+        .expect("it fits");
     items.iter().take(50).for_each(|item| view.put_string(item, b"small", Expiry::Clear));
     keyspace.begin_snapshot();
     keyspace.set_revision(Revision(2));
@@ -63,6 +68,6 @@ fn interleaved_large_values_are_converted_in_bounded_memory() {
     let mut found =
         Vec::from_iter(items.filter_map(|it| if let Item::Key(key) = it { Some(key) } else { None }));
     [&mut found, &mut expected].into_iter().for_each(|keys| keys.sort_by(|a, b| a.key.cmp(&b.key)));
-    assert_eq!(found.len(), 54);
+    assert_eq!(found.len(), 55);
     assert!(found == expected);
 }

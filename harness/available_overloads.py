@@ -39,7 +39,9 @@ def write_available(trial: Trial, node: int, commands: list[Words]) -> None:
     with trial.connect(node) as client:
         client("SELECT", "carts")
         for reply in exchange(client, commands):
-            require(not isinstance(reply, ReplyError) or is_oom(reply) or reply.code == "EXECABORT", f"a write got {reply}")
+            require(
+                not isinstance(reply, ReplyError) or is_oom(reply) or reply.code == "EXECABORT", f"a write got {reply}"
+            )
 
 
 def lengths(trial: Trial, node: int) -> dict[bytes, object] | None:
@@ -156,6 +158,43 @@ def restored_strings(trial: Trial) -> None:
     trial.run_subcommand("restore", backups)
     trial.write_small_keys()
     wait_until("all nodes have the strings", lambda: all(state(node) == before for node in range(3)), PATIENCE_S)
+
+
+def delete_all_data(write: Callable[[int], Words], deletion: Words, trial: Trial) -> None:
+    """One command deletes all data of three full nodes, and the other two must merge that deletion."""
+    start_available(trial, 3, "--election-timeout=5s", cap_bytes=256 * MIB)
+    fill(trial, write)
+    with trial.connect() as client:
+        client.pipeline([["SELECT", "carts"], deletion])
+    empty = {str([OK, 0])}
+    wait_until("all nodes are empty", lambda: key_counts(trial) == empty, PATIENCE_S)
+
+
+def counters(command: str, number: int) -> Words:
+    return ["EVAL", f"for i = ARGV[1], ARGV[1] + 49 do redis.call({command}) end", 0, number * 50]
+
+
+def flush_counters_of_peer(trial: Trial) -> None:
+    """A flush must remember another node's counters. If it is refused, it fits once enough keys are deleted."""
+    start_available(trial, 3, "--election-timeout=5s", cap_bytes=256 * MIB)
+    fill(trial, partial(counters, "'INCR', i"))
+    wait_until("all nodes have the keys", lambda: len(key_counts(trial)) == 1, PATIENCE_S)
+    with trial.connect(1) as client:
+        client("SELECT", "carts")
+        deleted = 0
+        while is_oom(exchange(client, [["FLUSHDB"]])[0]):
+            require(client("DBSIZE") > 0, "an empty database can't be flushed")
+            for first in range(deleted, deleted + 20_000, 1000):
+                client("DEL", *range(first, first + 1000))
+            deleted += 20_000
+    wait_until("all nodes are empty", lambda: key_counts(trial) == {str([OK, 0])}, PATIENCE_S)
+
+
+def members_of_long_key(trial: Trial) -> None:
+    """A delta names its key once for all members."""
+    start_available(trial, 3, cap_bytes=256 * MIB)
+    write_available(trial, 0, [["SADD", b"k" * 100_000, *range(5000)]])
+    wait_until("all nodes have the key", lambda: key_counts(trial) == {str([OK, 1])}, PATIENCE_S)
 
 
 def string(name: str, number: int) -> Words:
@@ -303,6 +342,15 @@ def random_mix(trial: Trial) -> None:
 
 CASES: dict[str, Case] = {
     "delete-available-set": delete_available_set,
+    "available-delete-members": partial(
+        delete_all_data, lambda n: ["SADD", "key", *range(50 * n, 50 * n + 50)], ["DEL", "key"]
+    ),
+    "available-flush-members": partial(delete_all_data, partial(scored_members, "key"), ["FLUSHDB"]),
+    "available-flush-strings": partial(delete_all_data, partial(tiny_strings, "key"), ["FLUSHDB"]),
+    "available-delete-counters": partial(delete_all_data, partial(counters, "'HINCRBY', 'key', i, 1"), ["DEL", "key"]),
+    "available-flush-counters": partial(delete_all_data, partial(counters, "'INCR', i"), ["FLUSHDB"]),
+    "available-flush-of-peer": flush_counters_of_peer,
+    "available-long-key": members_of_long_key,
     "available-transactions": partial(available_writes, 3, 30, large_transaction),
     "available-strings": partial(available_writes, 3, 3, largest_strings),
     "available-strings-alone": partial(available_writes, 1, 3, largest_strings),

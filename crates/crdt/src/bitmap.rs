@@ -12,6 +12,7 @@ use crate::element::{put_origin, take_origin, take_u64};
 use crate::encoding::Part;
 use crate::entry::Entry;
 use crate::generation::{Generation, Label, Target};
+use crate::merge::Touched;
 use crate::store::Store;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -218,11 +219,7 @@ impl Store {
 
     /// Removes the compacted blocks whose changes were deleted, among the `changed` parts or else among all.
     /// Returns whether there were any.
-    pub(crate) fn remove_deleted_blocks(
-        &mut self,
-        loc: Location<'_>,
-        changed: Option<&[Location<'_>]>,
-    ) -> bool {
+    pub(crate) fn remove_deleted_blocks(&mut self, loc: Location<'_>, changed: Option<&[Touched]>) -> bool {
         let Some(entry) = self.entry_of(loc).filter(|entry| entry.has_bits()) else { return false };
         let Some(through_ms) = deleted_through(entry) else { return false };
         let deleted_in = |elements: &[Element]| {
@@ -231,9 +228,13 @@ impl Store {
             };
             elements.iter().filter(|it| is_deleted(Change::of(it))).map(|it| it.dot).collect::<Vec<_>>()
         };
-        let blocks = changed.into_iter().flatten().filter(|loc| matches!(loc.part, Part::Bits(_)));
+        let blocks = changed
+            .into_iter()
+            .flatten()
+            .map(Touched::location)
+            .filter(|loc| matches!(loc.part, Part::Bits(_)));
         let dots: BTreeSet<_> = match changed {
-            Some(_) => blocks.flat_map(|loc| deleted_in(self.elements(*loc))).collect(),
+            Some(_) => blocks.flat_map(|loc| deleted_in(self.elements(loc))).collect(),
             None => entry.parts_of(Kind::String).flat_map(|(_, elements)| deleted_in(elements)).collect(),
         };
         !dots.is_empty() && self.remove_matching(loc, |element| dots.contains(&element.dot))

@@ -140,7 +140,7 @@ impl Store {
                 self.write_elements(loc, &removed, Elements::new());
             }
             self.unite_copies(loc);
-            touched.push(Touched::at(loc));
+            Touched::push(touched, loc, false);
         }
     }
 

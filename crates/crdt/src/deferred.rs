@@ -5,9 +5,10 @@
 //!
 //! See docs/decisions/0027-whole-repairs.md.
 
+use crate::delta_items::{Items, read_delta};
 use crate::encoding::Item;
 use crate::materialize::MaterializedView;
-use crate::merge::{MergeOutcome, read_delta};
+use crate::merge::MergeOutcome;
 use crate::store::Store;
 use alloc::collections::BTreeMap;
 use base::codec::DecodeError;
@@ -50,10 +51,10 @@ impl DeferredFlushes {
 }
 
 /// The causal dependencies of a batch's flushes, without the batch's own dots.
-fn needs(dots: Dots, items: &[Item<'_>]) -> Context {
+fn needs(dots: Dots, items: &Items<'_>) -> Context {
     let (mut own, mut needs) = (Context::default(), Context::default());
-    for item in items {
-        if let Item::Clear { seen, .. } = item {
+    for item in items.iter() {
+        if let Item::Clear { seen, .. } = &*item {
             own.insert_all(dots);
             own.missing(seen).into_iter().for_each(|dots| needs.insert_all(dots));
         }
@@ -63,7 +64,7 @@ fn needs(dots: Dots, items: &[Item<'_>]) -> Context {
 
 impl Store {
     /// Whether a batch has to be deferred.
-    pub(crate) fn must_defer(&self, dots: Dots, items: &[Item<'_>]) -> bool {
+    pub(crate) fn must_defer(&self, dots: Dots, items: &Items<'_>) -> bool {
         if base::bug!(self.bugs.early_flushes_apply) {
             return false;
         }

@@ -279,7 +279,7 @@ impl Writer {
 }
 
 /// Decodes items.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Reader<'a> {
     origins: Vec<Origin>,
     rest: &'a [u8],

@@ -8,6 +8,7 @@ use crate::data::{Location, Position};
 use crate::element::{Content, Deadline, Element, Elements, ExpiryContent, Payload, Ttl};
 use crate::entry::Entry;
 use crate::generation::{self, Generation, Label, Lifetime, Target};
+use crate::merge::Touched;
 use crate::store::{PartName, Store};
 use alloc::vec::Vec;
 use base::codec::Encode;
@@ -153,7 +154,7 @@ impl Store {
     pub(crate) fn separate_ended(
         &mut self,
         loc: Location<'_>,
-        changed: Option<&[Location<'_>]>,
+        changed: Option<&[Touched]>,
         now: UnixMillis,
     ) -> bool {
         if self.uncover_other_type(loc, now) {
@@ -173,7 +174,7 @@ impl Store {
         // Without a TTL element, a changed part may itself have brought the deadline.
         let changed = changed.filter(|_| entry.expiries(ended.generation).next().is_some());
         let has_late = || match changed {
-            Some(parts) => parts.iter().any(|loc| has_late(self.elements(*loc))),
+            Some(parts) => parts.iter().any(|part| has_late(self.elements(part.location()))),
             None => entry.parts(0, u64::MAX).any(|(_, _, elements)| has_late(elements)),
         };
         if cutoff.others.is_empty() && !has_late() {

@@ -50,9 +50,10 @@ impl Store {
             data.parts_of_entries(first, last)
                 .map(|(at, key, part, elements)| (Location { database: *id, key, part, at }, elements))
         });
+        let mut touched = Vec::new();
         parts
             .filter(|(_, elements)| cell::baseline_fold(elements, self.owns_origin()).is_some())
-            .map(|(loc, _)| Touched::at(loc))
-            .collect()
+            .for_each(|(loc, _)| Touched::push(&mut touched, loc, false));
+        touched
     }
 }

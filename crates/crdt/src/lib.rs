@@ -50,7 +50,7 @@
 //! | `element`, `cell` | elements, and the value that they add up to |
 //! | `entry`, `data`, `indexes`, `store`, `view` | the state, and local writes |
 //! | `generation`, `expiry`, `field_ttl`, `field_expiry`, `bitmap` | TTLs, and changes of single bits |
-//! | `batch`, `encoding`, `merge`, `materialize` | producing and merging deltas |
+//! | `batch`, `encoding`, `delta_items`, `merge`, `materialize` | producing and merging deltas |
 //! | `repair`, `range_contexts`, `staged`, `deferred` | anti-entropy |
 //! | `collect`, `inherit`, `retire`, `rewind`, `copies` | garbage collection, and clock correction |
 //! | `snapshot`, `rules` | persistence, and behaviour that depends on the cluster version |
@@ -87,6 +87,8 @@ mod copies;
 mod data;
 /// Flushes that wait for their causal dependencies.
 mod deferred;
+/// The decoded items of a delta.
+mod delta_items;
 /// Elements and their payloads.
 mod element;
 /// The encoding of elements in deltas, ranges and snapshots.

@@ -120,7 +120,7 @@ impl Store {
     }
 
     /// Materializes one part of a collection, unless another type hides it.
-    fn materialize_part(
+    pub(crate) fn materialize_part(
         &self,
         elements: &[Element],
         key: &[u8],

@@ -2,12 +2,12 @@
 //! the elements that the delta removes, adds the new ones unless they are known to be deleted, and adds the
 //! dots of both to the causal context.
 
-use crate::batch::VERSION;
 use crate::cell;
 use crate::copies;
 use crate::data::{FULL_RANGE, Location, Position};
+use crate::delta_items::{Items, new_elements, read_delta};
 use crate::element::{Element, Elements};
-use crate::encoding::{Item, Part, Reader, take_fixed_origin};
+use crate::encoding::{Item, Part};
 use crate::entry::Entry;
 use crate::field_ttl;
 use crate::inline_bytes::InlineBytes;
@@ -15,17 +15,16 @@ use crate::materialize::MaterializedView;
 use crate::prefetch::PREFETCH_BATCH_MAX;
 use crate::store::{PartName, PendingFlush, Store, replace};
 use alloc::collections::BTreeSet;
+use alloc::rc::Rc;
 use alloc::vec::Vec;
 use base::codec::DecodeError;
-use base::compact::{byte, varint};
 use base::database::annotations::Annotated;
 use base::database::{EventClass, Kind};
 use base::{Context, DatabaseId, Dot, Dots, UnixMillis};
 use core::fmt;
-use smallvec::SmallVec;
 
-/// The most items that are preallocated for a delta.
-const ITEMS_EXPECTED_MAX: u64 = 1024;
+/// A removal lists this many keys or parts at a time, so that its memory doesn't grow with the data.
+const LISTED_MAX: usize = if cfg!(test) { 2 } else { 1024 };
 
 /// The result of merging a delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +72,8 @@ impl core::error::Error for MergeError {}
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Touched {
     database: DatabaseId,
-    key: InlineBytes,
+    /// Shared by consecutive parts of one key, whose name may be long.
+    key: Rc<InlineBytes>,
     part: PartName,
     at: Position,
     /// Whether only TTLs have changed.
@@ -81,11 +81,18 @@ pub(crate) struct Touched {
 }
 
 impl Touched {
-    pub(crate) fn at(Location { database, key, part, at }: Location<'_>) -> Self {
-        Self { database, key: key.into(), part: PartName::of(part), at, is_ttl: false }
+    /// Appends the part at `loc` to the changed parts.
+    pub(crate) fn push(
+        all: &mut Vec<Self>,
+        Location { database, key, part, at }: Location<'_>,
+        is_ttl: bool,
+    ) {
+        let shared = all.last().filter(|last| last.key[..] == *key).map(|last| Rc::clone(&last.key));
+        let key = shared.unwrap_or_else(|| Rc::new(key.into()));
+        all.push(Self { database, key, part: PartName::of(part), at, is_ttl });
     }
 
-    fn location(&self) -> Location<'_> {
+    pub(crate) fn location(&self) -> Location<'_> {
         Location { database: self.database, key: &self.key, part: self.part.part(), at: self.at }
     }
 }
@@ -108,7 +115,7 @@ impl Store {
     ) -> Result<MergeOutcome, MergeError> {
         base::invariant!("no batch is open during a merge", self.batch.is_none());
         let (dots, items) = read_delta(delta)?;
-        self.check_time(items.iter().flat_map(new_elements), now)?;
+        self.check_times(&items, now)?;
         if self.must_defer(dots, &items) && !self.is_duplicate(dots, &items) {
             self.deferred.push(delta)?;
             return Ok(MergeOutcome::Pending);
@@ -122,7 +129,7 @@ impl Store {
     pub(crate) fn apply_or_stage(
         &mut self,
         dots: Dots,
-        items: Vec<Item<'_>>,
+        items: Items<'_>,
         delta: &[u8],
         keyspace: &mut dyn MaterializedView,
     ) -> MergeOutcome {
@@ -138,48 +145,52 @@ impl Store {
     pub(crate) fn apply_batch(
         &mut self,
         dots: Dots,
-        items: Vec<Item<'_>>,
+        items: Items<'_>,
         keyspace: &mut dyn MaterializedView,
     ) -> MergeOutcome {
         if self.is_duplicate(dots, &items) {
             return MergeOutcome::Duplicate;
         }
-        let locs: Vec<Option<Location<'_>>> = items.iter().map(|item| self.location_of(item)).collect();
         let mut incoming = Vec::new();
-        for item in &items {
-            if let Item::Part { database, key, part, new, .. } = item {
+        for item in items.iter() {
+            if let Item::Part { database, key, part, new, .. } = &*item {
                 incoming.extend(self.incoming_copies((*database, key, *part), new, keyspace));
             }
         }
         let (mut touched, mut flushes, mut evicted) = (Vec::new(), Vec::new(), Vec::new());
-        for (index, item) in items.into_iter().enumerate() {
-            if index % PREFETCH_BATCH_MAX == 0 {
-                let next = locs[index..].iter().take(PREFETCH_BATCH_MAX).flatten();
-                self.prefetch_batch(next.map(|loc| (loc.database, loc.at.key())), keyspace);
-            }
-            match (item, locs[index]) {
-                (Item::Part { removed, new, .. }, Some(loc)) => {
-                    self.merge_part(loc, &removed, new, &mut touched, keyspace)
+        for items in items.into_batches() {
+            let locs = Vec::from_iter(items.iter().map(|item| self.location_of(item)));
+            for (index, item) in items.into_iter().enumerate() {
+                if index % PREFETCH_BATCH_MAX == 0 {
+                    let next = locs[index..].iter().take(PREFETCH_BATCH_MAX).flatten();
+                    self.prefetch_batch(next.map(|loc| (loc.database, loc.at.key())), keyspace);
                 }
-                (Item::Remove { removed, .. }, Some(loc)) => {
-                    self.merge_removal(loc, &removed, &mut touched, keyspace)
+                match (item, locs[index]) {
+                    (Item::Part { removed, new, .. }, Some(loc)) => {
+                        self.merge_part(loc, &removed, new, &mut touched, keyspace)
+                    }
+                    (Item::Remove { removed, .. }, Some(loc)) => {
+                        self.merge_removal(loc, &removed, &mut touched, keyspace)
+                    }
+                    (Item::Evict { database, key }, _) => keyspace.with(database, &mut |keyspace| {
+                        evicted.extend(keyspace.kind(key).map(|_| (database, key)));
+                    }),
+                    (Item::Clear { database, seen }, _) => {
+                        self.check_own_retirement(&seen, keyspace);
+                        self.remove_in_range(
+                            database,
+                            FULL_RANGE,
+                            |element| seen.contains(element.dot),
+                            &mut touched,
+                            keyspace,
+                        );
+                        flushes.push(PendingFlush { dots, database, seen });
+                    }
+                    (Item::Retire { retirement, seen }, _) => {
+                        self.apply_retirement(retirement, &seen, keyspace)
+                    }
+                    (_, None) => unreachable!("an item with a key has a location"),
                 }
-                (Item::Evict { database, key }, _) => keyspace.with(database, &mut |keyspace| {
-                    evicted.extend(keyspace.kind(key).map(|_| (database, key)));
-                }),
-                (Item::Clear { database, seen }, _) => {
-                    self.check_own_retirement(&seen, keyspace);
-                    self.remove_in_range(
-                        database,
-                        FULL_RANGE,
-                        |element| seen.contains(element.dot),
-                        &mut touched,
-                        keyspace,
-                    );
-                    flushes.push(PendingFlush { dots, database, seen });
-                }
-                (Item::Retire { retirement, seen }, _) => self.apply_retirement(retirement, &seen, keyspace),
-                (_, None) => unreachable!("an item with a key has a location"),
             }
         }
         if flushes.is_empty() {
@@ -208,7 +219,11 @@ impl Store {
     /// # Errors
     /// Those of `Store::merge`.
     pub fn check_delta(&self, delta: &[u8], now: UnixMillis) -> Result<(), MergeError> {
-        self.check_time(read_delta(delta)?.1.iter().flat_map(new_elements), now)
+        self.check_times(&read_delta(delta)?.1, now)
+    }
+
+    fn check_times(&self, items: &Items<'_>, now: UnixMillis) -> Result<(), MergeError> {
+        items.iter().try_for_each(|item| self.check_time(new_elements(&item), now))
     }
 
     /// The location that an item changes first, if it has a key.
@@ -222,10 +237,12 @@ impl Store {
 
     /// Whether a batch was applied before. Only its first dot shows that: the others may be in the context
     /// because they were deleted.
-    fn is_duplicate(&self, dots: Dots, items: &[Item<'_>]) -> bool {
+    fn is_duplicate(&self, dots: Dots, items: &Items<'_>) -> bool {
         if base::bug!(self.bugs.batches_have_no_dot) {
-            let mut new = items.iter().flat_map(new_elements).peekable();
-            return new.peek().is_some() && new.all(|(element, _)| self.context.contains(element.dot));
+            let dots_of =
+                |item: &Item<'_>| Vec::from_iter(new_elements(item).map(|(element, _)| element.dot));
+            let mut new = items.iter().flat_map(|item| dots_of(&item)).peekable();
+            return new.peek().is_some() && new.all(|dot| self.context.contains(dot));
         }
         let _ = items;
         let first = Dot { origin: dots.origin, sequence: dots.first };
@@ -298,7 +315,9 @@ impl Store {
                 }
                 self.close(loc, keyspace);
             }
-            touched.extend(has_changed.then(|| Touched { is_ttl, ..Touched::at(loc) }));
+            if has_changed {
+                Touched::push(touched, loc, is_ttl);
+            }
         });
     }
 
@@ -358,7 +377,7 @@ impl Store {
         if !self.databases.contains_key(&database) {
             return;
         }
-        let Some(entry) = self.entry_of(loc) else {
+        if self.entry_of(loc).is_none() {
             // An annotated string has no baselines to fold, so it can be materialized at once.
             let should_remove = |element: &Element| is_removed(loc.at, element);
             return keyspace.with(database, &mut |keyspace| {
@@ -369,20 +388,41 @@ impl Store {
                 self.edit(loc, |elements| elements.retain(|element| !should_remove(element)));
                 self.materialize(loc, keyspace);
             });
-        };
-        let parts = entry.parts(0, u64::MAX);
-        let hit = parts.filter(|(at, _, elements)| {
-            elements.iter().any(|element| is_removed(Position::new(hash, *at), element))
-        });
-        let known = touched.len();
-        touched.extend(
-            hit.map(|(at, part, _)| {
-                Touched::at(Location { database, key, part, at: Position::new(hash, at) })
-            }),
-        );
-        for loc in touched[known..].iter().map(Touched::location) {
-            self.edit(loc, |elements| elements.retain(|element| !is_removed(loc.at, element)));
         }
+        let (known, mut first) = (touched.len(), 0);
+        while let Some(entry) = self.entry_of(loc) {
+            let hit = entry.parts(first, u64::MAX).filter(|(at, _, elements)| {
+                elements.iter().any(|element| is_removed(Position::new(hash, *at), element))
+            });
+            let hit = Vec::from_iter(hit.take(LISTED_MAX).map(|(at, part, _)| (at, PartName::of(part))));
+            for (at, part) in &hit {
+                let loc = Location { database, key, part: part.part(), at: Position::new(hash, *at) };
+                self.edit(loc, |elements| elements.retain(|element| !is_removed(loc.at, element)));
+                // The first part stands for the key, whose type and TTL may have changed.
+                if touched.len() == known || !self.try_finish_emptied(loc, keyspace) {
+                    Touched::push(touched, loc, false);
+                }
+            }
+            let Some((last, _)) = hit.get(LISTED_MAX - 1) else { return };
+            first = *last;
+        }
+    }
+
+    /// Materializes a member or field that has lost all its elements, and returns whether the part is one.
+    /// Such a part causes no local write, so it needn't wait in memory for the end of the merge.
+    fn try_finish_emptied(&self, loc: Location<'_>, keyspace: &mut dyn MaterializedView) -> bool {
+        let kind = match loc.part {
+            _ if !self.elements(loc).is_empty() => return false,
+            Part::String | Part::Bits(_) => return false,
+            Part::Field(_) => Kind::Hash,
+            Part::Member(_) => Kind::Set,
+            Part::Scored(_) => Kind::SortedSet,
+        };
+        // The keyspace refuses the removal if another type hides the part, and then nothing must change.
+        keyspace.with(loc.database, &mut |keyspace| {
+            _ = self.materialize_part(&[], loc.key, loc.part, kind, keyspace)
+        });
+        true
     }
 
     /// Removes the matching elements between two positions of a database.
@@ -394,16 +434,25 @@ impl Store {
         touched: &mut Vec<Touched>,
         keyspace: &mut dyn MaterializedView,
     ) {
-        let Some(data) = self.databases.get(&database) else { return };
-        let mut keys = Vec::new();
-        for (_, key, _, elements) in data.parts((first, last), keyspace) {
-            if elements.iter().any(&is_removed) && keys.last().is_none_or(|last: &Vec<u8>| *last != key) {
-                keys.push(key.to_vec());
+        let in_range = |at: Position, element: &Element| first <= at && at <= last && is_removed(element);
+        let mut from = first;
+        while let Some(data) = self.databases.get(&database) {
+            let mut keys: Vec<Vec<u8>> = Vec::new();
+            for (at, key, _, elements) in data.parts((from, last), keyspace) {
+                if elements.iter().any(&is_removed) && keys.last().is_none_or(|last| *last != key) {
+                    keys.push(key.to_vec());
+                    from = first.max(Position::new(at.key(), 0));
+                }
+                if keys.len() == LISTED_MAX {
+                    break;
+                }
             }
-        }
-        for key in keys {
-            let in_range = |at: Position, element: &Element| first <= at && at <= last && is_removed(element);
-            self.drop_elements(self.locate(database, &key, Part::String), in_range, touched, keyspace);
+            for key in &keys {
+                self.drop_elements(self.locate(database, key, Part::String), in_range, touched, keyspace);
+            }
+            if keys.len() < LISTED_MAX {
+                return;
+            }
         }
     }
 
@@ -460,8 +509,7 @@ impl Store {
         self.open(key, keyspace);
         if self.rules.has_generations {
             // A TTL concerns all parts.
-            let changed: SmallVec<_, 2> = parts.iter().map(Touched::location).collect();
-            let changed = (parts[0].location().part != Part::String).then_some(&changed[..]);
+            let changed = (parts[0].location().part != Part::String).then_some(parts);
             if self.remove_deleted_blocks(key, changed) | self.separate_ended(key, changed, keyspace.now()) {
                 return self.rematerialize(key, keyspace);
             }
@@ -484,45 +532,4 @@ impl Store {
             }
         }
     }
-}
-
-fn new_elements<'a>(item: &'a Item<'_>) -> impl Iterator<Item = (&'a Element, Part<'a>)> {
-    let (new, part) = match item {
-        Item::Part { new, part, .. } => (&new[..], *part),
-        _ => (&[][..], Part::String),
-    };
-    new.iter().map(move |element| (element, part))
-}
-
-/// Decodes a delta's header and returns its dots.
-pub(crate) fn read_dots(rest: &mut &[u8]) -> Result<Dots, DecodeError> {
-    if byte(rest)? != VERSION {
-        return Err(DecodeError::Invalid("a delta's version"));
-    }
-    let dots = Dots { origin: take_fixed_origin(rest)?, first: varint(rest)?, last: varint(rest)? };
-    if dots.first == 0 || dots.last < dots.first {
-        return Err(DecodeError::Invalid("a delta's dots"));
-    }
-    Ok(dots)
-}
-
-/// Decodes and validates a delta.
-pub(crate) fn read_delta(mut bytes: &[u8]) -> Result<(Dots, Vec<Item<'_>>), DecodeError> {
-    let rest = &mut bytes;
-    let dots = read_dots(rest)?;
-    let mut reader = Reader::new(rest)?;
-    // Most items have one new element.
-    let mut items = Vec::with_capacity(dots.count().min(ITEMS_EXPECTED_MAX) as usize);
-    while let Some(item) = reader.next()? {
-        let is_own = |(element, _): (&Element, _)| {
-            element.dot.origin == dots.origin
-                && dots.first < element.dot.sequence
-                && element.dot.sequence <= dots.last
-        };
-        if !new_elements(&item).all(is_own) {
-            return Err(DecodeError::Invalid("an element of another batch"));
-        }
-        items.push(item);
-    }
-    Ok((dots, items))
 }

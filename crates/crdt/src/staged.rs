@@ -8,6 +8,7 @@
 use crate::copies::IncomingCopies;
 use crate::data::Position;
 use crate::deferred::DeferredFlushes;
+use crate::delta_items::{Items, read_delta, read_dots};
 use crate::encoding::Item;
 use crate::materialize::MaterializedView;
 use crate::repair::{self, bounds};
@@ -73,7 +74,7 @@ impl StagedRepair {
             let (range, bytes) = (range.transpose()?, slice(rest)?);
             match &range {
                 Some(range) => drop(repair::read_range(range, bytes)?),
-                None => drop(crate::merge::read_delta(bytes)?),
+                None => drop(read_delta(bytes)?),
             }
             self.entries.insert(number, Staged { range, bytes: Bytes::copy_from_slice(bytes) });
         }
@@ -108,7 +109,7 @@ impl Store {
                 Some((first, last)) => {
                     covered.insert(first, last, &repair::read_context(&mut &bytes[..]).expect(CHECKED))
                 }
-                None => known.insert_all(crate::merge::read_dots(&mut &bytes[..]).expect(CHECKED)),
+                None => known.insert_all(read_dots(&mut &bytes[..]).expect(CHECKED)),
             }
         }
         self.pending_flush_dots().for_each(|dots| known.insert_all(dots));
@@ -147,7 +148,7 @@ impl Store {
         self.settle_copies(incoming, &mut touched, keyspace);
         self.finish_merge(touched, keyspace);
         for Staged { bytes, .. } in entries.into_values() {
-            let (dots, items) = crate::merge::read_delta(&bytes).expect(CHECKED);
+            let (dots, items) = read_delta(&bytes).expect(CHECKED);
             self.apply_batch(dots, items, keyspace);
         }
         self.apply_deferred(keyspace);
@@ -166,7 +167,7 @@ impl Store {
 
     /// Whether a delta adds an element that only the context of a matched range marks as deleted. The
     /// deleting batch may have changed other ranges that haven't arrived.
-    pub(crate) fn is_overtaken(&self, items: &[Item<'_>]) -> bool {
+    pub(crate) fn is_overtaken(&self, items: &Items<'_>) -> bool {
         if base::bug!(self.bugs.overtaken_deltas_apply) {
             return false;
         }
@@ -175,6 +176,8 @@ impl Store {
             let at = self.locate(*database, key, *part).at;
             new.iter().any(|new| self.range_contexts.contains(at, new.dot) && !self.context.contains(new.dot))
         };
-        self.rules.stages_ranges && !self.range_contexts.is_empty() && items.iter().any(is_overtaken)
+        self.rules.stages_ranges
+            && !self.range_contexts.is_empty()
+            && items.iter().any(|item| is_overtaken(&item))
     }
 }

@@ -184,6 +184,15 @@ impl Store {
         parts.any(|(_, of, _, elements)| of == key && elements.iter().any(is_sum))
     }
 
+    /// The number of counters in a database that other nodes have incremented. A flush leaves a baseline for
+    /// each, until that node has learned of the flush.
+    pub fn count_foreign_counters(&self, database: DatabaseId, annotations: &dyn Annotations) -> usize {
+        let parts =
+            self.databases.get(&database).into_iter().flat_map(|data| data.parts(FULL_RANGE, annotations));
+        let counters = parts.filter(|(.., elements)| elements.iter().any(Element::is_counter));
+        counters.map(|(.., elements)| cell::surviving_baselines(&elements, self.owns_origin()).len()).sum()
+    }
+
     /// Up to `limit` keys for `View::remove_expired` that the keyspace doesn't know as expired, earliest
     /// deadline first: they have an expired generation, or without `Rule::FieldTtls` an expired field, or
     /// without `Rule::Generations` they have expired and aren't annotated. A node removes them only while its
@@ -448,22 +457,25 @@ impl Store {
     /// Flushes a database.
     pub(crate) fn clear(&mut self, database: DatabaseId, annotations: &dyn Annotations) {
         let Some(data) = self.databases.get(&database).filter(|data| !data.is_empty()) else { return };
-        let (mut removed, mut baselines, mut bitmaps) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let (mut baselines, mut bitmaps) = (Vec::new(), BTreeSet::new());
         for (_, key, part, elements) in data.parts(FULL_RANGE, annotations) {
-            removed.extend(elements.iter().map(|element| element.dot));
+            elements.iter().for_each(|element| _ = self.context.insert(element.dot));
             if matches!(part, Part::Bits(_)) && !bitmaps.contains(key) {
                 bitmaps.insert(Box::<[u8]>::from(key));
             }
             if elements.iter().any(Element::is_counter) {
+                // A list of decoded baselines would take several times the memory of the counters.
                 let new = cell::surviving_baselines(&elements, self.owns_origin());
-                baselines.push((Box::<[u8]>::from(key), PartName::of(part), new));
+                let new: Elements = new.iter().map(|payload| Element::new(Dot::default(), payload)).collect();
+                baselines
+                    .extend((!new.is_empty()).then(|| (InlineBytes::from(key), PartName::of(part), new)));
             }
         }
-        removed.iter().for_each(|dot| _ = self.context.insert(*dot));
         let seen = self.context.clone();
         self.batch().record(|writer| writer.clear(database, &seen));
         self.discard_database(database);
-        for (key, part, new) in baselines {
+        for (key, part, encoded) in baselines {
+            let new = encoded.iter().map(Element::decode).collect();
             self.write(self.locate(database, &key, part.part()), &Edit { new, ..Edit::default() });
         }
         bitmaps.iter().for_each(|key| self.mark_bits_deleted(self.locate(database, key, Part::String)));

@@ -133,7 +133,12 @@ fn unusual_increment_matches_the_general_path() {
         let [mut b, mut c] = [2, 4].map(Replica::new);
         let deltas = [b.run_batch(&["INCRBY n 3"]), c.run_batch(&["INCRBY n 4"])];
         let [theirs, new] = deltas.each_ref().map(|delta| {
-            let item = crate::merge::read_delta(&delta.bytes).expect("it is a delta").1.pop();
+            let item = crate::delta_items::read_delta(&delta.bytes)
+                .expect("it is a delta")
+                .1
+                .into_batches()
+                .flatten()
+                .last();
             let Some(Item::Part { new, .. }) = item else { panic!("it adds to a string") };
             new
         });

@@ -248,7 +248,12 @@ impl Model {
     fn folded(&mut self, node: usize, own: Vec<Delta>) {
         for delta in own {
             let mut changes = Vec::new();
-            for item in crate::merge::read_delta(&delta.bytes).expect("it is a delta").1 {
+            for item in crate::delta_items::read_delta(&delta.bytes)
+                .expect("it is a delta")
+                .1
+                .into_batches()
+                .flatten()
+            {
                 let crate::encoding::Item::Part { new, .. } = item else { continue };
                 for element in new {
                     let crate::element::Content::Counter(counter) = element.decode().content else {

@@ -18,6 +18,12 @@ use shard::op::upload::{Piece, UploadOp};
 use shard::op::{Invocation, Op, Transaction};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The growth that one baseline of a flushed counter counts as, with its place in the delta.
+const BASELINE_GROWTH_BYTES: usize = 200;
+
+const NO_ROOM_FOR_FLUSH: &[u8] = b"-OOM nothing was flushed: the nodes must remember each flushed counter that \
+    another node has incremented, and a memory cap leaves no room for so many. Delete keys in batches, or raise the cap\r\n";
+
 /// One replica's admission state.
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
@@ -95,6 +101,7 @@ impl Replica {
         if self.lacks_time_for(cx.env, op) {
             return Err(RequestError::UnknownTime);
         }
+        self.check_flushes(cx, op)?;
         let resent = self.check_deltas(cx, op)?;
         let Some(mut bytes) = growth_of(op) else {
             let bytes = self.check_exempt(cx, op)?;
@@ -130,6 +137,24 @@ impl Replica {
         self.admission.batch.growth += growth;
         self.admission.batch.resent += resent;
         cx.shared.memory.pending_growth += growth;
+    }
+
+    /// Checks that the baselines fit which a flush of an available database leaves for the counters of other
+    /// nodes. They take more memory than those counters, on every node.
+    fn check_flushes(&self, cx: &Context, op: &Op<'_>) -> Result<(), RequestError> {
+        let Some((store, keyspace)) = self.machine.crdt_parts() else { return Ok(()) };
+        let mut flushes = op.commands().iter().filter(|command| command.is_flush()).peekable();
+        let Some(least) = flushes.peek().and_then(|_| self.least_allowance(cx)) else { return Ok(()) };
+        let databases = flushes.flat_map(|flush| match flush.spec.id {
+            command::id::FLUSHALL => keyspace.database_ids(),
+            _ => vec![flush.database],
+        });
+        let counters =
+            BTreeSet::from_iter(databases).into_iter().map(|it| store.count_foreign_counters(it, keyspace));
+        match counters.sum::<usize>() * BASELINE_GROWTH_BYTES > least.growth_bytes {
+            true => Err(RequestError::Other(Bytes::from_static(NO_ROOM_FOR_FLUSH))),
+            false => Ok(()),
+        }
     }
 
     /// Checks the deltas of a script's writes to an available database, and returns the bytes that they send

@@ -244,3 +244,38 @@ fn a_full_cache_evicts_keys_to_make_room_for_its_repair() {
     assert!(sizes[0] == sizes[1] && sizes[0].starts_with("+OK :1 "), "{sizes:?}");
     assert!(!world.call(client, "SIHAI STATUS").contains("merge_paused"));
 }
+
+#[test]
+fn a_peer_merges_the_deletion_of_a_large_set_in_little_memory() {
+    let (mut world, client) = capped(3);
+    world.call(client, "SELECT carts");
+    for first in (0..40_000).step_by(2000) {
+        let members = String::from_iter((first..first + 2000).map(|number| format!(" {number}")));
+        assert_eq!(world.call(client, &format!("SADD set{members}")), ":2000\r\n");
+    }
+    world.run_for(Duration::from_secs(2));
+    let peak = peak_bytes(|| {
+        assert_eq!(world.call(client, "DEL set"), ":1\r\n");
+        world.run_for(Duration::from_secs(2));
+    });
+    assert!(peak < 40_000 * 50, "{peak}");
+    let peer = world.connect(3);
+    assert_eq!(converse(&mut world, peer, "SELECT carts; DBSIZE"), "+OK :0");
+}
+
+#[test]
+fn a_flush_is_refused_if_the_baselines_of_another_nodes_counters_have_no_room() {
+    let mut world = World::cluster_with(2, Config { memory_cap_bytes: Some(32 << 20), ..config() });
+    let [owner, other] = [1, 2].map(|node| world.connect(node));
+    world.call(owner, "DATABASE CREATE carts MODE available");
+    world.run_for(Duration::from_secs(1));
+    [owner, other].into_iter().for_each(|client| _ = world.call(client, "SELECT carts"));
+    for first in (0..12_000).step_by(500) {
+        let script = format!("for i = {first}, {first} + 499 do redis.call('INCR', i) end");
+        assert_eq!(world.call_args(owner, &["EVAL", &script, "0"]), "$-1\r\n");
+    }
+    world.run_for(Duration::from_secs(2));
+    assert!(world.call(other, "FLUSHDB").starts_with("-OOM nothing was flushed"));
+    assert_eq!(world.call(other, "DBSIZE"), ":12000\r\n");
+    assert_eq!(world.call(owner, "FLUSHDB"), "+OK\r\n");
+}

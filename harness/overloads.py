@@ -5,7 +5,6 @@ A case starts the nodes of its trial and sends its load. The caller then judges 
 fails every time.
 """
 
-import operator
 import os
 import random
 import shutil
@@ -16,13 +15,14 @@ from contextlib import suppress
 from functools import partial
 from itertools import chain, cycle, islice, product
 from pathlib import Path
-from typing import TypeVar
 
-from . import available_overloads, recipes
+from . import available_overloads, recipes, script_overloads, search_overloads
 from .checks import Failure, expect, require, wait_until
-from .nodes import sum_of_metric, wait_until_balanced
+from .loads import fill, send_to_own_node, settled, then_snapshot
+from .nodes import wait_until_balanced
 from .recipes import OK, PIECE, Recipe
 from .resp import Client, ReplyError, encode
+from .search_overloads import create_index, write_documents
 from .survival import (
     CAP_BYTES,
     MB,
@@ -38,8 +38,6 @@ from .survival import (
     is_oom,
 )
 
-T = TypeVar("T")
-
 SMALL_CAP_BYTES, TINY_CAP_BYTES = 192 * MIB, 80 * MIB
 MIX_CLIENTS, MIX_KEYS_PER_CLIENT = 24, 2
 UPLOADING_CLIENTS = 900
@@ -52,25 +50,6 @@ def single(nodes: int, recipe: Recipe, size: int, trial: Trial) -> None:
     *data, request = recipe("key", size)
     trial.prepare(data)
     trial.send(request)
-
-
-def then_snapshot(case: Case, trial: Trial) -> None:
-    """Runs the case, and makes the judge's restart load a snapshot.
-
-    Untouched zeros and shared copies take no memory at first, but they do once a node has loaded them from a snapshot.
-    """
-    case(trial)
-
-    def snapshots() -> list[int]:
-        return [sum_of_metric(node, "sihai_snapshots_taken_total") for node in trial.nodes]
-
-    def log_more() -> bool:
-        # A long log causes a snapshot. Even a full node accepts a deletion, and logs its long key names.
-        trial.ask("DEL", *[PIECE] * 4)
-        return all(map(operator.gt, snapshots(), before))
-
-    before = snapshots()
-    wait_until("every node takes a snapshot", log_more, PATIENCE_S, interval_s=0.01)
 
 
 def pipelined_copies(recipe: Callable[[str, int, str], list[Request]], count: int, trial: Trial) -> None:
@@ -86,7 +65,9 @@ def renames_across_shards(keys: int, fields: int, trial: Trial) -> None:
     with trial.connect() as client:
         for key in range(keys):
             for first in range(0, fields, 1000):
-                client("HSET", f"{key}:0", *(word for n in range(first, first + 1000) for word in (f"{n:06}", "vvvvvv")))
+                client(
+                    "HSET", f"{key}:0", *(word for n in range(first, first + 1000) for word in (f"{n:06}", "vvvvvv"))
+                )
 
     def rename(key: int) -> None:
         # Some of these names lie on different shards.
@@ -105,7 +86,9 @@ def growing_document(element: str, trial: Trial) -> None:
     trial.ask("JSON.SET", "key", "$", "[]")
     count = 1 + 100_000 // (len(element) + 200)
     totals = range(count, 2000 * count, count)
-    trial.send_until_refused(Request(["JSON.ARRAPPEND", "key", "$", *[element] * count], [it], ["JSON.ARRLEN", "key"], it) for it in totals)
+    trial.send_until_refused(
+        Request(["JSON.ARRAPPEND", "key", "$", *[element] * count], [it], ["JSON.ARRLEN", "key"], it) for it in totals
+    )
     fill(trial, 1000)
 
 
@@ -139,10 +122,6 @@ def scripts_from_many_clients(clients: int, keys: int, value_bytes: int, trial: 
 
     in_parallel(clients, run_client)
     require(trial.served > 0, "no script was served")
-
-
-def send_to_own_node(trial: Trial, request: Request, client: int) -> None:
-    trial.send(request, node=client % len(trial.nodes))
 
 
 def lcs_behind_mset(trial: Trial) -> None:
@@ -201,7 +180,9 @@ def replies_across_shards(nodes: int, placement: str, trial: Trial) -> None:
         gets = [Request(["GET", key], value) for key in names]
         trial.send(Request(["MGET", *names], [value] * count), node=node)
         trial.send(*gets, node=node, in_multi=True)
-        counts = [Request(["INCR", f"{{{key}}}n"], counted + 1, ["GET", f"{{{key}}}n"], b"%d" % (counted + 1)) for key in keys]
+        counts = [
+            Request(["INCR", f"{{{key}}}n"], counted + 1, ["GET", f"{{{key}}}n"], b"%d" % (counted + 1)) for key in keys
+        ]
         counted += trial.send(*counts, *gets, node=node, in_multi=True)
     require(counted > 0, "not even the smallest transaction was served")
 
@@ -223,7 +204,9 @@ def contended_transactions(trial: Trial) -> None:
 
     def run_client(number: int) -> None:
         own = keys[20 * number : 20 * (number + 1)]
-        trial.send(*(Request(["GETDEL", key], value, ["EXISTS", key], 0) for key in own), node=number % 3, in_multi=True)
+        trial.send(
+            *(Request(["GETDEL", key], value, ["EXISTS", key], 0) for key in own), node=number % 3, in_multi=True
+        )
 
     trial.served = trial.refused = 0
     in_parallel(clients, run_client)
@@ -407,114 +390,26 @@ def many_subscribers(trial: Trial) -> None:
             expect("a subscriber's message", subscriber.read(), [b"message", b"channel", message])
 
 
+def many_patterns(clients: int, patterns: int, message_bytes: int, trial: Trial) -> None:
+    """One message matches many different patterns. The node may disconnect subscribers for which it has no room."""
+    trial.start(1, cap_bytes=256 * MIB)
+    channel = "c" * 20
+    # Each pattern has wildcards in other places.
+    names = ("".join("?" if number >> at & 1 else "c" for at in range(20)) for number in range(clients * patterns))
+    for _ in range(clients):
+        subscriber = trial.stack.enter_context(trial.connect())
+        subscriber.socket.sendall(encode("PSUBSCRIBE", *islice(names, patterns)))
+        for _ in range(patterns):
+            subscriber.read()
+    trial.send(Request(["PUBLISH", channel, b"v" * message_bytes], clients * patterns))
+
+
 def stalled_subscribers(trial: Trial) -> None:
     """The subscribers read nothing, so the node may disconnect any number of them."""
     trial.start(1)
     count = len(subscribe(trial, 20))
     for _ in recipes.pieces(30 * MB):
         trial.send(Request(["PUBLISH", "channel", PIECE], lambda receivers: 0 <= receivers <= count))
-
-
-def write_documents(trial: Trial, count: int, text: Callable[[int], str]) -> None:
-    with trial.connect() as client:
-        client.pipeline(["HSET", f"document:{number}", "text", text(number)] for number in range(count))
-
-
-def create_index(trial: Trial, *schema: str) -> bool:
-    """Creates an index of the documents, and waits until its build ends or stalls. Returns false if it was refused."""
-    if not trial.send(Request(["FT.CREATE", "index", "PREFIX", 1, "document:", "SCHEMA", *schema], OK)):
-        return False
-    settled(partial(trial.ask, "FT.INFO", "index"), 1)
-    return True
-
-
-def settled(measure: Callable[[], T], interval_s: float) -> T:
-    """The result of `measure`, once it has stayed the same for that long."""
-    deadline, previous = time.monotonic() + PATIENCE_S, measure()
-    while time.monotonic() < deadline:
-        time.sleep(interval_s)
-        if (current := measure()) == previous:
-            return current
-        previous = current
-    raise Failure(f"a measurement keeps changing: {previous!r:.200}")
-
-
-def index_of_ids(trial: Trial) -> None:
-    """Every word of the 28 MB is unique, so the index is many times larger than the documents."""
-    trial.start(1)
-    write_documents(trial, 3500, lambda document: " ".join(f"{document * 1000 + n:07x}" for n in range(1000)))
-    if create_index(trial, "text", "TEXT"):
-        trial.restart()
-        trial.ask("FT.DROPINDEX", "index")
-
-
-def second_index(trial: Trial) -> None:
-    """An index that fits is built again after a restart, although a newer one doesn't fit beside it."""
-    trial.start(1, cap_bytes=256 * MIB)
-    create = ["SCHEMA", "text", "TEXT"]
-    trial.ask("FT.CREATE", "first", *create)
-    with trial.connect() as client:
-        for first in range(0, MB, 100):
-            texts = {number: " ".join(f"w{number}x{word}" for word in range(20)) for number in range(first, first + 100)}
-            if any(map(is_oom, exchange(client, [["HSET", number, "text", text] for number, text in texts.items()]))):
-                break
-
-    def finds() -> bool:
-        with trial.connect() as client:
-            [reply] = exchange(client, [["FT.SEARCH", "first", "w1000x5", "NOCONTENT"]])
-            return isinstance(reply, list) and reply[0] == 1
-
-    trial.ask("FT.CREATE", "second", *create)
-    time.sleep(3)
-    require(finds(), "the first index doesn't serve beside the second")
-    trial.restart()
-    wait_until("the first index serves", finds, PATIENCE_S, 0.5)
-
-
-def search_cursors(count: int, size: int, trial: Trial) -> None:
-    """Each cursor keeps the rows of all documents, and no client reads beyond the first row."""
-    trial.start(1)
-    text = "v" * 1000
-    write_documents(trial, size // len(text), lambda _: text)
-    expect("the index was created", create_index(trial, "other", "TAG"), True)
-    request = Request(
-        ["FT.AGGREGATE", "index", "*", "LOAD", 1, "@text", "WITHCURSOR", "COUNT", 1],
-        lambda reply: reply[0][1:] == [[b"text", text.encode()]] and reply[1] != 0,
-    )
-    for _ in range(count):
-        trial.send(request)
-
-
-def searches_from_many_clients(trial: Trial) -> None:
-    """Every shard returns a whole page of rows, so a search needs many times the size of its reply."""
-    trial.start(3, "--election-timeout=5s", cap_bytes=256 * MIB, shards=8)
-    wait_until_balanced(trial.nodes)
-    trial.ask("FT.CREATE", "index", "PREFIX", 1, "document:", "SCHEMA", "number", "NUMERIC", "SORTABLE")
-    with trial.connect() as client:
-        for first in range(0, 10_000, 100):
-            client.pipeline(["HSET", f"document:{n}", "number", n, "text", b"v" * 5000] for n in range(first, first + 100))
-    fill(trial, 100_000)
-    trial.served = 0
-    for rows in (100, 500, 10_000):
-        search = Request(["FT.SEARCH", "index", "*", "SORTBY", "number", "LIMIT", 0, rows], partial(has_rows, rows))
-        in_parallel(48, partial(send_to_own_node, trial, search))
-    require(trial.served >= 48, "the small searches were refused")
-
-
-def has_rows(count: int, reply: list[object]) -> bool:
-    return reply[1::2] == [b"document:%d" % number for number in range(count)]
-
-
-def fill(trial: Trial, value_bytes: int) -> list[list[str]]:
-    """Writes values of one size until the node refuses more. Returns the keys of each MSET that was served."""
-    value, batches = b"v" * value_bytes, list[list[str]]()
-    for batch in recipes.pieces(2 * CAP_BYTES):
-        keys = [f"{value_bytes}:{batch}:{number}" for number in range(len(PIECE) // value_bytes)]
-        words = [word for key in keys for word in (key, value)]
-        if not trial.send(Request(["MSET", *words], OK, ["EXISTS", keys[0], keys[-1]], 2)):
-            return batches
-        batches.append(keys)
-    raise Failure("the node has accepted twice its cap")
 
 
 def large_hgetall(trial: Trial) -> None:
@@ -704,7 +599,9 @@ def restore_long_elements(trial: Trial) -> None:
     expect("the restored keys", trial.ask("DBSIZE"), keys)
     trial.delete(*map(str, range(5500)))
     for key, value in values.items():
-        wait_until("the value fits into a reply", partial(trial.send, Request(["HGET", key, "field"], value)), PATIENCE_S)
+        wait_until(
+            "the value fits into a reply", partial(trial.send, Request(["HGET", key, "field"], value)), PATIENCE_S
+        )
 
 
 def restore_document(trial: Trial) -> None:
@@ -813,7 +710,6 @@ CASES: dict[str, Case] = {
     "mgets-from-many-clients": mgets_from_many_clients,
     "many-large-scripts": partial(scripts_from_many_clients, 16, 4, 3 * MB),
     "many-medium-scripts": partial(scripts_from_many_clients, 50, 35, 100_000),
-    "many-large-searches": searches_from_many_clients,
     "lcs-behind-mset": lcs_behind_mset,
     "tiny-commands-in-multi": tiny_commands_in_multi,
     "tiny-commands-executed": partial(tiny_commands_from_many_clients, True),
@@ -823,8 +719,6 @@ CASES: dict[str, Case] = {
     "replies-of-many-leaders": partial(replies_across_shards, 4, "spread"),
     "read-behind-waiting": read_behind_waiting_pipeline,
     "contended-transactions": contended_transactions,
-    "second-index": second_index,
-    "index-of-ids": index_of_ids,
     "high-maxmemory": high_maxmemory,
     "bloom-filter": partial(then_snapshot, partial(single, 1, recipes.bloom_filter, 480 * MB)),
     "setbits-in-multi": partial(then_snapshot, setbits_in_multi),
@@ -855,12 +749,16 @@ CASES: dict[str, Case] = {
     "unread-at-backstop": partial(clients_at_backstop, encode("GET", "key") * 1000),
     "uploads-at-backstop": partial(clients_at_backstop, encode("SET", "key", b"v" * 900_000)[:-9]),
     "long-key-names": partial(long_names, lambda number, name: [["RENAME", number, name]]),
-    "long-consumer-names": partial(long_names, lambda _, name: [["XREADGROUP", "GROUP", "group", name, "STREAMS", "stream", ">"]]),
+    "long-consumer-names": partial(
+        long_names, lambda _, name: [["XREADGROUP", "GROUP", "group", name, "STREAMS", "stream", ">"]]
+    ),
     **available_overloads.CASES,
+    **script_overloads.CASES,
+    **search_overloads.CASES,
     "many-subscribers": many_subscribers,
+    "patterns-large-message": partial(many_patterns, 400, 1, 2 * MB),
+    "patterns-small-message": partial(many_patterns, 100, 1500, 2000),
     "stalled-subscribers": stalled_subscribers,
-    "few-large-cursors": partial(search_cursors, 4, 80 * MB),
-    "many-cursors": partial(search_cursors, 30, 20 * MB),
     "script-writes-80mb": partial(single, 3, recipes.script_writes, 80 * MB),
     "script-writes-180mb": partial(single, 1, recipes.script_writes, 180 * MB),
     "scripts-delete-first": scripts_delete_first,

@@ -10,6 +10,7 @@
 use crate::coordinator::Coordinator;
 use crate::scripts::tasks::FunctionCall;
 use base::database::ScanPosition;
+use base::meter::{Overdraft, request_bytes_max};
 use base::{DatabaseId, GroupId, NodeId, Slot, Time};
 use bytes::Bytes;
 use env::request::ReplyTicket;
@@ -29,6 +30,17 @@ mod pages;
 /// The limit on the total size of a call's page results. They are collected on the coordinator and passed to
 /// the merge function at once.
 pub const RESULTS_BYTES_MAX: usize = 64 << 20;
+
+/// Fails if a node's memory cap leaves no room for partial results of this total size. They meet in one
+/// request: the call of a merge function, or the entry that logs a job's result.
+pub fn check_room_for_results(env: &Env, raft: &MultiRaft, needed_bytes: usize) -> Result<(), RequestError> {
+    match raft.least_allowance(env).map(request_bytes_max) {
+        Some(allowed_bytes) if needed_bytes > allowed_bytes => {
+            Err(RequestError::of_overdraft(Overdraft { needed_bytes, allowed_bytes }))
+        }
+        _ => Ok(()),
+    }
+}
 
 /// This node's map-reduce state.
 #[derive(Debug, Default)]
@@ -202,13 +214,17 @@ impl Coordinator {
                     }
                     None => _ = call.shards.remove(&range),
                 }
-                if call.bytes > RESULTS_BYTES_MAX {
+                let (own_bytes, is_complete) = (call.bytes, call.shards.is_empty());
+                let all_bytes = self.map_reduce.calls.values().map(|call| call.bytes).sum();
+                if own_bytes > RESULTS_BYTES_MAX {
                     let error = format!(
                         "-ERR the function's answers take more than {RESULTS_BYTES_MAX} bytes together (answers-bytes-max): have it \
                          answer less\r\n"
                     );
                     self.finish_map_reduce(io, name.id, error.as_bytes());
-                } else if call.shards.is_empty() {
+                } else if let Err(error) = check_room_for_results(io.env, raft, all_bytes) {
+                    self.finish_map_reduce(io, name.id, &error.to_resp());
+                } else if is_complete {
                     self.begin_reduce(io, raft, name.id);
                 } else {
                     self.request_pages(io, raft, name.id);

@@ -135,7 +135,7 @@ impl crate::api::Config {
         })
     }
 
-    /// What is left of a node's allowance once its data has grown by `bytes`.
+    /// The allowance that a node has left once its data has grown by `bytes`.
     pub fn allowance_after(&self, allowance: Allowance, bytes: u64) -> Allowance {
         let taken = Allowance {
             growth_bytes: (bytes / BYTES_PER_CHARGE.0) as usize,

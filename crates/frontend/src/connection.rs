@@ -402,6 +402,16 @@ impl Connections {
         mark_dirty(&mut self.dirty, client, connection);
     }
 
+    /// Like `Connections::push`, for a message that another client's command has caused. If the memory cap
+    /// leaves no room for the message, its receiver is disconnected.
+    pub(crate) fn push_message(&mut self, connection: ConnectionId, write: impl FnOnce(&mut Vec<u8>)) {
+        if self.get(connection).is_some_and(|client| !client.is_evicted) {
+            let before = self.memory.unchecked_bytes;
+            self.push(connection, write);
+            self.count_message(connection, (self.memory.unchecked_bytes - before) as usize);
+        }
+    }
+
     /// Marks the last queued reply as tracked, so that no invalidation overtakes it.
     pub(crate) fn track_reply(&mut self, connection: ConnectionId) {
         let Some(client) = self.get(connection) else { return };
@@ -411,13 +421,17 @@ impl Connections {
         }
     }
 
-    /// Like `Connections::push`, but ordered after all tracked replies in the queue. Otherwise the client
-    /// could cache a stale reply after its invalidation.
+    /// Like `Connections::push_message`, but ordered after all tracked replies in the queue. Otherwise the
+    /// client could cache a stale reply after its invalidation.
     pub(crate) fn push_after_tracked(&mut self, connection: ConnectionId, write: impl FnOnce(&mut Vec<u8>)) {
         let waits = |client: &&mut Client| client.has_tracked_in_flight() && client.held_pushes.is_none();
-        let Some(client) = self.get(connection).filter(waits) else { return self.push(connection, write) };
+        if self.get(connection).filter(waits).is_none() {
+            return self.push_message(connection, write);
+        }
         let mut more = Vec::new();
         write(&mut more);
+        self.count_message(connection, more.len());
+        let Some(client) = self.get(connection).filter(|client| !client.is_evicted) else { return };
         if client.reroute.has_backlog() {
             client.queued_bytes += more.len();
             client.reroute.push_behind_backlog(more);

@@ -18,7 +18,9 @@ pub(crate) struct Budget<'a> {
     pub(crate) allowed_bytes: usize,
     /// Larger results end the work as a lack of steps does, so that it is repeated where it has more room.
     pub(crate) trial_bytes: usize,
-    /// Whether that has happened.
+    /// The memory that the plans and the lists of matches take beside the results.
+    held_bytes: usize,
+    /// Whether results have exceeded `trial_bytes`.
     pub(crate) has_exceeded_trial: Cell<bool>,
 }
 
@@ -29,23 +31,50 @@ impl<'a> Budget<'a> {
             cancelled,
             allowed_bytes: usize::MAX,
             trial_bytes: usize::MAX,
+            held_bytes: 0,
             has_exceeded_trial: Cell::new(false),
         }
     }
 
     /// Fails if results of this size are too large.
     pub(crate) fn check_bytes(&self, bytes: usize) -> Result<()> {
-        if bytes > self.trial_bytes {
+        self.check_allowed(bytes)?;
+        check_limit(bytes, RESULTS_BYTES_MAX, "bytes of results", "search-results-bytes-max")
+    }
+
+    /// Fails if this run has no room for that much memory beside what it holds.
+    pub(crate) fn check_allowed(&self, bytes: usize) -> Result<()> {
+        let needed_bytes = bytes.saturating_add(self.held_bytes);
+        if needed_bytes > self.trial_bytes {
             self.has_exceeded_trial.set(true);
             return Err(Error::OverBudget);
         }
-        if bytes > self.allowed_bytes {
-            return Err(Error::Overdraft(Overdraft {
-                needed_bytes: bytes,
-                allowed_bytes: self.allowed_bytes,
-            }));
+        if needed_bytes > self.allowed_bytes {
+            return Err(Error::Overdraft(Overdraft { needed_bytes, allowed_bytes: self.allowed_bytes }));
         }
-        check_limit(bytes, RESULTS_BYTES_MAX, "bytes of results", "search-results-bytes-max")
+        Ok(())
+    }
+
+    /// Whether `check_allowed` would accept that much memory.
+    pub(crate) fn has_room(&self, bytes: usize) -> bool {
+        bytes.saturating_add(self.held_bytes) <= self.trial_bytes.min(self.allowed_bytes)
+    }
+
+    /// Counts memory that stays until the run ends, and fails if the run has no room for it.
+    pub(crate) fn hold(&mut self, bytes: usize) -> Result<()> {
+        self.check_allowed(bytes).map(|()| self.held_bytes += bytes)
+    }
+
+    /// Counts memory for as long as `work` runs.
+    pub(crate) fn holding<T>(
+        &mut self,
+        bytes: usize,
+        work: impl FnOnce(&mut Self) -> Result<T>,
+    ) -> Result<T> {
+        self.hold(bytes)?;
+        let result = work(self);
+        self.held_bytes -= bytes;
+        result
     }
 
     /// Fails unless that many steps are left, so that long work moves to another thread before it begins.

@@ -6,11 +6,13 @@
 use crate::args::number;
 use crate::error::shown;
 use crate::geo::Point;
-use crate::limits::DOCUMENT_BYTES_MAX;
+use crate::limits::{DOCUMENT_BYTES_MAX, MATCHES_BYTES_MIN, MATCHES_PER_DOCUMENT_BYTE};
 use crate::schema::{Field, FieldKind, Flag, Locator, Schema};
 use crate::text::{Token, compare, head, pieces};
 use base::database::documents::{Content, Node};
+use base::meter::{Account, Allowance, Meter};
 use base::{Slot, UnixMillis};
+use json::path::BadPath;
 use keyspace::SharedValue;
 use smallvec::SmallVec;
 use std::borrow::Cow;
@@ -93,12 +95,16 @@ impl Locator {
     /// The matches in a JSON document.
     pub(crate) fn in_document<'a>(&self, content: &'a SharedValue) -> Result<Vec<&'a dyn Node>, String> {
         let (Some(path), Some(root)) = (&self.path, content.as_document()) else { return Ok(Vec::new()) };
-        Ok(path
-            .select(root)
-            .map_err(|error| error.to_string())?
-            .into_iter()
-            .map(|found| found.node)
-            .collect())
+        // A short path can match one value millions of times. The limit is the same on every replica.
+        let work_bytes = MATCHES_BYTES_MIN + MATCHES_PER_DOCUMENT_BYTE * root.size() as usize;
+        let account = Some(Account::new(Allowance { growth_bytes: 0, work_bytes }));
+        match path.select_metered(root, Meter::of(&account)) {
+            Ok(matches) => Ok(matches.into_iter().map(|found| found.node).collect()),
+            Err(BadPath::Overdraft(_)) => {
+                Err("a path has too many matches (search-matches-bytes-max)".into())
+            }
+            Err(error) => Err(error.to_string()),
+        }
     }
 }
 

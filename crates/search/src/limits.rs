@@ -6,6 +6,10 @@ pub const FIELDS_MAX: usize = 1024;
 pub const TEXT_FIELDS_MAX: usize = 64;
 /// The text and the tags of one document (`search-document-bytes-max`).
 pub const DOCUMENT_BYTES_MAX: usize = 16 << 20;
+/// The memory that the matches of one JSON path may take in an empty document (`search-matches-bytes-max`).
+pub const MATCHES_BYTES_MIN: usize = 8 << 20;
+/// The further memory for each byte of the document. That is enough for a path that matches each value once.
+pub const MATCHES_PER_DOCUMENT_BYTE: usize = 4;
 /// The dimensions of a vector (`search-dimensions-max`).
 pub const DIMENSIONS_MAX: usize = 32_768;
 /// The bytes of a query or an expression (`search-query-bytes-max`).

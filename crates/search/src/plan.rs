@@ -105,7 +105,8 @@ impl<'a> Plan<'a> {
             }
             Operator::Or(parts) => {
                 for part in parts {
-                    ids.extend(self.collect(part, budget)?);
+                    let more = budget.holding(size_of_val(&ids[..]), |budget| self.collect(part, budget))?;
+                    ids.extend(more);
                     // Many large parts must not pile up.
                     if ids.len() > 2 * self.fork.index.len() {
                         normalize(&mut ids);
@@ -126,17 +127,22 @@ impl<'a> Plan<'a> {
     }
 
     /// Those of `ids` that match.
-    fn retain(&self, node: &Node<'_>, mut ids: Vec<Id>, budget: &mut Budget<'_>) -> Result<Vec<Id>> {
+    fn retain(&self, node: &Node<'_>, ids: Vec<Id>, budget: &mut Budget<'_>) -> Result<Vec<Id>> {
+        // Each level of a nested query may have its own list.
+        budget.holding(size_of_val(&ids[..]), |budget| self.filter(node, ids, budget))
+    }
+
+    fn filter(&self, node: &Node<'_>, mut ids: Vec<Id>, budget: &mut Budget<'_>) -> Result<Vec<Id>> {
         let lookups = ids.len() * LOOKUP_STEPS;
         match &node.operator {
             _ if ids.is_empty() => {}
             Operator::All | Operator::Optional(_) => {}
             Operator::And(parts) => {
-                return parts.iter().try_fold(ids, |ids, part| self.retain(part, ids, budget));
+                return parts.iter().try_fold(ids, |ids, part| self.filter(part, ids, budget));
             }
-            Operator::Weighted(_, part) => return self.retain(part, ids, budget),
+            Operator::Weighted(_, part) => return self.filter(part, ids, budget),
             Operator::Checked { candidates, clause } => {
-                return self.check(clause, self.retain(candidates, ids, budget)?, budget);
+                return self.check(clause, self.filter(candidates, ids, budget)?, budget);
             }
             Operator::Not(part) => {
                 let excluded = self.retain(part, ids.clone(), budget)?;
@@ -252,6 +258,7 @@ impl<'a> Plan<'a> {
 impl<'a> Binder<'a, '_, '_> {
     fn bind(&mut self, clause: &'a Clause) -> Result<Node<'a>> {
         self.budget.spend(LOOKUP_STEPS)?;
+        self.budget.hold(size_of::<Node<'_>>())?;
         let (index, all) = (self.index, self.index.len());
         let everything = |operator| Node { estimate: all, operator };
         let checked = |candidates: Node<'a>, penalty: usize| Node {
@@ -323,6 +330,7 @@ impl<'a> Binder<'a, '_, '_> {
                 ideographs.extend(is_ideograph.then(|| words.get(term)).flatten());
             }
         }
+        self.budget.hold(size_of_val(&ideographs[..]))?;
         let with_ideographs = any_of(ideographs, u64::MAX, None);
         if with_ideographs.estimate == 0 {
             return Ok(with_ideographs);

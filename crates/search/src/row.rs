@@ -15,7 +15,7 @@ use crate::schema::{FieldKind, Flag, Locator, Schema};
 use crate::text::{fold_fully, lower};
 use crate::value::Value;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::database::documents::{Content, Node};
+use base::database::documents::{Content, DEPTH_MAX, Node};
 use bytes::Bytes;
 use keyspace::SharedValue;
 use smallvec::SmallVec;
@@ -100,6 +100,39 @@ impl Row {
         nodes.is_some_and(|nodes| nodes.first().is_some_and(|first| first.content() == Content::Array))
     }
 
+    /// Fails if copies of these parts of the document would exceed the allowance. A document can be far
+    /// larger than one request, and a query can name the same part many times.
+    pub(crate) fn check_room_for<'s>(
+        &self,
+        sources: impl ExactSizeIterator<Item = &'s Source>,
+        request: &Request,
+        budget: &Budget<'_>,
+    ) -> Result<()> {
+        // The matches of one JSON path may lie within each other.
+        let copies = sources.len() * if request.as_arrays { DEPTH_MAX } else { 1 };
+        let most_bytes = self.stored_bytes().saturating_mul(copies);
+        let Some(document) = self.document.as_ref().filter(|_| !budget.has_room(most_bytes)) else {
+            return Ok(());
+        };
+        let locators = sources.filter_map(|source| match source {
+            Source::Field(field, _) | Source::Array(field) => Some(&request.schema.fields[*field].locator),
+            Source::Other(locator) => Some(locator),
+            _ => None,
+        });
+        let copied_bytes = |locator: &Locator| {
+            let nodes = locator.in_document(&document.content).unwrap_or_default();
+            let copied = nodes.iter().take(if request.as_arrays { usize::MAX } else { 1 });
+            copied.map(|node| node.size() as usize).sum::<usize>()
+                + locator.in_hash(&document.content).map_or(0, <[u8]>::len)
+        };
+        budget.check_allowed(locators.map(copied_bytes).sum())
+    }
+
+    /// The memory of its document, if that is on this node.
+    fn stored_bytes(&self) -> usize {
+        self.document.as_ref().map_or(0, |document| document.content.memory_bytes() as usize)
+    }
+
     /// Reads the columns of the document with this id.
     pub(crate) fn read_columns(&mut self, id: Id, request: &Request, plan: &Plan<'_>) {
         let (Some(document), Request { schema, columns, edition, as_arrays, .. }) = (&self.document, request)
@@ -130,8 +163,25 @@ impl Row {
         }));
     }
 
-    /// Reads the content, unless another node has. `as_arrays` returns all matches of a JSON path.
-    pub(crate) fn read_content(&mut self, projection: &Projection, schema: &Schema, as_arrays: bool) {
+    /// Reads the content, unless another node has, or its copy would exceed the allowance.
+    pub(crate) fn read_content(
+        &mut self,
+        projection: &Projection,
+        request: &Request,
+        budget: &Budget<'_>,
+    ) -> Result<()> {
+        match projection {
+            Projection::Whole => budget.check_allowed(self.stored_bytes())?,
+            Projection::Named(named) => {
+                self.check_room_for(named.iter().map(|(_, it)| it), request, budget)?
+            }
+        }
+        self.copy_content(projection, &request.schema, request.as_arrays);
+        Ok(())
+    }
+
+    /// Copies parts of the document into the row. `as_arrays` returns all matches of a JSON path.
+    fn copy_content(&mut self, projection: &Projection, schema: &Schema, as_arrays: bool) {
         let Some(document) = &self.document else { return };
         let Projection::Named(named) = projection else {
             if let Some(root) = document.content.as_document() {
@@ -177,8 +227,7 @@ pub(crate) fn read_contents(
 ) -> Result<()> {
     let mut bytes = 0;
     for row in rows {
-        let stored = row.document.as_ref().map_or(0, |document| document.content.memory_bytes());
-        budget.spend(2 * LOOKUP_STEPS + stored as usize / 16)?;
+        budget.spend(2 * LOOKUP_STEPS + row.stored_bytes() / 16)?;
         if row.document.is_some() {
             read(row, budget)?;
         }

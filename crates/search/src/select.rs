@@ -113,10 +113,7 @@ impl Request {
             Output::Tags(_) => (None, None),
         };
         let read = |row: &mut Row, budget: &mut Budget<'_>| {
-            self.projection
-                .iter()
-                .chain(arrays)
-                .for_each(|it| row.read_content(it, &self.schema, self.as_arrays));
+            self.projection.iter().chain(arrays).try_for_each(|it| row.read_content(it, self, budget))?;
             highlight.map_or(Ok(()), |it| it.apply(row, &self.schema, budget))
         };
         if self.projection.is_some() || arrays.is_some() {
@@ -219,6 +216,7 @@ impl Matches<'_> {
             let (score, distance) =
                 (self.scores.get(at).unwrap_or(&schema.score), self.distances.get(at).unwrap_or(&0.0));
             let mut row = Row::new(self.fork.index.document(*id), *score, *distance);
+            row.check_room_for(columns.iter(), self.request, budget)?;
             row.read_columns(*id, self.request, self.plan);
             budget.spend(row.bytes() / 64)?;
             visit(row, budget)?;

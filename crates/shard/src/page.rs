@@ -13,7 +13,7 @@ use keyspace::View;
 const PAGE_KEYS: usize = 1000;
 
 /// A page ends after the key that takes it to this size: the shard is blocked while the page is copied.
-const PAGE_BYTES: u64 = 1 << 20;
+pub const PAGE_BYTES: u64 = 1 << 20;
 
 impl StateMachine {
     /// Encodes a page of this shard's keys and their values, or returns `None` if they exceed the fetch

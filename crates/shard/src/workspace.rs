@@ -93,8 +93,11 @@ struct ExecutionState {
     now: UnixMillis,
     keyspace: Keyspace,
     writes: WriteLog,
-    /// The KEYS, SCAN and DBSIZE commands that each shard has evaluated, with their times and digests.
-    listings: Vec<(GroupId, (OwnedInvocation, UnixMillis, u64))>,
+    /// The KEYS, SCAN and DBSIZE commands that each shard has evaluated, with their times and digests. One
+    /// that is repeated has the same answer, and is validated only once.
+    listings: BTreeMap<Question, (GroupId, (OwnedInvocation, UnixMillis, u64))>,
+    /// The size of the messages, emitted commands and partial results that wait for the commit.
+    effect_bytes: usize,
     /// The commands that each shard executes in the commit of a job's page.
     deferred: Vec<(GroupId, OwnedInvocation)>,
     /// That page's shard and encoded checkpoint.
@@ -173,12 +176,13 @@ impl ExecutionState {
         // LRU/LFU data is kept by the shards.
         keyspace.hide_usage(true);
         // Applying a mutation emits the event `new`, so none may be dropped while that is enabled.
-        let (writes, listings) = (WriteLog::new(!layout.event_classes.has(EventClass::New)), Vec::new());
+        let (writes, listings) = (WriteLog::new(!layout.event_classes.has(EventClass::New)), BTreeMap::new());
         Self {
             now,
             keyspace,
             writes,
             listings,
+            effect_bytes: 0,
             deferred: Vec::new(),
             checkpoint: None,
             commands: 0,
@@ -265,7 +269,7 @@ impl Workspace {
 
     /// The databases whose keys the execution has listed or counted.
     pub fn listed_databases(&self) -> impl Iterator<Item = DatabaseId> {
-        self.execution.listings.iter().map(|(_, (command, ..))| command.database)
+        self.execution.listings.values().map(|(_, (command, ..))| command.database)
     }
 
     pub(crate) fn reads_ahead(&self) -> bool {
@@ -345,14 +349,7 @@ impl Workspace {
         if replicas.is_some() && self.execution.writes.produced_bytes() > INLINE_WRITE_BYTES_MAX {
             return Err(Halt::TooLong);
         }
-        let needed_bytes = self.execution.writes.bytes();
-        if let Some(allowed_bytes) =
-            self.layout.allowance.map(request_bytes_max).filter(|it| needed_bytes > *it)
-        {
-            return Err(Halt::Failed(
-                RequestError::of_overdraft(Overdraft { needed_bytes, allowed_bytes }).to_resp(),
-            ));
-        }
+        self.check_request_size(0)?;
         // One shard's share is checked at the commit. This only bounds the memory.
         if self.execution.writes.bytes() > 2 * self.layout.write_bytes_max {
             return Err(Halt::Failed(write_set_too_large(
@@ -361,6 +358,28 @@ impl Workspace {
             )));
         }
         Ok(())
+    }
+
+    /// Counts something besides a mutation that waits for the commit, such as a published message. Fails like
+    /// `check_request_size`.
+    pub(crate) fn hold_effect(&mut self, bytes: usize) -> Result<(), Halt> {
+        self.execution.effect_bytes += bytes;
+        self.check_request_size(0)
+    }
+
+    /// Fails if the commit would be larger than one request may be under a memory cap. The commit has the
+    /// mutations and other effects, and names each key that the shards must validate. `missing_bytes` is the
+    /// length of the names that are yet to be loaded.
+    fn check_request_size(&self, missing_bytes: usize) -> Result<(), Halt> {
+        let Some(allowed_bytes) = self.layout.allowance.map(request_bytes_max) else { return Ok(()) };
+        let ExecutionState { writes, effect_bytes, .. } = &self.execution;
+        let needed_bytes = writes.bytes() + effect_bytes + self.keys.name_bytes() + missing_bytes;
+        match needed_bytes > allowed_bytes {
+            true => Err(Halt::Failed(
+                RequestError::of_overdraft(Overdraft { needed_bytes, allowed_bytes }).to_resp(),
+            )),
+            false => Ok(()),
+        }
     }
 
     /// Executes a command on the keyspace. Returns false if it must be repeated, because it has accessed keys
@@ -387,6 +406,7 @@ impl Workspace {
             layout: &self.layout,
             keys: (!is_complete).then_some(&self.keys),
             missing: RefCell::default(),
+            missing_bytes: Cell::new(0),
             needs_whole_shard: Cell::new(false),
             writes: &mut self.execution.writes,
             logs_copied_values: self.logs_copied_values,
@@ -401,7 +421,7 @@ impl Workspace {
         if db.needs_whole_shard.get() {
             return Err(needs_whole_shard(spec));
         }
-        let missing = db.missing.into_inner();
+        let (missing_bytes, missing) = (db.missing_bytes.get(), db.missing.into_inner());
         if missing.is_empty() {
             // The reply carries any other error. An overdraft ends the whole execution, which then has no
             // effect.
@@ -414,6 +434,7 @@ impl Workspace {
         out.truncate(reply_at);
         let has_written = self.execution.writes.count() > writes_before;
         self.execution.is_spoiled |= has_written;
+        self.check_request_size(missing_bytes)?;
         self.check_fetchable(&missing)?;
         let needs = self.load_missing(missing, replicas)?;
         if needs.is_empty() && !has_written { Ok(false) } else { Err(Halt::Missing(needs)) }
@@ -511,8 +532,8 @@ impl Workspace {
         Self::new(self.layout.clone(), self.seed)
     }
 
-    /// The size that its write set may reach. An execution that has written too much for the engine's thread
-    /// is stopped there, so the size is then unlimited.
+    /// The size that the workspace's write set may reach. An execution that has written too much for the
+    /// engine's thread is stopped there, so the size is then unlimited.
     pub fn expected_write_bytes(&self) -> u64 {
         if self.written_bytes_max > INLINE_WRITE_BYTES_MAX { u64::MAX } else { self.written_bytes_max as u64 }
     }
@@ -547,7 +568,7 @@ impl Workspace {
             part.watched.push((*database, key.clone(), *version));
             part.deadline = part.deadline.into_iter().chain(loaded.deadline(&self.layout)).min();
         }
-        for (group, listing) in &self.execution.listings {
+        for (group, listing) in self.execution.listings.values() {
             parts.entry(*group).or_default().listings.push(listing.clone());
         }
         if self.layout.checks_absence {

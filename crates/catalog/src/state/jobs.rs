@@ -51,8 +51,13 @@ impl JobTable {
         self.all().find(|job| job.name.as_bytes() == name)
     }
 
+    /// The approximate size of all jobs' libraries, arguments, errors and results.
+    pub fn bytes(&self) -> usize {
+        self.all().map(Job::bytes).sum()
+    }
+
     fn has_room_for(&self, bytes: usize) -> Result<(), String> {
-        if self.all().map(Job::bytes).sum::<usize>() + bytes <= JOBS_BYTES_MAX {
+        if self.bytes() + bytes <= JOBS_BYTES_MAX {
             return Ok(());
         }
         Err(format!(

@@ -7,7 +7,7 @@
 use super::task::text_of;
 use super::{JobRunner, RESEND_INTERVAL, TaskId, propose, state_of};
 use crate::coordinator::Coordinator;
-use crate::map_reduce::RESULTS_BYTES_MAX;
+use crate::map_reduce::{RESULTS_BYTES_MAX, check_room_for_results};
 use crate::scripts::tasks::FunctionCall;
 use base::codec::Encode;
 use base::{GroupId, JobId, Time};
@@ -52,8 +52,9 @@ pub(super) struct Finisher {
 
 #[derive(Debug)]
 enum Stage {
-    /// The accumulators so far, of this many shards.
-    Fetching(BTreeMap<GroupId, Vec<Bytes>>, usize),
+    /// The accumulators so far, and the shards that remain. Those are asked one by one, since all their
+    /// accumulators at once may not fit into memory.
+    Fetching(BTreeMap<GroupId, Vec<Bytes>>, Vec<GroupId>),
     /// COMBINE runs, under this id.
     Combining(u64),
     /// MERGE runs.
@@ -89,9 +90,10 @@ impl Coordinator {
         let sizes = raft.replica(id.1)?.machine().jobs().all().map(ShardJob::accumulator_bytes);
         let (sum, largest) = sizes.fold((0, 0), |(sum, largest), size| (sum + size, size.max(largest)));
         let is_too_large = bytes > ACCUMULATOR_BYTES_MAX || sum > SHARD_BYTES_MAX && bytes == largest;
+        let shortage = shortage_of(env, raft, id.0);
         let has_doubled = partials.first().is_some_and(|first| bytes >= FOLD_BYTES_MIN.max(2 * first.len()));
         match &job.definition.spec.combine {
-            Some(combine) if partials.len() > 1 && (has_doubled || is_too_large) => {
+            Some(combine) if partials.len() > 1 && (has_doubled || is_too_large || shortage.is_some()) => {
                 let task_id =
                     self.call_function(env, raft, job, combine, CallMode::Combine(partials.to_vec()))?;
                 let counts = catalog::jobs::Counts { pages: progress.counts.pages + 1, ..progress.counts };
@@ -102,6 +104,10 @@ impl Coordinator {
             }
             _ if is_too_large => {
                 self.jobs.tasks.get_mut(&id)?.stop(accumulator_too_large(id.1, bytes));
+                None
+            }
+            _ if let Some(pause) = shortage => {
+                self.jobs.tasks.get_mut(&id)?.stop(pause);
                 None
             }
             _ => Some(false),
@@ -196,11 +202,11 @@ impl Coordinator {
         // Jobs take turns, so that one whose shard is unreachable holds up no other.
         let next = catalog.jobs().active().filter(is_complete).min_by_key(|job| Some(job.id) <= last);
         let Some(job) = next.filter(|_| self.jobs.finisher.is_none()) else { return };
-        let (id, groups) = (self.occ.next_id(), raft.view().groups_of(job.definition.spec.database));
-        let stage = Stage::Fetching(BTreeMap::new(), groups.len());
-        let job_id = job.id;
+        let (id, mut groups) = (self.occ.next_id(), raft.view().groups_of(job.definition.spec.database));
+        let (job_id, first) = (job.id, groups.pop());
+        let stage = Stage::Fetching(BTreeMap::new(), groups);
         self.jobs.finisher = Some(Finisher { id, job: job_id, epoch: job.epoch, stage });
-        for group in groups {
+        if let Some(group) = first {
             raft.read_op(io, group, Waiter::JobResult { id }, &Op::Accumulator(job_id));
         }
     }
@@ -222,8 +228,9 @@ impl Coordinator {
         };
         fetched.insert(group, partials);
         let bytes: usize = fetched.values().flatten().map(Bytes::len).sum();
-        if bytes <= RESULTS_BYTES_MAX && fetched.len() < *groups {
-            return;
+        let room = check_room_for_results(io.env, raft, bytes);
+        if let Some(next) = groups.pop().filter(|_| bytes <= RESULTS_BYTES_MAX && room.is_ok()) {
+            return raft.read_op(io, next, Waiter::JobResult { id }, &Op::Accumulator(finisher.job));
         }
         let partials: Vec<Bytes> = std::mem::take(fetched).into_values().flatten().collect();
         let Some(mut finisher) = self.jobs.finisher.take() else { return };
@@ -235,6 +242,7 @@ impl Coordinator {
                 );
                 self.finish_job(io, raft, finisher, Verdict::Fail(error));
             }
+            _ if let Err(error) = room => self.finish_job(io, raft, finisher, pause_for(&error)),
             Some(combine) => {
                 let Some(task_id) =
                     self.call_function(io.env, raft, job, combine, CallMode::Combine(partials))
@@ -279,12 +287,37 @@ impl Coordinator {
                  {RESULT_BYTES_MAX}. Have the function write it to keys with redis.emit",
                 result.len()
             )),
+            Verdict::Done(result) => {
+                let stored = raft.catalog().map_or(0, |catalog| catalog.jobs().bytes());
+                let room = check_room_for_results(io.env, raft, stored + result.len());
+                room.map_or_else(|error| pause_for(&error), |()| Verdict::Done(result))
+            }
             verdict => verdict,
         };
         propose(io, raft, JobChange::Verdict { job: finisher.job, epoch: finisher.epoch, verdict });
         let until = io.env.now() + io.env.config().request_timeout;
         self.jobs.finisher = Some(Finisher { stage: Stage::Waiting(until), ..finisher });
     }
+}
+
+/// The pause of a job that has partial results, if those of all jobs in this node's shards have no room under
+/// a memory cap.
+fn shortage_of(env: &Env, raft: &MultiRaft, id: JobId) -> Option<Verdict> {
+    raft.least_allowance(env)?;
+    let shards = raft.replicas().map(|replica| replica.machine().jobs());
+    let all = shards.clone().flat_map(|jobs| jobs.all()).map(ShardJob::accumulator_bytes).sum();
+    let error = check_room_for_results(env, raft, all).err()?;
+    let own: usize = shards.filter_map(|jobs| jobs.get(id)).map(ShardJob::accumulator_bytes).sum();
+    (own > FOLD_BYTES_MIN).then(|| pause_for(&error))
+}
+
+/// The verdict on a job whose results have no room under a memory cap.
+fn pause_for(error: &RequestError) -> Verdict {
+    base::mark!("job_results_have_no_room");
+    Verdict::Pause(format!(
+        "{}. The results of all jobs count together: fold them with COMBINE, or delete other jobs",
+        text_of(&error.to_resp())
+    ))
 }
 
 fn failure(step: &str, error: &[u8]) -> Verdict {

@@ -236,6 +236,10 @@ impl Coordinator {
             Err(error) if error.is_transient() || raft.lacks_replicas() => {
                 task.awaited = Some((page.after, now + RETRY_INTERVAL));
             }
+            // Fewer keys may fit into the memory of one request.
+            Err(error) if error.is_overdraft() && page.keys > 0 && page.only_key.is_none() => {
+                task.pace.record_failure(page.keys)
+            }
             Err(error) if error.is_out_of_memory() => task.stop(Verdict::Pause(text_of(&error.to_resp()))),
             Err(error) => {
                 base::mark!("job_page_failed");

@@ -1,6 +1,7 @@
 //! The leader's side of map-reduce: reads one page of a shard's keys, runs the function on it in a script
 //! worker, and returns the result with the start of the next page.
 
+use super::MapReduce;
 use crate::coordinator::Coordinator;
 use crate::scripts::tasks::FunctionCall;
 use base::database::ScanPosition;
@@ -16,7 +17,7 @@ use script::CallMode;
 use script::partial::PARTIAL_TAG;
 use shard::errors::RequestError;
 use shard::op::{Op, encode_op};
-use shard::page::decode_page;
+use shard::page::{PAGE_BYTES, decode_page};
 use shard::scripting::execute::Execution;
 use shard::workspace::needs::Supplies;
 use shard::workspace::read_set::ReadSet;
@@ -30,6 +31,8 @@ const PAGES_MAX: usize = 1000;
 pub(super) struct PageTask {
     request: PageRequest,
     since: Time,
+    /// The size of its keys and values, or the usual size until they are read.
+    bytes: u64,
     /// The script task's id, and the start of the next page.
     running: Option<(u64, Option<ScanPosition>)>,
 }
@@ -47,6 +50,18 @@ impl PageTask {
     }
 }
 
+impl MapReduce {
+    /// Whether a page of this size fits into the node's budget beside the pages other than `id`. A page that
+    /// is alone always fits.
+    fn has_room_for_page(&self, env: &Env, id: u64, bytes: u64) -> bool {
+        env.config().budget_bytes().is_none_or(|budget| {
+            let others = self.pages.iter().filter(|(other, _)| **other != id);
+            let held: u64 = others.map(|(_, page)| page.bytes).sum();
+            held == 0 || (held + bytes) * env::REPLY_COPIES <= budget
+        })
+    }
+}
+
 impl Coordinator {
     /// Starts processing a page for a coordinator.
     pub fn handle_page_request(&mut self, io: &mut Io, raft: &mut MultiRaft, request: PageRequest) {
@@ -56,11 +71,14 @@ impl Coordinator {
             return;
         }
         let full = pages.len() >= PAGES_MAX;
-        if full || !raft.is_serving(name.group) {
+        let id = self.map_reduce.next_id();
+        if full || !self.map_reduce.has_room_for_page(io.env, id, PAGE_BYTES) || !raft.is_serving(name.group)
+        {
             return self.send_page_result(io.env, name, PageResult::Retry);
         }
-        let id = self.map_reduce.next_id();
-        self.map_reduce.pages.insert(id, PageTask { request, since: io.env.now(), running: None });
+        self.map_reduce
+            .pages
+            .insert(id, PageTask { request, since: io.env.now(), bytes: PAGE_BYTES, running: None });
         let mut query = Vec::new();
         encode_op(&mut query, &Op::Scan { database, from: name.from });
         raft.read_local(io, name.group, Waiter::Page { id, since: io.env.now() }, query.into());
@@ -74,9 +92,13 @@ impl Coordinator {
         id: u64,
         result: Result<Bytes, RequestError>,
     ) {
-        let Some(page) = self.map_reduce.pages.get(&id) else { return };
-        let (name, database) = (page.request.page, page.request.database);
+        let Some(page) = self.map_reduce.pages.get_mut(&id) else { return };
+        page.bytes = result.as_ref().map_or(0, |bytes| bytes.len() as u64);
+        let (name, database, bytes) = (page.request.page, page.request.database, page.bytes);
+        // A page ends after the value that fills it, and that value may be large.
+        let has_room = bytes <= 2 * PAGE_BYTES || self.map_reduce.has_room_for_page(env, id, bytes);
         let outcome = match result.map(|bytes| decode_page(&bytes, database)) {
+            Ok(_) if !has_room => PageResult::Retry,
             Ok(Ok((next, keys, values))) => match self.run_on_page(env, raft, id, keys, values) {
                 Some(task) => {
                     if let Some(page) = self.map_reduce.pages.get_mut(&id) {
@@ -123,7 +145,7 @@ impl Coordinator {
     /// Handles the reply of a page's function.
     pub(super) fn handle_page_task(&mut self, env: &mut Env, task: u64, reply: Bytes) {
         let page = self.map_reduce.pages.extract_if(.., |_, page| page.has_task(task)).next();
-        let Some((_, PageTask { request, since, running: Some((_, next)) })) = page else { return };
+        let Some((_, PageTask { request, since, running: Some((_, next)), .. })) = page else { return };
         let outcome = if reply.first() == Some(&PARTIAL_TAG) {
             PageResult::Done { value: reply, next }
         } else if env.now().since(since) >= env.config().request_timeout {

@@ -15,7 +15,7 @@ use super::{Client, Connections, QueuedReply};
 use crate::frontend::Frontend;
 use command::id;
 use env::api::{ClientId, Level};
-use env::request::ReplyTicket;
+use env::request::{ConnectionId, ReplyTicket};
 
 /// Large replies can fill the memory between two ticks, so the limits are enforced after this much traffic.
 const UNCHECKED_BYTES_MAX: u64 = 4 << 20;
@@ -49,7 +49,11 @@ pub(super) struct ClientMemory {
     promised_bytes: u64,
     /// Many replies can arrive between two checks. These are the limits for a large one as it arrives.
     reply_limits: Option<ReplyLimits>,
-    /// The clients that were disconnected for such a reply since the last check.
+    /// The bytes of messages that may be copied before the clients' memory is measured again.
+    message_room_bytes: u64,
+    /// Whether such a measurement has found no room since the last check.
+    refuses_messages: bool,
+    /// The clients that were disconnected for a reply or a message since the last check.
     refused_clients: u64,
 }
 
@@ -59,6 +63,8 @@ struct ReplyLimits {
     of_reads: u64,
     /// This limit is higher, because the client of a write must be disconnected.
     of_writes: u64,
+    /// The limit for the copies of a message, whose receivers must be disconnected too.
+    of_messages: u64,
 }
 
 /// A client that may be disconnected. The greatest goes first.
@@ -151,10 +157,40 @@ impl Connections {
         if is_read {
             return Some(NO_ROOM);
         }
-        (client.is_evicted, client.closing) = (true, true);
-        self.memory.refused_clients += 1;
-        self.touch(ticket.connection());
+        self.disconnect_for_output(ticket.connection());
         Some(b"")
+    }
+
+    /// Counts a copy of a message, and disconnects its receiver if it has no room. One command can cause any
+    /// number of such copies before the next check, and a message can't be refused in any other way.
+    #[inline]
+    pub(super) fn count_message(&mut self, connection: ConnectionId, bytes: usize) {
+        let Some(limits) = self.memory.reply_limits else { return };
+        if let Some(left) = self.memory.message_room_bytes.checked_sub(bytes as u64) {
+            self.memory.message_room_bytes = left;
+            return;
+        }
+        if !self.memory.refuses_messages {
+            // A buffer may have twice the capacity of its content.
+            let room = limits.of_messages.saturating_sub(self.memory_bytes() + bytes as u64) / 2;
+            (self.memory.message_room_bytes, self.memory.refuses_messages) =
+                (room, room < SMALL_REPLY_BYTES_MAX);
+            // Only a check ends the refusals, so the next one is due.
+            self.memory.unchecked_bytes += UNCHECKED_BYTES_MAX;
+        }
+        let is_harmful = |client: &Client| (client.unsent_bytes() + bytes) as u64 > HARMLESS_BYTES_MAX;
+        if self.memory.refuses_messages && self.at(connection).is_some_and(is_harmful) {
+            base::mark!("message_has_no_room");
+            self.disconnect_for_output(connection);
+        }
+    }
+
+    /// Closes a client at the next flush, and frees its own output now.
+    fn disconnect_for_output(&mut self, connection: ConnectionId) {
+        let Some(client) = self.get(connection).filter(|client| !client.is_evicted) else { return };
+        (client.is_evicted, client.closing, client.output) = (true, true, Vec::new());
+        self.memory.refused_clients += 1;
+        self.touch(connection);
     }
 }
 
@@ -198,14 +234,19 @@ impl Frontend<'_> {
         let margin = share.min(room.map_or(share, |room| room.max(0) as u64 / 4));
         let memory = &mut self.connections.memory;
         (memory.checked_bytes, memory.soft_bytes) = (memory_left, soft);
-        memory.reply_limits = Some(ReplyLimits { of_reads: soft + margin, of_writes: usual + margin });
+        // The next message that exceeds this room causes a measurement.
+        (memory.message_room_bytes, memory.refuses_messages) = (UNCHECKED_BYTES_MAX, false);
+        memory.reply_limits = Some(ReplyLimits {
+            of_reads: soft + margin,
+            of_writes: usual + margin,
+            of_messages: hard + margin,
+        });
     }
 
     fn log_refused_clients(&mut self) {
         if let count @ 1.. = std::mem::take(&mut self.connections.memory.refused_clients) {
             self.env.counters_mut().clients_evicted += count;
-            let text =
-                format!("disconnected {count} clients, whose replies had no room under the memory cap");
+            let text = format!("disconnected {count} clients, whose output had no room under the memory cap");
             self.env.log(Level::Warn, text);
         }
     }

@@ -9,7 +9,6 @@ use env::api::ClientId;
 use env::wire::PeerMessage;
 use env::wire::broadcast::{BroadcastRequest, BroadcastResponse, BroadcastSerial};
 use resp::{Protocol, Writer};
-use std::collections::BTreeMap;
 
 /// A shorter message is copied for each subscriber, which costs less than a buffer of its own.
 const SHARED_BYTES_MIN: usize = 2 << 10;
@@ -73,7 +72,7 @@ impl PubSub<'_> {
         });
         let recipients = self.subscriptions.recipients(*sharded, channel);
         let kind = if *sharded { "smessage" } else { "message" };
-        if recipients.len() > 1 && message.len() >= SHARED_BYTES_MIN {
+        if recipients.len() > 1 && channel.len() + message.len() >= SHARED_BYTES_MIN {
             self.push_shared(&recipients, kind, channel, message);
         } else {
             for (client, pattern) in &recipients {
@@ -105,11 +104,13 @@ impl PubSub<'_> {
         let Some(client) = self.connections.get(connection) else { return };
         let protocol = client.protocol();
         self.connections.push_after_tracked(connection, |out| {
-            write_message(&mut Writer::new(out, protocol), kind, pattern, channel, message)
+            let mut writer = Writer::new(out, protocol);
+            write_head(&mut writer, kind, pattern);
+            write_body(&mut writer, channel, message);
         });
     }
 
-    /// Encodes a message once for each pattern and protocol, and gives that buffer to all who need it.
+    /// Gives each recipient its own head of a message, and all of them one buffer with its body.
     fn push_shared(
         &mut self,
         recipients: &[(ClientId, Option<Bytes>)],
@@ -117,33 +118,22 @@ impl PubSub<'_> {
         channel: &[u8],
         message: &[u8],
     ) {
-        let mut encodings = BTreeMap::new();
+        let mut body = Vec::with_capacity(message.len() + channel.len() + 64);
+        write_body(&mut Writer::new(&mut body, Protocol::Resp2), channel, message);
+        let body = self.connections.share_message(body);
         for (id, pattern) in recipients {
             let Some(connection) = self.connections.find(*id) else { continue };
             let Some(protocol) = self.connections.at(connection).map(Client::protocol) else { continue };
-            let shared = encodings.entry((pattern, protocol == Protocol::Resp3)).or_insert_with(|| {
-                let mut out = Vec::with_capacity(message.len() + channel.len() + 64);
-                write_message(
-                    &mut Writer::new(&mut out, protocol),
-                    kind,
-                    pattern.as_deref(),
-                    channel,
-                    message,
-                );
-                self.connections.share_message(out)
+            self.connections.push_after_tracked(connection, |out| {
+                write_head(&mut Writer::new(out, protocol), kind, pattern.as_deref())
             });
-            self.connections.push_shared(connection, shared);
+            self.connections.push_shared(connection, &body);
         }
     }
 }
 
-fn write_message(
-    writer: &mut Writer<'_>,
-    kind: &str,
-    pattern: Option<&[u8]>,
-    channel: &[u8],
-    message: &[u8],
-) {
+/// Writes the beginning of a message, which depends on its subscriber's protocol and pattern.
+fn write_head(writer: &mut Writer<'_>, kind: &str, pattern: Option<&[u8]>) {
     match pattern {
         Some(pattern) => {
             writer.push(4);
@@ -155,6 +145,10 @@ fn write_message(
             writer.text(kind);
         }
     }
+}
+
+/// Writes the rest of a message, which is the same for all subscribers.
+fn write_body(writer: &mut Writer<'_>, channel: &[u8], message: &[u8]) {
     writer.bulk(channel);
     writer.bulk(message);
 }

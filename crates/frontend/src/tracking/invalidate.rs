@@ -311,7 +311,7 @@ impl Frontend<'_> {
             }
         };
         if redirect.is_some() && (protocol == Protocol::Resp3 || subscribed) {
-            self.connections.push(connection, write);
+            self.connections.push_message(connection, write);
         } else if redirect.is_none() && protocol == Protocol::Resp3 {
             self.connections.push_after_tracked(connection, write);
         }

@@ -31,7 +31,8 @@ const RECLAIM_INTERVAL: Duration = Duration::from_millis(500);
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(5);
 
 /// After an upgrade, the limit is one part in this many above the inherited data. Without that margin, each
-/// write in flight would evict a key, and the limit would follow the data down.
+/// write in flight would evict a key, and the limit would follow the data down. Later starts have no margin,
+/// so that a cache returns to a safe size.
 const UPGRADE_MARGIN_SHARE: u64 = 32;
 
 /// Refused writes are logged again after a pause of this length.

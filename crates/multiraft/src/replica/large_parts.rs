@@ -46,7 +46,8 @@ impl ServedReads {
         }
     }
 
-    /// Lets the other parts of a read pass, and returns the sizes of its results so far.
+    /// Records that a read is being served, so that its other parts may pass. Returns the sizes of that
+    /// read's results so far.
     pub(crate) fn remember(&mut self, read: ReadId) -> &mut BTreeMap<GroupId, u64> {
         let at = self.recent.iter().position(|(known, _)| *known == read).unwrap_or_else(|| {
             self.recent.truncate(SERVED_READS_MAX - 1);

@@ -11,6 +11,7 @@ use keyspace::Keyspace;
 use resp::{Protocol, Writer};
 use std::collections::{BTreeMap, BTreeSet};
 
+mod amplified;
 mod available;
 mod cases;
 mod catch_up;

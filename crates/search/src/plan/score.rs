@@ -148,7 +148,10 @@ impl Scoring<'_> {
             _ if part.estimate == 0 => Ok(()),
             // Terms add nothing to a document that lacks them.
             Operator::Terms { .. } => self.add(part, ids, weight, to, budget),
-            _ => self.add(part, &self.plan.retain(part, ids.to_vec(), budget)?, weight, to, budget),
+            _ => {
+                let ids = self.plan.retain(part, ids.to_vec(), budget)?;
+                budget.holding(size_of_val(&ids[..]), |budget| self.add(part, &ids, weight, to, budget))
+            }
         };
         match &node.operator {
             Operator::Or(parts) => parts.iter().try_for_each(where_matched),
@@ -164,7 +167,7 @@ impl Scoring<'_> {
                     let score = weight * score(count as f64, self.plan.fork.index.document(*id).size);
                     to.push(Contribution { id: *id, term: *number as u32, score });
                 }
-                Ok(())
+                budget.check_allowed(size_of_val(&to[..]))
             }
             _ => Ok(()),
         }

@@ -74,6 +74,7 @@ impl Pattern {
             budget.spend(4 + self.steps(text.len()))?;
             terms.extend(self.matches(text).then(|| dictionary.get(text)).flatten());
         }
+        budget.hold(size_of_val(&terms[..]))?;
         Ok(terms)
     }
 

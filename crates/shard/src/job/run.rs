@@ -61,6 +61,7 @@ fn finish(
 ) -> Result<StepResult, Halt> {
     let (spec, mut checkpoint) = (&page.definition.spec, page.checkpoint.clone());
     checkpoint.partial = partial_of(raise_error(std::mem::take(&mut result.reply).into()))?;
+    workspace.hold_effect(checkpoint.partial.as_ref().map_or(0, Bytes::len))?;
     let emitted = std::mem::take(&mut result.effects.emitted);
     checkpoint.counts.emitted += emitted.len() as u64;
     emit::apply(workspace, spec, emitted, place, missing)?;

@@ -252,6 +252,7 @@ impl ScriptHost {
                     ));
                     return Ok(());
                 }
+                self.workspace.hold_effect(channel.len() + message.len() + ARG_OVERHEAD_BYTES)?;
                 // The message leaves after the commit, so the count is that of the moment before.
                 let count =
                     if self.workspace.can_ask() { self.ask_node(&args[..2], protocol)? } else { None };
@@ -437,6 +438,11 @@ impl Host for ScriptHost {
             return Err(format!(
                 "ERR a page can't emit more than {EMITTED_BYTES_MAX} bytes (job-emitted-bytes-max)"
             ));
+        }
+        if let Err(halt) = self.workspace.hold_effect(bytes - before) {
+            // The page fails with `halt`, even if its function catches this error.
+            self.halt = Some(halt);
+            return Err(OUT_OF_MEMORY.into());
         }
         self.effects.emitted.push(OwnedInvocation::of(&self.invocation(spec, args, Protocol::Resp2)?));
         self.effects.calls.record_call(self.context.observers, self.database, spec, args, false);

@@ -15,6 +15,8 @@ pub(super) struct KeyTable {
     index: HashTable<(u64, usize)>,
     /// Keyed, so that clients can't choose keys that collide.
     hasher: SipHasher13,
+    /// The total length of the keys' names.
+    name_bytes: usize,
 }
 
 /// One loaded key.
@@ -58,7 +60,8 @@ impl LoadedKey {
 
 impl KeyTable {
     pub(super) fn new([first, second]: [u64; 2]) -> Self {
-        Self { keys: Vec::new(), index: HashTable::new(), hasher: SipHasher13::new_with_keys(first, second) }
+        let hasher = SipHasher13::new_with_keys(first, second);
+        Self { keys: Vec::new(), index: HashTable::new(), hasher, name_bytes: 0 }
     }
 
     /// Makes room for this many further keys.
@@ -90,6 +93,7 @@ impl KeyTable {
             (_, Some(at)) => self.keys[at] = loaded,
             (hash, None) => {
                 self.index.insert_unique(hash, (hash, self.keys.len()), |(hash, _)| *hash);
+                self.name_bytes += loaded.fetched.key.len();
                 self.keys.push(loaded);
             }
         }
@@ -97,6 +101,10 @@ impl KeyTable {
 
     pub(super) fn len(&self) -> usize {
         self.keys.len()
+    }
+
+    pub(super) fn name_bytes(&self) -> usize {
+        self.name_bytes
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &LoadedKey> {
@@ -111,6 +119,7 @@ impl KeyTable {
     /// Removes all keys, and returns those that were really fetched.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = FetchedKey> + use<> {
         self.index.clear();
+        self.name_bytes = 0;
         let all = std::mem::take(&mut self.keys).into_iter();
         all.filter(|loaded| !loaded.is_guess).map(|loaded| loaded.fetched)
     }

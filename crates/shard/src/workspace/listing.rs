@@ -26,7 +26,7 @@ const SMALL_PAGES_MAX: u64 = 8;
 const LARGE_PAGE_KEYS: usize = 1000;
 
 /// A part that a shard has returned, with what the commit validates.
-type Listed = (Part, (GroupId, (OwnedInvocation, UnixMillis, u64)));
+type Listed = (Part, (Question, (GroupId, (OwnedInvocation, UnixMillis, u64))));
 
 impl Workspace {
     /// The slot map by which it routes.
@@ -138,7 +138,8 @@ impl Workspace {
         };
         let mut query = Vec::new();
         encode_op(&mut query, &Op::Evaluate(Box::new(evaluation)));
-        let answer = self.answer(Question::Shard(group, query.into()))?;
+        let question = Question::Shard(group, query.into());
+        let answer = self.answer(question.clone())?;
         if answer.get(8..).is_some_and(RequestError::is_overdraft_reply) {
             return Err(Halt::Failed(answer.slice(8..)));
         }
@@ -148,7 +149,7 @@ impl Workspace {
         let (time, part) = decoded.ok_or_else(|| Halt::Failed(RequestError::UnknownReply.to_resp()))?;
         let check =
             (OwnedInvocation::of(command), UnixMillis(u64::from_le_bytes(time)), part.digest(command.spec));
-        Ok((part, (group, check)))
+        Ok((part, (question, (group, check))))
     }
 
     fn record_listings(&mut self, listed: Vec<Listed>) -> Vec<Part> {

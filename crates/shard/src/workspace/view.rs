@@ -20,6 +20,7 @@ use base::database::{
     BadDump, Database, Document, Documents, EventClass, Expiry, Filter, Filters, Hash, Hashes, KeyInfo, Kind,
     List, Lists, ScanPosition, Set, Sets, SortedSet, SortedSets, StreamId, Streams, WrongType,
 };
+use base::meter::request_bytes_max;
 use base::meter::{Meter, Overdraft};
 use base::{DatabaseId, Revision, UnixMillis};
 use bytes::Bytes;
@@ -57,6 +58,8 @@ pub(super) struct RecordingView<'a> {
     pub(super) keys: Option<&'a KeyTable>,
     /// The keys and values that the command has accessed in vain.
     pub(super) missing: RefCell<Needs>,
+    /// The total length of their names.
+    pub(super) missing_bytes: Cell<usize>,
     /// Whether it made an access that needs all keys of a shard.
     pub(super) needs_whole_shard: Cell<bool>,
     pub(super) writes: &'a mut WriteLog,
@@ -80,7 +83,19 @@ impl RecordingView<'_> {
         let Some(keys) = self.keys.filter(|_| !self.writes.has_flushed(database)) else { return };
         let loaded = keys.get(database, key).inspect(|loaded| loaded.is_touched.set(true));
         if loaded.is_none_or(|loaded| needs_value && loaded.is_placeholder.get()) {
-            self.missing.borrow_mut().add_key((database, Bytes::copy_from_slice(key)), FetchLevel::Value);
+            self.record_missing(database, key);
+        }
+    }
+
+    /// Records a key that must be loaded. A pattern of SORT can name any number of long keys, so the record
+    /// ends where it is too large for the transaction anyway.
+    fn record_missing(&self, database: DatabaseId, key: &[u8]) {
+        let (mut missing, bytes) = (self.missing.borrow_mut(), self.missing_bytes.get());
+        let (count, bytes_max) =
+            (missing.keys.len(), self.layout.allowance.map_or(usize::MAX, request_bytes_max));
+        if count < self.layout.keys_max && bytes <= bytes_max {
+            missing.add_key((database, Bytes::copy_from_slice(key)), FetchLevel::Value);
+            self.missing_bytes.set(bytes + (missing.keys.len() - count) * key.len());
         }
     }
 

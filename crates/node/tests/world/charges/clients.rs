@@ -206,7 +206,7 @@ fn one_entry_for_many_blocked_readers_does_not_exceed_the_cap() {
 }
 
 #[test]
-fn an_upgrade_evicts_nothing_from_a_cache_above_its_new_limit() {
+fn a_cache_above_its_new_limit_evicts_nothing_in_the_upgrade_and_serves_after_its_next_start() {
     let old = Config { memory_cap_bytes: Some(CAP_BYTES), cluster_version_max: 26, ..config() };
     let mut world = World::with(old);
     let client = world.connect(1);
@@ -225,6 +225,40 @@ fn an_upgrade_evicts_nothing_from_a_cache_above_its_new_limit() {
         world.run_for(Duration::from_millis(100));
     }
     assert_eq!(world.call(client, "DBSIZE"), ":301\r\n");
+    // A margin at every start would let the data creep up to the cap.
+    world.crash(1);
+    world.restart(1);
+    world.run_for(Duration::from_secs(2));
+    let client = world.connect(1);
+    for count in 51..=100 {
+        assert_eq!(world.call(client, "INCR counter"), format!(":{count}\r\n"));
+        world.run_for(Duration::from_millis(100));
+    }
+    let keys: u32 = world.call(client, "DBSIZE").trim_matches([':', '\r', '\n']).parse().unwrap();
+    assert!((200..=301).contains(&keys), "it keeps what its limit holds, but has {keys} keys");
+}
+
+#[test]
+fn subscribers_are_disconnected_if_the_copies_of_one_message_have_no_room() {
+    let (mut world, channel) = (capped(), "c".repeat(16));
+    let pattern = |number: usize| String::from_iter((0..16).map(|at| ['c', '?'][number >> at & 1]));
+    let subscribers = Vec::from_iter((0..40).map(|_| world.connect(1)));
+    for (nth, subscriber) in subscribers.iter().enumerate() {
+        let patterns = Vec::from_iter((0..1000).map(|number| pattern(1000 * nth + number)));
+        world.call(*subscriber, &format!("PSUBSCRIBE {}", patterns.join(" ")));
+        world.run_until_idle();
+        world.take(*subscriber);
+    }
+    let publisher = world.connect(1);
+    assert_eq!(world.call(publisher, &format!("PUBLISH {channel} {}", "v".repeat(2000))), ":40000\r\n");
+    let mut sent_bytes = 0;
+    for subscriber in subscribers {
+        let output = world.take(subscriber);
+        assert!(world.client(subscriber).closed || output.matches("pmessage").count() == 1000);
+        sent_bytes += output.len();
+    }
+    assert!(sent_bytes < 40 << 20, "{sent_bytes}");
+    assert_eq!(world.call(publisher, "PING"), "+PONG\r\n");
 }
 
 #[test]

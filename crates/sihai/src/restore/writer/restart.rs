@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 const DELETION_BYTES: usize = 32 << 10;
 
 impl Writer<'_> {
-    /// Deletes the keys that this restore has written, and writes those with long elements. Returns the
+    /// Deletes the backup's keys from the cluster, and writes those with long elements. Returns the
     /// lowest round that it has written. If that order can't help, this function changes nothing and
     /// returns `None`.
     pub(super) fn restart_with_long_elements(

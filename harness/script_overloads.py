@@ -1,0 +1,81 @@
+"""The cases of `.ci/long.d/memory` for what scripts and jobs read, emit and return."""
+
+from functools import partial
+
+from .checks import expect, require
+from .loads import fill
+from .survival import (
+    MB,
+    MIB,
+    PATIENCE_S,
+    Case,
+    Request,
+    Trial,
+    in_parallel,
+)
+
+
+def script_reads(call: str, count: int, trial: Trial) -> None:
+    """A script only reads, but its commit must validate all that it has read."""
+    trial.start(1, cap_bytes=256 * MIB, shards=16)
+    trial.send(
+        Request(
+            ["EVAL", f"local text = string.rep('x', 10000) for i = 1, {count} do redis.call({call}) end return 1", 0], 1
+        )
+    )
+
+
+def sort_by_long_names(trial: Trial) -> None:
+    trial.start(1, cap_bytes=256 * MIB, shards=16)
+    trial.ask("RPUSH", "key", *range(30_000))
+    trial.send(Request(["SORT", "key", "BY", "x" * 10_000 + "*", "LIMIT", 0, 1], [b"0"]))
+
+
+def load_page_functions(trial: Trial) -> None:
+    """Starts a node with 50 MB of strings, and with functions that return or multiply the values of a page."""
+    trial.start(1, cap_bytes=256 * MIB, shards=16)
+    for number in range(2500):
+        trial.ask("SET", f"key-{number}", b"v" * 20_000)
+    bodies = {
+        "collect": "local all = {} for i, key in ipairs(keys) do all[i] = redis.call('GET', key) end return all",
+        "count": "return #keys",
+        "emit": "for _, key in ipairs(keys) do for i = 1, 50 do redis.emit('SET', 'last', redis.call('GET', key)) end end",
+    }
+    register = "redis.register_function{{function_name='{}', flags={{{}}}, callback=function(keys) {} end}}"
+    functions = (register.format(name, "" if name == "emit" else "'no-writes'", body) for name, body in bodies.items())
+    trial.ask("FUNCTION", "LOAD", "#!lua name=pages\n" + "\n".join(functions))
+
+
+def jobs_with_large_results(trial: Trial) -> None:
+    """Jobs pause once their results have no room, and their pages shrink until they fit."""
+    load_page_functions(trial)
+
+    def status_after(name: str, function: str) -> dict[bytes, object]:
+        trial.ask("JOB", "START", name, function, "MATCH", "key-*")
+        trial.ask("JOB", "WAIT", name, PATIENCE_S // 2)
+        fields = trial.ask("JOB", "STATUS", name)
+        return dict(zip(fields[::2], fields[1::2], strict=True))
+
+    for name in ("first", "second", "third"):
+        expect("the state of a job that collects all values", status_after(name, "collect")[b"state"], b"paused")
+    for name in ("first", "second", "third"):
+        trial.ask("JOB", "CANCEL", name)
+    expect("the state of a job that emits much", status_after("fourth", "emit")[b"state"], b"done")
+    fill(trial, 20_000)
+    starts = (["JOB", "START", f"job-{number}", "count", "MATCH", "none", "ARGS", b"v" * MB] for number in range(60))
+    require(not trial.send_until_refused(Request(start, bool) for start in starts), "60 MB of jobs were accepted")
+
+
+def functions_over_all_shards(trial: Trial) -> None:
+    load_page_functions(trial)
+    in_parallel(12, lambda _: trial.send(Request(["FCALL_RO", "collect", "ALLSHARDS", "count"], bool)))
+    in_parallel(24, lambda _: trial.prepare([Request(["FCALL_RO", "count", "ALLSHARDS", "count"], bool)]))
+
+
+CASES: dict[str, Case] = {
+    "script-reads-long-names": partial(script_reads, "'GET', i .. text", 30_000),
+    "script-counts-keys": partial(script_reads, "'DBSIZE'", 200_000),
+    "sort-by-long-names": sort_by_long_names,
+    "jobs-with-large-results": jobs_with_large_results,
+    "functions-over-shards": functions_over_all_shards,
+}

@@ -1,0 +1,194 @@
+"""The cases of `.ci/long.d/memory` for search: large indexes, queries, rows and cursors."""
+
+import random
+import time
+from collections.abc import Callable
+from functools import partial
+
+from .checks import expect, require, wait_until
+from .loads import fill, send_to_own_node, settled, then_snapshot
+from .nodes import wait_until_balanced
+from .recipes import OK
+from .survival import (
+    MB,
+    MIB,
+    PATIENCE_S,
+    Case,
+    Request,
+    Trial,
+    exchange,
+    in_parallel,
+    is_oom,
+)
+
+
+def write_documents(trial: Trial, count: int, text: Callable[[int], str]) -> None:
+    with trial.connect() as client:
+        client.pipeline(["HSET", f"document:{number}", "text", text(number)] for number in range(count))
+
+
+def create_index(trial: Trial, *schema: str) -> bool:
+    """Creates an index of the documents, and waits until its build ends or stalls. Returns false if it was refused."""
+    if not trial.send(Request(["FT.CREATE", "index", "PREFIX", 1, "document:", "SCHEMA", *schema], OK)):
+        return False
+    settled(partial(trial.ask, "FT.INFO", "index"), 1)
+    return True
+
+
+def index_of_ids(trial: Trial) -> None:
+    """Every word of the 28 MB is unique, so the index is many times larger than the documents."""
+    trial.start(1)
+    write_documents(trial, 3500, lambda document: " ".join(f"{document * 1000 + n:07x}" for n in range(1000)))
+    if create_index(trial, "text", "TEXT"):
+        trial.restart()
+        trial.ask("FT.DROPINDEX", "index")
+
+
+def second_index(trial: Trial) -> None:
+    """An index that fits is built again after a restart, although a newer one doesn't fit beside it."""
+    trial.start(1, cap_bytes=256 * MIB)
+    create = ["SCHEMA", "text", "TEXT"]
+    trial.ask("FT.CREATE", "first", *create)
+    with trial.connect() as client:
+        for first in range(0, MB, 100):
+            texts = {
+                number: " ".join(f"w{number}x{word}" for word in range(20)) for number in range(first, first + 100)
+            }
+            if any(map(is_oom, exchange(client, [["HSET", number, "text", text] for number, text in texts.items()]))):
+                break
+
+    def finds() -> bool:
+        with trial.connect() as client:
+            [reply] = exchange(client, [["FT.SEARCH", "first", "w1000x5", "NOCONTENT"]])
+            return isinstance(reply, list) and reply[0] == 1
+
+    trial.ask("FT.CREATE", "second", *create)
+    time.sleep(3)
+    require(finds(), "the first index doesn't serve beside the second")
+    trial.restart()
+    wait_until("the first index serves", finds, PATIENCE_S, 0.5)
+
+
+def search_cursors(count: int, size: int, trial: Trial) -> None:
+    """Each cursor keeps the rows of all documents, and no client reads beyond the first row."""
+    trial.start(1)
+    text = "v" * 1000
+    write_documents(trial, size // len(text), lambda _: text)
+    expect("the index was created", create_index(trial, "other", "TAG"), True)
+    request = Request(
+        ["FT.AGGREGATE", "index", "*", "LOAD", 1, "@text", "WITHCURSOR", "COUNT", 1],
+        lambda reply: reply[0][1:] == [[b"text", text.encode()]] and reply[1] != 0,
+    )
+    for _ in range(count):
+        trial.send(request)
+
+
+def searches_from_many_clients(trial: Trial) -> None:
+    """Every shard returns a whole page of rows, so a search needs many times the size of its reply."""
+    trial.start(3, "--election-timeout=5s", cap_bytes=256 * MIB, shards=8)
+    wait_until_balanced(trial.nodes)
+    trial.ask("FT.CREATE", "index", "PREFIX", 1, "document:", "SCHEMA", "number", "NUMERIC", "SORTABLE")
+    with trial.connect() as client:
+        for first in range(0, 10_000, 100):
+            client.pipeline(
+                ["HSET", f"document:{n}", "number", n, "text", b"v" * 5000] for n in range(first, first + 100)
+            )
+    fill(trial, 100_000)
+    trial.served = 0
+    for rows in (100, 500, 10_000):
+        search = Request(["FT.SEARCH", "index", "*", "SORTBY", "number", "LIMIT", 0, rows], partial(has_rows, rows))
+        in_parallel(48, partial(send_to_own_node, trial, search))
+    require(trial.served >= 48, "the small searches were refused")
+
+
+def has_rows(count: int, reply: list[object]) -> bool:
+    return reply[1::2] == [b"document:%d" % number for number in range(count)]
+
+
+def search_with_many_terms(trial: Trial) -> None:
+    """Each prefix stands for hundreds of words, and adds to the score of hundreds of documents."""
+    trial.start(1, cap_bytes=256 * MIB, shards=4)
+    draw = random.Random(1)
+    words = ["".join(draw.choices("abcdefghijklmnop", k=6)) for _ in range(60_000)]
+    write_documents(trial, 3000, lambda _: " ".join(draw.choices(words, k=50)))
+    expect("the index was created", create_index(trial, "text", "TEXT"), True)
+
+    def search(terms: int) -> Request:
+        query = "|".join(word[:2] + "*" for word in words[:terms])
+        return Request(["FT.SEARCH", "index", query, "NOCONTENT"], lambda reply: reply[0] == 3000)
+
+    trial.prepare([search(300)])
+    trial.send(search(30_000))
+    fill(trial, 20_000)
+    in_parallel(30, lambda _: trial.send(search(1000)))
+    in_parallel(30, lambda _: trial.send(search(30_000)))
+
+
+def search_of_one_large_hash(trial: Trial) -> None:
+    """A single row is too large, because its hash is, or because the query names one field many times."""
+    trial.start(1, cap_bytes=256 * MIB)
+    for number in range(80):
+        trial.ask("HSET", "document:0", f"field-{number}", b"v" * MB)
+    expect("the index was created", create_index(trial, "other", "TAG"), True)
+    repeated = [word for number in range(300) for word in ("field-0", "AS", f"copy-{number}")]
+    trial.send(Request(["FT.SEARCH", "index", "*"], bool))
+    trial.send(Request(["FT.SEARCH", "index", "*", "RETURN", len(repeated), *repeated], bool))
+    trial.send(Request(["FT.AGGREGATE", "index", "*", "LOAD", len(repeated), *repeated], bool))
+    trial.prepare(
+        [Request(["FT.SEARCH", "index", "*", "RETURN", 1, "field-0"], [1, b"document:0", [b"field-0", b"v" * MB]])]
+    )
+
+
+def search_with_repeated_matches(trial: Trial) -> None:
+    """A path of 5 kB matches the one value of a tiny document 1.4 million times."""
+    trial.start(1, cap_bytes=192 * MIB)
+    path = "$" + f"[{','.join('0' * 1200)}]" * 2
+    trial.ask("JSON.SET", "key", "$", '[["one"]]')
+    fill(trial, 20_000)
+    trial.delete(*(f"20000:{batch}:{number}" for batch in range(40) for number in range(12)))
+    trial.ask("FT.CREATE", "index", "ON", "JSON", "SCHEMA", "$[0][0]", "AS", "tag", "TAG")
+    settled(partial(trial.ask, "FT.INFO", "index"), 1)
+    expect("the search", trial.ask("FT.SEARCH", "index", "*", "RETURN", 1, path)[:2], [1, b"key"])
+    trial.ask("FT.CREATE", "other", "ON", "JSON", "SCHEMA", path, "AS", "tag", "TAG")
+    settled(partial(trial.ask, "FT.INFO", "other"), 1)
+
+
+def inherited_document(element: str, size: int, trial: Trial) -> None:
+    """A document has grown under a larger cap, far beyond the size of one request under the present cap."""
+    trial.start(1, cap_bytes=2048 * MIB)
+    trial.ask("JSON.SET", "key", "$", '{"tag":"one","all":[]}')
+    count = 1 + 100_000 // (len(element) + 200)
+    while trial.ask("MEMORY", "USAGE", "key") < size:
+        total = trial.ask("JSON.ARRAPPEND", "key", "$.all", *[element] * count)
+    then_snapshot(lambda _: None, trial)
+    trial.restart(256 * MIB)
+    trial.ask("FT.CREATE", "index", "ON", "JSON", "SCHEMA", "$.tag", "AS", "tag", "TAG")
+    settled(partial(trial.ask, "FT.INFO", "index"), 1)
+    for read in (
+        ["FT.SEARCH", "index", "*"],
+        ["FT.AGGREGATE", "index", "*", "LOAD", 1, "$"],
+        ["JSON.GET", "key"],
+        ["DUMP", "key"],
+    ):
+        trial.send(Request(read, bool))
+    expect("a small part", trial.ask("FT.SEARCH", "index", "*", "RETURN", 1, "tag"), [1, b"key", [b"tag", b"one"]])
+    dump = trial.directory / "dump.rdb"
+    trial.run_subcommand("export", str(dump))
+    require(dump.stat().st_size > total[0] * len(element), "the export lacks the document")
+    trial.run_subcommand("backup", "create", str(trial.directory / "backups"))
+    trial.prepare([Request(["JSON.DEL", "key", "$.all[0]"], 1, ["JSON.ARRLEN", "key", "$.all"], [total[0] - 1])])
+    then_snapshot(lambda _: None, trial)
+
+
+CASES: dict[str, Case] = {
+    "inherited-objects": partial(inherited_document, '{"id":1}', 85 * MB),
+    "inherited-strings": partial(inherited_document, f'"{"v" * 1000}"', 85 * MB),
+    "search-repeated-matches": search_with_repeated_matches,
+    "search-of-large-hash": search_of_one_large_hash,
+    "many-large-searches": searches_from_many_clients,
+    "second-index": second_index,
+    "index-of-ids": index_of_ids,
+    "search-with-many-terms": search_with_many_terms,
+    "few-large-cursors": partial(search_cursors, 4, 80 * MB),
+    "many-cursors": partial(search_cursors, 30, 20 * MB),
+}

@@ -292,6 +292,21 @@ def connection_state(command: Callable[[list[str]], list[Words]], trial: Trial) 
     time.sleep(3)
 
 
+def idle_clients(trial: Trial) -> None:
+    """Each client of a full node has sent one command with many arguments, and then stays idle."""
+    trial.start(1, cap_bytes=256 * MIB)
+    fill(trial, 20_000)
+    for _ in range(300):
+        trial.stack.enter_context(trial.connect())("EXISTS", *["k"] * 50_000)
+
+
+def merged_sketches(trial: Trial) -> None:
+    """Each of the short commands adds 12 kB."""
+    trial.start(1, cap_bytes=256 * MIB)
+    trial.ask("PFADD", "all", *range(20_000))
+    trial.send(*(Request(["PFMERGE", f"copy-{number}", "all"], OK) for number in range(20_000)), in_multi=True)
+
+
 def clients_at_backstop(data: bytes, trial: Trial) -> None:
     """Data and indexes' definitions take all resident memory that they may. Then 800 clients send `data`."""
     trial.start(1)
@@ -739,6 +754,8 @@ CASES: dict[str, Case] = {
     "many-stream-readers": partial(fan_out, 1, XREAD, ["XADD", "stream", "*", "field"]),
     "remote-stream-readers": partial(fan_out, 4, XREAD, ["XADD", "stream", "*", "field"]),
     "many-monitors": partial(fan_out, 1, ["MONITOR"], ["SET", "key"]),
+    "idle-clients": idle_clients,
+    "merged-sketches": merged_sketches,
     "many-watches": partial(connection_state, lambda keys: [["WATCH", *keys]]),
     "many-channels": partial(connection_state, lambda channels: [["SUBSCRIBE", *channels]]),
     "many-blocked-keys": partial(connection_state, lambda keys: [["BLPOP", *keys, 0]]),

@@ -4,6 +4,7 @@ from functools import partial
 
 from .checks import expect, require
 from .loads import fill
+from .recipes import OK
 from .survival import (
     MB,
     MIB,
@@ -66,6 +67,15 @@ def jobs_with_large_results(trial: Trial) -> None:
     require(not trial.send_until_refused(Request(start, bool) for start in starts), "60 MB of jobs were accepted")
 
 
+def large_users(trial: Trial) -> None:
+    """Users are in the catalog, like jobs. A small change of one is never refused."""
+    trial.start(1, cap_bytes=256 * MIB)
+    fill(trial, 20_000)
+    patterns = [f"~{number:01000}" for number in range(30)]
+    trial.send_until_refused(Request(["ACL", "SETUSER", f"user-{number}", *patterns], OK) for number in range(4000))
+    trial.ask("ACL", "SETUSER", "user-0", "off")
+
+
 def functions_over_all_shards(trial: Trial) -> None:
     load_page_functions(trial)
     in_parallel(12, lambda _: trial.send(Request(["FCALL_RO", "collect", "ALLSHARDS", "count"], bool)))
@@ -77,5 +87,6 @@ CASES: dict[str, Case] = {
     "script-counts-keys": partial(script_reads, "'DBSIZE'", 200_000),
     "sort-by-long-names": sort_by_long_names,
     "jobs-with-large-results": jobs_with_large_results,
+    "large-users": large_users,
     "functions-over-shards": functions_over_all_shards,
 }

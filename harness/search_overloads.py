@@ -139,6 +139,41 @@ def search_of_one_large_hash(trial: Trial) -> None:
     )
 
 
+def large_aggregations(trial: Trial) -> None:
+    """The rows of each shard would fit alone. A reply and a reducer can be far larger than their rows."""
+    trial.start(1, cap_bytes=256 * MIB, shards=16)
+    write_documents(trial, 4000, lambda number: f"{number:05000}")
+    expect("the index was created", create_index(trial, "other", "TAG"), True)
+    copies = [word for number in range(12) for word in ("@text", "AS", f"copy{number}")]
+    longer = ["LOAD", 2, "@text", "@__key", "APPLY", f'format("{"%s" * 15}"{", @text" * 15})', "AS", "long"]
+    for steps in (
+        ["LOAD", len(copies), *copies],
+        ["APPLY", 1, "AS", "n" * 100_000],
+        [*longer, "GROUPBY", 1, "@__key", "REDUCE", "FIRST_VALUE", 1, "@long"],
+    ):
+        trial.send(Request(["FT.AGGREGATE", "index", "*", *steps], bool))
+    trial.prepare([Request(["FT.AGGREGATE", "index", "*", "LOAD", 1, "@text"], lambda reply: len(reply) == 4001)])
+
+
+def many_vector_indexes(trial: Trial) -> None:
+    """One transaction of 9 MB would add 370 MB of vectors to the indexes."""
+    trial.start(1, cap_bytes=256 * MIB)
+    field = ["vector", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 1536, "DISTANCE_METRIC", "L2"]
+    for number in range(40):
+        trial.prepare([Request(["FT.CREATE", f"index-{number}", "PREFIX", 1, "document:", "SCHEMA", *field], OK)])
+    trial.send(*(Request(["HSET", f"document:{number}", "vector", b"AAAA" * 1536], 1) for number in range(1500)), in_multi=True)
+    settled(partial(trial.ask, "FT.INFO", "index-0"), 1)
+
+
+def indexed_transaction(trial: Trial) -> None:
+    """One transaction of 17 MB has 2.5 million distinct words."""
+    trial.start(1, cap_bytes=256 * MIB)
+    expect("the index was created", create_index(trial, "text", "TEXT"), True)
+    texts = (" ".join(f"{MB + document * 1000 + word:x}" for word in range(1000)) for document in range(2500))
+    trial.send(*(Request(["HSET", f"document:{number}", "text", text], 1) for number, text in enumerate(texts)), in_multi=True)
+    settled(partial(trial.ask, "FT.INFO", "index"), 1)
+
+
 def search_with_repeated_matches(trial: Trial) -> None:
     """A path of 5 kB matches the one value of a tiny document 1.4 million times."""
     trial.start(1, cap_bytes=192 * MIB)
@@ -183,6 +218,9 @@ def inherited_document(element: str, size: int, trial: Trial) -> None:
 CASES: dict[str, Case] = {
     "inherited-objects": partial(inherited_document, '{"id":1}', 85 * MB),
     "inherited-strings": partial(inherited_document, f'"{"v" * 1000}"', 85 * MB),
+    "large-aggregations": large_aggregations,
+    "many-vector-indexes": many_vector_indexes,
+    "indexed-transaction": indexed_transaction,
     "search-repeated-matches": search_with_repeated_matches,
     "search-of-large-hash": search_of_one_large_hash,
     "many-large-searches": searches_from_many_clients,

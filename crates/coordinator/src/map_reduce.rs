@@ -33,7 +33,11 @@ pub const RESULTS_BYTES_MAX: usize = 64 << 20;
 
 /// Fails if a node's memory cap leaves no room for partial results of this total size. They meet in one
 /// request: the call of a merge function, or the entry that logs a job's result.
-pub fn check_room_for_results(env: &Env, raft: &MultiRaft, needed_bytes: usize) -> Result<(), RequestError> {
+pub(crate) fn check_room_for_results(
+    env: &Env,
+    raft: &MultiRaft,
+    needed_bytes: usize,
+) -> Result<(), RequestError> {
     match raft.least_allowance(env).map(request_bytes_max) {
         Some(allowed_bytes) if needed_bytes > allowed_bytes => {
             Err(RequestError::of_overdraft(Overdraft { needed_bytes, allowed_bytes }))

@@ -1,8 +1,10 @@
 //! Commands that change the catalog. A client gets its reply once this node and its responsive peers have
 //! applied the change, so that its next command sees it.
 
+use crate::catalog_size::{CatalogSize, NO_ROOM};
 use crate::frontend::Frontend;
 use base::codec::Encode;
+use base::meter::request_bytes_max;
 use base::{DatabaseId, DatabaseIndex, GroupId, Index, Time};
 use bytes::Bytes;
 use catalog::balance::{Decision, Reason};
@@ -31,6 +33,7 @@ pub(crate) struct CatalogChanges {
     overtaken: Vec<(ReplyTicket, Index)>,
     committed: Vec<CommittedChange>,
     drop_waiters: Vec<DropWaiter>,
+    size: CatalogSize,
 }
 
 /// A committed catalog change. Its client is answered once this node, and then the others, have applied it,
@@ -101,10 +104,17 @@ impl Frontend<'_> {
         command: &CatalogCommand,
         reply: Option<Bytes>,
     ) {
+        let (encoded, bytes_max) =
+            (command.to_bytes(), self.raft.least_allowance(self.env).map(request_bytes_max));
+        if let Some((catalog, bytes_max)) = self.raft.catalog().zip(bytes_max)
+            && !self.state.catalog_changes.size.admit(catalog, command, encoded.len(), bytes_max)
+        {
+            return self.reply_to_catalog_change(ticket, NO_ROOM);
+        }
         if let Some(reply) = reply {
             self.state.catalog_changes.replies.push((ticket, reply));
         }
-        self.write(GroupId::META, Waiter::Catalog(ticket), &Op::Catalog(&command.to_bytes()));
+        self.write(GroupId::META, Waiter::Catalog(ticket), &Op::Catalog(&encoded));
     }
 
     /// Drops indexes for a command that has deleted their keys, and then sends `reply`, or else OK.

@@ -52,6 +52,7 @@ mod auth;
 mod blocking;
 mod broadcast;
 mod catalog_change;
+mod catalog_size;
 mod catalog_sync;
 mod commands;
 mod config;

@@ -222,13 +222,25 @@ impl Frontend<'_> {
                         rest = after;
                         Frame::parse(reply).ok().flatten().map(|(frame, _)| frame)
                     };
-                    let (ttl, value) = (next(), next());
-                    if let (Some(Frame::Integer(ttl)), Some(Frame::Bulk(value))) = (ttl, value) {
-                        // A TTL of 0 would mean no expiry to RESTORE, so a key that is just expiring gets 1
-                        // ms.
-                        let ttl_ms = if ttl == -1 { 0 } else { u64::try_from(ttl).unwrap_or(0).max(1) };
-                        migration.keys[key].value = Some((ttl_ms, value.into()));
+                    match (next(), next()) {
+                        (Some(Frame::Integer(ttl)), Some(Frame::Bulk(value))) => {
+                            // A TTL of 0 would mean no expiry to RESTORE, so a key that is just expiring gets
+                            // 1 ms.
+                            let ttl_ms = if ttl == -1 { 0 } else { u64::try_from(ttl).unwrap_or(0).max(1) };
+                            migration.keys[key].value = Some((ttl_ms, value.into()));
+                        }
+                        (Some(Frame::Error(error)), _) | (_, Some(Frame::Error(error))) => {
+                            migration.fail([b"-", &error[..], b"\r\n"].concat().into())
+                        }
+                        _ => {}
                     }
+                }
+                // The values of all shards meet here.
+                let values = migration.keys.iter().filter_map(|entry| entry.value.as_ref());
+                if let Err(error) = self.raft.check_reply_size(self.env, values.map(|(_, it)| it.len()).sum())
+                {
+                    migration.fail(error.to_resp());
+                    migration.keys.iter_mut().for_each(|entry| entry.value = None);
                 }
             }
             (Ok(outcome), _) => {

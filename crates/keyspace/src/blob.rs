@@ -41,6 +41,11 @@ impl Blob {
         }
     }
 
+    /// The bytes, without a copy unless they are short.
+    pub(crate) fn to_shared(&self) -> Arc<[u8]> {
+        if let Blob::Shared(bytes) = self { Arc::clone(bytes) } else { self.bytes().into() }
+    }
+
     /// The heap memory that it takes. Depends only on the bytes, so that replicas agree.
     #[inline]
     pub(crate) fn heap_bytes(&self) -> u64 {

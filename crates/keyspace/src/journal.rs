@@ -16,6 +16,7 @@ use crate::view::View;
 use base::database::Kind;
 use base::{DatabaseId, UnixMillis};
 pub use command::Command;
+use std::collections::BTreeSet;
 
 /// Lists, sets, sorted sets and hashes.
 pub(crate) mod collections;
@@ -46,12 +47,16 @@ pub enum Record {
     Flush,
     /// Changes are missing here, because they were made before the journal was turned on.
     Gap,
+    /// Changes are missing here, because their commands would have taken too much memory.
+    Overflow,
 }
 
 /// Records in the order of their writes.
 #[derive(Debug, Default)]
 pub struct Journal {
     records: Vec<(DatabaseId, Record)>,
+    /// The approximate memory of the records.
+    bytes: usize,
     /// A whole value that follows the records. It is serialized only when another key is written, so a series
     /// of changes without commands costs one serialization.
     value: Option<WholeValue>,
@@ -94,6 +99,7 @@ impl Journal {
     /// Appends a record. A command that continues the last one is merged into it.
     pub fn push(&mut self, database: DatabaseId, record: Record) {
         self.serialize_value();
+        self.bytes += if let Record::Command(command) = &record { command.bytes() } else { 0 };
         if let (Some((last_database, Record::Command(last))), Record::Command(next)) =
             (self.records.last_mut(), &record)
             && *last_database == database
@@ -101,6 +107,7 @@ impl Journal {
         {
             return;
         }
+        self.bytes += size_of::<(DatabaseId, Record)>();
         self.records.push((database, record));
     }
 
@@ -111,6 +118,7 @@ impl Journal {
         } else if !later.is_empty() {
             self.serialize_value();
             self.records.append(&mut later.records);
+            self.bytes += later.bytes;
             self.value = later.value;
         }
     }
@@ -130,7 +138,20 @@ impl Journal {
     fn serialize_value(&mut self) {
         let Some(WholeValue { database, key, value, expires_at }) = self.value.take() else { return };
         let commands = values::whole_value(&key, &value, expires_at);
+        self.bytes += commands.iter().map(Command::bytes).sum::<usize>();
         self.records.extend(commands.into_iter().map(|command| (database, Record::Command(command))));
+    }
+
+    /// Replaces everything with a [`Record::Overflow`] for each database, if the journal exceeds `bytes_max`.
+    fn drop_beyond(&mut self, bytes_max: usize) {
+        let value_bytes = self.value.as_ref().map_or(0, |whole| whole.value.memory_bytes() as usize);
+        if self.bytes + value_bytes > bytes_max {
+            let databases = self.records.iter().map(|(database, _)| *database);
+            let databases =
+                BTreeSet::from_iter(databases.chain(self.value.as_ref().map(|whole| whole.database)));
+            let records = databases.into_iter().map(|database| (database, Record::Overflow)).collect();
+            *self = Self { records, ..Self::default() };
+        }
     }
 }
 
@@ -146,6 +167,18 @@ impl Keyspace {
         if is_journaled != self.is_journaled() {
             self.journal = is_journaled.then(Box::default);
         }
+    }
+
+    /// Limits the size of the records until they are taken. One write can cause any number of records that
+    /// each repeat a long name, or the record of a whole large value.
+    pub fn limit_journal(&mut self, bytes_max: usize) {
+        self.journal_bytes_max = bytes_max;
+    }
+
+    /// Makes a fork record its writes as its `shard` does.
+    pub fn journal_like(&mut self, shard: &Self) {
+        self.set_journaled(shard.is_journaled());
+        self.limit_journal(shard.journal_bytes_max);
     }
 
     /// Whether the journal is on.
@@ -230,6 +263,7 @@ impl View<'_> {
                 });
             }
         }
+        journal.drop_beyond(self.keyspace().journal_bytes_max);
         self.keyspace_mut().append_to_journal(journal);
     }
 

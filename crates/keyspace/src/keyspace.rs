@@ -59,6 +59,8 @@ pub struct Keyspace {
     pub(crate) touched: TouchedKeys,
     /// Set while writes are recorded for an attached Redis.
     pub(crate) journal: Option<Box<Journal>>,
+    /// See [`Keyspace::limit_journal`].
+    pub(crate) journal_bytes_max: usize,
     pub(crate) absent: AbsentKeys,
     /// Whether anything has changed since the last `take_dirty`.
     pub(crate) dirty: bool,
@@ -127,6 +129,7 @@ impl Keyspace {
             changed: ChangedKeys::default(),
             touched: TouchedKeys::default(),
             journal: None,
+            journal_bytes_max: usize::MAX,
             absent: AbsentKeys::default(),
             dirty: false,
             cache: None,

@@ -28,6 +28,10 @@ const BYTES_PER_STEP: u64 = 20;
 /// A write indexes only this fraction of those bytes at once, since each word takes a lookup.
 const BYTES_PER_INDEXED_BYTE: u64 = 8;
 
+/// Under a memory cap, a write also indexes only this fraction of a share at once. An entry may have 16 such
+/// writes, and the entries of distinct words take 30 times their size.
+const SHARE_PER_INDEXED_BYTE: u64 = 512;
+
 /// The pause after a slice, of about a millisecond, while the node has other work.
 const BUSY_PAUSE: Duration = Duration::from_millis(2);
 /// It has other work for this long after a command, whose client is likely to send another.
@@ -109,9 +113,8 @@ impl Shared {
             // Before its gateway gives up, so that the client learns the cause.
             let limit = env.config().request_timeout * 4 / 5;
             let deadline = env.now() + work.timeout().map_or(limit, |it| it.min(limit));
-            // The results of all shards meet at one gateway, so the leading nodes divide the allowance.
-            let nodes = self.turns.leading_nodes.max(1);
-            let allowance = self.allowance(env).map(|all| all.zip(all, |bytes, _| bytes / nodes));
+            let own = |bytes, _| self.turns.share_of(bytes, usize::MAX);
+            let allowance = self.allowance(env).map(|all| all.zip(all, own));
             let task = Box::new(Task::new(work).within(allowance));
             self.search_deadlines.push((deadline, task.cancellation()));
             task
@@ -262,7 +265,9 @@ impl MultiRaft {
         let indexing = &mut self.indexing;
         let definitions = indexing.definitions_of(group == self.view.local_group);
         indexes.set_paused(indexing.is_paused);
-        let inline_bytes_max = (env.config().inline_work_bytes_max / BYTES_PER_INDEXED_BYTE) as usize;
+        let in_time = env.config().inline_work_bytes_max / BYTES_PER_INDEXED_BYTE;
+        let in_memory = env.config().share_bytes().map_or(u64::MAX, |bytes| bytes / SHARE_PER_INDEXED_BYTE);
+        let inline_bytes_max = in_time.min(in_memory) as usize;
         if indexes.define(definitions, keyspace, inline_bytes_max) | indexes.expire_pins(env.now()) {
             self.shared.wake(group);
         }

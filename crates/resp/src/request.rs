@@ -24,7 +24,7 @@ pub const UNAUTHENTICATED_ARGS_MAX: usize = 10;
 pub const UNAUTHENTICATED_BULK_BYTES_MAX: usize = 16 * 1024;
 
 /// The argument capacity that a reader retains between commands. Any excess from a huge command is freed.
-const RETAINED_ARGS_MAX: usize = 1024;
+const RETAINED_ARGS_MAX: usize = 128;
 
 /// Limits on a client's requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -286,6 +286,15 @@ impl Reader {
     pub fn args<'a>(&'a self, input: &'a [u8]) -> impl ExactSizeIterator<Item = &'a [u8]> {
         let from = if self.inline { &self.unquoted } else { input };
         self.spans.iter().map(move |span| &from[span.start as usize..span.end as usize])
+    }
+
+    /// Frees the memory of the last command, whose arguments can then no longer be read. Call it when a
+    /// connection's input has ended for now, since thousands of connections may stay idle.
+    #[inline]
+    pub fn release_command(&mut self) {
+        if !self.is_mid_command() {
+            self.begin();
+        }
     }
 
     /// Resets the state for a new command.

@@ -55,9 +55,9 @@ impl<'a> Budget<'a> {
         Ok(())
     }
 
-    /// Whether `check_allowed` would accept that much memory.
-    pub(crate) fn has_room(&self, bytes: usize) -> bool {
-        bytes.saturating_add(self.held_bytes) <= self.trial_bytes.min(self.allowed_bytes)
+    /// The most memory that `check_allowed` would accept.
+    pub(crate) fn room_bytes(&self) -> usize {
+        self.trial_bytes.min(self.allowed_bytes).saturating_sub(self.held_bytes)
     }
 
     /// Counts memory that stays until the run ends, and fails if the run has no room for it.

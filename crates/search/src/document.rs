@@ -111,13 +111,29 @@ impl Locator {
 impl<'a> Values<'a> {
     /// Reads all fields. An error keeps the whole key out of the index, as in Redis.
     pub(crate) fn all_of(schema: &Schema, content: &'a SharedValue) -> Result<Vec<Self>, String> {
-        let all =
-            schema.fields.iter().map(|field| Self::of(field, content)).collect::<Result<Vec<_>, _>>()?;
-        match all.iter().flat_map(Self::texts).map(|text| text.len()).sum() {
-            ..=DOCUMENT_BYTES_MAX => Ok(all),
-            _ => Err(format!(
-                "its text and tags exceed {DOCUMENT_BYTES_MAX} bytes (search-document-bytes-max)"
-            )),
+        // Many fields may have the same value, so the limit is checked after each.
+        let mut bytes = 0;
+        let read = |field| {
+            let values = Self::of(field, content)?;
+            bytes += values.bytes();
+            if bytes > DOCUMENT_BYTES_MAX {
+                return Err(format!(
+                    "its indexed values exceed {DOCUMENT_BYTES_MAX} bytes (search-document-bytes-max)"
+                ));
+            }
+            Ok(values)
+        };
+        schema.fields.iter().map(read).collect()
+    }
+
+    /// What they count against `search-document-bytes-max`.
+    fn bytes(&self) -> usize {
+        match self {
+            Values::Missing => 0,
+            Values::Texts(texts) => texts.iter().map(|text| text.len()).sum(),
+            Values::Numbers(numbers) => size_of_val(&numbers[..]),
+            Values::Points(points) => size_of_val(&points[..]),
+            Values::Vector(vector) => size_of_val(&vector[..]),
         }
     }
 
@@ -192,6 +208,11 @@ impl<'a> Values<'a> {
 
     pub(crate) fn texts(&self) -> &[&'a [u8]] {
         if let Values::Texts(texts) = self { texts } else { &[] }
+    }
+
+    /// The number of its vector's elements, or 0 for other values.
+    pub(crate) fn vector_elements(&self) -> usize {
+        if let Values::Vector(vector) = self { vector.len() } else { 0 }
     }
 
     /// The measure of the work of indexing them. A vector is only copied.

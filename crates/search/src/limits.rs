@@ -4,7 +4,7 @@
 pub const FIELDS_MAX: usize = 1024;
 /// Its TEXT fields (`search-text-fields-max`): a posting has a bit for each.
 pub const TEXT_FIELDS_MAX: usize = 64;
-/// The text and the tags of one document (`search-document-bytes-max`).
+/// The indexed values of one document (`search-document-bytes-max`).
 pub const DOCUMENT_BYTES_MAX: usize = 16 << 20;
 /// The memory that the matches of one JSON path may take in an empty document (`search-matches-bytes-max`).
 pub const MATCHES_BYTES_MIN: usize = 8 << 20;

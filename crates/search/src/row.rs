@@ -111,7 +111,7 @@ impl Row {
         // The matches of one JSON path may lie within each other.
         let copies = sources.len() * if request.as_arrays { DEPTH_MAX } else { 1 };
         let most_bytes = self.stored_bytes().saturating_mul(copies);
-        let Some(document) = self.document.as_ref().filter(|_| !budget.has_room(most_bytes)) else {
+        let Some(document) = self.document.as_ref().filter(|_| most_bytes > budget.room_bytes()) else {
             return Ok(());
         };
         let locators = sources.filter_map(|source| match source {

@@ -28,6 +28,13 @@ pub(crate) struct Partial {
     pub(crate) groups: Groups,
 }
 
+impl Partial {
+    /// The memory of its rows and groups.
+    pub(crate) fn bytes(&self) -> usize {
+        self.rows.iter().map(Row::bytes).sum::<usize>() + self.groups.bytes()
+    }
+}
+
 /// The matches of one fork.
 pub(crate) struct Matches<'a> {
     request: &'a Request,

@@ -12,7 +12,7 @@ use crate::request::Request;
 use crate::select::Partial;
 use crate::wire::{Answer, Statistics};
 use base::codec::Encode;
-use base::meter::Allowance;
+use base::meter::{Account, Allowance, Meter};
 use bytes::Bytes;
 use resp::{Protocol, Writer};
 use std::sync::Arc;
@@ -38,6 +38,8 @@ pub enum Work {
 pub struct Forks {
     forks: Vec<Fork>,
     results: Vec<Partial>,
+    /// The memory of those results.
+    result_bytes: usize,
     /// For KNN, the smallest ranking distances in those results, in order.
     distances: Vec<f64>,
 }
@@ -60,7 +62,7 @@ pub struct Cancellation(Arc<AtomicBool>);
 
 impl From<Vec<Fork>> for Forks {
     fn from(forks: Vec<Fork>) -> Self {
-        Self { forks, results: Vec::new(), distances: Vec::new() }
+        Self { forks, results: Vec::new(), result_bytes: 0, distances: Vec::new() }
     }
 }
 
@@ -183,7 +185,13 @@ impl Work {
         };
         let mut reply = Vec::new();
         let protocol = if request.cursor().is_some() { Protocol::Resp2 } else { *protocol };
-        request.write_reply(&request.merge(parts, budget)?, &mut Writer::new(&mut reply, protocol));
+        let result = request.merge(parts, budget)?;
+        // The reply repeats the columns' names in every row, so it can be far larger than the rows.
+        let account = Some(Account::new(Allowance { growth_bytes: 0, work_bytes: budget.room_bytes() }));
+        let mut writer = Writer::new(&mut reply, protocol);
+        writer.set_meter(Meter::of(&account));
+        request.write_reply(&result, &mut writer);
+        budget.check_allowed(Meter::of(&account).work_bytes())?;
         Ok(reply)
     }
 
@@ -209,8 +217,11 @@ impl Forks {
         for (fork, plan) in forks.iter().zip(&plans).skip(self.results.len()) {
             let width = request.knn_width(fork).unwrap_or(0);
             let bound = self.distances.last().filter(|_| self.distances.len() == width);
-            let part =
-                request.select(fork, plan, &statistics, bound.map_or(f64::INFINITY, |it| *it), budget)?;
+            let bound = bound.map_or(f64::INFINITY, |it| *it);
+            let part = budget.holding(self.result_bytes, |budget| {
+                request.select(fork, plan, &statistics, bound, budget)
+            })?;
+            self.result_bytes += part.bytes();
             self.distances.extend(part.rows.iter().take(width).map(|row| row.distance));
             self.distances.sort_by(f64::total_cmp);
             self.distances.truncate(width);
@@ -218,6 +229,7 @@ impl Forks {
         }
         // If the merge runs out of steps, all starts again.
         self.distances.clear();
+        self.result_bytes = 0;
         Ok(std::mem::take(&mut self.results))
     }
 }

@@ -42,7 +42,7 @@ impl AppliedChange {
         let bytes = |(_, record): &(DatabaseId, Record)| match record {
             Record::Command(command) => size_of::<Record>() + command.bytes(),
             Record::Copy { from, to, .. } => size_of::<Record>() + from.len() + to.len(),
-            Record::Flush | Record::Gap => size_of::<Record>(),
+            Record::Flush | Record::Gap | Record::Overflow => size_of::<Record>(),
         };
         size_of::<Self>() + self.records.iter().flatten().map(bytes).sum::<usize>()
     }

@@ -176,12 +176,13 @@ impl ExecutionState {
         // LRU/LFU data is kept by the shards.
         keyspace.hide_usage(true);
         // Applying a mutation emits the event `new`, so none may be dropped while that is enabled.
-        let (writes, listings) = (WriteLog::new(!layout.event_classes.has(EventClass::New)), BTreeMap::new());
+        let compacts = !layout.event_classes.has(EventClass::New);
+        let writes = WriteLog::new(compacts, layout.allowance.map_or(usize::MAX, request_bytes_max));
         Self {
             now,
             keyspace,
             writes,
-            listings,
+            listings: BTreeMap::new(),
             effect_bytes: 0,
             deferred: Vec::new(),
             checkpoint: None,

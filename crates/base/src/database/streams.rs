@@ -70,8 +70,9 @@ pub struct ConsumerInfo {
 /// An item of the pending entries list: delivered but not acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingEntry {
-    /// The consumer that owns it; `None` after XNACK has released it.
-    pub consumer: Option<Vec<u8>>,
+    /// The consumer that owns it; `None` after XNACK has released it. The name is shared, because it may be
+    /// long and have many entries.
+    pub consumer: Option<alloc::sync::Arc<[u8]>>,
     /// The time of the last delivery.
     pub delivered_at: UnixMillis,
     /// The number of deliveries.

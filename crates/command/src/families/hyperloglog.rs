@@ -62,6 +62,16 @@ fn sketch(c: &Context<'_>, key: &[u8]) -> Result<Option<Sketch>, Error> {
     c.db.string(key)?.map(|value| c.meter.within(|| Sketch::read(&contiguous(value, c.meter)?))).transpose()
 }
 
+/// Writes a sketch. A few bytes of arguments can add 12 kB, and an available database sends its peers all of it.
+fn store(c: &mut Context<'_>, key: &[u8], sketch: &Sketch) -> Result<(), Error> {
+    if c.meter.is_on() {
+        let replaced = c.db.string(key)?.filter(|_| !c.is_available).map_or(0, |old| old.len());
+        c.meter.charge_growth(sketch.bytes().len().saturating_sub(replaced))?;
+    }
+    c.db.put_string(key, sketch.bytes(), Expiry::Keep);
+    Ok(())
+}
+
 fn pfadd(c: &mut Context<'_>) -> Result<(), Error> {
     let key = c.args[1];
     let before = sketch(c, key)?;
@@ -73,7 +83,7 @@ fn pfadd(c: &mut Context<'_>) -> Result<(), Error> {
     }
     if changed {
         sketch.invalidate_cardinality();
-        c.db.put_string(key, sketch.bytes(), Expiry::Keep);
+        store(c, key, &sketch)?;
         c.db.notify(EventClass::String, "pfadd", key);
     }
     c.reply.integer(i64::from(changed));
@@ -108,7 +118,7 @@ fn pfmerge(c: &mut Context<'_>) -> Result<(), Error> {
         }
     }
     sketch.invalidate_cardinality();
-    c.db.put_string(key, sketch.bytes(), Expiry::Keep);
+    store(c, key, &sketch)?;
     // As in Redis, a merge emits `pfadd`.
     c.db.notify(EventClass::String, "pfadd", key);
     c.reply.ok();
@@ -132,7 +142,7 @@ fn pfdebug(c: &mut Context<'_>) -> Result<(), Error> {
         let changes = !sketch.is_dense();
         if changes {
             sketch.make_dense()?;
-            c.db.put_string(key, sketch.bytes(), Expiry::Keep);
+            store(c, key, &sketch)?;
         }
         c.reply.integer(i64::from(changes));
     } else {

@@ -1,7 +1,7 @@
 //! The CLIENT command: describes and configures connections. LIST and KILL are in `client_list`.
 
 use super::{CommandResult, is, lossy, on_off, syntax};
-use crate::commands::connection::is_printable;
+use crate::commands::connection::{check_name_length, is_printable};
 use crate::connection::info::describe;
 use crate::connection::{ClientOption, ReplyMode};
 use crate::diagnostics::traffic::request_bytes;
@@ -102,6 +102,7 @@ impl Frontend<'_> {
                 format!("ERR {attribute} cannot contain spaces, newlines or special characters.").into()
             );
         }
+        check_name_length(value)?;
         client.set(option);
         self.refuse_reconnection(connection);
         self.reply_ok(connection)

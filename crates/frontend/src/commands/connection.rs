@@ -17,6 +17,9 @@ const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user i
 
 const BAD_NAME: &str = "ERR Client names cannot contain spaces, newlines or special characters.";
 
+/// `client-name-bytes-max`.
+const NAME_BYTES_MAX: usize = 1 << 10;
+
 const HELLO_UNAUTHENTICATED: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
     HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version \
     at the same time";
@@ -24,6 +27,16 @@ const HELLO_UNAUTHENTICATED: &str = "NOAUTH HELLO must be called with the client
 /// True if the text is printable ASCII without spaces, and so can't break a line of CLIENT LIST.
 pub(super) fn is_printable(text: &[u8]) -> bool {
     text.iter().all(u8::is_ascii_graphic)
+}
+
+/// Fails if a client's name, library or version is so long that CLIENT LIST could take much memory.
+pub(super) fn check_name_length(text: &[u8]) -> Result<(), String> {
+    match text.len() {
+        ..=NAME_BYTES_MAX => Ok(()),
+        _ => Err(format!(
+            "ERR a client's name, library or version may have {NAME_BYTES_MAX} bytes (client-name-bytes-max)"
+        )),
+    }
 }
 
 /// The options of HELLO.
@@ -67,6 +80,7 @@ impl<'a> Hello<'a> {
         if name.is_some_and(|name| !is_printable(name)) {
             return Err(BAD_NAME.into());
         }
+        name.map_or(Ok(()), check_name_length)?;
         Ok(Self { protocol, credentials, name })
     }
 }
@@ -225,6 +239,7 @@ impl Frontend<'_> {
         if !is_printable(name) {
             return Err(BAD_NAME.into());
         }
+        check_name_length(name)?;
         if let Some(client) = self.connections.get(connection) {
             client.set(ClientOption::Name(name));
         }

@@ -214,6 +214,7 @@ impl Frontend<'_> {
             }
         }
         if let Some(client) = self.connections.get(connection) {
+            reader.release_command();
             client.reader = reader;
         }
         at

@@ -10,11 +10,7 @@ use catalog::command::CatalogCommand;
 use catalog::jobs::{ARGUMENTS_BYTES_MAX, JobChange, JobSpec, NAME_BYTES_MAX, looks_like_option};
 use catalog::state::databases::is_available;
 use command::args::is;
-use coordinator::map_reduce::check_room_for_results;
 use env::request::ConnectionId;
-
-const NO_ROOM: &str = "OOM the libraries, arguments and results of all jobs would exceed what a node's memory cap \
-    allows. JOB DELETE removes the jobs that have ended";
 
 /// No function has a longer name, so a longer argument needn't be logged to be rejected.
 const FUNCTION_BYTES_MAX: usize = 4096;
@@ -55,14 +51,6 @@ impl Frontend<'_> {
             return Err(error.into());
         }
         self.check_same_copy(&name, &spec)?;
-        // A snapshot of the catalog copies all jobs at once, so a memory cap limits them like one request.
-        let stored_bytes = self.raft.catalog().map_or(0, |catalog| catalog.jobs().bytes());
-        check_room_for_results(
-            self.env,
-            self.raft,
-            stored_bytes + args.iter().map(|arg| arg.len()).sum::<usize>(),
-        )
-        .map_err(|_| NO_ROOM)?;
         let spec = Box::new(spec);
         match library {
             Some(Library::Own(code)) => {

@@ -21,6 +21,7 @@ use base::database::streams::{
 };
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::sync::Arc;
 
 /// A node has at most so many entries and about so many bytes: Redis's own defaults.
 const NODE_ENTRIES_MAX: usize = 100;
@@ -43,7 +44,7 @@ const UNKNOWN: u64 = u64::MAX;
 pub(super) const ID_BYTES: usize = 16;
 
 /// The ids of a group's pending entries, by their consumer.
-pub(super) type Owners = BTreeMap<Option<Vec<u8>>, Vec<StreamId>>;
+pub(super) type Owners = BTreeMap<Option<Arc<[u8]>>, Vec<StreamId>>;
 
 /// The number of a stream's entries so far, and their first and last id.
 #[derive(Clone, Copy, Debug, Default)]
@@ -317,12 +318,13 @@ fn read_consumer_pel(
     pel: &mut BTreeMap<StreamId, (bool, PendingEntry)>,
     from: &mut &[u8],
 ) -> Result<(), BadValue> {
+    let consumer = consumer.map(Arc::<[u8]>::from);
     for _ in 0..read_number(from)? {
         match pel.entry(id_of(&take_array(from)?)) {
             Entry::Occupied(mut entry) if !entry.get().0 => {
                 let (assigned, pending) = entry.get_mut();
                 *assigned = true;
-                pending.consumer = consumer.map(<[u8]>::to_vec);
+                pending.consumer = consumer.clone();
             }
             _ => {
                 return Err(BadValue::Malformed(
@@ -470,7 +472,7 @@ pub(super) fn write_group_head(to: &mut Vec<u8>, group: &GroupValue, pending: u6
 
 /// Appends pending entries, and adds their ids to `owners`.
 pub(super) fn write_pending(to: &mut Vec<u8>, group: &GroupValue, kind: u8, owners: &mut Owners) {
-    let releaser = (kind != types::STREAM_5).then(Vec::new);
+    let releaser = (kind != types::STREAM_5).then(Arc::default);
     for (id, pending) in &group.pending {
         to.extend_from_slice(&id_bytes(*id));
         to.extend_from_slice(&pending.delivered_at.0.to_le_bytes());
@@ -486,8 +488,8 @@ pub(super) fn write_pending(to: &mut Vec<u8>, group: &GroupValue, kind: u8, owne
 /// Ends a group with its consumers, each with the ids that it owns.
 pub(super) fn write_consumers(to: &mut Vec<u8>, consumers: &[ConsumerValue], kind: u8, mut owners: Owners) {
     let unnamed = ConsumerValue { name: Vec::new(), seen_at: UnixMillis(0), active_at: None };
-    let lacks_unnamed =
-        owners.contains_key(&Some(Vec::new())) && consumers.iter().all(|consumer| !consumer.name.is_empty());
+    let lacks_unnamed = owners.contains_key(&Some(Arc::default()))
+        && consumers.iter().all(|consumer| !consumer.name.is_empty());
     let write_ids = |to: &mut Vec<u8>, ids: Option<Vec<StreamId>>| {
         write_number(to, ids.as_ref().map_or(0, Vec::len) as u64);
         ids.into_iter().flatten().for_each(|id| to.extend_from_slice(&id_bytes(id)));
@@ -499,7 +501,7 @@ pub(super) fn write_consumers(to: &mut Vec<u8>, consumers: &[ConsumerValue], kin
         if kind >= types::STREAM_3 {
             to.extend_from_slice(&consumer.active_at.map_or(UNKNOWN, |at| at.0).to_le_bytes());
         }
-        write_ids(to, owners.remove(&Some(consumer.name.clone())));
+        write_ids(to, owners.remove(&Some(consumer.name[..].into())));
     }
     if kind == types::STREAM_5 {
         write_ids(to, owners.remove(&None));

@@ -99,7 +99,8 @@ fn stream(at: u64, idle: bool) -> StreamValue {
     let pack = |spec: &str| Fields::pack(&spec.split(' ').map(str::as_bytes).collect::<Vec<_>>());
     let at = UnixMillis(at);
     let consumer = |name: &str| ConsumerValue { name: bytes(name), seen_at: at, active_at: Some(at) };
-    let pending = |name: &str| PendingEntry { consumer: Some(bytes(name)), delivered_at: at, deliveries: 1 };
+    let pending =
+        |name: &str| PendingEntry { consumer: Some(name.as_bytes().into()), delivered_at: at, deliveries: 1 };
     let mut consumers = vec![consumer("alice"), consumer("bob")];
     if idle {
         consumers.push(ConsumerValue { active_at: None, ..consumer("idle") });

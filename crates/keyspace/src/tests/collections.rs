@@ -384,7 +384,7 @@ impl Run {
             let (delivered_at, deliveries) = (UnixMillis(number), number + 1);
             let owner = (!(id.ms + number).is_multiple_of(5)).then_some(consumer.to_vec());
             let is_known = owner.is_none() || group.consumers.contains_key(consumer);
-            let entry = PendingEntry { consumer: owner, delivered_at, deliveries };
+            let entry = PendingEntry { consumer: owner.map(Into::into), delivered_at, deliveries };
             assert_eq!(view.pending_put(key, name, id, entry.clone()), Ok(is_known));
             if is_known {
                 group.pending.insert(id, entry);

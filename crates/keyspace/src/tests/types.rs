@@ -35,7 +35,7 @@ fn every_type(keyspace: &mut Keyspace) {
         .expect("a stream");
     let info = ConsumerInfo { seen_at: NOW, active_at: None, pending: 0 };
     view.consumer_put(b"stream", b"g", b"c", info).expect("a stream");
-    let pending = PendingEntry { consumer: Some(b"c".to_vec()), delivered_at: NOW, deliveries: 2 };
+    let pending = PendingEntry { consumer: Some(b"c"[..].into()), delivered_at: NOW, deliveries: 2 };
     view.pending_put(b"stream", b"g", id, pending).expect("a stream");
 }
 
@@ -291,7 +291,7 @@ fn large() -> Keyspace {
     for number in 1..=20_000 {
         let id = StreamId { ms: number, sequence: 0 };
         view.stream_append(b"stream", id, Fields::packed(&Fields::pack(&[b"f", b"v"]))).expect("a stream");
-        let pending = PendingEntry { consumer: Some(b"c".to_vec()), delivered_at: NOW, deliveries: 1 };
+        let pending = PendingEntry { consumer: Some(b"c"[..].into()), delivered_at: NOW, deliveries: 1 };
         view.pending_put(b"stream", b"g", id, pending).expect("a stream");
     }
     keyspace

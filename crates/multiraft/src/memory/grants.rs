@@ -47,7 +47,7 @@ pub(crate) struct Turns {
     /// The groups whose entries may need memory here. The catalog decides their number.
     pub(crate) groups: usize,
     /// The number of nodes that lead shards.
-    pub(crate) leading_nodes: usize,
+    leading_nodes: usize,
     reservations: Vec<Reservation>,
     /// Earlier claims go first. One that has been met moves to the end.
     claims: Vec<Claim>,
@@ -71,6 +71,12 @@ struct Claim {
 }
 
 impl Turns {
+    /// This node's part of the memory of a request that has parts on up to `shards` shards. The results meet
+    /// at one gateway, so the nodes that lead those shards divide the memory evenly.
+    pub(crate) fn share_of(&self, bytes: usize, shards: usize) -> usize {
+        bytes / self.leading_nodes.min(shards).max(1)
+    }
+
     /// Reserves memory for a shard's entry: all of `room` that no other shard has reserved or claimed. The
     /// shard's own claim goes before the later ones.
     fn reserve(&mut self, group: GroupId, index: Index, room: Allowance, now: Time) -> Allowance {
@@ -185,10 +191,8 @@ impl Shared {
     /// work. The replies of aborted Prepares stay in memory until they are sent, so the large part has no
     /// work while a link is full, and no more than the resident memory leaves.
     fn room_for_prepares(&self, env: &Env, small: Allowance, large: Allowance) -> (Allowance, Allowance) {
-        let own = |all: Allowance| Allowance {
-            work_bytes: all.work_bytes / self.turns.leading_nodes.max(1),
-            ..all
-        };
+        let own =
+            |all: Allowance| Allowance { work_bytes: self.turns.share_of(all.work_bytes, usize::MAX), ..all };
         let mut large = self.fit_to_resident(env, Some(own(large))).unwrap_or_default();
         if env.active_peers().any(|node| env.is_link_full(node)) {
             large.work_bytes = 0;

@@ -40,6 +40,9 @@ impl Replica {
             keyspace.set_encodings(cx.shared.encodings);
             keyspace.watch_changes(cx.shared.is_tracking);
             keyspace.set_journaled(cx.shared.is_streaming);
+            if cx.shared.is_streaming {
+                keyspace.limit_journal(cx.shared.allowance(cx.env).map_or(usize::MAX, |it| it.work_bytes));
+            }
             keyspace.set_lfu(cx.shared.memory.limits.lfu);
         }
         // A replica that restarts without knowing of a membership change may need votes from old members that

@@ -284,3 +284,14 @@ proptest! {
         let _ = super::peek_keys(&input).count();
     }
 }
+
+#[test]
+fn an_idle_reader_keeps_little_of_a_large_command_and_all_of_an_incomplete_one() {
+    let (mut reader, input) = (Reader::default(), [&b"*5000\r\n"[..], &b"$1\r\na\r\n".repeat(5000)].concat());
+    assert!(matches!(reader.next(&input[..20_000]), Ok(Progress::Incomplete { .. })));
+    reader.release_command();
+    assert!(matches!(reader.next(&input), Ok(Progress::Command { .. })));
+    assert_eq!(reader.args(&input).count(), 5000);
+    reader.release_command();
+    assert!(reader.spans.capacity() <= RETAINED_ARGS_MAX);
+}

@@ -59,6 +59,13 @@ struct State {
     values: BTreeMap<Value, u64>,
 }
 
+impl Groups {
+    /// The memory of the groups that were computed on this node.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
 impl Grouping {
     /// Adds a row, whose place among all rows `rank` gives. A list puts it in the group of each element.
     pub(super) fn add(
@@ -157,10 +164,13 @@ impl Reducer {
             self.kind,
             ReducerKind::Extreme { is_max: true } | ReducerKind::First { by: Some((_, true)) }
         );
+        let first_bytes =
+            |state: &State| state.first.as_ref().map_or(0, |(rank, value)| rank.bytes() + value.bytes());
+        let bytes_before = first_bytes(state);
         let firsts = state.first.take().into_iter().chain(more.first);
         state.first =
             firsts.min_by(|one, other| one.0.sort_order(&other.0, descends).then(one.1.cmp(&other.1)));
-        let mut growth = 0;
+        let mut growth = first_bytes(state).saturating_sub(bytes_before);
         for (value, count) in more.values {
             let bytes = value.bytes();
             let known = state.values.entry(value).or_default();

@@ -20,6 +20,9 @@ use std::sync::Arc;
 /// The cost of indexing a byte of text.
 const STEPS_PER_BYTE: usize = 16;
 
+/// The memory that the entries of one byte of the backlog may take. Vectors count by their memory.
+const MEMORY_PER_BYTE: usize = 8;
+
 /// A log entry's changes may together be this many times as large as one. That covers an entry full of new
 /// values, whose writers should be slowed down to the rate of indexing, or else the backlog would grow.
 const DOCUMENTS_PER_ENTRY: usize = 16;
@@ -30,6 +33,8 @@ pub(crate) struct Allowance {
     document_bytes_max: usize,
     total_bytes_max: usize,
     spent: usize,
+    /// The elements of vectors that may still be added. They take little time, but memory in every index.
+    elements_left: usize,
 }
 
 /// The changes whose entries are still to be made.
@@ -99,19 +104,24 @@ impl Element for Waiting {
 impl Allowance {
     /// For the writes of a log entry, each of which may change this many bytes.
     pub(crate) fn for_entry(bytes_max: usize) -> Self {
-        Self { total_bytes_max: bytes_max.saturating_mul(DOCUMENTS_PER_ENTRY), ..Self::for_slice(bytes_max) }
+        let total_bytes_max = bytes_max.saturating_mul(DOCUMENTS_PER_ENTRY);
+        Self { total_bytes_max, elements_left: total_bytes_max, ..Self::for_slice(bytes_max) }
     }
 
     /// For changes of this many bytes in all.
     pub(crate) fn for_slice(bytes_max: usize) -> Self {
-        Self { document_bytes_max: bytes_max, total_bytes_max: bytes_max, spent: 0 }
+        let elements_left = bytes_max.saturating_mul(STEPS_PER_BYTE);
+        Self { document_bytes_max: bytes_max, total_bytes_max: bytes_max, spent: 0, elements_left }
     }
 
     /// Removals get less: a short command can cause any number, but they can't outrun the additions.
-    fn take(&mut self, bytes: usize, is_removal: bool) -> bool {
+    fn take(&mut self, bytes: usize, elements: usize, is_removal: bool) -> bool {
         let total_max = if is_removal { self.document_bytes_max } else { self.total_bytes_max };
-        let is_allowed = bytes == 0 || bytes <= self.document_bytes_max && self.spent + bytes <= total_max;
-        self.spent += if is_allowed { bytes } else { 0 };
+        let has_time = bytes == 0 || bytes <= self.document_bytes_max && self.spent + bytes <= total_max;
+        let is_allowed = has_time && elements <= self.elements_left;
+        if is_allowed {
+            (self.spent, self.elements_left) = (self.spent + bytes, self.elements_left - elements);
+        }
         is_allowed
     }
 }
@@ -152,10 +162,12 @@ impl Index {
         };
         let old = self.values_of(indexed.as_deref());
         let changes = FieldChange::all(&self.schema, &old, new);
-        let bytes = changes.iter().map(FieldChange::bytes).sum();
-        if !is_changing && allowance.take(bytes, new.is_empty()) {
+        let bytes: usize = changes.iter().map(FieldChange::bytes).sum();
+        let elements: usize = changes.iter().map(|change| change.new.vector_elements()).sum();
+        if !is_changing && allowance.take(bytes, elements, new.is_empty()) {
             return self.change_entries(id, &changes);
         }
+        let bytes = bytes + elements * size_of::<f32>() / MEMORY_PER_BYTE;
         base::mark!("search_indexes_a_document_later");
         let place = rank.unwrap_or_else(|| self.backlog.waiting.search(id, |_| false));
         self.backlog.waiting.insert(place, Waiting { id, indexed: indexed.clone(), bytes, doomed_bytes: 0 });
@@ -183,6 +195,7 @@ impl Index {
     /// Works off the whole backlog.
     pub(crate) fn catch_up(&mut self, budget: &mut Budget<'_>) -> Result<()> {
         budget.require(self.backlog.bytes() * STEPS_PER_BYTE)?;
+        budget.hold(self.backlog.bytes() * MEMORY_PER_BYTE)?;
         while let Some(cost) = self.backlog_step() {
             budget.spend(cost)?;
         }

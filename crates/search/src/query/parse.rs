@@ -13,6 +13,7 @@ use crate::limits::{DEPTH_MAX, QUERY_BYTES_MAX, TERMS_MAX};
 use crate::schema::{Flag, Schema};
 use crate::text::{Language, Tokenizer, find_unescaped, is_separator, unescape};
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 mod fields;
@@ -27,6 +28,8 @@ pub(crate) struct Context<'a> {
     pub(crate) edition: Edition,
     pub(crate) dialect: usize,
     pub(crate) parameters: BTreeMap<&'a [u8], &'a [u8]>,
+    /// The total length of the parameters' values so far, with each counted as often as it was used.
+    substituted_bytes: Cell<usize>,
     pub(crate) tokenizer: Cow<'a, Tokenizer>,
     /// `None` with VERBATIM.
     pub(crate) language: Option<Cow<'a, Language>>,
@@ -55,15 +58,29 @@ impl<'a> Context<'a> {
             edition,
             dialect: 1,
             parameters: BTreeMap::new(),
+            substituted_bytes: Cell::new(0),
             tokenizer: Cow::Borrowed(&schema.tokenizer),
             language: Some(Cow::Borrowed(&schema.language)),
             fields: schema.text_bits(|field| !field.has(Flag::NoIndex)),
         }
     }
 
+    /// The value of a parameter. The caller may copy it, so repeated uses count like the query's own text.
     pub(crate) fn parameter(&self, name: &[u8]) -> Result<&'a [u8]> {
         let missing = || rejected(format_args!("No such parameter `{}`", shown(name)));
-        self.parameters.get(name).copied().ok_or_else(missing)
+        let value = self.parameters.get(name).copied().ok_or_else(missing)?;
+        self.substituted_bytes.update(|bytes| bytes + value.len());
+        if self.substituted_bytes.get() > QUERY_BYTES_MAX {
+            let given_bytes = self.parameters.values().map(|value| value.len()).sum();
+            let repeated_bytes = self.substituted_bytes.get().saturating_sub(given_bytes);
+            check_limit(
+                repeated_bytes,
+                QUERY_BYTES_MAX,
+                "bytes of repeated parameters",
+                "search-query-bytes-max",
+            )?;
+        }
+        Ok(value)
     }
 }
 

@@ -231,7 +231,7 @@ impl StateMachine {
         let shard = self.keyspace()?;
         let keys = keys_of(&decode_op(&mut &op[..]).ok()?, |_| true)?;
         let mut keyspace = shard.fork(keys, revision.unwrap_or(shard.revision()));
-        keyspace.set_journaled(shard.is_journaled());
+        keyspace.journal_like(shard);
         let (output, page) = Default::default();
         Some(Box::new(Fork {
             op,

@@ -32,10 +32,12 @@ pub(super) struct WriteLog {
     dropped_bytes: usize,
     /// The size of a value that was too large even to be serialized.
     pub(super) oversized_bytes: usize,
+    /// The size beyond which the transaction fails anyway, so that further mutations aren't stored.
+    bytes_max: usize,
 }
 
 impl WriteLog {
-    pub(super) fn new(compacts: bool) -> Self {
+    pub(super) fn new(compacts: bool, bytes_max: usize) -> Self {
         Self {
             bytes: Vec::new(),
             ends: Vec::new(),
@@ -44,10 +46,16 @@ impl WriteLog {
             compaction_bytes: if compacts { COMPACTION_BYTES_MIN } else { usize::MAX },
             dropped_bytes: 0,
             oversized_bytes: 0,
+            bytes_max,
         }
     }
 
     pub(super) fn push(&mut self, group: GroupId, mutation: &Mutation<'_>) {
+        // One command can repeat a long name in any number of mutations.
+        if self.bytes.len() > self.bytes_max {
+            self.oversized_bytes = self.oversized_bytes.max(self.bytes.len());
+            return;
+        }
         mutation.encode(&mut self.bytes);
         self.ends.push((group, self.bytes.len()));
         if self.bytes.len() >= self.compaction_bytes && mutation.overwrites() {

@@ -462,7 +462,7 @@ impl<'a> Action<'a> {
             27 => Action::ConsumerRemove { group: slice(rest)?, consumer: slice(rest)? },
             28 | 34 => {
                 let (group, id) = (slice(rest)?, id(rest)?);
-                let consumer = if kind == 28 { Some(slice(rest)?.to_vec()) } else { None };
+                let consumer = if kind == 28 { Some(slice(rest)?.into()) } else { None };
                 let delivered_at = UnixMillis(varint(rest)?);
                 let pending = PendingEntry { consumer, delivered_at, deliveries: varint(rest)? };
                 Action::PendingPut { group, id, pending }

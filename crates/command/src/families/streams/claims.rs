@@ -172,7 +172,7 @@ pub(super) fn xclaim(c: &mut Context<'_>) -> Result<(), Error> {
             key,
             group,
             id,
-            PendingEntry { consumer: Some(consumer.to_vec()), delivered_at, deliveries },
+            PendingEntry { consumer: Some(consumer.into()), delivered_at, deliveries },
         )?;
         claimed.push(id);
     }
@@ -278,7 +278,7 @@ pub(super) fn xautoclaim(c: &mut Context<'_>) -> Result<(), Error> {
     }
     for (id, deliveries) in &found.stale {
         let deliveries = if just_ids { *deliveries } else { count_delivery(*deliveries, c.dialect) };
-        let pending = PendingEntry { consumer: Some(consumer.to_vec()), delivered_at: now, deliveries };
+        let pending = PendingEntry { consumer: Some(consumer.into()), delivered_at: now, deliveries };
         c.db.pending_put(key, group, *id, pending)?;
     }
     if !found.stale.is_empty() {
@@ -323,7 +323,7 @@ pub(super) fn xpending(c: &mut Context<'_>) -> Result<(), Error> {
                 return false;
             }
             if min_idle == 0 || idle_ms(now, pending) >= min_idle {
-                if c.meter.charge_copy(pending.consumer.as_ref().map_or(0, Vec::len)).is_err() {
+                if c.meter.charge_copy(pending.consumer.as_deref().map_or(0, <[u8]>::len)).is_err() {
                     return false;
                 }
                 found.push((id, pending.clone()));

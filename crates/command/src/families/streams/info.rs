@@ -168,7 +168,7 @@ fn write_pending(
 ) {
     let mut all = Vec::new();
     stream.walk_pending(group, consumer, StreamId::MIN, &mut |id, pending| {
-        if reply.meter().charge_copy(pending.consumer.as_ref().map_or(0, Vec::len)).is_err() {
+        if reply.meter().charge_copy(pending.consumer.as_deref().map_or(0, <[u8]>::len)).is_err() {
             return false;
         }
         all.push((id, pending.clone()));

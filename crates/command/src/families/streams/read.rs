@@ -398,7 +398,7 @@ fn deliver_new(
         db.group_put(key, group, info)?;
     }
     for &(id, deliveries) in &delivered {
-        let pending = PendingEntry { consumer: Some(consumer.to_vec()), delivered_at: now, deliveries };
+        let pending = PendingEntry { consumer: Some(consumer.into()), delivered_at: now, deliveries };
         db.pending_put(key, group, id, pending)?;
     }
     if !delivered.is_empty() {
@@ -439,7 +439,7 @@ fn redeliver_pending(
     });
     for (id, deliveries) in entries {
         let deliveries = claims::count_delivery(deliveries, options.dialect);
-        let pending = PendingEntry { consumer: Some(consumer.to_vec()), delivered_at: now, deliveries };
+        let pending = PendingEntry { consumer: Some(consumer.into()), delivered_at: now, deliveries };
         db.pending_put(key, group, id, pending)?;
     }
     Ok(true)

@@ -636,7 +636,7 @@ impl Streams for Model {
         pending: PendingEntry,
     ) -> Result<bool, WrongType> {
         let Some(group) = self.group_mut(key, group)? else { return Ok(false) };
-        let known = pending.consumer.as_ref().is_none_or(|name| group.consumers.contains_key(name));
+        let known = pending.consumer.as_ref().is_none_or(|name| group.consumers.contains_key(&name[..]));
         if known {
             group.pending.insert(id, pending);
         }

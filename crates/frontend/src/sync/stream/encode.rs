@@ -41,6 +41,9 @@ impl Exporter<'_> {
                 }
                 Record::Flush => Cow::Owned(Command::new(&[b"FLUSHDB"])),
                 Record::Gap => return Err("a write had begun before the replica attached"),
+                Record::Overflow => {
+                    return Err("the commands for one write had no room under the memory cap");
+                }
             };
             commands.push((Some(database), command));
         }

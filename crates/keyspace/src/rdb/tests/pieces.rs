@@ -15,7 +15,14 @@ fn large_stream() -> StreamValue {
     let consumer = |name| ConsumerValue { name: bytes(name), seen_at: UnixMillis(7), active_at: None };
     let pending = |ms: u64| {
         let consumer = [None, Some(bytes("a")), Some(bytes("b"))][ms as usize % 3].clone();
-        (id(ms, 0), PendingEntry { consumer, delivered_at: UnixMillis(ms), deliveries: ms % 5 })
+        (
+            id(ms, 0),
+            PendingEntry {
+                consumer: consumer.map(Into::into),
+                delivered_at: UnixMillis(ms),
+                deliveries: ms % 5,
+            },
+        )
     };
     let group = |name| GroupValue {
         name: bytes(name),

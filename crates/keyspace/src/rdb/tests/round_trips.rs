@@ -69,7 +69,14 @@ fn group() -> impl Strategy<Value = GroupValue> {
             let assign = |(id, (owner, at, deliveries)): (StreamId, (prop::sample::Index, u64, u64))| {
                 let consumer =
                     consumers.get(owner.index(consumers.len() + 1)).map(|owner| owner.name.clone());
-                (id, PendingEntry { consumer, delivered_at: UnixMillis(at), deliveries })
+                (
+                    id,
+                    PendingEntry {
+                        consumer: consumer.map(Into::into),
+                        delivered_at: UnixMillis(at),
+                        deliveries,
+                    },
+                )
             };
             let pending = pending.into_iter().map(assign).collect();
             GroupValue { name, info: GroupInfo { last_delivered, entries_read }, consumers, pending }

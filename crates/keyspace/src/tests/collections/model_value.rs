@@ -258,7 +258,7 @@ fn compare_group(stream: &dyn base::database::Stream, name: &[u8], group: &Group
         for consumer in group.consumers.keys() {
             let of: Vec<_> = expected
                 .iter()
-                .filter(|(_, entry)| entry.consumer.as_ref() == Some(consumer))
+                .filter(|(_, entry)| entry.consumer.as_deref() == Some(&consumer[..]))
                 .cloned()
                 .collect();
             assert_eq!(pending_of(Some(consumer), from), of);

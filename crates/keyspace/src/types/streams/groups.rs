@@ -116,7 +116,7 @@ impl Pending {
 
     pub(super) fn entry(&self) -> PendingEntry {
         PendingEntry {
-            consumer: self.owner().map(<[u8]>::to_vec),
+            consumer: self.consumer.as_ref().map(Blob::to_shared),
             delivered_at: self.delivered_at,
             deliveries: self.deliveries,
         }

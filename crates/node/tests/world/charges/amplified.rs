@@ -87,3 +87,99 @@ fn a_path_that_matches_one_value_a_million_times_selects_nothing() {
     assert!(world.call(client, &search(10)).ends_with("one\r\n"));
     assert!(world.call(client, &search(1000)).ends_with("key\r\n*0\r\n"));
 }
+
+#[test]
+fn the_catalog_grows_only_to_the_size_of_a_request_and_small_changes_go_on() {
+    let mut world = World::with(Config { memory_cap_bytes: Some(16 << 20), ..config() });
+    let (client, patterns) = (world.connect(1), format!(" ~{}", "p".repeat(30_000)));
+    let replies =
+        Vec::from_iter((0..40).map(|number| world.call(client, &format!("ACL SETUSER u{number}{patterns}"))));
+    assert_eq!(replies[0], "+OK\r\n");
+    assert!(replies[39].starts_with("-OOM nothing was changed: the cluster's users"), "{}", replies[39]);
+    assert_eq!(world.call(client, "ACL SETUSER u0 off"), "+OK\r\n");
+    assert_eq!(world.call(client, "ACL DELUSER u0 u1"), ":2\r\n");
+    assert_eq!(world.call(client, &format!("ACL SETUSER u39{patterns}")), "+OK\r\n");
+}
+
+#[test]
+fn a_parameter_counts_as_often_as_a_query_uses_it() {
+    let (mut world, client) = capped();
+    world.call(client, "FT.CREATE index SCHEMA tag TAG");
+    world.run_for(Duration::from_secs(1));
+    let mut search = |uses, bytes| {
+        let (query, value) = (vec!["@tag:{$p}"; uses].join("|"), "v".repeat(bytes));
+        world.call(client, &format!("FT.SEARCH index {query} PARAMS 2 p {value} DIALECT 2"))
+    };
+    assert_eq!((search(1, 2_000_000), search(10, 100_000)), ("*1\r\n:0\r\n".into(), "*1\r\n:0\r\n".into()));
+    assert!(search(20, 100_000).contains("search-query-bytes-max"));
+}
+
+#[test]
+fn a_vector_that_many_fields_index_counts_for_each_of_them() {
+    let (mut world, client) = capped();
+    let field = |number| format!(" v AS v{number} VECTOR FLAT 6 TYPE FLOAT32 DIM 32768 DISTANCE_METRIC L2");
+    world.call(client, &format!("FT.CREATE index SCHEMA{}", String::from_iter((0..200).map(field))));
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(world.call(client, &format!("HSET key v {}", "AAAA".repeat(32_768))), ":1\r\n");
+    assert!(world.call(client, "FT.INFO index").contains("search-document-bytes-max"));
+}
+
+#[test]
+fn a_stream_moves_to_another_shard_without_a_copy_of_its_consumers_name_for_each_entry() {
+    let (mut world, client) = capped();
+    world.call_args(client, &["EVAL", "for i = 1, 2000 do redis.call('XADD', 'a', '*', 'f', 1) end", "0"]);
+    world.call(client, "XGROUP CREATE a group 0");
+    world.call(client, &format!("XREADGROUP GROUP group {} STREAMS a >", "c".repeat(30_000)));
+    let peak = crate::allocations::peak_bytes(|| assert_eq!(world.call(client, "RENAME a b"), "+OK\r\n"));
+    assert!(peak < 10 << 20, "{peak}");
+    assert!(world.call(client, "XPENDING b group").starts_with("*4\r\n:2000\r\n"));
+}
+
+#[test]
+fn a_clients_names_are_limited() {
+    let (mut world, client) = capped();
+    for command in ["CLIENT SETNAME", "CLIENT SETINFO LIB-NAME", "CLIENT SETINFO LIB-VER", "HELLO 2 SETNAME"]
+    {
+        assert!(!world.call(client, &format!("{command} {}", "n".repeat(1024))).starts_with('-'));
+        assert!(
+            world.call(client, &format!("{command} {}", "n".repeat(1025))).contains("client-name-bytes-max")
+        );
+    }
+}
+
+#[test]
+fn a_migration_whose_value_has_no_room_is_refused_as_a_whole() {
+    let (mut world, client) = capped();
+    world.call(client, "SET small 1");
+    (0..16).for_each(|_| _ = world.call(client, &format!("RPUSH large {}", "v".repeat(1_000_000))));
+    for keys in [&["large"][..], &["small", "large"]] {
+        let migrate = [&["MIGRATE", "127.0.0.1", "1", "", "0", "1000", "KEYS"], keys].concat();
+        let reply = world.call_args(client, &migrate);
+        assert!(reply.starts_with(OOM), "{reply}");
+    }
+    assert_eq!(world.call(client, "EXISTS small large"), ":2\r\n");
+}
+
+#[test]
+fn a_command_of_a_script_stops_recording_its_mutations_at_the_size_of_a_request() {
+    let (mut world, client) = capped();
+    world.call_args(client, &["EVAL", "for i = 1, 5000 do redis.call('XADD', 'a', '*', 'f', 1) end", "0"]);
+    world.call(client, "XGROUP CREATE a group 0");
+    let script = "redis.call('XREADGROUP', 'GROUP', 'group', string.rep('c', 30000), 'STREAMS', 'a', '>')";
+    let peak = crate::allocations::peak_bytes(|| {
+        assert!(world.call_args(client, &["EVAL", script, "0"]).starts_with(OOM));
+    });
+    assert!(peak < 50 << 20, "{peak}");
+    assert!(world.call(client, "XPENDING a group").starts_with("*4\r\n:0\r\n"));
+}
+
+#[test]
+fn a_reply_that_repeats_a_long_name_in_each_row_is_whole_or_refused() {
+    let (mut world, client) = capped();
+    world.call(client, "FT.CREATE index SCHEMA tag TAG");
+    (0..200).for_each(|number| _ = world.call(client, &format!("HSET {number} tag one")));
+    let mut apply =
+        |length| world.call(client, &format!("FT.AGGREGATE index * APPLY 1 AS {}", "n".repeat(length)));
+    assert_eq!(apply(10_000).matches("$10000\r\n").count(), 200);
+    assert!(apply(100_000).starts_with(OOM));
+}

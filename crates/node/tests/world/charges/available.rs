@@ -279,3 +279,13 @@ fn a_flush_is_refused_if_the_baselines_of_another_nodes_counters_have_no_room() 
     assert_eq!(world.call(other, "DBSIZE"), ":12000\r\n");
     assert_eq!(world.call(owner, "FLUSHDB"), "+OK\r\n");
 }
+
+#[test]
+fn the_sketches_that_a_transaction_merges_count_as_its_growth() {
+    let (mut world, client) = capped(1);
+    let elements = String::from_iter((0..5000).map(|number| format!(" {number}")));
+    assert_eq!(converse(&mut world, client, &format!("SELECT carts; PFADD all{elements}")), "+OK :1");
+    let merges = String::from_iter((0..1000).map(|number| format!("PFMERGE copy{number} all; ")));
+    assert!(converse(&mut world, client, &format!("MULTI; {merges}EXEC")).contains(OOM));
+    assert_eq!(world.call(client, "DBSIZE"), ":1\r\n");
+}

@@ -310,3 +310,17 @@ fn small_changes_of_a_script_are_streamed_as_small_commands() {
         assert_eq!(commands, expected);
     }
 }
+
+#[test]
+fn a_replica_gets_a_new_snapshot_if_the_commands_for_one_write_have_no_room() {
+    let mut world = World::with(Config { memory_cap_bytes: Some(144 << 20), ..config() });
+    let client = world.connect(1);
+    world.call_args(client, &["EVAL", "for i = 1, 5000 do redis.call('XADD', 'a', '*', 'f', 1) end", "0"]);
+    world.call(client, "XGROUP CREATE a group 0");
+    let link = attach(&mut world, REDIS_7).link;
+    let read = format!("XREADGROUP GROUP group {} STREAMS a >", "c".repeat(30_000));
+    let peak = crate::allocations::peak_bytes(|| assert!(world.call(client, &read).starts_with("*1")));
+    assert!(peak < 30 << 20, "{peak}");
+    world.until_closed(link);
+    assert!(has_logged(&mut world, "the commands for one write had no room"));
+}

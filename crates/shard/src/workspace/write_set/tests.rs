@@ -20,7 +20,8 @@ fn actions() -> Vec<(Action<'static>, &'static str)> {
     let at = Some(UnixMillis(300));
     let info = StreamInfo { last_id: id(5), max_deleted_id: id(4), entries_added: 6 };
     let consumer = ConsumerInfo { seen_at: UnixMillis(7), active_at: Some(UnixMillis(8)), pending: 0 };
-    let pending = PendingEntry { consumer: Some(b"c".to_vec()), delivered_at: UnixMillis(9), deliveries: 3 };
+    let pending =
+        PendingEntry { consumer: Some(b"c"[..].into()), delivered_at: UnixMillis(9), deliveries: 3 };
     vec![
         (Action::Put { value: b"\0\x01v", expires_at: at }, "01 ad02 03 000176"),
         (Action::PutString { value: b"v", expiry: Expiry::Keep }, "02 00 0176"),

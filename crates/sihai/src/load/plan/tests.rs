@@ -116,7 +116,7 @@ fn a_stream_begins_with_the_groups_that_fit_and_gets_the_others_after_its_entrie
         consumers: vec![ConsumerValue { name: b"c".to_vec(), seen_at: UnixMillis(1), active_at: None }],
         pending: vec![(
             id(2),
-            PendingEntry { consumer: Some(b"c".to_vec()), delivered_at: UnixMillis(5), deliveries: 3 },
+            PendingEntry { consumer: Some(b"c"[..].into()), delivered_at: UnixMillis(5), deliveries: 3 },
         )],
     };
     let info = StreamInfo { last_id: id(9), max_deleted_id: id(8), entries_added: 7 };

@@ -84,7 +84,8 @@ fn long_stream(entries: u64) -> Key {
     let id = |ms| StreamId { ms, sequence: 0 };
     let long = vec![b'x'; 8 << 20];
     let short = (2..entries + 2).map(|ms| (id(ms), Fields::pack(&[b"f", b"v"])));
-    let pending = PendingEntry { consumer: Some(b"c".to_vec()), delivered_at: UnixMillis(5), deliveries: 3 };
+    let pending =
+        PendingEntry { consumer: Some(b"c"[..].into()), delivered_at: UnixMillis(5), deliveries: 3 };
     let group = GroupValue {
         name: b"g".to_vec(),
         info: GroupInfo { last_delivered: id(2), entries_read: Some(2) },

@@ -63,8 +63,8 @@ def jobs_with_large_results(trial: Trial) -> None:
         trial.ask("JOB", "CANCEL", name)
     expect("the state of a job that emits much", status_after("fourth", "emit")[b"state"], b"done")
     fill(trial, 20_000)
-    starts = (["JOB", "START", f"job-{number}", "count", "MATCH", "none", "ARGS", b"v" * MB] for number in range(60))
-    require(not trial.send_until_refused(Request(start, bool) for start in starts), "60 MB of jobs were accepted")
+    starts = (Request(["JOB", "START", f"job-{n}", "count", "MATCH", "none", "ARGS", b"v" * MB], bool) for n in range(60))
+    require(not trial.send_until_refused(starts), "60 MB of jobs were accepted")
 
 
 def large_users(trial: Trial) -> None:

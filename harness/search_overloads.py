@@ -16,6 +16,7 @@ from .survival import (
     Case,
     Request,
     Trial,
+    Words,
     exchange,
     in_parallel,
     is_oom,
@@ -145,12 +146,13 @@ def large_aggregations(trial: Trial) -> None:
     write_documents(trial, 4000, lambda number: f"{number:05000}")
     expect("the index was created", create_index(trial, "other", "TAG"), True)
     copies = [word for number in range(12) for word in ("@text", "AS", f"copy{number}")]
-    longer = ["LOAD", 2, "@text", "@__key", "APPLY", f'format("{"%s" * 15}"{", @text" * 15})', "AS", "long"]
-    for steps in (
+    longer: Words = ["LOAD", 2, "@text", "@__key", "APPLY", f'format("{"%s" * 15}"{", @text" * 15})', "AS", "long"]
+    pipelines: list[Words] = [
         ["LOAD", len(copies), *copies],
         ["APPLY", 1, "AS", "n" * 100_000],
         [*longer, "GROUPBY", 1, "@__key", "REDUCE", "FIRST_VALUE", 1, "@long"],
-    ):
+    ]
+    for steps in pipelines:
         trial.send(Request(["FT.AGGREGATE", "index", "*", *steps], bool))
     trial.prepare([Request(["FT.AGGREGATE", "index", "*", "LOAD", 1, "@text"], lambda reply: len(reply) == 4001)])
 
@@ -158,7 +160,7 @@ def large_aggregations(trial: Trial) -> None:
 def many_vector_indexes(trial: Trial) -> None:
     """One transaction of 9 MB would add 370 MB of vectors to the indexes."""
     trial.start(1, cap_bytes=256 * MIB)
-    field = ["vector", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 1536, "DISTANCE_METRIC", "L2"]
+    field: Words = ["vector", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 1536, "DISTANCE_METRIC", "L2"]
     for number in range(40):
         trial.prepare([Request(["FT.CREATE", f"index-{number}", "PREFIX", 1, "document:", "SCHEMA", *field], OK)])
     trial.send(*(Request(["HSET", f"document:{number}", "vector", b"AAAA" * 1536], 1) for number in range(1500)), in_multi=True)
@@ -199,12 +201,13 @@ def inherited_document(element: str, size: int, trial: Trial) -> None:
     trial.restart(256 * MIB)
     trial.ask("FT.CREATE", "index", "ON", "JSON", "SCHEMA", "$.tag", "AS", "tag", "TAG")
     settled(partial(trial.ask, "FT.INFO", "index"), 1)
-    for read in (
+    reads: list[Words] = [
         ["FT.SEARCH", "index", "*"],
         ["FT.AGGREGATE", "index", "*", "LOAD", 1, "$"],
         ["JSON.GET", "key"],
         ["DUMP", "key"],
-    ):
+    ]
+    for read in reads:
         trial.send(Request(read, bool))
     expect("a small part", trial.ask("FT.SEARCH", "index", "*", "RETURN", 1, "tag"), [1, b"key", [b"tag", b"one"]])
     dump = trial.directory / "dump.rdb"

@@ -222,7 +222,7 @@ class Trial:
 Case = Callable[[Trial], None]
 
 
-def in_parallel(count: int, client: Callable[[int], None]) -> None:
+def in_parallel(count: int, client: Callable[[int], object]) -> None:
     """Runs `count` clients at once, each with its number, and raises the error of the first one that has failed."""
     with ThreadPoolExecutor(count) as pool:
         list(pool.map(client, range(count)))

@@ -176,6 +176,36 @@ def indexed_transaction(trial: Trial) -> None:
     settled(partial(trial.ask, "FT.INFO", "index"), 1)
 
 
+def indexed_transaction_on_many_shards(trial: Trial) -> None:
+    """One transaction of 9 MB has 3 million distinct pairs of Chinese characters, and eight shards index them."""
+    trial.start(1, cap_bytes=256 * MIB, shards=8)
+    expect("the index was created", create_index(trial, "text", "TEXT"), True)
+    characters, chance = [chr(code) for code in range(0x4E00, 0x9FA5)], random.Random(1)
+    texts = ["".join(chance.choices(characters, k=2000)) for _ in range(1500)]
+    trial.send(*(Request(["HSET", f"document:{at}", "text", text], 1) for at, text in enumerate(texts)), in_multi=True)
+    settled(partial(trial.ask, "FT.INFO", "index"), 1)
+
+
+def many_indexes_of_small_keys(trial: Trial) -> None:
+    """Each of 300 indexes would list all 10,000 keys of one small transaction."""
+    trial.start(1, cap_bytes=256 * MIB, shards=4)
+    for number in range(300):
+        trial.prepare([Request(["FT.CREATE", f"index-{number}", "PREFIX", 1, "document:", "SCHEMA", "tag", "TAG"], OK)])
+    trial.send(*(Request(["HSET", f"document:{at}", "tag", "one"], 1) for at in range(10_000)), in_multi=True)
+    settled(partial(trial.ask, "FT.INFO", "index-0"), 1)
+    expect("the oldest index", trial.ask("FT.SEARCH", "index-0", "@tag:{one}", "LIMIT", 0, 0), [10_000])
+
+
+def filter_with_many_copies(trial: Trial) -> None:
+    """The FILTER of an index names a value of 4 MB 300 times."""
+    trial.start(1, cap_bytes=192 * MIB)
+    condition = " || ".join(["@text == 'one'"] * 150 + ["upper(@text) == 'ONE'"] * 150)
+    trial.prepare([Request(["FT.CREATE", "index", "FILTER", condition, "SCHEMA", "tag", "TAG"], OK)])
+    fill(trial, 20_000)
+    trial.delete(*(f"20000:{batch}:{number}" for batch in range(40) for number in range(24)))
+    trial.prepare([Request(["HSET", "key", "tag", "one", "text", "v" * 4 * MB], 2)])
+
+
 def search_with_repeated_matches(trial: Trial) -> None:
     """A path of 5 kB matches the one value of a tiny document 1.4 million times."""
     trial.start(1, cap_bytes=192 * MIB)
@@ -185,7 +215,9 @@ def search_with_repeated_matches(trial: Trial) -> None:
     trial.delete(*(f"20000:{batch}:{number}" for batch in range(40) for number in range(12)))
     trial.ask("FT.CREATE", "index", "ON", "JSON", "SCHEMA", "$[0][0]", "AS", "tag", "TAG")
     settled(partial(trial.ask, "FT.INFO", "index"), 1)
-    expect("the search", trial.ask("FT.SEARCH", "index", "*", "RETURN", 1, path)[:2], [1, b"key"])
+    with trial.connect() as client:
+        [reply] = exchange(client, [["FT.SEARCH", "index", "*", "RETURN", 1, path]])
+    require("search-matches-bytes-max" in str(reply), f"the search must fail with its limit, not with {reply!r:.200}")
     trial.ask("FT.CREATE", "other", "ON", "JSON", "SCHEMA", path, "AS", "tag", "TAG")
     settled(partial(trial.ask, "FT.INFO", "other"), 1)
 
@@ -224,6 +256,9 @@ CASES: dict[str, Case] = {
     "large-aggregations": large_aggregations,
     "many-vector-indexes": many_vector_indexes,
     "indexed-transaction": indexed_transaction,
+    "indexed-eight-shards": indexed_transaction_on_many_shards,
+    "many-small-indexes": many_indexes_of_small_keys,
+    "filter-with-copies": filter_with_many_copies,
     "search-repeated-matches": search_with_repeated_matches,
     "search-of-large-hash": search_of_one_large_hash,
     "many-large-searches": searches_from_many_clients,

@@ -26,6 +26,14 @@ pub fn request_bytes_max(allowance: Allowance) -> usize {
     allowance.work_bytes / 3 * 2
 }
 
+/// Fails if a request or write set of this size doesn't fit beside an allowance. Without one, any size fits.
+pub fn check_request_bytes(allowance: Option<Allowance>, needed_bytes: usize) -> Result<(), Overdraft> {
+    match allowance.map(request_bytes_max) {
+        Some(allowed_bytes) if needed_bytes > allowed_bytes => Err(Overdraft { needed_bytes, allowed_bytes }),
+        _ => Ok(()),
+    }
+}
+
 /// The memory that a request may use, or that it has used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Allowance {

@@ -10,7 +10,7 @@
 use crate::coordinator::Coordinator;
 use crate::scripts::tasks::FunctionCall;
 use base::database::ScanPosition;
-use base::meter::{Overdraft, request_bytes_max};
+use base::meter::check_request_bytes;
 use base::{DatabaseId, GroupId, NodeId, Slot, Time};
 use bytes::Bytes;
 use env::request::ReplyTicket;
@@ -38,12 +38,7 @@ pub(crate) fn check_room_for_results(
     raft: &MultiRaft,
     needed_bytes: usize,
 ) -> Result<(), RequestError> {
-    match raft.least_allowance(env).map(request_bytes_max) {
-        Some(allowed_bytes) if needed_bytes > allowed_bytes => {
-            Err(RequestError::of_overdraft(Overdraft { needed_bytes, allowed_bytes }))
-        }
-        _ => Ok(()),
-    }
+    check_request_bytes(raft.least_allowance(env), needed_bytes).map_err(RequestError::of_overdraft)
 }
 
 /// This node's map-reduce state.

@@ -15,14 +15,14 @@ use crate::field_ttl;
 use crate::generation::Label;
 use crate::materialize::MaterializedView;
 use crate::merge::Touched;
-use crate::store::{NamedPart, PartName, Store};
+use crate::store::Store;
 use alloc::vec::Vec;
 use base::{DatabaseId, Dot, UnixMillis};
 
 /// A part that is getting copies.
 #[derive(Clone, Debug)]
 pub(crate) struct IncomingCopies {
-    part: NamedPart,
+    part: Touched,
     /// Those of their originals that were deleted here.
     deleted: Vec<Dot>,
 }
@@ -93,10 +93,11 @@ impl Store {
     }
 
     /// Finds the incoming copies whose originals were deleted here. Call it before the merge removes
-    /// anything, since that includes the originals.
+    /// anything, since that includes the originals. The result shares its key's name with the `previous` one.
     #[inline]
     pub(crate) fn incoming_copies(
         &self,
+        previous: Option<&IncomingCopies>,
         (database, key, part): (DatabaseId, &[u8], Part<'_>),
         new: &[Element],
         keyspace: &dyn MaterializedView,
@@ -118,7 +119,7 @@ impl Store {
                 && !base::bug!(self.bugs.copies_outlive_originals)
         };
         let deleted = copies.map(identity).filter(is_deleted).collect();
-        Some(IncomingCopies { part: (database, key.into(), PartName::of(part)), deleted })
+        Some(IncomingCopies { part: Touched::after(previous.map(|it| &it.part), loc, false), deleted })
     }
 
     /// After the merge, removes those copies, and the duplicates among the others. That must be one batch
@@ -130,9 +131,9 @@ impl Store {
         touched: &mut Vec<Touched>,
         keyspace: &mut dyn MaterializedView,
     ) {
-        for IncomingCopies { part: (database, key, part), deleted } in incoming {
-            let loc = self.locate(database, &key, part.part());
-            keyspace.with(database, &mut |keyspace| self.unpack(loc, keyspace));
+        for IncomingCopies { part, deleted } in incoming {
+            let loc = part.location();
+            keyspace.with(loc.database, &mut |keyspace| self.unpack(loc, keyspace));
             let copies = self.elements(loc).iter().filter(|it| deleted.contains(&identity(it)));
             let removed = Vec::from_iter(copies.map(|it| it.dot));
             if !removed.is_empty() {

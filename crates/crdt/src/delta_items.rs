@@ -11,7 +11,7 @@ use base::Dots;
 use base::codec::DecodeError;
 use base::compact::{byte, varint};
 
-/// About this many items and removed dots of a delta stay decoded.
+/// The number of items and removed dots that `Items` keeps decoded. It decodes the others on demand.
 const DECODED_MAX: usize = if cfg!(test) { 4 } else { 1024 };
 
 /// The items of a delta that is known to be valid.
@@ -52,7 +52,7 @@ fn take_batch<'a>(items: &mut impl Iterator<Item = Item<'a>>) -> Vec<Item<'a>> {
     batch
 }
 
-/// What an item counts against `DECODED_MAX`.
+/// The size of an item, in the units of `DECODED_MAX`.
 fn size_of_item(item: &Item<'_>) -> usize {
     if let Item::Remove { removed, .. } = item { 1 + removed.len() } else { 1 }
 }

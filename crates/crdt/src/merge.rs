@@ -69,7 +69,7 @@ impl fmt::Display for MergeError {
 impl core::error::Error for MergeError {}
 
 /// A changed part that still has to be folded and materialized.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Touched {
     database: DatabaseId,
     /// Shared by consecutive parts of one key, whose name may be long.
@@ -82,19 +82,29 @@ pub(crate) struct Touched {
 
 impl Touched {
     /// Appends the part at `loc` to the changed parts.
-    pub(crate) fn push(
-        all: &mut Vec<Self>,
+    pub(crate) fn push(all: &mut Vec<Self>, loc: Location<'_>, is_ttl: bool) {
+        all.push(Self::after(all.last(), loc, is_ttl));
+    }
+
+    /// The part at a location. It shares the name of its key with the `previous` part, if that has the same.
+    pub(crate) fn after(
+        previous: Option<&Self>,
         Location { database, key, part, at }: Location<'_>,
         is_ttl: bool,
-    ) {
-        let shared = all.last().filter(|last| last.key[..] == *key).map(|last| Rc::clone(&last.key));
+    ) -> Self {
+        let shared = previous.filter(|it| it.key[..] == *key).map(|it| Rc::clone(&it.key));
         let key = shared.unwrap_or_else(|| Rc::new(key.into()));
-        all.push(Self { database, key, part: PartName::of(part), at, is_ttl });
+        Self { database, key, part: PartName::of(part), at, is_ttl }
     }
 
     pub(crate) fn location(&self) -> Location<'_> {
         Location { database: self.database, key: &self.key, part: self.part.part(), at: self.at }
     }
+}
+
+/// The latest time that these elements name, in milliseconds since 1970. Without elements, it is 0.
+fn latest_ms_of<'a>(new: impl Iterator<Item = (&'a Element, Part<'a>)>) -> u64 {
+    new.map(|(element, part)| copies::latest_clock_of(element, part) >> 16).max().unwrap_or(0)
 }
 
 impl Store {
@@ -154,7 +164,12 @@ impl Store {
         let mut incoming = Vec::new();
         for item in items.iter() {
             if let Item::Part { database, key, part, new, .. } = &*item {
-                incoming.extend(self.incoming_copies((*database, key, *part), new, keyspace));
+                incoming.extend(self.incoming_copies(
+                    incoming.last(),
+                    (*database, key, *part),
+                    new,
+                    keyspace,
+                ));
             }
         }
         let (mut touched, mut flushes, mut evicted) = (Vec::new(), Vec::new(), Vec::new());
@@ -223,7 +238,8 @@ impl Store {
     }
 
     fn check_times(&self, items: &Items<'_>, now: UnixMillis) -> Result<(), MergeError> {
-        items.iter().try_for_each(|item| self.check_time(new_elements(&item), now))
+        let latest = items.iter().map(|item| latest_ms_of(new_elements(&item))).max();
+        Self::check_lead(latest.unwrap_or(0), now)
     }
 
     /// The location that an item changes first, if it has a key.
@@ -244,7 +260,6 @@ impl Store {
             let mut new = items.iter().flat_map(|item| dots_of(&item)).peekable();
             return new.peek().is_some() && new.all(|dot| self.context.contains(dot));
         }
-        let _ = items;
         let first = Dot { origin: dots.origin, sequence: dots.first };
         self.context.contains(first) || self.pending_flushes.iter().any(|flush| flush.dots == dots)
     }
@@ -263,8 +278,11 @@ impl Store {
         new: impl Iterator<Item = (&'a Element, Part<'a>)>,
         now: UnixMillis,
     ) -> Result<(), MergeError> {
-        let latest = new.map(|(element, part)| copies::latest_clock_of(element, part) >> 16).max();
-        let ahead = latest.unwrap_or(0).saturating_sub(now.0);
+        Self::check_lead(latest_ms_of(new), now)
+    }
+
+    fn check_lead(latest_ms: u64, now: UnixMillis) -> Result<(), MergeError> {
+        let ahead = latest_ms.saturating_sub(now.0);
         if ahead > Self::AHEAD_MS_MAX { Err(MergeError::ClockAhead(ahead)) } else { Ok(()) }
     }
 

@@ -198,7 +198,7 @@ impl Store {
         let is_removed = |element: &Element| seen.contains(element.dot) && !remote.contains(&element.dot);
         let (mut touched, mut incoming) = (Vec::new(), Vec::new());
         for (database, key, part, new) in parts {
-            incoming.extend(self.incoming_copies((*database, key, *part), new, keyspace));
+            incoming.extend(self.incoming_copies(incoming.last(), (*database, key, *part), new, keyspace));
         }
         let databases: Vec<DatabaseId> = self.databases.keys().copied().collect();
         for database in databases {

@@ -18,6 +18,7 @@ use shard::op::args_of;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+mod memory;
 mod pins;
 mod rebuilds;
 
@@ -27,10 +28,6 @@ pub(crate) use rebuilds::Established;
 const BYTES_PER_STEP: u64 = 20;
 /// A write indexes only this fraction of those bytes at once, since each word takes a lookup.
 const BYTES_PER_INDEXED_BYTE: u64 = 8;
-
-/// Under a memory cap, a write also indexes only this fraction of a share at once. An entry may have 16 such
-/// writes, and the entries of distinct words take 30 times their size.
-const SHARE_PER_INDEXED_BYTE: u64 = 512;
 
 /// The pause after a slice, of about a millisecond, while the node has other work.
 const BUSY_PAUSE: Duration = Duration::from_millis(2);
@@ -60,6 +57,9 @@ pub(crate) struct Indexing {
     /// The id of the oldest index that was incomplete when the memory ran out. Newer incomplete indexes stay
     /// empty until it is complete. Otherwise none might fit after a restart, when all are built at once.
     turn: Option<u64>,
+    /// The ids of the indexes that were incomplete on any local replica at that moment. Their complete parts
+    /// on the other replicas serve no search, so they give way too.
+    incomplete: BTreeSet<u64>,
     pins: pins::PinQuestions,
 }
 
@@ -258,20 +258,16 @@ impl MultiRaft {
 
     /// Brings a replica's indexes up to date with the definitions, and finds out whether they have work.
     pub(crate) fn tick_indexes(&mut self, env: &mut Env, group: GroupId) {
-        let replica = self.replicas[group.0 as usize].active_mut();
-        let Some((indexes, keyspace)) = replica.and_then(|replica| replica.machine.indexes_mut()) else {
-            return;
-        };
+        let Some(replica) = self.replicas[group.0 as usize].active_mut() else { return };
+        let Some((indexes, keyspace)) = replica.machine.indexes_mut() else { return };
         let indexing = &mut self.indexing;
         let definitions = indexing.definitions_of(group == self.view.local_group);
         indexes.set_paused(indexing.is_paused);
-        let in_time = env.config().inline_work_bytes_max / BYTES_PER_INDEXED_BYTE;
-        let in_memory = env.config().share_bytes().map_or(u64::MAX, |bytes| bytes / SHARE_PER_INDEXED_BYTE);
-        let inline_bytes_max = in_time.min(in_memory) as usize;
+        let inline_bytes_max = (env.config().inline_work_bytes_max / BYTES_PER_INDEXED_BYTE) as usize;
         if indexes.define(definitions, keyspace, inline_bytes_max) | indexes.expire_pins(env.now()) {
             self.shared.wake(group);
         }
-        indexes.set_turn(indexing.turn, keyspace);
+        indexes.set_turn(indexing.turn, &indexing.incomplete, keyspace);
         if let Some(discarded) = indexes.take_discarded() {
             self.shared.memory.uncounted.insert(group);
             start_task(env, Task::new(Work::Free(discarded)), Waiter::None);
@@ -279,13 +275,14 @@ impl MultiRaft {
         if indexes.has_work() && !keyspace.has_unvisited_keys() {
             indexing.unfinished.insert(group);
         }
+        self.shared.limit_indexes(env, group, &mut replica.machine);
     }
 
     /// Stops the builds when the node's memory is full, and resumes them when it has room again.
     #[inline]
     fn pause_builds_if_full(&mut self, env: &mut Env) {
         let is_full = !self.indexing.definitions.is_empty() && self.shared.lacks_index_memory(env);
-        let oldest = || self.replicas().filter_map(|it| it.machine.indexes().oldest_incomplete()).min();
+        let oldest = || self.replicas().filter_map(|it| it.machine.indexes().incomplete().next()).min();
         let turn = match is_full {
             true => oldest(),
             false => self.indexing.turn.filter(|turn| oldest().is_some_and(|oldest| oldest <= *turn)),
@@ -294,6 +291,7 @@ impl MultiRaft {
             return;
         }
         (self.indexing.is_paused, self.indexing.turn) = (is_full, turn);
+        self.indexing.incomplete = self.replicas().flat_map(|it| it.machine.indexes().incomplete()).collect();
         if is_full && !std::mem::take(&mut self.indexing.unfinished).is_empty() {
             base::mark!("index_build_paused");
             env.log(Level::Error, BUILDS_PAUSED);

@@ -91,6 +91,20 @@ impl Memory {
         self.used
     }
 
+    /// This engine's part of the process's resident memory at the last measurement, or 0 before the first.
+    pub(crate) fn resident_bytes(&self) -> u64 {
+        self.resident.bytes
+    }
+
+    /// Updates one replica's size, ahead of the next count of all that have changed.
+    pub(crate) fn recount(&mut self, group: GroupId, data_bytes: u64) {
+        if self.counted[0].of(group) != data_bytes {
+            self.counted[0].set(group, data_bytes);
+            self.used = self.counted[0].sum();
+            self.uncounted.insert(group);
+        }
+    }
+
     /// Whether there is a limit.
     #[inline]
     pub fn is_limited(&self) -> bool {

@@ -126,7 +126,7 @@ impl<'a> Values<'a> {
         schema.fields.iter().map(read).collect()
     }
 
-    /// What they count against `search-document-bytes-max`.
+    /// The bytes that these values count against `search-document-bytes-max`.
     fn bytes(&self) -> usize {
         match self {
             Values::Missing => 0,

@@ -7,22 +7,24 @@
 
 use crate::index::Index;
 use crate::index::array::Id;
-use crate::index::backlog::Allowance;
 use crate::request::Request;
 use crate::schema::Schema;
 use crate::task::Work;
 use crate::wire::{Answer, Question, Subject};
 use base::{DatabaseId, Duration, Slot, Time, UnixMillis};
-use keyspace::{Keyspace, Touched};
+use following::Ceiling;
+use keyspace::Keyspace;
 use local::LocalIndex;
 use routing::SlotRange;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 mod compaction;
+mod following;
 mod local;
 
 pub use compaction::CompactionCursor;
+pub use following::Room;
 
 /// A pin first spends this much on an incomplete index, so that a small one is never seen incomplete.
 const PIN_BUILD_STEPS: usize = 200_000;
@@ -52,13 +54,15 @@ pub struct Definition {
 #[derive(Debug, Default)]
 pub struct Indexes {
     definitions: Arc<[Definition]>,
-    /// One for each definition.
+    /// One for each definition, from the oldest to the newest.
     locals: Vec<LocalIndex>,
     /// The forks that wait for their gateways, by token.
     pins: BTreeMap<u64, Pinned>,
     ignores_pins: bool,
     /// Whether the node has no memory for the builds to go on.
     is_paused: bool,
+    /// The limits that follow from the node's memory cap, if it has one.
+    ceiling: Option<Ceiling>,
     inline_bytes_max: usize,
     discarded: Discarded,
 }
@@ -120,41 +124,6 @@ impl Indexes {
         true
     }
 
-    /// Indexes the keys that have changed since the last call.
-    #[inline]
-    pub fn follow(&mut self, keyspace: &mut Keyspace) {
-        let mut changes = keyspace.take_touched();
-        changes.dedup();
-        let allowance = &mut Allowance::for_entry(self.inline_bytes_max);
-        for (database, change) in changes {
-            let locals = self.locals.iter_mut().zip(self.definitions.iter());
-            for (local, definition) in locals.filter(|(local, _)| local.database == database) {
-                match &change {
-                    Touched::Key(_) if local.is_held => {}
-                    // Without memory, a write waits in the backlog, but a deletion frees its entries.
-                    Touched::Key(key)
-                        if self.is_paused
-                            && definition.schema.covers(key)
-                            && keyspace.share_stored(database, key).is_some() =>
-                    {
-                        local.follow_key(keyspace, key, &mut Allowance::for_slice(0))
-                    }
-                    Touched::Key(key) if definition.schema.covers(key) => {
-                        local.follow_key(keyspace, key, allowance)
-                    }
-                    Touched::Key(_) => {}
-                    Touched::Flushed | Touched::Restored => {
-                        let old = std::mem::replace(local, LocalIndex::new(definition, keyspace));
-                        if change == Touched::Flushed {
-                            local.skip_build();
-                        }
-                        self.discarded.push(old.index);
-                    }
-                }
-            }
-        }
-    }
-
     /// Whether there are none.
     #[inline]
     pub fn is_empty(&self) -> bool {
@@ -171,12 +140,15 @@ impl Indexes {
         self.is_paused = is_paused;
     }
 
-    /// Gives the memory to the index with the id `turn`, and to older ones. Any newer one that is incomplete
-    /// is emptied, and begins anew once the turn has ended.
-    pub fn set_turn(&mut self, turn: Option<u64>, keyspace: &Keyspace) {
+    /// Gives the memory to the index with the id `turn`, and to older ones. A newer index is emptied if it is
+    /// incomplete here, or is among the ids in `incomplete_elsewhere`. It begins anew once the turn has ended.
+    pub fn set_turn(&mut self, turn: Option<u64>, incomplete_elsewhere: &BTreeSet<u64>, keyspace: &Keyspace) {
         for (local, definition) in self.locals.iter_mut().zip(self.definitions.iter()) {
             let must_yield = turn.is_some_and(|turn| local.id > turn) && keyspace.len(local.database) > 0;
-            if must_yield && !local.is_held && !local.is_complete() {
+            if must_yield
+                && !local.is_held
+                && (!local.is_complete() || incomplete_elsewhere.contains(&local.id))
+            {
                 self.discarded.push(std::mem::replace(local, LocalIndex::new(definition, keyspace)).index);
                 local.is_held = true;
             }
@@ -184,9 +156,9 @@ impl Indexes {
         }
     }
 
-    /// The id of the oldest index that can't be searched yet.
-    pub fn oldest_incomplete(&self) -> Option<u64> {
-        self.locals.iter().filter(|local| !local.is_complete()).map(|local| local.id).min()
+    /// The ids of the indexes that can't be searched yet, from the oldest to the newest.
+    pub fn incomplete(&self) -> impl Iterator<Item = u64> {
+        self.locals.iter().filter(|local| !local.is_complete()).map(|local| local.id)
     }
 
     /// Spends about `steps` on building, and returns how many it has. Searches wait for an incomplete index,
@@ -278,10 +250,8 @@ impl Indexes {
             return;
         }
         self.follow(keyspace);
-        let mut spent = 0;
-        if let Some(local) =
-            self.locals.iter_mut().find(|local| local.id == id && !local.is_held && !self.is_paused)
-        {
+        let (mut spent, may_build) = (0, self.is_building() && self.has_room(keyspace));
+        if let Some(local) = self.locals.iter_mut().find(|it| may_build && it.id == id && !it.is_held) {
             while let Some(cost) = (spent < PIN_BUILD_STEPS).then(|| local.build_step(keyspace)).flatten() {
                 spent += cost;
             }

@@ -6,7 +6,7 @@
 use crate::budget::{Budget, LOOKUP_STEPS};
 use crate::document::{AS_STORED, Document, Values};
 use crate::edition::Edition;
-use crate::error::{Result, rejected};
+use crate::error::{Error, Result, rejected};
 use crate::index::array::Id;
 use crate::limits::RESULTS_MAX;
 use crate::plan::Plan;
@@ -96,6 +96,7 @@ impl Row {
 
     /// Whether the first match of a path in its document is an array.
     pub(crate) fn has_array(&self, locator: &Locator) -> bool {
+        // A field's path has been followed without an error when the document was indexed.
         let nodes = self.document.as_ref().and_then(|it| locator.in_document(&it.content).ok());
         nodes.is_some_and(|nodes| nodes.first().is_some_and(|first| first.content() == Content::Array))
     }
@@ -119,25 +120,20 @@ impl Row {
             Source::Other(locator) => Some(locator),
             _ => None,
         });
-        let copied_bytes = |locator: &Locator| {
-            let nodes = locator.in_document(&document.content).unwrap_or_default();
-            let copied = nodes.iter().take(if request.as_arrays { usize::MAX } else { 1 });
-            copied.map(|node| node.size() as usize).sum::<usize>()
-                + locator.in_hash(&document.content).map_or(0, <[u8]>::len)
-        };
-        budget.check_allowed(locators.map(copied_bytes).sum())
+        let sizes = locators.map(|locator| copied_bytes(locator, &document.content, request.as_arrays));
+        budget.check_allowed(sizes.sum::<Result<_>>()?)
     }
 
-    /// The memory of its document, if that is on this node.
+    /// The memory of the row's document, or 0 if the document is on another node.
     fn stored_bytes(&self) -> usize {
         self.document.as_ref().map_or(0, |document| document.content.memory_bytes() as usize)
     }
 
     /// Reads the columns of the document with this id.
-    pub(crate) fn read_columns(&mut self, id: Id, request: &Request, plan: &Plan<'_>) {
+    pub(crate) fn read_columns(&mut self, id: Id, request: &Request, plan: &Plan<'_>) -> Result<()> {
         let (Some(document), Request { schema, columns, edition, as_arrays, .. }) = (&self.document, request)
         else {
-            return;
+            return Ok(());
         };
         // As in Redis, a JSON array is its text, unless the field is SORTABLE or the dialect is at least 3.
         let value = |locator, is_sortable: bool| match *edition >= Edition::V27 && (is_sortable || *as_arrays)
@@ -146,21 +142,25 @@ impl Row {
             false => first_value(locator, &document.content),
         };
         let fold = if *edition >= Edition::V27 { fold_fully } else { lower };
-        self.values.extend(columns.iter().map(|source| match source {
-            Source::Key => Value::text(&document.key),
-            Source::Score => Value::Number(self.score),
-            Source::Distance(vector) => plan.distance(*vector, id).map_or(Value::Missing, Value::Number),
-            Source::Field(field, is_folded) => {
-                match (&schema.fields[*field], document.values(&schema.fields[*field])) {
-                    (_, Values::Numbers(numbers)) => Value::Number(numbers[0]),
-                    (_, Values::Texts(texts)) if *is_folded => Value::text(&fold(texts[0])),
-                    (field, _) if matches!(field.kind, FieldKind::Numeric) => Value::Missing,
-                    (field, _) => value(&field.locator, field.has(Flag::Sortable)),
+        self.values.reserve(columns.len());
+        for source in columns {
+            self.values.push(match source {
+                Source::Key => Value::text(&document.key),
+                Source::Score => Value::Number(self.score),
+                Source::Distance(vector) => plan.distance(*vector, id).map_or(Value::Missing, Value::Number),
+                Source::Field(field, is_folded) => {
+                    match (&schema.fields[*field], document.values(&schema.fields[*field])) {
+                        (_, Values::Numbers(numbers)) => Value::Number(numbers[0]),
+                        (_, Values::Texts(texts)) if *is_folded => Value::text(&fold(texts[0])),
+                        (field, _) if matches!(field.kind, FieldKind::Numeric) => Value::Missing,
+                        (field, _) => value(&field.locator, field.has(Flag::Sortable))?,
+                    }
                 }
-            }
-            Source::Other(locator) => value(locator, false),
-            Source::Array(_) | Source::Computed => Value::Missing,
-        }));
+                Source::Other(locator) => value(locator, false)?,
+                Source::Array(_) | Source::Computed => Value::Missing,
+            });
+        }
+        Ok(())
     }
 
     /// Reads the content, unless another node has, or its copy would exceed the allowance.
@@ -176,13 +176,12 @@ impl Row {
                 self.check_room_for(named.iter().map(|(_, it)| it), request, budget)?
             }
         }
-        self.copy_content(projection, &request.schema, request.as_arrays);
-        Ok(())
+        self.copy_content(projection, &request.schema, request.as_arrays)
     }
 
     /// Copies parts of the document into the row. `as_arrays` returns all matches of a JSON path.
-    fn copy_content(&mut self, projection: &Projection, schema: &Schema, as_arrays: bool) {
-        let Some(document) = &self.document else { return };
+    fn copy_content(&mut self, projection: &Projection, schema: &Schema, as_arrays: bool) -> Result<()> {
+        let Some(document) = &self.document else { return Ok(()) };
         let Projection::Named(named) = projection else {
             if let Some(root) = document.content.as_document() {
                 let text = if as_arrays { array_of(&[root]) } else { json::to_text(root) };
@@ -194,7 +193,7 @@ impl Row {
                     true
                 })
             });
-            return;
+            return Ok(());
         };
         for (name, source) in named {
             let locator = match source {
@@ -206,7 +205,7 @@ impl Row {
                     continue;
                 }
             };
-            let nodes = locator.in_document(&document.content).unwrap_or_default();
+            let nodes = matches_of(locator, &document.content)?;
             let value = match nodes.first().map(|first| (first, first.content())) {
                 Some(_) if as_arrays => Value::Text(array_of(&nodes).into()),
                 // All digits are kept.
@@ -216,6 +215,7 @@ impl Row {
             };
             self.content.push((name.clone(), value));
         }
+        Ok(())
     }
 }
 
@@ -237,18 +237,34 @@ pub(crate) fn read_contents(
     Ok(())
 }
 
-pub(crate) fn first_value(locator: &Locator, content: &SharedValue) -> Value {
-    let in_document = || Some(value_of(*locator.in_document(content).ok()?.first()?));
-    locator.in_hash(content).map(Value::text).or_else(in_document).unwrap_or_default()
+/// The matches of a path in a JSON document. A path beyond a limit fails the search, since the value would
+/// otherwise seem to be missing.
+fn matches_of<'a>(locator: &Locator, content: &'a SharedValue) -> Result<Vec<&'a dyn Node>> {
+    locator.in_document(content).map_err(Error::Rejected)
+}
+
+/// The size of the value that a locator selects from a key, or with `takes_all` that of all its matches.
+pub(crate) fn copied_bytes(locator: &Locator, content: &SharedValue, takes_all: bool) -> Result<usize> {
+    let copied = matches_of(locator, content)?.into_iter().take(if takes_all { usize::MAX } else { 1 });
+    Ok(copied.map(|node| node.size() as usize).sum::<usize>()
+        + locator.in_hash(content).map_or(0, <[u8]>::len))
+}
+
+/// The value that a locator selects from a hash, or its first match in a JSON document.
+pub(crate) fn first_value(locator: &Locator, content: &SharedValue) -> Result<Value> {
+    Ok(match locator.in_hash(content) {
+        Some(text) => Value::text(text),
+        None => matches_of(locator, content)?.first().map(|node| value_of(*node)).unwrap_or_default(),
+    })
 }
 
 /// Like `first_value`, but an array stands for its first element.
-fn first_element(locator: &Locator, content: &SharedValue) -> Value {
-    match locator.in_document(content).unwrap_or_default().first() {
+fn first_element(locator: &Locator, content: &SharedValue) -> Result<Value> {
+    Ok(match matches_of(locator, content)?.first() {
         Some(node) if node.content() == Content::Array => node.child(0).map(value_of).unwrap_or_default(),
         Some(node) => value_of(*node),
         None => locator.in_hash(content).map(Value::text).unwrap_or_default(),
-    }
+    })
 }
 
 fn value_of(node: &dyn Node) -> Value {

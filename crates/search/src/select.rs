@@ -29,7 +29,7 @@ pub(crate) struct Partial {
 }
 
 impl Partial {
-    /// The memory of its rows and groups.
+    /// The memory of this partial result's rows and groups.
     pub(crate) fn bytes(&self) -> usize {
         self.rows.iter().map(Row::bytes).sum::<usize>() + self.groups.bytes()
     }
@@ -224,7 +224,7 @@ impl Matches<'_> {
                 (self.scores.get(at).unwrap_or(&schema.score), self.distances.get(at).unwrap_or(&0.0));
             let mut row = Row::new(self.fork.index.document(*id), *score, *distance);
             row.check_room_for(columns.iter(), self.request, budget)?;
-            row.read_columns(*id, self.request, self.plan);
+            row.read_columns(*id, self.request, self.plan)?;
             budget.spend(row.bytes() / 64)?;
             visit(row, budget)?;
         }

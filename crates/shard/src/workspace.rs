@@ -18,7 +18,7 @@ use crate::lock_set::DatabaseKey;
 use crate::op::{FetchLevel, Invocation, seed_of};
 use base::database::EventClass;
 use base::database::{Database, EventClasses};
-use base::meter::{Account, Allowance, Meter, Overdraft, request_bytes_max};
+use base::meter::{Account, Allowance, Meter, check_request_bytes, request_bytes_max};
 use base::{DatabaseId, GroupId, Revision, UnixMillis};
 use bytes::Bytes;
 use catalog::modes;
@@ -372,15 +372,10 @@ impl Workspace {
     /// mutations and other effects, and names each key that the shards must validate. `missing_bytes` is the
     /// length of the names that are yet to be loaded.
     fn check_request_size(&self, missing_bytes: usize) -> Result<(), Halt> {
-        let Some(allowed_bytes) = self.layout.allowance.map(request_bytes_max) else { return Ok(()) };
         let ExecutionState { writes, effect_bytes, .. } = &self.execution;
         let needed_bytes = writes.bytes() + effect_bytes + self.keys.name_bytes() + missing_bytes;
-        match needed_bytes > allowed_bytes {
-            true => Err(Halt::Failed(
-                RequestError::of_overdraft(Overdraft { needed_bytes, allowed_bytes }).to_resp(),
-            )),
-            false => Ok(()),
-        }
+        check_request_bytes(self.layout.allowance, needed_bytes)
+            .map_err(|overdraft| Halt::Failed(RequestError::of_overdraft(overdraft).to_resp()))
     }
 
     /// Executes a command on the keyspace. Returns false if it must be repeated, because it has accessed keys

@@ -141,7 +141,7 @@ impl Replica {
 
     /// Checks that the baselines fit which a flush of an available database leaves for the counters of other
     /// nodes. They take more memory than those counters, on every node.
-    fn check_flushes(&self, cx: &Context, op: &Op<'_>) -> Result<(), RequestError> {
+    pub(super) fn check_flushes(&self, cx: &Context, op: &Op<'_>) -> Result<(), RequestError> {
         let Some((store, keyspace)) = self.machine.crdt_parts() else { return Ok(()) };
         let mut flushes = op.commands().iter().filter(|command| command.is_flush()).peekable();
         let Some(least) = flushes.peek().and_then(|_| self.least_allowance(cx)) else { return Ok(()) };

@@ -48,6 +48,7 @@ impl Replica {
         // A replica that restarts without knowing of a membership change may need votes from old members that
         // are gone, so the commit index is persisted below.
         let has_config_change = entries.iter().any(|entry| matches!(entry.payload, Payload::Config(_)));
+        cx.shared.limit_indexes(cx.env, self.group, &mut self.machine);
         while let Some(entry) = entries.pop_front() {
             if self.pause != Pause::Off {
                 self.pause = Pause::Blocking;
@@ -90,6 +91,7 @@ impl Replica {
                 self.handle_barrier_passed(cx, token);
             }
             self.applied_term = entry.term;
+            cx.shared.limit_indexes(cx.env, self.group, &mut self.machine);
             cx.shared.turns.record_applied(self.group, entry.index, || self.machine.prepared_reply_bytes());
             self.serve_granted_reads(cx);
             self.raft.step(cx.env.now(), Input::Applied { index: entry.index }, &mut self.effects);

@@ -20,6 +20,7 @@ impl Replica {
         if self.lacks_time_for(cx.env, &op) {
             return Err(RequestError::UnknownTime);
         }
+        self.check_flushes(cx, &op)?;
         super::admission::growing_databases(&op)
             .into_iter()
             .try_for_each(|it| cx.shared.memory.check_budget(self.group, it))?;

@@ -3,25 +3,13 @@
 
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
-use crate::shared::{Context, Shared};
+use crate::shared::Context;
 use base::DatabaseId;
 use env::Env;
 use shard::errors::RequestError;
 use shard::op::Op;
 use shard::state_machine::cold::effects::effects_on_values;
 use std::collections::BTreeSet;
-
-/// Indexes may exceed the memory limit by this fraction, so that a full node rebuilds them after a restart.
-const INDEX_MARGIN: u64 = 4;
-
-impl Shared {
-    /// Whether indexes must not grow, and no more values may be loaded for them.
-    pub(crate) fn lacks_index_memory(&self, env: &Env) -> bool {
-        let limit = self.memory_limit(env).map(|limit| limit + limit / INDEX_MARGIN);
-        let limit = limit.into_iter().chain(env.config().data_and_work_bytes()).min();
-        limit.is_some_and(|limit| self.capped_bytes(env) > limit)
-    }
-}
 
 impl Replica {
     /// Rejects a write that would keep values in memory where that is full.

@@ -87,8 +87,13 @@ impl Expression {
                 args[if args[0].evaluate(row, budget)?.is_true() { 1 } else { 2 }].evaluate(row, budget)?
             }
             Expression::Call(function, args) => {
-                let args = args.iter().map(|arg| arg.evaluate(row, budget)).collect::<Result<Vec<_>>>()?;
-                function.call(&args, budget)?
+                let (mut values, mut bytes) = (Vec::with_capacity(args.len()), 0);
+                for arg in args {
+                    let value = budget.holding(bytes, |budget| arg.evaluate(row, budget))?;
+                    bytes += value.bytes();
+                    values.push(value);
+                }
+                function.call(&values, budget)?
             }
         })
     }

@@ -35,7 +35,7 @@ pub(super) struct LocalIndex {
     pub(super) id: u64,
     pub(super) database: DatabaseId,
     pub(super) index: Index,
-    /// Whether this index stays empty, so that an older one has the memory to become complete.
+    /// Whether this index stays empty, so that the older ones have the memory that they need.
     pub(super) is_held: bool,
     /// Where the listing continues.
     scan: Option<ScanPosition>,

@@ -4,9 +4,9 @@ use super::{FieldKind, Locator, Schema};
 use crate::aggregate::expression::Expression;
 use crate::budget::Budget;
 use crate::error::{Error, Result, check_limit};
-use crate::limits::{FIELDS_MAX, FILTER_STEPS_MAX};
+use crate::limits::{DOCUMENT_BYTES_MAX, FIELDS_MAX, FILTER_STEPS_MAX};
 use crate::query::parse::Context;
-use crate::row::{Row, first_value};
+use crate::row::{Row, copied_bytes, first_value};
 use crate::value::Value;
 use keyspace::SharedValue;
 
@@ -41,27 +41,44 @@ impl Filter {
         Ok(Self { text: text.to_vec(), expression, columns })
     }
 
-    /// Whether a key passes. As in Redis, one on which the expression fails doesn't, and that is no error.
+    /// Whether a key passes. As in Redis, one on which the expression fails doesn't, and that is no error. A
+    /// key on which the filter exceeds a limit is an error.
     pub(crate) fn accepts(&self, key: &[u8], content: &SharedValue) -> std::result::Result<bool, String> {
-        match self.evaluate(key, content, &mut Budget::new(FILTER_STEPS_MAX, None)) {
-            Err(Error::OverBudget) => Err("its FILTER takes too much work (search-filter-steps-max)".into()),
-            result => Ok(result.unwrap_or(false)),
-        }
+        let budget = &mut Budget::new(FILTER_STEPS_MAX, None);
+        budget.allowed_bytes = DOCUMENT_BYTES_MAX;
+        let verdict =
+            self.read_row(key, content, budget).and_then(|row| match self.expression.holds(&row, budget) {
+                Err(Error::Rejected(_)) => Ok(false),
+                verdict => verdict,
+            });
+        verdict.map_err(|error| match error {
+            Error::Rejected(text) => text,
+            Error::Overdraft(_) => {
+                format!(
+                    "the values of its FILTER exceed {DOCUMENT_BYTES_MAX} bytes (search-document-bytes-max)"
+                )
+            }
+            Error::OverBudget | Error::Cancelled => {
+                "its FILTER takes too much work (search-filter-steps-max)".into()
+            }
+        })
     }
 
-    fn evaluate(&self, key: &[u8], content: &SharedValue, budget: &mut Budget<'_>) -> Result<bool> {
+    /// Copies the values that the expression names.
+    fn read_row(&self, key: &[u8], content: &SharedValue, budget: &mut Budget<'_>) -> Result<Row> {
         let mut row = Row::default();
         for column in &self.columns {
             let value = match column {
-                Column::Key => Value::text(key),
+                Column::Key => budget.hold(key.len()).map(|()| Value::text(key))?,
                 Column::Value { locator, is_numeric } => {
-                    let value = first_value(locator, content);
+                    budget.hold(copied_bytes(locator, content, false)?)?;
+                    let value = first_value(locator, content)?;
                     value.to_number().filter(|_| *is_numeric).map_or(value, Value::Number)
                 }
             };
             budget.spend(value.bytes() / 8)?;
             row.values.push(value);
         }
-        self.expression.holds(&row, budget)
+        Ok(row)
     }
 }

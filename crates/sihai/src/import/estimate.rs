@@ -83,7 +83,7 @@ impl Estimate {
         println!(
             "{}",
             table(
-                ["node", "now", "added, with a margin", "afterwards", "limit"],
+                ["node", "now", "added, with a margin", "afterwards", "capacity"],
                 report.nodes.iter().map(row)
             )
             .trim_end()

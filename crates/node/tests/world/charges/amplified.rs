@@ -76,16 +76,52 @@ fn a_search_is_refused_before_it_copies_a_row_that_has_no_room() {
 }
 
 #[test]
-fn a_path_that_matches_one_value_a_million_times_selects_nothing() {
+fn a_path_that_matches_one_value_a_million_times_fails_its_search() {
     let (mut world, client) = capped();
     world.call(client, r#"JSON.SET key $ [["one"]]"#);
     world.call(client, "FT.CREATE index ON JSON SCHEMA $[0][0] AS tag TAG");
     world.run_for(Duration::from_secs(1));
-    let search = |count| {
-        format!("FT.SEARCH index * RETURN 3 ${} AS all", format!("[0{}]", ",0".repeat(count)).repeat(2))
-    };
-    assert!(world.call(client, &search(10)).ends_with("one\r\n"));
-    assert!(world.call(client, &search(1000)).ends_with("key\r\n*0\r\n"));
+    for command in ["FT.SEARCH index * RETURN", "FT.AGGREGATE index * LOAD"] {
+        let search =
+            |count| format!("{command} 3 ${} AS all", format!("[0{}]", ",0".repeat(count)).repeat(2));
+        assert!(world.call(client, &search(10)).ends_with("one\r\n"));
+        assert!(world.call(client, &search(1000)).contains("search-matches-bytes-max"), "{command}");
+    }
+}
+
+#[test]
+fn a_filter_that_names_a_large_value_often_fails_before_it_copies_much() {
+    let (mut world, client) = capped();
+    let filter = ["@text!='one'"; 200].join("&&");
+    world.call(client, &format!("FT.CREATE index FILTER {filter} SCHEMA tag TAG"));
+    world.run_for(Duration::from_secs(1));
+    world.call(client, "HSET small tag one text two");
+    let write = format!("HSET large tag one text {}", "v".repeat(500_000));
+    let peak = crate::allocations::peak_bytes(|| assert_eq!(world.call(client, &write), ":2\r\n"));
+    assert!(peak < 25 << 20, "{peak}");
+    assert_eq!(world.call(client, "FT.SEARCH index * NOCONTENT"), "*2\r\n:1\r\n$5\r\nsmall\r\n");
+    assert!(world.call(client, "FT.INFO index").contains("search-document-bytes-max"));
+}
+
+#[test]
+fn indexes_that_outgrow_the_node_in_one_transaction_give_way_and_are_built_again() {
+    let mut world = World::with(Config { memory_cap_bytes: Some(64 << 20), shards: 4, ..config() });
+    let client = world.connect(1);
+    (0..100).for_each(|number| _ = world.call(client, &format!("FT.CREATE index{number} SCHEMA tag TAG")));
+    world.run_for(Duration::from_secs(1));
+    let _mark = base::marks::expect("index_emptied_for_memory");
+    let script = "for i = 1, 2000 do redis.call('HSET', i, 'tag', 'one') end";
+    let peak = crate::allocations::peak_bytes(|| {
+        assert_eq!(world.call_args(client, &["EVAL", script, "0"]), "$-1\r\n");
+        world.run_for(Duration::from_secs(2));
+    });
+    assert!(peak < 25 << 20, "{peak}");
+    let count = |number| format!("FT.SEARCH index{number} @tag:{{one}} LIMIT 0 0");
+    assert_eq!(world.call(client, &count(0)), "*1\r\n:2000\r\n");
+    assert!(world.call(client, &count(99)).starts_with("-OOM the index is incomplete"));
+    (0..95).for_each(|number| _ = world.call(client, &format!("FT.DROPINDEX index{number}")));
+    world.run_for(Duration::from_secs(2));
+    assert_eq!(world.call(client, &count(99)), "*1\r\n:2000\r\n");
 }
 
 #[test]

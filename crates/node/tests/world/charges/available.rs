@@ -276,6 +276,8 @@ fn a_flush_is_refused_if_the_baselines_of_another_nodes_counters_have_no_room() 
     }
     world.run_for(Duration::from_secs(2));
     assert!(world.call(other, "FLUSHDB").starts_with("-OOM nothing was flushed"));
+    let reply = world.call_args(other, &["EVAL", "redis.call('FLUSHDB')", "0"]);
+    assert!(reply.starts_with("-OOM nothing was flushed"), "{reply}");
     assert_eq!(world.call(other, "DBSIZE"), ":12000\r\n");
     assert_eq!(world.call(owner, "FLUSHDB"), "+OK\r\n");
 }

@@ -16,7 +16,7 @@ from functools import partial
 from itertools import chain, cycle, islice, product
 from pathlib import Path
 
-from . import available_overloads, recipes, script_overloads, search_overloads
+from . import available_overloads, client_overloads, recipes, script_overloads, search_overloads
 from .checks import Failure, expect, require, wait_until
 from .loads import fill, send_to_own_node, settled, then_snapshot
 from .nodes import wait_until_balanced
@@ -770,6 +770,7 @@ CASES: dict[str, Case] = {
         long_names, lambda _, name: [["XREADGROUP", "GROUP", "group", name, "STREAMS", "stream", ">"]]
     ),
     **available_overloads.CASES,
+    **client_overloads.CASES,
     **script_overloads.CASES,
     **search_overloads.CASES,
     "many-subscribers": many_subscribers,

@@ -12,6 +12,7 @@ from .survival import (
     Case,
     Request,
     Trial,
+    exchange,
     in_parallel,
 )
 
@@ -82,11 +83,27 @@ def functions_over_all_shards(trial: Trial) -> None:
     in_parallel(24, lambda _: trial.prepare([Request(["FCALL_RO", "count", "ALLSHARDS", "count"], bool)]))
 
 
+def libraries_with_large_tables(trial: Trial) -> None:
+    """The top level of each library builds a table of 125 MB, on a node that is almost full."""
+    trial.start(1, cap_bytes=256 * MIB)
+    trial.delete(*(key for batch in fill(trial, 20_000)[:4] for key in batch))
+    code = f"local t, s = {{}}, '{'x' * 1000}' for i = 1, 125000 do t[i] = s .. i end"
+
+    def load(number: int) -> None:
+        source = f"#!lua name=l{number}\n{code} redis.register_function('f{number}', function() return #t end)"
+        with trial.connect() as client:
+            [reply] = exchange(client, [["FUNCTION", "LOAD", source]])
+        require("memory cap" in str(reply), f"the library must be refused for its memory, not with {reply!r:.200}")
+
+    in_parallel(6, load)
+
+
 CASES: dict[str, Case] = {
     "script-reads-long-names": partial(script_reads, "'GET', i .. text", 30_000),
     "script-counts-keys": partial(script_reads, "'DBSIZE'", 200_000),
     "sort-by-long-names": sort_by_long_names,
     "jobs-with-large-results": jobs_with_large_results,
+    "libraries-with-tables": libraries_with_large_tables,
     "large-users": large_users,
     "functions-over-shards": functions_over_all_shards,
 }

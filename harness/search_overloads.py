@@ -206,6 +206,18 @@ def filter_with_many_copies(trial: Trial) -> None:
     trial.prepare([Request(["HSET", "key", "tag", "one", "text", "v" * 4 * MB], 2)])
 
 
+def delete_document_without_room(trial: Trial) -> None:
+    """One document has more distinct words than fit. Its deletion must make the node and the index usable again."""
+    trial.start(1, cap_bytes=256 * MIB, shards=4)
+    trial.prepare(Request(["SET", key, b"v" * 100_000], OK) for key in range(600))
+    expect("the index was created", create_index(trial, "text", "TEXT"), True)
+    trial.prepare([Request(["HSET", "document:1", "text", " ".join(f"u{word:x}" for word in range(1_100_000))], 1)])
+    settled(partial(trial.ask, "FT.INFO", "index"), 2)
+    trial.delete("document:1")
+    settled(partial(trial.ask, "FT.INFO", "index"), 2)
+    trial.prepare([Request(["HSET", "document:2", "text", "one"], 1), Request(["FT.SEARCH", "index", "u1"], [0])])
+
+
 def search_with_repeated_matches(trial: Trial) -> None:
     """A path of 5 kB matches the one value of a tiny document 1.4 million times."""
     trial.start(1, cap_bytes=192 * MIB)
@@ -257,6 +269,7 @@ CASES: dict[str, Case] = {
     "many-vector-indexes": many_vector_indexes,
     "indexed-transaction": indexed_transaction,
     "indexed-eight-shards": indexed_transaction_on_many_shards,
+    "delete-large-document": delete_document_without_room,
     "many-small-indexes": many_indexes_of_small_keys,
     "filter-with-copies": filter_with_many_copies,
     "search-repeated-matches": search_with_repeated_matches,

@@ -29,6 +29,7 @@ use std::sync::Arc;
 mod order;
 mod pipeline;
 mod read;
+mod restore;
 pub(crate) mod route;
 mod split_read;
 
@@ -179,7 +180,15 @@ impl Frontend<'_> {
             self.record_rejected(connection, spec);
             return true;
         }
-        let converted = portable_restore(spec, args);
+        let converted = match spec.is_restore().then(|| self.portable_restore(connection, args)).transpose() {
+            Ok(converted) => converted.flatten(),
+            Err(error) => {
+                self.connections.get(connection).into_iter().for_each(|client| client.transaction.abort());
+                self.reply_error(connection, error);
+                self.record_rejected(connection, spec);
+                return true;
+            }
+        };
         let converted = converted.as_deref().map(op::args_of);
         let args = converted.as_deref().unwrap_or(args);
         if is_queued {
@@ -545,16 +554,6 @@ impl Frontend<'_> {
             }
         }
     }
-}
-
-/// Converts a RESTORE payload from a newer Redis or from Valkey before it is queued or logged, so that
-/// replicas of every release apply it identically.
-#[inline(always)]
-fn portable_restore(spec: &Spec, args: &[&[u8]]) -> Option<Vec<Vec<u8>>> {
-    let dump = args.get(3).filter(|_| spec.is_restore())?;
-    let dump = keyspace::rdb::portable_dump(dump)?;
-    let owned = |arg: &&[u8]| arg.to_vec();
-    Some(args[..3].iter().map(owned).chain([dump]).chain(args[4..].iter().map(owned)).collect())
 }
 
 /// The command that a DEBUG JOURNEY traces, or any other itself.

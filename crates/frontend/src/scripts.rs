@@ -14,7 +14,7 @@ use env::wire::run::RunRequest;
 use script::{Library, Sha};
 use shard::errors::RequestError;
 use shard::scripting::{ScriptTask, Work};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -27,6 +27,9 @@ mod questions;
 pub(crate) struct ScriptLoads {
     pending: BTreeMap<u64, PendingLoad>,
     last_id: u64,
+    /// The tasks that the driver hasn't got yet. Under a memory cap, it gets one at a time, because each may
+    /// use the allowance of a request.
+    waiting: VecDeque<ScriptTask>,
 }
 
 #[derive(Debug)]
@@ -64,9 +67,10 @@ impl Frontend<'_> {
                 self.raft,
                 *task,
             ),
-            Work::Check { id, text, result } => self.handle_script_checked(id, text, result),
+            Work::Check { id, text, result, .. } => self.handle_script_checked(id, text, result),
             Work::Load { id, result, .. } => self.handle_libraries_loaded(id, result),
         }
+        self.start_script_load();
     }
 
     /// Handles scripts that another node has forwarded, with the current rules of their user.
@@ -89,12 +93,22 @@ impl Frontend<'_> {
 
     /// Submits a script for validation, for SCRIPT LOAD.
     pub(crate) fn check_script(&mut self, connection: ConnectionId, text: Bytes) {
-        self.begin_script_load(connection, Purpose::Script, |id| Work::Check { id, text, result: None });
+        self.begin_script_load(connection, Purpose::Script, |id| Work::Check {
+            id,
+            text,
+            allowance: None,
+            result: None,
+        });
     }
 
     /// Submits libraries for validation, for FUNCTION LOAD and RESTORE, and JOB START.
     pub(crate) fn load_libraries(&mut self, connection: ConnectionId, texts: Vec<Bytes>, purpose: Purpose) {
-        self.begin_script_load(connection, purpose, |id| Work::Load { id, texts, result: None });
+        self.begin_script_load(connection, purpose, |id| Work::Load {
+            id,
+            texts,
+            allowance: None,
+            result: None,
+        });
     }
 
     fn begin_script_load(
@@ -110,6 +124,18 @@ impl Frontend<'_> {
         let task = ScriptTask { work: work(self.state.script_loads.last_id), killed: Arc::default() };
         let load = PendingLoad { ticket, purpose, since: self.env.now(), killed: task.kill_flag() };
         self.state.script_loads.pending.insert(self.state.script_loads.last_id, load);
+        self.state.script_loads.waiting.push_back(task);
+        self.start_script_load();
+    }
+
+    /// Gives the driver the next waiting task with the present allowance, unless that task must wait on.
+    fn start_script_load(&mut self) {
+        let ScriptLoads { pending, waiting, .. } = &mut self.state.script_loads;
+        let is_next = self.env.config().memory_cap_bytes.is_none() || pending.len() == waiting.len();
+        let Some(mut task) = waiting.pop_front_if(|_| is_next) else { return };
+        if let Work::Check { allowance, .. } | Work::Load { allowance, .. } = &mut task.work {
+            *allowance = self.raft.fit_to_resident(self.env, self.raft.allowance(self.env));
+        }
         self.env.emit(Effect::ScriptTask(Box::new(task)));
     }
 

@@ -54,12 +54,12 @@ mod write_pieces;
 /// The ziplist and zipmap encodings, used before Redis 7.
 mod ziplist;
 
-pub(crate) use charge::charge_dump;
-pub use charge::restored_bytes;
+pub use charge::{charge_dump, charge_first_string, restored_bytes};
 pub(crate) use document_pieces::{Addition, DocumentText};
 pub use error::BadValue;
 pub use foreign::{
-    FIELD_EXPIRY_MAX, is_known_version, portable_dump, read_any_dump, read_libraries, unsupported_value,
+    FIELD_EXPIRY_MAX, is_foreign_dump, is_known_version, portable_dump, read_any_dump, read_libraries,
+    unsupported_value,
 };
 pub use outline::Outline;
 pub use piece::Piece;

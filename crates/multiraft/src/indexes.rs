@@ -54,8 +54,8 @@ pub(crate) struct Indexing {
     busy_until: Time,
     /// Whether the builds are stopped for lack of memory.
     is_paused: bool,
-    /// The id of the oldest index that was incomplete when the memory ran out. Newer incomplete indexes stay
-    /// empty until it is complete. Otherwise none might fit after a restart, when all are built at once.
+    /// The id of the oldest index that lacked entries when the memory ran out. Newer incomplete indexes stay
+    /// empty until it has them. Otherwise none might fit after a restart, when all are built at once.
     turn: Option<u64>,
     /// The ids of the indexes that were incomplete on any local replica at that moment. Their complete parts
     /// on the other replicas serve no search, so they give way too.
@@ -262,7 +262,7 @@ impl MultiRaft {
         let Some((indexes, keyspace)) = replica.machine.indexes_mut() else { return };
         let indexing = &mut self.indexing;
         let definitions = indexing.definitions_of(group == self.view.local_group);
-        indexes.set_paused(indexing.is_paused);
+        indexes.set_paused(indexing.is_paused, keyspace);
         let inline_bytes_max = (env.config().inline_work_bytes_max / BYTES_PER_INDEXED_BYTE) as usize;
         if indexes.define(definitions, keyspace, inline_bytes_max) | indexes.expire_pins(env.now()) {
             self.shared.wake(group);
@@ -282,7 +282,7 @@ impl MultiRaft {
     #[inline]
     fn pause_builds_if_full(&mut self, env: &mut Env) {
         let is_full = !self.indexing.definitions.is_empty() && self.shared.lacks_index_memory(env);
-        let oldest = || self.replicas().filter_map(|it| it.machine.indexes().incomplete().next()).min();
+        let oldest = || self.replicas().filter_map(|it| it.machine.indexes().oldest_behind()).min();
         let turn = match is_full {
             true => oldest(),
             false => self.indexing.turn.filter(|turn| oldest().is_some_and(|oldest| oldest <= *turn)),

@@ -25,8 +25,6 @@ use resp::{Protocol, Writer};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 /// The inputs of one execution of a script or function.
 #[derive(Clone, Debug, Default)]
@@ -150,11 +148,12 @@ impl<H: Host + 'static> Interpreter<H> {
         }
     }
 
-    /// Checks that a script compiles, and returns its SHA-1. The error is a message for the client.
-    pub fn check(&mut self, text: &[u8]) -> Result<Sha, String> {
+    /// Checks that a script compiles within the limits, and returns its SHA-1. The error is a message for the
+    /// client.
+    pub fn check(&mut self, text: &[u8], limits: &Limits) -> Result<Sha, String> {
         check_length(text).map_err(failure_message)?;
         let sha = Sha::of(text);
-        self.meter.begin(&Limits::default(), 0);
+        self.meter.begin(limits, 0);
         let compiled = self.compile(Kind::Script, text, sha).map(|_| sha);
         self.clean_up();
         compiled.map_err(failure_message)
@@ -200,14 +199,12 @@ impl<H: Host + 'static> Interpreter<H> {
         self.meter.spent_with_compiling()
     }
 
-    /// Runs a library's source to find the functions that it registers. Setting `killed` aborts it. The error
-    /// is a message for the client.
-    pub fn load(&mut self, text: &[u8], killed: &Arc<AtomicBool>) -> Result<Library, String> {
+    /// Runs a library's source to find the functions that it registers. Whatever the limits are, it gets
+    /// only the instructions for loading. The error is a message for the client.
+    pub fn load(&mut self, text: &[u8], limits: &Limits) -> Result<Library, String> {
         check_length(text).map_err(failure_message)?;
         let header = Header::of_library(text).map_err(|error| format!("ERR {error}"))?;
-        let limits =
-            Limits { instructions: LOAD_INSTRUCTIONS_MAX, killed: Arc::clone(killed), ..Limits::default() };
-        self.meter.begin(&limits, 0);
+        self.meter.begin(&Limits { instructions: LOAD_INSTRUCTIONS_MAX, ..limits.clone() }, 0);
         self.execution.protocol.set(Protocol::Resp2);
         let registered = self.compile(Kind::Library, text, Sha::of(text)).and_then(|code| {
             let sandbox = self.begin()?;

@@ -12,6 +12,8 @@ pub enum Error {
     OverBudget,
     /// Its results need more memory than the node has for them.
     Overdraft(Overdraft),
+    /// Its index lacks some documents' entries, and the node has no memory for them.
+    Incomplete,
     /// It was cancelled. Only a shard does that to a search that a client still waits for.
     Cancelled,
 }
@@ -23,6 +25,11 @@ impl Display for Error {
         match self {
             Error::Rejected(text) => write!(f, "ERR {text}"),
             Error::Overdraft(overdraft) => write!(f, "OOM {overdraft}"),
+            Error::Incomplete => write!(
+                f,
+                "OOM the index is incomplete, because a node's memory cap leaves no room for the rest of it. Drop an \
+                 index, delete keys, or raise the cap"
+            ),
             Error::Cancelled => write!(
                 f,
                 "ERR Timeout limit was reached: TIMEOUT, or request-timeout for a search over several nodes or in MULTI"

@@ -5,6 +5,7 @@
 //! expiry isn't logged yet. So the caller may fork one only while no transaction holds a write lock in its
 //! database, and a fork hides what has expired.
 
+use crate::error::Error;
 use crate::index::Index;
 use crate::index::array::Id;
 use crate::request::Request;
@@ -35,9 +36,8 @@ const PIN_AWAITED_FOR: Duration = Duration::from_secs(1);
 /// A smaller index is freed at once, and a larger one on another thread.
 const FREED_AT_ONCE_BYTES_MAX: u64 = 256 << 10;
 
-/// The reply to a search whose index doesn't fit.
-const BUILD_PAUSED: &str = "OOM the index is incomplete, because a node's memory cap leaves no room for the rest of it. \
-    Drop an index, delete keys, or raise the cap";
+/// A paused index is built anew if removed documents have one part in this many of its memory.
+const DOOMED_PARTS: u64 = 8;
 
 /// An index as the catalog defines it.
 #[derive(Clone, Debug)]
@@ -136,8 +136,20 @@ impl Indexes {
     }
 
     /// Stops or resumes the builds. While they are stopped, a search of an incomplete index gets OOM.
-    pub fn set_paused(&mut self, is_paused: bool) {
+    ///
+    /// A stopped index removes no entries either. So it is emptied once many of its keys have been deleted,
+    /// or deletions would never make the room that it needs.
+    pub fn set_paused(&mut self, is_paused: bool, keyspace: &Keyspace) {
         self.is_paused = is_paused;
+        for (local, definition) in self.locals.iter_mut().zip(self.definitions.iter()) {
+            if is_paused
+                && !local.is_complete()
+                && local.index.doomed_bytes() > local.memory_bytes() / DOOMED_PARTS
+            {
+                base::mark!("paused_index_emptied_after_deletions");
+                self.discarded.push(std::mem::replace(local, LocalIndex::new(definition, keyspace)).index);
+            }
+        }
     }
 
     /// Gives the memory to the index with the id `turn`, and to older ones. A newer index is emptied if it is
@@ -159,6 +171,11 @@ impl Indexes {
     /// The ids of the indexes that can't be searched yet, from the oldest to the newest.
     pub fn incomplete(&self) -> impl Iterator<Item = u64> {
         self.locals.iter().filter(|local| !local.is_complete()).map(|local| local.id)
+    }
+
+    /// The id of the oldest index that needs more memory to have all its entries.
+    pub fn oldest_behind(&self) -> Option<u64> {
+        self.locals.iter().find(|local| local.is_behind()).map(|local| local.id)
     }
 
     /// Spends about `steps` on building, and returns how many it has. Searches wait for an incomplete index,
@@ -284,7 +301,11 @@ impl Indexes {
             (Subject::Keys(_), Some(local)) if local.has_all_keys() => {
                 return Ok(Answer::Keys(local.some_keys()));
             }
-            (_, Some(local)) => return Ok(Answer::Status(local.status(keyspace, now))),
+            (_, Some(local)) => {
+                let mut status = local.status(keyspace, now);
+                status.is_building |= self.is_paused && local.is_behind();
+                return Ok(Answer::Status(status));
+            }
         };
         // A fork outlives a change of its index.
         let pinned =
@@ -292,7 +313,7 @@ impl Indexes {
         let Some(fork) = pinned.map(|pinned| pinned.fork.clone()) else {
             let building = local.filter(|local| !local.is_complete());
             if building.is_some() && self.is_paused {
-                return Ok(Answer::Failed(BUILD_PAUSED.into()));
+                return Ok(Answer::Failed(Error::Incomplete.to_string()));
             }
             return Ok(building.map_or(Answer::Retry, |local| Answer::Status(local.status(keyspace, now))));
         };
@@ -349,7 +370,7 @@ impl Fork {
 
 impl Discarded {
     fn push(&mut self, index: Index) {
-        if index.memory_bytes() > FREED_AT_ONCE_BYTES_MAX {
+        if index.memory_bytes() + index.doomed_bytes() > FREED_AT_ONCE_BYTES_MAX {
             self.0.push(index);
         }
     }

@@ -267,20 +267,22 @@ fn poll_client(
     Poll::Pending
 }
 
-/// Reads into the shared chunk without copying. Returns the bytes (empty at EOF) and whether the chunk was
-/// filled.
+/// Reads into the shared chunk without copying. Returns the bytes (empty at EOF) and whether the
+/// socket may have more.
 fn poll_read(
     sockets: &Sockets,
     read: &mut (impl AsyncRead + Unpin),
     context: &mut Context<'_>,
 ) -> Poll<io::Result<(Bytes, bool)>> {
     sockets.with_chunk(|chunk| {
-        let mut buffer = ReadBuf::new(chunk);
+        let length = chunk.len().min(sockets.read_bytes_max());
+        let mut buffer = ReadBuf::new(&mut chunk[..length]);
         match Pin::new(read).poll_read(context, &mut buffer) {
             Poll::Pending => Poll::Pending,
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
             Poll::Ready(Ok(())) => {
                 let (count, full) = (buffer.filled().len(), buffer.remaining() == 0);
+                sockets.count_read(count);
                 Poll::Ready(Ok((chunk.split_to(count).freeze(), full)))
             }
         }

@@ -10,11 +10,12 @@
 use crate::errors::RequestError;
 use crate::workspace::needs::{Needs, Supplies};
 use crate::workspace::{Halt, Workspace};
+use base::meter::Allowance;
 use bytes::Bytes;
 use coroutine::{Coroutine, Progress};
-use execute::{Execution, Place};
+use execute::{Execution, Place, worker_limits};
 use host::{ScriptContext, ScriptHost};
-use script::{Interpreter, Library, Sha};
+use script::{Interpreter, Library, Limits, Sha};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -60,6 +61,8 @@ pub enum Work {
         id: u64,
         /// The script.
         text: Bytes,
+        /// The memory that a memory cap leaves for compiling it.
+        allowance: Option<Allowance>,
         /// Its SHA-1 or the error, once the task has run.
         result: Option<Result<Sha, String>>,
     },
@@ -69,6 +72,8 @@ pub enum Work {
         id: u64,
         /// The code of the libraries.
         texts: Vec<Bytes>,
+        /// The memory that a memory cap leaves for running each library's code.
+        allowance: Option<Allowance>,
         /// Each library with its code, or the first error, once the task has run.
         result: Option<Result<Vec<(Library, Bytes)>, String>>,
     },
@@ -140,13 +145,22 @@ impl ScriptTask {
                 task.state =
                     std::mem::replace(&mut task.state, ExecutionStage::Lost).advance(runner, &self.killed)
             }
-            Work::Check { text, result, .. } => *result = Some(runner.interpreter.check(text)),
-            Work::Load { texts, result, .. } => {
-                let load = |text: &Bytes| Ok((runner.interpreter.load(text, &self.killed)?, text.clone()));
+            Work::Check { text, allowance, result, .. } => {
+                *result = Some(runner.interpreter.check(text, &load_limits(*allowance, &self.killed)))
+            }
+            Work::Load { texts, allowance, result, .. } => {
+                let limits = load_limits(*allowance, &self.killed);
+                let load = |text: &Bytes| Ok((runner.interpreter.load(text, &limits)?, text.clone()));
                 *result = Some(texts.iter().map(load).collect());
             }
         }
     }
+}
+
+/// The limits for compiling a script or loading a library. A script may run beside that task, so its heap
+/// gets only half of a script's under a memory cap.
+fn load_limits(allowance: Option<Allowance>, killed: &Arc<AtomicBool>) -> Limits {
+    worker_limits(allowance.map(|all| all.zip(all, |bytes, _| bytes / 2)), killed)
 }
 
 impl ExecutionStage {

@@ -4,6 +4,7 @@
 use super::{CommandResult, is, lossy};
 use crate::frontend::Frontend;
 use crate::scripts::Purpose;
+use base::meter::{Account, Allowance, Meter, request_bytes_max};
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::state::scripts::{LibraryRecord, RestorePolicy};
@@ -153,7 +154,7 @@ impl Frontend<'_> {
                     _ => return Err(wrong_arity("restore")),
                 };
                 self.check_library_memory()?;
-                let texts = libraries_in_dump(payload)?;
+                let texts = libraries_in_dump(payload, self.raft.least_allowance(self.env))?;
                 self.load_libraries(connection, texts, Purpose::Libraries { policy, replies_name: false });
                 Ok(())
             }
@@ -273,8 +274,12 @@ fn describe(library: &LibraryRecord, with_code: bool, reply: &mut Writer<'_>) {
     }
 }
 
-/// Extracts the libraries' sources from a FUNCTION DUMP payload.
-pub(crate) fn libraries_in_dump(payload: &[u8]) -> Result<Vec<Bytes>, std::borrow::Cow<'static, str>> {
+/// Extracts the libraries' sources from a FUNCTION DUMP payload. They may be compressed there, and must fit
+/// into one request of the `allowance` when they aren't.
+pub(crate) fn libraries_in_dump(
+    payload: &[u8],
+    allowance: Option<Allowance>,
+) -> Result<Vec<Bytes>, std::borrow::Cow<'static, str>> {
     const BAD: &str = "ERR DUMP payload version or checksum are wrong";
     let Some((mut rest, footer)) =
         payload.len().checked_sub(rdb::DUMP_FOOTER_BYTES).map(|at| payload.split_at(at))
@@ -286,18 +291,19 @@ pub(crate) fn libraries_in_dump(payload: &[u8]) -> Result<Vec<Bytes>, std::borro
     if !rdb::is_known_version(version) || checksum != rdb::crc64(&payload[..payload.len() - 8]) {
         return Err(BAD.into());
     }
+    let account = allowance.map(|it| Account::new(Allowance { growth_bytes: request_bytes_max(it), ..it }));
     let mut texts = Vec::new();
     while let [kind, after @ ..] = rest {
         if *kind != LIBRARY {
             return Err("ERR given type is not a function".into());
         }
-        let typed = [&[STRING], after].concat();
-        let mut unread = &typed[..];
-        match rdb::read_typed(&mut unread) {
+        rest = after;
+        rdb::charge_first_string(rest, Meter::of(&account))
+            .map_err(|it| command::Error::Overdraft(it).to_string())?;
+        match rdb::read_value(STRING, &mut rest) {
             Ok(rdb::Value::String(text)) => texts.push(text.into()),
             _ => return Err("ERR failed loading the given functions payload".into()),
         }
-        rest = &after[after.len() - unread.len()..];
     }
     Ok(texts)
 }

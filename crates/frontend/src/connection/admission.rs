@@ -11,7 +11,7 @@
 use super::{Client, Connections, QueuedReply};
 use crate::frontend::Frontend;
 use base::{DatabaseId, Duration, Time};
-use budget::{Budgets, Class, Reservation};
+use budget::{Budget, Budgets, Class, Reservation};
 use command::{Flags, Scope, Spec, id};
 use env::api::{ClientId, Config};
 use env::request::{ConnectionId, ReplyTicket};
@@ -56,6 +56,8 @@ pub(super) struct Admission {
     /// The connection whose turn it is, and the class in which it has waited, while it is being resumed.
     admitted: Option<(ConnectionId, Class)>,
     input_turn: Option<input::InputTurn>,
+    /// The undispatched input that is too small for `Class::Input`. Nobody waits for this budget.
+    small_input: Budget,
     /// The clients whose output is large, and the size from which it is. That is `u64::MAX` without a cap.
     output_holders: BTreeSet<ClientId>,
     small_reply_bytes: u64,
@@ -90,6 +92,7 @@ pub(super) struct Share {
     replies: expected_replies::ExpectedReplies,
     output: output::Output,
     input: Reservation,
+    small_input: Reservation,
     /// Whether it has had the turn to finish its request, although the budget for input is full.
     may_finish_input: bool,
     changed_at: Time,
@@ -121,8 +124,11 @@ impl Admission {
         budgets[Class::SlowOutput].limit = bytes / 3 * 2;
         budgets[Class::Growth].limit = growth::FULL_WINDOW;
         budgets[Class::Deltas].limit = u64::MAX;
+        let mut small_input = Budget::default();
+        small_input.limit = bytes / 2;
         Self {
             limit: Limit::new(config.admission),
+            small_input,
             budgets,
             small_reply_bytes: config
                 .budget_bytes()

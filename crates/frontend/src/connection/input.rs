@@ -90,6 +90,8 @@ impl Frontend<'_> {
             client.input.extend_from_slice(&bytes);
             self.parse_input(connection);
         }
+        // Thousands of clients may be read before the next flush, and none of them complete a command.
+        self.evict_clients_after_traffic();
     }
 
     /// Whether a suspended client with this much input is blocked, and there is room for more. Its

@@ -89,7 +89,8 @@ impl Connections {
         let Some(client) = self.get(parts.connection) else { return };
         client.join(from);
         let (spec, state) = (client.current, client.reply_state);
-        if let ReplyState::Replied { failed, .. } = state {
+        if let ReplyState::Replied { failed, bytes } = state {
+            self.memory.unchecked_bytes += bytes as u64;
             self.record_part(parts, spec, failed);
         }
     }

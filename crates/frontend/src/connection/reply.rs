@@ -1,7 +1,7 @@
 //! Immediate replies to the command that is being dispatched.
 
 use crate::frontend::Frontend;
-use base::meter::{Account, Meter};
+use base::meter::{Account, Allowance, Meter};
 use env::request::ConnectionId;
 use resp::Writer;
 use std::borrow::Cow;
@@ -9,13 +9,24 @@ use std::borrow::Cow;
 /// A handler's result: `Ok` if the command was accepted, otherwise the error reply without its leading dash.
 pub(crate) type CommandResult = Result<(), Cow<'static, str>>;
 
+/// A reply of up to this size is never refused, because its command may have had an effect.
+const SHORT_REPLY_BYTES_MAX: usize = 512;
+
 impl Frontend<'_> {
     /// Replies at once, in the client's protocol version. A reply that exceeds the allowance of a memory cap
     /// becomes an error, so a command with effects must have a short one.
     pub(crate) fn reply(&mut self, connection: ConnectionId, write: impl FnOnce(&mut Writer<'_>)) {
         let Some(client) = self.connections.get(connection) else { return };
-        let protocol = client.protocol;
-        let account = self.raft.allowance(self.env).map(Account::new);
+        let (protocol, mut allowance) = (client.protocol, self.raft.allowance(self.env));
+        // The commands of a transaction are one request, whose reply is sent only when it is whole.
+        let earlier_bytes = client.is_assembling().then_some(client.queued_bytes);
+        if let Some(earlier_bytes) = earlier_bytes {
+            allowance = self.raft.fit_to_resident(self.env, allowance).map(|all| Allowance {
+                work_bytes: all.work_bytes.saturating_sub(earlier_bytes).max(SHORT_REPLY_BYTES_MAX),
+                ..all
+            });
+        }
+        let account = allowance.map(Account::new);
         self.connections.reply_now(connection, |out| {
             let (start, meter) = (out.len(), Meter::of(&account));
             let mut writer = Writer::new(out, protocol);
@@ -24,6 +35,9 @@ impl Frontend<'_> {
             if let Err(overdraft) = meter.check() {
                 out.truncate(start);
                 Writer::new(out, protocol).error(command::Error::Overdraft(overdraft));
+            }
+            if earlier_bytes.is_some() {
+                self.raft.record_result(out.len() - start);
             }
         });
     }

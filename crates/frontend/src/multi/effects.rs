@@ -114,7 +114,9 @@ impl Frontend<'_> {
                 _ = earlier.libraries.insert(String::from_utf8_lossy(name).into(), (None, spec.name))
             }
             (id::FUNCTION_LOAD, [.., source]) => sources.push(source.clone()),
-            (id::FUNCTION_RESTORE, [_, _, dump, ..]) => sources = libraries_in_dump(dump).unwrap_or_default(),
+            (id::FUNCTION_RESTORE, [_, _, dump, ..]) => {
+                sources = libraries_in_dump(dump, self.raft.least_allowance(self.env)).unwrap_or_default()
+            }
             _ => {}
         }
         for source in sources {

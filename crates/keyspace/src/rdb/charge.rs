@@ -4,31 +4,46 @@
 //! The walk holds one string at a time, and ends at the first refused charge or malformed byte. The decoder
 //! reports the latter.
 
+use super::foreign::{is_of_valkey, without_key_metadata};
 use super::read::text_score;
 use super::string::{compressed_length, read_number, read_string, take, take_byte};
-use super::{module, types};
+use super::{DUMP_FOOTER_BYTES, VERSION_FIELD_EXPIRY, module, stream, types};
 use base::meter::{Account, Allowance, Meter, Overdraft};
+use std::borrow::Cow;
 
 /// The number of elements in one of a value's strings.
 type CountElements = fn(&[u8]) -> usize;
 
-/// Charges the value as growth, and its decoded form as work.
-pub(crate) fn charge_dump(mut dump: &[u8], meter: Meter<'_>) -> Result<(), Overdraft> {
-    _ = charge_value(&mut dump, meter);
+/// Each element that follows a stream's nodes, such as a pending entry or a consumer, has at least this many
+/// bytes in a dump.
+const STREAM_METADATA_BYTES_MIN: usize = 16;
+
+/// Charges the value in a dump of any known version as growth, and its decoded form as work.
+pub fn charge_dump(dump: &[u8], meter: Meter<'_>) -> Result<(), Overdraft> {
+    if let Some((typed, footer)) = dump.split_last_chunk::<DUMP_FOOTER_BYTES>() {
+        let version = u16::from_le_bytes([footer[0], footer[1]]);
+        _ = without_key_metadata(version, typed).map(|mut typed| charge_value(version, &mut typed, meter));
+    }
+    meter.check()
+}
+
+/// Charges the string at the front of some bytes of a dump, as `charge_dump` would.
+pub fn charge_first_string(mut from: &[u8], meter: Meter<'_>) -> Result<(), Overdraft> {
+    charge_string(&mut from, |_| 1, meter);
     meter.check()
 }
 
 /// The logical size of a serialized value together with that of its decoded form. Both are in memory while
 /// the value is stored.
-pub fn restored_bytes(dump: &[u8]) -> usize {
+pub fn restored_bytes(mut typed: &[u8]) -> usize {
     let account = Some(Account::new(Allowance { growth_bytes: usize::MAX, work_bytes: usize::MAX }));
     let meter = Meter::of(&account);
-    _ = charge_dump(dump, meter);
+    charge_value(VERSION_FIELD_EXPIRY, &mut typed, meter);
     meter.work_bytes() + account.map_or(0, |account| account.needed().growth_bytes)
 }
 
-fn charge_value(from: &mut &[u8], meter: Meter<'_>) -> Option<()> {
-    let string = |from: &mut &[u8], count: CountElements| charge_string(from, count, meter);
+fn charge_value(version: u16, from: &mut &[u8], meter: Meter<'_>) -> Option<()> {
+    let string = |from: &mut &[u8], count: CountElements| charge_string(from, count, meter).map(drop);
     let (one, none): (CountElements, CountElements) = (|_| 1, |_| 0);
     let kind = take_byte(from).ok()?;
     if matches!(kind, types::HASH_EXPIRY | types::HASH_EXPIRY_LISTPACK) {
@@ -47,6 +62,20 @@ fn charge_value(from: &mut &[u8], meter: Meter<'_>) -> Option<()> {
         | types::HASH_EXPIRY_LISTPACK
         | types::HASH_EXPIRY_LISTPACK_BARE => return string(from, listpack_len),
         types::MODULE => return module::walk(from, |from| string(from, document_len)),
+        types::STREAM_1 | types::STREAM_2 | types::STREAM_3 | types::STREAM_4 | types::STREAM_5 => {
+            return charge_stream(from, meter);
+        }
+        // Only strings follow the form of a template's names. A list of names begins with its length.
+        types::TEMPLATE_LISTPACK | types::TEMPLATE_STRINGS => {
+            match read_number(from).ok()? {
+                0 => string(from, listpack_len)?,
+                _ => (0..read_number(from).ok()?).try_for_each(|_| string(from, one))?,
+            }
+            let count = if kind == types::TEMPLATE_LISTPACK { listpack_len } else { none };
+            loop {
+                string(from, count)?;
+            }
+        }
         _ => {}
     }
     (0..read_number(from).ok()?).try_for_each(|_| match kind {
@@ -54,6 +83,9 @@ fn charge_value(from: &mut &[u8], meter: Meter<'_>) -> Option<()> {
         types::SORTED_SET => string(from, one).and_then(|()| take(from, 8).ok().map(drop)),
         types::SORTED_SET_TEXT => string(from, one).and_then(|()| text_score(from).ok().map(drop)),
         types::HASH => string(from, one).and_then(|()| string(from, none)),
+        types::VALKEY_HASH_EXPIRY if is_of_valkey(version) => {
+            string(from, one).and_then(|()| string(from, none)).and_then(|()| take(from, 8).ok().map(drop))
+        }
         types::HASH_EXPIRY | types::HASH_EXPIRY_ABSOLUTE => {
             read_number(from).ok().and_then(|_| string(from, one)).and_then(|()| string(from, none))
         }
@@ -62,21 +94,33 @@ fn charge_value(from: &mut &[u8], meter: Meter<'_>) -> Option<()> {
             let is_one_element = read_number(from).ok()? == 1;
             string(from, if is_one_element { one } else { listpack_len })
         }
-        // An entry of a stream is at least four elements of its node.
-        types::STREAM_1 | types::STREAM_2 | types::STREAM_3 | types::STREAM_5 => {
-            string(from, none).and_then(|()| string(from, |node| listpack_len(node) / 4))
-        }
         _ => None,
     })
 }
 
+/// Charges a stream's entries, and then its groups and producers.
+fn charge_stream(from: &mut &[u8], meter: Meter<'_>) -> Option<()> {
+    for _ in 0..read_number(from).ok()? {
+        charge_string(from, |_| 0, meter)?;
+        // An entry is at least four elements of its node. It is stored as two: its id, and its fields.
+        let node = charge_string(from, |node| listpack_len(node) / 2, meter)?;
+        charge(stream::repeated_name_bytes(&node)?, meter)?;
+    }
+    charge(from.len() + from.len() / STREAM_METADATA_BYTES_MIN * meter.element_bytes(), meter)
+}
+
 /// Takes a string from the front, and charges it with its elements.
-fn charge_string(from: &mut &[u8], count: CountElements, meter: Meter<'_>) -> Option<()> {
-    let charge = |bytes: usize| meter.charge_growth(bytes).and_then(|()| meter.charge_work(bytes / 2)).ok();
+fn charge_string<'a>(from: &mut &'a [u8], count: CountElements, meter: Meter<'_>) -> Option<Cow<'a, [u8]>> {
     let unpacked_bytes = compressed_length(from).unwrap_or(0);
-    charge(unpacked_bytes)?;
+    charge(unpacked_bytes, meter)?;
     let string = read_string(from).ok()?;
-    charge(string.len() - unpacked_bytes + count(&string) * meter.element_bytes())
+    charge(string.len() - unpacked_bytes + count(&string) * meter.element_bytes(), meter)?;
+    Some(string)
+}
+
+/// Charges a part of the value, and the decoded form that is in memory beside it.
+fn charge(bytes: usize, meter: Meter<'_>) -> Option<()> {
+    meter.charge_growth(bytes).and_then(|()| meter.charge_work(bytes / 2)).ok()
 }
 
 /// The count that a packed collection has at `at`. Its highest value means that the elements are too many.

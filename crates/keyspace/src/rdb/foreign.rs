@@ -22,11 +22,16 @@ pub fn is_known_version(version: u16) -> bool {
     version <= VERSION_REDIS_8_10 || is_of_valkey(version)
 }
 
+/// Whether a dump has a version that [`portable_dump`] converts.
+pub fn is_foreign_dump(dump: &[u8]) -> bool {
+    let footer = dump.last_chunk::<{ super::DUMP_FOOTER_BYTES }>();
+    footer.is_some_and(|footer| u16::from_le_bytes([footer[0], footer[1]]) > VERSION_FIELD_EXPIRY)
+}
+
 /// Converts a dump of Redis 8.6 or later, or of Valkey 9, to one that `read_dump` accepts. `None` if
 /// conversion is unnecessary or impossible; RESTORE then gets the original.
 pub fn portable_dump(dump: &[u8]) -> Option<Vec<u8>> {
-    let (_, footer) = dump.split_last_chunk::<{ super::DUMP_FOOTER_BYTES }>()?;
-    if u16::from_le_bytes([footer[0], footer[1]]) <= VERSION_FIELD_EXPIRY {
+    if !is_foreign_dump(dump) {
         return None;
     }
     let (version, typed) = unseal(dump).ok()?;
@@ -99,7 +104,7 @@ pub(super) fn has_key_metadata(version: u16) -> bool {
 }
 
 /// A dump has its key's metadata before the type.
-fn without_key_metadata(version: u16, typed: &[u8]) -> Result<&[u8], BadValue> {
+pub(super) fn without_key_metadata(version: u16, typed: &[u8]) -> Result<&[u8], BadValue> {
     match typed.split_first() {
         Some((&opcodes::KEY_METADATA, mut rest)) if has_key_metadata(version) => {
             skip_key_metadata(&mut rest)?;

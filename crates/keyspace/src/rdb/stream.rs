@@ -223,6 +223,18 @@ pub(super) fn read_node(from: &mut &[u8], entries: &mut Vec<(StreamId, Vec<u8>)>
     Ok(())
 }
 
+/// The most memory that the field names take which a node has only once, and each of its decoded entries
+/// again. `None` if the node is malformed.
+pub(super) fn repeated_name_bytes(node: &[u8]) -> Option<usize> {
+    let mut elements = Elements(listpack::read(node).ok()?.into_iter());
+    let (live, _deleted, count) = (elements.count().ok()?, elements.count().ok()?, elements.count().ok()?);
+    let mut names = Vec::new();
+    for _ in 0..count {
+        pack_item(&elements.next().ok()?.to_bytes(), &mut names);
+    }
+    Some(live.saturating_mul(names.len()).min(node.len().saturating_mul(GROWTH_MAX)))
+}
+
 /// An entry, unless it is marked as deleted.
 fn read_entry(
     base: StreamId,

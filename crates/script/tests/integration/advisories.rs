@@ -2,7 +2,6 @@ use super::{StringHost, call, on_worker_stack, reply_of, source};
 use bytes::Bytes;
 use script::limits::SOURCE_BYTES_MAX;
 use script::{Interpreter, Outcome, Sha, Source};
-use std::sync::Arc;
 
 fn assert_fails_with(script: &str, message: &str) {
     let reply = reply_of(script);
@@ -81,8 +80,8 @@ fn a_source_that_could_overflow_the_lexer_is_not_compiled() {
     let text = Bytes::from(vec![0; SOURCE_BYTES_MAX + 1]);
     let mut interpreter = Interpreter::new();
     let errors = [
-        interpreter.check(&text).expect_err("too long"),
-        format!("{:?}", interpreter.load(&text, &Arc::default())),
+        interpreter.check(&text, &script::Limits::default()).expect_err("too long"),
+        format!("{:?}", interpreter.load(&text, &script::Limits::default())),
         match interpreter
             .eval(&Source::with_sha(text.clone(), Sha([0; 20])), &call(), StringHost::default())
             .0

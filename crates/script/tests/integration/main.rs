@@ -377,7 +377,7 @@ fn library_is_reloaded_for_each_call() {
                    description='Reads.', callback=function(keys) return redis.call('get', keys[1]) end, flags={'no-writes'}}\n\
                    redis.register_function('fail', function() return redis.call('nosuch') end)";
     let mut interpreter = Interpreter::new();
-    let found = interpreter.load(library.as_bytes(), &Arc::default()).expect("a library");
+    let found = interpreter.load(library.as_bytes(), &Limits::default()).expect("a library");
     assert_eq!(found.name, "counting");
     let named: Vec<_> = found.functions.iter().map(|function| function.name.as_str()).collect();
     assert_eq!(named, ["add", "read", "fail"]);
@@ -403,7 +403,7 @@ fn library_is_reloaded_for_each_call() {
 fn invalid_library_reports_the_reason() {
     let load_error = |code: &str| {
         Interpreter::<StringHost>::new()
-            .load(format!("#!lua name=lib\n{code}").as_bytes(), &Arc::default())
+            .load(format!("#!lua name=lib\n{code}").as_bytes(), &Limits::default())
             .expect_err("it is none")
     };
     assert_eq!(load_error("return 1"), "ERR No functions registered");
@@ -458,10 +458,10 @@ fn sha_matches_the_client_side_digest() {
     assert_eq!(Sha::parse(b"e0e1"), None);
     assert_eq!(Sha::parse(&[b'x'; 40]), None);
     let mut interpreter = Interpreter::<StringHost>::new();
-    assert_eq!(interpreter.check(b"return 1"), Ok(sha));
+    assert_eq!(interpreter.check(b"return 1", &Limits::default()), Ok(sha));
     assert!(
         interpreter
-            .check(b"return (")
+            .check(b"return (", &Limits::default())
             .is_err_and(|message| message.starts_with("ERR Error compiling script"))
     );
 }

@@ -188,7 +188,10 @@ fn oversized_table_shift_is_rejected() {
 fn loading_a_library_is_bounded_and_can_be_killed() {
     let load = |code: &str, killed: bool| {
         let library = format!("#!lua name=l\nlocal f = function() end {code}");
-        Interpreter::<StringHost>::new().load(library.as_bytes(), &Arc::new(AtomicBool::new(killed)))
+        Interpreter::<StringHost>::new().load(
+            library.as_bytes(),
+            &Limits { killed: Arc::new(AtomicBool::new(killed)), ..Limits::default() },
+        )
     };
     let one = "redis.register_function('f', f)";
     assert!(load(one, false).is_ok());

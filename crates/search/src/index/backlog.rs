@@ -11,7 +11,7 @@ use super::entries::FieldChange;
 use super::{DOCUMENT_STEPS, FieldIndex, Index};
 use crate::budget::Budget;
 use crate::document::{Document, NUMBER_BYTES, TextSize, Values};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::schema::{Field, FieldKind};
 use crate::text::{PIECE_BYTES, pieces};
 use keyspace::tree::{Element, Tree};
@@ -192,10 +192,18 @@ impl Index {
         self.entry_bytes().saturating_sub(self.backlog.doomed_bytes)
     }
 
+    /// About the memory that the entries of removed documents take until the backlog has reached them.
+    pub(crate) fn doomed_bytes(&self) -> u64 {
+        self.backlog.doomed_bytes
+    }
+
     /// Works off the whole backlog.
     pub(crate) fn catch_up(&mut self, budget: &mut Budget<'_>) -> Result<()> {
         budget.require(self.backlog.bytes() * STEPS_PER_BYTE)?;
-        budget.hold(self.backlog.bytes() * MEMORY_PER_BYTE)?;
+        budget.hold(self.backlog.bytes() * MEMORY_PER_BYTE).map_err(|error| match error {
+            Error::Overdraft(_) => Error::Incomplete,
+            error => error,
+        })?;
         while let Some(cost) = self.backlog_step() {
             budget.spend(cost)?;
         }
@@ -213,7 +221,12 @@ impl Index {
         let (values, missing) = (piece.content.values(), Values::Missing);
         let (old, new) = if piece.is_new { (&missing, &values) } else { (&values, &missing) };
         let before = self.entry_bytes();
-        if let Some(more) = self.change_entries(change.id, &[FieldChange { field: piece.field, old, new }]) {
+        // A removed document gets no further entries. Its removal follows, and skips those that it lacks.
+        let is_needed = !piece.is_new || self.get(change.id).is_some();
+        if is_needed
+            && let Some(more) =
+                self.change_entries(change.id, &[FieldChange { field: piece.field, old, new }])
+        {
             change.size.get_or_insert_default().add(more);
         }
         let freed = before.saturating_sub(self.entry_bytes()).min(change.doomed_bytes);

@@ -29,6 +29,9 @@ const SCANNED_KEYS: usize = 32;
 /// one it waits, as for a build.
 const FORKED_BACKLOG_BYTES_MAX: usize = 1 << 20;
 
+/// A search has the memory to index this much of a backlog on any node.
+const HARMLESS_BACKLOG_BYTES_MAX: usize = 4 << 10;
+
 /// An index, and the progress of its build.
 #[derive(Clone, Debug)]
 pub(super) struct LocalIndex {
@@ -106,6 +109,11 @@ impl LocalIndex {
     /// Whether it can be forked for a search.
     pub(super) fn is_complete(&self) -> bool {
         self.is_built() && self.index.backlog_bytes() <= FORKED_BACKLOG_BYTES_MAX
+    }
+
+    /// Whether the index is being built, or has a backlog for which a search on a full node has no memory.
+    pub(super) fn is_behind(&self) -> bool {
+        !self.is_built() || self.index.backlog_bytes() > HARMLESS_BACKLOG_BYTES_MAX
     }
 
     /// For a database that was just emptied: `follow` gets all keys that it has by now.

@@ -63,6 +63,11 @@ pub(crate) fn fit_read_ahead(cap_bytes: u64) {
     PROCESS.window_bytes.store(window, Ordering::SeqCst);
 }
 
+/// The input that clients may have waiting before they take turns. Without a memory cap, there is no limit.
+pub(super) fn window_bytes() -> usize {
+    PROCESS.window_bytes.load(Ordering::Relaxed)
+}
+
 /// One client's input that the node hasn't got yet.
 pub(super) struct ReadAhead {
     budget: &'static Budget,

@@ -1,9 +1,9 @@
 //! The clients of one thread, and the buffers that they share.
 
-use super::Client;
+use super::{Client, read_ahead};
 use bytes::{Bytes, BytesMut};
 use node::api::ClientId;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 use std::rc::Rc;
@@ -12,6 +12,11 @@ use std::rc::Rc;
 const CHUNK_BYTES: usize = 64 * 1024;
 /// A chunk with less free space than this is replaced.
 const CHUNK_ROOM_MIN: usize = 16 * 1024;
+
+/// One read may always take this much, however many clients are paused.
+const READ_BYTES_MIN: usize = 2 * 1024;
+/// Under a memory cap, the reads of one round take one part in this many of the window for input.
+const READS_PER_WINDOW: usize = 4;
 
 /// A map by connection id.
 pub(crate) type ById<T> = HashMap<u64, T, BuildHasherDefault<IdHasher>>;
@@ -39,9 +44,30 @@ pub(crate) struct Sockets {
     dirty: RefCell<Vec<Rc<Client>>>,
     chunk: RefCell<BytesMut>,
     scratch: RefCell<Vec<u8>>,
+    /// The number of clients that the node doesn't want to be read.
+    paused: Cell<usize>,
+    /// The bytes that were read in this round.
+    round_bytes: Cell<usize>,
 }
 
 impl Sockets {
+    /// The most that one read may take. A node can pause a client only at the end of the round in which it was
+    /// read, and holds those bytes meanwhile. So under a memory cap, reads get short once a round has read
+    /// much, and shorter as more clients are paused.
+    pub(crate) fn read_bytes_max(&self) -> usize {
+        let window = read_ahead::window_bytes() / READS_PER_WINDOW;
+        let own = match self.paused.get() {
+            0 => window,
+            paused => window / paused,
+        };
+        own.min(window.saturating_sub(self.round_bytes.get())).max(READ_BYTES_MIN)
+    }
+
+    /// Counts the bytes that a read has taken.
+    pub(crate) fn count_read(&self, bytes: usize) {
+        self.round_bytes.update(|before| before + bytes);
+    }
+
     /// Runs `read` on the shared chunk, which has at least `CHUNK_ROOM_MIN` free bytes.
     pub(crate) fn with_chunk<T>(&self, read: impl FnOnce(&mut BytesMut) -> T) -> T {
         let mut chunk = self.chunk.borrow_mut();
@@ -69,7 +95,8 @@ impl Sockets {
 
     /// Unregisters a client whose socket is closed.
     pub(crate) fn remove(&self, client: ClientId) {
-        self.clients.borrow_mut().remove(&client.0);
+        let client = self.clients.borrow_mut().remove(&client.0);
+        self.paused.update(|paused| paused - usize::from(client.is_some_and(|it| !it.reading.get())));
     }
 
     /// A client, unless it has disconnected meanwhile.
@@ -85,7 +112,10 @@ impl Sockets {
             Output::Finish => client.finish(),
             Output::Close => client.close(),
             Output::Abort => client.abort(),
-            Output::SetReading(on) => client.set_reading(on),
+            Output::SetReading(on) => {
+                self.paused.update(|paused| paused + usize::from(client.reading.get()) - usize::from(on));
+                client.set_reading(on)
+            }
         }
         if !client.dirty.replace(true) {
             self.dirty.borrow_mut().push(client);
@@ -94,6 +124,7 @@ impl Sockets {
 
     /// Gives each socket the output of this round in one write, and then passes its client to `report`.
     pub(crate) fn write(&self, mut report: impl FnMut(&Client)) {
+        self.round_bytes.set(0);
         let mut dirty = self.dirty.take();
         for client in dirty.drain(..) {
             client.dirty.set(false);

@@ -13,6 +13,7 @@ use crate::op::Invocation;
 use crate::state_machine::push_args;
 use crate::workspace::needs::{Needs, Replicas, Supplies};
 use crate::workspace::{Halt, OwnedInvocation, Workspace};
+use base::meter::Allowance;
 use bytes::Bytes;
 use command::id;
 use coroutine::Yielder;
@@ -247,18 +248,26 @@ fn finish_attempt(workspace: &mut Workspace, invocation: &Invocation<'_>, result
     }
 }
 
+/// The limits of Lua code on a worker, which has this allowance under a memory cap.
+pub(super) fn worker_limits(allowance: Option<Allowance>, killed: &Arc<AtomicBool>) -> Limits {
+    let mut limits = Limits { killed: Arc::clone(killed), ..Limits::default() };
+    if let Some(allowance) = allowance {
+        // Lua's heap takes half of the room that the work may fill, and copies and writes the rest.
+        limits.memory_bytes = limits.memory_bytes.min(INLINE_MEMORY_BYTES_MAX.max(2 * allowance.work_bytes));
+    }
+    limits
+}
+
 impl Place {
     fn limits(&self, context: &ScriptContext, killed: &Arc<AtomicBool>) -> Limits {
-        let mut limits = Limits { killed: Arc::clone(killed), ..Limits::default() };
-        if matches!(self, Place::Engine(_)) {
-            (limits.instructions, limits.memory_bytes) =
-                (context.inline_instructions_max, INLINE_MEMORY_BYTES_MAX);
-        } else if let Some(allowance) = context.allowance {
-            // Lua's heap takes half of the room that the work may fill, and copies and writes the rest.
-            limits.memory_bytes =
-                limits.memory_bytes.min(INLINE_MEMORY_BYTES_MAX.max(2 * allowance.work_bytes));
+        match self {
+            Place::Engine(_) => Limits {
+                instructions: context.inline_instructions_max,
+                memory_bytes: INLINE_MEMORY_BYTES_MAX,
+                killed: Arc::clone(killed),
+            },
+            Place::Worker | Place::Coroutine(..) => worker_limits(context.allowance, killed),
         }
-        limits
     }
 
     /// The local replicas, on the engine's thread.

@@ -5,10 +5,11 @@
 //! after a change of its watched key. A listing may or may not show a key that expires while it runs.
 
 use super::Violation;
-use crate::commands::{Model, Request, StoredKey, render};
+use crate::commands::{Action, Model, Request, StoredKey, render};
 use crate::history::History;
 use crate::history::commands::{Call, Outcome, Round};
-use resp::Frame;
+use command::id;
+use resp::{ErrorKind, Frame};
 use std::collections::BTreeSet;
 
 /// The random choices that are tried for an SPOP without a reply.
@@ -49,6 +50,24 @@ pub fn check_round(round: &Round) -> Result<(), String> {
         Ok(())
     } else {
         Err(search.describe())
+    }
+}
+
+/// Whether a client may see a reply where the model has another. In a transaction that has committed, a flush
+/// replies UNKNOWN if the end of its search indexes is unconfirmed. Its keys must be gone all the same.
+fn fits(action: &Action, seen: &Frame, modelled: &Frame) -> bool {
+    let fits_part = |((action, seen), modelled): ((&Action, &Frame), &Frame)| {
+        seen == modelled
+            || seen.error_kind() == Some(ErrorKind::Unknown)
+                && action.any(&|it| matches!(it.spec.id, id::FLUSHDB | id::FLUSHALL))
+    };
+    match (action, seen, modelled) {
+        (Action::Transaction(actions), Frame::Array(seen), Frame::Array(modelled))
+            if seen.len() == actions.len() && modelled.len() == actions.len() =>
+        {
+            actions.iter().zip(seen).zip(modelled).all(fits_part)
+        }
+        _ => seen == modelled,
     }
 }
 
@@ -135,7 +154,7 @@ impl Search<'_> {
             if request.action.blocks() && reply == Frame::Null {
                 successors.push(State { waited: next.waited | 1 << at, ..next.clone() });
             }
-            if seen.is_none_or(|seen| *seen == reply) {
+            if seen.is_none_or(|seen| fits(&request.action, seen, &reply)) {
                 // An earlier write of its pipeline can't follow this one.
                 next.done |=
                     1 << at | self.mask(|other, _| request.action.is_write() && self.is_behind(at, other));

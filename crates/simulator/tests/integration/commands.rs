@@ -114,3 +114,16 @@ fn only_a_listing_that_runs_while_a_key_expires_may_still_count_it() {
     };
     assert!(counts(slow) && !counts(call(40, "DBSIZE", 2)));
 }
+
+#[test]
+fn only_a_flush_may_be_unconfirmed_in_a_transaction_and_its_keys_are_gone() {
+    let transaction = |second: &str| {
+        let actions = ["INCR k1", second].map(|it| Action::Plain(Command::parse(it))).to_vec();
+        let reply = Frame::Array(vec![Frame::Integer(2), Frame::Error("UNKNOWN".into())]);
+        let request = Request { database: 1, action: Action::Transaction(actions) };
+        Call { request, outcome: Outcome::Done(15, reply), ..call(10, "INCR k1", 0) }
+    };
+    assert!(fits(None, &[transaction("FLUSHDB"), call(20, "INCR k1", 1)]));
+    assert!(!fits(None, &[transaction("FLUSHDB"), call(20, "INCR k1", 3)]));
+    assert!(!fits(None, &[transaction("DEL k1"), call(20, "INCR k1", 1)]));
+}

@@ -2,6 +2,9 @@
 //! queued transactions, and the input of suspended clients. What doesn't fit stays in the clients' sockets
 //! (`docs/decisions/0060-memory.md`).
 //!
+//! Thousands of smaller requests can take as much memory. They have a budget of their own, so that they never
+//! wait behind large ones while they are few. Beyond that budget, a smaller request counts as a large one.
+//!
 //! Incomplete requests may fill the budget, so one connection at a time has the turn to finish its own.
 
 use super::{Admission, Class, SHARE_TIMEOUT};
@@ -13,6 +16,9 @@ use env::request::ConnectionId;
 
 /// Blocked clients are read on until the input takes this many times its budget.
 const BLOCKED_BUDGETS_MAX: u64 = 4;
+
+/// Input of up to this size is never reserved. It takes about as much memory as its connection.
+const UNRESERVED_BYTES_MAX: u64 = 1 << 10;
 
 /// A client that sends more slowly than the node reads keeps the next one waiting for this long.
 const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_millis(100);
@@ -44,6 +50,7 @@ impl Admission {
     /// Gives back a client's reservation for input.
     pub(super) fn release_input(&mut self, client: &mut Client) {
         self.budgets[Class::Input].resize(&mut client.share.input, 0);
+        self.small_input.resize(&mut client.share.small_input, 0);
         self.end_input_turn(client);
     }
 
@@ -95,8 +102,13 @@ impl Frontend<'_> {
             client.input.shrink_to_fit();
         }
         let bytes = (client.input.len() + client.transaction.bytes()) as u64;
-        if !self.env.is_large_read(bytes) {
+        admission.small_input.resize(&mut client.share.small_input, 0);
+        let is_small = !self.env.is_large_read(bytes);
+        if is_small && (bytes <= UNRESERVED_BYTES_MAX || admission.small_input.has_room()) {
             admission.release_input(client);
+            if bytes > UNRESERVED_BYTES_MAX {
+                admission.small_input.resize(&mut client.share.small_input, bytes);
+            }
             return false;
         }
         admission.budgets[Class::Input].resize(&mut client.share.input, bytes);

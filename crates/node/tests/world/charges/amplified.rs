@@ -219,3 +219,76 @@ fn a_reply_that_repeats_a_long_name_in_each_row_is_whole_or_refused() {
     assert_eq!(apply(10_000).matches("$10000\r\n").count(), 200);
     assert!(apply(100_000).starts_with(OOM));
 }
+
+#[test]
+fn the_replies_that_a_gateway_gives_to_a_transactions_commands_share_one_allowance() {
+    let (mut world, client) = capped();
+    let docs = world.call(client, "COMMAND DOCS");
+    world.call(client, "MULTI");
+    (0..300).for_each(|_| _ = world.call(client, "COMMAND DOCS"));
+    world.call(client, "CLIENT SETNAME last");
+    let reply = world.call(client, "EXEC");
+    assert!(reply.len() < 12 << 20, "{}", reply.len());
+    assert!(reply.starts_with(&format!("*301\r\n{docs}")) && reply.ends_with("+OK\r\n"));
+    assert_eq!(reply.matches(&docs).count() + reply.matches(OOM).count(), 300);
+}
+
+#[test]
+fn a_library_is_loaded_within_the_memory_of_a_request() {
+    let (mut world, client) = capped();
+    let mut load = |count| {
+        let table =
+            format!("local t, s = {{}}, '{}' for i = 1, {count} do t[i] = s .. i end", "x".repeat(1000));
+        let source =
+            format!("#!lua name=l{count}\n{table} redis.register_function('f{count}', function() end)");
+        world.call_args(client, &["FUNCTION", "LOAD", &source])
+    };
+    assert_eq!(load(1000), "$5\r\nl1000\r\n");
+    assert!(load(30_000).contains("what the node's memory cap leaves"));
+}
+
+#[test]
+fn a_newer_dump_is_refused_before_the_gateway_decodes_more_than_fits() {
+    use keyspace::rdb::{StreamValue, Value, crc64, write_dump};
+    let (mut world, client) = capped();
+    let mut restore = |key: &str, count| {
+        let fields = [&1000u32.to_le_bytes()[..], &[b'f'; 1000], &1u32.to_le_bytes(), b"v"].concat();
+        let id = |ms| base::database::StreamId { ms, sequence: 0 };
+        let mut stream = StreamValue::default();
+        stream.entries = Vec::from_iter((1..=count).map(|ms| (id(ms), fields.clone())));
+        (stream.info.last_id, stream.info.entries_added) = (id(count), count);
+        // Redis 8.8 writes streams as type 27, which ends with the state of idempotent XADD, and version 14.
+        let older = write_dump(&Value::Stream(stream));
+        let mut dump = [&[27], &older[1..older.len() - 10], &[0; 5], &[14, 0]].concat();
+        dump.extend(crc64(&dump).to_le_bytes());
+        let head =
+            format!("*4\r\n$7\r\nRESTORE\r\n${}\r\n{key}\r\n$1\r\n0\r\n${}\r\n", key.len(), dump.len());
+        let request = [head.as_bytes(), &dump, b"\r\n"].concat();
+        let peak = crate::allocations::peak_bytes(|| {
+            world.send(client, &request);
+            world.run_for(Duration::from_secs(1));
+        });
+        (world.take(client), peak / request.len())
+    };
+    assert_eq!(restore("small", 100).0, "+OK\r\n");
+    let (reply, peak_per_byte) = restore("large", 20_000);
+    assert!(reply.starts_with(OOM) && peak_per_byte < 3, "{reply}, {peak_per_byte}");
+}
+
+#[test]
+fn an_index_without_room_for_a_document_recovers_when_that_document_is_deleted() {
+    let mut world = World::with(Config { memory_cap_bytes: Some(32 << 20), ..config() });
+    let client = world.connect(1);
+    world.call(client, "FT.CREATE index SCHEMA text TEXT");
+    world.run_for(Duration::from_secs(1));
+    let words = String::from_iter((0..300_000).map(|word| format!("{word:x} ")));
+    assert_eq!(world.call_args(client, &["HSET", "large", "text", &words]), ":1\r\n");
+    world.run_for(Duration::from_secs(2));
+    assert!(world.call(client, "FT.SEARCH index *").starts_with("-OOM the index is incomplete"));
+    // The entries that were added keep the resident memory high, so the index stays paused.
+    world.inject(1, node::Input::ResidentMemory(32 << 20));
+    let _mark = base::marks::expect("paused_index_emptied_after_deletions");
+    assert_eq!(world.call(client, "DEL large"), ":1\r\n");
+    world.run_for(Duration::from_millis(500));
+    assert_eq!(world.call(client, "FT.SEARCH index *"), "*1\r\n:0\r\n");
+}

@@ -46,7 +46,7 @@ DEL list set hash zset stream json filter; UNLINK zset; EXISTS hash; TYPE hash; 
 TOUCH hash; OBJECT ENCODING hash; OBJECT IDLETIME hash; OBJECT REFCOUNT hash; OBJECT FREQ none; OBJECT REVISION none; MEMORY USAGE zset
 COPY string new; COPY list new; COPY set new; COPY hash new; COPY zset new; COPY stream new; COPY json new; COPY filter new
 DUMP string; DUMP list; DUMP set; DUMP hash; DUMP zset; DUMP stream; DUMP crowd; DUMP json; DUMP filter
-RESTORE new 0 DUMP:string; RESTORE new 0 DUMP:ints; RESTORE new 0 DUMP:zset; RESTORE-ASKING zset 0 DUMP:number REPLACE; FLUSHDB; FLUSHALL
+RESTORE new 0 DUMP:string; RESTORE new 0 DUMP:ints; RESTORE new 0 DUMP:zset; RESTORE new 0 DUMP:stream; RESTORE-ASKING zset 0 DUMP:number REPLACE; FLUSHDB; FLUSHALL
 EXPIRE string 9; PEXPIRE hash 9; EXPIREAT zset 1; PEXPIREAT list 1; TTL hash; PTTL hash; EXPIRETIME hash; PEXPIRETIME hash; PERSIST hash
 HSET hash (x@ v); HSETNX hash new BIG; HMSET hash big x; HGET hash big; HMGET hash big big big; HGETALL hash; HDEL hash (@); HEXISTS hash big
 HLEN hash; HKEYS hash; HVALS hash; HSTRLEN hash big; HINCRBY hash count 1; HINCRBYFLOAT hash count 1; HRANDFIELD hash -90000 WITHVALUES

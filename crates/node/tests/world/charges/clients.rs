@@ -304,3 +304,20 @@ fn queued_transactions_that_do_not_fit_together_are_refused_and_their_connection
         replies.iter().all(|replies| !replies.contains("EXECABORT") || replies.contains("because of: OOM "))
     );
 }
+
+#[test]
+fn many_incomplete_requests_of_medium_size_pause_their_clients_and_are_all_served() {
+    let mut world = capped();
+    let clients = Vec::from_iter((0..400).map(|_| world.connect(1)));
+    let input = request(&["SET", "key", &"v".repeat(15_000)]);
+    let (first, rest) = input.split_at(14_000);
+    clients.iter().for_each(|client| world.send(*client, first));
+    world.run_until_idle();
+    let paused = clients.iter().filter(|client| world.client(**client).paused).count();
+    assert!((50..200).contains(&paused), "{paused}");
+    clients.iter().for_each(|client| world.send(*client, rest));
+    world.run_for(Duration::from_secs(2));
+    for client in clients {
+        assert_eq!((world.take(client).as_str(), world.client(client).paused), ("+OK\r\n", false));
+    }
+}

@@ -1,0 +1,28 @@
+//! Converts a RESTORE payload from a newer Redis or from Valkey before it is queued or logged, so that
+//! replicas of every release apply it identically.
+
+use crate::frontend::Frontend;
+use base::meter::{Account, Meter};
+use env::request::ConnectionId;
+use keyspace::rdb;
+use shard::errors::RequestError;
+
+impl Frontend<'_> {
+    /// The arguments of a RESTORE with its payload converted, or `None` if that payload stays as it is. The
+    /// conversion may decode the whole value, so it fails if a memory cap leaves no room for that.
+    pub(super) fn portable_restore(
+        &self,
+        connection: ConnectionId,
+        args: &[&[u8]],
+    ) -> Result<Option<Vec<Vec<u8>>>, RequestError> {
+        let Some(dump) = args.get(3).filter(|dump| rdb::is_foreign_dump(dump)) else { return Ok(None) };
+        let account = self.raft.least_allowance(self.env).map(Account::new);
+        if account.is_some() {
+            rdb::charge_dump(dump, Meter::of(&account)).map_err(RequestError::of_overdraft)?;
+        }
+        let Some(dump) = rdb::portable_dump(dump) else { return Ok(None) };
+        self.check_request_size(connection, dump.len(), args.len())?;
+        let owned = |arg: &&[u8]| arg.to_vec();
+        Ok(Some(args[..3].iter().map(owned).chain([dump]).chain(args[4..].iter().map(owned)).collect()))
+    }
+}

@@ -1,0 +1,63 @@
+"""The cases of `.ci/long.d/memory` for work that a gateway does itself: reading, decoding and answering requests."""
+
+import time
+from contextlib import suppress
+from functools import partial
+
+from .checks import expect, require
+from .loads import fill
+from .recipes import OK
+from .resp import encode
+from .survival import MIB, Case, Request, Trial, Words, in_parallel, is_oom
+
+
+def thousands_of_writers(flags: list[str], trial: Trial) -> None:
+    """Each of 5,000 clients sends 60 kB at the same moment. None may be disconnected, and most must be served."""
+    trial.start(1, *flags, cap_bytes=256 * MIB)
+    clients = [trial.stack.enter_context(trial.connect()) for _ in range(5000)]
+    request = encode("SET", "key", b"v" * 60_000)
+    for client in clients:
+        client.socket.sendall(request)
+    replies = [client.read() for client in clients]
+    trial.served, trial.refused = replies.count(OK), sum(map(is_oom, replies))
+    expect("the number of right replies", trial.served + trial.refused, len(clients))
+    require(trial.served > trial.refused, f"{trial.refused} requests were refused")
+
+
+def thousands_of_incomplete_writes(trial: Trial) -> None:
+    """Each of 5,000 clients of a full node sends most of a request of 60 kB, and then nothing."""
+    trial.start(1, cap_bytes=256 * MIB)
+    fill(trial, 20_000)
+    clients = [trial.stack.enter_context(trial.connect()) for _ in range(5000)]
+    request = encode("SET", "key", b"v" * 60_000)
+    for client in clients:
+        client.socket.sendall(request[:-100])
+    time.sleep(5)
+
+
+def transaction_of_node_commands(command: Words, count: int, trial: Trial) -> None:
+    """The gateway answers every command of the transaction itself, with far more bytes than the command has."""
+    trial.start(1, cap_bytes=256 * MIB)
+    trial.send(*[Request(command, bool)] * count, in_multi=True)
+
+
+def many_transactions_of_node_commands(trial: Trial) -> None:
+    """The reply to each of the transactions fits alone. Together they don't, so the node disconnects some clients."""
+    trial.start(1, cap_bytes=256 * MIB)
+
+    def send(_: int) -> None:
+        with suppress(ConnectionError):
+            trial.send(*[Request(["INFO"], bool)] * 5000, in_multi=True)
+
+    in_parallel(12, send)
+    require(trial.served > 0, "every client was disconnected")
+
+
+CASES: dict[str, Case] = {
+    "thousands-of-writers": partial(thousands_of_writers, []),
+    "thousands-on-io-threads": partial(thousands_of_writers, ["--io-threads=2"]),
+    "thousands-incomplete": thousands_of_incomplete_writes,
+    "multi-of-command-docs": partial(transaction_of_node_commands, ["COMMAND", "DOCS"], 1500),
+    "multi-of-client-info": partial(transaction_of_node_commands, ["CLIENT", "INFO"], 120_000),
+    "many-multis-of-info": many_transactions_of_node_commands,
+}

@@ -11,8 +11,8 @@ from .resp import encode
 from .survival import MIB, Case, Request, Trial, Words, in_parallel, is_oom
 
 
-def thousands_of_writers(flags: list[str], trial: Trial) -> None:
-    """Each of 5,000 clients sends 60 kB at the same moment. None may be disconnected, and most must be served."""
+def thousands_of_writers(flags: list[str], refused_max: int, trial: Trial) -> None:
+    """Each of 5,000 clients sends 60 kB at the same moment. They take turns, and none may be disconnected."""
     trial.start(1, *flags, cap_bytes=256 * MIB)
     clients = [trial.stack.enter_context(trial.connect()) for _ in range(5000)]
     request = encode("SET", "key", b"v" * 60_000)
@@ -21,7 +21,7 @@ def thousands_of_writers(flags: list[str], trial: Trial) -> None:
     replies = [client.read() for client in clients]
     trial.served, trial.refused = replies.count(OK), sum(map(is_oom, replies))
     expect("the number of right replies", trial.served + trial.refused, len(clients))
-    require(trial.served > trial.refused, f"{trial.refused} requests were refused")
+    require(trial.refused <= refused_max, f"{trial.refused} requests were refused")
 
 
 def thousands_of_incomplete_writes(trial: Trial) -> None:
@@ -54,8 +54,9 @@ def many_transactions_of_node_commands(trial: Trial) -> None:
 
 
 CASES: dict[str, Case] = {
-    "thousands-of-writers": partial(thousands_of_writers, []),
-    "thousands-on-io-threads": partial(thousands_of_writers, ["--io-threads=2"]),
+    "thousands-of-writers": partial(thousands_of_writers, [], 0),
+    # An I/O thread reads on for a moment after the engine has paused a client, so some requests may get OOM.
+    "thousands-on-io-threads": partial(thousands_of_writers, ["--io-threads=2"], 1000),
     "thousands-incomplete": thousands_of_incomplete_writes,
     "multi-of-command-docs": partial(transaction_of_node_commands, ["COMMAND", "DOCS"], 1500),
     "multi-of-client-info": partial(transaction_of_node_commands, ["CLIENT", "INFO"], 120_000),

@@ -1,6 +1,7 @@
 //! Script tasks that the driver's workers finish: the validation for SCRIPT LOAD, FUNCTION LOAD and FUNCTION
 //! RESTORE, and executions, which go back to the coordinator.
 
+use crate::connection::oversized::NO_ROOM;
 use crate::frontend::Frontend;
 use base::Time;
 use bytes::Bytes;
@@ -28,7 +29,7 @@ pub(crate) struct ScriptLoads {
     pending: BTreeMap<u64, PendingLoad>,
     last_id: u64,
     /// The tasks that the driver hasn't got yet. Under a memory cap, it gets one at a time, because each may
-    /// use the allowance of a request.
+    /// use the allowance of a request. Their sources may fill half of the budget for requests.
     waiting: VecDeque<ScriptTask>,
 }
 
@@ -117,6 +118,11 @@ impl Frontend<'_> {
         purpose: Purpose,
         work: impl FnOnce(u64) -> Work,
     ) {
+        let waiting_bytes: usize = self.state.script_loads.waiting.iter().map(source_bytes).sum();
+        if self.env.config().budget_bytes().is_some_and(|budget| waiting_bytes as u64 > budget / 2) {
+            base::mark!("script_load_has_no_room");
+            return self.reply_error(connection, NO_ROOM);
+        }
         let ticket = self.connections.ticket(connection, None);
         // The client's later commands depend on it.
         self.connections.suspend(connection);
@@ -189,6 +195,15 @@ impl Frontend<'_> {
             }
             None => self.connections.reply(load.ticket, &RequestError::Interrupted.to_resp()),
         }
+    }
+}
+
+/// The size of the code that a task checks or loads.
+fn source_bytes(task: &ScriptTask) -> usize {
+    match &task.work {
+        Work::Check { text, .. } => text.len(),
+        Work::Load { texts, .. } => texts.iter().map(Bytes::len).sum(),
+        Work::Execute(_) => 0,
     }
 }
 

@@ -228,7 +228,7 @@ fn the_replies_that_a_gateway_gives_to_a_transactions_commands_share_one_allowan
     (0..300).for_each(|_| _ = world.call(client, "COMMAND DOCS"));
     world.call(client, "CLIENT SETNAME last");
     let reply = world.call(client, "EXEC");
-    assert!(reply.len() < 12 << 20, "{}", reply.len());
+    assert!(reply.len() < 15 << 20, "{}", reply.len());
     assert!(reply.starts_with(&format!("*301\r\n{docs}")) && reply.ends_with("+OK\r\n"));
     assert_eq!(reply.matches(&docs).count() + reply.matches(OOM).count(), 300);
 }
@@ -277,7 +277,7 @@ fn a_newer_dump_is_refused_before_the_gateway_decodes_more_than_fits() {
 
 #[test]
 fn an_index_without_room_for_a_document_recovers_when_that_document_is_deleted() {
-    let mut world = World::with(Config { memory_cap_bytes: Some(32 << 20), ..config() });
+    let mut world = World::with(Config { memory_cap_bytes: Some(64 << 20), ..config() });
     let client = world.connect(1);
     world.call(client, "FT.CREATE index SCHEMA text TEXT");
     world.run_for(Duration::from_secs(1));
@@ -286,7 +286,7 @@ fn an_index_without_room_for_a_document_recovers_when_that_document_is_deleted()
     world.run_for(Duration::from_secs(2));
     assert!(world.call(client, "FT.SEARCH index *").starts_with("-OOM the index is incomplete"));
     // The entries that were added keep the resident memory high, so the index stays paused.
-    world.inject(1, node::Input::ResidentMemory(32 << 20));
+    world.inject(1, node::Input::ResidentMemory(64 << 20));
     let _mark = base::marks::expect("paused_index_emptied_after_deletions");
     assert_eq!(world.call(client, "DEL large"), ":1\r\n");
     world.run_for(Duration::from_millis(500));

@@ -321,3 +321,19 @@ fn many_incomplete_requests_of_medium_size_pause_their_clients_and_are_all_serve
         assert_eq!((world.take(client).as_str(), world.client(client).paused), ("+OK\r\n", false));
     }
 }
+
+#[test]
+fn scripts_are_refused_while_too_many_wait_to_be_compiled() {
+    let mut world = capped();
+    let clients = Vec::from_iter((0..40).map(|_| world.connect(1)));
+    let load = request(&["SCRIPT", "LOAD", &format!("return 1 --{}", "x".repeat(100_000))]);
+    let _mark = base::marks::expect("script_load_has_no_room");
+    clients.iter().for_each(|client| world.send(*client, &load));
+    world.run_for(Duration::from_secs(2));
+    let replies = Vec::from_iter(clients.iter().map(|client| world.take(*client)));
+    let count = |start| replies.iter().filter(|reply| reply.starts_with(start)).count();
+    assert!(count("$40") >= 20 && count("$40") + count("-OOM") == 40, "{replies:?}");
+    world.send(clients[39], &load);
+    world.run_for(Duration::from_secs(1));
+    assert!(world.take(clients[39]).starts_with("$40"));
+}

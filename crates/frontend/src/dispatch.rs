@@ -180,15 +180,7 @@ impl Frontend<'_> {
             self.record_rejected(connection, spec);
             return true;
         }
-        let converted = match spec.is_restore().then(|| self.portable_restore(connection, args)).transpose() {
-            Ok(converted) => converted.flatten(),
-            Err(error) => {
-                self.connections.get(connection).into_iter().for_each(|client| client.transaction.abort());
-                self.reply_error(connection, error);
-                self.record_rejected(connection, spec);
-                return true;
-            }
-        };
+        let Ok(converted) = self.convert_if_restore(connection, spec, args) else { return true };
         let converted = converted.as_deref().map(op::args_of);
         let args = converted.as_deref().unwrap_or(args);
         if is_queued {

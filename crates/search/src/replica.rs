@@ -153,7 +153,7 @@ impl Indexes {
     }
 
     /// Gives the memory to the index with the id `turn`, and to older ones. A newer index is emptied if it is
-    /// incomplete here, or is among the ids in `incomplete_elsewhere`. It begins anew once the turn has ended.
+    /// incomplete here, or is among the ids in `incomplete_elsewhere`. It begins anew after the turn.
     pub fn set_turn(&mut self, turn: Option<u64>, incomplete_elsewhere: &BTreeSet<u64>, keyspace: &Keyspace) {
         for (local, definition) in self.locals.iter_mut().zip(self.definitions.iter()) {
             let must_yield = turn.is_some_and(|turn| local.id > turn) && keyspace.len(local.database) > 0;

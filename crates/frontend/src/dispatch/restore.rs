@@ -3,14 +3,34 @@
 
 use crate::frontend::Frontend;
 use base::meter::{Account, Meter};
+use command::Spec;
 use env::request::ConnectionId;
 use keyspace::rdb;
 use shard::errors::RequestError;
 
 impl Frontend<'_> {
+    /// The arguments that replace those of a command, if it is a RESTORE whose payload must be converted. If
+    /// the conversion fails, the command has been rejected with the returned error.
+    #[inline]
+    pub(super) fn convert_if_restore(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> Result<Option<Vec<Vec<u8>>>, RequestError> {
+        if !spec.is_restore() {
+            return Ok(None);
+        }
+        self.portable_restore(connection, args).inspect_err(|error| {
+            self.connections.get(connection).into_iter().for_each(|client| client.transaction.abort());
+            self.reply_error(connection, error);
+            self.record_rejected(connection, spec);
+        })
+    }
+
     /// The arguments of a RESTORE with its payload converted, or `None` if that payload stays as it is. The
     /// conversion may decode the whole value, so it fails if a memory cap leaves no room for that.
-    pub(super) fn portable_restore(
+    fn portable_restore(
         &self,
         connection: ConnectionId,
         args: &[&[u8]],

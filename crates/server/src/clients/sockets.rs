@@ -51,9 +51,9 @@ pub(crate) struct Sockets {
 }
 
 impl Sockets {
-    /// The most that one read may take. A node can pause a client only at the end of the round in which it was
-    /// read, and holds those bytes meanwhile. So under a memory cap, reads get short once a round has read
-    /// much, and shorter as more clients are paused.
+    /// The most that one read may take. A node can pause a client only at the end of the round in which it
+    /// was read, and holds those bytes meanwhile. So under a memory cap, reads get short once a round has
+    /// read much, and shorter as more clients are paused.
     pub(crate) fn read_bytes_max(&self) -> usize {
         let window = read_ahead::window_bytes() / READS_PER_WINDOW;
         let own = match self.paused.get() {

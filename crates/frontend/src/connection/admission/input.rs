@@ -103,8 +103,8 @@ impl Frontend<'_> {
         }
         let bytes = (client.input.len() + client.transaction.bytes()) as u64;
         admission.small_input.resize(&mut client.share.small_input, 0);
-        // A smaller request that has begun to wait keeps its place. Otherwise all would be read in pieces, and
-        // none be completed.
+        // A smaller request that has begun to wait keeps its place. Otherwise all would be read in pieces,
+        // and none be completed.
         let reserved = client.share.input.amount();
         let has_overflowed = reserved > 0 && !self.env.is_large_read(reserved);
         let has_room = admission.small_input.has_room() && !has_overflowed;

@@ -254,8 +254,8 @@ fn a_newer_dump_is_refused_before_the_gateway_decodes_more_than_fits() {
     let mut restore = |key: &str, count| {
         let fields = [&1000u32.to_le_bytes()[..], &[b'f'; 1000], &1u32.to_le_bytes(), b"v"].concat();
         let id = |ms| base::database::StreamId { ms, sequence: 0 };
-        let mut stream = StreamValue::default();
-        stream.entries = Vec::from_iter((1..=count).map(|ms| (id(ms), fields.clone())));
+        let entries = Vec::from_iter((1..=count).map(|ms| (id(ms), fields.clone())));
+        let mut stream = StreamValue { entries, ..StreamValue::default() };
         (stream.info.last_id, stream.info.entries_added) = (id(count), count);
         // Redis 8.8 writes streams as type 27, which ends with the state of idempotent XADD, and version 14.
         let older = write_dump(&Value::Stream(stream));

@@ -213,9 +213,9 @@ def small_set(name: str, number: int) -> Words:
     return ["SADD", f"{name}{number}", 1]
 
 
-def fill(trial: Trial, write: Callable[[int], Words], count: int = MB) -> None:
+def fill(trial: Trial, write: Callable[[int], Words], count: int = MB, node: int = 0) -> None:
     """Sends `count` writes to the database `carts`, or fewer if it is full before."""
-    with trial.connect() as client:
+    with trial.connect(node) as client:
         client("SELECT", "carts")
         for first in range(0, count, 100):
             if any(map(is_oom, exchange(client, [write(number) for number in range(first, first + 100)]))):
@@ -256,6 +256,24 @@ def refilled_while_down(write: Callable[[str, int], Words], count: int, trial: T
     returned.process.wait_until("it merges", lambda: has_paused() or len(key_counts(trial)) == 1, PATIENCE_S)
     write_available(trial, 0, [["FLUSHDB"]])
     await_convergence(trial)
+
+
+def flushed_after_partition(trial: Trial) -> None:
+    """Both sides of a partition fill up, and then the majority is flushed. Its repair must fit or pause."""
+    start_available(trial, 3, cap_bytes=256 * MIB)
+    trial.ask("DEBUG", "ISOLATE", 1, node=2)
+    time.sleep(2)
+    fields = [word for field in range(10) for word in (field, b"v" * 200)]
+    in_parallel(2, lambda side: fill(trial, lambda number: ["HSET", f"{side}:{number}", *fields], node=2 * side))
+    trial.ask("DEBUG", "ISOLATE", 0, node=2)
+    time.sleep(10)
+    write_available(trial, 0, [["FLUSHDB"]])
+    time.sleep(10)
+    require(len(key_counts(trial)) == 1 or "no room to merge" in trial.nodes[0].process.output(), "no pause is reported")
+    # The report advises this way out: deleting keys through the node that has the most.
+    for first in range(0, 12_000, 100):
+        write_available(trial, 2, [["DEL", *(f"1:{number}" for number in range(first, first + 100))]])
+    wait_until("all nodes have the same keys", lambda: len(key_counts(trial)) == 1, PATIENCE_S)
 
 
 def available_cache(trial: Trial) -> None:
@@ -363,6 +381,7 @@ CASES: dict[str, Case] = {
     "available-refill-zsets": partial(refilled_while_down, scored_members, 5500),
     "available-refill-sets": partial(refilled_while_down, small_set, 90_000),
     "available-refill-empty": partial(refilled_while_down, tiny_strings, 0),
+    "available-flushed-side": flushed_after_partition,
     "available-mix": random_mix,
     "available-cache": available_cache,
     "available-outgrown": partial(outgrown_while_down, []),

@@ -218,6 +218,41 @@ def delete_document_without_room(trial: Trial) -> None:
     trial.prepare([Request(["HSET", "document:2", "text", "one"], 1), Request(["FT.SEARCH", "index", "u1"], [0])])
 
 
+def complete_newer_index(trial: Trial) -> None:
+    """A newer index is complete when an older one needs its memory. The older one must serve, also after a restart."""
+    trial.start(1, cap_bytes=256 * MIB, shards=4)
+    for name in ("older", "newer"):
+        trial.prepare([Request(["FT.CREATE", name, "PREFIX", 1, name, "SCHEMA", "text", "TEXT"], OK)])
+
+    def serves(name: str) -> bool:
+        with trial.connect() as client:
+            return exchange(client, [["FT.SEARCH", name, "common", "LIMIT", 0, 0]]) == [[8]]
+
+    for name in ("newer", "older"):
+        texts = ["common " + " ".join(f"{MB * key + word:x}" for word in range(90_000)) for key in range(8)]
+        writes = [Request(["HSET", f"{name}{key}", "text", text], 1) for key, text in enumerate(texts)]
+        require(trial.send(*writes, in_multi=True), "the case's data was refused")
+        wait_until(f"the {name} index serves", partial(serves, name), PATIENCE_S)
+    trial.restart()
+    wait_until("the older index serves again", partial(serves, "older"), PATIENCE_S)
+
+
+def searches_beside_backlog(trial: Trial) -> None:
+    """A search indexes recent large writes in its own fork, where each new word copies a part of a large dictionary."""
+    trial.start(1, cap_bytes=256 * MIB, shards=2)
+    expect("the index was created", create_index(trial, "text", "TEXT"), True)
+    write_documents(trial, 550, lambda document: " ".join(f"{document * 1000 + word:x}" for word in range(1000)))
+
+    def write_and_search(client: int) -> None:
+        for turn in range(12):
+            text = " ".join(f"{client}x{turn}x{word:x}" for word in range(16_000))
+            write = Request(["HSET", f"document:large-{client}", "text", text], lambda added: added in (0, 1))
+            trial.send(write, Request(["FT.SEARCH", "index", "ff", "LIMIT", 0, 0], [1]))
+
+    in_parallel(8, write_and_search)
+    expect("the number of refused requests", trial.refused, 0)
+
+
 def search_with_repeated_matches(trial: Trial) -> None:
     """A path of 5 kB matches the one value of a tiny document 1.4 million times."""
     trial.start(1, cap_bytes=192 * MIB)
@@ -270,6 +305,8 @@ CASES: dict[str, Case] = {
     "indexed-transaction": indexed_transaction,
     "indexed-eight-shards": indexed_transaction_on_many_shards,
     "delete-large-document": delete_document_without_room,
+    "complete-newer-index": complete_newer_index,
+    "searches-beside-backlog": searches_beside_backlog,
     "many-small-indexes": many_indexes_of_small_keys,
     "filter-with-copies": filter_with_many_copies,
     "search-repeated-matches": search_with_repeated_matches,

@@ -59,7 +59,7 @@ pub(crate) use document_pieces::{Addition, DocumentText};
 pub use error::BadValue;
 pub use foreign::{
     FIELD_EXPIRY_MAX, is_foreign_dump, is_known_version, portable_dump, read_any_dump, read_libraries,
-    unsupported_value,
+    unseal, unsupported_value,
 };
 pub use outline::Outline;
 pub use piece::Piece;
@@ -236,6 +236,12 @@ pub fn read_dump(dump: &[u8]) -> Result<Value, BadValue> {
 
 /// The size of the version and checksum at the end of a dump.
 pub const DUMP_FOOTER_BYTES: usize = 10;
+
+/// The version in a dump's footer, and the bytes before that footer. The checksum isn't verified.
+fn split_footer(dump: &[u8]) -> Option<(u16, &[u8])> {
+    let (typed, footer) = dump.split_last_chunk::<DUMP_FOOTER_BYTES>()?;
+    Some((u16::from_le_bytes([footer[0], footer[1]]), typed))
+}
 
 /// Appends the dump footer to a typed value. The version is chosen by the type.
 pub fn seal(typed: Vec<u8>) -> Vec<u8> {

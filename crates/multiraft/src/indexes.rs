@@ -22,6 +22,7 @@ mod memory;
 mod pins;
 mod rebuilds;
 
+use memory::Rationing;
 pub(crate) use rebuilds::Established;
 
 /// The bytes of `inline_work_bytes_max` that take about as long as one step of a search.
@@ -52,14 +53,7 @@ pub(crate) struct Indexing {
     /// The node's commands at the last slice.
     commands: u64,
     busy_until: Time,
-    /// Whether the builds are stopped for lack of memory.
-    is_paused: bool,
-    /// The id of the oldest index that lacked entries when the memory ran out. Newer incomplete indexes stay
-    /// empty until it has them. Otherwise none might fit after a restart, when all are built at once.
-    turn: Option<u64>,
-    /// The ids of the indexes that were incomplete on any local replica at that moment. Their complete parts
-    /// on the other replicas serve no search, so they give way too.
-    incomplete: BTreeSet<u64>,
+    rationing: Rationing,
     pins: pins::PinQuestions,
 }
 
@@ -262,12 +256,11 @@ impl MultiRaft {
         let Some((indexes, keyspace)) = replica.machine.indexes_mut() else { return };
         let indexing = &mut self.indexing;
         let definitions = indexing.definitions_of(group == self.view.local_group);
-        indexes.set_paused(indexing.is_paused, keyspace);
         let inline_bytes_max = (env.config().inline_work_bytes_max / BYTES_PER_INDEXED_BYTE) as usize;
         if indexes.define(definitions, keyspace, inline_bytes_max) | indexes.expire_pins(env.now()) {
             self.shared.wake(group);
         }
-        indexes.set_turn(indexing.turn, &indexing.incomplete, keyspace);
+        indexes.ration(indexing.rationing.is_paused(), indexing.rationing.turn(), keyspace);
         if let Some(discarded) = indexes.take_discarded() {
             self.shared.memory.uncounted.insert(group);
             start_task(env, Task::new(Work::Free(discarded)), Waiter::None);
@@ -282,16 +275,12 @@ impl MultiRaft {
     #[inline]
     fn pause_builds_if_full(&mut self, env: &mut Env) {
         let is_full = !self.indexing.definitions.is_empty() && self.shared.lacks_index_memory(env);
-        let oldest = || self.replicas().filter_map(|it| it.machine.indexes().oldest_behind()).min();
-        let turn = match is_full {
-            true => oldest(),
-            false => self.indexing.turn.filter(|turn| oldest().is_some_and(|oldest| oldest <= *turn)),
-        };
-        if (is_full, turn) == (self.indexing.is_paused, self.indexing.turn) {
+        let mut rationing = self.indexing.rationing;
+        let oldest_behind = || self.replicas().filter_map(|it| it.machine.indexes().oldest_behind()).min();
+        if !rationing.update(env.now(), is_full, oldest_behind) {
             return;
         }
-        (self.indexing.is_paused, self.indexing.turn) = (is_full, turn);
-        self.indexing.incomplete = self.replicas().flat_map(|it| it.machine.indexes().incomplete()).collect();
+        self.indexing.rationing = rationing;
         if is_full && !std::mem::take(&mut self.indexing.unfinished).is_empty() {
             base::mark!("index_build_paused");
             env.log(Level::Error, BUILDS_PAUSED);

@@ -12,8 +12,8 @@ pub enum Error {
     OverBudget,
     /// Its results need more memory than the node has for them.
     Overdraft(Overdraft),
-    /// Its index lacks some documents' entries, and the node has no memory for them.
-    Incomplete,
+    /// Its index lacks recent writes or expiries, and the search has no memory to change their entries.
+    Backlog(Overdraft),
     /// It was cancelled. Only a shard does that to a search that a client still waits for.
     Cancelled,
 }
@@ -25,10 +25,10 @@ impl Display for Error {
         match self {
             Error::Rejected(text) => write!(f, "ERR {text}"),
             Error::Overdraft(overdraft) => write!(f, "OOM {overdraft}"),
-            Error::Incomplete => write!(
+            Error::Backlog(Overdraft { needed_bytes, allowed_bytes }) => write!(
                 f,
-                "OOM the index is incomplete, because a node's memory cap leaves no room for the rest of it. Drop an \
-                 index, delete keys, or raise the cap"
+                "OOM the search needs {needed_bytes} bytes to index recent changes, and the node's memory cap leaves \
+                 {allowed_bytes} for it. Retry. If the node stays full, drop an index, delete keys, or raise the cap"
             ),
             Error::Cancelled => write!(
                 f,

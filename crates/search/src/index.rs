@@ -34,6 +34,9 @@ pub(crate) mod vectors;
 /// The cost of indexing or removing a document, without its size.
 pub(crate) const DOCUMENT_STEPS: usize = 20 * LOOKUP_STEPS;
 
+/// The usual length of a word with its separator.
+const BYTES_PER_WORD: usize = 6;
+
 #[derive(Clone, Debug)]
 pub(crate) struct Index {
     pub(crate) schema: Arc<Schema>,
@@ -252,7 +255,10 @@ impl Index {
     /// Removes what has expired at `now`. Only for a fork: the keyspace keeps it until that is logged.
     pub(crate) fn expire(&mut self, now: UnixMillis, budget: &mut Budget<'_>) -> Result<()> {
         budget.spend(self.count_due(now) * DOCUMENT_STEPS)?;
-        for id in self.by_deadline.range(0, now.0).collect::<Vec<_>>() {
+        let due = Vec::from_iter(self.by_deadline.range(0, now.0));
+        let words: usize = due.iter().map(|id| self.document(*id).size.words as usize).sum();
+        self.hold_for_changes(words * BYTES_PER_WORD, budget)?;
+        for id in due {
             let document = Arc::clone(self.document(id));
             budget.spend(document.size.words as usize * LOOKUP_STEPS)?;
             let rest = document.content.at(now).filter(|_| document.expires_at.is_none_or(|at| at > now));

@@ -5,7 +5,6 @@
 //! expiry isn't logged yet. So the caller may fork one only while no transaction holds a write lock in its
 //! database, and a fork hides what has expired.
 
-use crate::error::Error;
 use crate::index::Index;
 use crate::index::array::Id;
 use crate::request::Request;
@@ -17,7 +16,7 @@ use following::Ceiling;
 use keyspace::Keyspace;
 use local::LocalIndex;
 use routing::SlotRange;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 mod compaction;
@@ -35,6 +34,10 @@ const PIN_LIFETIME: Duration = Duration::from_secs(20);
 const PIN_AWAITED_FOR: Duration = Duration::from_secs(1);
 /// A smaller index is freed at once, and a larger one on another thread.
 const FREED_AT_ONCE_BYTES_MAX: u64 = 256 << 10;
+
+/// The reply to a search whose index doesn't fit.
+const BUILD_PAUSED: &str = "OOM the index is incomplete, because a node's memory cap leaves no room for the rest of it. \
+    Drop an index, delete keys, or raise the cap";
 
 /// A paused index is built anew if removed documents have one part in this many of its memory.
 const DOOMED_PARTS: u64 = 8;
@@ -135,42 +138,26 @@ impl Indexes {
         !self.is_paused && self.locals.iter().any(|local| !local.is_held && local.has_work())
     }
 
-    /// Stops or resumes the builds. While they are stopped, a search of an incomplete index gets OOM.
+    /// Follows the node's decision on the memory of its indexes. While they are paused, nothing is built, and
+    /// a search of an incomplete index gets OOM. An index with an id above `turn` stays empty.
     ///
-    /// A stopped index removes no entries either. So it is emptied once many of its keys have been deleted,
-    /// or deletions would never make the room that it needs.
-    pub fn set_paused(&mut self, is_paused: bool, keyspace: &Keyspace) {
+    /// A paused index removes no entries either. So it is emptied once many of its keys have been deleted, or
+    /// deletions would never make the room that it needs.
+    pub fn ration(&mut self, is_paused: bool, turn: Option<u64>, keyspace: &Keyspace) {
         self.is_paused = is_paused;
-        for (local, definition) in self.locals.iter_mut().zip(self.definitions.iter()) {
-            if is_paused
-                && !local.is_complete()
+        for local in &mut self.locals {
+            let must_wait = turn.is_some_and(|turn| local.id > turn) && keyspace.len(local.database) > 0;
+            if must_wait && !local.is_held {
+                self.discarded.push(local.reset(keyspace));
+            } else if is_paused
+                && local.is_behind()
                 && local.index.doomed_bytes() > local.memory_bytes() / DOOMED_PARTS
             {
                 base::mark!("paused_index_emptied_after_deletions");
-                self.discarded.push(std::mem::replace(local, LocalIndex::new(definition, keyspace)).index);
+                self.discarded.push(local.reset(keyspace));
             }
+            local.is_held = must_wait;
         }
-    }
-
-    /// Gives the memory to the index with the id `turn`, and to older ones. A newer index is emptied if it is
-    /// incomplete here, or is among the ids in `incomplete_elsewhere`. It begins anew after the turn.
-    pub fn set_turn(&mut self, turn: Option<u64>, incomplete_elsewhere: &BTreeSet<u64>, keyspace: &Keyspace) {
-        for (local, definition) in self.locals.iter_mut().zip(self.definitions.iter()) {
-            let must_yield = turn.is_some_and(|turn| local.id > turn) && keyspace.len(local.database) > 0;
-            if must_yield
-                && !local.is_held
-                && (!local.is_complete() || incomplete_elsewhere.contains(&local.id))
-            {
-                self.discarded.push(std::mem::replace(local, LocalIndex::new(definition, keyspace)).index);
-                local.is_held = true;
-            }
-            local.is_held &= must_yield;
-        }
-    }
-
-    /// The ids of the indexes that can't be searched yet, from the oldest to the newest.
-    pub fn incomplete(&self) -> impl Iterator<Item = u64> {
-        self.locals.iter().filter(|local| !local.is_complete()).map(|local| local.id)
     }
 
     /// The id of the oldest index that needs more memory to have all its entries.
@@ -313,7 +300,7 @@ impl Indexes {
         let Some(fork) = pinned.map(|pinned| pinned.fork.clone()) else {
             let building = local.filter(|local| !local.is_complete());
             if building.is_some() && self.is_paused {
-                return Ok(Answer::Failed(Error::Incomplete.to_string()));
+                return Ok(Answer::Failed(BUILD_PAUSED.into()));
             }
             return Ok(building.map_or(Answer::Retry, |local| Answer::Status(local.status(keyspace, now))));
         };

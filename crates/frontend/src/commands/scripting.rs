@@ -280,17 +280,7 @@ pub(crate) fn libraries_in_dump(
     payload: &[u8],
     allowance: Option<Allowance>,
 ) -> Result<Vec<Bytes>, std::borrow::Cow<'static, str>> {
-    const BAD: &str = "ERR DUMP payload version or checksum are wrong";
-    let Some((mut rest, footer)) =
-        payload.len().checked_sub(rdb::DUMP_FOOTER_BYTES).map(|at| payload.split_at(at))
-    else {
-        return Err(BAD.into());
-    };
-    let version = u16::from_le_bytes([footer[0], footer[1]]);
-    let checksum = footer[2..].try_into().map(u64::from_le_bytes).unwrap_or_default();
-    if !rdb::is_known_version(version) || checksum != rdb::crc64(&payload[..payload.len() - 8]) {
-        return Err(BAD.into());
-    }
+    let (_, mut rest) = rdb::unseal(payload).map_err(|_| "ERR DUMP payload version or checksum are wrong")?;
     let account = allowance.map(|it| Account::new(Allowance { growth_bytes: request_bytes_max(it), ..it }));
     let mut texts = Vec::new();
     while let [kind, after @ ..] = rest {

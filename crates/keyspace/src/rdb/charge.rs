@@ -7,7 +7,7 @@
 use super::foreign::{is_of_valkey, without_key_metadata};
 use super::read::text_score;
 use super::string::{compressed_length, read_number, read_string, take, take_byte};
-use super::{DUMP_FOOTER_BYTES, VERSION_FIELD_EXPIRY, module, stream, types};
+use super::{VERSION_FIELD_EXPIRY, module, split_footer, stream, types};
 use base::meter::{Account, Allowance, Meter, Overdraft};
 use std::borrow::Cow;
 
@@ -20,8 +20,7 @@ const STREAM_METADATA_BYTES_MIN: usize = 16;
 
 /// Charges the value in a dump of any known version as growth, and its decoded form as work.
 pub fn charge_dump(dump: &[u8], meter: Meter<'_>) -> Result<(), Overdraft> {
-    if let Some((typed, footer)) = dump.split_last_chunk::<DUMP_FOOTER_BYTES>() {
-        let version = u16::from_le_bytes([footer[0], footer[1]]);
+    if let Some((version, typed)) = split_footer(dump) {
         _ = without_key_metadata(version, typed).map(|mut typed| charge_value(version, &mut typed, meter));
     }
     meter.check()

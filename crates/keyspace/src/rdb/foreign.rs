@@ -11,7 +11,7 @@ use super::string::{read_number, read_owned, read_string, take, take_array, take
 use super::template::Templates;
 use super::value::{HashField, Value};
 use super::{BadValue, VERSION_FIELD_EXPIRY, VERSION_REDIS_8_10, VERSION_VALKEY, VERSION_VALKEY_9_2};
-use super::{crc64, module, seal, stream, types, write_dump};
+use super::{crc64, module, seal, split_footer, stream, types, write_dump};
 use base::UnixMillis;
 
 /// The latest time at which a field can expire in Redis and here, in the year 4199. Valkey allows later ones.
@@ -24,8 +24,7 @@ pub fn is_known_version(version: u16) -> bool {
 
 /// Whether a dump has a version that [`portable_dump`] converts.
 pub fn is_foreign_dump(dump: &[u8]) -> bool {
-    let footer = dump.last_chunk::<{ super::DUMP_FOOTER_BYTES }>();
-    footer.is_some_and(|footer| u16::from_le_bytes([footer[0], footer[1]]) > VERSION_FIELD_EXPIRY)
+    split_footer(dump).is_some_and(|(version, _)| version > VERSION_FIELD_EXPIRY)
 }
 
 /// Converts a dump of Redis 8.6 or later, or of Valkey 9, to one that `read_dump` accepts. `None` if
@@ -55,8 +54,7 @@ pub fn read_any_dump(dump: &[u8]) -> Result<Value, BadValue> {
 pub fn unsupported_value(dump: &[u8]) -> Option<&'static str> {
     /// The type byte and a module's id decide, so the value isn't parsed.
     const HEAD_BYTES: usize = 10;
-    let (typed, footer) = dump.split_last_chunk::<{ super::DUMP_FOOTER_BYTES }>()?;
-    let version = u16::from_le_bytes([footer[0], footer[1]]);
+    let (version, typed) = split_footer(dump)?;
     let typed = without_key_metadata(version, typed).ok()?;
     match (*typed.first()?, read_typed(&mut &typed[..typed.len().min(HEAD_BYTES)])) {
         (types::VALKEY_PATH_HASH, _) if version == VERSION_VALKEY_9_2 => Some("a path hash of Valkey 9.2"),
@@ -80,7 +78,7 @@ pub fn read_libraries(dump: &[u8]) -> Result<Vec<Vec<u8>>, BadValue> {
 }
 
 /// Checks a dump's footer; returns its version and the bytes before the footer.
-fn unseal(dump: &[u8]) -> Result<(u16, &[u8]), BadValue> {
+pub fn unseal(dump: &[u8]) -> Result<(u16, &[u8]), BadValue> {
     let (checked, checksum) = dump.split_last_chunk::<8>().ok_or(BadValue::Truncated)?;
     let (typed, version) = checked.split_last_chunk::<2>().ok_or(BadValue::Truncated)?;
     let version = u16::from_le_bytes(*version);

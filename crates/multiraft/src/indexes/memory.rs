@@ -1,7 +1,7 @@
 //! The memory that a node's search indexes may take under its memory cap. All its replicas share that room.
 
 use crate::shared::Shared;
-use base::GroupId;
+use base::{Duration, GroupId, Time};
 use env::{Env, ResidentGrowth};
 use search::replica::Room;
 use shard::StateMachine;
@@ -11,6 +11,52 @@ const INDEX_MARGIN: u64 = 4;
 
 /// Indexes that have no room may still list changed keys, in this fraction of a share.
 const LISTED_PER_SHARE: u64 = 2;
+
+/// A search indexes only this fraction of a share in its fork, which may copy 500 times as much for it.
+const SHARE_PER_FORKED_BYTE: u64 = 2048;
+
+/// A shorter lack of memory may be that of one large request, and costs no index its content.
+const SHORTAGE_GRACE: Duration = Duration::from_secs(1);
+
+/// Decides which of a node's indexes get its memory when that doesn't suffice for all: the oldest.
+///
+/// Without memory, all indexes pause. If that lasts, the oldest index that lacks entries gets the *turn*, and
+/// all newer ones are emptied. The turn then passes on in the order of their creation, until all are built or
+/// one has no room. So the same indexes fit after a restart, when all begin to be built at once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Rationing {
+    paused_since: Option<Time>,
+    turn: Option<u64>,
+}
+
+impl Rationing {
+    /// Whether the indexes must not grow.
+    pub(super) fn is_paused(self) -> bool {
+        self.paused_since.is_some()
+    }
+
+    /// The id of the newest index that may have content, unless all may.
+    pub(super) fn turn(self) -> Option<u64> {
+        self.turn
+    }
+
+    /// Records whether the node lacks memory for its indexes, and returns whether the decision has changed.
+    /// `oldest_behind` finds the id of the oldest index that lacks entries on any replica.
+    #[inline]
+    pub(super) fn update(
+        &mut self,
+        now: Time,
+        is_full: bool,
+        oldest_behind: impl FnOnce() -> Option<u64>,
+    ) -> bool {
+        let paused_since = is_full.then(|| self.paused_since.unwrap_or(now));
+        let turn = match paused_since.is_some_and(|since| now.since(since) >= SHORTAGE_GRACE) {
+            true => oldest_behind(),
+            false => self.turn.and_then(|turn| Some(oldest_behind()?.max(turn))),
+        };
+        std::mem::replace(self, Self { paused_since, turn }) != *self
+    }
+}
 
 impl Shared {
     /// Whether indexes must not grow, and no more values may be loaded for them.
@@ -42,6 +88,41 @@ impl Shared {
         Some(Room {
             entries_bytes: room.min(resident_room),
             documents_bytes: room + (config.share_bytes()? / LISTED_PER_SHARE) as i64,
+            forked_backlog_bytes: (config.share_bytes()? / SHARE_PER_FORKED_BYTE) as usize,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The turn after each step: a time in milliseconds, whether the node is full, and the oldest index that
+    /// is behind.
+    fn turns<const COUNT: usize>(steps: [(u64, bool, Option<u64>); COUNT]) -> [Option<u64>; COUNT] {
+        let mut rationing = Rationing::default();
+        steps.map(|(ms, is_full, oldest)| {
+            rationing.update(Time::ZERO + Duration::from_millis(ms), is_full, || oldest);
+            assert_eq!(rationing.is_paused(), is_full);
+            rationing.turn()
+        })
+    }
+
+    #[test]
+    fn a_brief_shortage_empties_no_index() {
+        assert_eq!(turns([(0, true, Some(1)), (900, false, Some(1)), (1100, true, Some(1))]), [None; 3]);
+    }
+
+    #[test]
+    fn after_a_lasting_shortage_the_turn_passes_from_older_to_newer_indexes() {
+        let steps = [
+            (0, true, Some(2)),
+            (1000, true, Some(2)),
+            (1100, false, Some(3)),
+            // A large write makes an older index fall behind for a moment.
+            (1200, false, Some(1)),
+            (1300, false, None),
+        ];
+        assert_eq!(turns(steps), [None, Some(2), Some(3), Some(3), None]);
     }
 }

@@ -36,7 +36,9 @@ impl MultiRaft {
     pub fn rebuilding_indexes(&self, group: GroupId) -> Vec<u64> {
         let mut ids = self.replica(group).map_or(Vec::new(), |replica| self.incomplete_indexes(replica));
         // A node without memory for its indexes must still serve, so that one can be dropped.
-        ids.retain(|id| !self.indexing.is_paused && self.shared.established_indexes.includes(*id));
+        ids.retain(|id| {
+            !self.indexing.rationing.is_paused() && self.shared.established_indexes.includes(*id)
+        });
         ids
     }
 

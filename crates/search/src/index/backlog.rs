@@ -23,6 +23,10 @@ const STEPS_PER_BYTE: usize = 16;
 /// The memory that the entries of one byte of the backlog may take. Vectors count by their memory.
 const MEMORY_PER_BYTE: usize = 8;
 
+/// The memory that a fork may copy to change the entries of one byte of text. Each word copies a whole table of
+/// the dictionary, which the fork has shared with the replica until then.
+const COPIED_PER_BYTE: usize = 512;
+
 /// A log entry's changes may together be this many times as large as one. That covers an entry full of new
 /// values, whose writers should be slowed down to the rate of indexing, or else the backlog would grow.
 const DOCUMENTS_PER_ENTRY: usize = 16;
@@ -197,13 +201,19 @@ impl Index {
         self.backlog.doomed_bytes
     }
 
+    /// Counts the memory that a fork takes to change the entries of this many bytes of text.
+    pub(super) fn hold_for_changes(&self, bytes: usize, budget: &mut Budget<'_>) -> Result<()> {
+        let copied_bytes = bytes.saturating_mul(COPIED_PER_BYTE).min(self.entry_bytes() as usize);
+        budget.hold(bytes * MEMORY_PER_BYTE + copied_bytes).map_err(|error| match error {
+            Error::Overdraft(overdraft) => Error::Backlog(overdraft),
+            error => error,
+        })
+    }
+
     /// Works off the whole backlog.
     pub(crate) fn catch_up(&mut self, budget: &mut Budget<'_>) -> Result<()> {
         budget.require(self.backlog.bytes() * STEPS_PER_BYTE)?;
-        budget.hold(self.backlog.bytes() * MEMORY_PER_BYTE).map_err(|error| match error {
-            Error::Overdraft(_) => Error::Incomplete,
-            error => error,
-        })?;
+        self.hold_for_changes(self.backlog.bytes(), budget)?;
         while let Some(cost) = self.backlog_step() {
             budget.spend(cost)?;
         }

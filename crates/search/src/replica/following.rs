@@ -9,19 +9,19 @@
 //!    ones, when the node has room.
 
 use super::Indexes;
-use super::local::LocalIndex;
 use crate::index::backlog::Allowance;
 use base::DatabaseId;
 use keyspace::{Keyspace, Touched};
 
-/// The bytes by which a node's data may grow until its indexes take each of the two steps. A number is
-/// negative on a node that is beyond that point.
+/// The memory that a node has left for its indexes. A growth is negative on a node that is beyond that point.
 #[derive(Clone, Copy, Debug)]
 pub struct Room {
     /// The growth after which changes wait in the backlogs.
     pub entries_bytes: i64,
     /// The growth after which the newest indexes are emptied.
     pub documents_bytes: i64,
+    /// The largest backlog that one search has the memory to index in its fork.
+    pub forked_backlog_bytes: usize,
 }
 
 /// The sizes of a replica's keyspace and indexes together, at which the indexes give way.
@@ -36,6 +36,7 @@ pub(super) struct Ceiling {
 impl Indexes {
     /// Limits the growth of the keyspace and the indexes together, from their present size on.
     pub fn limit_growth(&mut self, keyspace: &Keyspace, room: Room) {
+        self.locals.iter_mut().for_each(|local| local.limit_forked_backlog(room.forked_backlog_bytes));
         let bytes = self.bytes_with(keyspace);
         self.ceiling = Some(Ceiling {
             entries_bytes: bytes.saturating_add_signed(room.entries_bytes),
@@ -76,11 +77,10 @@ impl Indexes {
                     }
                     Touched::Key(_) => {}
                     Touched::Flushed | Touched::Restored => {
-                        let old = std::mem::replace(local, LocalIndex::new(definition, keyspace));
+                        self.discarded.push(local.reset(keyspace));
                         if change == Touched::Flushed {
                             local.skip_build();
                         }
-                        self.discarded.push(old.index);
                     }
                 }
             }
@@ -117,10 +117,11 @@ impl Indexes {
     /// are freed on this thread, because the next write may need their memory.
     fn empty_newest(&mut self, keyspace: &Keyspace, needed_bytes: u64) -> u64 {
         let mut freed_bytes = 0;
-        for (local, definition) in self.locals.iter_mut().zip(self.definitions.iter()).rev() {
+        for local in self.locals.iter_mut().rev() {
             if freed_bytes < needed_bytes && !local.is_held && keyspace.len(local.database) > 0 {
                 base::mark!("index_emptied_for_memory");
-                freed_bytes += std::mem::replace(local, LocalIndex::new(definition, keyspace)).memory_bytes();
+                freed_bytes += local.memory_bytes();
+                local.reset(keyspace);
                 local.is_held = true;
             }
         }

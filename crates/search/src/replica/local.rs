@@ -40,6 +40,8 @@ pub(super) struct LocalIndex {
     pub(super) index: Index,
     /// Whether this index stays empty, so that the older ones have the memory that they need.
     pub(super) is_held: bool,
+    /// The largest backlog that a search may index in its fork. A memory cap lowers it.
+    forked_bytes_max: usize,
     /// Where the listing continues.
     scan: Option<ScanPosition>,
     /// The documents of the backlog that are still part of the build.
@@ -73,6 +75,7 @@ impl LocalIndex {
             database,
             index,
             is_held: false,
+            forked_bytes_max: FORKED_BACKLOG_BYTES_MAX,
             scan,
             build_documents: 0,
             purge: None,
@@ -81,6 +84,19 @@ impl LocalIndex {
             failures: Failures::default(),
             failed_early: BTreeSet::new(),
         }
+    }
+
+    /// Empties the index, so that its build begins anew. Returns its former content.
+    pub(super) fn reset(&mut self, keyspace: &Keyspace) -> Index {
+        let definition =
+            Definition { id: self.id, database: self.database, schema: Arc::clone(&self.index.schema) };
+        let empty = Self { forked_bytes_max: self.forked_bytes_max, ..Self::new(&definition, keyspace) };
+        std::mem::replace(self, empty).index
+    }
+
+    /// Makes searches wait while the backlog is larger than `bytes`, because their forks have no memory for it.
+    pub(super) fn limit_forked_backlog(&mut self, bytes: usize) {
+        self.forked_bytes_max = bytes.clamp(HARMLESS_BACKLOG_BYTES_MAX, FORKED_BACKLOG_BYTES_MAX);
     }
 
     /// Whether it may have replaced that index by `FT.ALTER`, and is still listing its keys.
@@ -108,7 +124,7 @@ impl LocalIndex {
 
     /// Whether it can be forked for a search.
     pub(super) fn is_complete(&self) -> bool {
-        self.is_built() && self.index.backlog_bytes() <= FORKED_BACKLOG_BYTES_MAX
+        self.is_built() && self.index.backlog_bytes() <= self.forked_bytes_max
     }
 
     /// Whether the index is being built, or has a backlog for which a search on a full node has no memory.
@@ -237,7 +253,7 @@ impl LocalIndex {
         let (before, cost) = (self.index.backlog_len(), self.index.backlog_step());
         let left = self.build_documents.saturating_sub(before - self.index.backlog_len());
         // Other writes may have taken the turns of the build's documents.
-        let goes_on = self.build_documents > 0 && self.index.backlog_bytes() > FORKED_BACKLOG_BYTES_MAX;
+        let goes_on = self.build_documents > 0 && self.index.backlog_bytes() > self.forked_bytes_max;
         self.build_documents = left.min(self.index.backlog_len()).max(goes_on.into());
         cost
     }

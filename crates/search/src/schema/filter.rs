@@ -53,7 +53,7 @@ impl Filter {
             });
         verdict.map_err(|error| match error {
             Error::Rejected(text) => text,
-            Error::Overdraft(_) | Error::Incomplete => {
+            Error::Overdraft(_) | Error::Backlog(_) => {
                 format!(
                     "the values of its FILTER exceed {DOCUMENT_BYTES_MAX} bytes (search-document-bytes-max)"
                 )

@@ -1,8 +1,11 @@
 //! Dumps produced by Redis 8.8.0 and Valkey 9.1.0.
 
 use super::super::file::{Item, Reader, Skipped};
-use super::super::{BadValue, DUMP_FOOTER_BYTES, portable_dump, read_any_dump, read_dump, write_dump};
+use super::super::{
+    BadValue, DUMP_FOOTER_BYTES, charge_dump, portable_dump, read_any_dump, read_dump, write_dump,
+};
 use super::*;
+use base::meter::{Account, Allowance, Meter, STORED_ELEMENT_BYTES};
 
 const REDIS_LIST: &str = "1201020a0a0000000100816202ff0e005985de265bc3c0bb";
 const REDIS_STREAM: &str = "1b011000000000000000010000000000000001c34049407e137e00000023000101050101018166020001030100200103\
@@ -19,6 +22,20 @@ const VALKEY_LIST: &str = "1201020a0a0000000100816202ff5000e4f4cfc896a2b33e";
 /// `f` expires later than Redis allows.
 const VALKEY_HASH: &str = "1604016603322e35ff3f7a10f35a00000167c0035e8d11b4a20100000169c003ffffffffffffffff017ac001ffffffff\
     ffffffff50005d5299cfce933775";
+
+/// The growth that a small dump is charged, in stored elements.
+pub(super) fn charged_elements(dump: &[u8]) -> usize {
+    let account = Some(Account::new(Allowance { growth_bytes: usize::MAX, work_bytes: usize::MAX }));
+    assert_eq!(charge_dump(dump, Meter::of(&account)), Ok(()));
+    account.map_or(0, |it| it.needed().growth_bytes / STORED_ELEMENT_BYTES)
+}
+
+#[test]
+fn every_element_of_a_newer_dump_is_charged() {
+    assert_eq!([VALKEY_LIST, VALKEY_HASH].map(|dump| charged_elements(&unhex(dump))), [1, 4]);
+    // The stream has five entries, and each is stored as two elements.
+    assert!(charged_elements(&unhex(REDIS_STREAM)) >= 10);
+}
 
 /// A 0.1.0 replica rejects these dumps, so every release must reject a log entry that holds one.
 #[test]

@@ -2,7 +2,7 @@
 
 use super::super::file::{Item, Skipped};
 use super::super::{portable_dump, read_any_dump, read_dump, seal_as, unsupported_value};
-use super::foreign::items;
+use super::foreign::{charged_elements, items};
 use super::*;
 
 /// A file that defines the template 7, with the fields `a` and `bb`.
@@ -26,6 +26,7 @@ fn a_dump_with_a_template_becomes_an_ordinary_hash_before_it_is_logged() {
                 let dump = seal_as(15, [metadata, &typed].concat());
                 assert_eq!(read_dump(&dump), Err(BadValue::Version(15)));
                 assert_eq!(read_dump(&portable_dump(&dump).expect("it is known")), Ok(hash("a=x bb=5")));
+                assert!((2..=6).contains(&charged_elements(&dump)), "{kind}");
             }
             assert_eq!(read_dump(&seal_as(12, typed.clone())), Err(BadValue::Type(kind)));
             assert_eq!(read_any_dump(&seal_as(81, typed)), Err(BadValue::Type(kind)));

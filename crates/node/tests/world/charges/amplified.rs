@@ -292,3 +292,23 @@ fn an_index_without_room_for_a_document_recovers_when_that_document_is_deleted()
     world.run_for(Duration::from_millis(500));
     assert_eq!(world.call(client, "FT.SEARCH index *"), "*1\r\n:0\r\n");
 }
+
+#[test]
+fn a_newer_index_gives_its_memory_to_an_older_one_even_if_it_is_complete() {
+    let mut world = World::with(Config { memory_cap_bytes: Some(64 << 20), ..config() });
+    let client = world.connect(1);
+    for name in ["older", "newer"] {
+        world.call(client, &format!("FT.CREATE {name} PREFIX 1 {name} SCHEMA text TEXT"));
+    }
+    // The entries of either document fit, but not those of both.
+    let words = String::from_iter((0..120_000).map(|word| format!("{word:x} ")));
+    for name in ["newer", "older"] {
+        assert_eq!(world.call_args(client, &["HSET", name, "text", &words]), ":1\r\n");
+        world.run_for(Duration::from_secs(3));
+        assert_eq!(world.call(client, &format!("FT.SEARCH {name} ff LIMIT 0 0")), "*1\r\n:1\r\n", "{name}");
+    }
+    assert!(world.call(client, "FT.SEARCH newer ff LIMIT 0 0").starts_with("-OOM"));
+    assert_eq!(world.call(client, "DEL older"), ":1\r\n");
+    world.run_for(Duration::from_secs(3));
+    assert_eq!(world.call(client, "FT.SEARCH newer ff LIMIT 0 0"), "*1\r\n:1\r\n");
+}

@@ -5,6 +5,7 @@ import random
 import time
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 
 from .checks import expect, require, wait_until
 from .recipes import OK
@@ -270,10 +271,31 @@ def flushed_after_partition(trial: Trial) -> None:
     write_available(trial, 0, [["FLUSHDB"]])
     time.sleep(10)
     require(len(key_counts(trial)) == 1 or "no room to merge" in trial.nodes[0].process.output(), "no pause is reported")
-    # The report advises this way out: deleting keys through the node that has the most.
+    # The report advises this way out: deleting keys through the node that is full.
     for first in range(0, 12_000, 100):
         write_available(trial, 2, [["DEL", *(f"1:{number}" for number in range(first, first + 100))]])
     wait_until("all nodes have the same keys", lambda: len(key_counts(trial)) == 1, PATIENCE_S)
+
+
+def repair_without_room(trial: Trial) -> None:
+    """Both sides of a partition fill up. Each attempt to merge them writes 60 MB, so attempts must become rare."""
+    start_available(trial, 3, cap_bytes=256 * MIB)
+    trial.ask("DEBUG", "ISOLATE", 1, node=2)
+    time.sleep(2)
+    in_parallel(2, lambda side: fill(trial, lambda number: ["SET", f"{side}:{number}", b"v" * 4000], node=2 * side))
+    trial.ask("DEBUG", "ISOLATE", 0, node=2)
+
+    def written_bytes() -> int:
+        lines = Path(f"/proc/{trial.nodes[0].process.child.pid}/io").read_text().splitlines()
+        return int(dict(line.split(": ") for line in lines)["write_bytes"])
+
+    time.sleep(30)
+    before = written_bytes()
+    time.sleep(20)
+    require(written_bytes() - before < 250 * MB, f"an idle node has written {written_bytes() - before} bytes")
+    for node in (0, 2):
+        write_available(trial, node, [["FLUSHDB"]])
+    await_convergence(trial)
 
 
 def available_cache(trial: Trial) -> None:
@@ -382,6 +404,7 @@ CASES: dict[str, Case] = {
     "available-refill-sets": partial(refilled_while_down, small_set, 90_000),
     "available-refill-empty": partial(refilled_while_down, tiny_strings, 0),
     "available-flushed-side": flushed_after_partition,
+    "available-without-room": repair_without_room,
     "available-mix": random_mix,
     "available-cache": available_cache,
     "available-outgrown": partial(outgrown_while_down, []),

@@ -26,13 +26,15 @@ def thousands_of_writers(flags: list[str], refused_max: int, trial: Trial) -> No
 
 def thousands_of_incomplete_writes(trial: Trial) -> None:
     """Each of 5,000 clients of a full node sends most of a request of 60 kB, and then nothing."""
-    trial.start(1, cap_bytes=256 * MIB)
+    trial.start(1, "--request-timeout=5s", cap_bytes=256 * MIB)
     fill(trial, 20_000)
     clients = [trial.stack.enter_context(trial.connect()) for _ in range(5000)]
     request = encode("SET", "key", b"v" * 60_000)
     for client in clients:
         client.socket.sendall(request[:-100])
-    time.sleep(5)
+    time.sleep(8)
+    # Another client's request must not wait for the turn of each of them.
+    trial.prepare([Request(["EXISTS", b"k" * 20_000], 0)])
 
 
 def transaction_of_node_commands(command: Words, count: int, trial: Trial) -> None:
@@ -53,6 +55,18 @@ def many_transactions_of_node_commands(trial: Trial) -> None:
     require(trial.served > 0, "every client was disconnected")
 
 
+def monitored_binary_writes(trial: Trial) -> None:
+    """MONITOR escapes each byte of a binary value as four, and its clients don't read."""
+    trial.start(1, cap_bytes=256 * MIB)
+    large, small = Request(["SET", "key", bytes(12 * MIB)], OK), Request(["SET", "key", bytes(4000)], OK)
+    for _ in range(3):
+        for _ in range(3):
+            trial.stack.enter_context(trial.connect())("MONITOR")
+        in_parallel(4, lambda _: [trial.send(large) for _ in range(2)])
+        trial.stack.enter_context(trial.connect())("MONITOR")
+        trial.send(*[small] * 5000, in_multi=True)
+
+
 CASES: dict[str, Case] = {
     "thousands-of-writers": partial(thousands_of_writers, [], 0),
     # An I/O thread reads on for a moment after the engine has paused a client, so some requests may get OOM.
@@ -60,5 +74,6 @@ CASES: dict[str, Case] = {
     "thousands-incomplete": thousands_of_incomplete_writes,
     "multi-of-command-docs": partial(transaction_of_node_commands, ["COMMAND", "DOCS"], 1500),
     "multi-of-client-info": partial(transaction_of_node_commands, ["CLIENT", "INFO"], 120_000),
+    "monitored-binary-writes": monitored_binary_writes,
     "many-multis-of-info": many_transactions_of_node_commands,
 }

@@ -377,16 +377,16 @@ def mapping_churn(trial: Trial) -> None:
 
 
 def diagnostic_logs(trial: Trial) -> None:
-    """The slow log, the logs of large commands and ACL LOG are told to keep 500 MB each."""
+    """The slow log, the logs of large commands and ACL LOG are told to keep more than fits."""
     trial.start(1)
     for log in ("slowlog", "commandlog-large-request", "commandlog-large-reply", "acllog"):
         trial.ask("CONFIG", "SET", f"{log}-max-len", 1_000_000)
     for threshold in ("slowlog-log-slower-than", "commandlog-request-larger-than", "commandlog-reply-larger-than"):
         trial.ask("CONFIG", "SET", threshold, 0)
     with trial.connect() as client:
-        client("CLIENT", "SETNAME", "n" * 500_000)
-        for number in range(1000):
-            exchange(client, [["GET", "small"], ["AUTH", f"user-{number}", "wrong"]])
+        client("CLIENT", "SETNAME", "n" * 1024)
+        for first in range(0, 200_000, 1000):
+            exchange(client, [["GET", "small"], ["AUTH", f"user-{first}", "wrong"]] * 1000)
     expect("the newest slow commands", len(trial.ask("SLOWLOG", "GET", 2)), 2)
 
 

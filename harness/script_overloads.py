@@ -1,10 +1,12 @@
 """The cases of `.ci/long.d/memory` for what scripts and jobs read, emit and return."""
 
+import time
 from functools import partial
 
 from .checks import expect, require
 from .loads import fill
 from .recipes import OK
+from .resp import encode
 from .survival import (
     MB,
     MIB,
@@ -14,6 +16,7 @@ from .survival import (
     Trial,
     exchange,
     in_parallel,
+    require_right,
 )
 
 
@@ -62,7 +65,8 @@ def jobs_with_large_results(trial: Trial) -> None:
         expect("the state of a job that collects all values", status_after(name, "collect")[b"state"], b"paused")
     for name in ("first", "second", "third"):
         trial.ask("JOB", "CANCEL", name)
-    expect("the state of a job that emits much", status_after("fourth", "emit")[b"state"], b"done")
+    status = status_after("fourth", "emit")
+    require(status[b"state"] == b"done", f"a job that emits much isn't done: {status}")
     fill(trial, 20_000)
     starts = (Request(["JOB", "START", f"job-{n}", "count", "MATCH", "none", "ARGS", b"v" * MB], bool) for n in range(60))
     require(not trial.send_until_refused(starts), "60 MB of jobs were accepted")
@@ -98,12 +102,25 @@ def libraries_with_large_tables(trial: Trial) -> None:
     in_parallel(6, load)
 
 
+def pipeline_of_large_results(trial: Trial) -> None:
+    """A client that reads its replies must get all of them, although its scripts return 300 MB."""
+    trial.start(1, cap_bytes=256 * MIB)
+    trial.ask("SET", "key", b"v" * MB)
+    script = Request(["EVAL", "return redis.call('GET', KEYS[1]) .. '!'", 1, "key"], lambda text: len(text) == MB + 1)
+    with trial.connect() as client:
+        client.socket.sendall(encode(*script.words) * 300)
+        for _ in range(300):
+            time.sleep(0.005)
+            require_right("the reply to EVAL", client.read(), script.reply)
+
+
 CASES: dict[str, Case] = {
     "script-reads-long-names": partial(script_reads, "'GET', i .. text", 30_000),
     "script-counts-keys": partial(script_reads, "'DBSIZE'", 200_000),
     "sort-by-long-names": sort_by_long_names,
     "jobs-with-large-results": jobs_with_large_results,
     "libraries-with-tables": libraries_with_large_tables,
+    "pipeline-of-results": pipeline_of_large_results,
     "large-users": large_users,
     "functions-over-shards": functions_over_all_shards,
 }

@@ -212,6 +212,8 @@ def delete_document_without_room(trial: Trial) -> None:
     trial.prepare(Request(["SET", key, b"v" * 100_000], OK) for key in range(600))
     expect("the index was created", create_index(trial, "text", "TEXT"), True)
     trial.prepare([Request(["HSET", "document:1", "text", " ".join(f"u{word:x}" for word in range(1_100_000))], 1)])
+    # This search begins to wait before the index runs out of room.
+    expect("the search was served", trial.send(Request(["FT.SEARCH", "index", "u1"], bool)), False)
     settled(partial(trial.ask, "FT.INFO", "index"), 2)
     trial.delete("document:1")
     settled(partial(trial.ask, "FT.INFO", "index"), 2)
@@ -251,6 +253,15 @@ def searches_beside_backlog(trial: Trial) -> None:
 
     in_parallel(8, write_and_search)
     expect("the number of refused requests", trial.refused, 0)
+
+
+def searches_in_long_text(words: int, clients: int, query: Words, trial: Trial) -> None:
+    """Each of many searches passes over all words of one text of many megabytes."""
+    trial.start(1, cap_bytes=256 * MIB)
+    write_documents(trial, 1, lambda _: "aa " * words)
+    expect("the index was created", create_index(trial, "text", "TEXT"), True)
+    trial.prepare(Request(["SET", key, b"v" * 100_000], OK) for key in range(600))
+    in_parallel(clients, lambda _: trial.send(Request(["FT.SEARCH", "index", *query], lambda reply: reply[0] == 1)))
 
 
 def search_with_repeated_matches(trial: Trial) -> None:
@@ -307,6 +318,8 @@ CASES: dict[str, Case] = {
     "delete-large-document": delete_document_without_room,
     "complete-newer-index": complete_newer_index,
     "searches-beside-backlog": searches_beside_backlog,
+    "phrases-in-long-text": partial(searches_in_long_text, 2_700_000, 16, ['"aa aa"', "NOCONTENT"]),
+    "highlights-in-long-text": partial(searches_in_long_text, 5_000_000, 4, ["aa", "HIGHLIGHT"]),
     "many-small-indexes": many_indexes_of_small_keys,
     "filter-with-copies": filter_with_many_copies,
     "search-repeated-matches": search_with_repeated_matches,

@@ -22,6 +22,22 @@ const COMMIT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of deferred repair messages. A peer whose message is dropped asks again.
 const DEFERRED_MAX: usize = 1024;
 
+/// After a repair has had no room, the next one waits for this long. The pause doubles with each further
+/// failure, because every attempt writes its ranges to the disk.
+const REST_MIN: Duration = Duration::from_secs(1);
+const REST_MAX: Duration = Duration::from_secs(120);
+
+/// The pause ends early once this node's data or its peers' elements have shrunk by this fraction.
+const SHRINK_PARTS: u64 = 64;
+
+/// The pause between two repairs that have no room.
+#[derive(Clone, Copy, Debug)]
+struct Rest {
+    until: Time,
+    /// The size of this node's data and the number of its peers' elements when the pause began.
+    sizes: [u64; 2],
+}
+
 /// The state of the repair commit.
 #[derive(Debug, Default)]
 pub(crate) struct RepairCommit {
@@ -38,6 +54,9 @@ pub(crate) struct RepairCommit {
     lacks_room: bool,
     /// The writes that the peers had when a repair last had no room, until this node has them too.
     awaited: Option<Context>,
+    /// The running pause, and the length of the last one.
+    rest: Option<Rest>,
+    last_rest: Duration,
 }
 
 impl RepairCommit {
@@ -108,6 +127,36 @@ impl Replicator {
             }
         }
         raft.report_repair(self.repair.staged_bytes, self.repair.is_paused());
+        self.tick_rest(env, raft);
+    }
+
+    /// Holds repairs back, because one has just had no room.
+    fn begin_rest(&mut self, env: &Env, raft: &MultiRaft) {
+        base::mark!("repair_rests");
+        self.repair.last_rest = (self.repair.last_rest * 2).clamp(REST_MIN, REST_MAX);
+        self.repair.rest =
+            Some(Rest { until: env.now() + self.repair.last_rest, sizes: self.sizes(env, raft) });
+        self.gossip.hold_repairs(true);
+    }
+
+    /// Lets repairs start again once their pause has ended, or there may be room.
+    fn tick_rest(&mut self, env: &Env, raft: &MultiRaft) {
+        if !self.repair.is_paused() {
+            self.repair.last_rest = Duration::ZERO;
+        }
+        let Some(Rest { until, sizes }) = self.repair.rest else { return };
+        let has_shrunk =
+            sizes.iter().zip(self.sizes(env, raft)).any(|(then, now)| now < then - then / SHRINK_PARTS);
+        if has_shrunk || env.now() >= until || !self.repair.is_paused() {
+            self.repair.rest = None;
+            self.gossip.hold_repairs(false);
+        }
+    }
+
+    /// The size of this node's data, and the number of elements that its peers have last reported.
+    fn sizes(&self, env: &Env, raft: &MultiRaft) -> [u64; 2] {
+        let states = env.peers().keys().filter_map(|node| self.peer_state(*node));
+        [raft.memory().used_bytes(), states.map(|state| state.digest.entries).sum()]
     }
 
     /// Whether the ranges that are staged now would show a part of a batch.
@@ -134,9 +183,11 @@ impl Replicator {
         }
         let is_repairing = local_store(raft).is_some_and(Store::is_repairing);
         if !is_repairing && raft.replica(raft.view().local_group).is_some_and(|local| local.is_idle()) {
-            let repair = &mut self.repair;
-            repair.has_ranges &= !std::mem::take(&mut repair.lacks_room);
-            (repair.staged_bytes, repair.growth_bytes) = (0, 0);
+            if std::mem::take(&mut self.repair.lacks_room) {
+                self.repair.has_ranges = false;
+                self.begin_rest(io.env, raft);
+            }
+            (self.repair.staged_bytes, self.repair.growth_bytes) = (0, 0);
         }
         if self.repair.has_ranges
             && !self.repair.lacks_room

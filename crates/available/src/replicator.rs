@@ -60,7 +60,7 @@ pub struct Replicator {
     pub(crate) collection: Collection,
     /// The removed nodes that may still hand over their data, each until this time; 0 once it has passed.
     pub(crate) handovers: BTreeMap<NodeId, Time>,
-    gossip: Gossip,
+    pub(crate) gossip: Gossip,
     effects: Outbox<Effect>,
     /// The deltas that wait for the time to be set back. Gossip would ask for dropped ones only after
     /// seconds, and later deltas would overtake them.

@@ -187,6 +187,7 @@ impl OccTable {
             .map(|(at, _)| *at)
             .into_iter()
             .chain(self.batch_queues.deadline())
+            .chain(self.step_queues.deadline())
             .min())
     }
 
@@ -213,6 +214,7 @@ impl Coordinator {
 
     /// Dispatches, batches and executes the requests that have arrived or resumed in this flush iteration.
     pub fn flush_occ(&mut self, io: &mut Io, raft: &mut MultiRaft) {
+        self.release_step_queues_behind_output(io);
         while self.has_occ_work() {
             self.resume_waiting_for_memory(io, raft);
             self.dispatch_step_queues(io, raft);

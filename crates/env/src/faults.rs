@@ -182,7 +182,7 @@ impl Fault {
             ),
             Self::MergePaused => format!(
                 "node {node} lacks writes to available databases, because its memory cap leaves no room to merge them. \
-                 Other nodes keep them, so nothing is lost. Delete keys through the node that has the most, or restart node \
+                 Other nodes keep them, so nothing is lost. Delete keys through each node that is full, or restart node \
                  {node} with a higher cap"
             ),
             Self::Other => format!("node {node} reports a fault that this release doesn't know: see its log"),

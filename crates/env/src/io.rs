@@ -45,6 +45,9 @@ pub trait ReplySink {
     /// Records that the client's script or transaction needs cold values, so that no other waits behind it.
     fn record_cold_values(&mut self, ticket: ReplyTicket);
 
+    /// The size of the client's replies that only wait for its socket. It is 0 if the client has gone.
+    fn unsent_bytes(&self, ticket: ReplyTicket) -> usize;
+
     /// Whether the client is still connected.
     fn is_connected(&self, ticket: ReplyTicket) -> bool;
 }

@@ -534,6 +534,12 @@ impl ReplySink for Connections {
         Connections::release_share(self, ticket);
     }
 
+    fn unsent_bytes(&self, ticket: ReplyTicket) -> usize {
+        self.at(ticket.connection())
+            .filter(|client| client.id == ticket.client())
+            .map_or(0, Client::output_bytes)
+    }
+
     fn record_cold_values(&mut self, ticket: ReplyTicket) {
         self.move_to_cold_class(ticket);
     }

@@ -189,6 +189,7 @@ impl<'a> Frontend<'a> {
         self.tick_sleepers();
         self.connections.tick_output();
         self.connections.tick_admission();
+        self.refuse_overdue_input();
         self.connections.tick_memory_backoffs();
         self.tick_broadcasts();
         self.with_pubsub(|it| it.tick_streams());

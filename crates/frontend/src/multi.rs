@@ -12,6 +12,7 @@
 //! after the other. `order` refuses a transaction for which that isn't the same as the queued order.
 
 use crate::connection::Client;
+use crate::connection::reply::SHORT_REPLY_BYTES_MAX;
 use crate::frontend::Frontend;
 use base::{DatabaseId, DatabaseIndex, GroupId, MappingEpoch, Revision};
 use bytes::Bytes;
@@ -83,6 +84,9 @@ struct QueuedCommands {
     bytes: usize,
     /// The number of all arguments.
     args: usize,
+    /// The number of commands that this node answers itself. Each may get a short reply, whatever the others
+    /// have taken.
+    node_commands: usize,
     /// One of them selects an available database.
     selects_available: bool,
     /// A command was rejected, so EXEC will abort.
@@ -285,7 +289,9 @@ impl Frontend<'_> {
                     && self.coordinator.script_needs_memory(self.raft, spec, args[1]));
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();
         let held = self.connections.at(connection).and_then(|client| client.transaction.commands.as_ref());
-        let (held_bytes, held_args) = held.map_or((0, 0), |queued| (queued.memory_bytes(), queued.args));
+        let (held_bytes, held_args) = held.map_or((0, 0), |queued| {
+            (queued.memory_bytes() + queued.node_commands * SHORT_REPLY_BYTES_MAX, queued.args)
+        });
         let oversized = self.check_request_size(connection, held_bytes + bytes, held_args + args.len());
         let Some(client) = self.connections.get(connection) else { return };
         let Some(queued) = &mut client.transaction.commands else { return };
@@ -310,6 +316,8 @@ impl Frontend<'_> {
             return;
         }
         (queued.bytes, queued.args) = (queued.bytes + bytes, queued.args + args.len());
+        queued.node_commands +=
+            usize::from(matches!(spec.scope, Scope::Node | Scope::Connection) && !spec.is_publish());
         queued.commands.push((spec, args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect()));
         self.connections.reply_now(connection, |out| Writer::new(out, Protocol::Resp2).simple("QUEUED"));
     }

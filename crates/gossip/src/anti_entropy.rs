@@ -42,6 +42,8 @@ pub(crate) struct AntiEntropy {
     last_summary: Option<(u64, Context, Digest)>,
     peers: BTreeMap<NodeId, PeerState>,
     repair: Option<RangeRepair>,
+    /// Whether no new repair may start.
+    pub is_held: bool,
     /// How the last repair has ended, which the next adapts to.
     last_end: Option<RepairEnd>,
     /// Compare with all live peers at the next flush.
@@ -201,9 +203,11 @@ impl AntiEntropy {
         missing
     }
 
-    /// Starts a range repair from `node`, unless one is running.
+    /// Starts a range repair from `node`, unless one is running or repairs are held.
     pub fn start_repair(&mut self, node: NodeId, source: &dyn Source) {
-        let Some(theirs) = self.peers.get(&node).filter(|_| self.repair.is_none()) else { return };
+        let Some(theirs) = self.peers.get(&node).filter(|_| self.repair.is_none() && !self.is_held) else {
+            return;
+        };
         // The ranges of a single source are consistent once writes pause.
         let lacks_much = self.last_end != Some(RepairEnd::Inconsistent)
             && source.digest(&Range::ALL).entries < theirs.digest.entries / 2;

@@ -208,6 +208,11 @@ impl Gossip {
         self.anti_entropy.progress()
     }
 
+    /// Sets whether no new range repair may start, because the node has no room for its ranges.
+    pub fn hold_repairs(&mut self, is_held: bool) {
+        self.anti_entropy.is_held = is_held;
+    }
+
     /// The number of range repairs started, because deltas were unavailable or data differed despite equal
     /// contexts.
     pub fn repairs(&self) -> u64 {

@@ -7,7 +7,7 @@ use crate::error::{Result, rejected, shown, unsupported};
 use crate::query::{Clause, Pattern};
 use crate::row::{Projection, Row, Source};
 use crate::schema::Schema;
-use crate::text::{unescape, word_ranges};
+use crate::text::{copied_bytes, unescape, visit_word_ranges};
 use crate::value::Value;
 use std::ops::Range;
 
@@ -83,7 +83,7 @@ impl Highlight {
                 8 * text.len() + self.patterns.iter().map(|it| 1 + it.steps(text.len())).sum::<usize>(),
             )?;
             let (mut marked, mut done) = (Vec::new(), 0);
-            for Range { start, end } in self.matches(text, schema) {
+            for Range { start, end } in self.matches(text, schema, budget)? {
                 for part in [&text[done..start], &self.tags[0], &text[start..end], &self.tags[1]] {
                     bytes += part.len();
                     budget.check_bytes(bytes).and_then(|()| budget.spend(part.len() / 16))?;
@@ -98,7 +98,12 @@ impl Highlight {
     }
 
     /// The places of the matching words, in order. Adjacent ideographs make one.
-    fn matches(&self, text: &[u8], schema: &Schema) -> Vec<Range<usize>> {
+    fn matches(&self, text: &[u8], schema: &Schema, budget: &Budget<'_>) -> Result<Vec<Range<usize>>> {
+        // A list that grows by doubling may have room for twice its places.
+        let bytes_of = |count: usize| 2 * count * size_of::<Range<usize>>();
+        let copied_bytes = copied_bytes(text);
+        budget.check_allowed(copied_bytes)?;
+        let room_bytes = budget.room_bytes() - copied_bytes;
         let (rules, mut found) = (schema.tokenizer.rules, Vec::<Range<usize>>::new());
         let is_match = |range: &Range<usize>| {
             let written = unescape(&text[range.clone()]);
@@ -112,15 +117,18 @@ impl Highlight {
             })
         };
         let mut previous: Option<Range<usize>> = None;
-        for word in word_ranges(text, rules) {
+        visit_word_ranges(text, rules, |word| {
+            if bytes_of(found.len()) > room_bytes {
+                return;
+            }
             let pair =
                 previous.replace(word.clone()).filter(|it| it.end == word.start).map(|it| it.start..word.end);
             match (pair.into_iter().chain([word]).find(is_match), found.last_mut()) {
                 (Some(next), Some(last)) if next.start <= last.end => last.end = next.end,
                 (next, _) => found.extend(next),
             }
-        }
-        found
+        });
+        budget.check_allowed(copied_bytes + bytes_of(found.len())).map(|()| found)
     }
 }
 

@@ -14,7 +14,7 @@ use crate::index::postings::Postings;
 use crate::index::{FieldIndex, Index, distance};
 use crate::query::{Clause, Pattern, PhraseKind, Query, Span};
 use crate::replica::Fork;
-use crate::text::{IDEOGRAPH_LEADS, Token, has_ideographs, word_ranges};
+use crate::text::{IDEOGRAPH_LEADS, Token, copied_bytes, has_ideographs, visit_word_ranges};
 use std::borrow::Cow;
 
 pub(crate) mod score;
@@ -185,7 +185,7 @@ impl<'a> Plan<'a> {
             let is_match = match clause {
                 Clause::Phrase { words, fields, kind, .. } => {
                     budget.spend(document.size.words as usize * (LOOKUP_STEPS / 2 + words.len() / 4))?;
-                    self.has_phrase(document, words, *fields, *kind)
+                    self.has_phrase(document, words, *fields, *kind, budget)?
                 }
                 Clause::Span { span, fields, .. } => self.has_span(document, span, *fields, budget)?,
                 Clause::Near { field, circle } => match document.values(&index.schema.fields[*field]) {
@@ -218,40 +218,65 @@ impl<'a> Plan<'a> {
         fields: u64,
         budget: &mut Budget<'_>,
     ) -> Result<bool> {
-        let schema = &self.fork.index.schema;
-        for field in schema.fields.iter().filter(|field| field.text_bit() & fields != 0) {
-            for text in document.values(field).texts() {
-                budget.spend(span.steps(text.len()))?;
-                if span.is_in(text, &schema.tokenizer) {
-                    return Ok(true);
-                }
-            }
-        }
-        Ok(false)
+        self.any_text(document, fields, budget, |text, budget| {
+            budget.spend(span.steps(text.len()))?;
+            Ok(span.is_in(text, &self.fork.index.schema.tokenizer))
+        })
     }
 
-    fn has_phrase(&self, document: &Document, phrase: &[Vec<u8>], fields: u64, kind: PhraseKind) -> bool {
+    fn has_phrase(
+        &self,
+        document: &Document,
+        phrase: &[Vec<u8>],
+        fields: u64,
+        kind: PhraseKind,
+        budget: &mut Budget<'_>,
+    ) -> Result<bool> {
         let schema = &self.fork.index.schema;
         let tokenizer = if matches!(kind, PhraseKind::WithStopWords | PhraseKind::Affix { .. }) {
             &schema.tokenizer.without_stop_words()
         } else {
             &schema.tokenizer
         };
-        schema.fields.iter().filter(|field| field.text_bit() & fields != 0).any(|field| {
-            document.values(field).texts().iter().any(|text| {
-                if kind == PhraseKind::Negative {
-                    let mut ranges = word_ranges(text, tokenizer.rules).into_iter();
-                    return ranges.any(|word| text[..word.start].ends_with(b"-") && text[word] == phrase[0]);
-                }
-                let mut words: Vec<Cow<'_, [u8]>> = Vec::new();
-                tokenizer.tokenize(text, |token| {
-                    if let Token::Word(word) = token {
-                        words.push(word);
-                    }
+        self.any_text(document, fields, budget, |text, _| {
+            let mut is_found = false;
+            if kind == PhraseKind::Negative {
+                visit_word_ranges(text, tokenizer.rules, |word| {
+                    is_found |= text[..word.start].ends_with(b"-") && text[word] == phrase[0];
                 });
-                words.windows(phrase.len()).any(|window| kind.matches(phrase, window))
-            })
+                return Ok(is_found);
+            }
+            // Only the latest words are kept, since those of a whole text take many times its size.
+            let mut words: Vec<Cow<'_, [u8]>> = Vec::new();
+            tokenizer.tokenize(text, |token| {
+                let (Token::Word(word), false) = (token, is_found) else { return };
+                if words.len() == 2 * phrase.len() {
+                    words.drain(..phrase.len());
+                }
+                words.push(word);
+                is_found =
+                    words.rchunks_exact(phrase.len()).next().is_some_and(|last| kind.matches(phrase, last));
+            });
+            Ok(is_found)
         })
+    }
+
+    /// Whether any of a document's texts in these fields `matches`. That test may pass over the text's words.
+    fn any_text(
+        &self,
+        document: &Document,
+        fields: u64,
+        budget: &mut Budget<'_>,
+        matches: impl Fn(&[u8], &mut Budget<'_>) -> Result<bool>,
+    ) -> Result<bool> {
+        for field in self.fork.index.schema.fields.iter().filter(|field| field.text_bit() & fields != 0) {
+            for text in document.values(field).texts() {
+                if budget.holding(copied_bytes(text), |budget| matches(text, budget))? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 }
 

@@ -206,9 +206,24 @@ pub(crate) fn split_unescaped(text: &[u8], is_end: impl Fn(u8) -> bool) -> impl 
     })
 }
 
-/// The places of a text's words, as they are written.
-pub(crate) fn word_ranges(text: &[u8], rules: Rules) -> Vec<Range<usize>> {
-    let (mut all, mut offset) = (Vec::new(), 0);
+/// The memory that a pass over a text's words takes: the copies of its longest run between two ASCII
+/// separators, such as a text in Chinese. Those of a short text don't count.
+pub(crate) fn copied_bytes(text: &[u8]) -> usize {
+    const COPIES: usize = 3;
+    match text.len() > PIECE_BYTES {
+        true => COPIES * split_unescaped(text, is_separator).map(<[u8]>::len).max().unwrap_or(0),
+        false => 0,
+    }
+}
+
+/// Visits the places of a text's words, as they are written.
+pub(crate) fn visit_word_ranges(text: &[u8], rules: Rules, mut visit: impl FnMut(Range<usize>)) {
+    let mut visit = |range: Range<usize>| {
+        if !range.is_empty() {
+            visit(range);
+        }
+    };
+    let mut offset = 0;
     for part in split_unescaped(text, is_separator) {
         let (mut start, valid) = (offset, str::from_utf8(part).unwrap_or_default());
         let mut characters = valid.char_indices().peekable();
@@ -219,16 +234,16 @@ pub(crate) fn word_ranges(text: &[u8], rules: Rules) -> Vec<Range<usize>> {
                 characters.next();
             }
             if rules.stands_alone(character) || rules.separates(character) {
-                all.push(start..offset + at);
+                visit(start..offset + at);
                 start = offset + characters.peek().map_or(valid.len(), |(next, _)| *next);
-                all.extend(rules.stands_alone(character).then_some(offset + at..start));
+                if rules.stands_alone(character) {
+                    visit(offset + at..start);
+                }
             }
         }
-        all.push(start..offset + part.len());
+        visit(start..offset + part.len());
         offset += part.len() + 1;
     }
-    all.retain(|range| !range.is_empty());
-    all
 }
 
 /// Cuts a text between words, into pieces of about `PIECE_BYTES`. Only an empty text has an empty piece.

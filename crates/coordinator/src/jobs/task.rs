@@ -22,6 +22,9 @@ use std::sync::Arc;
 /// The pause after a page that a passing cause has stopped.
 const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 
+/// A job pauses only if memory is full for this long. Its own writes in flight can fill it for a moment.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(2);
+
 /// How soon a task looks again whether its shard has logged the outcome of a two-phase commit.
 const OUTCOME_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -36,6 +39,8 @@ pub(super) struct ShardTask {
     pub(super) meter: Meter,
     /// The conflicts that no checkpoint has counted yet.
     conflicts: u64,
+    /// Since when its pages have been refused for a lack of memory.
+    lacks_memory_since: Option<Time>,
     /// The task waits until its shard has more than this many pages, or else until this time.
     awaited: Option<(u64, Time)>,
     /// The finding that stops it until the catalog has acted on it, and when that was last proposed.
@@ -63,6 +68,7 @@ impl ShardTask {
             pace: Pace::new(now),
             meter: Meter::new(job, progress, now),
             conflicts: 0,
+            lacks_memory_since: None,
             awaited: None,
             verdict: None,
         }
@@ -223,7 +229,7 @@ impl Coordinator {
         let now = env.now();
         match result {
             Ok(()) => {
-                task.conflicts = 0;
+                (task.conflicts, task.lacks_memory_since) = (0, None);
                 task.pace.record_commit(page.keys, now.since(page.since));
                 task.await_checkpoint(page.after, now);
             }
@@ -240,7 +246,13 @@ impl Coordinator {
             Err(error) if error.is_overdraft() && page.keys > 0 && page.only_key.is_none() => {
                 task.pace.record_failure(page.keys)
             }
-            Err(error) if error.is_out_of_memory() => task.stop(Verdict::Pause(text_of(&error.to_resp()))),
+            Err(error) if error.is_out_of_memory() => {
+                if now.since(*task.lacks_memory_since.get_or_insert(now)) < MEMORY_WAIT_MAX {
+                    task.awaited = Some((page.after, now + RETRY_INTERVAL));
+                } else {
+                    task.stop(Verdict::Pause(text_of(&error.to_resp())));
+                }
+            }
             Err(error) => {
                 base::mark!("job_page_failed");
                 task.pace.record_failure(page.keys);

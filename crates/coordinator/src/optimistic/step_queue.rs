@@ -14,7 +14,7 @@ use super::txn::{Conditions, OccTxn, Origin, Remainder, Run};
 use super::{OccOwner, OccTable};
 use crate::coordinator::Coordinator;
 use crate::event::Event;
-use base::{GroupId, Time};
+use base::{Duration, GroupId, Time};
 use catalog::Feature;
 use env::trace::TraceKey;
 use env::trace::propagation::SpanId;
@@ -32,6 +32,9 @@ const FORWARDS_MAX: u32 = 2;
 /// have met the same lock would take a round each.
 const REJOINS_MAX: u32 = 3;
 
+/// A socket can take its output without an input to the node, so a waiting step queue looks this often.
+const OUTPUT_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
 /// All step queues.
 #[derive(Debug, Default)]
 pub(super) struct StepQueues {
@@ -40,6 +43,10 @@ pub(super) struct StepQueues {
     ready: Vec<u64>,
     /// Those that wait for a transaction that runs alone, each with the newest id when it began to wait.
     held: Vec<(u64, u64)>,
+    /// Under a memory cap, the pipelines that wait until their clients have read large replies.
+    behind_output: Vec<u64>,
+    /// When their clients were last looked at.
+    output_polled_at: Time,
 }
 
 #[derive(Debug)]
@@ -127,6 +134,11 @@ impl StepQueues {
         !self.ready.is_empty()
     }
 
+    /// When the pipelines that wait for their clients must be looked at again.
+    pub(super) fn deadline(&self) -> Option<Time> {
+        (!self.behind_output.is_empty()).then(|| self.output_polled_at + OUTPUT_POLL_INTERVAL)
+    }
+
     /// Whether a step queue exists and has handed out nothing.
     pub(super) fn is_waiting(&self, id: u64) -> bool {
         self.all.get(&id).is_some_and(|queue| !queue.is_handed_out)
@@ -182,7 +194,8 @@ impl Coordinator {
 
     /// Lets the step queues continue whose wait for a transaction is over.
     pub(super) fn release_held_step_queues(&mut self, env: &Env) {
-        let OccTable { key_queues, txns, step_queues: StepQueues { all, ready, held }, .. } = &mut self.occ;
+        let OccTable { key_queues, txns, step_queues: StepQueues { all, ready, held, .. }, .. } =
+            &mut self.occ;
         held.retain(|(id, newest)| {
             let Some(queue) = all.get(id) else { return false };
             let has_time =
@@ -190,6 +203,29 @@ impl Coordinator {
             let mut heads = key_queues.heads(&queue.steps, *newest).filter_map(|id| txns.get(&id));
             let must_wait = has_time && heads.any(|txn| txn.holds_back_batches(env));
             if !must_wait {
+                ready.push(*id);
+            }
+            must_wait
+        });
+    }
+
+    /// Lets the pipelines continue whose clients have read most of their replies. A client that reads nothing
+    /// delays its pipeline only for a while, because it may read only once it has sent everything.
+    #[inline]
+    pub(super) fn release_step_queues_behind_output(&mut self, io: &Io) {
+        let StepQueues { all, ready, behind_output, output_polled_at, .. } = &mut self.occ.step_queues;
+        // Replies that are still events don't count as output yet.
+        if behind_output.is_empty() || !self.events.is_empty() {
+            return;
+        }
+        let (now, window) = (io.env.now(), io.env.reply_window_bytes().unwrap_or(u64::MAX));
+        *output_polled_at = now;
+        behind_output.retain(|id| {
+            let Some(queue) = all.get_mut(id) else { return false };
+            let must_wait = now.since(queue.since) < io.env.config().request_timeout / 2
+                && matches!(queue.owner, OccOwner::Client(ticket) if io.replies.unsent_bytes(ticket) as u64 > window);
+            if !must_wait {
+                queue.since = now;
                 ready.push(*id);
             }
             must_wait
@@ -292,6 +328,8 @@ impl Coordinator {
         let StepQueue { owner, since, .. } = *queue;
         let (count, is_exec) = (steps.len(), matches!(owner, OccOwner::Exec(_)));
         steps.append(&mut queue.steps);
+        let has_large_replies = io.env.config().memory_cap_bytes.is_some()
+            && io.env.is_large_read(results.iter().map(|result| result.reply.len() as u64).sum());
         if let Requests::Pipeline(pipeline) = &mut queue.requests {
             let left = pipeline.report((count, since), results, &remainder, &mut self.events);
             if steps.drain(..steps.len() - left).count() > 0 {
@@ -314,7 +352,12 @@ impl Coordinator {
         }
         (queue.steps, queue.is_handed_out) = (steps, false);
         queue.is_next_alone = remainder == Remainder::Alone;
-        self.occ.step_queues.ready.push(id);
+        if has_large_replies && !queue.steps.is_empty() {
+            base::mark!("pipeline_waits_for_its_reader");
+            self.occ.step_queues.behind_output.push(id);
+        } else {
+            self.occ.step_queues.ready.push(id);
+        }
     }
 
     /// Ends a step queue that has handed out nothing, as not executed.

@@ -56,6 +56,8 @@ pub(super) struct Admission {
     /// The connection whose turn it is, and the class in which it has waited, while it is being resumed.
     admitted: Option<(ConnectionId, Class)>,
     input_turn: Option<input::InputTurn>,
+    /// Whether such a turn has expired since the last tick.
+    has_expired_turn: bool,
     /// The undispatched input that is too small for `Class::Input`. Nobody waits for this budget.
     small_input: Budget,
     /// The clients whose output is large, and the size from which it is. That is `u64::MAX` without a cap.

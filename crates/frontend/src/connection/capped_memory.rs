@@ -164,7 +164,7 @@ impl Connections {
     /// Counts a copy of a message, and disconnects its receiver if it has no room. One command can cause any
     /// number of such copies before the next check, and a message can't be refused in any other way.
     #[inline]
-    pub(super) fn count_message(&mut self, connection: ConnectionId, bytes: usize) {
+    pub(crate) fn count_message(&mut self, connection: ConnectionId, bytes: usize) {
         let Some(limits) = self.memory.reply_limits else { return };
         if let Some(left) = self.memory.message_room_bytes.checked_sub(bytes as u64) {
             self.memory.message_room_bytes = left;

@@ -104,7 +104,7 @@ impl Frontend<'_> {
     }
 
     /// Refuses a client's incomplete command, and frees its input. Returns false if there is none.
-    fn refuse_incomplete(&mut self, connection: ConnectionId) -> bool {
+    pub(super) fn refuse_incomplete(&mut self, connection: ConnectionId) -> bool {
         let client = self.connections.get(connection).filter(|client| client.reader.is_mid_command());
         let Some(client) = client else { return false };
         let (mut reader, input) = (std::mem::take(&mut client.reader), std::mem::take(&mut client.input));

@@ -10,7 +10,7 @@ use std::borrow::Cow;
 pub(crate) type CommandResult = Result<(), Cow<'static, str>>;
 
 /// A reply of up to this size is never refused, because its command may have had an effect.
-const SHORT_REPLY_BYTES_MAX: usize = 512;
+pub(crate) const SHORT_REPLY_BYTES_MAX: usize = 512;
 
 impl Frontend<'_> {
     /// Replies at once, in the client's protocol version. A reply that exceeds the allowance of a memory cap

@@ -11,6 +11,10 @@ use std::fmt::Write;
 /// The placeholder for a secret.
 const REDACTED: &[u8] = b"(redacted)";
 
+/// Under a memory cap, a line shows only this fraction of a request's allowance. An escaped byte takes four,
+/// and is copied twice.
+const WORK_PER_SHOWN_BYTE: usize = 16;
+
 /// CONFIG parameters whose values are secrets.
 const SECRETS: [&str; 2] = ["requirepass", "masterauth"];
 
@@ -85,10 +89,9 @@ impl Frontend<'_> {
     fn push_to_monitors(&mut self, from: &str, spec: &Spec, args: &[&[u8]], except: Option<ClientId>) {
         let wall = self.env.wall().0;
         let mut line = format!("+{}.{:03}000 [{from}]", wall / 1000, wall % 1000);
-        for arg in redacted(spec, args) {
-            line.push(' ');
-            line.push_str(&quoted(arg));
-        }
+        let allowance = self.raft.fit_to_resident(self.env, self.raft.allowance(self.env));
+        let bytes_max = allowance.map_or(usize::MAX, |it| it.work_bytes / WORK_PER_SHOWN_BYTE);
+        write_arguments(&mut line, &redacted(spec, args), bytes_max);
         line.push_str("\r\n");
         let watchers: Vec<ClientId> =
             self.state.monitors.clients.iter().copied().filter(|id| Some(*id) != except).collect();
@@ -96,7 +99,23 @@ impl Frontend<'_> {
         for id in watchers {
             if let Some(connection) = self.connections.find_open(id) {
                 self.connections.push_shared(connection, &line);
+                // One transaction or script can cause any number of lines.
+                self.connections.count_message(connection, line.len());
             }
+        }
+    }
+}
+
+/// Appends the quoted arguments to a line. Beyond `bytes_max` of them, the line only says how much is missing.
+fn write_arguments(line: &mut String, args: &[&[u8]], mut bytes_max: usize) {
+    for (at, arg) in args.iter().enumerate() {
+        let shown = &arg[..arg.len().min(bytes_max)];
+        line.push(' ');
+        line.push_str(&quoted(shown));
+        bytes_max -= shown.len();
+        if shown.len() < arg.len() {
+            let missing = args[at..].iter().map(|arg| arg.len()).sum::<usize>() - shown.len();
+            return line.push_str(&format!(" \"... ({missing} more bytes)\""));
         }
     }
 }
@@ -158,11 +177,22 @@ pub(crate) fn quoted(arg: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{quoted, redacted};
+    use super::{quoted, redacted, write_arguments};
 
     #[test]
     fn non_printable_bytes_are_escaped() {
         assert_eq!(quoted(b"a b\"\\\n\r\t\x07\x08\x00\xff"), r#""a b\"\\\n\r\t\a\b\x00\xff""#);
+    }
+
+    #[test]
+    fn a_line_without_room_says_how_much_it_leaves_out() {
+        let line = |bytes_max| {
+            let mut line = String::new();
+            write_arguments(&mut line, &[b"set", b"key", b"value"], bytes_max);
+            line
+        };
+        assert_eq!(line(11), r#" "set" "key" "value""#);
+        assert_eq!(line(5), r#" "set" "ke" "... (6 more bytes)""#);
     }
 
     #[test]

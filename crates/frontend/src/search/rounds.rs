@@ -46,6 +46,9 @@ const LONG_AFTER: Duration = Duration::from_millis(10);
 const ABANDONED_AFTER: Duration = Duration::from_secs(1);
 /// `FT.INFO` waits this long for the number of documents in a new index. Then it gives those so far.
 const COUNT_WAIT_MAX: Duration = Duration::from_secs(1);
+/// A search that waits for its index starts again this often. Only then does it learn that the build has run
+/// out of memory.
+const ATTEMPT_INTERVAL: Duration = Duration::from_secs(1);
 const CHANGED: &str =
     "TRYAGAIN not executed: the index or a shard's leader changed meanwhile, or it is being rebuilt; retry";
 const TIMED_OUT: &[u8] = b"-ERR Timeout limit was reached\r\n";
@@ -68,6 +71,8 @@ pub(super) struct Search {
     pub(super) prepared: Prepared,
     /// When its timeout began.
     since: Time,
+    /// When its latest attempt began.
+    attempted_at: Time,
     /// A search in a transaction can't start again: its moment has passed.
     is_in_transaction: bool,
     has_deleted: bool,
@@ -261,7 +266,11 @@ impl Searcher<'_> {
         let next = match search.round {
             _ if search.order.is_behind => None,
             _ if is_late || request.is_some() && is_abandoned => reply_with(Bytes::from_static(TIMED_OUT)),
-            Round::Paused { is_building: true } => self.ask_all(&mut search, Subject::Status),
+            Round::Paused { is_building: true }
+                if self.env.now().since(search.attempted_at) < ATTEMPT_INTERVAL =>
+            {
+                self.ask_all(&mut search, Subject::Status)
+            }
             Round::Paused { .. } => self.restart(&mut search),
             _ => None,
         };
@@ -291,6 +300,7 @@ impl Searcher<'_> {
             protocol,
             prepared,
             since: ticket.since(),
+            attempted_at: self.env.now(),
             is_in_transaction: false,
             has_deleted: false,
             grant_min,
@@ -384,6 +394,7 @@ impl Searcher<'_> {
             return None;
         }
         (search.order.is_stale, search.order.has_restarted) = (false, true);
+        search.attempted_at = self.env.now();
         if search.prepared.spec.id == id::FT_DROPINDEX {
             if self.raft.index_definition(search.prepared.definition.id).is_none() {
                 let has_deleted = std::mem::take(&mut search.has_deleted);

@@ -31,6 +31,10 @@ impl ReplySink for Clients {
         self.0[ticket.sequence() as usize].get_or_insert_with(|| String::from_utf8_lossy(reply).into_owned());
     }
 
+    fn unsent_bytes(&self, _: ReplyTicket) -> usize {
+        0
+    }
+
     fn confirm_replies(&mut self, _: ReplyTicket) {}
 
     fn repeat_reads(&mut self, _: ReplyTicket) {}

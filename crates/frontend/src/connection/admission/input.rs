@@ -64,6 +64,7 @@ impl Admission {
         } else if now.since(turn.since) >= if is_sending { SHARE_TIMEOUT } else { SLOW_CLIENT_TIMEOUT } {
             base::mark!("input_turn_expired");
             self.input_turn = None;
+            self.has_expired_turn = true;
         }
     }
 }
@@ -83,6 +84,24 @@ impl Connections {
 }
 
 impl Frontend<'_> {
+    /// After a client has wasted its turn, refuses the smaller requests that have waited for `request-timeout`.
+    /// Thousands of them may have stalled too, and each would keep all later ones waiting.
+    pub(crate) fn refuse_overdue_input(&mut self) {
+        if !std::mem::take(&mut self.connections.admission.has_expired_turn) {
+            return;
+        }
+        let (now, timeout) = (self.env.now(), self.env.config().request_timeout);
+        let waiting = self.connections.admission.budgets[Class::Input].waiting.iter();
+        let overdue = waiting.take_while(|(_, since)| now.since(*since) >= timeout);
+        for connection in Vec::from_iter(overdue.filter_map(|(id, _)| self.connections.find(*id))) {
+            let is_small = |client: &Client| !self.env.is_large_read(client.share.input.amount());
+            if self.connections.at(connection).is_some_and(is_small) && self.refuse_incomplete(connection) {
+                base::mark!("overdue_input_refused");
+                self.connections.end_wait_for_input(connection);
+            }
+        }
+    }
+
     /// Whether a blocked client that holds this much input may get more.
     pub(in crate::connection) fn has_room_when_blocked(&self, bytes: usize) -> bool {
         let budget = &self.connections.admission.budgets[Class::Input];

@@ -312,3 +312,35 @@ fn a_newer_index_gives_its_memory_to_an_older_one_even_if_it_is_complete() {
     world.run_for(Duration::from_secs(3));
     assert_eq!(world.call(client, "FT.SEARCH newer ff LIMIT 0 0"), "*1\r\n:1\r\n");
 }
+
+#[test]
+fn a_phrase_is_found_anywhere_in_a_long_text_without_a_list_of_its_words() {
+    let (mut world, client) = capped();
+    world.call(client, "FT.CREATE index SCHEMA text TEXT");
+    let text = format!("aa bb cc {} dd bb aa", "aa bb ".repeat(100_000));
+    world.call_args(client, &["HSET", "key", "text", &text]);
+    world.run_for(Duration::from_secs(2));
+    for (phrase, count) in [("aa bb cc", 1), ("bb dd bb aa", 1), ("cc aa bb", 1), ("aa dd", 0)] {
+        let peak = crate::allocations::peak_bytes(|| {
+            let reply =
+                world.call_args(client, &["FT.SEARCH", "index", &format!("\"{phrase}\""), "LIMIT", "0", "0"]);
+            assert_eq!(reply, format!("*1\r\n:{count}\r\n"), "{phrase}");
+        });
+        assert!(peak < 500_000, "{peak}");
+    }
+}
+
+#[test]
+fn a_pipeline_of_scripts_waits_while_its_client_has_not_read_their_large_replies() {
+    let (mut world, client) = capped();
+    world.call(client, &format!("SET key {}", "v".repeat(1_000_000)));
+    let script = "redis.call('INCR', KEYS[2]) return redis.call('GET', KEYS[1])";
+    let _mark = base::marks::expect("pipeline_waits_for_its_reader");
+    world.client(client).backlog = Some(0);
+    world.send(client, &crate::common::request(&["EVAL", script, "2", "key", "count"]).repeat(60));
+    world.run_for(Duration::from_millis(500));
+    let other = world.connect(1);
+    let count: usize = world.call(other, "INCRBY count 0").trim_matches([':', '\r', '\n']).parse().unwrap();
+    assert!((1..30).contains(&count), "{count}");
+    assert!(!world.client(client).closed);
+}

@@ -337,3 +337,23 @@ fn scripts_are_refused_while_too_many_wait_to_be_compiled() {
     world.run_for(Duration::from_secs(1));
     assert!(world.take(clients[39]).starts_with("$40"));
 }
+
+#[test]
+fn a_request_of_medium_size_does_not_wait_for_every_stalled_one_before_it() {
+    let mut world = capped();
+    let input = request(&["SET", "key", &"v".repeat(15_000)]);
+    let (first, rest) = input.split_at(14_000);
+    for _ in 0..800 {
+        let stalled = world.connect(1);
+        world.send(stalled, first);
+    }
+    let _mark = base::marks::expect("overdue_input_refused");
+    world.run_for(config().request_timeout + Duration::from_secs(1));
+    let client = world.connect(1);
+    world.send(client, first);
+    world.run_for(Duration::from_secs(1));
+    assert!(!world.client(client).paused);
+    world.send(client, rest);
+    world.run_for(Duration::from_millis(100));
+    assert_eq!(world.take(client), "+OK\r\n");
+}

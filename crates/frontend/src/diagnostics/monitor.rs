@@ -106,7 +106,7 @@ impl Frontend<'_> {
     }
 }
 
-/// Appends the quoted arguments to a line. Beyond `bytes_max` of them, the line only says how much is missing.
+/// Appends the quoted arguments to a line. Beyond `bytes_max` of them, it only says how much is missing.
 fn write_arguments(line: &mut String, args: &[&[u8]], mut bytes_max: usize) {
     for (at, arg) in args.iter().enumerate() {
         let shown = &arg[..arg.len().min(bytes_max)];

@@ -23,8 +23,8 @@ const STEPS_PER_BYTE: usize = 16;
 /// The memory that the entries of one byte of the backlog may take. Vectors count by their memory.
 const MEMORY_PER_BYTE: usize = 8;
 
-/// The memory that a fork may copy to change the entries of one byte of text. Each word copies a whole table of
-/// the dictionary, which the fork has shared with the replica until then.
+/// The memory that a fork may copy to change the entries of one byte of text. Each word copies a whole
+/// table of the dictionary, which the fork has shared with the replica until then.
 const COPIED_PER_BYTE: usize = 512;
 
 /// A log entry's changes may together be this many times as large as one. That covers an entry full of new

@@ -94,7 +94,7 @@ impl LocalIndex {
         std::mem::replace(self, empty).index
     }
 
-    /// Makes searches wait while the backlog is larger than `bytes`, because their forks have no memory for it.
+    /// Makes searches wait while the backlog is larger than `bytes`, which their forks can't hold.
     pub(super) fn limit_forked_backlog(&mut self, bytes: usize) {
         self.forked_bytes_max = bytes.clamp(HARMLESS_BACKLOG_BYTES_MAX, FORKED_BACKLOG_BYTES_MAX);
     }

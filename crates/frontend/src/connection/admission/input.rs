@@ -84,8 +84,8 @@ impl Connections {
 }
 
 impl Frontend<'_> {
-    /// After a client has wasted its turn, refuses the smaller requests that have waited for `request-timeout`.
-    /// Thousands of them may have stalled too, and each would keep all later ones waiting.
+    /// After a client has wasted its turn, refuses the smaller requests that have waited for the request
+    /// timeout. Thousands of them may have stalled too, and each would keep all later ones waiting.
     pub(crate) fn refuse_overdue_input(&mut self) {
         if !std::mem::take(&mut self.connections.admission.has_expired_turn) {
             return;

@@ -301,7 +301,7 @@ fn a_newer_index_gives_its_memory_to_an_older_one_even_if_it_is_complete() {
         world.call(client, &format!("FT.CREATE {name} PREFIX 1 {name} SCHEMA text TEXT"));
     }
     // The entries of either document fit, but not those of both.
-    let words = String::from_iter((0..120_000).map(|word| format!("{word:x} ")));
+    let words = String::from_iter((0..60_000).map(|word| format!("{word:x} ")));
     for name in ["newer", "older"] {
         assert_eq!(world.call_args(client, &["HSET", name, "text", &words]), ":1\r\n");
         world.run_for(Duration::from_secs(3));

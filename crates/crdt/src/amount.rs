@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 pub(crate) enum Unit {
     /// Decimal digits.
     Text,
-    /// As the bits of a double, little-endian.
+    /// The bits of a double, little-endian.
     Score,
 }
 

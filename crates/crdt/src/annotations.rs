@@ -34,7 +34,7 @@ const CHECKED: &str = "annotations are validated on load";
 
 /// Encodes the annotation of a string with these elements. Leaves it empty if the string can't be annotated.
 fn write(entry: &Entry, value: &[u8], annotation: &mut Vec<u8>) {
-    // The search for baselines and the indexes cover only entries.
+    // Only entries are searched for baselines and indexed, so a string that needs either stays an entry.
     let elements = entry.string();
     let is_indexed = || !matches!(Due::of(entry), Due { part: 0, orphan: 0, .. });
     if value.len() > ANNOTATED_BYTES_MAX
@@ -61,7 +61,7 @@ fn put_payload(annotation: &mut Vec<u8>, dot: Dot, payload: &[u8], value: &[u8])
     annotation.len() <= ANNOTATION_BYTES_MAX
 }
 
-/// If `has_value`, the payload is `header` followed by the string.
+/// Appends one element to an annotation. If `has_value`, its payload is `header` followed by the string.
 #[inline]
 fn put_element(annotation: &mut Vec<u8>, dot: Dot, header: &[u8], has_value: bool) {
     put_origin(annotation, dot.origin);

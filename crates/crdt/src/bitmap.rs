@@ -1,9 +1,9 @@
 //! Bitmaps: SETBIT and BITFIELD as changes of single bits.
 //!
-//! A string is its value with the changes laid over it in the order of their stamps. Like an increment, a
-//! change applies to the value that its writer saw, so a concurrent SET wins. Each block of the string is a
-//! part, whose changes are registers. Once all replicas have them, `collect` compacts them into the block's
-//! bytes. See docs/decisions/0048-generations.md.
+//! A string is read as its value with the bit changes applied in the order of their stamps. Like an
+//! increment, a change applies to the value that its writer saw, so a concurrent SET wins. Each block of the
+//! string is a part, whose changes are registers. Once all replicas have a block's changes, `collect`
+//! compacts them into the block's bytes. See docs/decisions/0048-generations.md.
 
 use crate::cell::{self, Edit};
 use crate::data::Location;
@@ -21,10 +21,10 @@ use base::codec::DecodeError;
 use base::compact::byte;
 use base::database::Kind;
 
-/// Larger blocks have less overhead, and more changes to look at in each write.
+/// The size of a block. Larger blocks have less overhead, but each write must look at more changes.
 pub(crate) const BLOCK_BYTES: usize = 128;
 
-/// The fewest elements of a block that take more memory than its bytes.
+/// A block is compacted from this many elements on, because they then take more memory than its bytes.
 pub(crate) const COMPACTED_FROM: usize = 3;
 
 /// The blocks of the longest string, 512 MiB.
@@ -33,15 +33,16 @@ const BLOCKS_MAX: usize = (512 << 20) / BLOCK_BYTES;
 const HAS_BASE: u8 = 1;
 const IS_COMPACTED: u8 = 2;
 
-/// The content of a register in a block.
+/// A change of bits: the content of a register in a block.
 #[derive(Clone, Copy, Debug)]
 struct Change<'a> {
-    /// The value that it applies to.
+    /// The stamp of the string value that the change applies to.
     base: Option<Stamp>,
-    /// Its first byte within the block.
+    /// The offset of the change's first byte within the block.
     offset: usize,
     bytes: &'a [u8],
-    /// The bits that it sets. `None` for a compacted block, which has all changes up to its stamp.
+    /// The bits that the change sets. `None` for a compacted block, which includes all changes up to its
+    /// stamp.
     mask: Option<&'a [u8]>,
 }
 
@@ -79,7 +80,7 @@ impl<'a> Change<'a> {
         (stamp, Self::decode(value).expect("elements are validated on input"))
     }
 
-    /// Whether it sets all bits that `earlier` does.
+    /// Whether this change overwrites every bit that `earlier` sets.
     fn covers(&self, earlier: &Self) -> bool {
         let Some((mask, other)) = self.mask.zip(earlier.mask) else { return false };
         let own = earlier.offset.checked_sub(self.offset).and_then(|at| mask.get(at..at + other.len()));
@@ -95,7 +96,7 @@ impl<'a> Change<'a> {
     }
 }
 
-/// Whether a register with this value may be in the block of this name.
+/// Whether `value` is a well-formed change for the block `name`.
 pub(crate) fn is_valid(name: &[u8], value: &[u8]) -> bool {
     let fits = |Change { offset, bytes, mask, .. }: Change<'_>| {
         !bytes.is_empty()
@@ -115,7 +116,7 @@ fn base_of(entry: &Entry) -> Option<Stamp> {
     cell::newest(entry.string()).map(|(value, _)| value.stamp)
 }
 
-/// The bytes of one block: those of `value`, with the changes among `elements` that apply to it.
+/// Computes the block `name`: its bytes in `value`, with the changes in `elements` that are based on `value`.
 pub(crate) fn block<'a>(
     entry: &Entry,
     value: &[u8],
@@ -176,12 +177,13 @@ impl Store {
         self.set_bits(key, offset + length, &bytes[length..], &mask[length..], target);
     }
 
-    /// Replaces a block's changes with its bytes, up to the newest one that all replicas have `seen`. No
-    /// earlier one can arrive any more.
+    /// Compacts a block's changes into plain bytes, up to the newest change that all replicas have `seen`.
+    /// That is safe because no earlier change can arrive any more.
     pub(crate) fn compact_block(&mut self, loc: Location<'_>, seen: &Context) {
         let Some(entry) = self.entry_of(loc).filter(|entry| deleted_through(entry).is_none()) else { return };
         let (elements, base) = (self.elements(loc), base_of(entry));
-        // Each copy of a change has its own stamp. One that was left out would count as a later change.
+        // Wait until all replicas have seen the copies (see `copies`). Each copy of a change has its own
+        // stamp, so a copy that was left out of the compaction would count as a later change.
         if elements.iter().any(|element| element.original().is_some() && !seen.contains(element.dot)) {
             return;
         }
@@ -203,8 +205,8 @@ impl Store {
         self.write(loc, &Edit { removed, new });
     }
 
-    /// Marks that a key's bits were deleted. A compaction that another replica makes meanwhile has a new dot,
-    /// and would bring them back.
+    /// Writes a marker that a key's bits were deleted. Without the marker, a concurrent compaction on another
+    /// replica would bring the bits back, because the compacted block has a new dot.
     pub(crate) fn mark_bits_deleted(&mut self, loc: Location<'_>) {
         if base::bug!(self.bugs.compaction_survives_deletion) {
             return;
@@ -217,8 +219,8 @@ impl Store {
         self.write(loc.string(), &edit);
     }
 
-    /// Removes the compacted blocks whose changes were deleted, among the `changed` parts or else among all.
-    /// Returns whether there were any.
+    /// Removes the compacted blocks that predate a deletion of the key's bits. Searches the `changed` parts,
+    /// or all parts if that is `None`. Returns whether any block was removed.
     pub(crate) fn remove_deleted_blocks(&mut self, loc: Location<'_>, changed: Option<&[Touched]>) -> bool {
         let Some(entry) = self.entry_of(loc).filter(|entry| entry.has_bits()) else { return false };
         let Some(through_ms) = deleted_through(entry) else { return false };
@@ -241,7 +243,8 @@ impl Store {
     }
 }
 
-/// The time of the last deletion of an entry's bits, until all replicas have it.
+/// The time of the last deletion of an entry's bits. `None` once all replicas have seen that deletion and its
+/// marker is collected.
 fn deleted_through(entry: &Entry) -> Option<u64> {
     entry.expiries(Generation::DELETED_BITS).map(|(_, ttl, _)| ttl.label.unwrap_or_default().written_ms).max()
 }

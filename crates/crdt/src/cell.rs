@@ -35,7 +35,7 @@ pub(crate) enum Source {
 pub(crate) struct LiveSource {
     pub(crate) source: Source,
     pub(crate) ttl: Ttl,
-    /// Whether it is a part of the visible value.
+    /// Whether this source contributes to the visible value.
     pub(crate) contributes: bool,
 }
 
@@ -94,8 +94,8 @@ fn chains(elements: &[Element]) -> Chains {
     chains
 }
 
-/// Whether there is something to delete. Baselines stay until their owner folds them, and TTLs until they are
-/// collected.
+/// Whether the part has data that a deletion would remove. Baselines and TTLs don't count: a baseline stays
+/// until its owner folds it, and a TTL until it is collected.
 pub(crate) fn has_data(elements: &[Element]) -> bool {
     elements.iter().any(Element::is_data)
 }
@@ -238,8 +238,8 @@ pub(crate) struct Edit<'a> {
     pub(crate) new: SmallVec<Payload<'a>, 1>,
 }
 
-/// Deletes the part's data. Chains of origins for which `is_local` is false leave a baseline until their
-/// owner folds it.
+/// The edit that deletes a part's data. The chains of origins for which `is_own` is false leave a baseline
+/// until their owner folds it.
 #[inline]
 pub(crate) fn removal<'a>(elements: &[Element], is_own: impl Fn(Origin) -> bool) -> Edit<'a> {
     let mut edit = Edit::default();

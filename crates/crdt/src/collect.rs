@@ -1,6 +1,6 @@
-//! Garbage collection of what is *causally stable*: expired keys and fields, TTLs without data, and the
-//! changes of bitmaps. The caller establishes a [`Stable`] point with the other replicas, picks the work with
-//! `Store::find_garbage`, and logs it for `Store::collect`.
+//! Garbage collection of *causally stable* data, which all replicas have seen: expired keys and fields, TTLs
+//! without data, and the changes of bitmaps. The caller establishes a [`Stable`] point with the other
+//! replicas, picks the work with `Store::find_garbage`, and logs it for `Store::collect`.
 
 use crate::cell::Edit;
 use crate::data::{DatabaseState, Location};
@@ -18,21 +18,23 @@ use base::database::annotations::Annotated;
 use base::{Context, DatabaseId, Dot, UnixMillis};
 use bytes::Bytes;
 
-/// What the reachable replicas have confirmed. This one has all that they had when they did.
+/// A causally stable point, which all reachable replicas have confirmed. The local replica has every update
+/// that those replicas had when they confirmed it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stable {
-    /// They have seen these dots.
+    /// The dots that all reachable replicas have seen.
     pub seen: Context,
-    /// Their clocks have passed this time, so they can't extend an earlier deadline any more.
+    /// The clocks of all reachable replicas have passed this time, so none can extend an earlier deadline.
     pub time: UnixMillis,
-    /// If some replicas are unreachable: since when. They may know the generations that had begun by then.
+    /// The time since which some replica has been unreachable, if any is. Such a replica may know the
+    /// generations that began before this time.
     pub absent_since: Option<UnixMillis>,
 }
 
 /// A key that has something to collect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Garbage {
-    /// Its database.
+    /// The key's database.
     pub database: DatabaseId,
     /// The key.
     pub key: Bytes,
@@ -67,7 +69,8 @@ impl Stable {
         entry.expired_fields(self.time).filter(move |(_, elements)| has_ended(elements)).map(|(name, _)| name)
     }
 
-    /// The fields whose leftovers are final: neither the data of a TTL nor an extension can still arrive.
+    /// The fields whose leftovers (ended elements, and TTLs without data) can be deleted, because neither a
+    /// TTL's data nor an extension can still arrive.
     fn settled_fields<'a>(&self, entry: &'a Entry) -> impl Iterator<Item = &'a [u8]> {
         let is_stable = |it: &Element| self.seen.contains(it.dot) && it.time_ms() <= self.time.0;
         let all = entry.fields_with_leftovers().take_while(|_| self.absent_since.is_none());
@@ -89,8 +92,8 @@ impl Stable {
     }
 }
 
-/// A generation that is no younger than a field. A chain has only the time of its latest increment, so a
-/// field without a value counts as old as its key.
+/// A generation that began no later than the field. A chain records only the time of its latest increment, so
+/// a field that has only increments counts as old as its key.
 fn birth_of_field(elements: &[Element]) -> Generation {
     let values = elements.iter().filter(|element| element.register().is_some());
     let written = values.map(|value| Generation::born_at(value.label().unwrap_or_default().written_ms)).min();
@@ -100,7 +103,7 @@ fn birth_of_field(elements: &[Element]) -> Generation {
 }
 
 impl Store {
-    /// Whether `Store::find_garbage` may find anything at a point with this time.
+    /// Whether `Store::find_garbage` may find anything at a stable point whose time is `time`.
     pub fn may_have_garbage(&self, time: UnixMillis) -> bool {
         self.databases.values().map(DatabaseState::indexes).any(|indexes| {
             indexes.keys.first().is_some_and(|first| first <= time.0)
@@ -110,8 +113,8 @@ impl Store {
         })
     }
 
-    /// Up to `limit` blocks and as many keys, among the keys that `is_own` accepts. Deadlines before `from`
-    /// are skipped.
+    /// Finds up to `limit` blocks to compact and up to `limit` keys to collect, among the keys that `is_own`
+    /// accepts. Deadlines before `from` are skipped.
     pub fn find_garbage(
         &self,
         stable: &Stable,
@@ -140,12 +143,13 @@ impl Store {
             let due = entries.filter(|(_, key, entry)| is_own(key) && is_due(entry));
             keys.extend(due.map(|(_, key, _)| garbage(database, key, &[])).take(limit - keys.len()));
         }
-        // A block must not be compacted at the stable point that ends the mark of its deletion.
+        // Blocks come first. Collecting a key may remove its marker of deleted bits, and a block must not be
+        // compacted at the same stable point after that.
         blocks.append(&mut keys);
         blocks
     }
 
-    /// Collects what is still garbage. The changes are returned by the next `Store::take_delta`.
+    /// Collects the items of `all` that are still garbage. The next `Store::take_delta` returns the changes.
     pub fn collect(&mut self, stable: &Stable, all: &[Garbage], keyspace: &mut dyn MaterializedView) {
         for Garbage { database, key, block } in all {
             if !block.is_empty() {

@@ -5,7 +5,7 @@ use crate::element::Elements;
 use crate::store::Store;
 use base::DatabaseId;
 
-/// The place at which a store's compaction goes on.
+/// The position at which a store's compaction resumes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CompactionCursor {
     database: DatabaseId,
@@ -22,7 +22,8 @@ pub(crate) struct PartCursor {
 }
 
 impl Store {
-    /// Moves about `budget_bytes` from `cursor` on, and deducts them. Returns whether the pass has ended.
+    /// Moves about `budget_bytes` of elements from `cursor` on, and deducts their size from the budget.
+    /// Returns whether the pass has ended.
     pub fn compact(&mut self, cursor: &mut CompactionCursor, budget_bytes: &mut u64) -> bool {
         self.databases.range_mut(cursor.database..).all(|(id, database)| {
             if cursor.database != *id {

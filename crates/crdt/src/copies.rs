@@ -1,12 +1,13 @@
 //! Copies of the elements that were written while a clock was ahead (`rewind`).
 //!
-//! Other replicas may have had the same wrong time, and accepted such an element. Each of them copies it, and
-//! may delete or change it meanwhile. So a copy keeps the stamp by which increments, bits and TTLs know its
-//! value, and names its original. A replica that has deleted the original also deletes every copy that it
-//! meets.
+//! Other replicas may have had the same wrong time, and accepted such an element. Each of them copies the
+//! element, and may delete or change it meanwhile. So a copy keeps the stamp by which increments, bit changes
+//! and TTLs refer to its value, and it records the dot of its original. A replica that has deleted the
+//! original also deletes every copy that it receives.
 //!
-//! Invariant: a copy is removed only with its data, or in the same step in which it is copied again. If
-//! duplicates were just dropped, a replica that lacks the remaining one would take the original for deleted.
+//! Invariant: a copy is removed only when its data is deleted, or in the step that copies it again. If
+//! duplicate copies were just dropped, a replica that lacks the remaining copy would conclude that the
+//! original was deleted.
 
 use crate::data::Location;
 use crate::element::{Content, Deadline, Element, Elements, Payload, Register, Ttl, dots};
@@ -19,11 +20,11 @@ use crate::store::Store;
 use alloc::vec::Vec;
 use base::{DatabaseId, Dot, UnixMillis};
 
-/// A part that is getting copies.
+/// A part to which a merge adds copies.
 #[derive(Clone, Debug)]
 pub(crate) struct IncomingCopies {
     part: Touched,
-    /// Those of their originals that were deleted here.
+    /// The originals of the incoming copies that this replica has already deleted.
     deleted: Vec<Dot>,
 }
 
@@ -32,8 +33,8 @@ pub(crate) fn has_copies(elements: &[Element]) -> bool {
     elements.iter().any(|element| element.original().is_some())
 }
 
-/// The stamp that later writes must exceed. Changes of bits are ordered by their stamps alone, so their
-/// copies have new ones.
+/// The clock value that writes after this element must exceed. For a change of bits this is always its stamp:
+/// such changes are ordered by their stamps alone, so their copies get new stamps.
 #[inline]
 pub(crate) fn clock_of(element: &Element, part: Part<'_>) -> u64 {
     match part {
@@ -55,7 +56,8 @@ fn identity(element: &Element) -> Dot {
 }
 
 impl Store {
-    /// Deletes what had expired by `time` in a part's key, or else in its field. It would return otherwise.
+    /// Deletes the part's key, or else the part's field, if it had expired by `time`. The expired data would
+    /// otherwise reappear when the clock is set back.
     pub(crate) fn remove_expired_by(&mut self, time: UnixMillis, loc: Location<'_>) {
         let has_passed = |deadline: Deadline| deadline.time().is_some_and(|at| at <= time);
         // Writes from after the deadline stay.
@@ -67,8 +69,8 @@ impl Store {
         }
     }
 
-    /// Replaces these elements of a part with copies. Their deadlines stay: those may have been right, and
-    /// `now` may be the time that is wrong.
+    /// Replaces these elements of a part with copies. The deadlines are kept, because they may have been
+    /// right, and `now` may be the time that is wrong.
     pub(crate) fn write_copies(&mut self, now: UnixMillis, loc: Location<'_>, mut originals: Elements) {
         if originals.is_empty() {
             return;
@@ -92,8 +94,9 @@ impl Store {
         self.write_elements(loc, &Vec::from_iter(dots(&originals)), copies);
     }
 
-    /// Finds the incoming copies whose originals were deleted here. Call it before the merge removes
-    /// anything, since that includes the originals. The result shares its key's name with the `previous` one.
+    /// Finds the incoming copies whose originals were deleted here. Call this before the merge removes
+    /// anything, since the merge also removes the originals. The result shares the allocation of its key's
+    /// name with `previous`, if the key is the same.
     #[inline]
     pub(crate) fn incoming_copies(
         &self,
@@ -122,8 +125,9 @@ impl Store {
         Some(IncomingCopies { part: Touched::after(previous.map(|it| &it.part), loc, false), deleted })
     }
 
-    /// After the merge, removes those copies, and the duplicates among the others. That must be one batch
-    /// for a whole delta or repair, since its copies may belong to one batch of a client.
+    /// After a merge, removes the `incoming` copies whose originals were deleted here, and unites duplicate
+    /// copies. Call this once for a whole delta or repair: its copies may come from one batch of a client, so
+    /// their removal must be one batch too.
     #[inline]
     pub(crate) fn settle_copies(
         &mut self,
@@ -145,8 +149,8 @@ impl Store {
         }
     }
 
-    /// Replaces the copies of one original with a single one. Of their nodes only the lowest does that, or it
-    /// would never end.
+    /// Replaces several copies of one original with a single copy. Among the nodes that made the copies, only
+    /// the one with the lowest id does this, or the nodes would keep replacing each other's copies.
     fn unite_copies(&mut self, loc: Location<'_>) {
         let (own, mut all) = (self.origin, self.elements(loc).to_vec());
         all.sort_unstable_by_key(|element| (identity(element), element.dot.origin.node, element.dot));

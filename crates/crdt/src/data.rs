@@ -68,7 +68,7 @@ fn bucket_of(hash: u64) -> usize {
 pub(crate) struct DatabaseState {
     id: DatabaseId,
     keys: NameMap<Entry>,
-    /// The number of annotated strings. They aren't in `keys`.
+    /// The number of annotated strings, which aren't in `keys`.
     annotated_len: usize,
     totals: Totals,
     indexes: Indexes,
@@ -156,7 +156,8 @@ pub(crate) fn sort_by_dot(elements: &mut Elements) {
 }
 
 impl DatabaseState {
-    /// Moves the keys from `cursor` on, and deducts them from `budget_bytes`. Returns whether all have moved.
+    /// Moves the keys from `cursor` on to new allocations, and deducts their size from `budget_bytes`.
+    /// Returns whether all keys have moved.
     pub(crate) fn relocate(&mut self, cursor: &mut CompactionCursor, budget_bytes: &mut u64) -> bool {
         let CompactionCursor { key, part, .. } = cursor;
         self.keys.relocate(key, budget_bytes, |entry, budget_bytes| entry.relocate(part, budget_bytes))
@@ -260,7 +261,7 @@ impl DatabaseState {
         }
     }
 
-    /// The keys that have something due, by time.
+    /// The indexes of the keys that await expiry, collection or compaction.
     pub(crate) fn indexes(&self) -> &Indexes {
         &self.indexes
     }

@@ -15,7 +15,7 @@ use base::codec::DecodeError;
 use base::{Context, Dots};
 use bytes::Bytes;
 
-/// Further batches are dropped, and requested again like any lost delta.
+/// The most deferred batches. Further batches are dropped, and requested again like any lost delta.
 const DEFERRED_MAX: usize = 1024;
 
 /// Flush batches that arrived before some of the updates that they delete.

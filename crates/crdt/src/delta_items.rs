@@ -18,7 +18,7 @@ const DECODED_MAX: usize = if cfg!(test) { 4 } else { 1024 };
 #[derive(Debug)]
 pub(crate) struct Items<'a> {
     first: Vec<Item<'a>>,
-    /// The reader of the other items, if there may be any.
+    /// A reader at the first item that isn't in `first`. `None` if all items are decoded.
     rest: Option<Reader<'a>>,
 }
 

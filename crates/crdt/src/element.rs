@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 /// One element.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Element {
-    /// Its unique id.
+    /// The element's unique id.
     pub(crate) dot: Dot,
     /// The output of `Payload::encode`.
     pub(crate) payload: InlineBytes,
@@ -30,14 +30,15 @@ pub(crate) struct Payload<'a> {
     pub(crate) content: Content<'a>,
 }
 
-/// What an element carries to decide when it expires.
+/// The deadlines and the label that determine when an element expires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ttl {
-    /// The deadline of its key, as its writer knew it.
+    /// The deadline of the element's key, as the writer knew it.
     pub(crate) key: Deadline,
-    /// Its own deadline, if it belongs to a hash field.
+    /// The deadline of the hash field, if the element belongs to one.
     pub(crate) field: Deadline,
-    /// Absent on the value of a SET, and on elements from before `Rule::Generations`.
+    /// The element's generation and write time. Absent on the value of a SET, and on elements from before
+    /// `Rule::Generations`.
     pub(crate) label: Option<Label>,
 }
 
@@ -49,18 +50,19 @@ pub(crate) enum Content<'a> {
     Register(Register<'a>),
     /// Increments of a string, field or score.
     Counter(Counter),
-    /// The TTL of a generation. It is stored with the key's string, whatever the key's type. That of a hash
-    /// field is stored with the field.
+    /// The TTL of a generation or of a hash field. A generation's TTL is stored in the key's string part,
+    /// whatever the key's type. A field's TTL is stored with the field.
     Expiry(ExpiryContent<'a>),
 }
 
-/// What an EXPIRE or PERSIST has overridden.
+/// The content of a TTL element: the state that its EXPIRE or PERSIST has overridden.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ExpiryContent<'a> {
-    /// The latest deadline that it has replaced. An element that carries a later one knows of an extension.
+    /// The latest deadline that this TTL has replaced. If a data element carries a later deadline, its writer
+    /// knew of an extension.
     pub(crate) replaced: Deadline,
-    /// For `Generation::UNLABELLED`, its writer's encoded causal context. For a field, the encoded sources
-    /// that it applies to. Otherwise empty.
+    /// The encoded causal context of the writer, for a TTL of `Generation::UNLABELLED`. The encoded sources
+    /// that the TTL applies to, for a field. Otherwise empty.
     pub(crate) seen: &'a [u8],
 }
 
@@ -176,7 +178,8 @@ const IS_FOREIGN: u8 = 1 << 4;
 const HAS_BASE: u8 = 1 << 5;
 const HAS_BASELINE: u8 = 1 << 6;
 const HAS_LABEL: u8 = 1 << 7;
-/// Begins the prefix of a copy, which names its original. No member is foreign, so no payload begins so.
+/// The first byte of a copy's prefix, which holds the dot of its original. No ordinary payload begins with
+/// this byte, because a set member never has `IS_FOREIGN`.
 const COPY: u8 = IS_FOREIGN;
 
 /// Enough bytes for most counter payloads.
@@ -365,7 +368,7 @@ impl Element {
         Self { dot, payload: payload.encode(dot.origin) }
     }
 
-    /// Like `Element::new`, for a copy of the element that had the dot `original`.
+    /// Creates an element that is a copy of the element that had the dot `original`.
     pub(crate) fn copy(dot: Dot, original: Dot, payload: &Payload<'_>) -> Self {
         let mut prefix = Vec::from([COPY]);
         put_origin(&mut prefix, original.origin);
@@ -373,7 +376,7 @@ impl Element {
         Self { dot, payload: InlineBytes::concat(&prefix, &payload.encode(dot.origin)) }
     }
 
-    /// The dot of its original, if it is a copy.
+    /// The dot of the original, if this element is a copy.
     #[inline]
     pub(crate) fn original(&self) -> Option<Dot> {
         take_original(&mut &self.payload[..]).expect("elements are validated on input")
@@ -390,26 +393,27 @@ impl Element {
         body(&self.payload).first().copied().unwrap_or(0)
     }
 
-    /// Whether it has a key or field deadline.
+    /// Whether the element has a key or field deadline.
     #[inline]
     pub(crate) fn has_ttl(&self) -> bool {
         self.head() & (HAS_KEY_TTL | HAS_FIELD_TTL) != 0
     }
 
-    /// Its deadlines and its label.
+    /// The element's deadlines and label.
     #[inline]
     pub(crate) fn ttl(&self) -> Ttl {
         let Some((head, mut rest)) = body(&self.payload).split_first() else { return Ttl::default() };
         Ttl::decode(*head, &mut rest).expect("elements are validated on input")
     }
 
-    /// The writer's hybrid logical clock, if it is a register, or 0. The stamp of a copy only identifies it.
+    /// The writer's hybrid logical clock if the element is a register, or else 0. A copy also gives 0,
+    /// because its stamp only identifies the value.
     #[inline]
     pub(crate) fn clock(&self) -> u64 {
         self.register().filter(|_| self.original().is_none()).map_or(0, |register| register.stamp.time)
     }
 
-    /// The later of that clock and its label's time.
+    /// The later of `Element::clock` and the label's write time, in Unix milliseconds.
     #[inline]
     pub(crate) fn time_ms(&self) -> u64 {
         let stamped = self.clock() >> 16;
@@ -421,25 +425,25 @@ impl Element {
         if self.head() & HAS_LABEL == 0 { None } else { self.ttl().label }
     }
 
-    /// Whether it is the TTL of a generation or of a field.
+    /// Whether the element is the TTL of a generation or of a field.
     #[inline]
     pub(crate) fn is_expiry(&self) -> bool {
         self.head() & KIND == EXPIRY
     }
 
-    /// Whether it is the TTL of a field.
+    /// Whether the element is the TTL of a field.
     #[inline]
     pub(crate) fn is_field_ttl(&self) -> bool {
         self.is_expiry() && self.head() & HAS_FIELD_TTL != 0
     }
 
-    /// Whether it adds to a value: it is neither a TTL nor only a baseline.
+    /// Whether the element holds data: it is neither a TTL nor only a baseline.
     #[inline]
     pub(crate) fn is_data(&self) -> bool {
         !self.is_expiry() && !self.is_baseline()
     }
 
-    /// Its stamp and value, if it is a register.
+    /// The element's stamp and value, if it is a register.
     #[inline]
     pub(crate) fn register(&self) -> Option<Register<'_>> {
         if let [REGISTER, rest @ ..] = &self.payload[..]
@@ -456,25 +460,25 @@ impl Element {
         }
     }
 
-    /// Whether it is a counter.
+    /// Whether the element is a counter.
     #[inline]
     pub(crate) fn is_counter(&self) -> bool {
         self.head() & KIND == COUNTER
     }
 
-    /// Whether it is a counter of which some or all increments were deleted.
+    /// Whether the element is a counter of which some or all increments were deleted.
     #[inline]
     pub(crate) fn has_baseline(&self) -> bool {
         self.is_counter() && self.head() & HAS_BASELINE != 0
     }
 
-    /// Whether it is only a baseline, without live increments.
+    /// Whether the element is only a baseline, without live increments.
     pub(crate) fn is_baseline(&self) -> bool {
         self.has_baseline()
             && matches!(self.decode().content, Content::Counter(counter) if !counter.is_live())
     }
 
-    /// The bytes that it takes on the heap.
+    /// The bytes that the element takes on the heap.
     pub(crate) fn heap_bytes(&self) -> u64 {
         InlineBytes::heap_bytes(&self.payload)
     }

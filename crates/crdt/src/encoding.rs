@@ -25,7 +25,7 @@ pub(crate) enum Part<'a> {
 }
 
 impl<'a> Part<'a> {
-    /// Its type tag in the encoding.
+    /// The part's type tag in the encoding.
     pub(crate) fn kind(self) -> u8 {
         match self {
             Part::String => 0,
@@ -105,7 +105,7 @@ const NEW_KEY: u8 = 1 << 4;
 /// With `REMOVE`: the item is an `Item::Evict`.
 const EVICTS: u8 = 1 << 5;
 
-/// Enough for a small batch, so that it needs one allocation.
+/// The bytes that a writer reserves at a time, so that a small batch needs only one allocation.
 const RESERVE_BYTES: usize = 256;
 
 /// Encodes items.

@@ -15,7 +15,7 @@ use base::UnixMillis;
 use base::database::Kind;
 use smallvec::SmallVec;
 
-/// The types that have named parts, each with its parts' tag. Those of a string are the blocks of its bits.
+/// The types that have named parts, each with its parts' tag. A string's named parts are its blocks of bits.
 const COLLECTIONS: [(Kind, u8); 4] =
     [(Kind::String, BITS), (Kind::Hash, 1), (Kind::Set, 2), (Kind::SortedSet, 3)];
 
@@ -26,7 +26,7 @@ const COLLECTIONS_BYTES: i64 = size_of::<[Collection; 4]>() as i64 + 16;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Entry {
     string: Elements,
-    /// In the order of `COLLECTIONS`.
+    /// The key's named parts by type, in the order of `COLLECTIONS`.
     collections: Option<Box<[Collection; 4]>>,
 }
 
@@ -70,8 +70,8 @@ impl Entry {
         Some(COLLECTIONS[index].0)
     }
 
-    /// Moves the parts from `cursor` on, and deducts them from `budget_bytes`. Returns whether all have
-    /// moved.
+    /// Moves the parts from `cursor` on to new allocations, and deducts their size from `budget_bytes`.
+    /// Returns whether all parts have moved.
     pub(crate) fn relocate(&mut self, cursor: &mut PartCursor, budget_bytes: &mut u64) -> bool {
         for collection in self.collections.iter_mut().flat_map(|all| all.iter_mut()).skip(cursor.collection) {
             let move_part = |elements: &mut Elements, budget_bytes: &mut u64| {
@@ -115,14 +115,14 @@ impl Entry {
         found.map(|(_, name, elements)| (name, &elements[..]))
     }
 
-    /// Whether it is a hash whose fields have all expired by `now`.
+    /// Whether the key is a hash whose fields have all expired by `now`.
     pub(crate) fn has_only_expired_fields(&self, now: UnixMillis) -> bool {
         self.collection(Kind::Hash).is_some_and(|Collection { live, field_deadlines, .. }| {
             field_deadlines.len() == *live && field_deadlines.last().is_some_and(|last| last <= now.0)
         }) && self.kind() == Some(Kind::Hash)
     }
 
-    /// Whether it has members of a set or sorted set, visible or not.
+    /// Whether the key has members of a set or sorted set, visible or not.
     pub(crate) fn has_members(&self) -> bool {
         [Kind::Set, Kind::SortedSet]
             .into_iter()
@@ -154,7 +154,7 @@ impl Entry {
         self.collections.is_some()
     }
 
-    /// Whether it has changes of single bits.
+    /// Whether the key has changes of single bits.
     pub(crate) fn has_bits(&self) -> bool {
         self.collection(Kind::String).is_some_and(|bits| bits.live > 0)
     }
@@ -163,7 +163,8 @@ impl Entry {
         &self.string
     }
 
-    /// Only for the open key (`Store::open`), which isn't included in the totals.
+    /// The string's elements, to be changed. Use this only for the open key (`Store::open`), which the
+    /// digests and memory totals don't include.
     pub(crate) fn string_mut(&mut self) -> &mut Elements {
         &mut self.string
     }

@@ -1,5 +1,5 @@
-//! Local writes that concern generations: choosing one for new data, setting their TTLs, and separating an
-//! ended one from the data that outlives it.
+//! Local writes that concern generations: choosing the generation of new data, setting a generation's TTL,
+//! and separating an ended generation from the data that outlives it.
 //!
 //! A key that has expired is only hidden, since an extension may still arrive. `collect` deletes it later.
 
@@ -18,22 +18,23 @@ use bytes::Bytes;
 /// The most TTLs of earlier generations that a key keeps when it begins a new one.
 const ORPHANS_MAX: usize = 24;
 
-/// How many of those are the oldest ones. Collection stops where the first member falls behind, so these are
-/// the generations that members may still write to.
+/// How many of the `ORPHANS_MAX` kept TTLs are the oldest ones. Garbage collection stops at the point where a
+/// member first fell behind, so the oldest generations are those that members may still write to.
 const OLDEST_ORPHANS_KEPT: usize = 20;
 
-/// The shortest time that the late increments of a counter are given.
+/// The shortest TTL that a counter gets when increments arrive after its deadline.
 const RENEWAL_MS_MIN: u64 = 1_000;
 
-/// Tells the *late* elements of a key: those written after a generation's deadline, by a node that didn't
-/// know of it.
+/// Identifies the *late* elements of a key: those written after a generation's deadline, by a node that
+/// didn't know of the deadline.
 struct Cutoff {
     deadline: Deadline,
-    /// Later than all that the generation's TTLs have seen, whatever the writers' clocks.
+    /// Elements written from this time on are late. It is at least the deadline, and later than every element
+    /// that the writers of the generation's TTLs had seen, whatever their clocks.
     from_ms: u64,
-    /// What those TTLs have seen, for elements that have no time.
+    /// The dots that the writers of the TTLs had seen. They decide for elements that carry no time.
     seen: Option<Context>,
-    /// The visible generations that go on.
+    /// The visible generations that haven't ended at this deadline.
     others: Vec<Generation>,
 }
 
@@ -72,7 +73,7 @@ impl Cutoff {
 }
 
 impl Store {
-    /// What a write gives its elements, if the key is visible.
+    /// The deadline and generations that a write to a visible key gives its new elements.
     pub(crate) fn target_of(&mut self, loc: Location<'_>, now: UnixMillis) -> Target {
         let lifetimes = self.entry_of(loc).map(Entry::lifetimes).unwrap_or_default();
         let deadline = generation::key_deadline(&lifetimes);
@@ -83,7 +84,7 @@ impl Store {
         Target { deadline, generations, now }
     }
 
-    /// What a write gives its elements, if the key has no data.
+    /// Begins a generation for a write to a key without data, and returns the target for the new elements.
     pub(crate) fn begin_generation(
         &mut self,
         loc: Location<'_>,
@@ -110,7 +111,7 @@ impl Store {
         Target { deadline, generations: [generation].into_iter().collect(), now }
     }
 
-    /// A generation for the next dot.
+    /// Creates a generation that begins at `now` with the next dot.
     #[inline]
     pub(crate) fn new_generation(&mut self, now: UnixMillis) -> Generation {
         self.observe_time(now.0);
@@ -148,9 +149,9 @@ impl Store {
         self.write(loc.string(), &edit);
     }
 
-    /// Deletes the generations that have ended, if the key has other data: a generation that lives longer, or
-    /// late elements. Those are looked for in the `changed` parts, or else in all. Returns whether the key
-    /// has changed.
+    /// Deletes the generations that have ended, if the key also has data that outlives them: a generation
+    /// that lives longer, or late elements. Searches the `changed` parts for late elements, or all parts if
+    /// that is `None`. Returns whether the key has changed.
     pub(crate) fn separate_ended(
         &mut self,
         loc: Location<'_>,
@@ -186,14 +187,14 @@ impl Store {
             has_changed |= self.release_late(loc, lifetime, now);
         }
         if has_changed {
-            // What is visible now may have ended too.
+            // The data that has become visible may have ended too.
             self.separate_ended(loc, None, now);
         }
         has_changed
     }
 
-    /// Frees what is left of an ended generation from its TTL. A counter gets that TTL again instead: its
-    /// clients set one only when they count from zero.
+    /// Removes an ended generation's TTL from its surviving late data. A counter instead gets a TTL of the
+    /// same length again, because clients set a counter's TTL only when they count from zero.
     fn release_late(&mut self, loc: Location<'_>, lifetime: &Lifetime, now: UnixMillis) -> bool {
         let Some(entry) = self.entry_of(loc).filter(|it| it.has_data_of(lifetime.generation)) else {
             return false;
@@ -215,7 +216,7 @@ impl Store {
     pub(crate) fn remove_matching(&mut self, loc: Location<'_>, matches: impl Fn(&Element) -> bool) -> bool {
         let mut edits = Vec::new();
         for (hash, part, elements) in self.entry_of(loc).into_iter().flat_map(|it| it.parts(0, u64::MAX)) {
-            // A chain's baseline is needed to tell what is left of it.
+            // Include baselines: without its baseline, the live remainder of a chain can't be computed.
             let chosen: Elements =
                 elements.iter().filter(|it| it.is_baseline() || matches(it)).cloned().collect();
             if cell::has_data(&chosen) {

@@ -17,7 +17,7 @@ use base::UnixMillis;
 use base::database::EventClass;
 use base::database::annotations::Annotated;
 
-/// A hash keeps the expired fields of at most this many generations, because each slows down its writes.
+/// A hash keeps the expired fields of at most this many generations, because each one slows down writes.
 const GENERATIONS_MAX: usize = 16;
 
 impl Store {
@@ -39,12 +39,13 @@ impl Store {
                 replaced = replaced.max(ttl.deadline).max(ttl.replaced);
                 born_ms = Some(ttl.label.generation.born_ms().min(born_ms.unwrap_or(now.0)));
             } else if ttl.dot.origin != self.origin {
-                // Its data may still arrive. That of this node's own TTL was here, so it is deleted.
+                // Keep another origin's TTL, whose data may still arrive. A TTL of this origin is removed,
+                // because its data was here and so has been deleted.
                 continue;
             }
             edit.removed.push(ttl.dot);
         }
-        // A carried deadline doesn't tell since when the field has had one.
+        // A deadline that data elements carry doesn't tell since when the field has had a TTL, so use 0.
         let born_ms = born_ms.unwrap_or(if replaced == Deadline::UNSET { now.0 } else { 0 });
         self.observe_time(now.0);
         let label = Some(Label { written_ms: self.clock >> 16, generation: Generation::born_at(born_ms) });
@@ -81,7 +82,8 @@ impl Store {
         })
     }
 
-    /// Deletes a hidden hash if it hides another type too. Returns whether it did.
+    /// Deletes a hash whose fields have all expired, if it hides a set or sorted set under the same key.
+    /// Returns whether the hash was deleted.
     pub(crate) fn uncover_other_type(&mut self, loc: Location<'_>, now: UnixMillis) -> bool {
         let covers = self.entry_of(loc).is_some_and(|it| self.is_hidden_hash(it, now) && it.has_members());
         if covers {
@@ -90,8 +92,8 @@ impl Store {
         covers
     }
 
-    /// Takes the expired fields of a key out of the materialized view, and deletes them unless they may be
-    /// extended. Returns whether it has any.
+    /// Takes the expired fields of a key out of the materialized view, and deletes them unless another
+    /// replica may still extend them. Returns whether the key has expired fields.
     pub(crate) fn expire_fields(&mut self, loc: Location<'_>, keyspace: &mut dyn Annotated) -> bool {
         let Location { database, key, .. } = loc;
         let is_final = !self.rules.has_field_ttls || self.rules.is_standalone;

@@ -1,8 +1,9 @@
 //! The TTLs of hash fields, as pure functions of a field's elements.
 //!
-//! HEXPIRE and HPERSIST add one element to the field, and touch no data. It names the values and chains that
-//! its writer saw, its *sources*, and applies while one of them contributes to the visible value. Its label
-//! has a generation of the field, which begins with the first TTL. See docs/decisions/0048-generations.md.
+//! HEXPIRE and HPERSIST add one TTL element to the field, and touch no data. The element names the values and
+//! chains that its writer saw, its *sources*, and applies while one source contributes to the visible value.
+//! The element's label holds a generation of the field, which begins with the field's first TTL. See
+//! docs/decisions/0048-generations.md.
 
 use crate::cell::{self, LiveSource, Source};
 use crate::element::{Content, Deadline, Element, Payload, Stamp, put_origin, take_origin};
@@ -25,7 +26,7 @@ type Sources = SmallVec<Source, 2>;
 pub(crate) struct FieldTtl {
     pub(crate) dot: Dot,
     pub(crate) deadline: Deadline,
-    /// The latest deadline that it has replaced.
+    /// The latest deadline that this TTL has replaced.
     pub(crate) replaced: Deadline,
     pub(crate) label: Label,
     pub(crate) sources: Sources,
@@ -34,14 +35,14 @@ pub(crate) struct FieldTtl {
 /// A field's entries in the indexes of deadlines and leftovers.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FieldDue {
-    /// When it expires; 0 stands for never.
+    /// When the field expires; 0 stands for never.
     pub(crate) at: u64,
-    /// Whether it has ended elements, or TTLs without data.
+    /// Whether the field has *leftovers*: ended elements, or TTLs without data.
     pub(crate) has_leftovers: bool,
 }
 
 impl FieldTtl {
-    /// `None` for any other element, also for the TTL of a key.
+    /// Decodes a field's TTL element. `None` for any other element, including the TTL of a key.
     pub(crate) fn of(element: &Element) -> Option<Self> {
         match element.is_field_ttl().then(|| element.decode())? {
             Payload { ttl, content: Content::Expiry(expiry) } => Some(Self {
@@ -107,17 +108,17 @@ pub(crate) fn deadline(elements: &[Element]) -> Deadline {
     deadline_of_current(&current(elements))
 }
 
-/// The elements that a field is read from. Without TTL elements those are all, as they were before
-/// `Rule::FieldTtls`.
+/// The elements from which a field's value is read: all but the ended ones. A field without TTL elements is
+/// read from all its elements, which is the behaviour without `Rule::FieldTtls`.
 pub(crate) fn current(elements: &[Element]) -> Cow<'_, [Element]> {
     if has_ttls(elements) { without_ended(elements) } else { Cow::Borrowed(elements) }
 }
 
-/// The elements without those that had expired when the field was written again, by a node that didn't know
-/// of them or of their deadline.
+/// A field's elements, except the *ended* ones. An element has ended if it had expired when the field was
+/// written again by a node that didn't know of the element or of its deadline.
 pub(crate) fn without_ended(elements: &[Element]) -> Cow<'_, [Element]> {
     let mut left = Cow::Borrowed(elements);
-    // A later value needs no rule: it wins anyway.
+    // Only increments need this rule. A later plain value wins over the expired elements anyway.
     while left.iter().any(Element::is_counter) && left.iter().any(Element::has_ttl) {
         let (sources, ttls) = Field::of(&left).ended();
         if sources.is_empty() && ttls.is_empty() {
@@ -164,7 +165,8 @@ impl Field {
         Self { ttls: elements.iter().filter_map(FieldTtl::of).filter(applies).collect(), sources }
     }
 
-    /// The longest TTL. A carried deadline counts unless one of them has replaced it.
+    /// The field's deadline: the latest of its TTL elements and of the deadlines that its data carries. A
+    /// carried deadline doesn't count if a TTL element has replaced it.
     fn deadline(&self) -> Deadline {
         let replaced = self.ttls.iter().map(|ttl| ttl.replaced).max().unwrap_or_default();
         let carried = self.sources.iter().filter(|it| it.contributes).map(|it| it.ttl.field);
@@ -175,7 +177,8 @@ impl Field {
     /// The sources and the TTLs that have ended.
     fn ended(&self) -> (Sources, SmallVec<Dot, 2>) {
         let is_chain = |it: &LiveSource| matches!(it.source, Source::Chain(_));
-        // Later than all that the TTLs have seen, whatever the writers' clocks.
+        // An increment is late if it follows both the deadline and every write that the TTLs' writers had
+        // seen, whatever their clocks.
         let until_ms = self.deadline().time().map_or(u64::MAX, |at| at.0);
         let from_ms = self.ttls.iter().map(|ttl| ttl.label.written_ms + 1).fold(until_ms, u64::max);
         let is_late =
@@ -184,7 +187,8 @@ impl Field {
             let earlier = self.sources.iter().filter(|it| !is_late(it)).map(|it| it.source);
             return (earlier.collect(), self.ttls.iter().map(|ttl| ttl.dot).collect());
         }
-        // Increments of a value end with it. Others may be left from an earlier generation of the field.
+        // Increments of a value end with that value. Increments without a value may be left over from an
+        // earlier generation of the field.
         let longest = self.ttls.iter().max_by_key(|ttl| ttl.deadline);
         let longest = longest.filter(|_| self.sources.iter().all(is_chain));
         let born_ms = longest.map_or(0, |ttl| ttl.label.generation.born_ms());

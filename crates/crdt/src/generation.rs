@@ -1,8 +1,9 @@
-//! Generations: the lives of a key, to which its TTLs belong. These are pure functions of its elements.
+//! Generations: the lives of a key, to which its TTLs belong. This module has only pure functions of a key's
+//! elements.
 //!
 //! A write to a key that its node sees as absent begins a generation, and so does SET. Later writes are
-//! labelled with one that they have seen. EXPIRE and PERSIST add one element for each visible generation, and
-//! touch no data. See docs/decisions/0048-generations.md.
+//! labelled with a generation that their node has seen. EXPIRE and PERSIST add one element for each visible
+//! generation, and touch no data. See docs/decisions/0048-generations.md.
 
 use crate::cell;
 use crate::element::{Content, Deadline, Element, ExpiryContent, Payload, Ttl};
@@ -20,7 +21,8 @@ pub(crate) struct Generation(pub(crate) u64);
 /// When, and to which generation, an element was written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Label {
-    /// For a TTL, this is the hybrid logical clock, so no element that it has seen is later.
+    /// The write time. A TTL takes it from the hybrid logical clock, so no element that its writer saw is
+    /// later.
     pub(crate) written_ms: u64,
     pub(crate) generation: Generation,
 }
@@ -30,13 +32,13 @@ pub(crate) struct Label {
 pub(crate) struct Lifetime {
     pub(crate) generation: Generation,
     pub(crate) deadline: Deadline,
-    /// The latest deadline that its data carries.
+    /// The latest deadline that the generation's data elements carry.
     pub(crate) carried: Deadline,
 }
 
 pub(crate) type Lifetimes = SmallVec<Lifetime, 2>;
 
-/// What a write to a key gives its elements.
+/// The deadline, generations and time that a write to a key gives its new elements.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Target {
     pub(crate) deadline: Deadline,
@@ -46,12 +48,13 @@ pub(crate) struct Target {
 }
 
 impl Generation {
-    /// That of the elements from before `Rule::Generations`, except the values of strings.
+    /// The generation of elements from before `Rule::Generations`, except the values of strings.
     pub(crate) const UNLABELLED: Self = Self(0);
-    /// Stands for no generation: its TTL marks the deletion of a bitmap.
+    /// A reserved id that is no real generation. A TTL element with this id marks the deletion of a bitmap.
     pub(crate) const DELETED_BITS: Self = Self(u64::MAX);
 
-    /// A generation that begins with this dot. That of a SET is its stamp, whose lower bits are small.
+    /// Creates the generation that begins with this dot. A SET uses its stamp as the generation instead. The
+    /// lower 16 bits of a stamp are small, so setting bit 15 here keeps the two kinds apart.
     pub(crate) fn new(now: UnixMillis, Dot { origin, sequence }: Dot) -> Self {
         let mixed =
             (origin.incarnation ^ u64::from(origin.node.0).wrapping_mul(0x9e37)).wrapping_add(sequence);
@@ -67,22 +70,23 @@ impl Generation {
         self.0 >> 16
     }
 
-    /// That of an element which isn't a string's value.
+    /// The generation of an element. Not for a string's value, whose generation may be its stamp.
     pub(crate) fn of(element: &Element) -> Self {
         element.label().map_or(Self::UNLABELLED, |label| label.generation)
     }
 }
 
 impl ExpiryContent<'_> {
-    /// Its writer's causal context, if it has recorded that.
+    /// The causal context of the TTL's writer, if the element records it.
     pub(crate) fn context(&self) -> Result<Option<Context>, DecodeError> {
         (!self.seen.is_empty()).then(|| Context::from_bytes(Bytes::copy_from_slice(self.seen))).transpose()
     }
 }
 
 impl Target {
-    /// The TTL of a write by `own` to the part with these elements. The part stays in its generation if it
-    /// can: the client that has begun one may be about to give it a TTL, and must still see it then.
+    /// The `Ttl` for a write by the origin `own` to the part with these elements. The part stays in its
+    /// generation if possible: the client that began the generation may be about to give it a TTL, and the
+    /// generation must still be visible then.
     pub(crate) fn ttl<'a>(&self, own: Origin, elements: impl FnOnce() -> &'a [Element]) -> Ttl {
         let generation = match self.generations[..] {
             [] => return Ttl::of_key(self.deadline),
@@ -170,7 +174,8 @@ impl Entry {
             || cell::carried_deadlines(self.string()).into_iter().chain(named).any(|(of, _)| of == generation)
     }
 
-    /// The longest of a generation's TTLs. A carried deadline counts unless one of them has replaced it.
+    /// A generation's deadline: the latest of its TTL elements and of the deadline that its data carries. The
+    /// carried deadline doesn't count if a TTL element has replaced it.
     fn deadline_of(&self, lifetime: &Lifetime) -> Deadline {
         let (mut longest, mut replaced) = (Deadline::UNSET, Deadline::UNSET);
         for (_, ttl, expiry) in self.expiries(lifetime.generation) {

@@ -1,4 +1,4 @@
-//! The indexes of one database's entries that have something due: an expiry, a collection or a compaction.
+//! Indexes of the keys of one database that await expiry, garbage collection or compaction.
 
 use crate::data::Position;
 use crate::entry::{Entry, count};
@@ -11,10 +11,10 @@ use core::ops::RangeInclusive;
 pub(crate) struct Due {
     /// When the whole key expires.
     pub(crate) key: u64,
-    /// When one of several generations expires, if that is earlier.
+    /// When the first of the key's generations expires, if that is before the whole key does.
     pub(crate) part: u64,
-    /// Just after the birth of its newest generation that has a TTL and no data, or else 1 if a field has
-    /// leftovers.
+    /// One millisecond after the birth of the key's newest generation that has a TTL but no data. Without
+    /// such a generation, 1 if a hash field has leftovers.
     pub(crate) orphan: u64,
 }
 
@@ -25,7 +25,7 @@ pub(crate) struct TimeIndex(BTreeMap<(u64, u64), u32>);
 /// All indexes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Indexes {
-    /// By the fields of `Due`.
+    /// `keys`, `parts` and `orphans` index the keys by `Due::key`, `Due::part` and `Due::orphan`.
     pub(crate) keys: TimeIndex,
     pub(crate) parts: TimeIndex,
     pub(crate) orphans: TimeIndex,

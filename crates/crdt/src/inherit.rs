@@ -1,7 +1,7 @@
-//! Inheritance of counters from ended origins. Deleting another origin's chain leaves a baseline that only
-//! the owner may fold, because no other replica knows that the owner has added nothing since. Once this
-//! replica has every update of an ended origin that exists anywhere, that origin's chains are final, and the
-//! current origin can own them.
+//! Inheritance of counters from ended origins. Deleting another origin's chain leaves a baseline. Only the
+//! chain's owner may fold that baseline, because no other replica knows that the owner has added nothing
+//! since. Once this replica has every update of an ended origin that exists anywhere, that origin's chains
+//! are final, and the current origin can own them.
 
 use crate::cell;
 use crate::data::Location;

@@ -31,8 +31,8 @@
 //! - A counter has one running total for each origin. Deleting it leaves a *baseline*, the observed total, so
 //!   that exactly the concurrent increments survive (for the anomaly, see Baquero, Almeida and Lerche, "The
 //!   Problem with Embedded CRDT Counters and a Solution", 2016). The owner folds the baseline into its total.
-//! - A TTL is an element of its own, and belongs to a *generation* of its key. An expired key is hidden, and
-//!   deleted only when no extension can arrive any more. The same holds for a hash field.
+//! - A TTL is an element of its own, and belongs to a *generation*: one life of its key. An expired key is
+//!   hidden, and deleted only when no extension can arrive any more. Hash fields expire in the same way.
 //! - Batches stay atomic under anti-entropy: fetched ranges are staged and committed together.
 //! - Origins that have ended are retired, which keeps the context bounded.
 //!
@@ -41,7 +41,11 @@
 //! [`Store`] holds the CRDT state. Commands read an ordinary keyspace, the [`MaterializedView`], to which the
 //! store writes the visible values. Most strings are stored only there, with their elements in an annotation.
 //! [`View`] combines both into a [`Database`](base::database::Database). The crate uses no clock, randomness
-//! or I/O.
+//! or I/O, so replaying a log of calls restores the same state.
+//!
+//! The main entry points are `Store::view` for commands, `Store::take_delta` for the changes to send,
+//! `Store::merge` for the deltas of other replicas, and `Store::extract`, `Store::merge_range` and
+//! `Store::commit_repair` for anti-entropy.
 //!
 //! # Reading order
 //!
@@ -77,7 +81,7 @@ mod bitmap;
 pub mod bugs;
 /// Register and counter semantics of a string, field or score.
 mod cell;
-/// Garbage collection of what all replicas have seen.
+/// Garbage collection of causally stable data, which all replicas have seen.
 mod collect;
 /// Moving elements to new allocations.
 pub mod compaction;
@@ -101,11 +105,11 @@ mod expiry;
 mod field_expiry;
 /// The deadlines of hash fields.
 mod field_ttl;
-/// The lives of a key, and their deadlines.
+/// Generations (the lives of a key), and their deadlines.
 mod generation;
 /// 256-bit integers.
 mod i256;
-/// The keys that have something due.
+/// Indexes of the keys that await expiry, collection or compaction.
 mod indexes;
 /// Inheritance of counters from ended origins.
 mod inherit;

@@ -47,7 +47,8 @@ impl Store {
         self.materialize(loc.string(), keyspace);
     }
 
-    /// Like `materialize`, if only TTLs have changed. Then a long string isn't written again.
+    /// Materializes a key of which only TTLs have changed, and closes it. Unlike `materialize`, this doesn't
+    /// write a long string again.
     pub(crate) fn materialize_deadline(&mut self, loc: Location<'_>, keyspace: &mut dyn Annotated) {
         let visible = self
             .entry_of(loc)
@@ -63,7 +64,7 @@ impl Store {
         }
     }
 
-    /// Leaves the key's new annotation in `annotation`.
+    /// Writes one part's visible value to the keyspace, and leaves the key's new annotation in `annotation`.
     fn materialize_with(&self, loc: Location<'_>, annotation: &mut Vec<u8>, keyspace: &mut dyn Annotated) {
         let Location { key, part, at, .. } = loc;
         let entry = self.entry_of(loc).filter(|entry| !self.is_hidden_hash(entry, keyspace.now()));

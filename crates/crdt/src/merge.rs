@@ -29,20 +29,20 @@ const LISTED_MAX: usize = if cfg!(test) { 2 } else { 1024 };
 /// The result of merging a delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MergeOutcome {
-    /// It had been applied before.
+    /// The delta had been applied before.
     Duplicate,
-    /// It was applied.
+    /// The delta was applied.
     Applied,
-    /// It waits for `Store::commit_repair`, or is a deferred flush (`Rule::DeferFlushes`).
+    /// The delta waits for `Store::commit_repair`, or is a deferred flush (`Rule::DeferFlushes`).
     Pending,
 }
 
 /// Why a delta or range was rejected. The store is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MergeError {
-    /// It is corrupt, or in a format that this release doesn't know.
+    /// The data is corrupt, or in a format that this release doesn't know.
     Unreadable(DecodeError),
-    /// It has a stamp that is this many milliseconds ahead of the local clock. One of the two clocks is
+    /// The data has a stamp that is this many milliseconds ahead of the local clock. Either clock may be
     /// wrong.
     ClockAhead(u64),
 }
@@ -72,7 +72,7 @@ impl core::error::Error for MergeError {}
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Touched {
     database: DatabaseId,
-    /// Shared by consecutive parts of one key, whose name may be long.
+    /// The key's name. It may be long, so consecutive parts of one key share it.
     key: Rc<InlineBytes>,
     part: PartName,
     at: Position,
@@ -86,7 +86,8 @@ impl Touched {
         all.push(Self::after(all.last(), loc, is_ttl));
     }
 
-    /// The part at a location. It shares the name of its key with the `previous` part, if that has the same.
+    /// Creates the record for the part at a location. It shares the key's name with `previous` if both belong
+    /// to the same key.
     pub(crate) fn after(
         previous: Option<&Self>,
         Location { database, key, part, at }: Location<'_>,
@@ -232,7 +233,7 @@ impl Store {
     /// Validates a delta as `Store::merge` would, without changing anything.
     ///
     /// # Errors
-    /// Those of `Store::merge`.
+    /// If `Store::merge` would reject the delta: it can't be decoded, or has a stamp too far in the future.
     pub fn check_delta(&self, delta: &[u8], now: UnixMillis) -> Result<(), MergeError> {
         self.check_times(&read_delta(delta)?.1, now)
     }
@@ -426,8 +427,8 @@ impl Store {
         }
     }
 
-    /// Materializes a member or field that has lost all its elements, and returns whether the part is one.
-    /// Such a part causes no local write, so it needn't wait in memory for the end of the merge.
+    /// Materializes a member or field that has lost all its elements, and returns false for any other part.
+    /// An emptied part causes no local write, so it needn't wait in memory for the end of the merge.
     fn try_finish_emptied(&self, loc: Location<'_>, keyspace: &mut dyn MaterializedView) -> bool {
         let kind = match loc.part {
             _ if !self.elements(loc).is_empty() => return false,
@@ -520,19 +521,19 @@ impl Store {
         }
     }
 
-    /// Materializes the changed parts of one key, after deleting what has ended in them.
+    /// Materializes the changed parts of one key, after deleting their ended generations and deleted bits.
     fn finish_key(&mut self, parts: &[Touched], keyspace: &mut dyn Annotated) {
         let key = parts[0].location().string();
         // The key may have been annotated meanwhile.
         self.open(key, keyspace);
         if self.rules.has_generations {
-            // A TTL concerns all parts.
+            // The string part holds the key's TTLs, so a change there concerns all parts.
             let changed = (parts[0].location().part != Part::String).then_some(parts);
             if self.remove_deleted_blocks(key, changed) | self.separate_ended(key, changed, keyspace.now()) {
                 return self.rematerialize(key, keyspace);
             }
         }
-        // Each of these parts would write the whole string again.
+        // Materialize the key only once if each changed part would write the whole string again.
         let rewrites_string = |entry: &Entry| {
             let is_block = |it: &Touched| entry.has_bits() && matches!(it.location().part, Part::Bits(_));
             entry.kind() == Some(Kind::String) && parts.iter().any(|it| !it.is_ttl && !is_block(it))

@@ -45,7 +45,7 @@ pub(crate) struct NameMap<T> {
 
 #[derive(Clone, Debug)]
 struct Array<T> {
-    /// The length in bits of the prefix that its hashes share.
+    /// The length in bits of the prefix that the array's hashes share.
     depth: u32,
     /// Sorted by hash.
     nodes: Vec<(u64, Box<Node<T>>)>,
@@ -254,9 +254,9 @@ impl<T> NameMap<T> {
         self.range(0..=u64::MAX)
     }
 
-    /// Moves the entries from the hash `from` on to new allocations, and deducts them from `budget_bytes`.
-    /// `move_value` does the same for a value, and returns whether it has finished. If this method returns
-    /// false, `from` is the hash at which to go on.
+    /// Moves the entries from the hash `from` on to new allocations, and deducts their size from
+    /// `budget_bytes`. `move_value` moves one value, deducts its size, and returns whether it has finished.
+    /// If this method returns false, `from` is the hash at which to resume.
     #[expect(clippy::replace_box, reason = "the new allocation is the purpose")]
     pub(crate) fn relocate(
         &mut self,

@@ -184,8 +184,8 @@ impl Store {
         Ok(())
     }
 
-    /// Applies the elements and deletions of a range. Returns the parts for `Store::finish_merge`, and
-    /// those for `Store::settle_copies`.
+    /// Applies the elements and deletions of a range. Returns the changed parts for `Store::finish_merge`,
+    /// and the incoming copies for `Store::settle_copies`.
     pub(crate) fn apply_range(
         &mut self,
         fetched: &FetchedRange<'_>,
@@ -236,14 +236,14 @@ impl Store {
     /// Validates a range as `Store::merge_range` would, without changing anything.
     ///
     /// # Errors
-    /// Those of `Store::merge_range`.
+    /// If `Store::merge_range` would reject the range: it can't be decoded, or has a stamp too far ahead.
     pub fn check_range(&self, range: &Range, bytes: &[u8], now: UnixMillis) -> Result<(), MergeError> {
         self.check_time(read_range(range, bytes)?.elements(), now)
     }
 
     /// Compares a range with the digest of a replica whose context was `seen`, and returns whether they
-    /// match. If so, `seen` holds for this range here too, as if it had been fetched. Call
-    /// `Store::take_delta` afterwards, because this can cause local writes.
+    /// match. If so, the store records `seen` as the context of this range, as if it had fetched the range.
+    /// Call `Store::take_delta` afterwards, because this can cause local writes.
     pub fn match_range(
         &mut self,
         range: &Range,

@@ -22,15 +22,16 @@ use base::{DatabaseId, UnixMillis};
 /// How the elements from the future are replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rewrite {
-    /// By new writes whose TTLs begin again, which is right only if no other replica has them. For logs and
-    /// clusters below cluster version 26.
+    /// By new writes whose TTLs begin again. This is correct only if no other replica has the elements. Log
+    /// entries from before cluster version 26 use it.
     Restamp,
     /// By copies that name their originals.
     Copy,
 }
 
 impl Rewrite {
-    /// The latest time in an element that must not lie in the future, as a hybrid logical clock.
+    /// The element's latest time, as a hybrid logical clock. If it is too far ahead, the element is
+    /// rewritten.
     fn time_of(self, element: &Element, part: Part<'_>) -> u64 {
         match self {
             Self::Restamp => time_of(element),
@@ -75,13 +76,14 @@ impl Store {
         // Staged data may lie in the future now.
         self.abort_repair();
         if rewrite == Rewrite::Copy {
-            // Without it, a change of a TTL would write a copy's stamp as a new one.
+            // Without this rule, changing a TTL would rewrite a copy as an ordinary element with its future
+            // stamp.
             self.enable(Rule::FieldTtls);
         }
         let latest = now.plus(Self::AHEAD_MS_MAX).0 << 16 | 0xffff;
         let mut checked = Vec::new();
         if rewrite == Rewrite::Copy {
-            // This may write more elements at the wrong time.
+            // Delete expired data first, because the deletion may write more elements at the wrong time.
             checked = self.find_future(latest, rewrite, keyspace).0;
             self.each_part(&checked, keyspace, |store, loc| store.remove_expired_by(before, loc));
         }
@@ -118,7 +120,8 @@ impl Store {
         }
     }
 
-    /// The parts with a time after `latest`, and the latest of the times that won't be rewritten.
+    /// Returns the parts that have a time after `latest`, and the latest of the times that won't be
+    /// rewritten.
     fn find_future(
         &self,
         latest: u64,
@@ -141,7 +144,7 @@ impl Store {
         (future, clock)
     }
 
-    /// Unpacks each part, and has it changed.
+    /// Calls `change` for each part, after converting its key from an annotation to an entry.
     fn each_part(
         &mut self,
         parts: &[NamedPart],
@@ -167,7 +170,7 @@ impl Store {
                 Some(label.generation.min(Generation::born_at(now.0)))
             }
             (Some(label), _) => Some(label.generation),
-            // Its TTLs know the value by its old stamp.
+            // The value's TTLs refer to it by its old stamp, so that stamp stays its generation.
             (None, Some(value)) if self.rules.has_generations && part == Part::String => {
                 Some(Generation(value.stamp.time))
             }

@@ -34,8 +34,7 @@ pub(crate) struct Snapshot {
     deferred: DeferredFlushes,
     /// The cursor: the first position that hasn't been visited. `None` at the end.
     next: Option<(DatabaseId, Position)>,
-    /// Positions ahead of the cursor that have changed. Their old elements are in `preserved`, or already
-    /// written.
+    /// Positions ahead of the cursor that have changed. Their old elements are preserved or already written.
     changed: BTreeSet<(DatabaseId, Position)>,
     preserved: Writer,
     /// The earlier preserved elements, as chunks that wait to be written.
@@ -153,7 +152,7 @@ fn chunk_of(writer: &Writer) -> Vec<u8> {
 }
 
 impl Store {
-    /// About the memory of the old elements that the running snapshot keeps.
+    /// The approximate memory of the old elements that the running snapshot keeps.
     pub fn preserved_bytes(&self) -> u64 {
         self.snapshot.iter().flat_map(|it| &it.preserved_chunks).map(|chunk| chunk.len() as u64).sum()
     }

@@ -25,11 +25,11 @@ const CHECKED: &str = "ranges and deltas are validated before they are staged";
 /// Ranges and deltas that wait for the repair to commit.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StagedRepair {
-    /// In order of arrival.
+    /// The staged ranges and deltas, in order of arrival.
     entries: BTreeMap<u64, Staged>,
     /// Some ranges are applied, so the rest must follow.
     is_committing: bool,
-    /// The copies that those ranges have brought.
+    /// The copies (see `copies`) that the applied ranges have brought.
     incoming: Vec<IncomingCopies>,
 }
 
@@ -114,8 +114,8 @@ impl Store {
         }
         self.pending_flush_dots().for_each(|dots| known.insert_all(dots));
         known.merge(&covered.common(Position::default(), Position::LAST).unwrap_or_default());
-        // Matched ranges count too: batches in their context may have deleted elements there that belong with
-        // those in other ranges.
+        // Matched ranges count too: a batch in their context may have deleted elements in the matched range,
+        // and changed other ranges as well.
         covered.iter().all(|(_, _, seen)| known.covers(seen))
     }
 

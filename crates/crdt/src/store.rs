@@ -74,8 +74,9 @@ pub struct Store {
     pub(crate) bugs: crate::bugs::Bugs,
 }
 
-/// An applied flush of everything in `seen`. Its dots stay out of the context until that covers `seen`;
-/// otherwise other replicas would assume that this one knows all dots that the flush deleted.
+/// An applied flush of all dots in `seen`. The flush's own dots stay out of the context until the context
+/// covers `seen`. Otherwise other replicas would assume that this replica knows all dots that the flush
+/// deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PendingFlush {
     pub(crate) dots: Dots,
@@ -193,10 +194,14 @@ impl Store {
         counters.map(|(.., elements)| cell::surviving_baselines(&elements, self.owns_origin()).len()).sum()
     }
 
-    /// Up to `limit` keys for `View::remove_expired` that the keyspace doesn't know as expired, earliest
-    /// deadline first: they have an expired generation, or without `Rule::FieldTtls` an expired field, or
-    /// without `Rule::Generations` they have expired and aren't annotated. A node removes them only while its
-    /// clock agrees with most others.
+    /// Up to `limit` keys to pass to `View::remove_expired`, earliest deadline first. These are the expiries
+    /// that the keyspace can't find by itself:
+    ///
+    /// - a key of which one of several generations has expired;
+    /// - without `Rule::FieldTtls`, a key with an expired field;
+    /// - without `Rule::Generations`, an expired key that isn't annotated.
+    ///
+    /// A node removes these keys only while its clock agrees with most other clocks.
     pub fn expired(&self, now: UnixMillis, limit: usize) -> Vec<(DatabaseId, Box<[u8]>)> {
         let mut due: Vec<_> = Vec::new();
         for (database, data) in &self.databases {
@@ -285,7 +290,7 @@ impl Store {
         Location { database, key, part, at: Position::new(self.hasher.of(key), part_hash) }
     }
 
-    /// Like `entry`, for a location.
+    /// The entry of the key at `loc`; `None` if the key is absent, or annotated and not open.
     #[inline]
     pub(crate) fn entry_of(&self, loc: Location<'_>) -> Option<&Entry> {
         self.open.as_ref().or_else(|| self.databases.get(&loc.database)?.get(loc.at.key(), loc.key))
@@ -312,7 +317,8 @@ impl Store {
         let mut new = Elements::new();
         for payload in &edit.new {
             let mut element = Element::new(batch.next_dot(own), payload);
-            // An old element that is rewritten would be taken for a late write of an old node.
+            // Label a rewritten element from before `Rule::Generations`. Without a label, its new dot would
+            // make it look like a late write by a node that has no generations.
             let is_value = loc.part == Part::String && !element.is_counter();
             if has_generations && payload.ttl.label.is_none() && !is_value && element.is_data() {
                 let ttl = Ttl { label: Some(Label::default()), ..payload.ttl };
@@ -323,7 +329,8 @@ impl Store {
         self.write_elements(loc, &edit.removed, new);
     }
 
-    /// Like `Store::write`, for elements that have their dots from the open batch.
+    /// Removes and adds elements of one part, and records that in the open batch. Unlike with `Store::write`,
+    /// the new elements already have their dots from that batch.
     #[inline]
     pub(crate) fn write_elements(&mut self, loc: Location<'_>, removed: &[Dot], mut new: Elements) {
         self.batch().record(|writer| writer.part((loc.database, loc.key), loc.part, removed, &new));
@@ -364,12 +371,13 @@ impl Store {
         }
     }
 
-    /// Replaces the contents of a part with a value. Without a label, that of a string begins a generation.
+    /// Replaces the contents of a part with a value. A string's value without a label begins a generation.
     pub(crate) fn put(&mut self, loc: Location<'_>, (value, ttl): (&[u8], Ttl), now: UnixMillis) {
         let stamp = self.stamp(now);
         let mut edit = self.removal(self.elements(loc));
         if ttl.label.is_none() {
-            // What is added to the old value meanwhile loses against this one, and needs no TTL.
+            // Remove the old TTLs. Concurrent increments of the old value lose against the new value, so they
+            // need no TTL.
             let is_ttl = |it: &&Element| it.is_expiry() && Generation::of(it) != Generation::DELETED_BITS;
             edit.removed.extend(self.elements(loc).iter().filter(is_ttl).map(|element| element.dot));
         }

@@ -79,8 +79,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// What a write inherits from its key. If the key isn't visible, any leftover data has expired and is
-    /// removed, and a generation begins.
+    /// Returns the deadline and generations that a write inherits from its key. If the key isn't visible, any
+    /// leftover data has expired and is removed, and a generation begins.
     fn begin_write(&mut self, key: &[u8]) -> Target {
         let (loc, now) = (self.locate(key, Part::String), self.now());
         if self.keyspace.expires_at(key).is_some() {
@@ -93,8 +93,8 @@ impl<'a> View<'a> {
         self.store.begin_generation(loc, Deadline::UNSET, now)
     }
 
-    /// The same for a write to a field. It leaves the other fields alone, even if all have expired: another
-    /// node may have extended them.
+    /// Returns the deadline and generations that a write to a hash field inherits. Unlike `begin_write`, this
+    /// keeps the other fields even if all have expired, because another node may have extended them.
     fn begin_field_write(&mut self, key: &[u8]) -> Target {
         let (loc, now) = (self.locate(key, Part::String), self.now());
         if !self.store.keeps_hidden_fields(loc, now) {
@@ -123,7 +123,7 @@ impl<'a> View<'a> {
                     Deadline(at.0),
                     self.keyspace.now(),
                 ),
-                // A generation without a TTL has gone.
+                // The removal has emptied a generation without a TTL, so the key has a deadline again.
                 None => self.store.materialize(self.locate(key, Part::String), self.keyspace),
             },
             Some(at) if until.time() != at => {
@@ -191,8 +191,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Takes `key` out of the materialized view if it has expired, or removes those of its fields and
-    /// generations that have. Whether there was anything to do.
+    /// Takes `key` out of the materialized view if it has expired, or else removes its expired fields and
+    /// generations. Returns whether anything had expired.
     pub fn remove_expired(&mut self, key: &[u8]) -> bool {
         let (loc, now) = (self.locate(key, Part::String), self.now());
         let is_due = |view: &Self| {
@@ -333,7 +333,8 @@ impl Database for View<'_> {
         if has_bits {
             self.release(key);
         }
-        // The digits of a counter change under the bits.
+        // A counter is rewritten as a whole, because concurrent increments would change the digits under the
+        // bits.
         let is_counter = |element: &Element| element.is_counter() && element.is_data();
         if !has_bits || self.keyspace.kind(key).is_some() && self.store.elements(loc).iter().any(is_counter) {
             return if is_changed { self.splice_string(key, offset, part).map(drop) } else { Ok(()) };

@@ -1,6 +1,6 @@
-//! Protocol rules that tests disable one at a time and must then catch. They are read with [`base::bug!`].
-//! Most have the name of a mutation of the model in `docs/models`, where "prevent" is `TryAbort`,
-//! "floor" is the low watermark, and "gateway" is the coordinator.
+//! Protocol rules that tests disable one at a time, to prove that the checkers notice. The flags are read
+//! with [`base::bug!`]. Most are named after a mutation of the model in `docs/models`, where "prevent" is
+//! `TryAbort`, "floor" is the low watermark, and "gateway" is the coordinator.
 
 /// The disabled rules.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! A hybrid logical clock: close to the wall clock, monotonic, and ahead of every timestamp observed from the
 //! cluster.
 //!
-//! Only the order of transactions depends on it. It ignores a wall clock that goes back, and it catches up
-//! with peers however far ahead they are: no clock ever comes back, so rejecting such timestamps would reject
-//! them forever. The only limit is that timestamps must not be exhausted.
+//! Only the order of transactions depends on this clock. It ignores a wall clock that goes back, and it
+//! catches up with peers however far ahead they are. A peer's hybrid clock never goes back either, so a limit
+//! on its lead would reject that peer forever. The only limit is that timestamps must not be exhausted.
 
 use crate::ids::Timestamp;
 use base::{Time, UnixMillis};

@@ -12,18 +12,18 @@ pub(crate) const WATERMARK_LAG: Duration = Duration::from_secs(10);
 pub struct ParticipantConfig {
     /// The shard.
     pub group: GroupId,
-    /// How long a transaction may wait for one holder of its locks that is in no queue itself, and a read for
-    /// earlier proposals.
+    /// How long a Prepare may wait for a lock holder that is not itself queued on another shard. This is also
+    /// how long a read may wait for the leader's earlier proposals to be applied.
     pub wait_max: Duration,
-    /// How long a read may wait for locks. Short, because its window on another shard may be blocking the
-    /// transaction that it waits for.
+    /// How long a read may wait for locks. The limit is short, because the read's window on another shard may
+    /// be blocking the very transaction that the read waits for.
     pub read_wait_max: Duration,
     /// The maximum number of lock waiters. Further requests are rejected.
     pub waiting_max: usize,
     /// Recovery starts querying the other participants once a lock is this old, since the coordinator may
     /// have crashed.
     pub query_after: Duration,
-    /// How long a renewal puts recovery off.
+    /// How long a `Renew` request postpones the recovery of a freeze.
     pub renewal_lease: Duration,
     /// The interval between recovery queries.
     pub query_every: Duration,
@@ -58,8 +58,8 @@ pub struct CoordinatorConfig {
     /// How many times Resolve is sent to a participant that doesn't confirm it. After that, participant
     /// recovery takes over.
     pub resolve_tries: u32,
-    /// How many times a cross-shard read is tried with windows before it takes locks through the log.
-    /// Attempts that timed out on locks are counted separately.
+    /// How many times a cross-shard read is tried with in-memory locks (windows) before it takes locks
+    /// through the log. Attempts that timed out on locks are counted separately.
     pub read_tries: u32,
     /// The maximum difference in clock rate between two nodes. Windows are shortened by it.
     pub clock_drift_permille: u32,

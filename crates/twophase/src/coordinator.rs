@@ -51,12 +51,12 @@ pub enum Input {
         parts: BTreeMap<GroupId, Part>,
         /// The latest time at which the client gets a reply.
         deadline: Time,
-        /// The deadline ends only the retries: the coordinator keeps querying until it knows the outcome or
-        /// all shards have forgotten it. [`Outcome::Done`] may then lack the results of some shards.
+        /// If set, the deadline ends only the retries: the coordinator keeps querying until it knows the
+        /// outcome or all shards have forgotten it. [`Outcome::Done`] may then lack some shards' results.
         persistent: bool,
     },
-    /// Starts a transaction that holds its locks on all these shards at once. It completes like any other,
-    /// but the shards learn the outcome only after [`Input::Unfreeze`] or through recovery.
+    /// Starts a *freeze*: a transaction that keeps its locks on all these shards after it has committed. The
+    /// shards learn the outcome, and unlock, only after [`Input::Unfreeze`] or through recovery.
     Freeze {
         /// The node's id for the freeze. Must be unique while it is in flight.
         ticket: u64,
@@ -65,9 +65,9 @@ pub enum Input {
         /// The latest time at which the node gets the outcome.
         deadline: Time,
     },
-    /// [`Input::Unfreeze`] of `frozen` and [`Input::Begin`] in one step. The new transaction inherits the
-    /// freeze's timestamp, so it gets the locks before all waiters. If the freeze has kept readers from a
-    /// key and that lock has lapsed, the outcome is a conflict.
+    /// Performs [`Input::Unfreeze`] of `frozen` and [`Input::Begin`] in one step. The new transaction
+    /// inherits the freeze's timestamp, so it gets the locks before all waiters. If the freeze had locked a
+    /// key exclusively and has lost that lock in the meantime, the outcome is a conflict.
     UnfreezeAndBegin {
         /// The ticket of the freeze.
         frozen: u64,
@@ -86,11 +86,11 @@ pub enum Input {
         /// The ticket of the transaction.
         ticket: u64,
     },
-    /// Keeps recovery from releasing the locks of a freeze for a while, also of one that is still in flight.
+    /// Postpones the recovery that would release the locks of a freeze. The freeze may still be in flight.
     Renew {
         /// The ticket of the freeze.
         ticket: u64,
-        /// Whether it will last much longer than a commit.
+        /// Whether the freeze will last much longer than a commit.
         is_long: bool,
     },
     /// Releases the locks of a freeze.
@@ -104,8 +104,8 @@ pub enum Input {
         ticket: u64,
         /// Each shard's query.
         parts: BTreeMap<GroupId, Part>,
-        /// The read may outlast a window. It then falls back to the log after one failed attempt, since a
-        /// retry would fail at the same cost.
+        /// Whether the read may take longer than a lock window lasts. Such a read takes its locks through the
+        /// log after one failed attempt, since a retry would fail at the same cost.
         is_costly: bool,
         /// Whether all nodes know [`ReplyBody::Deferred`].
         can_defer: bool,
@@ -130,7 +130,7 @@ pub enum Effect {
     },
     /// A transaction or read has finished, and the client can get its reply.
     Done {
-        /// The ticket that it was started with.
+        /// The ticket that the transaction or read was started with.
         ticket: u64,
         /// The result.
         outcome: Outcome,
@@ -148,9 +148,9 @@ pub enum Outcome {
     Rejected(Bytes),
     /// Not executed because of a timeout or lock contention. Safe to retry.
     TryAgain,
-    /// It may have been executed, or may still be.
+    /// The transaction may have been executed, or may still be executed later.
     Unknown,
-    /// Not executed: it exceeds a limit.
+    /// Not executed: the transaction or read exceeds a limit.
     TooLarge(Limit),
 }
 
@@ -196,9 +196,9 @@ pub struct Coordinator {
     attempts: BTreeMap<TxId, u64>,
     reads: BTreeMap<u64, PendingRead>,
     read_attempts: BTreeMap<ReadId, u64>,
-    /// The tickets of the reads that a shard has refused, and that await their turn.
+    /// The tickets of the reads that a shard has refused with `NoRoom`. They are retried a few at a time.
     refused_reads: BTreeSet<u64>,
-    /// When the next of them is repeated at the latest.
+    /// The latest time at which the oldest of `refused_reads` is retried.
     next_turn: Time,
     resolving: BTreeMap<TxId, Resolving>,
     /// Committed freezes whose locks are still held, by ticket.

@@ -14,7 +14,7 @@ pub struct Timestamp(pub u64);
 /// The id of one transaction attempt. A retry gets a new id. Ordered by age, oldest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TxId {
-    /// The time at which the coordinator started it.
+    /// The time at which the coordinator started the attempt.
     pub timestamp: Timestamp,
     /// The coordinator's session.
     pub session: SessionId,
@@ -24,8 +24,8 @@ pub struct TxId {
 }
 
 impl TxId {
-    /// The flag is part of the id, so that every replica sees it and releases that don't know it can still
-    /// take part.
+    /// The bit of `sequence` that marks a persistent transaction. It is part of the id, so that every replica
+    /// sees it and releases that don't know the flag can still take part.
     pub(crate) const PERSISTENT: u64 = 1 << 63;
 
     /// True if the coordinator queries until it has the outcome, and shards retain a commit until then.
@@ -47,9 +47,9 @@ impl fmt::Display for TxId {
 pub struct PendingTxn<'a> {
     /// The current attempt.
     pub id: TxId,
-    /// Its shards.
+    /// The transaction's shards.
     pub participants: &'a Participants,
-    /// When the coordinator began it, or since when the participant's leader has known it as prepared.
+    /// When the coordinator began the transaction, or since when the shard's leader has known it as prepared.
     pub since: Time,
 }
 
@@ -72,7 +72,7 @@ impl Timestamp {
         Self(millis.0 << 16)
     }
 
-    /// Its millisecond.
+    /// The millisecond of this timestamp.
     pub const fn millis(self) -> UnixMillis {
         UnixMillis(self.0 >> 16)
     }

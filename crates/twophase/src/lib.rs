@@ -14,24 +14,29 @@
 //!    which releases the locks.
 //!
 //! **Abort** requires a *tombstone*: a logged statement that one shard will never prepare the transaction. A
-//! failed validation leaves one, and `TryAbort` requests one. A timeout or an unlogged rejection proves
-//! nothing, because a duplicate `Prepare` may still be in flight. If the coordinator gets neither all votes
-//! nor a tombstone in time, the outcome is unknown to the client.
+//! failed validation leaves a tombstone, and `TryAbort` requests one. A timeout or an unlogged rejection
+//! proves nothing, because a duplicate `Prepare` may still be in flight. If the coordinator gets neither all
+//! votes nor a tombstone in time, the outcome is unknown to the client.
 //!
 //! **Recovery.** The coordinator has no durable state. If it crashes, a participant with an old lock queries
 //! the others: all prepared means commit, and any tombstone means abort. Unlike classic 2PC, a dead
 //! coordinator blocks nothing. Locks stay held only while a participant lacks a quorum.
 //!
 //! **Deadlock avoidance.** Transaction ids are ordered by a hybrid logical clock. A transaction waits only
-//! for older ones. If a younger one holds the lock, it is rejected and retried with a new timestamp. This is
-//! wait-die with the ages reversed.
+//! for older transactions. If a younger transaction holds the lock, the older one is rejected and retried
+//! with a new timestamp. This is wait-die with the ages reversed.
 //!
 //! **Garbage collection.** Each shard logs a *low watermark*, at or below which it prepares nothing. Once the
 //! low watermarks of all participants have passed a transaction, its record is deleted, and the *GC
 //! watermark* records how far that went.
 //!
-//! **Cross-shard reads** log nothing. Each leader holds shared locks in memory for a short *window* within
-//! its lease, and the result is valid if all windows overlap.
+//! **Cross-shard reads** log nothing. Each leader holds shared locks in memory for a short *window*, and the
+//! result is valid if all windows overlap. The coordinator checks the overlap by asking the leaders
+//! afterwards, or by its clock if the leaders rely on leases.
+//!
+//! **Freezes.** A *freeze* is a transaction whose locks stay held after its commit, until the node releases
+//! them or hands them to a *successor* transaction. For example, a script that keeps conflicting with other
+//! writes freezes its keys before it executes again.
 //!
 //! # Sources
 //!

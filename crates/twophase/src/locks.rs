@@ -13,10 +13,10 @@ use bytes::Bytes;
 /// write that it guards.
 const UNINDEXED_LOCKS_MIN: usize = 8;
 
-/// The most such sets in a table, since every lookup searches them all.
+/// The most unindexed lock sets in a table, since every lookup searches them all.
 const UNINDEXED_SETS_MAX: usize = 8;
 
-/// No database has this bit in its id.
+/// Marks an update lock in `Lock::database`. No real database has this bit in its id.
 const UPDATE_BIT: u64 = 1 << 63;
 
 /// A lock mode.
@@ -68,21 +68,22 @@ impl Mode {
 }
 
 impl Lock {
-    /// The lock that makes this shared lock an update lock. In a table it conflicts only with others of its
-    /// kind: plain readers pass, but of two transactions that mean to write, one waits before it reads.
+    /// Returns the update lock that accompanies this shared lock. In a `LockTable`, update locks conflict
+    /// only with each other: plain readers pass, but of two transactions that mean to write, one waits before
+    /// it reads.
     pub fn for_update(&self, mode: Mode) -> Self {
         Self { database: DatabaseId(self.database.0 | UPDATE_BIT), key: self.key.clone(), mode }
     }
 
-    /// Whether `for_update` has made it.
+    /// Whether this is an update lock, as `for_update` returns it.
     pub fn is_update(&self) -> bool {
         self.database.0 & UPDATE_BIT != 0
     }
 }
 
 impl Locks {
-    /// Further locks that must be free, so that no transaction shares a key with one that means to write it.
-    /// The latter could otherwise not upgrade its lock.
+    /// The further locks that must be free before these locks are granted. They keep a reading transaction
+    /// from sharing a key with a transaction that means to write it, which could then not upgrade its lock.
     pub(crate) fn implied(&self) -> Self {
         Self::new(self.iter().filter_map(|lock| match (lock.is_update(), lock.mode) {
             (true, Mode::Exclusive) => {
@@ -118,7 +119,7 @@ impl Locks {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Whether the set has no locks.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

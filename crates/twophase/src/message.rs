@@ -33,11 +33,11 @@ pub enum RequestBody {
     /// Prepare a transaction. The reply is [`ReplyBody::Status`] or [`ReplyBody::Rejected`].
     Prepare(Prepare),
     /// Log an abort tombstone unless the transaction is already prepared. The reply is [`ReplyBody::Status`],
-    /// sent once that is applied.
+    /// sent once the log entry is applied.
     TryAbort {
         /// The transaction.
         id: TxId,
-        /// All its shards.
+        /// All shards of the transaction.
         participants: Participants,
         /// Echoed in the reply. If nonzero, the reply must be based on an entry proposed after this request
         /// arrived.
@@ -52,7 +52,7 @@ pub enum RequestBody {
     Resolve {
         /// The transaction.
         id: TxId,
-        /// All its shards.
+        /// All shards of the transaction.
         participants: Participants,
         /// The outcome.
         decision: Decision,
@@ -73,7 +73,8 @@ pub enum RequestBody {
         locks: Locks,
         /// The query, in the shard's encoding.
         query: Bytes,
-        /// The number of its shards, if the coordinator accepts [`ReplyBody::Deferred`].
+        /// The number of shards that the read spans. Set only if the coordinator accepts
+        /// [`ReplyBody::Deferred`].
         shards: Option<u32>,
     },
     /// Release a read's locks. There is no reply.
@@ -88,7 +89,7 @@ pub enum RequestBody {
         read: ReadId,
         /// The token of the result that the coordinator has.
         token: u64,
-        /// Set if the coordinator's node follows the shard. It may spare the leader a round.
+        /// Set if the coordinator's node follows the shard. It may save the leader a round of heartbeats.
         acknowledgement: Option<Acknowledgement>,
     },
     /// Release the locks of a read whose deferred result isn't wanted any more. There is no reply.
@@ -100,7 +101,7 @@ pub enum RequestBody {
     Renew {
         /// The freeze.
         id: TxId,
-        /// Whether it will last much longer than a commit.
+        /// Whether the freeze will last much longer than a commit.
         is_long: bool,
     },
 }
@@ -141,7 +142,7 @@ pub enum ReplyBody {
     },
     /// The shard's low watermark.
     Watermark {
-        /// Its current value.
+        /// The current low watermark.
         watermark: Timestamp,
     },
     /// The result of a read.
@@ -153,15 +154,15 @@ pub enum ReplyBody {
         /// The query's result.
         result: Bytes,
     },
-    /// A read's query has taken its state. Its result may come later than its window ends, and its window may
-    /// be validated.
+    /// The shard has captured the state for a read's query. The result may arrive after the window has ended.
+    /// The token also lets the coordinator validate the window.
     Deferred {
         /// The read.
         read: ReadId,
         /// How long the locks stay held after the first such reply, by the leader's clock. It is zero if the
         /// leader relies on no clock.
         hold: Duration,
-        /// Identifies that state. A duplicate of the request may take another.
+        /// Identifies the captured state. A duplicate of the request may capture another state.
         token: u64,
         /// How far the query has got.
         progress: Progress,
@@ -183,11 +184,11 @@ pub enum ReplyBody {
 /// The progress of a deferred query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// It hasn't ended. This is repeated until it does.
+    /// The query is still running. The shard repeats this report until the query ends.
     Pending,
-    /// Its result.
+    /// The query has finished, with this result.
     Done(Bytes),
-    /// The error for its client.
+    /// The query has failed, with this error for the client.
     Failed(Bytes),
 }
 
@@ -204,7 +205,7 @@ pub enum Rejection {
     BadTimestamp,
     /// The leader can't open a window for a read, or the window has ended before its validation.
     NoWindow,
-    /// A long freeze is in the way of these locks, and perhaps of further ones.
+    /// A long freeze holds the keys of these locks. The list may be incomplete.
     Frozen(Locks),
     /// The result of a read is large, and earlier results for its coordinator still wait for the link or the
     /// disk.

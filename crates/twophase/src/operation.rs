@@ -17,18 +17,18 @@ pub enum Operation {
     TryAbort {
         /// The transaction.
         id: TxId,
-        /// All its shards.
+        /// All shards of the transaction.
         participants: Participants,
     },
     /// Commit or abort a transaction.
     Resolve {
         /// The transaction.
         id: TxId,
-        /// All its shards.
+        /// All shards of the transaction.
         participants: Participants,
         /// The outcome.
         decision: Decision,
-        /// True if the coordinator has all results, so that this shard's needn't be kept.
+        /// True if the coordinator has all results, so that this shard needn't keep its result.
         has_results: bool,
     },
     /// Reject future Prepares at or below `low_watermark`, and delete the records at or below `gc_watermark`.
@@ -45,9 +45,9 @@ pub enum Operation {
 pub struct Prepare {
     /// The transaction.
     pub id: TxId,
-    /// All its shards.
+    /// All shards of the transaction.
     pub participants: Participants,
-    /// Locks on the keys that it reads, writes or watches on this shard.
+    /// Locks on the keys that the transaction reads, writes or watches on this shard.
     pub locks: Locks,
     /// The versions to validate.
     pub checks: Vec<Check>,
@@ -62,16 +62,16 @@ pub struct Check {
     pub database: DatabaseId,
     /// The key.
     pub key: Bytes,
-    /// Its version when it was read or watched.
+    /// The key's version when it was read or watched.
     pub version: Revision,
 }
 
 impl Check {
-    /// No database has this id.
+    /// Marks a check as a handover condition. No real database has this id.
     const HANDOVER: DatabaseId = DatabaseId(u64::MAX);
 
-    /// The condition that a transaction gets the locks of a freeze of its session without a gap. Only the
-    /// leader can tell, and removes it then. In the log it always fails.
+    /// The condition that a transaction takes over the locks of `freeze`, from the same session, without a
+    /// gap. Only the leader can verify this condition, and then removes the check. A logged one always fails.
     pub(crate) fn handover_from(freeze: TxId) -> Self {
         Self { database: Self::HANDOVER, key: Bytes::new(), version: Revision(freeze.sequence) }
     }
@@ -84,9 +84,9 @@ impl Check {
 /// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Decision {
-    /// Every participant has prepared it.
+    /// Every participant has prepared the transaction.
     Commit,
-    /// Some participant will never prepare it.
+    /// Some participant will never prepare the transaction.
     Abort,
 }
 

@@ -49,7 +49,7 @@ pub struct Participant {
     /// Prepares that are proposed but not applied, with the locks that they will take.
     preparing: BTreeMap<TxId, Locks>,
     reserved: LockTable<TxId>,
-    /// The last of those that takes a freeze's locks without a gap.
+    /// The last proposed Prepare that takes over a freeze's locks without a gap.
     last_handover: Option<TxId>,
     /// Outcomes that are proposed but not applied, with the requesters awaiting confirmation.
     resolving: BTreeMap<TxId, BTreeSet<Requester>>,
@@ -180,8 +180,8 @@ impl Participant {
             && self.queue.allows_write(database, key)
     }
 
-    /// True if the participant holds no locks beyond those in the table: no reservations, no read windows,
-    /// and no queue, in which the successor of a freeze might be.
+    /// True if the participant holds no locks beyond those in the table: no reserved locks, no read windows,
+    /// and no queued Prepare. The queue counts because it might contain the successor of a freeze.
     #[inline]
     pub fn holds_no_locks(&self) -> bool {
         self.reserved.is_empty() && self.reads.hold_no_locks() && self.queue.len() == 0
@@ -200,8 +200,8 @@ impl Participant {
             && !self.reserved.conflicts_with_key(database, key, Mode::Shared, |_| true)
     }
 
-    /// Whether every read must pass `allows_queued_read`, because the table may have released the locks of a
-    /// freeze one entry before their successor takes them.
+    /// Whether a freeze is handing its locks to a successor. Every read must then pass `allows_queued_read`,
+    /// because the table releases the freeze's locks one entry before the successor takes them.
     pub fn is_handing_over(&self) -> bool {
         self.last_handover.is_some_and(|id| self.preparing.contains_key(&id))
     }
@@ -240,7 +240,7 @@ impl Participant {
         self.reads.leased_until()
     }
 
-    /// Statistics since it became the leader.
+    /// Statistics since this participant became the leader.
     pub fn counters(&self) -> Counters {
         self.counters
     }
@@ -333,8 +333,8 @@ impl Participant {
         if known != TxnStatus::Unknown && round == 0 {
             return self.send_status(from, id, 0, known, out);
         }
-        // A nonzero round asks for the status *after* the request arrived. Only a new log entry proves that,
-        // since a deposed leader can't commit it.
+        // A nonzero round asks for the status *after* the request arrived. Only a new log entry proves that
+        // the status is so recent, since a deposed leader can't commit an entry.
         let is_duplicate = |proposal: &Proposal| {
             matches!(proposal, Proposal::TryAbort { id: other, from: who, round: other_round }
             if *other == id && *who == from && *other_round == round)
@@ -368,7 +368,7 @@ impl Participant {
         };
         let changes = match known {
             TxnStatus::Prepared(_) => true,
-            // A tombstone, before the Prepare comes.
+            // An abort that arrives before the Prepare is logged as a tombstone.
             TxnStatus::Unknown | TxnStatus::Waiting => decision == Decision::Abort,
             TxnStatus::Committed(Some(_)) => has_results,
             TxnStatus::Committed(None)

@@ -48,15 +48,15 @@ enum State<U> {
 pub enum AbortReason {
     /// A `TryAbort` was applied before the Prepare.
     Requested,
-    /// Another transaction holds its locks.
+    /// Another transaction holds a lock that this transaction needs.
     Locked,
-    /// A key that it watches or has read was changed.
+    /// A key that the transaction watches or has read was changed.
     Conflict,
-    /// Its coordinator's session has ended.
+    /// The session of the transaction's coordinator has ended.
     Evicted,
-    /// The shard rejected its operations. Carries the error for the client.
+    /// The shard rejected the transaction's operations. Carries the error for the client.
     Rejected(Bytes),
-    /// It was aborted on another shard.
+    /// The transaction was aborted on another shard.
     Elsewhere,
 }
 
@@ -66,19 +66,19 @@ pub enum AbortReason {
 pub enum TxnStatus {
     /// There is no record, and the Prepare may still arrive. Inconclusive.
     Unknown,
-    /// Not prepared yet: it is queued or proposed at the leader.
+    /// The transaction isn't prepared yet: it is queued or proposed at the leader.
     Waiting,
-    /// Never prepared here and never will be, because the low watermark passed it first. Carries that
-    /// watermark.
+    /// The transaction was never prepared here and never will be, because the low watermark passed it first.
+    /// Carries that watermark.
     Absent(Timestamp),
-    /// It will never take effect.
+    /// The transaction will never take effect.
     Aborted(AbortReason),
-    /// Prepared here, unless resolved since. Carries the result.
+    /// The transaction is prepared here, unless it has been resolved since. Carries the result.
     Prepared(Bytes),
     /// Committed. Carries the result unless the coordinator has confirmed it.
     Committed(Option<Bytes>),
-    /// Either resolved on all its shards, or never prepared here and never will be. A shard that still has it
-    /// prepared later knows that it is the latter. Carries the low watermark.
+    /// The transaction is either resolved on all its shards, or was never prepared here and never will be. If
+    /// another shard still has it prepared afterwards, the second case holds. Carries the low watermark.
     Forgotten(Timestamp),
 }
 
@@ -195,7 +195,7 @@ impl<U> TxnTable<U> {
         prepared.map(|(id, _)| *id).take(self.prepared)
     }
 
-    /// Like `undos`, but mutable.
+    /// The undo records of prepared transactions, youngest first, for modification.
     pub fn undos_mut(&mut self) -> impl Iterator<Item = &mut U> {
         let states = self.records.values_mut().rev().map(|record| &mut record.state);
         states

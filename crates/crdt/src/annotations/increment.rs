@@ -20,11 +20,11 @@ use smallvec::SmallVec;
 struct PlainCounter<'a> {
     /// The dots and payloads of all other origins, in order.
     others: SmallVec<(Dot, &'a [u8]), 4>,
-    /// The sum of their totals.
+    /// The sum of the totals in `others`.
     others_total: I256,
     /// The element of the incrementing origin.
     own: Option<(Dot, Counter)>,
-    /// Its generation, or else that of the first element.
+    /// The generation of `own`, or else that of the first element.
     generation: Option<Generation>,
 }
 

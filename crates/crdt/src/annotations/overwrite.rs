@@ -64,7 +64,8 @@ impl Store {
         true
     }
 
-    /// `header` is the new element's payload without the value.
+    /// Replaces the element `before` with the element `dot`, in the digests and in the keyspace. `header` is
+    /// the new element's payload without the value.
     #[inline]
     fn replace_value(
         &mut self,

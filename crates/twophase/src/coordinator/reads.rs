@@ -2,16 +2,17 @@
 //! several failed attempts it falls back to a transaction with shared locks.
 //!
 //! The read takes effect when the last shard's reply arrives, so every window must still be open then. The
-//! coordinator *validates* each window, by asking its shard afterwards whether it has held. A leader that
-//! relies on its lease spares that round trip: it reports how long its window lasts from the time of its
-//! reply. The reply is later than the request, so the window lasts at least that long from the send time, by
-//! the coordinator's clock less drift.
+//! coordinator *validates* each window by asking its shard afterwards whether the locks were still held. A
+//! leader that relies on its lease saves that round trip: it reports how long its window lasts from the time
+//! of its reply. The reply is later than the request, so the window lasts at least that long from the send
+//! time, by the coordinator's clock less drift.
 //!
-//! A shard that must load values *defers* its result: it takes the state in its window, and says so at once.
-//! The windows are compared and released as usual, and the result follows under the same token.
+//! A shard that must load values from disk *defers* its result: it captures its state during the window, and
+//! replies at once with a token. The windows are compared and released as usual, and the result follows under
+//! the same token.
 //!
-//! A shard that has no room for a result *refuses* its part. Such reads then take turns: all at once, they
-//! would keep the other shards busy with attempts that fail.
+//! A shard that has no room for a result *refuses* its part. Refused reads are retried a few at a time. If
+//! all were retried at once, they would keep the other shards busy with attempts that fail.
 
 use super::{BeginOptions, Coordinator, Effect, Outcome, Part, Timer};
 use crate::ids::ReadId;
@@ -24,17 +25,19 @@ use bytes::Bytes;
 /// the locks it held. Doubles each time.
 const BACKOFF: Duration = Duration::from_millis(1);
 
-/// One refused read is repeated this often. The log would only make all replicas hold the result.
+/// The interval at which one refused read is retried. A refusal doesn't make a read fall back to the log,
+/// because all replicas would then have to hold the large result.
 const TURN_INTERVAL: Duration = Duration::from_millis(10);
 
-/// So many more are repeated when one of them has succeeded, so that their rate grows with the room.
+/// The number of further refused reads that are retried when one succeeds, so that the rate of retries grows
+/// with the available room.
 const TURNS_PER_SUCCESS: usize = 2;
 
 /// After this many attempts that timed out on locks, a read falls back to the log, where it keeps its place
 /// among the writers.
 const WAITS_MAX: u32 = 4;
 
-/// An attempt is repeated if a shard has said nothing of its deferred query for this many retransmission
+/// A read is retried if a shard has sent no news of its deferred query for this many `resend_every`
 /// intervals.
 const SILENT_INTERVALS_MAX: u32 = 10;
 
@@ -45,7 +48,7 @@ pub(super) struct PendingRead {
     read: ReadId,
     parts: BTreeMap<GroupId, Part>,
     deadline: Time,
-    /// The deferred results of the current attempt are awaited until then, also beyond the deadline.
+    /// The time until which the current attempt's deferred results are awaited, even past `deadline`.
     loading_until: Time,
     next: Time,
     /// The number of attempts that timed out on locks. Other failures use up `tries_left`.
@@ -75,7 +78,7 @@ impl PendingRead {
 #[derive(Debug)]
 struct Window {
     until: Time,
-    /// Set if its result is deferred, or the window can be validated.
+    /// The shard's token for the result. It is set if the result is deferred or the window can be validated.
     token: Option<u64>,
     /// Whether the shard has been asked to validate the window, and hasn't answered.
     is_in_doubt: bool,
@@ -84,7 +87,7 @@ struct Window {
 }
 
 impl Coordinator {
-    /// The size of the results that a read attempt has from all shards but one.
+    /// The total size of the results that a read attempt has received from shards other than `except`.
     pub fn result_bytes(&self, read: ReadId, except: GroupId) -> usize {
         let pending = self.read_attempts.get(&read).and_then(|ticket| self.reads.get(ticket));
         let windows = pending.iter().flat_map(|it| &it.replies).filter(|(group, _)| **group != except);
@@ -173,7 +176,7 @@ impl Coordinator {
         }
         let known = pending.replies.get(&from);
         let is_known = token.is_some() && known.is_some_and(|known| known.token == token);
-        // Only the windows that were compared count.
+        // Once the windows are released, a result counts only if it comes from a window that was compared.
         if pending.is_released && !is_known && !base::bug!(self.config.bugs.tokens_not_compared) {
             return;
         }
@@ -193,7 +196,7 @@ impl Coordinator {
             return;
         }
         if pending.is_released {
-            // The shards fail their queries if those make no progress.
+            // It is safe to keep waiting, because a shard fails a deferred query that makes no progress.
             pending.loading_until = now + self.config.resend_every * SILENT_INTERVALS_MAX;
         } else if !self.release_windows(now, ticket, out) {
             base::mark!("windows_do_not_overlap");
@@ -202,8 +205,8 @@ impl Coordinator {
         self.finish_read(now, ticket, out);
     }
 
-    /// Releases the windows of a read that all shards have replied to, and validates those that no lease
-    /// covers. Returns false instead if one of those can't be validated.
+    /// Releases the windows of a read that all shards have replied to, and requests validation of the windows
+    /// that no lease covers. Returns false, and sends nothing, if such a window can't be validated.
     fn release_windows(&mut self, now: Time, ticket: u64, out: &mut Outbox<Effect>) -> bool {
         let Some(pending) = self.reads.get_mut(&ticket) else { return false };
         for window in pending.replies.values_mut() {
@@ -212,7 +215,7 @@ impl Coordinator {
                 return false;
             }
         }
-        // A validation that is repeated fails, so it gets a whole interval.
+        // A repeated `Validate` would fail, so wait a whole interval for the reply before resending.
         (pending.is_released, pending.next) = (true, (now + self.config.resend_every).min(pending.deadline));
         self.timers.insert((pending.next, Timer::Read(ticket)));
         let pending = &self.reads[&ticket];
@@ -250,7 +253,7 @@ impl Coordinator {
         }
     }
 
-    /// Ends a read whose windows are released, if they have overlapped and it has all results.
+    /// Completes a read whose windows are released, once no window is in doubt and all results have arrived.
     fn finish_read(&mut self, now: Time, ticket: u64, out: &mut Outbox<Effect>) {
         let is_open = |window: &Window| window.result.is_none() || window.is_in_doubt;
         if self.reads.get(&ticket).is_some_and(|pending| pending.replies.values().any(is_open)) {
@@ -284,7 +287,8 @@ impl Coordinator {
             pending.was_refused = true;
             self.refused_reads.insert(ticket);
             self.plan_turn(now);
-            // Its turn ends this backoff.
+            // The backoff lasts until the deadline. `repeat_refused_read` ends it when this read's turn
+            // comes.
             self.begin_attempt(now, ticket, pending, time_left, out);
             if base::bug!(self.config.bugs.refused_read_keeps_results) {
                 self.reads.entry(ticket).and_modify(|pending| pending.replies = released);
@@ -304,7 +308,7 @@ impl Coordinator {
         }
     }
 
-    /// Sends the attempt of the oldest refused read. Its wait doesn't bring it nearer to the log.
+    /// Retries the oldest refused read. The time that it has waited doesn't count towards `fallback_at`.
     fn repeat_refused_read(&mut self, now: Time, out: &mut Outbox<Effect>) {
         let Some(ticket) = self.refused_reads.pop_first() else { return };
         let Some(pending) = self.reads.get_mut(&ticket) else { return };

@@ -17,11 +17,12 @@ use alloc::vec::Vec;
 use base::{Duration, GroupId, Outbox, Time};
 use bytes::Bytes;
 
-/// An inherited timestamp is raised to this age, or further if the shards would garbage-collect it before the
-/// deadline. It still precedes all waiters, which get a new one after three times `wait_max`.
+/// The maximum age of a timestamp inherited from a freeze. The limit is lower if the shards would otherwise
+/// garbage-collect the transaction before its deadline. Such a timestamp still precedes those of all waiters,
+/// because a waiter is retried with a new timestamp after three times `wait_max`.
 const AGE_MAX: Duration = Duration::from_secs(4);
 
-/// An abort takes two round trips, and may have to be sent again.
+/// The round trips that are reserved for an abort: it takes two, and may have to be sent again.
 const ABORT_ROUND_TRIPS: u32 = 4;
 
 /// Options for starting a transaction.
@@ -48,7 +49,7 @@ pub(super) struct Transaction {
     parts: BTreeMap<GroupId, Part>,
     began_at: Time,
     deadline: Time,
-    /// From this time on, it sends `TryAbort` to force an outcome.
+    /// From this time on, the coordinator sends `TryAbort` to force an outcome.
     abort_at: Time,
     /// The next timer.
     next: Time,
@@ -62,14 +63,15 @@ pub(super) struct Transaction {
     round: u64,
     /// Some participant has reported the commit.
     committed: bool,
-    /// The delay before the next attempt. Zero after a conflict with a younger transaction, since that one is
-    /// making progress.
+    /// The delay before the next attempt. It is zero after a conflict with a younger transaction, since the
+    /// younger transaction is making progress.
     backoff: Duration,
-    /// The last attempt was aborted. The next gets its id, and so its timestamp, when it starts.
+    /// The last attempt was aborted. The next attempt gets its id, and so its timestamp, when it starts.
     in_backoff: bool,
     /// The shards keep their locks after the commit, until `unfreeze`.
     is_freeze: bool,
-    /// A long freeze has refused it, so it keeps trying until its original deadline.
+    /// Whether the deadline was extended, which happens once if a long freeze rejects the transaction. The
+    /// retries then go on until the original deadline.
     is_extended: bool,
 }
 
@@ -78,7 +80,7 @@ pub(super) struct Transaction {
 pub(super) struct Frozen {
     pub(super) id: TxId,
     participants: Participants,
-    /// The shards on which it keeps readers from a key.
+    /// The shards on which the freeze has an exclusive key lock, which blocks readers.
     exclusive: Vec<GroupId>,
 }
 
@@ -149,8 +151,8 @@ impl Coordinator {
         }
     }
 
-    /// Releases a freeze, whether it has committed or is still in flight. Where no reader may come between it
-    /// and its `successor`, that one's Prepare releases it instead.
+    /// Releases a freeze, whether it has committed or is still in flight. On shards where the freeze blocks
+    /// readers, the Prepare of its `successor` releases it instead, so that no read can come between the two.
     pub(super) fn unfreeze(
         &mut self,
         now: Time,
@@ -254,7 +256,8 @@ impl Coordinator {
             return;
         }
         match status {
-            // A shard that answers needs no election for an abort, so the queue gets most of that margin.
+            // A shard that answers can log an abort without an election. Shrink the margin that is reserved
+            // for the abort, so that the transaction can wait longer in the lock queue.
             TxnStatus::Waiting if now < transaction.abort_at => {
                 let margin =
                     (now.since(transaction.began_at) * ABORT_ROUND_TRIPS).max(self.config.abort_margin / 3);
@@ -265,7 +268,8 @@ impl Coordinator {
             TxnStatus::Prepared(result) => {
                 transaction.results.insert(from, result);
                 transaction.rejected.remove(&from);
-                // Still prepared here after another shard forgot it, so that shard never prepared it.
+                // If this shard is still prepared after another replied `Forgotten`, the other never
+                // prepared.
                 let after_forgotten = !transaction.forgotten.is_empty() && round == transaction.round;
                 let after_forgotten = after_forgotten
                     || (base::bug!(self.config.bugs.forgotten_and_stale)
@@ -345,8 +349,8 @@ impl Coordinator {
         }
     }
 
-    /// Handles `Forgotten`: either resolved everywhere, or never prepared on that shard. If another shard's
-    /// log shows it as prepared after this point, it is the latter.
+    /// Handles `Forgotten`, which means that the transaction is resolved everywhere or was never prepared on
+    /// that shard. If another shard later reports it as still prepared, it was never prepared on `from`.
     fn handle_forgotten(&mut self, now: Time, ticket: u64, from: GroupId, out: &mut Outbox<Effect>) {
         let Some(transaction) = self.transactions.get_mut(&ticket) else { return };
         if !transaction.forgotten.insert(from) {
@@ -354,8 +358,8 @@ impl Coordinator {
         }
         transaction.round += 1;
         if transaction.forgotten.len() == transaction.participants.len() {
-            // Shards keep a persistent commit until it is confirmed. So one that has only just begun was
-            // never prepared: its timestamp is below watermarks that a wrong clock has raised.
+            // Shards keep a persistent commit until it is confirmed, so a recent transaction that all have
+            // forgotten was never prepared. Its timestamp is below watermarks that a wrong clock has raised.
             if transaction.id.is_persistent() && now < transaction.abort_at {
                 base::mark!("persistent_transaction_began_below_watermarks");
                 return self.finish_abort(now, ticket, None, AbortReason::Requested, out);

@@ -26,8 +26,8 @@ const BLOCKED_WRITES_MAX: usize = 64;
 /// The most locks that a rejection names.
 const REPORTED_LOCKS_MAX: usize = 4096;
 
-/// In a queue that moves, a Prepare waits for up to this many times `wait_max`. A rejected one would begin
-/// again at the end, so that none got through a long queue.
+/// In a queue that moves, a Prepare waits for up to this many times `wait_max`. A rejected Prepare starts
+/// again at the end of the queue, so with a shorter limit no Prepare would get through a long queue.
 const WAITS_MAX: u32 = 3;
 
 /// Prepares that wait for locks.
@@ -36,7 +36,7 @@ pub(super) struct Queue {
     waiting: BTreeMap<TxId, Waiting>,
     wanted: LockTable<TxId>,
     timeouts: BTreeSet<(Time, TxId)>,
-    /// The locks that single-shard writes wait for, each by itself.
+    /// The locks that single-shard writes wait for, as sets of one lock each.
     blocked_writes: Vec<Locks>,
 }
 
@@ -46,9 +46,10 @@ struct Waiting {
     from: Requester,
     since: Time,
     until: Time,
-    /// Its position in the arrival order of reads and transactions.
+    /// The Prepare's position in the arrival order of reads and transactions.
     arrival: u64,
-    /// Whether it takes over the locks of a freeze. No write may pass it while it waits for a read.
+    /// Whether the Prepare takes over the locks of a freeze. If so, no single-shard write may overtake it
+    /// while it waits for a read.
     is_successor: bool,
 }
 
@@ -123,7 +124,7 @@ impl Participant {
             return self.reject(from, id, Rejection::BadTimestamp, out);
         }
         self.clock.catch_up(now, id.timestamp);
-        // It takes the freeze's place before all waiting reads.
+        // The successor of a freeze takes the freeze's place, ahead of all waiting reads.
         if self.release_predecessor(table, from, &prepare, out)
             && matches!(self.admission(table, &prepare, 0), Admission::Admit)
         {
@@ -157,7 +158,8 @@ impl Participant {
         }
     }
 
-    /// Ends the freeze whose locks a Prepare must get without a gap. Returns whether that still had them.
+    /// Ends the freeze whose locks `prepare` must take over without a gap. Returns false if the Prepare names
+    /// no freeze, or if the freeze has already lost its locks.
     fn release_predecessor<U>(
         &mut self,
         table: &TxnTable<U>,
@@ -223,7 +225,7 @@ impl Participant {
         self.propose(Proposal::Prepare { id, from }, Operation::Prepare(prepare), out);
     }
 
-    /// Those of the locks whose keys a long freeze has, if there are any.
+    /// The subset of `locks` whose keys a long freeze holds, or `None` if that subset is empty.
     fn frozen_among<U>(&self, table: &TxnTable<U>, locks: &Locks) -> Option<Locks> {
         self.prepared.values().find(|txn| txn.is_long)?;
         let frozen = locks
@@ -246,15 +248,17 @@ impl Participant {
         }
     }
 
-    /// The youngest transaction that a write to one of these keys waits for. No later one shares its lock, or
-    /// overlapping transactions would starve the write. Older ones do: they are few, and can't wait for it,
-    /// so readers would keep rejecting each other.
+    /// The youngest transaction older than `id` that blocks a single-shard write to a key of `locks`. `id`
+    /// must wait for that transaction instead of sharing its lock, or overlapping transactions would starve
+    /// the write. Transactions older than the holder may share the lock: they are few, and they can't wait
+    /// for a younger holder, so readers would keep rejecting each other.
     fn write_blocker<U>(&self, table: &TxnTable<U>, id: TxId, locks: &Locks) -> Option<TxId> {
         let blocked = self.queue.blocked_writes.iter().filter(|write| write.conflict_with(locks));
         blocked.filter_map(|write| self.youngest_holder(table, write)).filter(|holder| *holder < id).max()
     }
 
-    /// Locks whose outcome is already proposed count as free.
+    /// The youngest prepared or proposed transaction that conflicts with `locks`. Locks whose outcome is
+    /// already proposed count as free.
     fn youngest_holder<U>(&self, table: &TxnTable<U>, locks: &Locks) -> Option<TxId> {
         let prepared = table.locks().last_conflicting(locks, |owner| !self.resolving.contains_key(&owner));
         prepared.max(self.reserved.last_conflicting(locks, |_| !base::bug!(self.config.bugs.locks_unchecked)))
@@ -262,7 +266,8 @@ impl Participant {
 
     fn admission<U>(&self, table: &TxnTable<U>, prepare: &Prepare, arrival: u64) -> Admission {
         let (id, locks) = (prepare.id, &prepare.locks);
-        // While it waited, its locks on other shards would hold up clients that the freeze needn't.
+        // Reject rather than wait for a long freeze. A waiting transaction would keep its locks on other
+        // shards, and so block clients that don't need the frozen keys.
         if let Some(frozen) = self.frozen_among(table, locks) {
             return Admission::Reject(Rejection::Frozen(frozen));
         }

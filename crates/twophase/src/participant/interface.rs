@@ -53,9 +53,9 @@ pub enum Input {
 /// How a coordinator learns that a read's locks have held until it had all results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Window {
-    /// It compares clocks. The leader's lease expires at this time.
+    /// The coordinator checks by its own clock. The leader's lease expires at this time.
     Leased(Time),
-    /// It asks the leader afterwards.
+    /// The coordinator asks the leader afterwards.
     Validated,
 }
 
@@ -98,12 +98,12 @@ pub enum Effect {
         read: ReadId,
         /// The query.
         query: Bytes,
-        /// As in the request.
+        /// The field `shards` of the `Read` request.
         shards: Option<u32>,
         /// The remaining duration of the read's window.
         hold: Duration,
-        /// Whether the coordinator may rely on that duration. Otherwise the result needs a token, which the
-        /// node passes to [`Participant::record_result`].
+        /// Whether the coordinator may rely on `hold`. Otherwise the result needs a token, which the node
+        /// passes to [`Participant::record_result`].
         is_leased: bool,
     },
     /// A read's locks have held since its result was taken. Send [`ReplyBody::Validated`] if none of its keys
@@ -115,7 +115,7 @@ pub enum Effect {
         read: ReadId,
         /// As passed to [`Participant::record_result`].
         expires: Option<UnixMillis>,
-        /// As in the request.
+        /// The field `acknowledgement` of the `Validate` request.
         acknowledgement: Option<Acknowledgement>,
     },
     /// Locks were released, so blocked commands may be retried.

@@ -5,8 +5,9 @@
 //! A window opens only after all of the leader's earlier proposals are applied. Otherwise an in-flight write
 //! could change a value and be acknowledged during the window.
 //!
-//! A read waits for lock holders and earlier arrivals regardless of age, and later transactions wait for it,
-//! or it would starve on a hot key. This can form a wait cycle, so both the wait and the window time out.
+//! A read waits for lock holders and earlier arrivals regardless of age. Later transactions wait for the
+//! read, which would otherwise starve on a hot key. These waits can form a cycle, so both a read's wait and
+//! its window time out.
 
 use super::{Effect, Participant, Window};
 use crate::ids::ReadId;
@@ -40,13 +41,13 @@ struct PendingRead {
     query: Bytes,
     shards: Option<u32>,
     stage: Stage,
-    /// Its position in the arrival order of reads and transactions.
+    /// The read's position in the arrival order of reads and transactions.
     arrival: u64,
-    /// The token of its barrier.
+    /// The token of the read's barrier.
     token: Option<u64>,
     /// The timeout of the current stage.
     end: Time,
-    /// The token of each result from its window, and the time at which a key of that result expires.
+    /// For each result taken in the window: its token, and the earliest expiry of one of its keys.
     results: Vec<(u64, Option<UnixMillis>)>,
 }
 
@@ -243,8 +244,9 @@ impl Participant {
         }
     }
 
-    /// Ends a read's window. A duplicate of its request may have opened another window after the first had
-    /// ended, so only the token shows that the locks have held since the coordinator's result was taken.
+    /// Ends a read's window and validates it. A duplicate request may have opened a second window after the
+    /// first had ended, so only `token` shows that the locks have held since the coordinator's result was
+    /// taken.
     pub(super) fn handle_validate(
         &mut self,
         from: Requester,

@@ -23,9 +23,9 @@ const FIRST_RECOVERERS: usize = 4;
 #[derive(Debug)]
 pub(super) struct PreparedTxn {
     pub(super) since: Time,
-    /// When it was prepared, or last known to be in the queue of another shard.
+    /// When the transaction was prepared, or was last known to be in the queue of another shard.
     pub(super) active_at: Time,
-    /// Whether it is a freeze that lasts much longer than a commit.
+    /// Whether the transaction is a freeze that lasts much longer than a commit.
     pub(super) is_long: bool,
     /// The time of the next query.
     next: Time,
@@ -47,8 +47,9 @@ impl Participant {
         })
     }
 
-    /// Schedules a transaction's recovery. Each participant asks all others, which in a wide transaction that
-    /// is merely slow would overload the cluster. So a few begin, and their number doubles with each round.
+    /// Schedules a transaction's recovery. Each participant queries all others, which would overload the
+    /// cluster if a transaction over many shards is merely slow. So only a few participants begin, and their
+    /// number doubles with each round.
     pub(super) fn track_prepared<U>(&mut self, now: Time, table: &TxnTable<U>, id: TxId) {
         let rank = table.prepared(id).and_then(|all| all.iter().position(|group| group == self.config.group));
         let rounds = (rank.unwrap_or(0) / FIRST_RECOVERERS + 1).ilog2();
@@ -68,7 +69,7 @@ impl Participant {
 
     pub(super) fn handle_renew(&mut self, now: Time, id: TxId, is_long: bool) {
         let Some(txn) = self.prepared.get_mut(&id) else { return };
-        // The queue is checked again, since nobody waits for a long freeze.
+        // Check the queue again: Prepares that wait for a long freeze must be rejected.
         self.freed |= is_long && !txn.is_long;
         self.timers.remove(&(txn.next, id));
         (txn.next, txn.is_long) = (now + self.config.renewal_lease, is_long);

@@ -23,7 +23,7 @@ pub(super) struct Watermarks {
     advancing: bool,
     /// The requesters waiting for the new low watermark.
     requesters: BTreeSet<Requester>,
-    /// The highest watermark that they requested.
+    /// The highest watermark that `requesters` have asked for.
     wanted: Timestamp,
     /// The time since which an unconfirmed commit has blocked garbage collection.
     held_since: Option<Time>,

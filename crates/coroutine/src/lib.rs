@@ -1,8 +1,11 @@
 //! A stackful coroutine: a function that can pause anywhere, also inside Lua's C code, and be resumed from
-//! any thread.
+//! any thread. Sihai uses it to pause a script that needs a key which isn't available yet.
 //!
-//! Its stack is that of a thread of its own. Libraries that switch stacks can't move a paused Lua state
-//! between threads safely.
+//! `Coroutine::start` runs a function until it calls `Yielder::pause`, and `Coroutine::resume` continues it.
+//! Dropping a paused coroutine tells the function to return, and waits for it.
+//!
+//! Each coroutine uses a thread of its own as its stack. Libraries that switch stacks can't move a paused Lua
+//! state between threads safely.
 //!
 //! Invariant: the function and its caller never run at the same time, so the thread adds no nondeterminism.
 
@@ -28,12 +31,12 @@ pub struct Yielder<In, Out> {
     outputs: Sender<Out>,
 }
 
-/// How far the function has come.
+/// The state in which a coroutine gives control back to its caller.
 #[derive(Debug)]
 pub enum Progress<In, Out, R> {
-    /// It has paused.
+    /// The function has paused, and yielded this value.
     Yielded(Coroutine<In, Out, R>, Out),
-    /// It has ended.
+    /// The function has returned this result.
     Returned(R),
 }
 
@@ -84,7 +87,7 @@ impl<In, Out, R> Drop for Coroutine<In, Out, R> {
     fn drop(&mut self) {
         self.inputs = None;
         if let Some(thread) = self.thread.take() {
-            // Nobody wants the result, whatever it is.
+            // The result and any panic are discarded.
             let _ = thread.join();
         }
     }

@@ -17,9 +17,9 @@ pub struct Bugs {
     pub ignore_uncertain_tail: bool,
     /// A restarted voter skips the vote embargo.
     pub skip_startup_embargo: bool,
-    /// A follower's replies imply the group's first election timeout, whatever its own.
+    /// A follower's replies imply the promise `Promises::implied`, even if its own promise differs.
     pub implies_any_promise: bool,
-    /// A read is confirmed by a round that was sent before it.
+    /// A read is confirmed by a round of heartbeats that was sent before the read.
     pub read_joins_sent_round: bool,
     /// One follower's acknowledgement confirms a read, however many voters there are.
     pub any_follower_confirms: bool,

@@ -12,7 +12,7 @@ pub struct Config {
     pub id: ReplicaId,
     /// The minimum time without leader contact before a follower campaigns or votes for another candidate.
     pub election_timeout: Duration,
-    /// Without these, every promise lasts one election timeout.
+    /// How long followers promise to withhold their votes. With `None`, a promise lasts one election timeout.
     pub promises: Option<crate::Promises>,
     /// The heartbeat period. Heartbeats fall on multiples of it, so that all groups of a node send theirs in
     /// the same flush.
@@ -22,7 +22,7 @@ pub struct Config {
     /// Whether followers promise not to vote for a while, so that a leader has a lease. Each read decides
     /// whether it relies on that lease.
     pub lease_reads: bool,
-    /// The approximate size limit of one append. It always has room for one entry, however large.
+    /// The approximate size limit of one append. An append always has room for one entry, however large.
     pub append_bytes_max: usize,
     /// The maximum number of unacknowledged non-empty appends per follower.
     pub inflight_messages_max: usize,
@@ -99,7 +99,7 @@ pub struct Recovered {
     pub membership: Membership,
     /// The last index included in the snapshot.
     pub snapshot_index: Index,
-    /// The term of that entry.
+    /// The term of the last entry included in the snapshot.
     pub snapshot_term: Term,
     /// The data that a peer needs to fetch the snapshot. Opaque to Raft.
     pub snapshot_manifest: Bytes,

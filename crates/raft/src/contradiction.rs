@@ -1,6 +1,6 @@
-//! A leader whose log lacks a committed entry. Raft rules that out, unless voters have lost what they had
-//! acknowledged, as when an old copy of a disk is put back. The replica that notices may have the only copy
-//! of those entries. So it keeps them, and neither votes nor acknowledges any more.
+//! Detects a leader whose log lacks a committed entry. Raft rules that out, unless voters have lost entries
+//! that they had acknowledged, as when an old copy of a disk is put back. The replica that notices may have
+//! the only copy of the committed entries. So it keeps its log, and stops voting and acknowledging.
 
 use crate::message::Body;
 use crate::raft::Raft;
@@ -13,15 +13,16 @@ impl Raft {
         self.is_contradicted
     }
 
-    /// Ends this replica's part in its group for good.
+    /// Marks this replica as contradicted, which permanently ends its participation in the group.
     pub fn mark_contradicted(&mut self, now: Time) {
         base::mark!("raft: a peer would replace what is committed");
         self.is_contradicted = true;
         self.become_follower(now, self.term, None);
     }
 
-    /// As leader: a follower has an entry of `term` at `index`. If this log had begun a later term by then,
-    /// and is compacted, a snapshot will replace the follower's. This lets it notice a contradiction first.
+    /// As leader: lets a follower that has an entry of `term` at `index` detect a contradiction before a
+    /// snapshot replaces its log. If the compacted part of the leader's log had begun a later term by
+    /// `index`, this sends an empty append that names the first entry of that later term.
     pub(crate) fn show_compacted_conflict(&mut self, to: ReplicaId, index: Index, term: Term) {
         let start =
             self.log.compacted_start_after(term).filter(|(start, _)| term > Term(0) && *start <= index);
@@ -30,8 +31,9 @@ impl Raft {
         }
     }
 
-    /// As leader: a follower claims a match at `index`, beyond this log. So it has committed entries of
-    /// another leader of this term. Term 0 tells it that there is no such entry here.
+    /// As leader: answers a follower that claims a match at `index`, beyond the leader's log. The follower
+    /// must have committed entries from another leader of this term. An append with the previous term 0 tells
+    /// the follower that this leader has no such entry.
     pub(crate) fn show_missing_entry(&mut self, to: ReplicaId, index: Index) {
         self.show_entry(to, index, Term(0));
     }
@@ -41,7 +43,8 @@ impl Raft {
         self.send(to, Body::Append { prev_index, prev_term, commit, entries, sent });
     }
 
-    /// Whether this message of the current leader shows a log that differs from the committed one.
+    /// Whether this message from the current leader shows that its log differs from the committed entries
+    /// here.
     pub(crate) fn is_contradicted_by(&self, body: &Body) -> bool {
         match body {
             Body::Append { prev_index, prev_term, entries, .. } => {
@@ -56,14 +59,14 @@ impl Raft {
         }
     }
 
-    /// Whether a log with this entry can't have all committed ones.
+    /// Whether a log that has `term` at `index` must lack one of this replica's committed entries.
     fn contradicts(&self, index: Index, term: Term) -> bool {
         if index > self.commit {
             return false;
         }
         match self.log.term(index) {
             Some(own) => own != term,
-            // It is compacted, but terms never fall along a log.
+            // The entry is compacted, but its term can't exceed that of the last compacted entry.
             None => self.log.term(self.log.first_index().prev()).is_some_and(|later| term > later),
         }
     }

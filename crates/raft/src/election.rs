@@ -15,7 +15,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use base::{ConfigChange, Duration, Entry, Index, Membership, Payload, ReplicaId, Rng, Term, Time};
 
-/// How much later a leader is woken that has no follower and waits for no disk.
+/// How much a leader's deadline is postponed while it has no follower and waits for no disk write.
 const IDLE_LEADER_DELAY: Duration = Duration::from_secs(1);
 
 mod delays;
@@ -98,7 +98,9 @@ impl Election {
 }
 
 impl Raft {
-    /// Heartbeats are as frequent on a long link as on any, but an election takes round trips.
+    /// Draws a new election timeout. While no leader is known, the minimum is `reply_timeout`, because an
+    /// election takes round trips. Heartbeats arrive just as often on a long link, so a follower needs no
+    /// more.
     pub(crate) fn randomize_timeout(&mut self) {
         let least = if self.leader.is_some() { self.config.election_timeout } else { self.reply_timeout() };
         self.election.randomize_timeout(&self.config, least);
@@ -266,7 +268,7 @@ impl Raft {
         self.membership.voters.union(&self.membership.outgoing).copied().filter(|id| *id != own).collect()
     }
 
-    /// A candidate's own vote counts when it is durable, like any other.
+    /// Counts a candidate's own vote, once that vote is durable.
     pub(crate) fn count_own_vote(&mut self, now: Time) {
         let own = self.config.id;
         if self.role == Role::Candidate
@@ -295,8 +297,9 @@ impl Raft {
         }
     }
 
-    /// A candidate that doesn't know that this replica's removal is committed may need its vote. If this log
-    /// is the longer one, neither could ever be elected.
+    /// Sends the commit index to a candidate if this replica is no voter. A candidate that doesn't know that
+    /// this replica's removal is committed may still need its vote. If this replica has the longer log, it
+    /// refuses that vote, and neither of the two could ever be elected.
     fn send_commit_as_former_voter(&mut self, candidate: ReplicaId, next_term: Term) {
         if let Some(term) = self.log.term(self.commit).filter(|_| !self.membership.is_voter(self.config.id)) {
             let mut message = self.message(candidate, Body::Committed { index: self.commit, term });
@@ -334,7 +337,8 @@ impl Raft {
         last >= (self.log.last_term(), self.log.last_index())
     }
 
-    /// `requested_as` is the role in which this replica requested the vote.
+    /// Counts the reply to a vote or pre-vote. `requested_as` is the role in which this replica sent the
+    /// request.
     pub(crate) fn handle_vote_reply(
         &mut self,
         now: Time,
@@ -368,7 +372,8 @@ impl Raft {
         }
     }
 
-    /// Unconditional grants count towards a majority. Conditional grants count only if every voter agrees.
+    /// The state of the election. Unconditional grants count towards a majority. Conditional grants count
+    /// only if every voter agrees.
     fn tally(&self) -> VoteResult {
         let votes = &self.election.votes;
         let result = joint::vote_result(&self.membership, |id| match votes.get(&id)? {
@@ -470,7 +475,8 @@ impl Raft {
         }
     }
 
-    /// Stepping down for a slow disk costs an election timeout, so the disk gets at least that long.
+    /// The time after which a write counts as hung. It is at least one election timeout, because stepping
+    /// down for a slow disk costs that long.
     fn disk_timeout(&self) -> Duration {
         self.config.disk_timeout.max(self.config.election_timeout)
     }
@@ -520,8 +526,8 @@ impl Raft {
         }
     }
 
-    /// Records a guarantee that no other replica leads before `until`. Until then this replica starts no
-    /// transfer of its own accord and grants no vote.
+    /// Pins the leadership: records a guarantee that no other replica leads before `until`. Until then this
+    /// replica starts no transfer of its own accord and grants no vote.
     pub fn pin_leadership_until(&mut self, until: Time) {
         self.election.pinned_until = self.election.pinned_until.max(until);
     }

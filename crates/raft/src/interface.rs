@@ -14,7 +14,7 @@ pub enum Input {
     Message(Message),
     /// The [`Effect::Persist`] with this token and all earlier ones are durable.
     Persisted {
-        /// Its token.
+        /// The token of the completed write.
         token: u64,
     },
     /// The state machine has applied everything through `index`. Changes of membership take effect here.
@@ -44,7 +44,7 @@ pub enum Input {
     SnapshotSent {
         /// The follower.
         to: ReplicaId,
-        /// Whether it arrived.
+        /// Whether the snapshot arrived.
         ok: bool,
     },
     /// The connection to a peer broke, so recent messages may be lost.
@@ -65,7 +65,7 @@ pub enum Effect {
         token: u64,
         /// The new hard state, if it changed.
         hard_state: Option<HardState>,
-        /// Replaces the log from the first of these on.
+        /// The entries to write. They replace the log from the index of the first entry on.
         entries: Vec<Entry>,
     },
     /// Apply committed entries and respond with [`Input::Applied`]. Each entry is emitted once, in order.
@@ -80,9 +80,9 @@ pub enum Effect {
         from: ReplicaId,
         /// The last index included in the snapshot.
         index: Index,
-        /// The term of that entry.
+        /// The term of the entry at `index`.
         term: Term,
-        /// The members as of that entry.
+        /// The members as of `index`.
         membership: Membership,
         /// The manifest supplied by the leader's node.
         manifest: Bytes,
@@ -96,11 +96,12 @@ pub enum Effect {
         /// An approximate size limit. At least one entry must be returned.
         bytes_max: usize,
     },
-    /// The rounds that reads wait for have ended, from the last such effect on.
+    /// Rounds of heartbeats that reads wait for have ended: all since the last such effect, up to `through`.
     RoundsEnded {
-        /// The last of those rounds.
+        /// The last round that has ended.
         through: Round,
-        /// Whether their results may be revealed. Otherwise the reads must be repeated at the next leader.
+        /// Whether the reads' results may be revealed. Otherwise the reads must be repeated at the next
+        /// leader.
         is_confirmed: bool,
     },
     /// Role, term or leader changed.

@@ -29,6 +29,8 @@
 //! - For lease safety, a voter observes a *vote embargo* of one election timeout after a restart.
 //! - A replica whose log ends in an unreadable record doesn't assume a torn write. It votes conditionally
 //!   until it has caught up (`tail`).
+//! - A replica whose leader contradicts a committed entry keeps its log and stops taking part
+//!   (`contradiction`).
 //! - A leader whose disk hangs transfers leadership or steps down.
 //! - A snapshot message carries only a manifest. The node fetches the chunks.
 //!
@@ -54,7 +56,7 @@ extern crate alloc;
 pub mod bugs;
 /// Settings, and the state recovered from disk.
 pub mod config;
-/// A leader that lacks a committed entry.
+/// Detection of a leader whose log lacks a committed entry.
 mod contradiction;
 /// In-flight disk writes, and the messages held until they complete.
 mod disk;
@@ -70,7 +72,7 @@ pub mod membership;
 pub mod message;
 /// The leader's replication state for each follower.
 pub mod progress;
-/// The promises on which leases rest.
+/// The followers' promises not to vote, on which leases rest.
 mod promises;
 /// Quorum arithmetic for simple and joint configurations.
 pub mod quorum;

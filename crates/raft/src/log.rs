@@ -21,7 +21,7 @@ pub struct Log {
     last: Index,
     /// The first index of each term, for the entries after `base`.
     runs: VecDeque<(Index, Term)>,
-    /// The same for the newest terms that began in entries which this process has compacted.
+    /// The first index of each of the newest terms that began in entries which this process has compacted.
     compacted_runs: VecDeque<(Index, Term)>,
     /// The entries from `cached_from` through `last`.
     entries: VecDeque<Entry>,
@@ -50,7 +50,7 @@ impl Log {
         self.last
     }
 
-    /// The term of its last entry.
+    /// The term of the last entry.
     pub fn last_term(&self) -> Term {
         self.runs.back().map_or(self.base_term, |(_, term)| *term)
     }
@@ -105,7 +105,7 @@ impl Log {
         self.last = last;
     }
 
-    /// Whether these are some of its entries, from `first` on.
+    /// Whether `entries` is a non-empty run of this log's entries from `first` on, judged by index and term.
     pub(crate) fn matches(&self, first: Index, entries: &[Entry]) -> bool {
         let fits = |(entry, index): (&Entry, u64)| {
             entry.index.0 == index && self.term(entry.index) == Some(entry.term)
@@ -149,7 +149,8 @@ impl Log {
         }
     }
 
-    /// The first entry of the oldest term after `term`, if it is compacted and still known.
+    /// The index and term of the first entry of the oldest term after `term`, if that entry is compacted and
+    /// still remembered.
     pub fn compacted_start_after(&self, term: Term) -> Option<(Index, Term)> {
         self.compacted_runs.iter().copied().find(|(_, later)| *later > term)
     }

@@ -37,7 +37,7 @@ pub enum Body {
     PreVote {
         /// The index of the candidate's last entry.
         last_index: Index,
-        /// The term of its last entry.
+        /// The term of the candidate's last entry.
         last_term: Term,
     },
     /// The reply to `PreVote`.
@@ -45,18 +45,19 @@ pub enum Body {
         /// Whether the vote would be granted.
         response: VoteResponse,
     },
-    /// Follows the rejection of a pre-vote by a replica that is no voter any more.
+    /// Tells a candidate about a commit. A replica that is no voter sends this after rejecting a pre-vote, so
+    /// that the candidate learns of the replica's removal.
     Committed {
         /// The sender's commit index.
         index: Index,
-        /// The term of that entry.
+        /// The term of the entry at `index`.
         term: Term,
     },
     /// RequestVote.
     Vote {
         /// The index of the candidate's last entry.
         last_index: Index,
-        /// The term of its last entry.
+        /// The term of the candidate's last entry.
         last_term: Term,
         /// The election is a leadership transfer. The leader has revoked its lease, so voters aren't bound by
         /// it.
@@ -77,7 +78,7 @@ pub enum Body {
         commit: Index,
         /// The entries to append, possibly none.
         entries: Vec<Entry>,
-        /// When it was sent.
+        /// When the leader sent the message.
         sent: Time,
     },
     /// The reply to `Append`.
@@ -91,7 +92,7 @@ pub enum Body {
     Heartbeat {
         /// The commit index, capped at the follower's match index.
         commit: Index,
-        /// When it was sent.
+        /// When the leader sent the message.
         sent: Time,
         /// The latest ReadIndex round.
         round: u64,
@@ -103,7 +104,8 @@ pub enum Body {
         /// The heartbeat's own `round`.
         round: u64,
     },
-    /// Follows a `HeartbeatReply` whose `sent` is zero, because it would imply another promise.
+    /// A follower's explicit promise not to vote. It follows a `HeartbeatReply` whose `sent` is zero. A
+    /// follower sends the pair if its promise differs from the one that an echoed `sent` would imply.
     Promise {
         /// The heartbeat's own `sent`.
         sent: Time,
@@ -114,13 +116,13 @@ pub enum Body {
     Snapshot {
         /// The last index included in the snapshot.
         index: Index,
-        /// The term of that entry.
+        /// The term of the entry at `index`.
         term: Term,
-        /// The members as of that entry.
+        /// The members as of `index`.
         membership: Membership,
         /// The data needed to fetch the snapshot. Opaque to Raft.
         manifest: Bytes,
-        /// When it was sent.
+        /// When the leader sent the message.
         sent: Time,
     },
     /// The reply to `Snapshot`.
@@ -141,7 +143,7 @@ pub enum Body {
     },
     /// The reply to `TailQuery`.
     TailReply {
-        /// From the query.
+        /// The nonce of the query.
         nonce: u64,
         /// The leader's last index when it received the query.
         last_index: Index,
@@ -171,7 +173,7 @@ pub enum AppendResult {
         rejected: Index,
         /// The highest index at which the logs may match.
         hint_index: Index,
-        /// The follower's term there.
+        /// The follower's term at `hint_index`.
         hint_term: Term,
     },
 }
@@ -183,7 +185,7 @@ impl Body {
         Body::TailQuery { nonce, last_index: Index(u64::MAX) }
     }
 
-    /// Whether it is a heartbeat or an answer to one.
+    /// Whether this message is a heartbeat or an answer to a heartbeat.
     pub const fn is_heartbeat(&self) -> bool {
         matches!(self, Body::Heartbeat { .. } | Body::HeartbeatReply { .. } | Body::Promise { .. })
     }

@@ -111,7 +111,7 @@ impl Progress {
         self.last_contact
     }
 
-    /// Until when it withholds its vote, by the leader's clock.
+    /// Until when the follower withholds its vote, by the leader's clock.
     pub(crate) fn promised_until(&self) -> Option<Time> {
         self.promised_until
     }

@@ -1,8 +1,9 @@
 //! Leases between replicas whose election timeouts differ (`docs/decisions/0057-distance.md`).
 //!
-//! A follower's reply promises that it votes for nobody else for some time. Echoing the leader's `sent`
-//! implies a time that the whole group knows. A follower that promises any other echoes nothing, and states
-//! its time in a message of its own. So no replica relies on another's settings.
+//! With each reply, a follower promises not to vote for another replica for some time. A reply that echoes
+//! the leader's `sent` implies a duration that the whole group knows. A follower that promises a different
+//! duration echoes zero, and states its duration in a `Promise` message. So no replica relies on another
+//! replica's settings.
 
 use crate::message::Body;
 use crate::raft::Raft;
@@ -11,9 +12,9 @@ use base::{Duration, ReplicaId, Time};
 /// How long followers withhold their votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Promises {
-    /// The time that an echo implies. It is equal on all replicas, and never changes.
+    /// The duration that an echoed `sent` implies. It is equal on all replicas, and never changes.
     pub implied: Duration,
-    /// The time that this replica promises.
+    /// The duration that this replica promises.
     pub own: Duration,
 }
 
@@ -37,12 +38,13 @@ impl Raft {
         self.config.promises.unwrap_or(Promises { implied: timeout, own: timeout })
     }
 
-    /// The `sent` of a reply.
+    /// The `sent` to put in a reply: the leader's value, or zero if this replica states its promise
+    /// explicitly.
     pub(crate) fn echo(&self, sent: Time) -> Time {
         if self.states_promise() { Time::ZERO } else { sent }
     }
 
-    /// Answers a heartbeat with the promise that its reply doesn't imply.
+    /// Sends a `Promise` after a heartbeat reply, if this replica's promise differs from the implied one.
     pub(crate) fn send_promise(&mut self, leader: ReplicaId, sent: Time) {
         if self.states_promise() {
             self.send(leader, Body::Promise { sent, duration: self.promises().own });
@@ -51,7 +53,8 @@ impl Raft {
 
     /// As leader: renews the lease by a follower's promise, which began after `sent`.
     pub(crate) fn handle_promise(&mut self, now: Time, from: ReplicaId, sent: Time, duration: Duration) {
-        // The leader is part of the quorum, and a pin binds it even after a restart.
+        // Cap the lease at the leader's own promise. The leader is part of the quorum, and a leadership pin
+        // binds it even after a restart.
         let length = self.config.without_drift(duration.min(self.promises().own));
         if let Some(progress) = self.progress.get_mut(&from).filter(|_| sent > Time::ZERO && sent <= now) {
             let sent = if base::bug!(self.config.bugs.lease_over_pause) { now } else { sent };

@@ -255,7 +255,7 @@ impl Raft {
         self.uncommitted_bytes
     }
 
-    /// Whether nothing is under way, so that a heartbeat or its reply leaves no work for a flush.
+    /// Whether the replica is idle, so that a heartbeat or its reply leaves no work for a flush.
     pub fn is_at_rest(&self) -> bool {
         self.applied == self.log.last_index()
             && self.reported_role == (self.role, self.term, self.leader)
@@ -332,7 +332,7 @@ impl Raft {
                 base::mark!("raft: a promise to the leader keeps a vote back");
                 return false;
             }
-            // These carry a term that hasn't started yet.
+            // Pre-votes and their grants carry a term that hasn't started yet.
             Body::PreVote { .. }
             | Body::PreVoteReply { response: VoteResponse::Granted | VoteResponse::GrantedIfUnanimous } => {}
             Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. } => {

@@ -5,7 +5,7 @@
 //!
 //! - A quorum acknowledges a *round* of heartbeats that began after the read, or an entry that was appended
 //!   after it. This is ReadIndex, and needs no clock.
-//! - A follower's request is itself such an acknowledgement (`is_confirmed_by`).
+//! - A follower's read request itself acknowledges the leader (`is_confirmed_by`).
 //! - The leader's lease holds. A lease depends on clocks, so the caller decides whether it counts.
 //!
 //! No proof is enough until the leader has committed an entry of its own term, because until then it doesn't
@@ -30,14 +30,14 @@ pub struct Round(pub u64);
 pub(crate) struct Reads {
     /// The latest round that has begun.
     round: Round,
-    /// Set if reads wait for the next round: the last index of the log at those reads.
+    /// If reads wait for the next round: the last index of the log when they were executed.
     wanted: Option<Index>,
-    /// The unconfirmed rounds, each with the last index of the log at its reads.
+    /// The unconfirmed rounds, each with the last index of the log when its reads were executed.
     in_flight: VecDeque<(Round, Index)>,
     /// The latest round that was sent, and when. Acknowledging a round also acknowledges the earlier ones.
     sent: Round,
     sent_at: Time,
-    /// Whether that round went only to the followers that had been fastest.
+    /// Whether the round `sent` went only to the followers that had been fastest.
     is_sent_to_some: bool,
     /// The effects for the rounds that have ended since the last flush.
     ended: Vec<Effect>,
@@ -59,7 +59,7 @@ impl Reads {
         self.round.0
     }
 
-    /// When a round must be sent, unless the one in flight ends first.
+    /// When the next round must be sent, unless the round in flight ends first.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let has_more_to_send = self.has_unsent_round() || self.is_sent_to_some;
         (has_more_to_send && self.awaits_replies()).then_some(self.sent_at + ROUND_INTERVAL)
@@ -108,8 +108,8 @@ impl Reads {
 }
 
 impl Raft {
-    /// Begins to confirm a read that is executed now. Returns `None` if its result may be revealed at once.
-    /// Otherwise returns the round that it must wait for, which ends in [`Effect::RoundsEnded`].
+    /// Begins to confirm a read that is executed now. Returns `None` if the read's result may be revealed at
+    /// once. Otherwise returns the round that the read must wait for, which ends in [`Effect::RoundsEnded`].
     ///
     /// The lease counts only if the caller passes `lease_time`, which must have been read from the clock no
     /// earlier than the request arrived. A sole voter needs neither a lease nor a round.
@@ -123,7 +123,8 @@ impl Raft {
         if base::bug!(self.config.bugs.read_joins_sent_round) && is_ready && self.reads.awaits_replies() {
             return Some(self.reads.sent);
         }
-        // No entry separates the reads of a round, so no write can commit before the reads that it follows.
+        // Reads share a round only if no entry was appended between them. A write's commit then confirms all
+        // earlier reads, so no write commits before the reads that precede it.
         let last = self.log.last_index();
         if self.reads.wanted != Some(last) {
             self.reads.begin_round();
@@ -151,7 +152,7 @@ impl Raft {
         !self.reads.is_empty()
     }
 
-    /// As follower: states that this replica hasn't voted in a later term than its leader's so far.
+    /// As follower: a statement that this replica hasn't yet voted in a term later than its leader's.
     pub fn acknowledgement(&self) -> Option<Acknowledgement> {
         // An unreadable end of the log may have held a later vote.
         let is_certain = self.leader.is_some() && !self.is_leader() && !self.is_tail_uncertain();
@@ -194,8 +195,8 @@ impl Raft {
         self.log.term(self.commit) == Some(self.term)
     }
 
-    /// Recomputes the lease from the promises of a quorum. Each began when a message was received. Receipt
-    /// follows sending, so counting from the send time is safe.
+    /// Recomputes the lease from the promises of a quorum. Each promise began when a follower received a
+    /// message. Receipt follows sending, so counting from the send time is safe.
     pub(crate) fn renew_lease(&mut self) {
         let has_lease = self.is_leader()
             && self.config.lease_reads
@@ -213,8 +214,8 @@ impl Raft {
             joint::quorum_value(&self.membership, promised).filter(|it| *it > Time::ZERO);
     }
 
-    /// Sends a round if one is due. On a short link it goes only to the quorum that answered the last round
-    /// first, which spares the other followers. If that quorum is late, all followers are asked.
+    /// Sends a round of heartbeats if one is due. On a short link the round goes only to the quorum that
+    /// answered the last round first, to spare the other followers. If that quorum is late, all are asked.
     pub(crate) fn flush_reads(&mut self, now: Time) {
         let is_late = self.reads.deadline().is_some_and(|at| at <= now);
         if !is_late && (!self.reads.has_unsent_round() || self.reads.awaits_replies()) {

@@ -1,14 +1,14 @@
-//! Replays the committed entries that a start has left on disk, so that a long log needn't fit into memory.
-//! The next ones are loaded only when the last are applied.
+//! Replays the committed entries that were left on disk at startup, so that a long log needn't fit into
+//! memory. The next entries are loaded only when the previous ones are applied.
 //!
-//! Until it has them all, a replica acts as if it were still down: it doesn't know its membership.
+//! Until the replay ends, a replica acts as if it were still down, because it doesn't know its membership.
 
 use crate::log::Log;
 use crate::raft::{Effect, Raft};
 use alloc::vec::Vec;
 use base::{Entry, Index, Outbox, Term};
 
-/// The least that is loaded at once, however small appends are.
+/// The minimum size of one load, even if `append_bytes_max` is smaller.
 const LOAD_BYTES_MIN: usize = 1 << 10;
 
 /// The load in progress.
@@ -22,7 +22,7 @@ pub(crate) enum Replay {
 
 impl Raft {
     /// Whether committed entries have yet to be loaded from disk. An [`Effect::LoadEntries`] must then
-    /// succeed: nothing else can replace them.
+    /// succeed, because nothing else can supply these entries.
     #[inline]
     pub fn is_replaying(&self) -> bool {
         self.emitted.next() < self.log.cached_from()

@@ -147,7 +147,8 @@ impl Raft {
         true
     }
 
-    /// Logs that agree on an entry agree on all before it.
+    /// Handles a former voter's commit index. If this log has the same term at `index`, the two logs are
+    /// equal through that index, so this replica can commit it too.
     pub(crate) fn handle_committed(&mut self, now: Time, index: Index, term: Term) {
         let is_news = index > self.commit && self.log.term(index) == Some(term);
         if is_news && self.leader.is_none() && !self.snapshots.is_restoring() {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 pub(crate) struct Snapshots {
     newest: Snapshot,
     restoring: Option<Snapshot>,
-    /// The state machine can't apply the log.
+    /// Whether the state machine can't apply the log, and so needs a snapshot (`set_needs_snapshot`).
     is_needed: bool,
 }
 
@@ -84,8 +84,8 @@ impl Raft {
         self.snapshots.restoring.as_ref().is_some_and(|snapshot| snapshot.index == index)
     }
 
-    /// Starts a blank replica at a state that the node has obtained by itself, as the upper half of a split
-    /// shard. Its term and vote are kept. That state has no manifest until the first snapshot.
+    /// Starts a blank replica from a state that the node has obtained by itself: the upper half of a split
+    /// shard. The replica keeps its term and vote. The state has no manifest until the first snapshot.
     pub fn inherit(&mut self, now: Time, (index, term): (Index, Term), membership: Membership) {
         base::invariant!("only a blank replica inherits a state", self.log.last_index() == Index::ZERO);
         if self.term < term {
@@ -96,8 +96,9 @@ impl Raft {
         self.begin_inherited_log();
     }
 
-    /// Gives a log that continues an inherited state its first entry, unless it has that. The entry is empty,
-    /// and committed without a quorum since all replicas add the same. So each can take a snapshot alone.
+    /// Appends the first entry after an inherited state, unless the log already has it. The entry is empty,
+    /// and is committed without a quorum because all replicas add the same entry. Each replica can then take
+    /// its first snapshot without the others.
     pub fn begin_inherited_log(&mut self) {
         let (index, term) = (self.snapshots.newest.index.next(), self.snapshots.newest.term);
         if self.log.last_index() < index {
@@ -118,12 +119,14 @@ impl Raft {
         self.send(peer, Body::Snapshot { index, term, membership, manifest, sent: now });
     }
 
-    /// Sets whether a snapshot is installed although the log has its entries, because those can't be applied.
+    /// Sets whether this replica needs a snapshot because it can't apply its log. If so, it installs an
+    /// offered snapshot even though its log has the snapshot's entries.
     pub fn set_needs_snapshot(&mut self, is_needed: bool) {
         self.snapshots.is_needed = is_needed;
     }
 
-    /// As leader: offers the newest snapshot to such a follower, once. Replication to it goes on as before.
+    /// As leader: offers the newest snapshot, once, to a follower that can't apply its log
+    /// (`set_needs_snapshot`). Replication to the follower goes on as before.
     pub fn offer_snapshot(&mut self, now: Time, to: base::NodeId) {
         if let Some(peer) = self.progress.keys().copied().rfind(|peer| peer.node == to) {
             let Snapshot { index, term, membership, manifest } = self.snapshots.newest.clone();
@@ -174,7 +177,7 @@ impl Raft {
         if self.snapshots.is_restoring() {
             return;
         }
-        // It must cover every entry that this replica has acknowledged, since it replaces the whole log.
+        // A requested snapshot must cover every acknowledged entry, since it replaces the whole log.
         let is_wanted = self.snapshots.is_needed && index >= self.log.last_index();
         if !is_wanted && (index <= self.commit || self.log.term(index) == Some(term)) {
             // The log already covers the snapshot.

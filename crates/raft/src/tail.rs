@@ -17,8 +17,8 @@
 //! votes as if it did, so the winner has `e` (Raft, section 5.4.3).
 //!
 //! In a unanimous election the winner's log is at least as up to date as every readable log, so if any voter
-//! still has `e`, the winner does. If none has it, no rule could recover it: either it was never durable on a
-//! majority, or every good copy is gone.
+//! still has `e`, the winner does. If no voter has `e`, no rule could recover it: either it was never durable
+//! on a majority, or every good copy is gone.
 //!
 //! # Resolution
 //!
@@ -28,10 +28,10 @@
 //! - The last possibly lost entry, if it is known and the leader's term isn't older. A leader of the same
 //!   term sent that very entry, and a leader of a newer term has everything committed before its election.
 //! - Otherwise, the leader's last index at some time after D's restart, which covers everything that D
-//!   acknowledged in this leader's term. D requests it with a nonce (`Body::TailQuery`), so that a stale
-//!   reply can't be mistaken for it.
+//!   acknowledged in this leader's term. D requests that index with a nonce (`Body::TailQuery`), so that a
+//!   stale reply can't be mistaken for the answer.
 //!
-//! Winning an election also resolves it, since the winner has every committed entry, as shown above.
+//! Winning an election also ends the uncertainty, since the winner has every committed entry, as shown above.
 //!
 //! A leader of the same term may still believe that D has the lost entries, and the query corrects that. A
 //! delayed acknowledgement from before the loss can still count towards committing `e`. That is safe, because
@@ -40,8 +40,8 @@
 //! # Undetected loss
 //!
 //! A log can also lose entries without a trace, if the disk is restored to an earlier state. Nothing makes
-//! that safe, because votes are lost too. But a heartbeat whose commit index exceeds the log reveals it. The
-//! tail then counts as uncertain, and the replica catches up.
+//! that safe, because votes are lost too. But a heartbeat whose commit index exceeds the log reveals the
+//! loss. The tail then counts as uncertain, and the replica catches up.
 
 use crate::config::{Config, UncertainTail};
 use crate::message::{Body, VoteResponse};

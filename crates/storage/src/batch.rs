@@ -9,7 +9,7 @@ use base::codec::{Encode, Encoder};
 use base::{Entry, GroupId, Index, Payload, Term};
 use std::ops::Range;
 
-/// A batch under construction. Its buffers are reused for the next one.
+/// A batch under construction. Its buffers are reused for the next batch.
 #[derive(Debug, Default)]
 pub struct Batch {
     bytes: Vec<u8>,
@@ -21,7 +21,7 @@ pub struct Batch {
 pub struct Destination {
     /// The segment.
     pub segment: u32,
-    /// Its salt.
+    /// The segment's salt.
     pub salt: u32,
     /// The number of the batch.
     pub batch: u64,

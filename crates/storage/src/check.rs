@@ -22,7 +22,7 @@ pub struct CheckReport {
     pub identity: Option<Identity>,
     /// The number of log segments.
     pub segments: u32,
-    /// Their total length.
+    /// The total length of the log segments.
     pub log_bytes: u64,
     /// The number of batches.
     pub batches: u64,
@@ -39,15 +39,15 @@ pub struct CheckReport {
 pub struct GroupReport {
     /// The replica id.
     pub replica: ReplicaId,
-    /// The newest term it has seen.
+    /// The newest term that the replica has seen.
     pub term: Term,
-    /// Its first entry after the snapshot.
+    /// The first entry after the snapshot.
     pub first: Index,
-    /// Its last entry, or that of its snapshot.
+    /// The last entry of the log, or else of the snapshot.
     pub last: Index,
-    /// Its snapshot, with the number of chunks and of bytes.
+    /// The snapshot's index, number of chunks and size in bytes.
     pub snapshot: Option<(Index, u32, u64)>,
-    /// Set if the end of its log may be lost.
+    /// Set if the end of the replica's log may be lost.
     pub uncertain_tail: Option<UncertainTail>,
     /// Why the replica can't be trusted, if it is damaged.
     pub damaged: Option<String>,

@@ -90,7 +90,7 @@ impl<D: Disk> Store<D> {
     pub(crate) fn sync_snapshot(&mut self, key: Key) -> Result<(), WriteError> {
         let synced = self.mirrors.sync_each("syncing a snapshot", |mirror| &mirror.snapshots[&key]);
         if synced.is_err() && !self.is_complete(key) {
-            // The store stops in any case.
+            // Ignore an error: the store stops after the failed sync in any case.
             let _ = self.remove_snapshot(key);
         }
         synced
@@ -238,7 +238,7 @@ impl<D: Disk> Store<D> {
         Ok(())
     }
 
-    /// A partial snapshot that can't be opened is treated as never fetched.
+    /// Opens a partial snapshot. If that fails, the snapshot is treated as never fetched.
     fn open_partial(&mut self, key: Key) {
         let Ok(Some((table, faulty))) = self.open_files(key) else { return };
         let equal = faulty.into_iter().all(|nth| self.repair(key, nth, &table).is_ok());

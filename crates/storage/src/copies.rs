@@ -1,9 +1,10 @@
 //! Gets the intact bytes of a record or a chunk from its copies on the mirrors.
 //!
-//! Usually one copy is intact. If all are corrupt, but in different places, they are merged: at each place
-//! where two copies differ, one of them is right, and the checksum tells which.
+//! Usually one copy is intact. If all copies are corrupt, but in different places, they are merged. At each
+//! place where two copies differ, one copy is right, and the checksum tells which.
 //!
-//! Every candidate that is tried could match the checksum by chance, so their number is bounded.
+//! Every candidate that a merge tries could match the checksum by chance, so the number of candidates is
+//! bounded.
 
 use crate::disk::DiskFile;
 use std::io;
@@ -11,8 +12,9 @@ use std::ops::Range;
 
 /// A merge chooses a copy for at most this many places, which leaves 24 of the checksum's 32 bits as proof.
 const PLACES_MAX: usize = 8;
-/// Copies that differ in at most this many bytes may differ in as many places. So few flipped bits almost
-/// never hit the same byte twice, so the right candidate is among those that are tried.
+/// If two copies differ in at most this many bytes, each run of differing bytes is a place of its own, even
+/// beyond `PLACES_MAX`. With so few flipped bits, the same byte is almost never hit in both copies, so the
+/// right candidate is among those that are tried.
 const FLIPPED_BYTES_MAX: usize = 20;
 
 /// The result of a successful read.
@@ -20,7 +22,7 @@ const FLIPPED_BYTES_MAX: usize = 20;
 pub struct Intact<T> {
     /// The bytes as they were written.
     pub bytes: Vec<u8>,
-    /// What `decode` has made of them.
+    /// The result of `decode` for these bytes.
     pub decoded: T,
     /// How many mirrors, from the first on, have a bad copy.
     pub bad_copies: usize,
@@ -34,8 +36,8 @@ pub fn read(file: &impl DiskFile, offset: u64, length: usize) -> io::Result<Vec<
     Ok(bytes)
 }
 
-/// Takes the first copy that `decode` accepts, or else the result of `merge`. If neither exists, the error is
-/// the first I/O error, if there was one: it doesn't prove that the data is lost.
+/// Returns the first copy that `decode` accepts, or else the result of `merge`. If both fail, the error is
+/// the first I/O error, if there was one. An I/O error doesn't prove that the data is lost.
 pub fn find_intact<T>(
     copies: impl Iterator<Item = io::Result<Vec<u8>>>,
     decode: impl Fn(&[u8]) -> Option<T>,
@@ -76,8 +78,8 @@ fn merge_pair(one: &[u8], other: &[u8], crc: u32) -> Option<Vec<u8>> {
         }
         bytes
     };
-    // A CRC is linear, so each place changes it by a fixed pattern, whatever is chosen for the others. In
-    // Gray code, each choice differs from the previous one in a single place.
+    // A CRC is linear, so each place changes the CRC by a fixed pattern, whatever is chosen for the other
+    // places. In Gray code, each choice differs from the previous choice in a single place.
     let first = crc32c::crc32c(one);
     let changes = Vec::from_iter((0..places.len()).map(|nth| crc32c::crc32c(&candidate(1 << nth)) ^ first));
     let (mut current, mut matches) = (first, Vec::from_iter((first == crc).then_some(0)));

@@ -15,15 +15,15 @@ pub enum LockError {
 
 /// One directory.
 pub trait Disk {
-    /// A file in it.
+    /// A file in this directory.
     type File: DiskFile + std::fmt::Debug;
 
-    /// Its name in messages: the path.
+    /// The directory's name in messages: its path.
     fn name(&self) -> String;
     /// Takes an exclusive lock until the value is dropped or the process ends. Creates the directory if it is
     /// missing.
     fn lock(&mut self) -> Result<(), LockError>;
-    /// The names of its files, in any order, without the lock file.
+    /// The names of the directory's files, in any order, without the lock file.
     fn list(&self) -> io::Result<Vec<String>>;
     /// Creates an empty file. Fails if the name exists.
     fn create(&self, name: &str) -> io::Result<Self::File>;
@@ -39,8 +39,8 @@ pub trait Disk {
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Makes creations, removals and renames durable.
     fn sync_directory(&self) -> io::Result<()>;
-    /// Durably gives these files a second name in a new subdirectory, in this order. The `fixed` ones may be
-    /// linked, and the others are copied.
+    /// Durably copies these files into a new subdirectory, in the given order. The `fixed` files never
+    /// change, so they may be hard-linked instead.
     fn set_aside(&self, directory: &str, fixed: &[String], changing: &[String]) -> io::Result<()> {
         for name in fixed.iter().chain(changing) {
             let copy = self.create(&format!("{directory}/{name}"))?;
@@ -91,11 +91,11 @@ pub trait DiskFile {
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
-    /// Whether the file seems to have no name any more.
+    /// Whether the file seems to have been deleted while it is open.
     fn is_unlinked(&self) -> bool {
         false
     }
-    /// Whether the file has a second name, so that it must not be overwritten.
+    /// Whether the file has a second name (a hard link), so that it must not be overwritten.
     fn is_shared(&self) -> bool {
         false
     }

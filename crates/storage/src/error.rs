@@ -38,7 +38,7 @@ pub enum OpenError {
     Version {
         /// The directory.
         disk: String,
-        /// Its format version.
+        /// The directory's format version.
         found: u32,
         /// The newest version that this release reads.
         known: u32,
@@ -47,28 +47,29 @@ pub enum OpenError {
     Identities {
         /// One directory's newest segment, and its owner.
         one: (String, String),
-        /// The same of another directory.
+        /// Another directory's newest segment, and its different owner.
         other: (String, String),
     },
     /// Each directory was used without the other, so both may hold acknowledged writes.
     Diverged {
         /// One directory.
         one: String,
-        /// The other.
+        /// The other directory.
         other: String,
     },
-    /// An active mirror is missing or unreadable. It may have gone on alone, so the others may be stale.
+    /// An active mirror is missing or unreadable. It may have taken writes alone, so the other mirrors may be
+    /// stale.
     MirrorMissing {
         /// The directories that hold a readable log.
         present: Vec<String>,
-        /// The given directories that don't.
+        /// The given directories that hold no readable log.
         absent: Vec<String>,
     },
     /// The mirrors disagree about a segment in a way that no repair can decide.
     Mismatch {
         /// The segment's file.
         file: String,
-        /// How they disagree, and the remedy.
+        /// How the mirrors disagree, and the remedy.
         why: String,
     },
     /// Not even the beginning of the log is readable in any directory.

@@ -7,7 +7,7 @@ use std::io;
 
 /// The file's name.
 pub const FORMAT: &str = "sihai";
-/// Its temporary name while it is being written.
+/// The format file's temporary name while it is being written.
 const FORMAT_NEW: &str = "sihai-new";
 
 const MAGIC: [u8; 8] = *b"SIHAIDIR";
@@ -30,7 +30,7 @@ pub enum FormatFile {
     Absent,
     /// Both copies of its contents are corrupt.
     Corrupt,
-    /// A newer release wrote it, with this version.
+    /// A newer release wrote the file, with this version.
     Newer(u32),
     /// The file is valid.
     Valid(Format),

@@ -1,5 +1,4 @@
-//! One mirror's copy of a segment, read in pieces. A segment may be larger than the memory of the node that
-//! starts on it.
+//! One mirror's copy of a segment, read in pieces, because a segment may be larger than the node's memory.
 
 use crate::copies;
 use crate::disk::DiskFile;
@@ -12,7 +11,7 @@ pub const WINDOW_BYTES: usize = 1 << 20;
 
 const PAGE_BYTES: usize = 4096;
 
-/// The bytes of a file. A file that is missing counts as empty, and so does one after a read has failed.
+/// The bytes of a file. A missing file counts as empty, and so does a file after a read of it has failed.
 #[derive(Debug)]
 pub struct Image<F> {
     file: Option<F>,

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 pub struct Location {
     /// The segment.
     pub segment: u32,
-    /// The offset of its header.
+    /// The offset of the record's header.
     pub offset: u64,
     /// The payload length.
     pub payload_bytes: u32,
@@ -33,11 +33,11 @@ pub struct Extent {
 pub struct Group {
     /// The replica id.
     pub replica: ReplicaId,
-    /// Its hard state.
+    /// The replica's hard state.
     pub hard_state: HardState,
-    /// Its snapshot.
+    /// The replica's snapshot.
     pub snapshot: Option<SnapshotRecord>,
-    /// Set if the end of its log may be lost.
+    /// Set if the end of the replica's log may be lost.
     pub uncertain_tail: Option<UncertainTail>,
     /// Why the replica can't be trusted, if it is damaged.
     pub damaged: Option<String>,
@@ -241,8 +241,8 @@ impl Contents {
         *self.live_extents.entry(location.segment).or_default() += 1;
     }
 
-    /// Like `append`, for a replayed record. First checks the previous entry's term, which proves the log
-    /// intact up to there.
+    /// Indexes the entries of a replayed Append record. First checks the previous entry's term, which proves
+    /// that the log is intact up to there.
     pub fn replay_append(
         &mut self,
         group: GroupId,
@@ -268,8 +268,8 @@ impl Contents {
         Ok(())
     }
 
-    /// Applies a complete snapshot. Unless `reset_log` is set, the log must contain its last entry; a
-    /// [`Mismatch`] if not.
+    /// Applies a complete snapshot. Unless `reset_log` is set, the log must contain the snapshot's last
+    /// entry, or the result is a [`Mismatch`].
     pub fn snapshot(
         &mut self,
         group: GroupId,

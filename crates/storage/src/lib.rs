@@ -1,9 +1,13 @@
 //! One node's durable state: a write-ahead log (WAL) that all its Raft groups share, and their snapshots,
 //! mirrored over one or more directories that can fail.
 //!
-//! [`Store`] is a blocking object with one owner. The server runs it on its own thread, so that an engine
-//! never waits for a disk; the simulator runs it inline on [`memory::MemoryDisk`] and adds the delays itself.
-//! Both go through [`Store::serve`], so the simulated code is the code that ships.
+//! [`Store`] is a blocking object with one owner. `Store::open` recovers its state after a start. The server
+//! runs the store on a thread of its own, so that an engine never waits for a disk. The simulator runs it
+//! inline on [`memory::MemoryDisk`] and adds the delays itself. Both send their requests through
+//! [`Store::serve`], so the simulated code is the code that ships.
+//!
+//! The log is a sequence of segment files, which hold *batches* of records. A batch is written only when the
+//! previous batch is durable, so a crash can tear only the last batch.
 //!
 //! - Writing: [`serve`] (group commit), [`store`], `batch`, `record`, `segments`, `unsynced`, `reserve`,
 //!   `mirror`, `copies`.
@@ -61,7 +65,7 @@ mod scan;
 mod segments;
 /// Requests, completions and group commit.
 pub mod serve;
-/// Copies of the directory, for a replica that is given up.
+/// Copies of the data directory, which preserve a replica that is given up.
 mod set_aside;
 /// The snapshot file format.
 mod snapshot;

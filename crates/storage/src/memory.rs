@@ -32,7 +32,7 @@ pub struct MemoryDisk {
 pub struct MemoryFile {
     shared: Arc<Mutex<Shared>>,
     id: u64,
-    /// Keeps the file after it is deleted.
+    /// While this token is held, the file's contents outlive its deletion.
     _detached: Option<Arc<()>>,
 }
 
@@ -77,7 +77,7 @@ struct Content {
     written_through: usize,
     /// Sectors whose live and durable contents may differ.
     dirty: BTreeSet<usize>,
-    /// Alive while a detached handle is.
+    /// The token that the file's detached handles share. It is alive while one of them is.
     detached: Weak<()>,
 }
 
@@ -320,7 +320,7 @@ impl MemoryDisk {
         self.shared().used_bytes()
     }
 
-    /// The names of its files, in order.
+    /// The names of the disk's files, in order.
     pub fn names(&self) -> Vec<String> {
         self.shared().live.keys().cloned().collect()
     }

@@ -14,10 +14,10 @@ use std::io;
 pub struct Mirror<D: Disk> {
     /// The directory.
     pub disk: D,
-    /// Its mirror id, which is never reused.
+    /// The directory's mirror id, which is never reused.
     pub id: u32,
-    /// The open log segments. One without any intact record may exist on other mirrors only: a copy of it
-    /// could make this mirror unreadable, too.
+    /// The open log segments. A segment without any intact record may exist only on other mirrors, because
+    /// copying it here could make this mirror unreadable too.
     pub segments: BTreeMap<u32, D::File>,
     /// The open snapshot files.
     pub snapshots: BTreeMap<(GroupId, SnapshotId), D::File>,

@@ -17,12 +17,13 @@ pub struct Options {
     /// A snapshot is synced after every this many bytes, so that the log's next sync doesn't wait for a whole
     /// snapshot.
     pub snapshot_sync_bytes: u64,
-    /// How much space is held back in each directory, so that a full disk still takes deletions; 0 for none.
+    /// How much space is held back in each directory, so that a full disk still accepts deletions; 0 for
+    /// none.
     pub reserve_bytes: u64,
-    /// About how many bytes of committed entries a [`Recovery`] holds. The others stay on disk, except those
-    /// of the meta group.
+    /// About how many bytes of committed entries a [`Recovery`] holds. Further committed entries stay on
+    /// disk. The meta group's entries are always read.
     pub recovered_bytes_max: u64,
-    /// Called while the log is checked, with the segments that are done, and their total.
+    /// Called while the log is replayed at startup, with the number of finished segments and their total.
     pub progress: Option<fn(usize, usize)>,
     /// Opens the store although an active mirror is missing, and forgets that mirror. It may have newer
     /// writes than the others, so only an operator can decide this.
@@ -67,7 +68,7 @@ pub struct Identity {
 pub struct SnapshotId {
     /// The index of the last included entry.
     pub index: Index,
-    /// That entry's term.
+    /// The term of the last included entry.
     pub term: Term,
 }
 
@@ -82,7 +83,7 @@ impl fmt::Display for SnapshotId {
 pub struct ChunkInfo {
     /// The length.
     pub bytes: u64,
-    /// CRC-32C of its bytes.
+    /// CRC-32C of the chunk's bytes.
     pub crc: u32,
 }
 
@@ -99,11 +100,11 @@ impl ChunkInfo {
 pub struct SnapshotRecord {
     /// The index of the last included entry.
     pub index: Index,
-    /// That entry's term.
+    /// The term of the last included entry.
     pub term: Term,
-    /// The membership as of that entry.
+    /// The membership as of the last included entry.
     pub membership: Membership,
-    /// Its chunks, numbered from 0.
+    /// The snapshot's chunks, numbered from 0.
     pub chunks: Vec<ChunkInfo>,
 }
 
@@ -113,7 +114,8 @@ impl SnapshotRecord {
         SnapshotId { index: self.index, term: self.term }
     }
 
-    /// Whether it stands for the upper half of another group at this index, and so has no chunks.
+    /// Whether the snapshot is *inherited*: it stands for the upper half of the shard that this group was
+    /// split from, as of this index, and so has no chunks.
     pub fn is_inherited(&self) -> bool {
         self.chunks.is_empty() && self.index > Index::ZERO
     }
@@ -192,8 +194,8 @@ pub enum Op {
     },
     /// Refills the reserve, or releases it if the disk has no other space. Not logged.
     Reclaim,
-    /// Copies the entries of a replica that takes no snapshots to the end of the log, if that frees much of
-    /// it. Not logged itself.
+    /// Copies the entries of a replica that takes no snapshots to the end of the log, so that old segments
+    /// can be freed. Does nothing if the entries fill over a third of the log. The op itself isn't logged.
     Relocate {
         /// The group.
         group: GroupId,
@@ -211,14 +213,15 @@ pub struct Recovery {
     pub warnings: Vec<Warning>,
 }
 
-/// Committed entries that must be read from the store.
+/// Committed entries that recovery has left on disk. The owner must read them from the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogOnDisk {
     /// The last index of each term.
     pub terms: Vec<(Index, Term)>,
-    /// About their size.
+    /// The approximate size of the entries.
     pub bytes: u64,
-    /// Those whose index and term are the id of another group's inherited snapshot.
+    /// The entries at which this group was split: their index and term are the id of another group's
+    /// inherited snapshot.
     pub origins: Vec<Entry>,
 }
 
@@ -227,15 +230,15 @@ pub struct LogOnDisk {
 pub struct RecoveredGroup {
     /// The replica id.
     pub replica: ReplicaId,
-    /// Its hard state. The term and the vote are stored twice on every disk.
+    /// The replica's hard state. The term and the vote are stored twice on every disk.
     pub hard_state: HardState,
-    /// Its snapshot, if any. A corrupt chunk is detected only when it is read.
+    /// The replica's snapshot, if any. A corrupt chunk is detected only when it is read.
     pub snapshot: Option<SnapshotRecord>,
     /// A newer, partial snapshot. It is deleted when it is abandoned or another one completes.
     pub partial: Option<SnapshotId>,
     /// The entries after the snapshot that weren't read.
     pub on_disk: LogOnDisk,
-    /// The log after those.
+    /// The entries after `on_disk`.
     pub entries: Vec<Entry>,
     /// Set if the last write may be lost.
     pub uncertain_tail: Option<UncertainTail>,

@@ -186,7 +186,7 @@ impl<D: Disk> Store<D> {
         Ok(Recovery { identity: self.contents.identity.clone(), groups, warnings })
     }
 
-    /// Reads a group's log, but for its committed entries if those exceed the budget.
+    /// Reads a group's log. Its committed entries stay on disk if they exceed `budget_bytes`.
     fn recover_log(
         &mut self,
         id: GroupId,
@@ -217,8 +217,8 @@ impl<D: Disk> Store<D> {
     }
 }
 
-/// The error for a start that lacks an active mirror. A mirror that fails can't always record that it was
-/// dropped, so only the missing one could tell whether the others are up to date.
+/// The error for a start that lacks an active mirror. The dropping of a failed mirror can't always be
+/// recorded on that mirror, so only the missing mirror could tell whether the others are up to date.
 fn missing_mirror<D: Disk>(mut dirs: RecoveryScan<D>) -> OpenError {
     dirs.others.extend(dirs.members.extract_if(.., |member| member.faulty));
     OpenError::MirrorMissing {
@@ -341,7 +341,7 @@ fn make_mirror<D: Disk>(
                 copy_file(&source.disk, &target.disk, &snapshot::file_name(*group, record.id()))?;
             }
         }
-        // It is still inactive until a new segment lists it.
+        // The new mirror stays inactive until a new segment lists it.
         format::write(&target.disk, Format { mirror: id, in_use: true })?;
     }
     target.disk.sync_directory()

@@ -21,11 +21,12 @@ use std::collections::BTreeMap;
 #[derive(Debug)]
 pub struct Reader<D> {
     mirrors: Vec<D>,
-    /// The stale directories, which only stay locked.
+    /// The stale directories. They are held only so that they stay locked.
     _others: Vec<D>,
-    /// The node that owns them, unless it never had an identity or that is unreadable.
+    /// The node that owns the directories. `None` if it never had an identity, or if the record is
+    /// unreadable.
     pub identity: Option<Identity>,
-    /// Its replicas.
+    /// The node's replicas.
     pub replicas: BTreeMap<GroupId, StoredReplica>,
     /// The problems found.
     pub warnings: Vec<Warning>,
@@ -36,15 +37,16 @@ pub struct Reader<D> {
 pub struct StoredReplica {
     /// The replica id.
     pub id: ReplicaId,
-    /// The last entry that it knew to be committed.
+    /// The last entry that the replica knew to be committed.
     pub commit: Index,
-    /// Its snapshot.
+    /// The replica's snapshot.
     pub snapshot: Option<SnapshotRecord>,
-    /// The last entry before any corruption, or that of the snapshot. Logs are compared by it.
+    /// The last entry before any corruption, or else the snapshot's last entry. Logs are compared by this
+    /// value.
     pub last_intact: (Term, Index),
-    /// Whether the end of its log may be lost.
+    /// Whether the end of the replica's log may be lost.
     pub has_uncertain_tail: bool,
-    /// Why a node wouldn't trust it. Its entries may then have gaps.
+    /// Why a node wouldn't trust the replica, if it is damaged. Its entries may then have gaps.
     pub damaged: Option<String>,
     extents: Vec<SalvagedExtent>,
     /// The entries that were acknowledged before their fsync, and are only in the side file.
@@ -54,7 +56,7 @@ pub struct StoredReplica {
 /// Consecutive entries of a log.
 #[derive(Debug)]
 pub struct StoredEntries {
-    /// The term of the entry before them, unless the index has checked it.
+    /// The term of the entry before `entries`, for the caller to check. `None` if the store has checked it.
     pub previous_term: Option<Term>,
     /// The entries. Some may be older than the snapshot.
     pub entries: Vec<Entry>,
@@ -101,7 +103,8 @@ impl<D: Disk> Reader<D> {
         self.mirrors.first().or(self._others.first()).map(Disk::name).unwrap_or_default()
     }
 
-    /// The chunks of a group's snapshot, in order. `None` is one that is corrupt or missing on every mirror.
+    /// The chunks of a group's snapshot, in order. `None` is a chunk that is corrupt or missing on every
+    /// mirror.
     pub fn chunks(&self, group: GroupId) -> impl Iterator<Item = Result<Option<Bytes>, ReadError>> {
         let record = self.replicas.get(&group).and_then(|replica| replica.snapshot.clone());
         snapshot::read_chunks(&self.mirrors, group, record.unwrap_or_default())
@@ -152,7 +155,8 @@ impl StoredReplica {
         }
     }
 
-    /// Adds what follows the corruption. A snapshot taken since then has replaced the indexed one's file.
+    /// Adds the salvaged records that follow a corrupt record. If they include a newer snapshot, that
+    /// snapshot is used, because it has replaced the file of the indexed snapshot.
     fn extend(&mut self, salvaged: Salvaged, has_file: impl Fn(&SnapshotRecord) -> bool) {
         if let Some(newest) = salvaged.snapshots.into_iter().filter(has_file).max_by_key(SnapshotRecord::id) {
             self.last_intact = self.last_intact.max((newest.term, newest.index));

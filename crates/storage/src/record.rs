@@ -22,9 +22,9 @@ pub const NO_ORDER: u32 = u32::MAX;
 /// No index, term, batch number, offset or incarnation ever reaches this. A record with such a value is
 /// treated as unreadable, whatever its checksum, so that arithmetic can't overflow.
 pub const SANE_MAX: u64 = 1 << 60;
-/// The same for segment numbers and mirror ids.
+/// The bound on segment numbers and mirror ids. As with `SANE_MAX`, a record that reaches it is unreadable.
 pub const SANE_NUMBER_MAX: u32 = 1 << 31;
-/// The same for the length of a snapshot chunk, so that their sum can't overflow.
+/// The bound on the length of a snapshot chunk, so that the sum of the lengths can't overflow.
 const SANE_CHUNK_BYTES_MAX: u64 = 1 << 32;
 
 const MAGIC: [u8; 8] = *b"SIHAILOG";
@@ -123,7 +123,7 @@ pub struct Header {
 }
 
 impl Header {
-    /// Writes it into the first [`HEADER_BYTES`] of `to`.
+    /// Writes this header into the first [`HEADER_BYTES`] of `to`.
     pub fn put(&self, to: &mut [u8]) {
         let mut field = |at: usize, bytes: &[u8]| to[at..at + bytes.len()].copy_from_slice(bytes);
         field(4, &self.payload_crc.to_le_bytes());
@@ -224,15 +224,15 @@ pub struct Seal {
 pub struct GroupCheckpoint {
     /// The replica id.
     pub replica: ReplicaId,
-    /// Its hard state.
+    /// The replica's hard state.
     pub hard_state: HardState,
-    /// Its snapshot.
+    /// The replica's snapshot.
     pub snapshot: Option<SnapshotRecord>,
-    /// Set if the end of its log may be lost.
+    /// Set if the end of the replica's log may be lost.
     pub uncertain_tail: Option<UncertainTail>,
     /// Why the replica can't be trusted, if it is damaged.
     pub damaged: Option<String>,
-    /// The last entry of its log, or of its snapshot.
+    /// The last entry of the replica's log, or else of its snapshot.
     pub last: (Index, Term),
 }
 

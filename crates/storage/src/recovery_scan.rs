@@ -21,17 +21,17 @@ use std::ops::Range;
 pub struct Candidate<D> {
     /// The directory.
     pub disk: D,
-    /// Its mirror id, or `UNNUMBERED`.
+    /// The directory's mirror id, or `UNNUMBERED`.
     pub mirror: u32,
-    /// The numbers of its segments.
+    /// The numbers of the directory's segments.
     pub segments: BTreeSet<u32>,
-    /// The names of all its files.
+    /// The names of all files in the directory.
     pub files: Vec<String>,
-    /// Whether it holds a log.
+    /// Whether the directory holds a log.
     pub in_use: bool,
-    /// The end of its log, judged by this directory alone.
+    /// The end of the log, judged by this directory alone.
     probe: Option<Probe>,
-    /// An I/O error occurred while reading or repairing it.
+    /// Whether an I/O error occurred while reading or repairing the directory.
     pub faulty: bool,
     /// The segments that couldn't be read, with their errors.
     failed: BTreeMap<u32, io::Error>,
@@ -119,7 +119,7 @@ fn inspect<D: Disk>(mut disk: D) -> Result<Candidate<D>, (D, OpenError)> {
 }
 
 impl<D: Disk> Candidate<D> {
-    /// Opens one segment. The image must go to `close_image`.
+    /// Opens one segment. The image must be passed to `close_image` afterwards.
     fn open_image(&self, segment: u32) -> Image<D::File> {
         match self.segments.contains(&segment) {
             true => Image::new(self.disk.open(&segment_name(segment))),
@@ -142,7 +142,7 @@ impl<D: Disk> Candidate<D> {
         Header::get(&bytes).filter(|header| header.segment == segment).map(|header| header.salt)
     }
 
-    /// Whether it has the segment and no read of it has failed.
+    /// Whether this directory has the segment and no read of the segment has failed.
     fn can_read(&self, segment: u32) -> bool {
         self.segments.contains(&segment) && !self.failed.contains_key(&segment)
     }
@@ -164,12 +164,12 @@ impl<D: Disk> Candidate<D> {
         self.probe_segment(*self.segments.last()?)
     }
 
-    /// Its last segment and its directory, for a message.
+    /// The names of this directory and of its last segment, for a message.
     fn describe_newest(&self) -> String {
         format!("{} in {}", segment_name(self.segments.last().copied().unwrap_or(0)), self.disk.name())
     }
 
-    /// The end of its log, if `newest` were its last segment.
+    /// The end of this directory's log, if `newest` were its last segment.
     fn probe_segment(&mut self, newest: u32) -> Option<Probe> {
         let images = [self.open_image(newest)];
         let probe = scan::find_head(&images, newest).map(|head| {
@@ -278,7 +278,7 @@ pub fn scan_directories<D: Disk>(disks: Vec<D>) -> Result<RecoveryScan<D>, OpenE
         other.mirror == UNNUMBERED && other.probe.as_ref().is_some_and(|probe| probe.newest == best.newest)
     };
     let missing = match (&absent[..], &mut members[..]) {
-        // Its format file is corrupt, but the log implies its id.
+        // The only mirror's format file is corrupt, but the log implies its id.
         ([id], [only]) if only.mirror == UNNUMBERED => {
             only.mirror = *id;
             false
@@ -286,7 +286,7 @@ pub fn scan_directories<D: Disk>(disks: Vec<D>) -> Result<RecoveryScan<D>, OpenE
         // A mirror whose format file is corrupt is present, if its log ends where the others' does.
         (absent, _) => absent.len() > others.iter().filter(|other| is_up_to_date(other)).count(),
     };
-    // A mirror whose newest segment can't be read may have gone on alone.
+    // A mirror whose newest segment can't be read may have taken writes that the others lack.
     let missing = missing || members.iter().any(|member| member.faulty);
     Ok(RecoveryScan { members, others, unusable, missing, warnings, mirror_max })
 }
@@ -302,7 +302,7 @@ fn highest_number<D>(candidates: &[Candidate<D>]) -> u32 {
     highest
 }
 
-/// Finds a segment whose copies are of different logs. A replay would mix their records.
+/// Finds a segment whose copies on the mirrors belong to different logs. A replay would mix their records.
 fn find_foreign_segment<D: Disk>(
     members: &mut [Candidate<D>],
     owner: Option<&Identity>,
@@ -385,7 +385,7 @@ struct Repair {
     range: Range<usize>,
 }
 
-/// The right bytes of a record's range, from any mirror that has its payload.
+/// The correct bytes of a record, from any mirror that has its payload intact.
 fn record_bytes<F: DiskFile>(images: &[Image<F>], header: &Header, range: &Range<usize>) -> Option<Vec<u8>> {
     let mut bytes = vec![0; HEADER_BYTES];
     header.put(&mut bytes);
@@ -420,7 +420,7 @@ pub fn replay<D: Disk>(members: &mut [Candidate<D>], repair: bool, warnings: &mu
     replay_into(Replay::default(), members, repair, warnings)
 }
 
-/// Like [`replay`], from this initial state.
+/// Replays the members' log as [`replay`] does, starting from the given `Replay` state.
 pub fn replay_into<D: Disk>(
     mut replay: Replay,
     members: &mut [Candidate<D>],
@@ -459,7 +459,8 @@ pub fn replay_into<D: Disk>(
 
 /// Reads a segment's first record.
 fn read_head<D: Disk>(members: &mut [Candidate<D>], number: u32) -> Option<scan::SegmentHead> {
-    // The first mirror whose first record is intact decides, and a read error is then no fault yet.
+    // The first mirror whose first record is intact decides. A read error doesn't yet mark a mirror as
+    // faulty.
     let alone = |member: &Candidate<D>| scan::find_head(&[member.open_image(number).first_page()], number);
     let found = members.iter().find_map(alone);
     found.or_else(|| with_images(members, number, |_, images| scan::find_head(images, number)))

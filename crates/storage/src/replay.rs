@@ -50,13 +50,13 @@ pub struct Replay {
 /// One segment to be replayed.
 #[derive(Debug)]
 pub struct Segment<'s, F> {
-    /// Its number.
+    /// The segment's number.
     pub number: u32,
-    /// Its contents; `None` if even its first record is unreadable.
+    /// The segment's contents; `None` if even its first record is unreadable.
     pub content: Option<(&'s SegmentHead, Scanner<'s, F>)>,
-    /// Its end according to the next segment; `None` for the last one.
+    /// The segment's end according to the next segment; `None` for the last segment.
     pub seal: Option<Seal>,
-    /// Whether it is the last one.
+    /// Whether this is the last segment.
     pub is_last: bool,
 }
 
@@ -142,13 +142,14 @@ impl BatchRecords {
         self.by_order.len() == self.count as usize
     }
 
-    /// Whether a record is missing, or one that matters is unreadable.
+    /// Whether a record is missing, or a record that is more than a hint is unreadable.
     fn is_faulty(&self) -> bool {
         !self.is_complete() || self.by_order.values().any(is_fault)
     }
 }
 
-/// Whether an unreadable record matters. One that is written once and isn't an Append is only a hint.
+/// Whether a record is unreadable and matters. A record that is written once and isn't an Append is only a
+/// hint.
 fn is_fault(item: &ScannedRecord) -> bool {
     item.body.is_none() && (item.header.copy != Copies::Only || item.header.kind == Kind::Append)
 }
@@ -420,7 +421,8 @@ impl Replay {
             // it.
             Some(Body::Drop) if tail.identity_lost || tail.all_blocked => {}
             Some(Body::Settled) if tail.blocks(header.group) => {}
-            // The creation of its replica is lost, so nothing is there to be damaged.
+            // The record that created the snapshot's replica is lost, so there is no replica to mark as
+            // damaged.
             Some(Body::Snapshot { .. }) if !self.contents.groups.contains_key(&header.group) => {}
             Some(Body::Snapshot { reset_log: false, .. }) if tail.blocks(header.group) => {
                 tail.block(header.group, last);

@@ -59,8 +59,8 @@ impl<D: Disk> Store<D> {
         Ok(())
     }
 
-    /// Refills the reserve, or begins to release it if that margin is gone. An owner that refuses writes
-    /// before the log is full would otherwise never get the space for its snapshots.
+    /// Refills the reserve, or begins to release it if the disk has no room for a quarter more. An owner that
+    /// refuses writes before the log is full would otherwise never get the space for its snapshots.
     pub(crate) fn adjust_reserve(&mut self) -> Result<(), WriteError> {
         let was_whole = !self.uses_reserve();
         if self.options.reserve_bytes > 0 && !self.allocate_reserve()? && was_whole {
@@ -69,7 +69,8 @@ impl<D: Disk> Store<D> {
         Ok(())
     }
 
-    /// Returns whether it fits with its margin.
+    /// Tries to allocate the whole reserve. Returns whether the disk has room for the reserve and a quarter
+    /// more.
     fn allocate_reserve(&mut self) -> Result<bool, WriteError> {
         let (wanted, mut fits) = (self.options.reserve_bytes, true);
         self.mirrors.each("allocating the reserve", |mirror| {
@@ -98,7 +99,7 @@ impl<D: Disk> Store<D> {
         })
     }
 
-    /// Ends a long segment while space is short: the current segment is never freed.
+    /// Ends a long current segment while space is short, because the current segment is never freed.
     pub(crate) fn end_long_segment(&mut self) -> Result<(), WriteError> {
         let is_long = self.segments[&self.current.segment] > self.short_segment_bytes();
         if self.uses_reserve() && is_long && self.spare_bytes.is_some() {

@@ -1,5 +1,6 @@
 //! Collects every readable entry and manifest during a replay. The index stops at a group's first corrupt
-//! record, since a replica must not serve over one; a recovery also wants what follows it.
+//! record, since a replica must not serve with a hole in its log. `sihai recover` also needs the later
+//! records.
 
 use crate::index::Location;
 use crate::op::SnapshotRecord;
@@ -11,9 +12,9 @@ use std::collections::BTreeMap;
 #[derive(Debug, Default)]
 pub struct Salvaged {
     replica: ReplicaId,
-    /// Its manifests, oldest first.
+    /// The replica's snapshot manifests, oldest first.
     pub snapshots: Vec<SnapshotRecord>,
-    /// Its entries, in order. There may be gaps between extents.
+    /// The replica's entries, in order. There may be gaps between extents.
     pub extents: Vec<SalvagedExtent>,
 }
 

@@ -14,11 +14,11 @@ const SEGMENT_AT: usize = 16;
 /// One record that has a readable header on some mirror.
 #[derive(Debug)]
 pub struct ScannedRecord {
-    /// The offset of its header.
+    /// The offset of the record's header.
     pub offset: u64,
-    /// The offset after its padding, or the end of the segment if that comes first.
+    /// The offset after the record's padding, or the end of the segment if that comes first.
     pub end: u64,
-    /// Its header.
+    /// The record's header.
     pub header: Header,
     /// The decoded payload, if it is intact on some mirror.
     pub body: Option<Body>,
@@ -40,9 +40,9 @@ pub struct Scan {
 /// The contents of a segment's first record.
 #[derive(Clone, Debug)]
 pub struct SegmentHead {
-    /// The salt of all its records.
+    /// The salt of all records in the segment.
     pub salt: u32,
-    /// Its first batch.
+    /// The segment's first batch.
     pub batch: u64,
     /// The record's payload.
     pub start: SegmentStart,
@@ -55,7 +55,7 @@ impl SegmentHead {
     }
 }
 
-/// The payload of the record at `offset`, if the images have it intact, alone or together.
+/// The payload of the record at `offset`, if one image has it intact or their copies can be merged.
 pub fn payload<F: DiskFile>(images: &[Image<F>], offset: usize, header: &Header) -> Option<Bytes> {
     let start = offset + HEADER_BYTES;
     let range = start..start.checked_add(header.payload_bytes as usize)?;
@@ -132,7 +132,8 @@ impl<'i, F: DiskFile> Scanner<'i, F> {
         self.images
             .iter()
             .filter_map(|image| image.with(offset..offset + HEADER_BYTES, decode)?)
-            // A repair must not replace the head by which the segment is read.
+            // Ignore a Segment record of another batch, or a repair could overwrite the one that this scan
+            // uses.
             .filter(|header| header.kind != Kind::Segment || header.batch == self.first_batch)
             .reduce(|best, header| if rank(&header) > rank(&best) { header } else { best })
     }

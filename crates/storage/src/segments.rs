@@ -192,8 +192,8 @@ impl<D: Disk> Store<D> {
 
     /// Frees the oldest segments that have no live entries. A newer checkpoint repeats their other records.
     ///
-    /// No segment is freed while a replica is damaged. Its entries after the corrupt record aren't indexed,
-    /// but a recovery reads them, and they may be the last copy.
+    /// No segment is freed while a replica is damaged. The replica's entries after the corrupt record aren't
+    /// indexed, but `sihai recover` reads them, and they may be the last copy.
     pub(crate) fn free_segments(&mut self) -> Result<(), WriteError> {
         if self.contents.has_damaged_group() {
             return Ok(());

@@ -85,7 +85,7 @@ pub enum DiskRequest {
     SetAside {
         /// The request id.
         token: Token,
-        /// Its name.
+        /// The name of the subdirectory.
         directory: String,
     },
 }
@@ -126,21 +126,21 @@ pub enum DiskCompletion {
     Found {
         /// The request id.
         token: Token,
-        /// Their numbers, in request order.
+        /// The numbers of the chunks, in request order.
         numbers: Vec<u32>,
     },
-    /// A file for cold values was opened, or that has failed.
+    /// The result of opening a file for cold values.
     Opened {
         /// The request id.
         token: Token,
-        /// The file, or the cause.
+        /// The file, or the error.
         file: Result<std::sync::Arc<dyn base::value_file::ValueFile>, ReadError>,
     },
-    /// The files were set aside, or that has failed.
+    /// The result of copying the files into a subdirectory.
     SetAside {
         /// The request id.
         token: Token,
-        /// Their place, or the cause.
+        /// The paths of the copies, separated by commas, or the error.
         path: Result<String, String>,
     },
     /// The request failed.
@@ -205,7 +205,7 @@ impl<D: Disk> Store<D> {
         if !writes.is_empty() && !self.is_directory_gone() {
             self.serve_writes(&writes, durability, out);
         }
-        // A deleted file still takes writes and syncs, so only a check after them tells.
+        // Writes and syncs of a deleted file still succeed, so check for deletion again after them.
         if !writes.is_empty() && self.is_directory_gone() {
             out.truncate(first);
             let failed = |(token, _): &(Token, _)| DiskCompletion::Failed {
@@ -219,7 +219,7 @@ impl<D: Disk> Store<D> {
         }
     }
 
-    /// Whether the current segment was deleted on every mirror. Otherwise, drops those on which it was.
+    /// Whether the current segment was deleted on every mirror. If only some mirrors lost it, drops those.
     fn is_directory_gone(&mut self) -> bool {
         let segment = self.current.segment;
         let check = |mirror: &mut Mirror<D>| {

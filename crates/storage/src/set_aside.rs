@@ -9,8 +9,9 @@ use crate::snapshot;
 use crate::store::Store;
 
 impl<D: Disk> Store<D> {
-    /// Sets the files of every good mirror aside, in its subdirectory `directory`: each mirror may have parts
-    /// that are corrupt on the others. Returns the paths, separated by commas as for `--dir`.
+    /// Copies the files of every good mirror into that mirror's subdirectory `directory`. All mirrors are
+    /// copied, because each may have parts that are corrupt on the others. Returns the paths, separated by
+    /// commas as for `--dir`.
     pub(crate) fn set_aside(&mut self, directory: &str) -> Result<String, String> {
         self.flush_unsynced().map_err(|error| error.to_string())?;
         let mut paths = Vec::new();
@@ -22,7 +23,7 @@ impl<D: Disk> Store<D> {
             fixed.extend(
                 mirror.segments.range(..self.current.segment).map(|(number, _)| segment_name(*number)),
             );
-            // Without the format file, an interrupted copy isn't taken for a data directory.
+            // The format file is copied last, so that an interrupted copy isn't taken for a data directory.
             let changing = [segment_name(self.current.segment), FORMAT.into()];
             mirror.disk.set_aside(directory, &fixed, &changing).map_err(failed)?;
             paths.push(path);

@@ -44,9 +44,9 @@ pub struct ChunkTable {
 /// One chunk in its file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Located {
-    /// The offset of its data.
+    /// The offset of the chunk's data.
     pub offset: u64,
-    /// Its length and checksum.
+    /// The chunk's length and checksum.
     pub info: ChunkInfo,
 }
 
@@ -135,7 +135,7 @@ impl ChunkTable {
     }
 }
 
-/// Reads one chunk from its place in each of these files, until it is intact.
+/// Reads one chunk from each of these files and offsets in turn, until a copy is intact.
 pub fn read_chunk<'f, F: DiskFile + 'f>(
     places: impl IntoIterator<Item = io::Result<(&'f F, u64)>>,
     info: ChunkInfo,
@@ -171,7 +171,8 @@ pub fn read_chunks<'d, D: Disk + 'd>(
     }
     let mut end = 0;
     record.chunks.into_iter().zip(0..).map(move |(info, number)| {
-        // A table ends at a corrupt header. Chunks are usually in order, and the manifest verifies them.
+        // A chunk table ends at a corrupt header. For a later chunk, assume that the chunks were written in
+        // order, as they usually are. The manifest's checksum verifies that guess.
         let in_order = end + CHUNK_HEADER_BYTES as u64;
         end = in_order + info.bytes;
         let offset_in = |table: &ChunkTable| table.find(number, &info).map_or(in_order, |it| it.offset);

@@ -78,7 +78,7 @@ fn prezero_end(start: u64, end: u64) -> u64 {
 pub struct Current {
     /// The segment.
     pub segment: u32,
-    /// The offset in it, which is that of the end mark.
+    /// The offset in the segment. The end mark is there, and the next batch overwrites it.
     pub offset: u64,
     /// The last batch.
     pub batch: u64,
@@ -223,7 +223,8 @@ impl<D: Disk> Store<D> {
         Ok(self.report())
     }
 
-    /// Writes a group's entries again, atomically. If they can't be read or don't fit, they stay.
+    /// Writes a group's entries again at the end of the log, atomically. If they can't be read or don't fit,
+    /// they stay where they are.
     fn relocate(&mut self, group: GroupId) -> Result<(), WriteError> {
         let Some(here) = self.contents.groups.get(&group).filter(|it| it.damaged.is_none()) else {
             return Ok(());
@@ -399,12 +400,13 @@ impl<D: Disk> Store<D> {
         Ok(())
     }
 
-    /// Writes a batch without data after the last one, for an owner that has nothing more to write. A start
-    /// must take an unreadable last batch for a torn write, and discard it. Once another batch follows, the
-    /// start knows that it was durable, and reports the damage. A failure is reported by the next write.
+    /// Writes a batch without data after the last batch. The owner calls this when it has nothing more to
+    /// write. Recovery must treat an unreadable last batch as a torn write, and discard it. Once another
+    /// batch follows, recovery knows that the earlier batch was durable, and reports the damage. If this
+    /// write fails, the next write reports the error.
     pub fn confirm_last_batch(&mut self) {
         let has_room = self.has_room(self.mirrors_bound()) || self.spare_bytes.is_some();
-        // The side file continues the present last batch.
+        // Unsynced writes in the side file are tied to the current last batch, so no batch may intervene.
         if self.confirmation == self.current.batch || !has_room || !self.unsynced.is_empty() {
             return;
         }
@@ -539,7 +541,7 @@ impl<D: Disk> Store<D> {
     }
 }
 
-/// Reads an Append record from each mirror's file of its segment, until it is intact.
+/// Reads an Append record from each mirror's segment file in turn, until a copy is intact.
 pub(crate) fn read_append<'f, F: DiskFile + 'f>(
     files: impl Iterator<Item = std::io::Result<&'f F>>,
     group: GroupId,

@@ -30,7 +30,7 @@ const BYTES_MAX: u64 = 4 << 20;
 #[derive(Debug, Default)]
 pub struct UnsyncedWrites {
     groups: BTreeMap<GroupId, PendingGroup>,
-    /// An upper bound on their size in the log.
+    /// An upper bound on the buffered operations' size in the log.
     bound: u64,
     /// The length of the valid part of the side file.
     end: u64,
@@ -95,7 +95,8 @@ impl<D: Disk> Store<D> {
     /// instead: they aren't just entries and commit indexes, there is no space, or a disk has failed.
     pub(crate) fn write_unsynced<'o>(&mut self, ops: impl Iterator<Item = &'o Op> + Clone) -> bool {
         let bound = self.unsynced.bound + ops.clone().map(op_bound).sum::<u64>();
-        // They must fit the current segment, because a new segment starts with its own batch.
+        // The buffered operations must fit the current segment, because a new segment starts with its own
+        // batch.
         let fits = bound <= BYTES_MAX && self.has_room(bound + batch_bound(false));
         if self.failed.is_some() || !fits || !self.encode_unsynced(ops.clone()) {
             return false;

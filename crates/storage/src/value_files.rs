@@ -1,6 +1,7 @@
 //! Opens the files from which other threads read cold values: snapshots, and spill files.
 //!
-//! A spill file is deleted as soon as it is created, so it ends with its last handle, or with the process.
+//! A spill file is deleted as soon as it is created, so its space is freed when its last handle is closed or
+//! the process ends.
 
 use crate::disk::{DetachedFile, Disk};
 use crate::error::ReadError;
@@ -12,7 +13,7 @@ use base::value_file::{ValueFile, chunk_and_offset};
 use std::io;
 use std::sync::Arc;
 
-/// The name that a spill file has for a moment.
+/// The name that a spill file has between its creation and its immediate deletion.
 pub(crate) const SPILL_FILE: &str = "spill";
 
 #[derive(Debug)]
@@ -22,7 +23,7 @@ struct Mirrored {
     chunks: Option<Vec<Option<u64>>>,
 }
 
-/// A spill file that consists of these empty files.
+/// Builds a spill file from these empty files, one for each mirror.
 pub fn spill_file(copies: Vec<Box<dyn DetachedFile>>) -> Arc<dyn ValueFile> {
     Arc::new(Mirrored { copies, chunks: None })
 }

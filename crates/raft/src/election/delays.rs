@@ -1,14 +1,15 @@
 //! Delays that the node knows not to be failures: its own stalls, a busy follower, a long disk write, a long
 //! link.
 //!
-//! They only postpone elections and stepping down. Leases and the promises behind them run on real time.
+//! These delays only postpone elections and stepping down. Leases, and the promises behind them, run on real
+//! time.
 
 use crate::raft::{Raft, Role};
 use base::{Duration, NodeId, ReplicaId, Time};
 
 impl Raft {
-    /// Discounts a period in which this node read no input. Messages and disk completions may be waiting for
-    /// it, so their absence proves nothing.
+    /// Discounts a period in which this node read no input. Messages and disk completions may be queued for
+    /// the node, so their absence proves nothing.
     pub fn discount_stall(&mut self, now: Time, stall: Duration) {
         let later = |at: Time| (at + stall).min(now).max(at);
         self.election.timer_from = later(self.election.timer_from);
@@ -35,13 +36,14 @@ impl Raft {
         self.election.round_trip = round_trip;
     }
 
-    /// How long a candidate or a leader waits for the others.
+    /// How long a candidate or a leader waits for replies: an election timeout, or two round trips if longer.
     pub(super) fn reply_timeout(&self) -> Duration {
         self.config.election_timeout.max(self.election.round_trip * 2)
     }
 
-    /// On long links, the followers' timers don't keep their pre-votes apart, and they would split the vote.
-    /// So a pre-candidate that grants a pre-vote to a lower id withdraws.
+    /// Withdraws this pre-candidate after it has granted a pre-vote to a rival with a lower id, if links are
+    /// long. On long links the randomized timers don't keep pre-votes apart, and the rivals would split the
+    /// vote.
     pub(super) fn yield_to_rival(&mut self, now: Time, rival: ReplicaId) {
         let is_long = self.election.round_trip > self.config.heartbeat_interval;
         if is_long && self.role == Role::PreCandidate && rival < self.config.id {

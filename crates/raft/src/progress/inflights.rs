@@ -52,12 +52,12 @@ impl Inflights {
         self.sent.len()
     }
 
-    /// Whether there are none.
+    /// Whether the window has no appends.
     pub fn is_empty(&self) -> bool {
         self.sent.is_empty()
     }
 
-    /// How many bytes of entries they carry.
+    /// The bytes of entries in the unacknowledged appends.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

@@ -2,9 +2,10 @@
 //! [`Context`] is the set of dots that a replica has seen: a version vector that can represent gaps.
 //!
 //! A dot is never reused. Each incarnation of a node (one lifetime of its process) therefore uses a new
-//! [`Origin`]: dots that were issued but not persisted are lost rather than issued again. A context records
-//! gaps exactly. A per-origin maximum would cover the missing dots, and an entry whose dot is covered but
-//! which is absent counts as deleted.
+//! [`Origin`]: dots that were issued but not persisted are lost rather than issued again.
+//!
+//! A context records gaps exactly, because an absent element whose dot is in the context counts as deleted.
+//! With only a maximum for each origin, elements that haven't arrived yet would count as deleted too.
 //!
 //! Incarnations that have a [number](Origin::number) can be *retired*: all their dots count as seen, and the
 //! context stops listing them. A retirement is itself a dot, of a reserved origin per node, so it is merged,
@@ -44,8 +45,8 @@ impl Origin {
             .then(|| Self { node, incarnation: number << 32 | u64::from(random) })
     }
 
-    /// The incarnation number, if any. Two origins of a node can share a number if the first left no known
-    /// trace.
+    /// The incarnation number, if any. Two origins of a node can share a number if the node and its peers had
+    /// no record of the first origin.
     pub fn number(self) -> Option<u64> {
         Some(self.incarnation >> 32).filter(|number| (1..=NUMBER_MAX).contains(number))
     }
@@ -260,8 +261,8 @@ impl Context {
         origin.number().is_some_and(|sequence| self.contains(Dot { origin: retirements, sequence }))
     }
 
-    /// True if `origin` is retired, and `origins` are the [origins](Context::origins) of a context that had
-    /// retired some incarnation of the same node.
+    /// True if `origin` is retired in this context, and `origins` shows a retirement of some incarnation of
+    /// the same node. `origins` must be the [origins](Context::origins) of a context.
     pub fn is_retired_among(&self, origin: Origin, origins: &[Origin]) -> bool {
         self.is_retired(origin) && origins.contains(&Origin::for_retirements(origin.node))
     }

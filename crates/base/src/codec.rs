@@ -225,7 +225,8 @@ impl Decoder {
         if self.bool()? { T::decode(self).map(Some) } else { Ok(None) }
     }
 
-    /// 0 and the default value, or 1 and any value.
+    /// Decodes an optional value that takes its space even when absent: 0 and the default value, or 1 and the
+    /// value.
     pub fn padded_option<T: Default + PartialEq>(
         &mut self,
         value: fn(&mut Self) -> Result<T, DecodeError>,

@@ -107,7 +107,8 @@ impl Kind {
         }
     }
 
-    /// Whether concurrent changes of such a value can be merged, so that available databases may hold it.
+    /// Whether concurrent changes of a value of this type can be merged, so that available databases may hold
+    /// it.
     pub const fn is_mergeable(self) -> bool {
         matches!(self, Kind::String | Kind::Set | Kind::Hash | Kind::SortedSet)
     }
@@ -148,8 +149,8 @@ pub enum Expiry {
     At(UnixMillis),
 }
 
-/// Clients' cursors are multiples of this, below 2^53. So they have at most 14 significant digits, which is
-/// all that Lua's `tostring` and `cjson` keep of a number.
+/// The scan cursors that clients see are multiples of this step, below 2^53. So they have at most 14
+/// significant digits, which is all that Lua's `tostring` and `cjson` keep of a number.
 pub const CURSOR_STEP: u64 = 100;
 
 /// A scan cursor. Entries are ordered by slot and then by keyed hash, identically on every replica.
@@ -236,8 +237,9 @@ pub trait Database: Lists + Sets + Hashes + SortedSets + Streams + Documents + F
     /// Overwrites part of a string in place, starting at `offset` and padding with zero bytes if needed. A
     /// missing key counts as an empty string. Keeps the TTL. Returns the new length.
     fn splice_string(&mut self, key: &[u8], offset: usize, part: &[u8]) -> Result<usize, WrongType>;
-    /// Like `splice_string`, for a command that writes only the bits of `mask`. A CRDT database replicates
-    /// those bits, even if they don't change. Other databases leave an unchanged string alone.
+    /// Overwrites part of a string as `splice_string` does, for a command that writes only the bits of
+    /// `mask`. A CRDT database replicates those bits even if they don't change. Others skip an unchanged
+    /// string.
     fn set_bits(&mut self, key: &[u8], offset: usize, part: &[u8], _mask: &[u8]) -> Result<(), WrongType> {
         match self.string(key)?.is_some_and(|value| value.has_at(offset, part)) {
             true => Ok(()),
@@ -273,7 +275,7 @@ pub trait Database: Lists + Sets + Hashes + SortedSets + Streams + Documents + F
 
     /// Records a keyspace event for `key`. It is published once the write is known to be committed.
     fn notify(&mut self, class: EventClass, event: &'static str, key: &[u8]);
-    /// Like `notify`, for a key in any database of this shard.
+    /// Records a keyspace event as `notify` does, for a key in any database of this shard.
     fn notify_in(&mut self, database: DatabaseId, class: EventClass, event: &'static str, key: &[u8]);
     /// Records which fields an event of a hash concerns.
     fn notify_fields(&mut self, event: &'static str, key: &[u8], fields: &[&[u8]]);

@@ -56,7 +56,7 @@ impl MappingEpoch {
     /// The epoch until the first swap, and the only one before cluster version 26.
     pub const FIRST: Self = Self(0);
 
-    /// Marks an operation that means its database under whichever index. No swap rejects it.
+    /// Marks an operation that addresses its database by id, whatever the index. No SWAPDB makes it stale.
     pub const ANY: Self = Self(u64::MAX);
 
     /// The following epoch.
@@ -110,7 +110,7 @@ impl Slot {
         Self(hash % Self::COUNT)
     }
 
-    /// Its number, below [`Slot::COUNT`].
+    /// The slot's number, below [`Slot::COUNT`].
     pub const fn number(self) -> u16 {
         self.0
     }

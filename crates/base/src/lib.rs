@@ -1,4 +1,5 @@
-//! Types and traits shared by all other crates.
+//! Types and traits shared by all other crates. Start with `Core`, which describes how a protocol's state
+//! machine is driven, and `Database`, through which every command reads and changes data.
 //!
 //! - Identifiers and time: [`ids`], [`revision`], [`slot`], [`time`].
 //! - Replication: Raft log types ([`log`]); dots, causal contexts and range digests for CRDTs ([`causal`],
@@ -8,7 +9,8 @@
 //! - The sans-IO state machine trait of the protocols: [`core`].
 //! - Checking and simulation: [`mod@invariant`], [`marks`], [`bugs`], [`rng`].
 //!
-//! The crate is `no_std`, so the compiler proves that it uses no clock, file, socket or thread.
+//! The crate is `no_std`, so the compiler proves that it uses no clock, file, socket or thread. The encodings
+//! and hash functions here are part of the formats on disk and on the wire, so they must not change.
 #![no_std]
 #![forbid(unsafe_code)]
 

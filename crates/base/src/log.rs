@@ -40,11 +40,11 @@ impl Index {
 /// A log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The term in which it was proposed.
+    /// The term in which the entry was proposed.
     pub term: Term,
-    /// Its position in the log.
+    /// The entry's position in the log.
     pub index: Index,
-    /// Its content.
+    /// The entry's content.
     pub payload: Payload,
 }
 
@@ -59,12 +59,13 @@ pub enum Payload {
     Config(ConfigChange),
 }
 
-/// A follower's statement that it hasn't voted in a later term so far.
+/// A follower's statement that it hasn't yet voted in a term later than `term`. It helps a leader confirm a
+/// read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Acknowledgement {
     /// The follower.
     pub replica: ReplicaId,
-    /// Its current term.
+    /// The follower's current term.
     pub term: Term,
 }
 

@@ -1,9 +1,12 @@
 //! The meter, which keeps one request within its memory allowance.
 //!
-//! Code that is about to allocate more than its request's arguments limit first charges those bytes to a
-//! [`Meter`], and gives up if the charge is refused. A charge is a logical size: the length of the data plus
-//! a constant for each element. It doesn't depend on the allocator or on the layout of a value, so every
-//! replica computes the same charges. The real memory stays within a small multiple of them.
+//! If the size of a request's arguments doesn't bound an allocation, the code first charges the bytes to a
+//! [`Meter`], and gives up if the charge is refused. *Work* is temporary data and the reply, and *growth* is
+//! data that stays.
+//!
+//! A charge is a logical size: the length of the data plus a constant for each element. It doesn't depend on
+//! the allocator or on the layout of a value, so every replica computes the same charges. The real memory
+//! stays within a small multiple of the charges.
 
 use crate::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use core::cell::Cell;
@@ -13,20 +16,22 @@ use core::fmt;
 const TEMPORARY_ELEMENT_BYTES: usize = 32;
 /// The charge for one element of a stored value, besides the element's own bytes.
 pub const STORED_ELEMENT_BYTES: usize = 64;
-/// That charge in an available database, where each element has metadata that its peers decode and merge.
+/// The charge for one stored element in an available database, where each element also has metadata that
+/// peers decode and merge.
 pub const MERGED_ELEMENT_BYTES: usize = 192;
 
-/// Compaction moves allocations of up to this size. A larger one has pages of its own, so moving it would
-/// free nothing.
+/// Memory compaction moves allocations of up to this size. A larger allocation has pages of its own, so
+/// moving it would free nothing.
 pub const MOVED_BYTES_MAX: usize = 512 << 10;
 
-/// The size of the largest request or write set that fits beside an allowance. Until it is applied, each of
-/// its bytes is in memory six times, where a byte of work is there four times.
+/// The size of the largest request or write set that an allowance permits. Until a request is applied, each
+/// of its bytes is in memory six times, while a byte of work is there four times. Hence two thirds.
 pub fn request_bytes_max(allowance: Allowance) -> usize {
     allowance.work_bytes / 3 * 2
 }
 
-/// Fails if a request or write set of this size doesn't fit beside an allowance. Without one, any size fits.
+/// Fails if a request or write set of this size exceeds `request_bytes_max`. Without an allowance, any size
+/// fits.
 pub fn check_request_bytes(allowance: Option<Allowance>, needed_bytes: usize) -> Result<(), Overdraft> {
     match allowance.map(request_bytes_max) {
         Some(allowed_bytes) if needed_bytes > allowed_bytes => Err(Overdraft { needed_bytes, allowed_bytes }),
@@ -81,7 +86,7 @@ impl Decode for Allowance {
 pub struct Overdraft {
     /// The bytes that the request had asked for when it gave up.
     pub needed_bytes: usize,
-    /// The bytes that it was allowed.
+    /// The bytes that the request was allowed.
     pub allowed_bytes: usize,
 }
 
@@ -104,7 +109,7 @@ pub struct Account {
     limit: Allowance,
     growth_bytes: Cell<usize>,
     work_bytes: Cell<usize>,
-    /// The most work that was charged before some was released.
+    /// The peak of the charged work, as of the last release of work.
     work_bytes_max: Cell<usize>,
     element_bytes: Cell<usize>,
 }
@@ -129,7 +134,8 @@ impl Account {
         }
     }
 
-    /// The least allowance that would have covered the growth so far, and the work that has been released.
+    /// The smallest allowance that would have covered the growth so far, and the peak of the work up to its
+    /// last release.
     #[inline]
     pub fn needed(&self) -> Allowance {
         Allowance { growth_bytes: self.growth_bytes.get(), work_bytes: self.work_bytes_max.get() }
@@ -182,7 +188,7 @@ impl<'a> Meter<'a> {
     }
 
     /// Fails if a value that a node can only copy as a whole, such as a document in a restore, would be too
-    /// large for one request. A value within that limit costs nothing.
+    /// large for one request. Nothing is charged for a value within that limit.
     pub fn check_indivisible(self, bytes: usize) -> Result<(), Overdraft> {
         match self.0 {
             Some(account) if bytes > request_bytes_max(account.limit) => {
@@ -198,7 +204,7 @@ impl<'a> Meter<'a> {
         self.0.map_or(STORED_ELEMENT_BYTES, |account| account.element_bytes.get())
     }
 
-    /// Makes the request's elements count as those of an available database.
+    /// Makes the request's stored elements cost `MERGED_ELEMENT_BYTES` each, as in an available database.
     #[inline]
     pub fn count_merged_elements(self) {
         self.0.into_iter().for_each(|account| account.element_bytes.set(MERGED_ELEMENT_BYTES));

@@ -1,4 +1,5 @@
-//! The hash of HyperLogLogs and Bloom filters. It is Redis's, so that its values can be exchanged.
+//! The hash function of HyperLogLogs and Bloom filters. Redis uses the same function, so these values can be
+//! exchanged with Redis.
 
 /// MurmurHash64A by Austin Appleby (public domain), independent of the machine's byte order.
 pub fn hash64(bytes: &[u8], seed: u64) -> u64 {

@@ -32,12 +32,12 @@ impl Range {
         (to.is_empty() || from < to).then_some(Self { from, to })
     }
 
-    /// Whether `position` lies in it.
+    /// Whether `position` lies in this range.
     pub fn contains(&self, position: &[u8]) -> bool {
         *self.from <= *position && (self.to.is_empty() || *position < *self.to)
     }
 
-    /// Whether all of `other` lies in it.
+    /// Whether all of `other` lies in this range.
     pub fn covers(&self, other: &Range) -> bool {
         self.from <= other.from && (self.to.is_empty() || (!other.to.is_empty() && other.to <= self.to))
     }

@@ -1,5 +1,5 @@
 //! Key-to-slot hashing as in the Redis Cluster specification: CRC-16/XMODEM of the key or its hash tag,
-//! modulo 16,384. Client libraries compute the same, so this can never change.
+//! modulo 16,384. Client libraries compute the same slots, so this can never change.
 
 use crate::ids::Slot;
 

@@ -4,9 +4,10 @@ use alloc::string::String;
 
 /// An open file, on every mirror. It stays readable for as long as a handle exists, even if it is deleted.
 ///
-/// Its methods block, so a core only passes handles around, and its driver's threads use them.
+/// The methods block. So a sans-IO core only passes handles around, and its driver's threads call the
+/// methods.
 pub trait ValueFile: core::fmt::Debug + Send + Sync {
-    /// The number of mirrors that have it.
+    /// The number of mirrors that have the file.
     fn copies(&self) -> usize;
     /// Fills `buffer` from one copy. The caller verifies the bytes.
     fn read(&self, copy: usize, address: u64, buffer: &mut [u8]) -> Result<(), String>;
@@ -21,7 +22,7 @@ pub fn address_in_chunk(chunk: u32, offset: usize) -> u64 {
     u64::from(chunk) << 32 | offset as u64
 }
 
-/// The chunk of such an address, and the offset in it.
+/// Splits an address from `address_in_chunk` into the chunk number and the offset in that chunk.
 pub fn chunk_and_offset(address: u64) -> (usize, u64) {
     ((address >> 32) as usize, address & u64::from(u32::MAX))
 }

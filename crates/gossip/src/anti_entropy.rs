@@ -23,9 +23,9 @@ pub use repair::Progress;
 /// The last reported state of a peer's replica.
 #[derive(Clone, Debug)]
 pub struct PeerState {
-    /// Its durable causal context.
+    /// The peer's durable causal context.
     pub context: Context,
-    /// The digest of all its data.
+    /// The digest of all the peer's data.
     pub digest: Digest,
     /// The time at which the report arrived.
     pub at: Time,
@@ -44,7 +44,7 @@ pub(crate) struct AntiEntropy {
     repair: Option<RangeRepair>,
     /// Whether no new repair may start.
     pub is_held: bool,
-    /// How the last repair has ended, which the next adapts to.
+    /// How the last repair ended. The next repair adapts to that result.
     last_end: Option<RepairEnd>,
     /// Compare with all live peers at the next flush.
     compare_all: bool,
@@ -208,7 +208,7 @@ impl AntiEntropy {
         let Some(theirs) = self.peers.get(&node).filter(|_| self.repair.is_none() && !self.is_held) else {
             return;
         };
-        // The ranges of a single source are consistent once writes pause.
+        // After an inconsistent repair, use a single source: its ranges are consistent once writes pause.
         let lacks_much = self.last_end != Some(RepairEnd::Inconsistent)
             && source.digest(&Range::ALL).entries < theirs.digest.entries / 2;
         let mut repair = RangeRepair::new(node, theirs, lacks_much, source.context());

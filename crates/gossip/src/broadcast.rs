@@ -147,7 +147,7 @@ impl Broadcaster {
                         evicted.insert_all(delta.dots);
                         continue;
                     }
-                    // This node's children may or may not lack it too, so announce it rather than push it.
+                    // This node's children may already have the delta, so announce it rather than push it.
                     self.announce(config, now, &delta, from, true);
                     self.deliver(config, delta, out);
                 }
@@ -185,7 +185,8 @@ impl Broadcaster {
         let is_known = self.is_known(source, &delta);
         let links = self.links.entry(origin).or_default();
         if is_known {
-            // Keep the parent that pushed it first. If this node had to pull it, the tree stays as it is.
+            // Keep the parent that pushed the delta first. If this node had to pull it, the tree is
+            // unchanged.
             if links.parent.is_some_and(|parent| parent != from) {
                 self.pruning.entry(from).or_default().insert(origin);
             }

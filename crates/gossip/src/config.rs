@@ -36,8 +36,8 @@ pub struct Config {
     pub fanout: usize,
     /// The number of neighbours to which deltas are announced.
     pub neighbours: usize,
-    /// The minimum interval between pushes. A lone delta is sent immediately. Those of a busy node share a
-    /// message, and one disk write at the receiver.
+    /// The minimum interval between pushes. A lone delta is sent immediately. The deltas of a busy node share
+    /// a message, and one disk write at the receiver.
     pub push_every: Duration,
     /// How long announcements are batched.
     pub announce_delay: Duration,
@@ -69,7 +69,8 @@ pub struct Config {
     pub ranges_max: usize,
     /// A range with at most this many entries is fetched instead of divided.
     pub small_range_entries: u64,
-    /// The same limit for a range that is empty locally or differs densely.
+    /// A range with at most this many entries is fetched instead of divided, if it is empty locally or nearly
+    /// all of it differs.
     pub fresh_range_entries: u64,
     /// The maximum number of range requests in flight.
     pub requests_max: usize,

@@ -53,7 +53,7 @@ pub(crate) struct FailureDetector {
 #[derive(Clone, Copy, Debug, Default)]
 struct Peer {
     is_down: bool,
-    /// Peers already know that its state changed, so no alert is needed.
+    /// Peers already know that this member's state has changed, so no alert is needed.
     is_reported: bool,
     /// The time of the last recheck prompted by a peer.
     rechecked_at: Option<Time>,

@@ -119,7 +119,7 @@ impl Gossip {
                 self.anti_entropy.retain(|node| self.detector.is_member(node));
             }
             Input::Message { from, message } => self.handle_message(now, from, message, source, out),
-            // There is no peer to send it to. Nodes that join later use range repair.
+            // There is no peer to send the delta to. Nodes that join later use range repair.
             Input::LocalDelta(_) if self.detector.is_alone() => {}
             Input::LocalDelta(delta) => self.broadcast.handle_local_delta(&self.config, now, &delta),
             Input::Compared { request_id, differing } => {
@@ -208,7 +208,8 @@ impl Gossip {
         self.anti_entropy.progress()
     }
 
-    /// Sets whether no new range repair may start, because the node has no room for its ranges.
+    /// Suspends or resumes the start of new range repairs. A node suspends them while it has no room for
+    /// ranges.
     pub fn hold_repairs(&mut self, is_held: bool) {
         self.anti_entropy.is_held = is_held;
     }

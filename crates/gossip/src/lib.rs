@@ -5,8 +5,9 @@
 //!
 //! Every node has a replica and may write to it at any time, even during a partition. Replicas converge soon
 //! after they can communicate again, although any message may be lost. A write produces a *delta*, identified
-//! by its dots, and a replica's *causal context* is the set of dots that it has seen. Four mechanisms spread
-//! deltas, each catching the misses of the one before:
+//! by its *dots*: pairs of a writer and a sequence number. A replica's *causal context* is the set of dots
+//! that it has seen. Four mechanisms spread deltas, and each catches the deltas that the previous one has
+//! missed:
 //!
 //! 1. **Eager push.** A delta is pushed along a spanning tree rooted at its origin. It reaches nearly all
 //!    nodes in two or three hops, with almost no duplicates.

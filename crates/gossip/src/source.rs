@@ -11,8 +11,8 @@ pub trait Source {
     fn context(&self) -> &Context;
 
     /// True if a change in `missing` was applied here but isn't in the context, because it depends on other
-    /// missing changes. Those may be lost for good, so redelivery doesn't help, but a range repair from a
-    /// peer that has seen it does.
+    /// missing changes. Those changes may be lost for good, so redelivering the first change doesn't help. A
+    /// range repair from a peer that has seen the change does.
     fn needs_repair(&self, _missing: &Context) -> bool {
         false
     }

@@ -11,9 +11,9 @@ pub enum Error {
     Open(OpenError),
     /// The directories hold no replica.
     Empty(String),
-    /// Two directories, each with its cluster, belong to different clusters.
+    /// Two directories belong to different clusters. Holds each directory with its cluster id.
     Clusters([(String, u128); 2]),
-    /// Two directories that were given as different nodes belong to this one.
+    /// Two directories that were given as different nodes both belong to this node.
     SameNode([String; 2], NodeId),
     /// Data with a valid checksum can't be decoded, or the disk has failed.
     Unreadable {

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use storage::Disk;
 
 impl<D: Disk> Survivors<D> {
-    /// Passes the file to `output` in pieces, and returns the numbers of keys, and of streams that have lost
-    /// their producers. Keys that have expired by `now` are left out.
+    /// Passes the RDB file to `output` in pieces. Returns the number of keys, and the number of streams whose
+    /// producers (of idempotent XADD) were left out. Keys that have expired by `now` are left out too.
     pub fn export(
         &self,
         plan: &Plan,
@@ -44,7 +44,7 @@ impl<D: Disk> Survivors<D> {
         for shard in plan.shards.keys() {
             write(self.load_shard(plan, *shard, progress)?, &|_| true)?;
         }
-        // A file needs no CRDT state, so the values of a damaged snapshot will do.
+        // An RDB file needs no CRDT state, so the values in a damaged snapshot are good enough.
         let available_from = plan.available_from.or(plan.local_groups.first().map(|own| own.node));
         for own in &plan.local_groups {
             let has_database = |id| match is_available(id) {

@@ -1,9 +1,10 @@
-//! Recovery from a lost majority or a corrupt disk: reads the directories of stopped nodes, and makes a new
-//! cluster of one node, or an RDB file, of what they hold (decision 41 in `docs/decisions`).
+//! Offline recovery from a lost majority or a corrupt disk. This crate reads the directories of stopped
+//! nodes, the *survivors*, and writes their data as a new cluster of one node or as an RDB file (decision 41
+//! in `docs/decisions`).
 //!
 //! 1. [`Survivors::open`] locks and indexes the directories.
 //! 2. [`Survivors::plan`] replays the best replica of each group (`load`), compares the shards' transactions
-//!    (`transactions`), and says what is lost.
+//!    (`transactions`), and reports which data is lost.
 //! 3. [`Survivors::rebuild`] or [`Survivors::export`] replays each group again, and writes it out.
 //!
 //! Invariants: the survivors' directories are only read, and one shard at a time is in memory. All I/O goes
@@ -27,7 +28,8 @@ pub use plan::{AdoptedDatabase, Options, Plan};
 pub use survivors::Survivors;
 pub use transactions::{TornTransaction, Unchecked};
 
-/// Called with the group that is being read or written, and the size of its next piece in bytes.
+/// A progress callback. It gets the group that is being read or written, and the size of the next piece in
+/// bytes.
 pub type Progress<'a> = &'a mut dyn FnMut(base::GroupId, u64);
 
 /// Known bugs, each of which the simulator's checker must find.

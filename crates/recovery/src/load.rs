@@ -1,7 +1,7 @@
 //! Loads one replica: the readable chunks of its snapshot, then its whole log, committed or not. An entry
 //! that this replica didn't know to be committed may have been acknowledged all the same.
 //!
-//! Invariant: loading is deterministic, so what is written is what was planned.
+//! Invariant: loading is deterministic, so the second load, for the output, gives the state that was planned.
 
 use crate::splits::LoggedSplit;
 use crate::survivors::Survivor;
@@ -23,16 +23,16 @@ use twophase::{Decision, TxId};
 /// Added to the cause when data with a valid checksum can't be decoded.
 const NEWER_RELEASE: &str = "was it written by a newer release?";
 
-/// What a replica holds, and what is wrong with it.
+/// A summary of a loaded replica's contents and damage.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaReport {
-    /// Its node.
+    /// The replica's node.
     pub node: NodeId,
-    /// That node's directory.
+    /// The directory of the replica's node.
     pub dir: String,
     /// The last entry that is applied.
     pub last: (Term, Index),
-    /// The last entry that it knew to be committed.
+    /// The last entry that the replica knew to be committed.
     pub commit: Index,
     /// The group's time at the last entry; 0 if it never had one.
     pub time: UnixMillis,
@@ -40,20 +40,20 @@ pub struct ReplicaReport {
     pub revision: Revision,
     /// The number of keys in each database.
     pub keys: BTreeMap<DatabaseId, u64>,
-    /// Whether it was its group's only voter, so that no other log can be longer.
+    /// Whether the replica was its group's only voter, so that no other log can be longer.
     pub is_sole_voter: bool,
-    /// Whether the end of its log is unreadable.
+    /// Whether the end of the replica's log is unreadable.
     pub has_uncertain_tail: bool,
-    /// Why a node wouldn't trust its log.
+    /// Why a node wouldn't trust the replica's log, if it is damaged.
     pub damaged: Option<String>,
-    /// The unreadable entries, first to last, after which the replay went on.
+    /// The ranges of unreadable entries that the replay has skipped, each as its first and last index.
     pub gaps: Vec<(Index, Index)>,
     /// The number of readable entries that aren't applied, because earlier data is missing.
     pub unapplied: u64,
-    /// The shard whose replica it is taken from, if its own are lost. It then lacks all writes since its
-    /// split.
+    /// If all replicas of the shard are lost: the shard from which it was split, whose replica is used
+    /// instead. The shard then lacks all writes since that split.
     pub ancestor: Option<GroupId>,
-    /// The damage to its snapshot.
+    /// The damage to the replica's snapshot.
     pub snapshot: SnapshotDamage,
 }
 
@@ -62,7 +62,7 @@ pub struct ReplicaReport {
 pub struct SnapshotDamage {
     /// The number of chunks.
     pub chunks: usize,
-    /// The numbers of the unreadable ones. Chunk 0 is the header.
+    /// The numbers of the unreadable chunks. Chunk 0 is the header.
     pub lost: Vec<usize>,
     /// Keys whose values are readable only in part. They are dropped.
     pub dropped_keys: Vec<(DatabaseId, Vec<u8>)>,
@@ -71,12 +71,12 @@ pub struct SnapshotDamage {
 }
 
 impl ReplicaReport {
-    /// Whether some of its data is known to be unreadable.
+    /// Whether some of the replica's data is known to be unreadable.
     pub fn is_damaged(&self) -> bool {
         self.damaged.is_some() || !self.snapshot.lost.is_empty()
     }
 
-    /// Whether it certainly has every acknowledged write of its group.
+    /// Whether the replica certainly has every acknowledged write of its group.
     pub fn is_complete(&self) -> bool {
         self.is_sole_voter && !self.has_uncertain_tail && !self.is_damaged()
     }
@@ -87,13 +87,14 @@ pub(crate) struct Load<'a> {
     pub group: GroupId,
     /// The cluster's hash key, for a snapshot without a readable header.
     pub hash_key: [u64; 2],
-    /// The slots that are wanted, if the cluster has had a split. The replay ends at the split that gives
-    /// their first one to another shard, with that shard's half.
+    /// The slots that are wanted, if the cluster has had a split. If a split in the log gives the first of
+    /// these slots to a child shard, the replay ends there and yields the child's half.
     pub slots: Option<SlotRange>,
     /// Whether the replay goes on after unreadable entries.
     pub skips_gaps: bool,
-    /// The outcome of a transaction that is prepared at a gap, if another shard knows it. The entry that
-    /// resolved it may be lost, and its locks would then reject all later writes to its keys.
+    /// Looks up the outcome of a transaction that is prepared at a gap in the log, if another shard knows it.
+    /// The entry that resolved the transaction may be lost, and the transaction's locks would then reject all
+    /// later writes to its keys.
     pub outcome_at_gap: &'a mut dyn FnMut(TxId) -> Option<Decision>,
 }
 
@@ -163,7 +164,7 @@ impl<D: Disk> Survivor<D> {
             machine.set_applied(origin.entry.index);
             self.cache.attach(&mut machine);
         }
-        // The parent's log stands for a chunk of the snapshot.
+        // The parent's log takes the place of a snapshot, so report damage to it as a lost chunk.
         if !is_exact || !report.gaps.is_empty() {
             report.snapshot.chunks += 1;
             report.snapshot.lost.push(report.snapshot.chunks);
@@ -262,7 +263,7 @@ impl<D: Disk> Survivor<D> {
                             return Ok(());
                         }
                     }
-                    // It needs data that is lost, such as the pieces of a large write.
+                    // The entry needs data that is lost, such as the pieces of a large write.
                     Err(_) if loaded.report.is_damaged() => {
                         can_replay = false;
                         loaded.report.unapplied += 1;

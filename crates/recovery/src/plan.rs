@@ -1,4 +1,4 @@
-//! The plan: which replica each group is recovered from, and what that loses.
+//! The recovery plan: the replica from which each group is recovered, and the data that is lost.
 
 use crate::load::{Load, Loaded, ReplicaReport};
 use crate::splits::slots_of;
@@ -21,7 +21,7 @@ use twophase::{Decision, TxId};
 /// The operator's choices.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
-    /// Ends a shard's log at its first unreadable entry, instead of skipping that.
+    /// Ends a shard's log at its first unreadable entry, instead of skipping the unreadable entries.
     pub stop_at_corruption: bool,
     /// Injected bugs.
     pub bugs: crate::Bugs,
@@ -34,14 +34,15 @@ impl Options {
     }
 }
 
-/// What a recovery or an export of the survivors will hold.
+/// The contents that a recovery or an export of the survivors will have.
 #[derive(Debug)]
 pub struct Plan {
     /// The old cluster's catalog, with the adopted databases.
     pub catalog: Catalog,
-    /// The node whose directory and addresses the new one takes.
+    /// The node whose directory and addresses the recovered node takes over.
     pub survivor: NodeId,
-    /// The replica that it comes from. Without a readable one, it is that of a new cluster.
+    /// The replica from which `catalog` was read. `None` if none is readable; `catalog` is then that of a new
+    /// cluster.
     pub meta: Option<ReplicaReport>,
     /// The chosen replica of every shard; `None` if none survives.
     pub shards: BTreeMap<GroupId, Option<ReplicaReport>>,
@@ -55,7 +56,7 @@ pub struct Plan {
     pub torn: Vec<TornTransaction>,
     /// The shards that may lack further transactions, which can't be named.
     pub unchecked: BTreeMap<GroupId, Unchecked>,
-    /// What storage has found wrong with the directories.
+    /// The problems that `storage` has found in the directories.
     pub warnings: Vec<String>,
     /// Whether a hash field has an expiry time.
     pub fields_expire: bool,
@@ -67,26 +68,27 @@ pub struct Plan {
 /// A database that the catalog doesn't know.
 #[derive(Clone, Debug)]
 pub struct AdoptedDatabase {
-    /// Its id.
+    /// The database's id.
     pub id: DatabaseId,
-    /// Its new index and name. If all indexes are taken, its keys are lost.
+    /// The database's new index and name. `None` if all indexes are taken; its keys are then lost.
     pub declared: Option<(DatabaseIndex, String)>,
 }
 
 impl Plan {
-    /// Whether a part of the catalog is unreadable, which may have set a password or removed a user.
+    /// Whether a part of the catalog is unreadable. The lost part may have set a password or removed a user.
     pub fn may_lack_access_rules(&self) -> bool {
         self.meta.as_ref().is_none_or(ReplicaReport::is_damaged)
     }
 
-    /// The number of open transactions that are committed, and that are rolled back.
+    /// The numbers of still prepared transactions that the recovery commits, and that it rolls back.
     pub fn open_transactions(&self) -> (usize, usize) {
         let commits = self.decisions.values().filter(|decision| **decision == Decision::Commit).count();
         (commits, self.decisions.len() - commits)
     }
 
-    /// The local databases of members whose local groups don't survive, with those members. The new cluster
-    /// has one node, so that includes all but one copy of a name.
+    /// The local databases that are lost, each with the member that held it. A member's local databases are
+    /// lost if its local group doesn't survive. The new cluster has one node, so a database that several
+    /// members hold also loses all copies but one.
     pub fn lost_local_databases(&self) -> impl Iterator<Item = (DatabaseId, NodeId)> {
         self.catalog.databases().values().flat_map(move |record| {
             let is_lost = move |home: &NodeId| {
@@ -96,7 +98,7 @@ impl Plan {
         })
     }
 
-    /// The first surviving node of a local database.
+    /// The node whose copy of a local database is kept: the first of its nodes that survives.
     pub fn kept_home(&self, record: &DatabaseRecord) -> Option<NodeId> {
         record.homes().find(|home| self.local_groups.iter().any(|own| own.node == *home))
     }
@@ -106,7 +108,7 @@ impl Plan {
         self.catalog.local_group()
     }
 
-    /// Whether a node's keys of a database belong to a copy that isn't taken.
+    /// Whether `node` has a copy of this local database that isn't kept, because another node's copy is.
     pub fn is_other_copy(&self, id: DatabaseId, node: NodeId) -> bool {
         self.catalog
             .database_by_id(id)
@@ -119,7 +121,8 @@ impl Plan {
         all.filter(move |record| self.kept_home(record) == Some(node)).map(|record| record.id)
     }
 
-    /// Declares the databases that only the shards and local groups know. Their ids would be given out again.
+    /// Declares the databases that only the shards and local groups know. The catalog would otherwise give
+    /// out their ids again.
     fn adopt_databases(&mut self) {
         let mut unknown = BTreeMap::new();
         for report in self.shards.values().flatten().chain(&self.local_groups) {
@@ -139,7 +142,7 @@ impl Plan {
 }
 
 impl<D: Disk> Survivors<D> {
-    /// Reads everything once, and changes nothing.
+    /// Makes the plan. This reads all data once, and changes nothing.
     pub fn plan(&self, options: Options, progress: Progress<'_>) -> Result<Plan, Error> {
         let (mut catalog, meta) = self.load_catalog(progress)?;
         self.children().into_iter().for_each(|(child, first)| catalog.adopt_shard(child, first));
@@ -214,7 +217,8 @@ impl<D: Disk> Survivors<D> {
         Ok(loaded)
     }
 
-    /// The state of a lost shard's slots in the nearest ancestor that still has them.
+    /// Reports the state of a lost shard's slots in the nearest ancestor that still has them. An ancestor is
+    /// a shard from which the lost shard was split.
     fn plan_from_ancestor(
         &self,
         plan: &Plan,
@@ -257,7 +261,8 @@ impl<D: Disk> Survivors<D> {
         }
     }
 
-    /// Its log ends at a gap: later CRDT operations build on the missing ones.
+    /// Loads a node's local group. The replay ends at a gap, because later CRDT operations build on the
+    /// missing operations.
     fn load_local_group(&self, plan: &Plan, node: NodeId, progress: Progress<'_>) -> Result<Loaded, Error> {
         let (group, hash_key) = (plan.local_group(), plan.catalog.hash_key());
         self.node(node).load(
@@ -266,7 +271,8 @@ impl<D: Disk> Survivors<D> {
         )
     }
 
-    /// Its log ends at a gap: it gives out ids in order, so later databases would get each other's keys.
+    /// Loads the catalog, or makes a new one if no replica is readable. The replay ends at a gap: the catalog
+    /// gives out ids in order, so after a gap, databases would get each other's keys.
     fn load_catalog(&self, progress: Progress<'_>) -> Result<(Catalog, Option<ReplicaReport>), Error> {
         let (group, hash_key) = (GroupId::META, [0; 2]);
         if let Some(node) = self.best(group) {
@@ -290,7 +296,7 @@ impl<D: Disk> Survivors<D> {
 
     fn plan_shards(&self, plan: &mut Plan, progress: Progress<'_>) -> Result<(), Error> {
         let mut chosen: Vec<_> = plan.shards.keys().filter_map(|id| Some((*id, self.best(*id)?))).collect();
-        // Damaged logs come last, so that the others can tell the outcomes that their gaps have lost.
+        // Damaged logs come last, so that the intact logs can supply the outcomes that were lost in gaps.
         chosen.sort_by_key(|(group, node)| node.reader.replicas[group].damaged.is_some());
         let (hash_key, skips_gaps) = (plan.catalog.hash_key(), !plan.options.stop_at_corruption);
         let mut histories: BTreeMap<GroupId, History> = BTreeMap::new();
@@ -320,7 +326,7 @@ impl<D: Disk> Survivors<D> {
             }
         }
         let comparison = transactions::compare(&histories, &plan.shards, plan.options);
-        // For transactions, such a shard counts as lost.
+        // A shard that is taken from an ancestor has counted as lost in the comparison of transactions.
         for lost in plan.shards.iter().filter(|(_, it)| it.is_none()).map(|(id, _)| *id).collect::<Vec<_>>() {
             plan.shards.insert(lost, self.plan_from_ancestor(plan, lost, progress)?);
         }

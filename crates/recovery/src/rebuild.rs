@@ -67,7 +67,7 @@ impl<D: Disk> Survivors<D> {
         Ok(node)
     }
 
-    /// One survivor's available databases, and the local databases of all.
+    /// Builds the new local group from one survivor's available databases and all survivors' local databases.
     fn merge_local_groups(
         &self,
         plan: &Plan,
@@ -114,7 +114,7 @@ fn detach(machine: &mut StateMachine, floor: Revision) {
     machine.apply_empty(machine.applied().next());
 }
 
-/// A local group can take a snapshot only while it has an origin.
+/// Gives a local group its CRDT origin, without which it can't take a snapshot.
 fn begin_incarnation(machine: &mut StateMachine, origin: Origin) {
     let mut batch = BatchWriter::default();
     batch.push(None, &Op::Crdt(&CrdtOp::Begin(origin).to_bytes()));

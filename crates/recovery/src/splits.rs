@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use storage::reader::Reader;
 use storage::{Disk, SnapshotId};
 
-/// A split in the log of a local replica. It may be void, or not committed.
+/// A split in the log of a survivor's replica. The split may have had no effect, or not be committed.
 #[derive(Clone, Debug)]
 pub(crate) struct LoggedSplit {
     pub parent: GroupId,
@@ -19,7 +19,7 @@ pub(crate) struct LoggedSplit {
     pub split: Split,
 }
 
-/// Reads all logs of a node. What is unreadable is reported when its group is loaded.
+/// Finds the splits in all logs of a node. Unreadable entries are reported later, when their group is loaded.
 pub(crate) fn logged_splits(reader: &Reader<impl Disk>) -> Vec<LoggedSplit> {
     let mut found = Vec::new();
     for &parent in reader.replicas.keys() {
@@ -46,11 +46,12 @@ impl<D: Disk> Survivors<D> {
         children
     }
 
-    /// The surviving shards that may have had the slots of a lost one, the likeliest first.
+    /// The surviving shards that may have had the slots of the shard `lost` before a split, the likeliest
+    /// first.
     pub(crate) fn ancestors(&self, catalog: &Catalog, lost: GroupId) -> Vec<GroupId> {
         let mut ancestors = Vec::new();
         for (_, group) in catalog.slots().ranges() {
-            // An initial shard has no ancestor, and neither have the slots of its range any before it.
+            // An initial shard has no ancestor, and the shards split from it have none at lower slots.
             if group < catalog.local_group() {
                 ancestors.clear();
             }

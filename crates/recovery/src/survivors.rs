@@ -1,4 +1,4 @@
-//! The directories that are left of a cluster, and the choice among their replicas.
+//! The directories that are left of a cluster, and the choice of the best replica of each group.
 
 use crate::Error;
 use crate::splits::{LoggedSplit, logged_splits};
@@ -11,7 +11,7 @@ use storage::reader::Reader;
 #[derive(Debug)]
 pub struct Survivors<D> {
     pub(crate) nodes: Vec<Survivor<D>>,
-    /// The directories without a replica, which only stay locked.
+    /// The directories without a replica. They are held only so that they stay locked.
     empty: Vec<Reader<D>>,
 }
 
@@ -24,12 +24,12 @@ pub(crate) struct Survivor<D> {
 }
 
 impl<D: Disk> Survivors<D> {
-    /// Whether any of them was started since a recovery has written it.
+    /// Whether any survivor has been started as a node. False if all are fresh from a recovery.
     pub fn has_run(&self) -> bool {
         self.nodes.iter().any(|node| node.reader.identity.as_ref().is_none_or(|it| it.incarnation > 0))
     }
 
-    /// Opens each node's mirrors. Every engine counts as a node. The first is the one to be recovered.
+    /// Opens each node's mirrors. Every engine counts as a node. The first node is the one to be recovered.
     pub fn open(nodes: Vec<Vec<D>>, cache: OfflineCache) -> Result<Self, Error> {
         let mut all = Self { nodes: Vec::new(), empty: Vec::new() };
         for mirrors in nodes {
@@ -57,7 +57,7 @@ impl<D: Disk> Survivors<D> {
         Ok(all)
     }
 
-    /// What storage has found wrong with the directories.
+    /// The problems that `storage` has found in the directories.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let found = self.nodes.iter().flat_map(|Survivor { reader, .. }| {
             // The rest of a warning says what a running node would do.
@@ -67,8 +67,9 @@ impl<D: Disk> Survivors<D> {
         found.chain(self.empty.iter().map(|reader| format!("{} holds no data", reader.name()))).collect()
     }
 
-    /// The node with the best replica of a replicated group: of those with a readable snapshot, the one whose
-    /// log is most up to date in Raft's sense. If a majority survives, that has every committed entry.
+    /// The node with the best replica of a replicated group. Among the replicas with a readable snapshot, the
+    /// best has the most up-to-date log in Raft's sense. If a majority survives, that log has every committed
+    /// entry.
     pub(crate) fn best(&self, group: GroupId) -> Option<&Survivor<D>> {
         let mut holders: Vec<&Survivor<D>> = self.nodes.iter().filter(|node| node.has(group)).collect();
         holders.sort_by_key(|node| {
@@ -87,7 +88,7 @@ impl<D: Disk> Survivors<D> {
     pub(crate) fn layout(&self) -> (u32, [u64; 2]) {
         let replicas =
             || self.nodes.iter().flat_map(|node| node.reader.replicas.iter().map(move |r| (node, r)));
-        // A local group has the number after the initial shards, and before those of splits.
+        // The local group's id follows those of the initial shards, and precedes those of split shards.
         let first_child = self.children().into_keys().next().map_or(u32::MAX, |child| child.0);
         let initial = replicas().filter(|(_, (group, _))| group.0 < first_child);
         let shards = initial.map(|(_, (group, replica))| group.0 - u32::from(replica.id.is_local())).max();
@@ -102,7 +103,8 @@ impl<D: Disk> Survivor<D> {
         self.reader.identity.as_ref().map(|identity| identity.cluster)
     }
 
-    /// A replica without a snapshot has never received its state, and an inherited one needs its parent.
+    /// Whether this node has a usable replica of `group`. A replica without a snapshot has never received its
+    /// state, and a replica with an inherited snapshot needs its parent's log.
     pub(crate) fn has(&self, group: GroupId) -> bool {
         let record = self.reader.replicas.get(&group).and_then(|replica| replica.snapshot.as_ref());
         record.is_some_and(|record| !record.is_inherited() || self.origin_of(group).is_some())

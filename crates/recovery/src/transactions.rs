@@ -1,6 +1,7 @@
-//! Cross-shard transactions among shards whose logs end at different times. Each shard's [`History`] has the
-//! transactions in its snapshot and its log, also those that the log has garbage-collected since. [`compare`]
-//! decides the prepared ones, and finds those that took effect on only some of their shards.
+//! Decides cross-shard transactions among shards whose logs end at different times. Each shard's [`History`]
+//! has the transactions in its snapshot and its log, including those that the log has garbage-collected
+//! since. [`compare`] decides the prepared transactions, and finds the *torn* transactions, which took effect
+//! on only some of their shards.
 //!
 //! Invariant: every torn transaction is either named, or covered by an [`Unchecked`] of one of its shards.
 
@@ -17,44 +18,46 @@ use twophase::{Decision, Operation, Participants, Timestamp, TxId, TxnStatus};
 /// A transaction that has taken effect on some shards and may be missing on others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTransaction {
-    /// Its id. Transactions that arrived together may share one.
+    /// The transaction's id. Transactions that arrived together may share an id.
     pub id: TxId,
-    /// The shards that have it.
+    /// The shards that have the transaction.
     pub kept: Vec<GroupId>,
-    /// The shards that lack it, or may have aborted it.
+    /// The shards that lack the transaction, or may have aborted it.
     pub missing: Vec<GroupId>,
-    /// The keys that it writes, as far as a surviving log has them. `None` is a whole database.
+    /// The keys that the transaction writes, as far as a surviving log has them. `None` is a whole database.
     pub keys: BTreeSet<(DatabaseId, Option<Vec<u8>>)>,
-    /// The shards that have it, but whose keys are unknown: a snapshot keeps only the outcome.
+    /// The shards that have the transaction, but on which its keys are unknown: a snapshot keeps only the
+    /// outcome.
     pub without_keys: Vec<GroupId>,
 }
 
 /// Why a shard may lack transactions that can't be named.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unchecked {
-    /// It has no replica.
+    /// The shard has no surviving replica.
     Lost,
-    /// Part of its data is unreadable.
+    /// Part of the shard's data is unreadable.
     Damaged,
-    /// Its log ends while one node held all shards, and one-phase commits leave no record.
+    /// The shard's log ends while one node held all shards, and such one-phase commits leave no record.
     OnePhase,
     /// Another shard's snapshot has forgotten the transactions up to `until`, and this shard's log shows only
-    /// that it has seen those up to `from`. It was either idle or behind.
+    /// that it has seen those up to `from`. In between, this shard was either idle or behind.
     Forgotten {
         /// The beginning of the period; 0 if the shard never had a transaction.
         from: UnixMillis,
-        /// Its end.
+        /// The end of the period.
         until: UnixMillis,
     },
 }
 
-/// The transactions that one shard has seen. That of a lost shard is empty.
+/// The transactions that one shard has seen. A lost shard has an empty history.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     records: BTreeMap<TxId, Record>,
     /// Transactions up to here may have been resolved and forgotten before the snapshot.
     forgotten_through: Timestamp,
-    /// It may have the writes of transactions up to here from its parent, whose records of them are lost.
+    /// The shard may have inherited the writes of transactions up to here from its parent, whose records of
+    /// those transactions are lost.
     pub inherited_through: Timestamp,
     /// No transaction up to here can be missing: the low watermark of the committed log, before any gap.
     pub seen_through: Timestamp,
@@ -70,7 +73,7 @@ type WrittenKey = (DatabaseId, Option<Vec<u8>>);
 struct Record {
     participants: Participants,
     state: Option<State>,
-    /// `None` if they are unknown.
+    /// The keys that the transaction writes on this shard; `None` if they are unknown.
     keys: Option<Vec<WrittenKey>>,
 }
 
@@ -120,7 +123,7 @@ impl History {
         result
     }
 
-    /// Takes the keys of prepared transactions whose locks are in no entry.
+    /// Reads the keys of prepared transactions from their undo logs, if no entry has listed their locks.
     fn read_undo_logs(&mut self, machine: &StateMachine) {
         let prepared: Vec<TxId> = machine.txns().all_prepared().collect();
         // The undo logs come youngest first.
@@ -171,7 +174,7 @@ impl History {
         touched
     }
 
-    /// Copies a transaction's status from the shard, unless that has no record of it.
+    /// Copies a transaction's status from the shard, unless the shard has no record of the transaction.
     pub(crate) fn update(&mut self, id: TxId, machine: &StateMachine) {
         let state = match machine.txns().status(id) {
             TxnStatus::Prepared(_) => State::Prepared,
@@ -251,21 +254,21 @@ pub(crate) fn compare(
     comparison
 }
 
-/// The shards of one transaction, by what they know of it.
+/// The shards of one transaction, grouped by the transaction's state on each.
 #[derive(Default)]
 struct Parts {
     prepared: Vec<GroupId>,
     committed: Vec<GroupId>,
-    /// Those that have aborted it, or never received it.
+    /// The shards that have aborted the transaction, or never received it.
     missing: Vec<GroupId>,
-    /// Those that have resolved it before their snapshots, if they ever had it.
+    /// The shards that resolved the transaction before their snapshots, if they ever had it.
     forgotten: Vec<GroupId>,
     is_aborted: bool,
 }
 
 impl Parts {
-    /// The outcome for the shards that have it prepared, and the shards that may then lack it. `is_current`
-    /// says that one of the former has its whole log.
+    /// Returns the outcome for the shards on which the transaction is prepared, and the shards that may then
+    /// lack it. `is_current` says that one of the prepared shards has its whole log.
     fn decide(&self, is_current: bool, options: Options) -> (Decision, Vec<GroupId>) {
         if (base::bug!(options.bugs.ignores_resolved_transactions) && self.prepared.is_empty())
             || (base::bug!(options.bugs.commits_every_prepared) && self.committed.is_empty())
@@ -273,7 +276,7 @@ impl Parts {
             return (Decision::Commit, Vec::new());
         }
         if !self.committed.is_empty() {
-            // A commit has no undo log.
+            // A committed part has no undo log, so it can't be rolled back.
             return (Decision::Commit, self.missing.clone());
         }
         if self.prepared.is_empty() || self.is_aborted {

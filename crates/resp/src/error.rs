@@ -1,8 +1,8 @@
-//! The kinds of error replies that our own clients act on.
+//! The kinds of error replies that Sihai's own clients act on.
 //!
-//! RESP has only text for an error, and its first word must stay as each release has sent it. So this is the
-//! one place that knows wordings, and they must keep matching the nodes of earlier releases. A test of `node`
-//! provokes these errors, and fails if one is reworded.
+//! A RESP error is only text, and its first word must stay as each release has sent it. This module is the
+//! one place that knows the wordings, and they must also match the errors of earlier releases. A test of
+//! `node` provokes these errors, and fails if an error is reworded.
 
 /// What an error reply means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,7 +13,7 @@ pub enum ErrorKind {
     Loading,
     /// Not executed, for another cause that will pass.
     TryAgain,
-    /// It may have been executed.
+    /// The command may have been executed.
     Unknown,
     /// The connection isn't authenticated.
     NoAuth,
@@ -31,9 +31,9 @@ pub enum ErrorKind {
     RequestTooLarge,
     /// The key has another type.
     WrongType,
-    /// RESTORE's key exists.
+    /// The target key of RESTORE exists.
     KeyExists,
-    /// RENAME's key doesn't exist.
+    /// The source key of RENAME doesn't exist.
     NoSuchKey,
     /// The function library doesn't exist.
     NoSuchLibrary,
@@ -41,11 +41,11 @@ pub enum ErrorKind {
     IndexExists,
     /// An available database rejects the command.
     NeedsConsistency,
-    /// The node doesn't stop, because a group would lose its majority.
+    /// The node refuses to stop, because a group would lose its majority.
     NodeNeeded,
     /// The server, or its cluster version, doesn't have the command or the option.
     Unsupported,
-    /// Any other. Nothing was executed, and another attempt won't help.
+    /// Any other error. Nothing was executed, and another attempt won't help.
     Other,
 }
 

@@ -85,7 +85,7 @@ impl Frame {
         }
     }
 
-    /// The error's text, if this is one.
+    /// The error's text, if this frame is an error.
     pub fn error(&self) -> Option<alloc::borrow::Cow<'_, str>> {
         match self {
             Frame::Error(text) => Some(alloc::string::String::from_utf8_lossy(text)),

@@ -57,13 +57,13 @@ impl<'a> Writer<'a> {
         self.to.len()
     }
 
-    /// Makes room for a collection of `count` strings with this total length. A large buffer that grew step
-    /// by step would leave as much garbage again.
+    /// Reserves room for a collection of `count` strings with this total length. Growing a large buffer step
+    /// by step would leave freed allocations as large as the buffer itself.
     #[inline]
     pub fn reserve_strings(&mut self, count: usize, bytes: usize) {
         let bytes = bytes + (count + 1) * FRAMING_BYTES;
         if bytes <= self.meter.work_bytes_left() {
-            // It is only a hint.
+            // The reservation is only an optimization, so a failure is ignored.
             let _ = self.to.try_reserve(bytes);
         }
     }

@@ -11,8 +11,8 @@ use core::fmt;
 
 /// The maximum length of an inline command.
 pub const INLINE_BYTES_MAX: usize = 64 * 1024;
-/// The most arguments of one command (`command-words-max`). That is more than fit in a log entry, unless they
-/// are shorter than four bytes.
+/// The most arguments of one command (`command-words-max`). A log entry can't hold so many arguments, unless
+/// they are shorter than four bytes.
 pub const ARGS_MAX: usize = 8 * 1024 * 1024;
 /// The longest bulk string, `proto-max-bulk-len`.
 pub const BULK_BYTES_MAX: usize = 512 * 1024 * 1024;
@@ -64,7 +64,7 @@ pub enum Progress {
     },
     /// An empty line, an empty array, or a part of a discarded command. The next input must start after it.
     Empty {
-        /// Its size in bytes.
+        /// The size of the skipped input in bytes.
         consumed: usize,
     },
     /// More input is needed. The next call must pass the same bytes with more appended.
@@ -224,9 +224,9 @@ impl Reader {
         }
     }
 
-    /// Gives up the incomplete array of bulk strings that [`Reader::next`] has just reported. Further calls
-    /// report its bytes as [`Progress::Empty`], from its first on, so that the caller needn't keep them.
-    /// Returns false if the reader is in no such command.
+    /// Discards the incomplete array of bulk strings that [`Reader::next`] has just reported. Further calls
+    /// report all of the command's bytes as [`Progress::Empty`], so that the caller needn't keep them.
+    /// Returns false if the reader isn't in the middle of such a command.
     pub fn discard_command(&mut self) -> bool {
         let bytes = match self.stage {
             Stage::Header => self.at,
@@ -468,8 +468,8 @@ fn read_header(input: &[u8], at: usize) -> Header {
 /// Looks ahead at pipelined commands, for prefetching. Yields each command's first argument after the name,
 /// usually its key, with the offset at which the command ends.
 ///
-/// It is cheap and validates nothing. It stops at the first command that isn't a complete array of bulk
-/// strings.
+/// The look-ahead is cheap and validates nothing. It stops at the first command that isn't a complete array
+/// of bulk strings.
 pub fn peek_keys(input: &[u8]) -> impl Iterator<Item = (&[u8], usize)> {
     let mut end = 0;
     core::iter::from_fn(move || {

@@ -1,4 +1,4 @@
-//! The slot map. Each split adds a boundary and raises its epoch; no boundary is ever removed.
+//! The slot map. Each split adds a boundary and raises the map's epoch; no boundary is ever removed.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,7 @@ pub struct SlotMap {
     /// The group of each slot. Ids are at most [`SlotMap::GROUP_MAX`], so 16 bits suffice.
     /// Shared, because every optimistic transaction has a copy of the map.
     groups: Arc<[u16; SLOTS]>,
-    /// The same as runs, which would take a pass over all slots to find.
+    /// The contents of `groups` as ranges with one owner each. Finding them would take a pass over all slots.
     ranges: Arc<[(SlotRange, GroupId)]>,
 }
 
@@ -65,7 +65,7 @@ impl SlotMap {
         Self::new(epoch, groups)
     }
 
-    /// The range of a group in that map, if it has one.
+    /// The range that `SlotMap::even` gives to this group among `shards` shards, if the group is one of them.
     pub fn even_range(GroupId(shard): GroupId, shards: u32) -> Option<SlotRange> {
         let end_of = |shard| (shard * SLOTS as u32 / shards) as u16;
         (1..=shards).contains(&shard).then(|| SlotRange::new(end_of(shard - 1), end_of(shard) - 1))?
@@ -132,8 +132,8 @@ impl SlotMap {
         Self::new(self.epoch + 1, groups)
     }
 
-    /// Each shard's last slot, by which an operation on a whole database states the range that it expects.
-    /// Empty until the first split.
+    /// Each shard's last slot. An operation on a whole database carries these to state the range that it
+    /// expects each shard to have. Empty until the first split.
     pub fn last_slots(&self) -> BTreeMap<GroupId, Slot> {
         self.ranges().take_while(|_| self.has_splits()).map(|(range, group)| (group, range.last)).collect()
     }
@@ -194,7 +194,7 @@ impl SlotRange {
         self.last.number() - self.first.number() + 1
     }
 
-    /// Whether `slot` is one of them.
+    /// Whether `slot` is in this range.
     #[inline]
     pub fn contains(self, slot: Slot) -> bool {
         (self.first..=self.last).contains(&slot)
@@ -208,7 +208,7 @@ impl SlotRange {
         ))
     }
 
-    /// Its slots, in order.
+    /// The range's slots, in order.
     pub fn slots(self) -> impl Iterator<Item = Slot> {
         (self.first.number()..=self.last.number()).map(Slot::of_hash)
     }
@@ -300,8 +300,8 @@ impl fmt::Display for SlotMapError {
 
 impl core::error::Error for SlotMapError {}
 
-/// The slot that divides `weights`, which are in the order of their slots, most evenly. `None` unless each
-/// side has a quarter of `total`.
+/// The slot at which a split divides `weights` most evenly. `weights` must be in slot order. `None` unless
+/// each side gets at least a quarter of `total`.
 pub fn median_cut(weights: &[(Slot, u64)], total: u64) -> Option<Slot> {
     let (sum, mut below) = (weights.iter().map(|(_, weight)| weight).sum::<u64>(), 0);
     let cuts = weights.windows(2).filter_map(|pair| {

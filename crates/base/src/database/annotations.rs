@@ -16,9 +16,9 @@ pub const ANNOTATED_BYTES_MAX: usize = 64 << 10;
 /// An annotated string, which may have expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AnnotatedString<'a> {
-    /// The hash of its key.
+    /// The hash of the string's key.
     pub hash: u64,
-    /// Its key.
+    /// The string's key.
     pub key: &'a [u8],
     /// The string.
     pub value: &'a [u8],

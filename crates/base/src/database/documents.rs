@@ -79,11 +79,11 @@ pub type Child<'a> = (&'a [u8], &'a dyn Node);
 
 /// A read-only view of a value in a document. A child's position is its *rank*.
 pub trait Node {
-    /// Its type, and the value of a scalar.
+    /// The node's type, and the value of a scalar.
     fn content(&self) -> Content<'_>;
-    /// Its approximate memory in bytes: the sum of the sizes of all values and names in it.
+    /// The node's approximate memory in bytes: the sum of the sizes of all values and names in it.
     fn size(&self) -> u64;
-    /// The number of its children.
+    /// The number of the node's children.
     fn count(&self) -> usize;
     /// The child at `rank`.
     fn child(&self, rank: usize) -> Option<&dyn Node>;
@@ -109,7 +109,7 @@ pub enum Change {
     Put(Json),
     /// Inserts elements into an array, before this rank.
     Insert(usize, Vec<Json>),
-    /// Adds a last member to an object that lacks its name.
+    /// Adds a member at the end of an object that has no member of this name.
     Add(Vec<u8>, Json),
     /// Removes the children with these ranks.
     Remove(core::ops::Range<usize>),
@@ -118,7 +118,7 @@ pub enum Change {
 }
 
 impl Edit {
-    /// How deeply the values that it adds will be nested.
+    /// How deeply the values that this edit adds will be nested in the document.
     pub fn depth(&self) -> usize {
         self.at.len()
             + match &self.change {
@@ -132,7 +132,7 @@ impl Edit {
 
 /// The root of a document.
 pub trait Document: Node {
-    /// A private copy, on which a command can try its edits. That of a stored document takes constant time.
+    /// A private copy, on which a command can try its edits. Copying a stored document takes constant time.
     fn draft(&self) -> Box<dyn Document>;
     /// Applies an edit. Returns false, and changes nothing, if it doesn't fit the document.
     fn edit(&mut self, edit: &Edit) -> bool;

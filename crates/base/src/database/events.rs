@@ -56,7 +56,8 @@ impl EventClasses {
     /// Every class, without the flags of channels.
     pub const EVERY: Self =
         Self(Self::ALL.0 | EventClass::KeyMiss as u32 | EventClass::New as u32 | Self::DETAILED.0);
-    /// The classes that commands emit only in the dialect for them.
+    /// The detailed classes (`o`, `c` and hash fields). Commands emit them only in a dialect that enables
+    /// them.
     pub const DETAILED: Self =
         Self(EventClass::Overwritten as u32 | EventClass::TypeChanged as u32 | EventClass::Fields as u32);
     /// `K`: publish on `__keyspace@<db>__:<key>`.

@@ -1,10 +1,10 @@
 //! The interface of scalable Bloom filters (Almeida et al., 2007). A filter is a series of layers. Items go
-//! into the last one; when that is full, a larger one with half its error rate follows.
+//! into the last layer. When that layer is full, a larger layer with half its error rate is added.
 
 use super::WrongType;
 use alloc::vec::Vec;
 
-/// The most bytes of bits in one filter (`bloom-bytes-max`).
+/// The maximum size of one filter's bit arrays, in bytes (`bloom-bytes-max`).
 pub const FILTER_BYTES_MAX: u64 = 512 << 20;
 /// The most bytes in a chunk of BF.SCANDUMP.
 pub const CHUNK_BYTES_MAX: u64 = 16 << 20;
@@ -12,18 +12,18 @@ pub const CHUNK_BYTES_MAX: u64 = 16 << 20;
 /// The parameters of a new filter.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct FilterOptions {
-    /// The rate of false positives that it should stay below.
+    /// The rate of false positives that the filter should stay below.
     pub error_rate: f64,
-    /// The number of items in its first layer.
+    /// The capacity of the first layer, in items.
     pub capacity: u64,
-    /// How many times the capacity of a layer is that of the one before.
+    /// The factor by which the capacity grows from one layer to the next.
     pub expansion: u32,
-    /// Whether it adds layers.
+    /// Whether the filter adds a layer when it is full.
     pub is_scaling: bool,
 }
 
 impl FilterOptions {
-    /// About the size of a layer with these options. Each halving of the error rate takes 1.5 bits for each
+    /// The approximate size of a layer with these options. Each halving of the error rate adds 1.5 bits per
     /// item.
     pub fn layer_bytes(&self) -> u64 {
         let exponent = (self.error_rate.to_bits() >> 52) & 0x7ff;
@@ -34,11 +34,11 @@ impl FilterOptions {
 /// A filter without its bits.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FilterInfo {
-    /// As in [`FilterOptions`].
+    /// The factor by which the capacity grows from one layer to the next.
     pub expansion: u32,
-    /// Whether it adds layers.
+    /// Whether the filter adds a layer when it is full.
     pub is_scaling: bool,
-    /// Its layers, oldest first; at least one.
+    /// The filter's layers, oldest first; at least one.
     pub layers: Vec<LayerInfo>,
 }
 
@@ -57,27 +57,28 @@ impl FilterInfo {
 /// One layer without its bits.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LayerInfo {
-    /// The number of items at which it is full.
+    /// The number of items at which the layer is full.
     pub capacity: u64,
-    /// The number of its items.
+    /// The number of items in the layer.
     pub count: u64,
-    /// Its rate of false positives when it is full.
+    /// The layer's rate of false positives when it is full.
     pub error_rate: f64,
-    /// The bits per item that this rate needs.
+    /// The bits per item that `error_rate` needs.
     pub bits_per_item: f64,
     /// How many bits an item sets.
     pub hashes: u32,
-    /// The size of its bits.
+    /// The size of the layer's bit array in bytes.
     pub bytes: u64,
 }
 
 /// A read-only view of a filter.
 pub trait Filter {
-    /// Its parameters and counts.
+    /// The filter's parameters and counts.
     fn info(&self) -> &FilterInfo;
     /// Whether the item may have been added.
     fn contains(&self, item: &[u8]) -> bool;
-    /// The chunk of BF.SCANDUMP at this cursor, and the next cursor. The first is 0, and so is the last.
+    /// Returns the next cursor and the chunk of BF.SCANDUMP at `cursor`. A dump begins and ends with cursor
+    /// 0.
     fn chunk(&self, cursor: u64) -> (u64, Vec<u8>);
 }
 
@@ -88,7 +89,7 @@ pub enum FilterEdit<'a> {
     Create(FilterOptions),
     /// Adds an item, unless the filter seems to contain it.
     Add(&'a [u8]),
-    /// Loads a result of [`Filter::chunk`]. The first creates the filter.
+    /// Loads a result of [`Filter::chunk`]. The first chunk creates the filter.
     Load(u64, &'a [u8]),
 }
 
@@ -103,7 +104,7 @@ pub enum FilterError {
     Full,
     /// The filter would exceed [`FILTER_BYTES_MAX`], or need an error rate that no double can express.
     TooLarge,
-    /// The chunk isn't one of this filter.
+    /// The chunk doesn't belong to this filter.
     BadChunk,
 }
 

@@ -59,19 +59,19 @@ pub struct GroupInfo {
 /// Metadata of a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConsumerInfo {
-    /// The time of its last attempted interaction.
+    /// The time of the consumer's last attempted interaction.
     pub seen_at: UnixMillis,
-    /// The time of its last successful interaction.
+    /// The time of the consumer's last successful interaction.
     pub active_at: Option<UnixMillis>,
-    /// The number of its pending entries. The stream maintains this and ignores it on writes.
+    /// The number of the consumer's pending entries. The stream maintains this and ignores it on writes.
     pub pending: usize,
 }
 
 /// An item of the pending entries list: delivered but not acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingEntry {
-    /// The consumer that owns it; `None` after XNACK has released it. The name is shared, because it may be
-    /// long and have many entries.
+    /// The consumer that owns the entry; `None` after XNACK has released it. The name is shared, because it
+    /// may be long and a consumer may have many entries.
     pub consumer: Option<alloc::sync::Arc<[u8]>>,
     /// The time of the last delivery.
     pub delivered_at: UnixMillis,
@@ -166,7 +166,7 @@ impl<'a> Fields<'a> {
 pub trait Stream {
     /// The number of entries.
     fn len(&self) -> usize;
-    /// Whether there are none.
+    /// Whether the stream has no entries.
     fn is_empty(&self) -> bool {
         self.len() == 0
     }

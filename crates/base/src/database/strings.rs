@@ -1,5 +1,5 @@
-//! A stored string, as commands read it. A long one isn't contiguous, so that a change to a shared version
-//! copies only the pages that it touches.
+//! A stored string, as commands read it. A long string is stored in pages, so that a change to a shared
+//! version copies only the pages that it touches.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -17,9 +17,9 @@ pub trait Pages: Debug {
 /// A borrowed string. Ranges may reach past its end, and are cut off there.
 #[derive(Clone, Copy, Debug)]
 pub enum StringRef<'a> {
-    /// One piece.
+    /// A string in one piece.
     Contiguous(&'a [u8]),
-    /// Several.
+    /// A string in several pages.
     Paged(&'a dyn Pages),
 }
 
@@ -33,7 +33,7 @@ impl<'a> StringRef<'a> {
         }
     }
 
-    /// Whether it has no byte.
+    /// Whether the string is empty.
     #[inline]
     pub fn is_empty(self) -> bool {
         self.len() == 0
@@ -83,7 +83,7 @@ impl<'a> StringRef<'a> {
         }
     }
 
-    /// Whether it has the bytes of `part` at `offset`.
+    /// Whether the string has the bytes of `part` at `offset`.
     pub fn has_at(self, offset: usize, part: &[u8]) -> bool {
         let (end, mut rest) = (offset.saturating_add(part.len()), part);
         end <= self.len()

@@ -58,7 +58,7 @@ pub(crate) struct RangeRepair {
     sources: Vec<NodeId>,
     /// This node lacks most of the data, so more sources may join.
     is_bulk: bool,
-    /// Whether a source gets one request at a time. On a narrow link, several replies outlast their timeout.
+    /// Whether a source gets one request at a time. On a narrow link, concurrent replies would time out.
     pub is_serial: bool,
     /// Whether so many changes were missed that nearly all small ranges may differ.
     missed_many: bool,

@@ -26,12 +26,12 @@ pub enum Broadcast {
     },
     /// Lazy push (Plumtree's IHAVE): the sender has these deltas.
     Announce {
-        /// Their dots.
+        /// The dots of the announced deltas.
         dots: Context,
     },
     /// Requests deltas. The reply is [`Broadcast::PullReply`].
     Pull {
-        /// Their dots.
+        /// The dots of the requested deltas.
         dots: Context,
         /// Also push future deltas of these origins, because the sender's parent in the tree didn't.
         graft: bool,

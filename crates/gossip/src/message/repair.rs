@@ -43,7 +43,7 @@ pub enum Repair {
         request_id: u64,
         /// The sender's causal context at that time.
         context: Context,
-        /// One for each range.
+        /// One division for each requested range.
         divisions: Vec<Division>,
     },
     /// Requests the entries of a range. The reply is [`Repair::Entries`].
@@ -74,7 +74,7 @@ pub struct Division {
 }
 
 impl Division {
-    /// Its parts as ranges, if they are in order.
+    /// The division's parts as ranges, if they are in order.
     pub(crate) fn into_ranges(self) -> Option<Vec<(Range, Digest)>> {
         let mut from = Some(self.from);
         let mut ranges = Vec::with_capacity(self.parts.len());

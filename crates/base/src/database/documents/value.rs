@@ -36,7 +36,7 @@ impl Json {
         }
     }
 
-    /// How many arrays and objects are nested in it.
+    /// The nesting depth of arrays and objects in this value; 0 for a scalar.
     pub fn depth(&self) -> usize {
         match self {
             Json::Array(elements) => 1 + elements.iter().map(Json::depth).max().unwrap_or(0),

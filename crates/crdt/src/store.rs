@@ -32,9 +32,9 @@ const REMOVAL_STEPS: u64 = 16;
 
 /// This node's replica of all available databases, without the materialized view.
 ///
-/// It changes in three ways: by local writes through a `View`, which `Store::take_delta` returns for the
-/// other replicas; by remote deltas, in any order and with duplicates; and by remote ranges, when deltas were
-/// lost. The state depends only on the sequence of calls, so a log can replay it.
+/// The store changes in three ways: by local writes through a `View`, which `Store::take_delta` returns for
+/// the other replicas; by remote deltas, in any order and with duplicates; and by remote ranges, when deltas
+/// were lost. The state depends only on the sequence of calls, so a log can replay it.
 #[derive(Clone, Debug)]
 pub struct Store {
     pub(crate) hasher: Hasher,

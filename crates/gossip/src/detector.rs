@@ -1,11 +1,11 @@
 //! The failure detector. Its results are only hints; membership is decided elsewhere.
 //!
-//! It is SWIM (Das, Gupta and Motivala, 2002) with simpler dissemination. Each node probes its successors on
-//! the ring of members, and sometimes a random member. If a probe goes unanswered, it requests indirect
-//! probes and then sends `Recheck` to all live members, which probe the suspect themselves. No node is
-//! declared dead on another's report, so no refutation is needed, and a slow or isolated node can't get a
-//! healthy one declared dead. All nodes probe when the alert arrives, so they reach the same result at nearly
-//! the same time.
+//! The detector is SWIM (Das, Gupta and Motivala, 2002) with simpler dissemination. Each node probes its
+//! successors on the ring of members, and sometimes a random member. If a probe goes unanswered, the node
+//! requests indirect probes and then sends `Recheck` to all live members, which probe the suspect themselves.
+//! No node is declared dead on another's report, so no refutation is needed, and a slow or isolated node
+//! can't get a healthy one declared dead. All nodes probe when the alert arrives, so they reach the same
+//! result at nearly the same time.
 //!
 //! A node suspects itself first (Lifeguard: Dadgar, Phillips and Currey, 2018). The normal timeout applies
 //! only if other members have replied meanwhile, and time during which this node was stalled doesn't count.

@@ -1,7 +1,8 @@
-//! Watches on keys that don't exist (`docs/decisions/0055-watching-missing-keys.md`). Such a key has no
-//! revision, so its watch gets a number, which stands as its version until the key is created.
+//! Watches on keys that don't exist (`docs/decisions/0055-watching-missing-keys.md`). `EXEC` compares the
+//! revisions of watched keys, but a missing key has no revision. So a watch on a missing key gets a number,
+//! which serves as the key's version until the key is created.
 //!
-//! The table is replicated state. Losing a watch is always safe: it only aborts a transaction.
+//! The table of watches is replicated state. Losing a watch is always safe: it only aborts a transaction.
 
 use crate::keyspace::Keyspace;
 use crate::position::Position;
@@ -9,18 +10,19 @@ use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{DatabaseId, Revision, UnixMillis};
 use std::collections::BTreeMap;
 
-/// A generation ends at this many watches, which is as many as one client can have.
+/// A generation of watches ends when it has this many, which is as many as one client can have.
 const GENERATION_MAX: usize = 100_000;
 
-/// It also ends once it has this many watches and this age. Nobody reports the end of a watch, so that keeps
-/// the table small at a low rate.
+/// A generation also ends once it has `GENERATION_MIN` watches and is `GENERATION_MS` old. A shard is never
+/// told that a watch has ended, so this rule keeps the table small when watches are rare.
 const GENERATION_MIN: usize = 4096;
 const GENERATION_MS: u64 = 60_000;
 
 /// Keys that share a position share a watch.
 type Watches = BTreeMap<(DatabaseId, Position), Watch>;
 
-/// A shard's watches on missing keys, in two generations. When the young one ends, the old one is dropped.
+/// A shard's watches on missing keys, in two generations. When the young generation ends, it replaces the old
+/// generation, whose watches are dropped.
 #[derive(Clone, Debug, Default)]
 pub struct AbsentKeys {
     young: Watches,
@@ -32,12 +34,13 @@ pub struct AbsentKeys {
 #[derive(Clone, Copy, Debug)]
 struct Watch {
     number: u64,
-    /// A prepared transaction has created the key, which counts only if it commits.
+    /// Whether a prepared transaction has created the key. The watch ends only if that transaction commits.
     is_created: bool,
 }
 
 impl Keyspace {
-    /// The version that WATCH compares: the key's revision, or else its watch, or else `Revision::NONE`.
+    /// The version that WATCH compares: the revision of a live key, the number of a missing key's watch, or
+    /// else `Revision::NONE`.
     pub fn version(&self, database: DatabaseId, key: &[u8], now: UnixMillis) -> Revision {
         let position = self.placement.of(key);
         let entry = self.store(database).and_then(|index| self.stores[index].table.get(position, key));
@@ -50,12 +53,12 @@ impl Keyspace {
         }
     }
 
-    /// Whether a key has a watch that will last for another generation.
+    /// Whether a key has a watch in the young generation. Such a watch lasts for another generation.
     pub fn has_recent_watch(&self, database: DatabaseId, key: &[u8]) -> bool {
         self.absent.young.contains_key(&(database, self.placement.of(key)))
     }
 
-    /// Begins or renews the watch on a key, unless it exists.
+    /// Begins or renews the watch on a missing key. Does nothing if the key exists.
     pub fn watch_absent(&mut self, database: DatabaseId, key: &[u8], now: UnixMillis) {
         if self.version(database, key, now).without_watch() == Revision::NONE
             && !self.has_recent_watch(database, key)
@@ -64,22 +67,22 @@ impl Keyspace {
         }
     }
 
-    /// Ends the watch on a key that was created elsewhere, although it may be gone again.
+    /// Ends the watch on a key that was created in a workspace or a fork, even if the key was deleted again.
     pub fn record_creation(&mut self, database: DatabaseId, key: &[u8]) {
         self.absent.record_creation(database, self.placement.of(key), self.undo_scope.is_some());
     }
 
-    /// The table, for a snapshot's header.
+    /// The table of watches, to be stored in a snapshot's header.
     pub fn absent_keys(&self) -> &AbsentKeys {
         &self.absent
     }
 
-    /// Adopts the table from a snapshot's header.
+    /// Replaces the table of watches with the table from a snapshot's header.
     pub fn set_absent_keys(&mut self, absent: AbsentKeys) {
         self.absent = absent;
     }
 
-    /// Takes note of the outcome of a transaction that may have created a key.
+    /// Ends the watch on a key if a prepared transaction has created the key and now commits.
     #[inline]
     pub(crate) fn resolve_creation(&mut self, database: DatabaseId, key: &[u8], is_committed: bool) {
         if self.absent.is_empty() {
@@ -92,13 +95,13 @@ impl Keyspace {
         }
     }
 
-    /// Gives a fork the watch on one of its keys.
+    /// Copies the watch on `key`, if there is one, into a fork.
     pub(crate) fn fork_watch(&self, fork: &mut Self, database: DatabaseId, key: &[u8]) {
         let position = self.placement.of(key);
         fork.absent.young.extend(self.absent.get(database, position).map(|it| ((database, position), it)));
     }
 
-    /// Ends the watch on a key if a fork has.
+    /// Ends the watch on `key` if the fork that is being joined has ended its copy of the watch.
     pub(crate) fn join_watch(&mut self, fork: &Self, database: DatabaseId, key: &[u8]) {
         if fork.absent.get(database, self.placement.of(key)).is_none() {
             self.record_creation(database, key);
@@ -112,7 +115,8 @@ impl AbsentKeys {
         self.last_number > 0
     }
 
-    /// Ends the watch on a key that was just created; if that `is_undoable`, only at its commit.
+    /// Ends the watch on a key that was just created. If the creation `is_undoable`, the watch is only
+    /// marked, and ends when the transaction commits.
     #[inline]
     pub(crate) fn record_creation(&mut self, database: DatabaseId, position: Position, is_undoable: bool) {
         if self.is_empty() {

@@ -11,7 +11,7 @@ use base::database::Expiry;
 use base::database::annotations::{Annotated, AnnotatedString, Annotations};
 
 impl Entry {
-    /// Its string, if that is annotated.
+    /// The entry's string, if the string has an annotation.
     #[inline]
     pub(crate) fn annotated(&self) -> Option<AnnotatedString<'_>> {
         let Self { position, record } = self;

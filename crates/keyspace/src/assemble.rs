@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 /// A key of a snapshot, with its value.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AssembledKey<V = Value> {
-    /// Its database.
+    /// The key's database.
     pub database: DatabaseId,
     /// The key.
     pub key: Vec<u8>,
-    /// Its value.
+    /// The key's value.
     pub value: V,
-    /// When it expires, if it does.
+    /// The key's expiry time, if it has a TTL.
     pub expires_at: Option<UnixMillis>,
 }
 

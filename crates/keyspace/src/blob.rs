@@ -4,7 +4,8 @@
 
 use std::sync::Arc;
 
-/// The bytes that fit beside the length into the size of the other variant.
+/// The longest string that is stored inline. A longer buffer would make `Blob` larger than its `Shared`
+/// variant needs.
 const INLINE_BYTES_MAX: usize = 22;
 
 /// The overhead of an allocation (allocator header and reference counts), and the size to which it is rounded
@@ -41,12 +42,12 @@ impl Blob {
         }
     }
 
-    /// The bytes, without a copy unless they are short.
+    /// The bytes in a shared allocation. Only an inline blob is copied.
     pub(crate) fn to_shared(&self) -> Arc<[u8]> {
         if let Blob::Shared(bytes) = self { Arc::clone(bytes) } else { self.bytes().into() }
     }
 
-    /// The heap memory that it takes. Depends only on the bytes, so that replicas agree.
+    /// The blob's heap memory. The result depends only on the bytes, so that replicas agree.
     #[inline]
     pub(crate) fn heap_bytes(&self) -> u64 {
         match self {

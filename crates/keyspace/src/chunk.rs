@@ -23,7 +23,7 @@ const TAG_DATABASE: u8 = 1;
 const TAG_WHOLE: u8 = 2;
 const TAG_FRAGMENT: u8 = 3;
 const TAG_PART: u8 = 4;
-/// A part of a document after its first.
+/// Tags the second or a later part of a JSON document.
 const TAG_ADDITION: u8 = 5;
 /// Tag flag: the key has a TTL.
 const VOLATILE: u8 = 0x80;
@@ -50,12 +50,12 @@ pub(crate) struct Writer {
     has_items: bool,
     holes: Vec<Hole>,
     database: Option<DatabaseId>,
-    /// Whether a document is one part, whatever the budget.
+    /// Whether each JSON document is written as a single part, even if it exceeds the budget.
     pub(crate) keeps_documents_whole: bool,
 }
 
 impl Writer {
-    /// A chunk of the state at `revision`, of about this size.
+    /// Begins a chunk of about `budget_bytes`, for a snapshot of the state at `revision`.
     pub(crate) fn new(revision: Revision, budget_bytes: usize) -> Self {
         let mut bytes = Vec::new();
         bytes.extend_from_slice(&MAGIC);
@@ -65,12 +65,12 @@ impl Writer {
         Self { bytes, budget_bytes, has_items: false, holes, database: None, keeps_documents_whole: false }
     }
 
-    /// Whether it has reached its budget.
+    /// Whether the chunk has an item and has used up its budget.
     pub(crate) fn is_full(&self) -> bool {
         self.has_items && self.remaining() == 0
     }
 
-    /// The bytes left in its budget.
+    /// The bytes left in the chunk's budget.
     pub(crate) fn remaining(&self) -> usize {
         self.budget_bytes.saturating_sub(self.bytes.len())
     }
@@ -86,7 +86,7 @@ impl Writer {
         rdb::write_string_value(&mut self.bytes, record.value());
     }
 
-    /// Writes a key, and leaves space for its value.
+    /// Writes a key whose value is in a file, and leaves a hole that is later filled with the value.
     pub(crate) fn hole(&mut self, database: DatabaseId, record: &Record, location: Location) {
         self.head(TAG_WHOLE, database, record);
         let offset = self.bytes.len();
@@ -165,7 +165,7 @@ impl Writer {
     }
 }
 
-/// Completes a chunk.
+/// Completes a chunk by appending its checksum.
 pub(crate) fn append_checksum(chunk: &mut Vec<u8>) {
     let checksum = rdb::crc64(chunk);
     chunk.extend_from_slice(&checksum.to_le_bytes());
@@ -203,7 +203,7 @@ pub(crate) struct Part {
 }
 
 impl Body<'_> {
-    /// Whether a string, hash or document is complete with it, if chunks are loaded in their order.
+    /// Whether this item completes a string, a hash or a document, provided that chunks are loaded in order.
     pub(crate) fn is_last(&self) -> bool {
         match self {
             Body::Whole(_) | Body::Annotated(..) => true,
@@ -237,7 +237,7 @@ pub(crate) struct Reader<'a> {
     rest: &'a [u8],
     /// The length of the chunk without its checksum.
     length: usize,
-    /// Where the last value is in the chunk.
+    /// The byte range in the chunk of the value that was decoded last.
     pub(crate) value_range: Range<usize>,
     revision: Revision,
     database: Option<DatabaseId>,

@@ -1,15 +1,15 @@
-//! Values that needn't stay in memory (`docs/decisions/0059-cold-values.md`).
+//! The value cache, which moves values from memory to files (`docs/decisions/0059-cold-values.md`).
 //!
-//! An eligible value is *dirty* (only in memory), *clean* (also in a file) or *cold* (only in a file). The
-//! records of the last two have a `location` in one of the `files`. `residency` chooses the values that leave
-//! memory, `spill` writes the dirty ones among them, and `load` reads values back. `snapshots` copies them
-//! into the next snapshot, after which the older files are released. `indexed` loads those that an index
-//! needs.
+//! A value is *eligible* if it may leave memory. An eligible value is *dirty* (only in memory), *clean* (also
+//! in a file) or *cold* (only in a file). The record of a clean or cold value has a `location` in one of the
+//! `files`. `residency` chooses the *victims*, the values that leave memory. `spill` writes dirty victims to
+//! a file, and `load` reads values back. `snapshots` copies values from their files into the next snapshot,
+//! after which the older files are released. `indexed` loads the values that a search index needs.
 //!
 //! Only `Load::run`, `Spill::run` and `Keyspace::digest` use a file.
 //!
-//! Invariant: where a value resides changes no size, digest or reply. Reading a cold one panics, so the
-//! caller must load it first.
+//! Invariant: where a value resides changes no size, digest or reply. Reading a cold value panics, so the
+//! caller must load the value first.
 
 use crate::keyspace::Keyspace;
 use crate::position::Position;
@@ -34,14 +34,15 @@ pub use load::{ColdValue, Load};
 pub use snapshots::OpenChunk;
 pub use spill::Spill;
 
-/// A smaller value would free little more than its location takes.
+/// The size from which a value may leave memory. A smaller value would free little more memory than its
+/// location takes.
 pub const VALUE_BYTES_MIN: u32 = 256;
-/// A value is loaded whole, so larger ones stay in memory.
+/// The longest string that may leave memory. The limit exists because a value is always loaded whole.
 pub const STRING_BYTES_MAX: u64 = 16 << 20;
-/// The same for the memory of a hash or a JSON document.
+/// The most memory that a hash or a JSON document may take and still leave memory.
 pub const COLLECTION_BYTES_MAX: u64 = 1 << 20;
 
-/// A value that is no longer used survives this many rounds of the search for victims, at most.
+/// The most rounds of the search for victims that an unused value stays in memory.
 pub const ROUNDS_SURVIVED_MAX: usize = location::USES_MAX as usize + 1;
 
 /// The state of a keyspace whose values may be cold.
@@ -49,11 +50,11 @@ pub const ROUNDS_SURVIVED_MAX: usize = location::USES_MAX as usize + 1;
 pub(crate) struct ValueCache {
     value_bytes_min: u32,
     files: Files,
-    /// Where the search for victims continues.
+    /// The hand of the CLOCK algorithm: the key position at which the search for victims continues.
     hand: (DatabaseId, Position),
-    /// The values that must stay in memory for now.
+    /// The key positions whose values must stay in memory until `Keyspace::unpin_values`.
     pinned: BTreeSet<(DatabaseId, Position)>,
-    /// The reads of resident and of cold values, since they were last taken.
+    /// The numbers of reads of resident and of cold values since the last `Keyspace::take_value_reads`.
     reads: [u64; 2],
     bugs: Bugs,
 }
@@ -61,30 +62,31 @@ pub(crate) struct ValueCache {
 /// Known bugs that the simulator can plant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bugs {
-    /// A loaded value is installed although its key has another by now.
+    /// A loaded value is installed although its key has received another value during the load.
     pub installs_stale_load: bool,
     /// A key that has changed during its spill gets the location of its old value.
     pub keeps_stale_spill: bool,
-    /// A value whose TTL has changed during a snapshot gets no place in it.
+    /// A value whose TTL has changed during a snapshot isn't given its place in that snapshot.
     pub skips_changed_ttl: bool,
-    /// A place in an abandoned snapshot displaces a valid one.
+    /// A value's place in an abandoned snapshot displaces the value's valid place.
     pub counts_abandoned_place: bool,
     /// The values that a prepared flush has set aside aren't loaded.
     pub skips_flushed_tables: bool,
-    /// An entry's values may be dropped again while it waits for others.
+    /// A log entry's values aren't pinned, so they may leave memory while the entry waits for its other
+    /// values.
     pub skips_pins: bool,
 }
 
-/// Where the eligible values of a keyspace are.
+/// The sizes of a keyspace's eligible values, by where the values reside.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ValueSizes {
-    /// Those in memory, but for the next field.
+    /// The bytes of the values in memory, not counting `leaving_bytes`.
     pub kept_bytes: u64,
-    /// Those that leave memory once they are spilled.
+    /// The bytes of the dirty victims, which leave memory once they are spilled.
     pub leaving_bytes: u64,
-    /// The cold ones.
+    /// The bytes that the cold values would take in memory.
     pub cold_bytes: u64,
-    /// Their number.
+    /// The number of cold values.
     pub cold_keys: u64,
 }
 
@@ -135,8 +137,8 @@ impl ValueCache {
         Eligibility { bytes_min: self.value_bytes_min, indexed }
     }
 
-    /// Counts a read of a key as a hit or a miss. A collection's eligibility would take a lookup, so it is
-    /// assumed.
+    /// Counts a read of a key as a cache hit or miss. Every hash and document counts as eligible, because
+    /// finding out would take another lookup.
     #[inline]
     pub(crate) fn count_read(&mut self, record: &mut Record) {
         record.count_use();
@@ -145,14 +147,16 @@ impl ValueCache {
         self.reads[usize::from(record.is_cold())] += u64::from(counts);
     }
 
-    /// The cache of a new shard, which reads this one's files until it has a snapshot.
+    /// The cache for the new shard of a split. The new shard reads this cache's files until it has a snapshot
+    /// of its own.
     pub(crate) fn for_half(&self) -> Box<Self> {
         Box::new(Self { files: self.files.for_reading(), pinned: BTreeSet::new(), reads: [0; 2], ..*self })
     }
 }
 
 impl Keyspace {
-    /// Lets values of at least this size leave memory. There must be no key yet, and never an annotation.
+    /// Lets values of at least `value_bytes_min` leave memory. The keyspace must be empty, and must never
+    /// hold an annotated string.
     pub fn enable_value_cache(&mut self, value_bytes_min: u32, bugs: Bugs) {
         base::invariant!("a value cache knows all keys", self.is_empty());
         self.stores.clear();
@@ -173,40 +177,40 @@ impl Keyspace {
         self.cache.is_some()
     }
 
-    /// Where its eligible values are, as of the last [`Keyspace::track_changed_values`].
+    /// The sizes of the resident and cold eligible values, as of the last [`Keyspace::track_changed_values`].
     pub fn value_sizes(&self) -> ValueSizes {
         let mut sizes = ValueSizes::default();
         self.stores.iter().filter_map(|store| store.residency.as_ref()).for_each(|it| sizes += it.sizes());
         sizes
     }
 
-    /// The hits and misses since they were last taken.
+    /// The value cache's hits and misses since the last `take_value_reads`.
     pub fn value_reads(&self) -> [u64; 2] {
         self.cache.as_ref().map_or([0; 2], |cache| cache.reads)
     }
 
-    /// Takes them.
+    /// Returns the value cache's hits and misses, and resets both counts.
     pub fn take_value_reads(&mut self) -> [u64; 2] {
         self.cache.as_mut().map_or([0; 2], |cache| std::mem::take(&mut cache.reads))
     }
 
-    /// Keeps a key's value in memory once it is there.
+    /// Keeps a key's value from leaving memory until `unpin_values`. A cold value isn't loaded by this call.
     pub fn pin_value(&mut self, database: DatabaseId, key: &[u8]) {
         self.cache.iter_mut().for_each(|cache| _ = cache.pinned.insert((database, self.placement.of(key))));
     }
 
-    /// Lets all values leave memory again.
+    /// Removes all pins that `pin_value` has set.
     pub fn unpin_values(&mut self) {
         self.cache.iter_mut().for_each(|cache| cache.pinned.clear());
     }
 
-    /// Whether a key's value is cold, be it expired or not.
+    /// Whether a key's value is cold, even if the key has expired.
     #[inline]
     pub fn is_cold(&self, database: DatabaseId, key: &[u8]) -> bool {
         self.may_have_cold_values() && self.record(database, key).is_some_and(Record::is_cold)
     }
 
-    /// The size of a key's value, if that is cold.
+    /// The size of a key's value, if the value is cold.
     pub fn cold_bytes(&self, database: DatabaseId, key: &[u8]) -> Option<u64> {
         let table = &self.stores[self.store(database).filter(|_| self.may_have_cold_values())?].table;
         self.record(database, key).filter(|it| it.is_cold()).map(|it| table.value_bytes(it))

@@ -1,8 +1,9 @@
 //! Compaction moves keys and their values to new allocations. The allocator puts the copies next to each
 //! other, so a pass over all keys frees the pages that deletions have left nearly empty.
 //!
-//! A pass runs in steps of a bounded size, also through one large collection. It changes no state that
-//! replicas compare, and it skips what a snapshot or another owner shares, since a copy would add memory.
+//! A pass runs in steps of a bounded size, even within one large collection. Compaction changes no state that
+//! replicas compare. Memory that a snapshot or another owner shares is skipped, since a copy would add
+//! memory.
 
 use crate::keyspace::Keyspace;
 use crate::shared::{Repr, SharedValue};
@@ -44,20 +45,21 @@ impl MovedRange {
         Self { start, end: start.saturating_add(bytes) }
     }
 
-    /// The bytes of this range that lie behind the parts that it has passed.
+    /// The remaining length of the range, after the parts that `next_part` has passed.
     pub fn bytes_left(self) -> u64 {
         self.end - self.start
     }
 
-    /// Passes `count` parts that take `bytes` together, and returns the numbers of those that begin in this
-    /// range. The parts count as equally large.
+    /// Advances past `count` parts that take `bytes` together, and returns the indexes of the parts that
+    /// begin in this range. The parts are assumed to be equally large.
     pub fn next_parts(&mut self, count: usize, bytes: u64) -> Range<usize> {
         let each = bytes.div_ceil(count.max(1) as u64).max(1);
         let number = |offset: u64| offset.div_ceil(each).min(count as u64) as usize;
         self.next_part(each * count as u64).map_or(0..0, |part| number(part.start)..number(part.end))
     }
 
-    /// Passes the value's next part of this size, and returns the range within that part, if they overlap.
+    /// Advances past the value's next part, of size `bytes`. Returns the range relative to that part, if the
+    /// two overlap.
     pub fn next_part(&mut self, bytes: u64) -> Option<Self> {
         let part = *self;
         *self = Self { start: part.start.saturating_sub(bytes), end: part.end.saturating_sub(bytes) };
@@ -69,8 +71,8 @@ impl MovedRange {
         self.move_bytes_of(1, bytes);
     }
 
-    /// Like `move_bytes`, for a string with this many owners. Returns whether the string has moved. The
-    /// caller must then give the new one to the other owners.
+    /// Like `move_bytes`, for a string with this many `owners`. Returns whether the string has moved. If so,
+    /// the caller must give the new string to the other owners.
     pub fn move_bytes_of(self, owners: usize, bytes: &mut Arc<[u8]>) -> bool {
         let moves = self.start == 0 && bytes.len() <= MOVED_BYTES_MAX && Arc::strong_count(bytes) == owners;
         if moves {
@@ -87,8 +89,8 @@ pub fn move_node<T: Clone>(node: &mut Arc<T>) -> Option<&mut T> {
 }
 
 impl Keyspace {
-    /// Moves about `budget_bytes` of data from `cursor` on, and deducts them. Returns whether the pass has
-    /// ended.
+    /// Moves about `budget_bytes` of data from `cursor` on, and deducts the moved bytes from the budget.
+    /// Returns whether the pass has ended.
     pub fn compact(&mut self, cursor: &mut CompactionCursor, budget_bytes: &mut u64) -> bool {
         while let Some(store) = self.stores.get_mut(cursor.store) {
             while cursor.slot < Slot::COUNT && store.table.len() > 0 {
@@ -114,7 +116,7 @@ impl Keyspace {
         true
     }
 
-    /// Moves a key's collection, which the search indexes share. Their `shares` of it then refer to the moved
+    /// Moves a key's collection that search indexes share, and points the indexes' `shares` to the moved
     /// collection. Returns the size of the collection.
     pub fn relocate_shared(
         &mut self,
@@ -127,7 +129,7 @@ impl Keyspace {
         let Some(collection) = table.and_then(|table| table.collection_of_key(position, key)) else {
             return 0;
         };
-        // Only memory without another owner moves.
+        // Only memory without another owner can move, so drop the shares first.
         shares.iter_mut().for_each(|share| share.0 = Repr::String(Bytes::new()));
         collection.contents_mut().relocate(MovedRange::ALL);
         shares.iter_mut().for_each(|share| share.0 = Repr::Collection(collection.clone()));

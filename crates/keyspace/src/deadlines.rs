@@ -1,5 +1,5 @@
-//! The expiry index. Each volatile key takes 16 bytes plus tree overhead: its deadline, and its position, by
-//! which the table finds it.
+//! The expiry index. Each key with a TTL takes 16 bytes plus tree overhead: the key's deadline, and the
+//! position by which the table finds the key.
 
 use crate::position::Position;
 use crate::tree::{Element, Tree, slot_bytes};
@@ -58,7 +58,7 @@ impl Deadlines {
         }
     }
 
-    /// How many deadlines come before this one.
+    /// The number of deadlines that sort before `deadline`.
     fn rank(&self, deadline: Deadline) -> usize {
         self.due.search(deadline, |other| *other < deadline)
     }

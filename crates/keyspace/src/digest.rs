@@ -1,7 +1,8 @@
-//! Digests by which replicas are compared. They cover keys, values, deadlines and revisions, so equal states
-//! have equal digests whatever their history, including snapshots.
+//! Digests by which replicas are compared. A digest covers keys, values, deadlines and revisions, so equal
+//! states have equal digests whatever their history, including snapshots.
 //!
-//! Invariant: no release changes them, because replicas of different releases are compared.
+//! Invariant: no release changes how digests are computed, because replicas of different releases are
+//! compared.
 
 use crate::keyspace::Keyspace;
 use crate::position::Position;
@@ -19,7 +20,7 @@ use std::hash::Hasher;
 const PAGE_KEYS: usize = 2048;
 const PAGE_BYTES: usize = 2 << 20;
 const ELEMENT_BYTES: usize = 64;
-/// How much of a key's name a page has.
+/// The number of bytes of a key's name that a `KeyDigest` includes.
 const NAME_BYTES: usize = 64;
 
 /// A place in the order of all keys of a shard.
@@ -28,18 +29,18 @@ pub type KeyCursor = (DatabaseId, ScanPosition);
 /// The digest of one key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyDigest {
-    /// Its place.
+    /// The key's place in the order of all keys.
     pub at: KeyCursor,
-    /// The beginning of its name.
+    /// The first bytes of the key's name.
     pub name: Bytes,
-    /// The digest of the whole name, and of all that is stored under it.
+    /// The digest of the key's whole name, value, deadline and revision.
     pub digest: u64,
 }
 
 /// The digests of consecutive keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DigestPage {
-    /// In order.
+    /// The digests, in key order.
     pub keys: Vec<KeyDigest>,
     /// Where the next page begins, unless this is the last.
     pub next: Option<KeyCursor>,
@@ -51,7 +52,8 @@ impl Keyspace {
         self.try_digest().expect("all cold values can be read")
     }
 
-    /// Like `digest`, but fails instead. It holds all values in memory, so only tests use it.
+    /// Like `digest`, but returns an error if a cold value is unreadable. Loads all values into memory at
+    /// once, so only tests use it.
     pub fn try_digest(&self) -> Result<u64, String> {
         if self.may_have_cold_values() {
             let keys =

@@ -14,28 +14,28 @@ use base::{DatabaseId, Revision, Rng, UnixMillis};
 /// A key that may be evicted.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate<'a> {
-    /// Its database.
+    /// The key's database.
     pub database: DatabaseId,
     /// The key.
     pub key: &'a [u8],
-    /// The revision of its last write. An eviction applies only while this is unchanged.
+    /// The revision of the key's last write. An eviction applies only while the revision is unchanged.
     pub revision: Revision,
-    /// Bytes of memory that it takes.
+    /// The memory of the key and its value, in bytes.
     pub memory_bytes: u64,
-    /// When it expires, if it does.
+    /// The key's deadline, if it expires.
     pub deadline: Option<UnixMillis>,
-    /// Seconds since it was last used; `u32::MAX` if that isn't known.
+    /// Seconds since the key was last used; `u32::MAX` if unknown.
     pub idle_s: u32,
-    /// Its logarithmic LFU counter.
+    /// The key's logarithmic LFU counter.
     pub frequency: u8,
 }
 
 /// The keys among which a victim is chosen.
 #[derive(Clone, Copy)]
 pub struct Among<'a> {
-    /// Whether they must have a TTL.
+    /// Whether only keys with a TTL are candidates.
     pub volatile: bool,
-    /// Whether a database's keys are among them.
+    /// Whether the keys of a database are candidates.
     pub has_database: &'a dyn Fn(DatabaseId) -> bool,
 }
 
@@ -162,7 +162,7 @@ impl Keyspace {
         self.usage.accesses.len()
     }
 
-    /// Takes them.
+    /// Returns and clears the accesses that were recorded for other replicas.
     pub fn take_accesses(&mut self) -> Vec<Access> {
         std::mem::take(&mut self.usage.accesses)
     }
@@ -195,7 +195,8 @@ impl Keyspace {
         self.usage.lookups = lookups;
     }
 
-    /// Hides access data from commands while their replies must be the same on every replica.
+    /// Hides or shows access data. It differs between replicas, so it is hidden from commands whose replies
+    /// must be the same on every replica.
     pub fn hide_usage(&mut self, hidden: bool) {
         self.usage.hidden = hidden;
     }

@@ -12,7 +12,7 @@ use base::database::EventClasses;
 use base::{DatabaseId, Revision, UnixMillis};
 
 impl Keyspace {
-    /// A keyspace with these keys as they are stored here, expired or not, whose writes get `revision`.
+    /// A fork with these keys as they are stored here, expired or not. Writes to the fork get `revision`.
     pub fn fork<'a>(
         &self,
         keys: impl IntoIterator<Item = (DatabaseId, &'a [u8])>,
@@ -28,12 +28,12 @@ impl Keyspace {
         fork
     }
 
-    /// A fork without keys, for reads of the keys that they name.
+    /// An empty fork for reads. The caller adds the keys that the reads need with `add_to_fork`.
     pub fn fork_for_reading(&self) -> Self {
         self.fork([], self.revision())
     }
 
-    /// Gives it a key as it is stored here. Returns false if it has that already.
+    /// Copies a key into `fork` as the key is stored here. Returns false if the fork already has the key.
     pub fn add_to_fork(&self, fork: &mut Self, database: DatabaseId, key: &[u8]) -> bool {
         let is_new = !fork.contains(database, key);
         if is_new {
@@ -43,8 +43,7 @@ impl Keyspace {
         is_new
     }
 
-    /// Takes over a fork's values of the keys that it may have `written`, and its events, changed keys and
-    /// journal.
+    /// Joins a fork: takes over its values of the `written` keys, and its events, changed keys and journal.
     pub fn join<'a>(&mut self, mut fork: Self, written: impl IntoIterator<Item = (DatabaseId, &'a [u8])>) {
         let is_dirty = self.dirty || fork.dirty;
         let mut written_database = None;

@@ -1,12 +1,13 @@
-//! The journal: a shard's writes as the commands that repeat them on an attached Redis.
+//! The journal: a shard's writes, recorded as the commands that repeat them on an attached Redis.
 //!
 //! Every mutator of a [`View`] translates its own change, so commands, scripts, transactions, expiry and
 //! merged updates all reach the journal in one way. Nothing is translated while the journal is off. A
-//! prepared transaction keeps its records in its undo log until it commits, and a fork until it is joined.
+//! prepared transaction keeps its records in its undo log until it commits. A fork keeps its records until it
+//! is joined.
 //!
 //! Invariants:
-//! - A server that executes the records holds what the keyspace stores, including the expired keys and fields
-//!   that aren't removed yet. A Redis replica expires nothing by itself, so every removal is recorded.
+//! - A server that executes the records holds the same data as the keyspace, including the expired keys and
+//!   fields that aren't removed yet. A Redis replica expires nothing by itself, so every removal is recorded.
 //! - A record doesn't depend on the time at which it is executed.
 //! - Redis 7.0 knows every command, unless the command names an [`Extension`](base::database::Extension).
 
@@ -34,7 +35,8 @@ pub(crate) mod values;
 pub enum Record {
     /// A command.
     Command(Command),
-    /// The COPY of a key. The journal can't encode it, because it doesn't know the numbers of databases.
+    /// A COPY of a key. The journal can't encode this command, because it doesn't know the numbers of
+    /// databases.
     Copy {
         /// The source key.
         from: Box<[u8]>,
@@ -57,8 +59,8 @@ pub struct Journal {
     records: Vec<(DatabaseId, Record)>,
     /// The approximate memory of the records.
     bytes: usize,
-    /// A whole value that follows the records. It is serialized only when another key is written, so a series
-    /// of changes without commands costs one serialization.
+    /// A key's whole value, which follows `records`. The value is serialized only when another key is
+    /// written, so a series of changes that no command can express costs one serialization.
     value: Option<WholeValue>,
 }
 
@@ -96,7 +98,7 @@ impl Journal {
         self.records.is_empty() && self.value.is_none()
     }
 
-    /// Appends a record. A command that continues the last one is merged into it.
+    /// Appends a record. A variadic command is merged into the previous command if both have the same head.
     pub fn push(&mut self, database: DatabaseId, record: Record) {
         self.serialize_value();
         self.bytes += if let Record::Command(command) = &record { command.bytes() } else { 0 };
@@ -169,8 +171,8 @@ impl Keyspace {
         }
     }
 
-    /// Limits the size of the records until they are taken. One write can cause any number of records that
-    /// each repeat a long name, or the record of a whole large value.
+    /// Limits the memory of the records that haven't been taken yet. A limit is needed because one write can
+    /// record a whole large value, or any number of commands that each repeat a long name.
     pub fn limit_journal(&mut self, bytes_max: usize) {
         self.journal_bytes_max = bytes_max;
     }
@@ -199,13 +201,14 @@ impl Keyspace {
         }
     }
 
-    /// Serializes a whole value that the journal holds. A fork calls this, to spare the engine's thread.
+    /// Serializes the journal's pending whole value, if any. A fork calls this on its own thread, to spare
+    /// the engine's thread.
     pub fn serialize_journal(&mut self) {
         self.journal.iter_mut().for_each(|journal| journal.serialize_value());
     }
 
-    /// Appends the records of a transaction or a fork that has written to `database`. Its journal is `None`
-    /// if it ran before this journal was turned on.
+    /// Appends the records of a transaction or a fork that has written to `database`. `later` is `None` if
+    /// the writes ran before this journal was turned on, and a gap is then recorded.
     pub(crate) fn adopt_journal(&mut self, database: DatabaseId, later: Option<Box<Journal>>) {
         match later {
             Some(later) => self.append_to_journal(*later),

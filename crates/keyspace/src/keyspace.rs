@@ -31,18 +31,18 @@ const FREED_PER_CHANGE: usize = 32;
 /// `Keyspace::reclaim` counts a small table or collection as this many entries.
 const RECLAIMED_PER_STEP: usize = 256;
 
-/// Hardly any entry takes less memory than this.
+/// A lower estimate of an entry's memory. It converts allocated bytes into a number of entries to free.
 const ENTRY_BYTES_MIN: u64 = 16;
 
 /// The state of one shard.
 #[derive(Debug)]
 pub struct Keyspace {
     pub(crate) placement: Placement,
-    /// In order of id.
+    /// The databases, in order of id.
     pub(crate) stores: Vec<Store>,
     revision: Revision,
     pub(crate) snapshot: Option<Snapshot>,
-    /// The running snapshot was aborted by an undoable flush.
+    /// Whether a split has aborted the running snapshot since the last `take_snapshot_aborted`.
     pub(crate) snapshot_aborted: bool,
     /// Set while changes are recorded for undo.
     pub(crate) undo_scope: Option<Box<UndoScope>>,
@@ -78,14 +78,14 @@ type PartLengths = BTreeMap<u64, u64>;
 pub struct Event {
     /// The key's database.
     pub database: DatabaseId,
-    /// Its class.
+    /// The event's class.
     pub class: EventClass,
-    /// Its name. This release's commands may not know it, because it can arrive in a write set computed
-    /// elsewhere.
+    /// The event's name. This release's commands may not know the name, because it can arrive in a write set
+    /// that another node has computed.
     pub event: Cow<'static, str>,
     /// The key.
     pub key: Box<[u8]>,
-    /// The fields of a hash, in class `Fields`.
+    /// The affected fields of a hash, for events of the class `Fields`.
     pub fields: Box<[Box<[u8]>]>,
 }
 
@@ -101,8 +101,8 @@ impl Keyspace {
         Self::with_placement(Placement::new(hash_key))
     }
 
-    /// An empty keyspace for a few keys of any slots, which it doesn't tell apart. Its collections order
-    /// their members as those of a shard with the same secret key do.
+    /// An empty keyspace for a few keys of any slots, which stores all keys in one slot. Its collections
+    /// order their members in the same way as a shard with the same secret key.
     pub fn without_slots(hash_key: [u64; 2]) -> Self {
         Self::with_placement(Placement::in_one_slot(hash_key))
     }
@@ -310,7 +310,7 @@ impl Keyspace {
         }
     }
 
-    /// Like `emit_event`, for one that has fields, or whose command was executed elsewhere.
+    /// Like `emit_event`, for an event that has fields, or whose command was executed elsewhere.
     pub fn emit_full_event(
         &mut self,
         database: DatabaseId,
@@ -342,7 +342,7 @@ impl Keyspace {
         self.stores.iter().map(|store| store.memory_bytes.total()).sum()
     }
 
-    /// The same for one database.
+    /// The memory of one database's keys and values, including overhead.
     pub fn memory_bytes_of(&self, database: DatabaseId) -> u64 {
         self.store(database).map_or(0, |index| self.stores[index].memory_bytes.total())
     }
@@ -357,7 +357,7 @@ impl Keyspace {
         self.revision
     }
 
-    /// Sets the revision of the following writes. It must never decrease, and must increase between
+    /// Sets the revision of the following writes. The revision must never decrease, and must increase between
     /// `Keyspace::begin_snapshot` and the next write.
     pub fn set_revision(&mut self, revision: Revision) {
         base::invariant!("a shard's revision never goes back", revision >= self.revision);
@@ -368,13 +368,13 @@ impl Keyspace {
     /// Lazily frees about `limit` entries, in addition to those that every write frees. Returns whether any
     /// are left. Call it when idle.
     pub fn reclaim(&mut self, limit: usize) -> bool {
-        // A call frees parts of one table or collection only.
+        // One call of `free_some` works on a single table or collection, so several calls are needed.
         (0..limit.div_ceil(RECLAIMED_PER_STEP))
             .all(|_| self.lazy_free.free_some(limit.min(RECLAIMED_PER_STEP)))
     }
 
-    /// Lazily frees as much as the writes since the last call have allocated. Deleted values then can't pile
-    /// up in a keyspace that is never idle, as during the replay of a log.
+    /// Lazily frees about as much memory as the writes since the last call have allocated. Deleted values
+    /// then can't pile up in a keyspace that is never idle, as during the replay of a log.
     #[inline]
     fn reclaim_for_growth(&mut self) {
         let data_bytes = || self.stores.iter().map(|store| store.memory_bytes.total()).sum();
@@ -448,13 +448,13 @@ impl Keyspace {
         self.check_value_cache();
     }
 
-    /// The index of a database.
+    /// The index of a database in `stores`.
     #[inline]
     pub(crate) fn store(&self, id: DatabaseId) -> Option<usize> {
         self.stores.binary_search_by_key(&id, |store| store.id).ok()
     }
 
-    /// The index of a database, which is created if it is unknown. That invalidates other indexes.
+    /// The index of a database in `stores`. An unknown database is created, which shifts the later indexes.
     #[inline]
     pub(crate) fn store_or_new(&mut self, id: DatabaseId) -> usize {
         match self.stores.binary_search_by_key(&id, |store| store.id) {

@@ -16,8 +16,8 @@ pub(crate) struct LazyFree {
     freed: u64,
     /// The memory of all collections that were ever queued, other than documents.
     queued_bytes: u64,
-    /// That memory plus the memory of the data at the last call of `growth_since_last_call`, if anything was
-    /// left to free then.
+    /// `queued_bytes` plus the memory of the data, at the last call of `growth_since_last_call`. `None` if
+    /// nothing was left to free then.
     allocated_bytes: Option<u64>,
 }
 
@@ -38,7 +38,8 @@ impl LazyFree {
 
     /// Queues a collection.
     pub(crate) fn push_collection(&mut self, collection: Collection) {
-        // The old version of a document is queued even if the new one shares nearly all of its memory.
+        // A document isn't counted: its old version is queued even if the new version shares nearly all its
+        // memory.
         if collection.kind() != Kind::Json {
             self.queued_bytes += collection.cost();
         }

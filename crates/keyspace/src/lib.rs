@@ -1,15 +1,20 @@
-//! The data of one shard: databases, keys, values, expiry and snapshots.
+//! The in-memory data of one shard: its databases, keys, values, expiry times and snapshots.
 //!
-//! A [`Keyspace`] provides a [`View`] of one database at one point in time, through which commands read and
-//! write. A snapshot is a sequence of chunks that another replica loads. Values are serialized in Redis's
-//! format ([`rdb`]).
+//! The entry point is [`Keyspace`]. `Keyspace::database` returns a [`View`] of one database at one shard
+//! time, and commands read and write through that view. `Keyspace::begin_snapshot` and `Keyspace::next_chunk`
+//! write a snapshot in chunks while writes continue, and `Keyspace::load_chunk` loads the chunks on another
+//! replica. Values are serialized in Redis's format ([`rdb`]).
 //!
-//! Keys are stored in `table`, `slot` and `record`, and collections in `types`, `packed` and `tree`. Writes
-//! go through `mutators`, and reach an attached Redis through the [`journal`].
+//! Keys are stored in `table`, `slot` and `record`, and collections in `types`, `packed` and `tree`. Every
+//! write goes through `mutators`. The [`journal`] records the writes as commands for an attached Redis,
+//! `undo` rolls back prepared transactions, and `cold` moves values from memory to files.
 //!
-//! The crate is deterministic: it reads no clock, uses only seeded randomness, and iterates only in orders
-//! that are part of the state. Replicas that apply the same commands at the same logged times are equal, byte
-//! for byte.
+//! Invariants:
+//! - The crate is deterministic. It reads no clock, uses only seeded randomness, and iterates only in orders
+//!   that are part of the state. Replicas that apply the same commands at the same logged times are equal,
+//!   byte for byte.
+//! - Every write stamps its key with the shard's current revision, which never decreases.
+//! - Reads don't see an expired key, but the key stays stored until a write or a logged expiry removes it.
 #![forbid(unsafe_code)]
 
 /// Watches on missing keys.

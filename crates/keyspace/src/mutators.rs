@@ -33,7 +33,7 @@ pub(crate) struct Store {
     /// The earliest field deadline of each hash.
     pub(crate) field_deadlines: Deadlines,
     pub(crate) memory_bytes: PageBytes,
-    /// Only with a value cache.
+    /// The database's part of the value cache, if the keyspace has one.
     pub(crate) residency: Option<Box<Residency>>,
 }
 
@@ -69,7 +69,7 @@ pub(crate) struct Change<'a> {
     pub(crate) lazy_free: &'a mut LazyFree,
     pub(crate) changed: &'a mut ChangedKeys,
     pub(crate) touched: &'a mut TouchedKeys,
-    /// Receives the removals. The view records all other changes.
+    /// Receives the removals of keys. The `View` records all other changes in the journal.
     pub(crate) journal: Option<&'a mut Journal>,
     pub(crate) absent: &'a mut AbsentKeys,
     pub(crate) is_undoable: bool,
@@ -200,7 +200,7 @@ impl Store {
         });
     }
 
-    /// `volatile` is the number of records for which `of` gives a deadline.
+    /// Checks one expiry index. `volatile` is the number of records for which `of` gives a deadline.
     fn check_deadlines(
         &self,
         deadlines: &Deadlines,
@@ -254,8 +254,8 @@ impl Change<'_> {
         self.snapshot.as_ref().is_some_and(|snapshot| snapshot.is_unwritten(self.store.id, position, record))
     }
 
-    /// Disposes of a replaced or removed record and its collection. The snapshot gets them if it has yet to
-    /// write them.
+    /// Disposes of a replaced or removed record and its collection. A running snapshot takes them over if it
+    /// hasn't written them yet.
     fn release(&mut self, position: Position, old: Record) {
         let collection = self.store.take_collection(&old);
         self.store.record_removed_value(position, &old);
@@ -266,8 +266,8 @@ impl Change<'_> {
         }
     }
 
-    /// Disposes of a record whose collection lives on under another record. If the snapshot needs it, it gets
-    /// a copy-on-write clone.
+    /// Disposes of a record whose collection lives on under another record. A running snapshot that still
+    /// needs the record gets a copy-on-write clone of the collection.
     fn release_record(&mut self, position: Position, old: Record) {
         if self.is_unwritten(position, &old) {
             let collection = self.store.table.collection(&old).cloned();
@@ -288,7 +288,7 @@ impl Change<'_> {
         }
     }
 
-    /// Records a changed key, and the removal of its old value if that had expired.
+    /// Records that a key has changed. If its old value had expired, also records that value's removal.
     #[inline]
     fn record_change(&mut self, position: Position, key: &[u8], before: Prior) {
         self.store.record_changed_value(position);
@@ -433,7 +433,7 @@ impl Change<'_> {
         self.release(position, old);
     }
 
-    /// Inserts a record, or replaces that of its key.
+    /// Inserts a record, or replaces the existing record of its key.
     fn put(&mut self, position: Position, record: Record) {
         let found = self.store.table.get(position, record.key());
         let before = found.map_or(Prior::Absent, |entry| Prior::of(&entry.record, self.now));
@@ -554,8 +554,8 @@ impl Change<'_> {
         self.store.unindex(&record, old);
         let meta = self.new_meta(record.kind(), record.expires_at());
         let meta = RecordMeta { frequency: record.frequency(), ..meta };
-        // The collection goes to the page of its new key. If a snapshot needs it, that gets a copy-on-write
-        // clone.
+        // The collection moves to the page of its new key. A snapshot that still needs the old key gets a
+        // copy-on-write clone.
         let (collection, is_unwritten) =
             (self.store.take_collection(&record), self.is_unwritten(old, &record));
         let preserved = collection.as_ref().filter(|_| is_unwritten).cloned();
@@ -583,7 +583,7 @@ impl Change<'_> {
         before == Prior::Live
     }
 
-    /// Gives `key` a record with its own revision, in a rollback or from a fork. Emits no events.
+    /// Restores a key's earlier record, or a fork's record, with that record's revision. Emits no events.
     pub(crate) fn restore(
         &mut self,
         position: Position,
@@ -599,7 +599,7 @@ impl Change<'_> {
         }
         let Some((mut record, collection)) = before else { return };
         if self.store.residency.is_some() {
-            // No snapshot has given this copy its new places.
+            // Snapshots haven't updated the location in this copy of the record, so it may be stale.
             record.forget_location();
         }
         let record = match collection {

@@ -15,13 +15,13 @@ use std::marker::PhantomData;
 /// The row encoding of each type.
 mod rows;
 
-/// A collection with more rows becomes a tree, so that the packed form is never the slower one. Small in
-/// tests, so that they often cross the limit.
+/// A collection with more rows becomes a tree, so that the packed form is never the slower form. The limit is
+/// small in tests, so that they often cross it.
 pub(crate) const ROWS_MAX: usize = if cfg!(test) { 8 } else { 127 };
 /// A collection that needs more bytes becomes a tree.
 pub(crate) const BYTES_MAX: usize = if cfg!(test) { 256 } else { 2048 };
-/// The same limits for hashes. Applications rely on the order of the fields in any hash that Redis packs: 128
-/// fields, whose names and values have up to 64 bytes.
+/// The limits of a packed hash, in fields and in bytes. Applications rely on the field order of any hash that
+/// Redis packs, which is up to 128 fields whose names and values have up to 64 bytes.
 const FIELDS_MAX: usize = if cfg!(test) { 7 } else { 128 };
 const FIELD_BYTES_MAX: usize = if cfg!(test) { 320 } else { 18 << 10 };
 
@@ -46,7 +46,7 @@ pub(crate) struct Span {
 }
 
 impl Span {
-    /// The insertion point before it.
+    /// The insertion point before the span.
     pub(crate) fn before(self) -> Self {
         Self { rows: 0, end: self.start, ..self }
     }
@@ -96,7 +96,7 @@ impl Packed {
         self.0.first().is_some_and(|head| head & FLAGGED != 0)
     }
 
-    /// The heap memory that it takes. Depends only on the rows, so that replicas agree.
+    /// The heap memory of the rows. The result depends only on the rows, so that replicas agree.
     pub(crate) fn heap_bytes(&self) -> u64 {
         match self.0.len() as u64 {
             0 => 0,

@@ -24,14 +24,14 @@ impl PageBytes {
         self.by_page[page]
     }
 
-    /// Records that something in `page` has had the size `before`, and has the size `after`.
+    /// Records that the size of a record or collection in `page` has changed from `before` to `after`.
     #[inline]
     pub(crate) fn change(&mut self, page: usize, before: u64, after: u64) {
         self.total = self.total - before + after;
         self.by_page[page] = self.by_page[page] - before + after;
     }
 
-    /// Takes the bytes of the pages from `first` on.
+    /// Moves the counts of the pages from `first` on into a new `PageBytes`.
     pub(crate) fn split_off(&mut self, first: usize) -> Self {
         let mut upper = Self::default();
         for page in first..PAGES {

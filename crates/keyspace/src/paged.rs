@@ -8,7 +8,7 @@ use std::sync::Arc;
 /// The allocator's header and the reference counts.
 const PAGE_OVERHEAD_BYTES: u64 = 24;
 
-/// All pages but the last have `PAGE_BYTES`.
+/// A persistent array of bytes. Every page but the last holds `PAGE_BYTES`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PagedBytes<const PAGE_BYTES: u64> {
     pages: Tree<Page>,
@@ -57,12 +57,12 @@ impl<const PAGE_BYTES: u64> PagedBytes<PAGE_BYTES> {
         self.pages.len()
     }
 
-    /// Its memory once every page has been written to.
+    /// The array's memory, counted as if no page were shared.
     pub(crate) fn cost(&self) -> u64 {
         self.pages.bytes()
     }
 
-    /// Extends it with zeros to `len`. The new pages share one allocation until they are written to.
+    /// Extends the array with zeros to `len`. The new pages share one allocation until they are written to.
     pub(crate) fn grow(&mut self, len: u64) {
         let (full, rest) = Self::page_and_index(self.len);
         let tail = self.read(self.len - rest as u64, rest as u64);

@@ -4,7 +4,7 @@
 /// The position in a value at which writing resumes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cursor {
-    /// For streams: 0 for the entries, n for the n-th consumer group, and one more for the producers.
+    /// For a stream: 0 for the entries, n for the n-th consumer group, and the next number for the producers.
     pub(crate) group: usize,
     /// The rank of the next element; for a string or a filter, the byte offset; for a document, the number
     /// of parts so far.

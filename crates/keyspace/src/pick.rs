@@ -32,8 +32,8 @@ pub(crate) fn pick(store: &Store, now: UnixMillis, seed: u64) -> Option<&Record>
         }
         drawn = entry.position;
     }
-    // Nearly all keys have expired. Take the one with the latest deadline. If that has expired too, only keys
-    // without a TTL are left; search for one in order.
+    // Nearly all keys have expired. Take the key with the latest deadline. If even that key has expired, only
+    // keys without a TTL are live, so search for one in order.
     match last_deadline {
         Some((at, position)) if at > now => {
             store.table.group(position).iter().map(|entry| &entry.record).find(|r| r.deadline() == Some(at))
@@ -52,9 +52,9 @@ pub(crate) fn sample_any<'a>(store: &'a Store, nth: u64, rng: &mut Rng) -> &'a R
     &draw(number, slot, rank, rng).record
 }
 
-/// A random key of a slot. In a small slot it is the key of this rank. In a large one counting would be slow,
-/// so this draws a hash window and an index until the index falls within the window. The windows depend only
-/// on the number of keys.
+/// A random key of a slot. In a small slot, the result is the key of this rank. In a large slot, counting
+/// would be slow, so a hash window and an index are drawn until the index falls within the window. The
+/// windows depend only on the number of keys.
 pub(crate) fn draw<'a>(number: u16, slot: &'a Slot, rank: u64, rng: &mut Rng) -> &'a Entry {
     let len = slot.len();
     if len <= COUNTED_MAX {

@@ -1,5 +1,5 @@
 //! The order of entries: by slot (14 bits), then by a keyed hash of the key (50 bits). A position fits into a
-//! SCAN cursor, and keys that share one stay together. With slots disabled, all 64 bits are hash.
+//! SCAN cursor, and keys that share a position stay together. With slots disabled, all 64 bits are hash.
 
 use base::Slot;
 use base::database::ScanPosition;
@@ -85,13 +85,13 @@ pub(crate) struct Placement {
 #[derive(Clone, Copy, Debug)]
 enum Slots {
     OfKeys,
-    /// More of the hash.
+    /// The upper bits are hash bits too.
     Disabled,
-    /// Zeros, so that a table needs only one page.
+    /// The upper bits are zero, so that a table needs only one page.
     One,
 }
 
-/// Longer keys aren't cached.
+/// The longest key whose position is cached.
 const CACHED_KEY_BYTES_MAX: usize = 256;
 
 impl Placement {
@@ -127,7 +127,7 @@ impl Placement {
         [first, second]
     }
 
-    /// The order of the members of collections, under the same key.
+    /// The order of the members of collections, which uses the same secret key.
     pub(crate) fn members(&self) -> MemberOrder {
         MemberOrder { key: self.hash_key(), mask: self.mask }
     }

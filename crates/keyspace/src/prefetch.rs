@@ -1,7 +1,7 @@
 //! Cache prefetching for key lookups (decision 29). A lookup in a large keyspace has three dependent cache
 //! misses, but the misses of different keys are independent. A caller that knows the next keys runs each step
-//! for all of them, so that the misses overlap. The same works for members of a large collection, with two
-//! steps for each tree level.
+//! for all of them, so that the misses overlap. Members of a large collection are prefetched in the same way,
+//! with two steps for each tree level.
 
 use crate::keyspace::Keyspace;
 use crate::position::Position;

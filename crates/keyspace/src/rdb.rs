@@ -78,16 +78,16 @@ use crc::{CRC_64_REDIS, Crc, Digest, Table};
 pub const VERSION: u16 = 11;
 /// The version that is written on request, for Redis 7.0.
 pub const VERSION_REDIS_7_0: u16 = 10;
-/// The version that is written for hashes with field TTLs, and the newest in which `read_dump` accepts every
-/// type. RESTORE is logged, so all replicas must accept the same dumps.
+/// The version that is written for hashes with field TTLs. It is also the newest version in which `read_dump`
+/// accepts every type. RESTORE is logged, so all replicas must accept the same dumps.
 pub const VERSION_FIELD_EXPIRY: u16 = 12;
-/// The newest version of Redis that is written.
+/// The newest RDB version of Redis that is written.
 pub const VERSION_REDIS_8_8: u16 = 14;
-/// The newest version of Redis that is read.
+/// The newest RDB version of Redis that is read.
 pub const VERSION_REDIS_8_10: u16 = 15;
-/// The version of Valkey 9.0, which numbers its versions independently of Redis.
+/// The RDB version of Valkey 9.0. Valkey numbers its versions independently of Redis.
 pub const VERSION_VALKEY: u16 = 80;
-/// The newest version of Valkey that is read.
+/// The newest RDB version of Valkey that is read.
 pub const VERSION_VALKEY_9_2: u16 = 81;
 
 /// Whether a serialized value, which begins with its type, is a string.
@@ -139,7 +139,7 @@ mod types {
     pub const STREAM_5: u8 = 27;
     /// Arrays, of Redis 8.8.
     pub const ARRAY: u8 = 28;
-    /// A template, and its values in a listpack; like the next three, since version 15.
+    /// A hash template, and its values in a listpack. The four template types exist since version 15.
     pub const TEMPLATE_LISTPACK: u8 = 29;
     /// A listpack of values for one of the file's templates.
     pub const SHARED_TEMPLATE_LISTPACK: u8 = 30;
@@ -156,7 +156,7 @@ mod types {
 /// The CRC-64 variant of Redis's dumps and files.
 static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
-/// The string in a typed value, if it is stored as it is.
+/// The bytes of a serialized string value, unless the string is encoded as an integer or compressed.
 pub(crate) fn raw_string_value(typed: &[u8]) -> Option<&[u8]> {
     let mut rest = typed.strip_prefix(&[types::STRING])?;
     string::read_length(&mut rest).ok().and_then(|length| rest.get(..length))
@@ -201,8 +201,8 @@ pub fn write_dump(value: &Value) -> Vec<u8> {
     seal(dump)
 }
 
-/// The dump of a value in the oldest possible version. Redis 7.0 reads it, unless it is a hash with field
-/// TTLs.
+/// The dump of a value in the oldest possible version. Redis 7.0 reads the dump, unless the value is a hash
+/// with field TTLs.
 pub fn write_compatible_dump(value: &Value) -> Vec<u8> {
     let mut dump = vec![0];
     dump[0] = write_value_for(VERSION_REDIS_7_0, &mut dump, value);

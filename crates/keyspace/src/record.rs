@@ -13,9 +13,10 @@
 //! | … | value: a short string's bytes, or a four-byte reference to the collection or paged string |
 //!
 //! A hash with field TTLs has 16 more bytes after the reference: the times, in milliseconds, at which all
-//! fields have expired and at which the first does.
+//! fields have expired and at which the first field expires.
 //!
-//! A clean value has its `Location` in place of an annotation, and a cold one in place of itself.
+//! With a value cache (see `cold`), the record of a clean value stores its `Location` in place of an
+//! annotation. The record of a cold value stores its `Location` in place of the value.
 
 use crate::cold::location::{self, Location};
 use crate::types::FieldExpiry;
@@ -105,7 +106,7 @@ impl Record {
         record
     }
 
-    /// Whether its value is stored among the collections.
+    /// Whether the record refers to a value in its table's slab of collections.
     #[inline]
     pub(crate) fn has_reference(&self) -> bool {
         self.0[0] & (KIND | PAGED) != 0 && !self.is_cold()
@@ -126,13 +127,13 @@ impl Record {
         record
     }
 
-    /// Whether its value is only in a file.
+    /// Whether the record's value is only in a file.
     #[inline]
     pub(crate) fn is_cold(&self) -> bool {
         self.0[0] & (LOCATED | ANNOTATED) == LOCATED
     }
 
-    /// Whether it holds a short string, and no location.
+    /// Whether the record holds a short string, and has no location.
     #[inline]
     pub(crate) fn is_plain_string(&self) -> bool {
         self.0[0] & (KIND | PAGED | LOCATED) == 0
@@ -181,7 +182,7 @@ impl Record {
         (self.0[0] & LOCATED != 0).then(start)
     }
 
-    /// A record with the same key and resident value.
+    /// A copy of this record of a resident value, with other metadata and another location.
     fn rebuilt(&self, meta: RecordMeta, location: Option<&Location>) -> Self {
         let mut record = Self::located(meta, self.key(), self.value(), location);
         record.0[0] |= self.0[0] & PAGED;
@@ -199,7 +200,7 @@ impl Record {
         }
     }
 
-    /// Up to `bytes_max` leading bytes, without reading them. For prefetching.
+    /// Up to `bytes_max` leading bytes of the record, for prefetching. The bytes aren't read.
     #[inline]
     pub(crate) fn prefix(&self, bytes_max: usize) -> &[u8] {
         &self.0[..self.0.len().min(bytes_max)]
@@ -275,7 +276,7 @@ impl Record {
         u32::from_le_bytes(*self.value().first_chunk().expect("a collection's record holds a reference"))
     }
 
-    /// Makes a collection's record refer to another place.
+    /// Makes a collection's record refer to another place in the slab.
     pub(crate) fn set_reference(&mut self, reference: u32) {
         self.value_mut()[..4].copy_from_slice(&reference.to_le_bytes());
     }
@@ -342,7 +343,7 @@ impl Record {
         self.0[ACCESS..ACCESS + 4].copy_from_slice(&access.to_le_bytes());
     }
 
-    /// The same record with another time to live.
+    /// A copy of the record with another expiry time.
     pub(crate) fn with_expiry(&self, expires_at: Option<UnixMillis>) -> Self {
         let meta = RecordMeta { expires_at, ..self.meta() };
         match self.location() {
@@ -361,8 +362,8 @@ impl Record {
         true
     }
 
-    /// The key's total memory, without a collection that is in memory. It counts a cold value and no
-    /// location, so that replicas agree.
+    /// The key's total memory, not counting a resident collection. A cold value counts as if it were in
+    /// memory, and a location doesn't count, so that replicas agree.
     #[inline]
     pub(crate) fn cost(&self) -> u64 {
         let (length, collection_bytes) =
@@ -372,7 +373,8 @@ impl Record {
         bytes.max(2 * ALLOCATION_STEP) + ENTRY_BYTES + deadlines * DEADLINE_BYTES + collection_bytes
     }
 
-    /// The length that a record with a location would have without it, and the memory of a cold collection.
+    /// The length that this record would have if its value were dirty, and the memory of its cold collection,
+    /// if any. The record must have a location.
     fn size_if_dirty(&self) -> (usize, u64) {
         let length = self.0.len() - location::BYTES;
         match self.cold_location() {

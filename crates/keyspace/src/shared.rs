@@ -25,23 +25,23 @@ pub(crate) enum Repr {
 /// A key's metadata and value, from one lookup.
 #[derive(Debug)]
 pub struct SharedEntry {
-    /// Its type.
+    /// The value's type.
     pub kind: Kind,
-    /// The shard revision of its last change.
+    /// The shard revision of the key's last change.
     pub revision: Revision,
     /// When the key expires.
     pub expires_at: Option<UnixMillis>,
     /// The next time at which the key, or a field of its hash, expires.
     pub next_deadline: Option<UnixMillis>,
-    /// Its memory.
+    /// The memory of the key and its value.
     pub memory_bytes: u64,
-    /// Its value without expired fields, if that was wanted.
+    /// The value without its expired fields, if the caller asked for the value.
     pub value: Option<SharedValue>,
 }
 
 impl Keyspace {
     /// A stored hash or JSON document with its expiry time, expired or not. This doesn't count as an access.
-    /// A cold one is left out: see [`Keyspace::awaits_indexed_values`].
+    /// A cold value gives `None`: see [`Keyspace::awaits_indexed_values`].
     pub fn share_stored(
         &self,
         database: DatabaseId,
@@ -54,12 +54,12 @@ impl Keyspace {
         Some((SharedValue(Repr::Collection(collection.clone())), record.expires_at()))
     }
 
-    /// The size of a key's value, wherever that resides.
+    /// The size of a key's value, whether the value is resident or cold.
     pub fn value_bytes(&self, database: DatabaseId, key: &[u8]) -> Option<u64> {
         Some(self.stores[self.store(database)?].table.value_bytes(self.record(database, key)?))
     }
 
-    /// The [`SharedValue::copied_bytes`] of a key's value, if that is resident.
+    /// The [`SharedValue::copied_bytes`] of a key's value, if the value is resident.
     pub fn copied_bytes(&self, database: DatabaseId, key: &[u8]) -> Option<u64> {
         let table = &self.stores[self.store(database)?].table;
         let record = self.record(database, key).filter(|record| !record.is_cold())?;
@@ -92,7 +92,7 @@ impl SharedValue {
         if let Repr::Collection(Collection::Json(document)) = &self.0 { Some(&**document) } else { None }
     }
 
-    /// Whether it is a small hash, whose clones are copies.
+    /// Whether the value is a packed hash. Cloning a packed hash copies its bytes.
     pub fn is_packed(&self) -> bool {
         matches!(self.0, Repr::Collection(Collection::Hash(Form::Packed(_))))
     }
@@ -102,7 +102,7 @@ impl SharedValue {
         if let Repr::Collection(collection) = &self.0 { collection.field_expiry().first } else { None }
     }
 
-    /// The value without the fields that have expired at `now`, unless nothing is left.
+    /// The value without the hash fields that have expired at `now`; `None` if no field is left.
     pub fn at(&self, now: UnixMillis) -> Option<Self> {
         let Repr::Collection(collection) = &self.0 else { return Some(self.clone()) };
         (!collection.is_empty_at(now)).then(|| Self(Repr::Collection(collection.clone_at(now))))
@@ -122,12 +122,13 @@ impl SharedValue {
         }
     }
 
-    /// Whether it is a collection or a long string, which its shard should take back.
+    /// Whether the value is a collection or a long string. Such a value should be returned to its shard with
+    /// `Keyspace::release_shared`.
     pub fn is_collection(&self) -> bool {
         matches!(self.0, Repr::Collection(_))
     }
 
-    /// Its approximate memory, shared or not.
+    /// The value's approximate memory, including the memory that it shares.
     pub fn memory_bytes(&self) -> u64 {
         match &self.0 {
             Repr::String(value) => value.len() as u64,
@@ -135,7 +136,8 @@ impl SharedValue {
         }
     }
 
-    /// An upper bound on the bytes that were copied. Only short strings and packed collections are.
+    /// An upper bound on the bytes that sharing the value has copied. Only short strings and packed
+    /// collections are copied.
     pub fn copied_bytes(&self) -> u64 {
         match &self.0 {
             Repr::String(value) => value.len() as u64,

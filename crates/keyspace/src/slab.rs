@@ -16,7 +16,7 @@ pub(crate) struct Collections {
     chunks: Vec<Chunk>,
     /// The chunks that belong to no page, after a split.
     vacant: Vec<usize>,
-    /// Empty, or one for each page of the table.
+    /// The unused places of each page of the table. Empty until the first insertion.
     pages: Vec<Room>,
 }
 

@@ -8,7 +8,7 @@
 use crate::position::{HASH_BITS, Position};
 use crate::record::Record;
 
-/// A longer array is split.
+/// An array with more entries is split.
 const LEAF_MAX: usize = 128;
 /// Two sibling leaves with at most this many entries in total are merged.
 const LEAF_MERGED: usize = LEAF_MAX / 2;
@@ -17,7 +17,7 @@ const ENTRIES_PER_CELL_MIN: usize = 16;
 
 /// The number of entries that are examined around the estimated index.
 const WINDOW: usize = 16;
-/// Longer keys are compared with `memcmp`.
+/// Keys of more bytes are compared with `memcmp`.
 const SHORT_KEY_BYTES_MAX: usize = 48;
 
 /// One key's position and record.
@@ -204,7 +204,8 @@ impl Slot {
         }
     }
 
-    /// Frees up to `limit` entries, and returns their number. The slot can only be freed further afterwards.
+    /// Frees up to `limit` entries, and returns their number. Afterwards, only `free_some` and `len` may be
+    /// used on the slot.
     pub(crate) fn free_some(&mut self, limit: usize) -> usize {
         let entries = match self {
             Slot::Small(entries) => entries,
@@ -399,7 +400,7 @@ fn check_order(entries: &[Entry]) {
     );
 }
 
-/// Grows the array in small steps, because there are many small arrays.
+/// Inserts an entry. The array grows in small steps, because there are many small arrays.
 fn insert(entries: &mut Vec<Entry>, index: usize, entry: Entry) {
     if entries.len() == entries.capacity() {
         entries.reserve_exact((entries.len() / 8).max(2));
@@ -420,7 +421,7 @@ fn locate(
         if entry.position != position {
             break;
         }
-        // Nearly always the key itself, and equality is cheaper to test than order.
+        // The entry nearly always has the wanted key, and equality is cheaper to test than order.
         if is_same(entry.record.key(), key) {
             return Ok(EntryIndex { leaf, index: index as u32 });
         }

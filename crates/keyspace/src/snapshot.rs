@@ -3,10 +3,10 @@
 //! before the cursor reaches it, its old version is *preserved*, and takes memory until it is written.
 //!
 //! Only short strings that are modified in place are copied. A preserved collection shares all unchanged
-//! nodes with the new version. Of a value that is in a file, only the location is preserved.
+//! nodes with the new version. For a value that is in a file, only the location is preserved.
 //!
-//! Long values are split, so that every chunk stays near its budget and is quick to write. Those in a file
-//! stay whole, since they are copied from there and read back in one piece.
+//! Long values are split, so that every chunk stays near its budget and is quick to write. A value that is in
+//! a file isn't split, because it is copied from that file and later read back in one piece.
 
 use crate::chunk::Writer;
 use crate::cold::snapshots::Hole;
@@ -48,7 +48,7 @@ pub(crate) struct Snapshot {
     /// The number of flushed tables that are in undo logs. The snapshot pauses until each has been restored
     /// or preserved.
     pub(crate) tables_aside: usize,
-    /// Whether each document is one part, as releases before 0.5.0 need it.
+    /// Whether each JSON document is written as a single part, which releases before 0.5.0 require.
     pub(crate) keeps_documents_whole: bool,
 }
 
@@ -62,8 +62,8 @@ struct Preserved {
 }
 
 impl Preserved {
-    /// An upper bound on the memory that only it retains. How much a collection shares with its newer version
-    /// is unknown.
+    /// An upper bound on the memory that preserving this record retains. How much a collection shares with
+    /// its newer version is unknown.
     fn cost(&self) -> u64 {
         let cold_bytes = self.record.cold_location().map_or(0, |it| it.value_bytes());
         self.record.cost().saturating_sub(cold_bytes) + self.collection.as_ref().map_or(0, Collection::cost)
@@ -86,7 +86,7 @@ impl Snapshot {
         }
     }
 
-    /// The revision that it captures.
+    /// The revision that the snapshot captures.
     pub(crate) fn revision(&self) -> Revision {
         self.revision
     }
@@ -105,7 +105,7 @@ impl Snapshot {
                 || (!self.long.is_empty() && self.long.contains_key(&long_key(database, position, record))))
     }
 
-    /// Whether it is in the middle of a long value at this position, which must therefore stay dirty.
+    /// Whether the snapshot is writing a long value at this position in parts. That value must stay dirty.
     pub(crate) fn is_writing_parts(&self, database: DatabaseId, position: Position) -> bool {
         self.long.keys().any(|(of, at, _)| (*of, *at) == (database, position))
     }
@@ -136,7 +136,8 @@ impl Snapshot {
         } else {
             self.long.remove(&long_key(database, position, &record))
         };
-        // Otherwise small writes could fill the memory with the values that they have loaded.
+        // Preserve only the location of a clean value. Otherwise small writes could fill the memory with the
+        // old versions of the values that were loaded for them.
         let (record, collection) = match record.location() {
             Some(location) => (Record::cold(record.meta(), record.key(), &location), None),
             None => (record, collection),

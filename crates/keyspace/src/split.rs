@@ -1,7 +1,7 @@
 //! Divides a keyspace at a slot, for the split of a shard.
 //!
 //! No key is copied, and few are visited: pages move by pointer, with their collections and memory totals.
-//! Only the expiry indexes are rebuilt, in a time that follows the number of keys with a TTL.
+//! Only the expiry indexes are rebuilt, in time proportional to the number of keys with a TTL.
 
 use crate::keyspace::Keyspace;
 use crate::mutators::Store;
@@ -9,12 +9,12 @@ use crate::position::Position;
 use crate::table::{PAGES, SLOTS};
 use base::{Rng, Slot};
 
-/// Of a slot with more keys, only so many are weighed. That bounds the time for a page.
+/// The most keys that are sampled to estimate a slot's size. This bounds the time for a page.
 const WEIGHED_KEYS_MAX: usize = 16;
 
 impl Keyspace {
     /// Moves the keys from slot `at` on into a new keyspace, and aborts a running snapshot. No undo log may
-    /// refer to them.
+    /// refer to the moved keys.
     #[must_use]
     pub fn split_off(&mut self, at: Slot) -> Self {
         self.snapshot_aborted |= self.snapshot_running();
@@ -27,7 +27,7 @@ impl Keyspace {
         upper
     }
 
-    /// The bytes in each page of slots that has any, with its first slot.
+    /// The first slot and the bytes of each page of slots that isn't empty.
     pub fn bytes_by_page(&self) -> Vec<(Slot, u64)> {
         let bytes = |page| self.stores.iter().map(|store| store.memory_bytes.of(page)).sum();
         (0..PAGES)
@@ -36,8 +36,8 @@ impl Keyspace {
             .collect()
     }
 
-    /// The same, with an estimate for each slot of the largest page. Large values that it has missed count as
-    /// one, so they don't seem divisible.
+    /// Like `bytes_by_page`, but with a sampled estimate for each slot of the largest page. The bytes that
+    /// sampling has missed are put in a single slot, so that a few large values don't seem divisible.
     pub fn bytes_by_slot(&self, rng: &mut Rng) -> Vec<(Slot, u64)> {
         let mut found = self.bytes_by_page();
         let Some(at) = (0..found.len()).max_by_key(|at| found[*at].1) else { return found };
@@ -54,7 +54,8 @@ impl Keyspace {
                 found.push((Slot::of_hash(number), bytes));
             }
         }
-        // The page's first slot may belong to another shard.
+        // Put the missed bytes in a slot that has keys, because the page's first slot may belong to another
+        // shard.
         found[at].0 = found.last().map_or(found[at].0, |(last, _)| *last);
         found.sort_unstable();
         found

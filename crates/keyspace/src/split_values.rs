@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Default)]
 pub struct SplitValues {
     values: BTreeMap<(DatabaseId, Vec<u8>), Progress>,
-    /// The documents that lack a part. Their later parts have no container to add to.
+    /// The documents that lack a part. Their later parts can't be loaded, because the arrays and objects that
+    /// those parts extend may be missing.
     broken_documents: BTreeSet<(DatabaseId, Vec<u8>)>,
     has_skipped: bool,
 }
@@ -18,11 +19,12 @@ pub struct SplitValues {
 /// How much of a long value was in the readable chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Completeness {
-    /// All of it.
+    /// All parts were read.
     Complete,
-    /// Its last part. Only strings, lists and documents count their parts, so an earlier one may be missing.
+    /// The last part was read, but an earlier part may be missing. Only the parts of strings, lists and
+    /// documents can be counted.
     Unknown,
-    /// Not all of it.
+    /// A part is missing.
     Incomplete,
 }
 
@@ -34,7 +36,7 @@ struct Progress {
 }
 
 impl SplitValues {
-    /// Takes the next chunk.
+    /// Counts the parts in the next readable chunk.
     pub fn push_chunk(&mut self, chunk: &[u8]) -> Result<(), BadChunk> {
         let mut reader = Reader::new(chunk)?;
         while let Some((head, body)) = reader.next_item()? {

@@ -18,7 +18,7 @@ pub(crate) const SLOTS: usize = base::Slot::COUNT as usize / PAGES;
 /// All entries of a database.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
-    /// Empty, or one for each page number.
+    /// The pages by number. The vector is empty until the first insertion.
     pages: Vec<Option<Box<Page>>>,
     len: u64,
     /// The collections and paged strings that records refer to.
@@ -77,7 +77,7 @@ impl Page {
     }
 }
 
-/// The page that has a position.
+/// The number of the page that contains a position.
 #[inline]
 pub(crate) fn page_of(position: Position) -> usize {
     // The remainder is a no-op for a valid slot, but eliminates bounds checks.
@@ -209,7 +209,7 @@ impl Table {
             .map(|reference| self.collections.get_mut(reference))
     }
 
-    /// The string of a record in this table, if it has that type.
+    /// The string of a record in this table; `None` if the record has another type.
     #[inline]
     pub(crate) fn string<'a>(&'a self, record: &'a Record) -> Option<StringRef<'a>> {
         match self.collection(record) {
@@ -226,7 +226,7 @@ impl Table {
         record.cost() + self.collection(record).map_or(0, Collection::cost)
     }
 
-    /// The length of a string, or the elements of another value, wherever it resides.
+    /// The length of a string, or the number of elements of another value, whether resident or cold.
     pub(crate) fn count(&self, record: &Record) -> usize {
         match self.collection(record) {
             Some(collection) => collection.contents().count(),
@@ -242,7 +242,7 @@ impl Table {
         }
     }
 
-    /// A resident value as it is stored.
+    /// A resident value as it is stored, including expired hash fields.
     pub(crate) fn share(&self, record: &Record) -> SharedValue {
         SharedValue(match self.collection(record) {
             Some(collection) => Repr::Collection(collection.clone()),
@@ -276,8 +276,8 @@ impl Table {
         })
     }
 
-    /// The slot that holds the `index`-th entry, which must exist, with its number, and the rank of the entry
-    /// in it.
+    /// Finds the `index`-th entry, which must exist. Returns its slot's number, the slot, and the entry's
+    /// rank within the slot.
     pub(crate) fn slot_of_nth(&self, mut index: u64) -> (u16, &Slot, u64) {
         for (number, page) in self.pages.iter().enumerate() {
             let Some(page) = page else { continue };

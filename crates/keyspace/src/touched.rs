@@ -18,7 +18,8 @@ pub enum Touched {
 /// The changes since the last `take_touched`.
 #[derive(Debug, Default)]
 pub(crate) struct TouchedKeys {
-    /// In order, and none begins with another. So only the last one up to a key can match it.
+    /// The watched prefixes, sorted. No prefix begins with another, so only the last prefix that sorts at or
+    /// before a key can match that key.
     prefixes: Vec<(DatabaseId, Vec<u8>)>,
     changes: Vec<(DatabaseId, Touched)>,
 }
@@ -59,7 +60,7 @@ impl Keyspace {
             }
         }
         self.touched.prefixes = prefixes;
-        // A small database without cold documents is done at once.
+        // One step completes the visit of a small database that has no cold documents.
         self.visit_keys();
     }
 

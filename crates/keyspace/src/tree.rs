@@ -17,8 +17,8 @@ mod node;
 #[cfg(test)]
 pub(crate) use node::visited;
 
-/// From this many elements on, a write builds nodes instead of inserting one by one. Small in tests, so that
-/// they often do.
+/// From this many elements on, a write builds whole nodes instead of inserting elements one by one. The limit
+/// is small in tests, so that they often take that path.
 pub(crate) const BULK_MIN: usize = if cfg!(test) { 4 } else { 64 };
 
 /// An element of a tree.
@@ -88,7 +88,7 @@ impl<T: Element> Tree<T> {
         self.relocate_with(range, T::relocate);
     }
 
-    /// Like `relocate`, but `move_element` moves each element. It must keep the element's key and size.
+    /// Like `relocate`, but `move_element` moves each element, and must keep the element's key and size.
     pub(crate) fn relocate_with(
         &mut self,
         range: MovedRange,
@@ -109,13 +109,13 @@ impl<T: Element> Tree<T> {
         self.get(self.len().checked_sub(1)?)
     }
 
-    /// The number of leading elements for which `is_before` is true. It must be true for all keys below
-    /// `key`, false for all above, and monotone among elements with that key.
+    /// The number of leading elements for which `is_before` is true. `is_before` must be true for all keys
+    /// below `key`, false for all keys above, and monotone among the elements with that key.
     pub fn search(&self, key: T::Key, is_before: impl Fn(&T) -> bool) -> usize {
         self.search_last(key, is_before).0
     }
 
-    /// Like `search`, and also returns the last of those elements.
+    /// Like `search`, and also returns the last element for which `is_before` is true.
     pub fn search_last(&self, key: T::Key, is_before: impl Fn(&T) -> bool) -> (usize, Option<&T>) {
         self.root.as_ref().map_or((0, None), |root| root.search(key, &is_before))
     }

@@ -44,7 +44,7 @@ const COLLECTION_BYTES: u64 = 160;
 /// About this many elements are freed at once, and the rest lazily.
 const FREED_AT_ONCE_MAX: usize = 128;
 
-/// The value of a key, unless that is a short string. Cloning takes bounded time.
+/// The value of a key, unless the value is a short string. Cloning takes bounded time.
 #[derive(Clone, Debug)]
 pub(crate) enum Collection {
     List(ListValue),
@@ -68,9 +68,9 @@ pub(crate) trait Typed: Default {
 pub(crate) trait Contents {
     /// The number of elements, including expired ones.
     fn count(&self) -> usize;
-    /// Its memory, without its key. Depends only on the state, so replicas agree.
+    /// The collection's memory, without its key. The result depends only on the state, so replicas agree.
     fn cost(&self) -> u64;
-    /// Switches to the form that fits its size. Call it after a write.
+    /// Switches to the packed or the tree form, whichever fits the collection's size. Call after a write.
     fn normalize(&mut self);
     /// The reply of OBJECT ENCODING.
     fn encoding(&self, limits: &Encodings) -> &'static str;
@@ -166,13 +166,13 @@ impl Collection {
         }
     }
 
-    /// Its memory, without its key.
+    /// The collection's memory, without its key.
     pub(crate) fn cost(&self) -> u64 {
         self.contents().cost()
     }
 
-    /// Prefetches for lookups of these members or fields, if it is large enough to benefit. Returns whether
-    /// it is.
+    /// Prefetches for lookups of these members or fields. Returns false, and does nothing, if the collection
+    /// is too small to benefit.
     pub(crate) fn prefetch<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> bool {
         match self {
             Collection::Set(Form::Tree(set)) => set.0.prefetch(names),
@@ -182,8 +182,8 @@ impl Collection {
         }
     }
 
-    /// Whether it has no live elements at `now`, so that its key must be deleted. An empty stream keeps its
-    /// key.
+    /// Whether the collection has no live elements at `now`, so that its key must be deleted. An empty stream
+    /// keeps its key.
     pub(crate) fn is_empty_at(&self, now: UnixMillis) -> bool {
         match self {
             Collection::Stream(_) => false,

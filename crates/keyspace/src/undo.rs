@@ -21,7 +21,7 @@ use base::{DatabaseId, Revision, UnixMillis};
 use bytes::Bytes;
 use std::borrow::Cow;
 
-/// The longest undo log in which a key is looked up.
+/// `UndoLog::may_restore` doesn't search an undo log with more keys than this.
 const SEARCHED_KEYS_MAX: usize = 1024;
 
 /// The old values that uncommitted writes replaced, and the events to emit on commit.
@@ -31,7 +31,7 @@ pub struct UndoLog {
     /// The old state of flushed databases, in the order of the flushes.
     pub(crate) flushed: Vec<Store>,
     events: Vec<Event>,
-    /// The records of the writes, if the journal was on. Snapshots don't store them.
+    /// The journal's records of the writes, if the journal was on. Snapshots don't store these records.
     journal: Option<Box<Journal>>,
 }
 
@@ -46,7 +46,7 @@ struct UndoEntry {
 #[derive(Debug)]
 enum OldValue {
     InMemory(Record, Option<Collection>),
-    /// Loaded from a snapshot.
+    /// An old value that was loaded from a snapshot. It stays a dump until a rollback needs it.
     Serialized {
         revision: Revision,
         expires_at: Option<UnixMillis>,
@@ -85,8 +85,9 @@ impl UndoLog {
         self.keys.iter().map(|entry| (entry.database, &entry.key[..]))
     }
 
-    /// Whether a rollback may give a key another value under the same revision, as it does if one entry has
-    /// written both. In doubt, true: a long log isn't searched.
+    /// Whether a rollback may give a key another value under the same revision. That happens if one log entry
+    /// has written both values. The answer is also true for an undo log that has a flush or is too long to
+    /// search.
     pub fn may_restore(&self, database: DatabaseId, key: &[u8], revision: Revision) -> bool {
         let restores = |entry: &UndoEntry| {
             entry.database == database
@@ -101,8 +102,8 @@ impl UndoLog {
         self.flushed.iter().map(|store| store.id)
     }
 
-    /// Its approximate size in a snapshot. `None` if it contains a flushed database, which a snapshot can't
-    /// hold.
+    /// The undo log's approximate size in a snapshot. `None` if the log contains a flushed database, which a
+    /// snapshot can't hold.
     pub fn snapshot_bytes(&self) -> Option<u64> {
         let bytes = |entry: &UndoEntry| match &entry.value {
             None => 0,
@@ -155,8 +156,8 @@ impl Keyspace {
             let exists = |index: usize| {
                 self.stores[index].table.get(self.placement.of(&entry.key), &entry.key).is_some()
             };
-            // Revisions can't show a change, because two writes of one log entry share one. Reporting an
-            // unchanged key is harmless.
+            // Revisions can't show a change, because two writes of one log entry have the same revision.
+            // Reporting an unchanged key is harmless.
             if entry.value.is_some() || self.store(entry.database).is_some_and(exists) {
                 self.changed.record(&entry.key);
                 changed.push((entry.database, entry.key));
@@ -221,7 +222,7 @@ impl Keyspace {
         self.snapshot.as_ref().is_some_and(|snapshot| snapshot.tables_aside > 0)
     }
 
-    /// Flushes a database by moving its state to the undo log. That pauses a running snapshot, which may
+    /// Flushes a database by moving its state to the undo log. A running snapshot is paused, because it may
     /// still need the table.
     pub(crate) fn flush_undoable(&mut self, store: usize) {
         self.snapshot.iter_mut().for_each(|snapshot| snapshot.tables_aside += 1);
@@ -296,7 +297,7 @@ impl Encode for UndoLog {
             to.u64(expires_at.unwrap_or_default().0);
             to.bytes(&dump);
         }
-        // Never present in a snapshot, but encoded when replicas are compared.
+        // Flushed databases never occur in a snapshot, but are encoded when replicas are compared.
         to.u32(self.flushed.len() as u32);
         for store in &self.flushed {
             to.u64(store.id.0);

@@ -1,10 +1,10 @@
 //! LRU and LFU tracking for eviction.
 //!
 //! Every record has the second of its last access and Redis's eight-bit logarithmic counter, which decays
-//! while the key is idle. A write updates both on every replica; a read does so only on the leader that
-//! serves it. So this data is local to a replica: it isn't replicated state or part of a snapshot, and a new
-//! leader knows of the writes that it applied but not of earlier reads. Where every replica serves reads,
-//! they exchange an `Access` for them.
+//! while the key is idle. A write updates both on every replica, but a read updates them only on the replica
+//! that serves it. So this data is local to a replica: it isn't replicated state or part of a snapshot. A new
+//! leader knows of the writes that it applied, but not of earlier reads. In databases where every replica
+//! serves reads, the replicas tell each other of their reads with an `Access`.
 
 use crate::record::Record;
 use base::{DatabaseId, Rng, UnixMillis};
@@ -13,19 +13,19 @@ use bytes::Bytes;
 /// The LFU counter of a new key. Above zero, so that new keys aren't evicted first.
 pub const FREQUENCY_INITIAL: u8 = 5;
 
-/// The most accesses that wait to be taken. Further ones aren't shared.
+/// The most accesses that wait to be sent to other replicas. Further accesses aren't shared.
 pub const ACCESSES_MAX: usize = 4096;
-/// Nor are those of longer keys.
+/// Accesses to keys of more bytes aren't shared with other replicas.
 pub const ACCESS_KEY_BYTES_MAX: usize = 1024;
 
-/// A read of a key, for the other replicas.
+/// A read of a key, as it is reported to the other replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Access {
-    /// Its database.
+    /// The key's database.
     pub database: DatabaseId,
     /// The key.
     pub key: Bytes,
-    /// Its LFU counter afterwards.
+    /// The key's LFU counter after the read.
     pub frequency: u8,
 }
 
@@ -102,7 +102,8 @@ impl Usage {
         record.set_access(access_second(self.at(now)));
     }
 
-    /// Records a read, and shares it if it changes the record's rank.
+    /// Records a read. In a shared database, also queues an `Access` if the record's access time or counter
+    /// has changed.
     #[inline]
     pub(crate) fn read(&mut self, database: DatabaseId, record: &mut Record, now: UnixMillis) {
         let before = (record.access(), record.frequency());

@@ -82,8 +82,8 @@ impl View<'_> {
         self.live(key).map_or(Revision::NONE, Record::revision)
     }
 
-    /// Reads `key` without recording an access. `wants_value` gets its type and memory. A short value is
-    /// copied, and a long one shared copy-on-write.
+    /// Reads `key` without recording an access. `wants_value` gets the key's type and memory, and decides
+    /// whether the value is included. A short value is copied, and a long value is shared copy-on-write.
     pub fn share(&mut self, key: &[u8], wants_value: impl FnOnce(Kind, u64) -> bool) -> Option<SharedEntry> {
         let (table, record) = (&self.store().table, self.live(key)?);
         let (kind, memory_bytes) = (record.kind(), table.cost(record));
@@ -153,7 +153,7 @@ impl View<'_> {
         }
     }
 
-    /// The slots that have keys, each with their number. Expired keys count until they are removed.
+    /// The slots that have keys, each with its number of keys. Expired keys count until they are removed.
     pub fn slot_lengths(&self) -> impl Iterator<Item = (Slot, u64)> {
         let length = |number| Some(self.store().table.slot(Position::of_slot(number))?.len() as u64);
         (0..Slot::COUNT).filter_map(move |number| {
@@ -209,7 +209,8 @@ impl Database for View<'_> {
             kind: record.kind(),
             encoding: match self.store().table.collection(record) {
                 Some(collection) => collection.contents().encoding(&self.keyspace.encodings),
-                // The commands that show it load the value.
+                // A command that shows the encoding loads the value first, so no client sees this
+                // placeholder.
                 None if record.is_cold() => "",
                 None if rdb::integer(record.value()).is_some() => "int",
                 None if record.value().len() <= EMBEDDED_BYTES_MAX => "embstr",

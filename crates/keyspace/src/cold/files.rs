@@ -1,5 +1,5 @@
-//! The files in which a keyspace's values have their places. A load or a new shard shares their handles, so
-//! no file disappears under its reader.
+//! The snapshot and spill files that hold a keyspace's clean and cold values. Loads and the new shard of a
+//! split share the files' handles, so no file disappears while it has a reader.
 
 use super::location::{Location, Place};
 use crate::keyspace::Keyspace;
@@ -7,8 +7,8 @@ use base::value_file::ValueFile;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The number of a file within one keyspace. It ascends, so an abandoned snapshot's places never become
-/// valid.
+/// The number of a file within one keyspace. Numbers are never reused, so the places of values in an
+/// abandoned snapshot never become valid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FileId(pub(super) u32);
 
@@ -18,7 +18,7 @@ pub(super) struct Files {
     last_id: FileId,
     /// The spill file that is being appended to.
     spill: Option<FileId>,
-    /// Whether a write to it is in flight.
+    /// Whether a write to the spill file is in flight.
     is_spilling: bool,
     /// The last snapshot that was begun.
     snapshot: Option<FileId>,
@@ -36,7 +36,8 @@ impl Files {
         Self { open: self.open.clone(), last_id: self.last_id, ..Self::default() }
     }
 
-    /// Ids don't tell: a keyspace that replaces another counts them from the start.
+    /// Whether `file` is open here. Handles are compared, because a keyspace that replaces another reuses the
+    /// file ids.
     pub(super) fn contains(&self, file: &OpenFile) -> bool {
         self.open.values().any(|open| Arc::ptr_eq(&open.handle, &file.handle))
     }
@@ -52,15 +53,16 @@ impl Files {
         valid.max_by_key(|(place, _)| *place).expect("a value with a location is in an open file")
     }
 
-    /// Numbers a snapshot. Values that are spilled from now on may be missing in it, so they need a new file.
+    /// Assigns the id of a new snapshot. Values that are spilled from now on may be missing from the
+    /// snapshot, so they must go to a new spill file.
     pub(super) fn begin_snapshot(&mut self) -> FileId {
         let id = self.next_id();
         (self.snapshot, self.spill, self.is_spilling) = (Some(id), None, false);
         id
     }
 
-    /// Makes the places in a snapshot valid, and releases the older files. A later snapshot may have
-    /// overwritten those places, and then nothing happens.
+    /// Makes the values' places in a snapshot valid, and releases the older files. Does nothing if a later
+    /// snapshot has begun, because that snapshot may have overwritten the places in the records.
     pub(super) fn adopt_snapshot(&mut self, id: FileId, handle: Arc<dyn ValueFile>) {
         if self.snapshot.take_if(|last| *last == id).is_some() {
             self.open = self.open.split_off(&id);
@@ -79,7 +81,8 @@ impl Files {
         Some((Place { file: *file, address: open.spilled_bytes? }, Arc::clone(&open.handle)))
     }
 
-    /// Ends a write of this many bytes. Returns false if its file is no longer the current one.
+    /// Ends a write of `bytes` to a spill file. Returns false if that file is no longer the current spill
+    /// file.
     pub(super) fn end_spill(&mut self, handle: &Arc<dyn ValueFile>, bytes: u64) -> bool {
         let current = self.spill.and_then(|id| self.open.get_mut(&id));
         let Some(open) = current.filter(|open| Arc::ptr_eq(&open.handle, handle)) else { return false };
@@ -90,7 +93,7 @@ impl Files {
 }
 
 impl Keyspace {
-    /// If not, no value is cold.
+    /// Whether the value cache has an open file. Without a file, no value is cold.
     #[inline]
     pub fn may_have_cold_values(&self) -> bool {
         self.cache.as_ref().is_some_and(|cache| !cache.files.open.is_empty())
@@ -102,7 +105,7 @@ impl Keyspace {
             && self.value_sizes().leaving_bytes > 0
     }
 
-    /// Gives it an empty spill file, unless it has a current one.
+    /// Gives the keyspace an empty spill file, unless it already has a current spill file.
     pub fn add_spill_file(&mut self, handle: Arc<dyn ValueFile>) {
         if let Some(files) = self.cache.as_mut().map(|cache| &mut cache.files).filter(|it| it.spill.is_none())
         {
@@ -112,7 +115,7 @@ impl Keyspace {
         }
     }
 
-    /// The size of its spill files, which only a snapshot frees.
+    /// The total size of the keyspace's spill files. Only a new snapshot frees them.
     pub fn spilled_bytes(&self) -> u64 {
         self.cache.iter().flat_map(|cache| cache.files.open.values()).filter_map(|it| it.spilled_bytes).sum()
     }

@@ -1,6 +1,6 @@
-//! Search indexes share the contents of their hashes and documents, which therefore stay in memory. When the
-//! indexed prefixes of a database change, all its keys are visited: some must be loaded, and others may
-//! leave.
+//! Keeps indexed values in memory, because search indexes share the contents of their hashes and documents.
+//! When the indexed prefixes of a database change, all keys of the database are visited: newly indexed values
+//! must be loaded, and values that are no longer indexed may leave memory.
 
 use super::Load;
 use crate::keyspace::Keyspace;
@@ -10,11 +10,11 @@ use crate::record::Record;
 use base::DatabaseId;
 use base::database::Kind;
 
-/// One step visits this many keys, or finds this many bytes to load.
+/// A step of a visit ends after `STEP_KEYS` keys, or when it has found `STEP_BYTES` to load.
 const STEP_KEYS: usize = 8192;
 const STEP_BYTES: u64 = 1 << 20;
 
-/// The keys from which the size of a prefix is estimated.
+/// The number of keys that `estimate_indexed_bytes` samples.
 const SAMPLED_KEYS: u64 = 2048;
 
 fn is_indexable(record: &Record) -> bool {
@@ -22,15 +22,15 @@ fn is_indexable(record: &Record) -> bool {
 }
 
 impl Store {
-    /// Call when a rollback brings it back. The indexes may have changed, and the spill in flight isn't its
-    /// own.
+    /// Call when a rollback restores this flushed database. The indexes may have changed in the meantime, and
+    /// the spill in flight doesn't hold this database's values.
     pub(crate) fn resume_tracking(&mut self) {
         let leaving = self.residency.iter_mut().flat_map(|it| it.leaving.all.values_mut());
         leaving.for_each(|(_, is_in_flight)| *is_in_flight = false);
         self.revisit();
     }
 
-    /// Has all its keys visited.
+    /// Schedules a visit of all keys of the database.
     pub(crate) fn revisit(&mut self) {
         if let Some(residency) = self.residency.as_mut().filter(|_| self.table.len() > 0) {
             residency.unvisited = Some(Position::FIRST);
@@ -53,7 +53,8 @@ impl Keyspace {
         residency.is_some_and(|it| it.unvisited.or(it.unloaded).is_some() && it.has_cold_values())
     }
 
-    /// Visits some keys. It never waits for a load, which may need the memory that it frees.
+    /// Visits the next keys of a database whose indexes have changed. The visit never waits for a load,
+    /// because the load may need the memory that the visit frees.
     pub fn visit_keys(&mut self) {
         let next = self.stores.iter_mut().find_map(|it| Some((it.residency.as_ref()?.unvisited?, it)));
         let Some((cache, (from, store))) = self.cache.as_ref().zip(next) else { return };
@@ -78,7 +79,8 @@ impl Keyspace {
         }
     }
 
-    /// Looks for cold values that indexes cover. It gets no further until their load is installed.
+    /// The next load of cold values that indexes cover. The scan doesn't pass these values until the load is
+    /// installed.
     pub fn next_indexed_load(&mut self) -> Option<Load> {
         let cache = self.cache.as_ref()?;
         let (from, store) =
@@ -110,13 +112,14 @@ impl Keyspace {
         self.touched.covers(database, key)
     }
 
-    /// Whether a key's value is cold, and stays in memory once it is loaded.
+    /// Whether a key's value is cold and an index covers the key, so that the value stays in memory once
+    /// loaded.
     pub fn is_awaited_by_index(&self, database: DatabaseId, key: &[u8]) -> bool {
         self.is_under_index(database, key)
             && self.record(database, key).is_some_and(|it| it.is_cold() && is_indexable(it))
     }
 
-    /// About how many bytes of eligible values indexes of the keys that are `covered` would fix in memory.
+    /// Estimates the bytes of eligible values that an index over the `covered` keys would keep in memory.
     pub fn estimate_indexed_bytes(
         &self,
         database: DatabaseId,

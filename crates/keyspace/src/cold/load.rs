@@ -1,6 +1,6 @@
 //! Reads values from their files, and puts them back into their records.
 //!
-//! Invariant: no bytes are used unless they have their location's checksum.
+//! Invariant: bytes from a file are used only if they match the checksum in the value's location.
 
 use super::ValueCache;
 use super::files::OpenFile;
@@ -20,62 +20,62 @@ use bytes::Bytes;
 /// Values that are at most this far apart in a file share a read.
 const GAP_BYTES_MAX: u64 = 8 << 10;
 
-/// An error shows this much of a key.
+/// An error message shows at most this many bytes of a key.
 const NAMED_KEY_BYTES: usize = 1024;
 
 /// A value in a file.
 #[derive(Debug)]
 pub struct ColdValue {
-    /// Its key's database.
+    /// The database of the value's key.
     pub database: DatabaseId,
-    /// Its key.
+    /// The value's key.
     pub key: Bytes,
     encoded: Encoded,
     place: Place,
     file: OpenFile,
-    /// Its verified bytes, or why they are missing.
+    /// The value's verified bytes, or the reason why they are missing.
     bytes: Result<Bytes, String>,
-    /// Whether those have come from elsewhere than its file.
+    /// Whether the bytes came from `Load::supply` instead of the value's file.
     is_supplied: bool,
     decoded: Option<Repr>,
 }
 
-/// A read of some values.
+/// A read of values from their files. `run` performs the read, and `Keyspace::install` applies the result.
 #[derive(Debug)]
 pub struct Load {
     hash_key: [u64; 2],
     order: MemberOrder,
     values: Vec<ColdValue>,
-    /// Whether the values are needed in memory, and not just their bytes.
+    /// Whether the values are decoded, so that they can be installed. A snapshot needs only their bytes.
     decodes: bool,
-    /// The reads from files so far.
+    /// The number of file reads so far.
     pub reads: u64,
     /// Whether some copy of a value was unreadable.
     pub has_met_damage: bool,
 }
 
 impl ColdValue {
-    /// The checksum of its bytes.
+    /// The checksum of the value's encoded bytes.
     pub fn checksum(&self) -> u64 {
         self.encoded.checksum
     }
 
-    /// Their number.
+    /// The number of the value's encoded bytes.
     pub fn length(&self) -> u64 {
         self.encoded.length.into()
     }
 
-    /// Its bytes, or why they are missing.
+    /// The value's encoded bytes, or the reason why they are missing.
     pub fn bytes(&self) -> Result<&Bytes, &String> {
         self.bytes.as_ref()
     }
 
-    /// Whether its file is a spill file, which a restart makes anew.
+    /// Whether the value is in a spill file rather than a snapshot. A restart creates the spill files anew.
     pub fn is_spilled(&self) -> bool {
         self.file.spilled_bytes.is_some()
     }
 
-    /// Names its key and the cause, if it couldn't be read.
+    /// An error message with the key and the cause, if the value couldn't be read.
     pub fn describe_failure(&self) -> Option<String> {
         let (why, key) =
             (self.bytes().err()?, self.key[..self.key.len().min(NAMED_KEY_BYTES)].escape_ascii());
@@ -93,17 +93,17 @@ impl Load {
         &self.values
     }
 
-    /// Those that haven't been read.
+    /// The values that haven't been read yet, or couldn't be read.
     pub fn missing(&self) -> impl Iterator<Item = &ColdValue> {
         self.values.iter().filter(|value| value.bytes.is_err())
     }
 
-    /// Has the disk begin to read the missing values.
+    /// Asks the disk to begin reading the missing values.
     pub fn prefetch(&self) {
         self.missing().for_each(|value| value.file.handle.prefetch(value.place.address, value.length()));
     }
 
-    /// Reads the missing values, and returns whether it has all. This blocks.
+    /// Reads the missing values, and returns whether all values are present. Blocks on the disk.
     pub fn run(&mut self) -> bool {
         let mut missing = Vec::from_iter(self.values.iter_mut().filter(|value| value.bytes.is_err()));
         missing.sort_unstable_by_key(|value| value.place);
@@ -113,7 +113,7 @@ impl Load {
         for neighbours in missing.chunk_by_mut(is_near) {
             read(neighbours, 0, self.hash_key);
             self.reads += 1;
-            // One bad sector fails a whole read.
+            // One bad sector fails a whole combined read, so retry each missing value alone, from every copy.
             for value in neighbours.chunks_mut(1) {
                 for copy in 0..value[0].file.handle.copies() {
                     if value[0].bytes.is_err() {
@@ -137,12 +137,13 @@ impl Load {
         self.describe_failure().map_or(Ok(()), Err)
     }
 
-    /// Names the first value that is missing, and the cause.
+    /// An error message with the key of the first missing value, and the cause.
     pub fn describe_failure(&self) -> Option<String> {
         self.values.iter().find_map(ColdValue::describe_failure)
     }
 
-    /// Offers bytes from another source to the missing values. If one takes them, it must run again.
+    /// Offers bytes from another source, such as a peer, to the missing values. Returns whether they match a
+    /// value. If so, call `run` again to decode the value.
     pub fn supply(&mut self, bytes: &Bytes) -> bool {
         let (encoded, mut is_taken) = (Encoded::of(bytes, self.hash_key), false);
         for value in self.values.iter_mut().filter(|value| value.bytes.is_err() && value.encoded == encoded) {
@@ -151,12 +152,12 @@ impl Load {
         is_taken
     }
 
-    /// The size of its values.
+    /// The total size of the load's encoded values.
     pub fn bytes(&self) -> u64 {
         self.values.iter().map(ColdValue::length).sum()
     }
 
-    /// Has it read only the bytes.
+    /// Makes the load read the values' bytes without decoding them.
     #[must_use]
     pub fn without_decoding(self) -> Self {
         Self { decodes: false, ..self }
@@ -209,12 +210,13 @@ impl ValueCache {
 }
 
 impl Store {
-    /// Gives a cold record its value, if it still has that one. Returns its position.
+    /// Puts a loaded value into its cold record, unless the key's value has changed. Returns the key's
+    /// position if it did so.
     fn install(&mut self, placement: &Placement, value: &ColdValue, is_unchecked: bool) -> Option<Position> {
         let (key, position) = (&value.key[..], placement.of(&value.key));
         let record = &mut self.table.get_mut(position, key)?.record;
         let location = record.location().filter(|it| it.encoded == value.encoded || is_unchecked)?;
-        // A supplied value is dirty: its place is bad.
+        // A supplied value becomes dirty, because its copy in the file is unreadable.
         let (meta, location) =
             (record.meta(), (!value.is_supplied).then_some(Location { uses: 0, ..location }));
         if !record.is_cold() {
@@ -237,7 +239,7 @@ impl Store {
 }
 
 impl UndoLog {
-    /// Like [`Keyspace::install`], for the databases that it has set aside.
+    /// Like [`Keyspace::install`], for the flushed databases that this undo log has set aside.
     pub fn install(&mut self, keyspace: &Keyspace, load: &Load) {
         for store in &mut self.flushed {
             let database = store.id;
@@ -250,7 +252,7 @@ impl UndoLog {
 }
 
 impl Keyspace {
-    /// A read of these values, in their order.
+    /// Creates a load of these values, which keeps their order.
     pub fn new_load(&self, values: Vec<ColdValue>) -> Load {
         let (hash_key, order) = (self.hash_key(), self.placement.members());
         Load { hash_key, order, values, decodes: true, reads: 0, has_met_damage: false }
@@ -266,7 +268,7 @@ impl Keyspace {
         self.cache.as_ref()?.cold_value(database, self.record(database, key)?)
     }
 
-    /// The same in the databases that a rollback would bring back.
+    /// A key's cold values in the flushed databases that a rollback of `undo` would restore.
     pub fn cold_values_aside(&self, undo: &UndoLog, database: DatabaseId, key: &[u8]) -> Vec<ColdValue> {
         let cache = self.cache.as_ref().filter(|cache| !base::bug!(cache.bugs.skips_flushed_tables));
         let stores = undo.flushed.iter().filter(|store| store.id == database);
@@ -282,7 +284,7 @@ impl Keyspace {
         entries.filter_map(|(database, entry)| cache.cold_value(database, &entry.record)).collect()
     }
 
-    /// All keys of a database, and those that these undo logs have set aside of it.
+    /// All keys of a database, including the keys that these undo logs have set aside in a flush.
     pub fn all_keys<'a>(
         &'a self,
         database: DatabaseId,
@@ -295,16 +297,16 @@ impl Keyspace {
             .map(|entry| entry.record.key())
     }
 
-    /// The bytes of a key's value, if it is in memory and they have this checksum.
+    /// The encoded bytes of a key's value, if the value is in memory and the bytes have this checksum.
     pub fn encode_resident(&self, database: DatabaseId, key: &[u8], checksum: u64) -> Option<Bytes> {
         let (record, table) = (self.record(database, key)?, &self.stores[self.store(database)?].table);
-        // The key may have a huge value by now.
+        // The key may have received a huge value in the meantime, which can't match and is costly to encode.
         let may_match = !record.is_cold() && table.value_bytes(record) <= 2 * super::STRING_BYTES_MAX;
         let bytes = may_match.then(|| table.share(record).to_rdb())?;
         (Encoded::of(&bytes, self.hash_key()).checksum == checksum).then(|| bytes.into())
     }
 
-    /// Puts loaded values into the records that still have them.
+    /// Puts loaded values into their cold records. Skips the keys whose values have changed during the load.
     pub fn install(&mut self, load: &Load) {
         let is_unchecked =
             self.cache.as_ref().is_some_and(|cache| base::bug!(cache.bugs.installs_stale_load));

@@ -1,4 +1,5 @@
-//! What a record knows of a value that is in a file. A file holds it as `rdb::write_typed` writes it.
+//! The location of a value in a file, as the value's record stores it. A file holds a value in the encoding
+//! of `rdb::write_typed`.
 
 use super::FileId;
 use crate::record::Record;
@@ -9,22 +10,23 @@ use twox_hash::XxHash3_64;
 /// The size of an encoded location.
 pub(crate) const BYTES: usize = 45;
 
-/// The position of `Location::uses` in it.
+/// The offset of `Location::uses` in an encoded location.
 pub(crate) const USES_AT: usize = 44;
-/// A value survives this many rounds of the search for victims without a read, at most.
+/// The limit of `Location::uses`. Each use lets a value survive one round of the search for victims.
 pub(crate) const USES_MAX: u8 = 3;
 
 /// A value's size, checksum and places.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Location {
     pub(crate) encoded: Encoded,
-    /// The length of a string, or the elements of a collection.
+    /// The length of a string, or the number of elements of a collection.
     pub(crate) count: u32,
-    /// The memory of its collection; 0 for a short string.
+    /// The memory of the value's collection; 0 for a short string.
     pub(crate) collection_bytes: u32,
-    /// At least one is in an open file. The other may be in a snapshot that is incomplete or gone.
+    /// Two places of the value, of which at least one is in an open file. The other may be in a snapshot that
+    /// is incomplete or deleted.
     pub(crate) places: [Place; 2],
-    /// Its recent reads.
+    /// Counts the value's recent reads. Each round of the search for victims takes one off.
     pub(crate) uses: u8,
 }
 
@@ -35,7 +37,7 @@ pub(crate) struct Encoded {
     pub(crate) checksum: u64,
 }
 
-/// The beginning of a value.
+/// The file and the address at which a value begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place {
     pub(crate) file: FileId,
@@ -43,7 +45,8 @@ pub(crate) struct Place {
 }
 
 impl Encoded {
-    /// All replicas have the same secret `hash_key`, so a peer can verify a value too.
+    /// Computes the length and checksum of `bytes`. All replicas have the same secret `hash_key`, so a peer
+    /// can verify a value too.
     pub(crate) fn of(bytes: &[u8], hash_key: [u64; 2]) -> Self {
         Self { length: bytes.len() as u32, checksum: XxHash3_64::oneshot_with_seed(hash_key[0], bytes) }
     }

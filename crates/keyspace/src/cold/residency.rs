@@ -1,7 +1,7 @@
-//! Tracks which of a database's eligible values are in memory, and chooses those that leave it.
+//! Tracks which of a database's eligible values are in memory, and chooses the victims that leave memory.
 //!
 //! The policy is CLOCK with a small counter, over the resident values in key order. Sampling all keys, as
-//! eviction does, would mostly find cold ones.
+//! eviction does, would mostly find values that are already cold.
 
 use super::location::Location;
 use super::{Eligibility, ValueSizes};
@@ -14,12 +14,13 @@ use crate::table::{Table, page_of};
 use base::DatabaseId;
 use std::collections::BTreeMap;
 
-/// One database's part of the cache. The rare keys that share a position come and go together.
+/// One database's part of the value cache. Values are tracked by key position, so the rare keys that share a
+/// position are chosen as victims together.
 #[derive(Debug, Default)]
 pub(crate) struct Residency {
-    /// The values in memory. A mark spares one for a round.
+    /// The values that stay in memory. A marked value is skipped by the next round of the search for victims.
     kept: Tracked,
-    /// The dirty victims. A mark means that the spill in flight has the present value.
+    /// The dirty victims. A mark means that the spill in flight holds the key's current value.
     pub(super) leaving: Tracked,
     /// The positions whose values have changed since they were tracked.
     changed: Vec<Position>,
@@ -27,7 +28,7 @@ pub(crate) struct Residency {
     cold_keys: PageBytes,
     /// Where the visit of all keys continues, after the indexes have changed.
     pub(super) unvisited: Option<Position>,
-    /// Where the loads for indexes continue.
+    /// Where the scan for cold values that an index needs continues.
     pub(super) unloaded: Option<Position>,
 }
 
@@ -39,7 +40,7 @@ pub(super) struct Tracked {
 }
 
 impl Tracked {
-    /// A size of 0 removes the position.
+    /// Sets the size and the mark of a position. A size of 0 removes the position.
     fn set(&mut self, position: Position, bytes: u64, mark: bool) {
         let before = if bytes > 0 {
             self.all.insert(position, (bytes as u32, mark))
@@ -77,7 +78,7 @@ impl Residency {
         self.cold_keys.change(page_of(position), 1, 0);
     }
 
-    /// The part from slot `at` on, whose keys are in `table` already.
+    /// Splits off the state of the slots from `at` on. Their keys must already have moved into `table`.
     pub(crate) fn split_off(&mut self, at: u16, table: &Table) -> Box<Self> {
         let (at, cut) = (Position::of_slot(at), page_of(Position::of_slot(at)));
         let mut upper = Box::new(Self {
@@ -108,7 +109,7 @@ impl Store {
         }
     }
 
-    /// Call when a record has left the table, and its value with it.
+    /// Call when a record and its value have been removed from the table.
     #[inline]
     pub(crate) fn record_removed_value(&mut self, position: Position, record: &Record) {
         if let Some(residency) = &mut self.residency
@@ -128,7 +129,7 @@ impl Store {
         records.filter_map(move |record| Some((record, rules.resident_bytes(self.id, &self.table, record)?)))
     }
 
-    /// Keeps the eligible values at a position, even if they were about to leave.
+    /// Counts the eligible values at a position as kept in memory, even if they were victims.
     pub(super) fn track(&mut self, position: Position, rules: Eligibility<'_>, is_spared: bool) {
         let bytes = self.resident_at(position, rules).map(|(_, bytes)| bytes).sum();
         if let Some(residency) = &mut self.residency {
@@ -145,7 +146,8 @@ impl Store {
         self.residency.iter_mut().for_each(|residency| residency.add_cold(position, location));
     }
 
-    /// Gives the values at a position another round, or makes them victims. Returns the bytes of those.
+    /// Spares the values at a position for another round if they were read recently, or else makes them
+    /// victims. Returns the bytes of the new victims.
     fn visit(&mut self, position: Position, rules: Eligibility<'_>) -> u64 {
         let (mut clean, mut dirty_bytes) = (Vec::new(), 0);
         for (record, bytes) in self.resident_at(position, rules) {
@@ -194,7 +196,7 @@ impl Store {
 }
 
 impl Keyspace {
-    /// Brings the cache up to date with the writes since the last call.
+    /// Updates the value cache's accounting for the writes since the last call.
     #[inline]
     pub fn track_changed_values(&mut self) {
         let Some(cache) = &self.cache else { return };
@@ -205,8 +207,8 @@ impl Keyspace {
         }
     }
 
-    /// Chooses victims of about `bytes`. Clean ones become cold at once, and dirty ones wait for a spill.
-    /// Returns false if it has ended a round over all values before it had enough.
+    /// Chooses victims of about `bytes` in total. Clean victims become cold at once, and dirty victims wait
+    /// for a spill. Returns false if the round over all values has ended before enough were found.
     pub fn choose_victims(&mut self, mut bytes: u64) -> bool {
         self.track_changed_values();
         let Some(cache) = &mut self.cache else { return false };

@@ -1,7 +1,9 @@
-//! Cold values in snapshots. The walk leaves a *hole* for each value that is in a file, and notes the hole as
-//! its second place. Another thread fills the holes. Loading a snapshot keeps locations in place of values.
+//! Cold values in snapshots. For each value that is in a file, the snapshot's walk leaves a *hole* in the
+//! chunk, and records the hole as the value's second place. Another thread fills the holes. When a snapshot
+//! is loaded, eligible values stay in its file, and their records get only locations.
 //!
-//! Invariant: after the walk, every location has a place in the snapshot, or in a spill file begun since.
+//! Invariant: after the walk, every location has a place in the snapshot, or in a spill file that was begun
+//! after the snapshot.
 
 use super::location::{Encoded, Location, Place};
 use super::{FileId, Load};
@@ -24,7 +26,7 @@ pub(crate) struct Hole {
 #[derive(Debug)]
 pub struct OpenChunk {
     bytes: Vec<u8>,
-    /// The values for the holes, and the offsets of those.
+    /// The load of the values that fill the holes, and the offset of each hole.
     holes: Option<(Load, Vec<usize>)>,
 }
 
@@ -36,7 +38,7 @@ impl From<Vec<u8>> for OpenChunk {
 }
 
 impl OpenChunk {
-    /// The values for its holes, if it has any.
+    /// The load of the values that fill the chunk's holes, if there are holes.
     pub fn load_mut(&mut self) -> Option<&mut Load> {
         self.holes.as_mut().map(|(load, _)| load)
     }
@@ -56,19 +58,21 @@ impl OpenChunk {
 }
 
 impl Keyspace {
-    /// Numbers the file of a snapshot that is about to be written or loaded, if there is a value cache.
+    /// Assigns a file id to a snapshot that is about to be written or loaded, if there is a value cache.
     pub fn begin_snapshot_file(&mut self) -> Option<FileId> {
         Some(self.cache.as_mut()?.files.begin_snapshot())
     }
 
-    /// Reads values from that file from now on, and releases the older ones. All its chunks must be durable.
+    /// Makes a snapshot's file the source of values, and releases the older files. All chunks of the snapshot
+    /// must be durable.
     pub fn adopt_snapshot_file(&mut self, id: FileId, handle: Arc<dyn ValueFile>) {
         if let Some(cache) = &mut self.cache {
             cache.files.adopt_snapshot(id, handle);
         }
     }
 
-    /// Like [`Keyspace::next_chunk`]. `target` is its file and its number, if values will be read from it.
+    /// Like [`Keyspace::next_chunk`], but the chunk may have holes. If values will later be read from this
+    /// snapshot, `target` gives the snapshot's file and the chunk's number.
     pub fn next_open_chunk(
         &mut self,
         budget_bytes: usize,
@@ -94,7 +98,8 @@ impl Keyspace {
         Some(OpenChunk { bytes, holes: Some((load, holes.iter().map(|hole| hole.offset).collect())) })
     }
 
-    /// The hole may be that of a preserved record. The live one has the same value if only its TTL is new.
+    /// Records a hole as a place of its key's value, unless the value has changed. The hole may belong to a
+    /// preserved record, whose value is still current if only the key's TTL has changed.
     fn add_place(&mut self, hole: &Hole, place: Place) -> Option<()> {
         let (store, cache) = (self.store(hole.database)?, self.cache.as_ref()?);
         let record =
@@ -112,7 +117,7 @@ impl Keyspace {
         Some(())
     }
 
-    /// Drops a value that has just been loaded from `bytes`, if it is eligible.
+    /// Makes an eligible value cold that was just loaded from a snapshot, where it is `bytes` at `place`.
     pub(crate) fn drop_loaded(
         &mut self,
         database: DatabaseId,

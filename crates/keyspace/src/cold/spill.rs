@@ -1,4 +1,4 @@
-//! Writes dirty victims to the spill file. A keyspace has one such write in flight.
+//! Writes dirty victims to the spill file. A keyspace has at most one such write in flight.
 
 use super::location::{Encoded, Location, Place};
 use crate::keyspace::Keyspace;
@@ -7,7 +7,7 @@ use base::DatabaseId;
 use base::value_file::ValueFile;
 use std::sync::Arc;
 
-/// A write takes no further value once it has this many bytes.
+/// No further value is added to a spill write once it has this many bytes.
 const WRITE_BYTES: u64 = 2 << 20;
 
 /// A write to a spill file.
@@ -18,7 +18,7 @@ pub struct Spill {
     hash_key: [u64; 2],
     keys: Vec<(DatabaseId, Box<[u8]>)>,
     values: Vec<SharedValue>,
-    /// Once it has run, one for each key.
+    /// The result of `run`: the length and checksum of each key's value.
     written: Result<Vec<Encoded>, String>,
 }
 
@@ -35,14 +35,14 @@ impl Spill {
         self.written = self.file.write(self.start.address, &bytes).map(|()| encoded);
     }
 
-    /// The bytes that it has written, or why it has failed.
+    /// The number of bytes written, or the reason why the write failed.
     pub fn result(&self) -> Result<u64, String> {
         Ok(self.written.as_ref()?.iter().map(|it| u64::from(it.length)).sum())
     }
 }
 
 impl Keyspace {
-    /// The next write, if there are victims and a file for them.
+    /// Begins the next spill, if there are dirty victims, a spill file, and no spill in flight.
     pub fn begin_spill(&mut self) -> Option<Spill> {
         self.track_changed_values();
         let cache = self.cache.as_mut().filter(|cache| cache.files.can_spill())?;
@@ -75,7 +75,8 @@ impl Keyspace {
         Some(Spill { file, start, hash_key: self.hash_key(), keys, values, written: Ok(Vec::new()) })
     }
 
-    /// Gives the values that haven't changed meanwhile their locations. Only pinned ones stay in memory.
+    /// Completes a spill. Each value that hasn't changed meanwhile gets its location, and leaves memory
+    /// unless it is pinned.
     pub fn finish_spill(&mut self, spill: Spill) {
         self.track_changed_values();
         let Some(cache) = &mut self.cache else { return };
@@ -87,7 +88,8 @@ impl Keyspace {
             let (place, position) = (next, self.placement.compute(key));
             next.address += u64::from(encoded.length);
             let Some(store) = self.stores.iter_mut().find(|store| store.id == *database) else { continue };
-            // Revisions can't tell: a rollback may restore another value under the same one.
+            // Revisions can't detect a change, because a rollback may restore another value under the same
+            // revision.
             let is_unchanged =
                 store.residency.iter().any(|it| matches!(it.leaving.all.get(&position), Some((_, true))));
             if !is_unchanged && !base::bug!(cache.bugs.keeps_stale_spill)

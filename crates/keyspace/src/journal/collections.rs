@@ -9,13 +9,13 @@ use base::database::Extension;
 use base::database::sets::SetOperation;
 use base::database::{Database, Direction, Expiry, Hashes, Lists, SortedSet, SortedSets};
 
-/// Fewer members of a sorted set are removed by name, even if they are neighbours.
+/// A removal from a sorted set is recorded as a range of ranks only if it has at least this many members.
 const RANGE_MEMBERS_MIN: usize = 4;
 /// A time that no clock reaches, and that Redis accepts for a field: the year 3000.
 const FAR_FUTURE: UnixMillis = UnixMillis(32_503_680_000_000);
 
-/// An element that no list has. Redis inserts and removes only beside a given element, so the position of a
-/// change is first overwritten with this marker. Clients can't predict it.
+/// A marker element that no list contains, because clients can't predict it. Redis finds the place of an
+/// insertion or removal by an element's value, so that place is first overwritten with the marker.
 fn marker(view: &View<'_>) -> Vec<u8> {
     let keyspace = view.keyspace();
     format!("sihai-{:016x}", keyspace.placement.members().of(&keyspace.revision().0.to_le_bytes()))
@@ -36,7 +36,7 @@ pub(crate) fn list_insert(view: &View<'_>, key: &[u8], at: usize, elements: &[&[
     };
     let marker = marker(view);
     let insert = |side: &[u8], element: &[u8]| Command::new(&[b"LINSERT", key, side, &marker, element]);
-    // The marked neighbour is sent again, so the shorter one is chosen.
+    // The neighbour that the marker overwrites must be sent again, so the shorter neighbour is chosen.
     let mut commands = Vec::new();
     if next.len() <= previous.len() {
         commands.push(list_replace(key, at, &marker));
@@ -65,14 +65,14 @@ pub(crate) fn list_remove(view: &View<'_>, key: &[u8], from: usize, count: usize
     Translation::Commands((from..end).map(|at| list_replace(key, at, &marker)).chain([remove]).collect())
 }
 
-/// Translates the storing of an operation on sets.
+/// Translates SUNIONSTORE, SINTERSTORE or SDIFFSTORE.
 pub(crate) fn set_store(
     view: &View<'_>,
     target: &[u8],
     operation: SetOperation,
     sources: &[&[u8]],
 ) -> Translation {
-    // A replica would use an expired source.
+    // The Redis replica would still use a source key that has expired here.
     if sources.iter().any(|key| view.keyspace().is_expired(view.store().id, key, view.now())) {
         return Translation::WholeValue;
     }
@@ -92,7 +92,7 @@ pub(crate) fn sorted_set_put(key: &[u8], members: &[(&[u8], f64)]) -> Command {
         .fold(command, |command, (member, score)| command.with([format!("{score:?}").as_bytes(), member]))
 }
 
-/// The command that removes members from a sorted set. It names a range of members by their ranks.
+/// The command that removes members from a sorted set. Adjacent members are removed as a range of ranks.
 pub(crate) fn sorted_set_remove(view: &View<'_>, key: &[u8], members: &[&[u8]]) -> Command {
     let set = view.sorted_set(key).ok().flatten().filter(|_| members.len() >= RANGE_MEMBERS_MIN);
     match set.and_then(|set| lowest_rank_of_range(set, members)) {
@@ -120,7 +120,8 @@ pub(crate) fn hash_remove(key: &[u8], fields: &[impl AsRef<[u8]>]) -> Command {
     Command::variadic(&[b"HDEL", key], fields)
 }
 
-/// Translates the setting of hash fields. HSET clears their expiry times, so the ones that stay follow it.
+/// Translates the setting of hash fields. HSET clears the fields' expiry times, so further commands set the
+/// times that should remain.
 pub(crate) fn hash_set(
     view: &View<'_>,
     key: &[u8],
@@ -152,7 +153,7 @@ pub(crate) fn hash_set_expiry(
         _ if at == field_expiry(view, key, field) => Translation::NONE,
         Some(at) if at <= view.now() => hash_remove(key, &[field]).into(),
         Some(at) => expire_fields(key, at, &[field]).into(),
-        // HPERSIST ignores a field whose time has passed by the replica's clock.
+        // HPERSIST ignores a field that has expired by the replica's clock, so postpone the expiry first.
         None => Translation::Commands(vec![
             expire_fields(key, FAR_FUTURE, &[field]),
             Command::new(&[b"HPERSIST", key, b"FIELDS", b"1", field]).needing(Extension::FieldExpiry),

@@ -9,7 +9,7 @@ pub struct Command {
     /// The words as bulk strings, without the array's header.
     encoded: Vec<u8>,
     words: usize,
-    /// The bytes and words before the elements of a variadic command, such as `SADD key`.
+    /// For a variadic command: the size of its head, such as `SADD key`, in bytes and in words.
     head: Option<(usize, usize)>,
     extension: Option<Extension>,
 }
@@ -46,7 +46,7 @@ impl Command {
         self.extension
     }
 
-    /// The size of its encoded words.
+    /// The size of the command's encoded words.
     pub fn bytes(&self) -> usize {
         self.encoded.len()
     }

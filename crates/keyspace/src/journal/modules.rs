@@ -10,8 +10,8 @@ use base::database::filters::FilterEdit;
 use json::to_text;
 use std::ops::Range;
 
-/// Translates the edit of a document. Every path has one match, since Redis treats nested and repeated
-/// matches differently.
+/// Translates the edit of a document. Each generated path matches exactly one node, since Redis treats nested
+/// and repeated matches differently.
 pub(crate) fn edit_document(view: &View<'_>, key: &[u8], edit: &Edit) -> Translation {
     let missing = Stored::default();
     let root = view.typed::<Stored>(key).ok().flatten().unwrap_or(&missing);
@@ -34,7 +34,8 @@ fn locate<'a>(root: &'a Stored, ranks: &[usize]) -> Option<(&'a Stored, Vec<u8>)
     })
 }
 
-/// The path of an object's member. `None` if its name needs an escape, which the modules read differently.
+/// The path of an object's member. `None` if the name needs an escape, because JSON modules differ in how
+/// they read escapes.
 fn member_path(object: &[u8], name: &[u8]) -> Option<Vec<u8>> {
     let is_plain = name.iter().all(|byte| !matches!(byte, b'"' | b'\\' | ..b' '));
     is_plain.then(|| [object, b"[\"", name, b"\"]"].concat())

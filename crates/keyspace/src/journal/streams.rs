@@ -1,5 +1,5 @@
 //! The translation of changes to streams and their consumer groups. Each function sees the state before its
-//! change. A Redis replica takes the times of consumers from its own clock, so those aren't translated.
+//! change. A Redis replica sets the times of consumers by its own clock, so these times aren't translated.
 
 use super::{Command, Translation};
 use crate::view::View;

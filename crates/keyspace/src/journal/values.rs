@@ -10,14 +10,16 @@ use base::database::{Database, Expiry};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// How a dense HyperLogLog begins.
+/// The first bytes of a dense HyperLogLog.
 const DENSE_SKETCH: &[u8] = b"HYLL\0";
 /// The bytes of a HyperLogLog in which Redis caches its cardinality. A replica writes them at PFCOUNT.
 const SKETCH_CACHE: Range<usize> = 8..16;
-/// Fewer unchanged bytes between two changes cost less than another SETRANGE.
+/// Two changed ranges with fewer unchanged bytes between them are sent together, which costs less than a
+/// second SETRANGE.
 const GAP_BYTES_MAX: usize = 48;
 
-/// The commands that give a key this value. A dump has Redis 7.0's version, so it holds no TTLs of fields.
+/// The commands that give a key this value. The dump has Redis 7.0's format, which can't hold the TTLs of
+/// hash fields, so separate commands set them.
 pub(super) fn whole_value(key: &[u8], value: &SharedValue, expires_at: Option<UnixMillis>) -> Vec<Command> {
     let mut value = match &value.0 {
         Repr::String(string) => return vec![set(key, string, expires_at.map_or(Expiry::Clear, Expiry::At))],
@@ -60,7 +62,8 @@ pub(crate) fn put_string(view: &View<'_>, key: &[u8], value: &[u8], expiry: Expi
     set(key, value, expiry).into()
 }
 
-/// PFADD rewrites all 12 KiB of a dense HyperLogLog, of which few bytes change.
+/// Translates the overwriting of a dense HyperLogLog into SETRANGE commands for the changed bytes. PFADD
+/// rewrites all 12 KiB, but changes only a few bytes.
 fn update_sketch(key: &[u8], old: &[u8], new: &[u8]) -> Translation {
     let mut ranges = vec![SKETCH_CACHE];
     for at in (0..new.len()).filter(|at| old[*at] != new[*at]) {

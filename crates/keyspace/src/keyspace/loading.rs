@@ -43,14 +43,15 @@ impl Keyspace {
         self.load_items(chunk, None, |_, _| true, on_annotated)
     }
 
-    /// Loads a readable chunk of a snapshot in which others are lost. `split` learns which values lack parts.
+    /// Loads a readable chunk of a snapshot that has lost other chunks. `split` records which values lack
+    /// parts.
     pub fn salvage_chunk(&mut self, chunk: &[u8], split: &mut SplitValues) -> Result<(), BadChunk> {
         split.push_chunk(chunk)?;
         self.load_items(chunk, None, |database, key| !split.is_broken_document(database, key), |_, _| Ok(()))
     }
 
-    /// Like `load_chunk`. If it has a `source`, an adopted file and a number, its eligible values become
-    /// cold. Those in several parts are dirty.
+    /// Like `load_chunk`. `source` gives the snapshot's adopted file and the chunk's number. With a source,
+    /// eligible values become cold, except that values in several parts stay in memory as dirty.
     pub fn load_chunk_from(&mut self, chunk: &[u8], source: Option<(FileId, u32)>) -> Result<(), BadChunk> {
         self.load_items(chunk, source, |_, _| true, reject_annotation)
     }

@@ -9,7 +9,7 @@
 use super::{BYTES_MAX, FIELD_BYTES_MAX, FIELDS_MAX, ROWS_MAX};
 use base::UnixMillis;
 
-/// Longer strings can't be packed.
+/// The longest string that can be packed.
 const STRING_BYTES_MAX: usize = 0x7f;
 /// Flag in the length byte of a field's name: the field has a TTL.
 const VOLATILE: u8 = 0x80;
@@ -24,7 +24,7 @@ const SCORE_F64: u8 = 0xff;
 pub(crate) trait Row<'a>: Copy {
     /// A collection with more rows becomes a tree.
     const COUNT_MAX: usize;
-    /// So does one that needs more bytes.
+    /// A collection that needs more bytes becomes a tree.
     const BYTES_MAX: usize = BYTES_MAX;
     /// The same row type with another lifetime.
     type Borrowed<'b>: Row<'b>;
@@ -177,7 +177,7 @@ impl<'a> Row<'a> for ScoredRow<'a> {
     }
 }
 
-/// The score as an integer, if that is lossless. Negative zero isn't.
+/// The score as an integer, if the conversion is lossless. Negative zero would lose its sign.
 fn as_integer(score: f64) -> Option<i32> {
     let integer = score as i32;
     (f64::from(integer).to_bits() == score.to_bits()).then_some(integer)

@@ -1,8 +1,8 @@
-//! Charges the memory of a dump's value before it is decoded. A compressed string or a packed element takes
-//! far more memory than its bytes in the dump.
+//! Charges a command's meter for the memory of a dump's value, before the value is decoded. A compressed
+//! string or a packed element takes far more memory than its bytes in the dump.
 //!
-//! The walk holds one string at a time, and ends at the first refused charge or malformed byte. The decoder
-//! reports the latter.
+//! The walk over the dump holds one string at a time. It ends at the first refused charge or malformed byte,
+//! and leaves the reporting of malformed input to the decoder.
 
 use super::foreign::{is_of_valkey, without_key_metadata};
 use super::read::text_score;
@@ -11,7 +11,7 @@ use super::{VERSION_FIELD_EXPIRY, module, split_footer, stream, types};
 use base::meter::{Account, Allowance, Meter, Overdraft};
 use std::borrow::Cow;
 
-/// The number of elements in one of a value's strings.
+/// Counts the elements that are packed into one string of a dump.
 type CountElements = fn(&[u8]) -> usize;
 
 /// Each element that follows a stream's nodes, such as a pending entry or a consumer, has at least this many
@@ -32,8 +32,8 @@ pub fn charge_first_string(mut from: &[u8], meter: Meter<'_>) -> Result<(), Over
     meter.check()
 }
 
-/// The logical size of a serialized value together with that of its decoded form. Both are in memory while
-/// the value is stored.
+/// The logical size of a serialized value once it is stored, plus the size of its decoded form. Both are in
+/// memory during a restore.
 pub fn restored_bytes(mut typed: &[u8]) -> usize {
     let account = Some(Account::new(Allowance { growth_bytes: usize::MAX, work_bytes: usize::MAX }));
     let meter = Meter::of(&account);
@@ -64,7 +64,8 @@ fn charge_value(version: u16, from: &mut &[u8], meter: Meter<'_>) -> Option<()> 
         types::STREAM_1 | types::STREAM_2 | types::STREAM_3 | types::STREAM_4 | types::STREAM_5 => {
             return charge_stream(from, meter);
         }
-        // Only strings follow the form of a template's names. A list of names begins with its length.
+        // A number says whether the template's names are a listpack (0) or a counted list. Only strings
+        // follow.
         types::TEMPLATE_LISTPACK | types::TEMPLATE_STRINGS => {
             match read_number(from).ok()? {
                 0 => string(from, listpack_len)?,
@@ -101,14 +102,14 @@ fn charge_value(version: u16, from: &mut &[u8], meter: Meter<'_>) -> Option<()> 
 fn charge_stream(from: &mut &[u8], meter: Meter<'_>) -> Option<()> {
     for _ in 0..read_number(from).ok()? {
         charge_string(from, |_| 0, meter)?;
-        // An entry is at least four elements of its node. It is stored as two: its id, and its fields.
+        // An entry takes at least four listpack elements, and is stored as two: its id and its fields.
         let node = charge_string(from, |node| listpack_len(node) / 2, meter)?;
         charge(stream::repeated_name_bytes(&node)?, meter)?;
     }
     charge(from.len() + from.len() / STREAM_METADATA_BYTES_MIN * meter.element_bytes(), meter)
 }
 
-/// Takes a string from the front, and charges it with its elements.
+/// Takes a string from the front, and charges its bytes and the elements that are packed into it.
 fn charge_string<'a>(from: &mut &'a [u8], count: CountElements, meter: Meter<'_>) -> Option<Cow<'a, [u8]>> {
     let unpacked_bytes = compressed_length(from).unwrap_or(0);
     charge(unpacked_bytes, meter)?;
@@ -122,7 +123,8 @@ fn charge(bytes: usize, meter: Meter<'_>) -> Option<()> {
     meter.charge_growth(bytes).and_then(|()| meter.charge_work(bytes / 2)).ok()
 }
 
-/// The count that a packed collection has at `at`. Its highest value means that the elements are too many.
+/// The element count in the header of a packed collection, at offset `at`. The highest count means unknown,
+/// and is replaced by an upper bound.
 fn packed_len(packed: &[u8], at: usize) -> usize {
     match packed.get(at..).and_then(<[u8]>::first_chunk).map(|count| u16::from_le_bytes(*count)) {
         Some(count) if count < u16::MAX => count.into(),
@@ -138,12 +140,12 @@ fn ziplist_len(packed: &[u8]) -> usize {
     packed_len(packed, 8)
 }
 
-/// An intset begins with the size of its elements.
+/// The number of integers in an intset, whose first byte is the size of one integer.
 fn intset_len(packed: &[u8]) -> usize {
     packed.len() / packed.first().map_or(2, |bytes| usize::from(*bytes).max(2))
 }
 
-/// About the number of values in a module's string, if that is the text of a JSON array or object.
+/// Estimates the number of values in a module's string, if the string is the text of a JSON array or object.
 fn document_len(text: &[u8]) -> usize {
     match text.first() {
         Some(b'[' | b'{') => text.iter().filter(|byte| matches!(byte, b',' | b'[' | b'{')).count(),

@@ -10,7 +10,7 @@ use base::database::documents::{Json, Number};
 pub(crate) struct Addition<'a> {
     /// The depth of the container. The root has depth 1, its last child has depth 2, and so on.
     pub(crate) depth: usize,
-    /// The elements of an array, or the names and values of an object in turn.
+    /// The elements for an array, or alternating names and values for an object.
     pub(crate) items: &'a [Json],
 }
 
@@ -36,7 +36,7 @@ impl<'a> Addition<'a> {
         self.items.chunks(2).map(member).collect()
     }
 
-    /// Adds the items to a document in plain vectors. Returns `None` if it has no such container.
+    /// Adds the items to a decoded document. Returns `None` if the document has no container at `depth`.
     pub(super) fn apply(&self, root: &mut Json) -> Option<()> {
         let container = (1..self.depth).try_fold(root, |parent, _| match parent {
             Json::Array(elements) => elements.last_mut(),
@@ -59,7 +59,7 @@ pub(crate) struct DocumentText {
     has_begun: bool,
     /// The closing bracket of each container that a later piece may add to, from the root inwards.
     closers: Vec<u8>,
-    /// Whether the innermost of those containers has no child yet.
+    /// Whether the innermost container in `closers` has no child yet.
     is_innermost_empty: bool,
 }
 

@@ -17,11 +17,11 @@ pub enum BadValue {
     Type(u8),
     /// Valkey wrote the file while it imported slots, so it has only some of their keys.
     SlotMigration,
-    /// A replica of Valkey has stored the file during a forkless sync, with commands among the keys.
+    /// A Valkey replica has stored the file during a forkless sync, so it has commands among the keys.
     InlineCommands,
     /// Valkey has compressed the whole file.
     Compressed,
-    /// A collection is empty, which no key can be.
+    /// A collection is empty, which is not a valid value of a key.
     Empty,
     /// The input is inconsistent. The text names the defect.
     Malformed(&'static str),

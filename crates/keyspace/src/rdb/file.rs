@@ -1,11 +1,12 @@
 //! RDB files, for import and export. There is no I/O here: a `Reader` is fed chunks of any size and returns
 //! items, and a `Writer` takes items and returns bytes.
 //!
-//! A file begins with `REDIS` and a four-digit version, or `VALKEY` and a three-digit one. Each item begins
-//! with an opcode, or with a value type that is followed by a key and a value. A key's metadata (expiry time,
-//! idle time, access frequency) precedes the key. An end byte and a checksum close the file.
+//! A file begins with `REDIS` and a four-digit version, or `VALKEY` and a three-digit version. Each item
+//! begins with an opcode, or with a value type that is followed by a key and a value. A key's metadata
+//! (expiry time, idle time, access frequency) precedes the key. An end byte and a checksum close the file.
 //!
-//! Both can handle a large value in pieces: see `Reader::next_piece` and `Writer::begin_key`.
+//! The reader and the writer can handle a large value in pieces: see `Reader::next_piece` and
+//! `Writer::begin_key`.
 //!
 //! Unsupported data is never dropped silently: it is reported as `Item::Skipped`.
 
@@ -41,15 +42,15 @@ pub enum Item {
 /// A key with its value and metadata.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Key<V = Value> {
-    /// The number of its database.
+    /// The number of the key's database.
     pub database: u64,
     /// The key.
     pub key: Vec<u8>,
-    /// Its value.
+    /// The key's value.
     pub value: V,
-    /// When it expires, if it does.
+    /// The key's expiry time, if it has a TTL.
     pub expires_at: Option<UnixMillis>,
-    /// Seconds since it was last used.
+    /// Seconds since the key was last used.
     pub idle_s: Option<u64>,
     /// Redis's logarithmic LFU counter.
     pub frequency: Option<u8>,
@@ -71,11 +72,12 @@ pub enum Skipped {
         /// The module's type name.
         module: String,
     },
-    /// The metadata that modules have attached to keys. It is reported once, and the keys are read.
+    /// Metadata that modules have attached to keys. This is reported once per file, and the keys themselves
+    /// are read.
     KeyMetadata,
     /// A key with a value of a module.
     ModuleValue {
-        /// The number of its database.
+        /// The number of the key's database.
         database: u64,
         /// The key.
         key: Vec<u8>,
@@ -84,21 +86,21 @@ pub enum Skipped {
     },
     /// A key with an array of Redis 8.8.
     Array {
-        /// The number of its database.
+        /// The number of the key's database.
         database: u64,
         /// The key.
         key: Vec<u8>,
     },
     /// A key with a path hash of Valkey 9.2.
     PathHash {
-        /// The number of its database.
+        /// The number of the key's database.
         database: u64,
         /// The key.
         key: Vec<u8>,
     },
     /// A key with an empty collection, which Redis doesn't load either.
     Empty {
-        /// The number of its database.
+        /// The number of the key's database.
         database: u64,
         /// The key.
         key: Vec<u8>,
@@ -106,7 +108,7 @@ pub enum Skipped {
 }
 
 impl Skipped {
-    /// The database and the key, if it is a key.
+    /// The database and the key, if the skipped item is a key.
     pub fn key(&self) -> Option<(u64, &[u8])> {
         match self {
             Self::ModuleData { .. } | Self::KeyMetadata => None,
@@ -118,7 +120,7 @@ impl Skipped {
     }
 }
 
-/// The name of the auxiliary fields in which an export lists the databases that it lacks.
+/// The name of the auxiliary fields in which an export lists the databases that it has left out.
 pub const OMITTED_FIELD: &[u8] = b"sihai-omitted";
 
 /// The auxiliary field that counts the streams whose idempotent producers the file lacks.
@@ -128,7 +130,8 @@ const MAGIC: &[u8; 5] = b"REDIS";
 const MAGIC_VALKEY: &[u8; 6] = b"VALKEY";
 const MAGIC_VALKEY_COMPRESSED: &[u8; 3] = b"VCS";
 
-/// Opcodes share the first byte of an item with the value types, which are far lower.
+/// The opcodes of items. An item's first byte is an opcode or a value type, and the value types are far
+/// lower.
 pub(super) mod opcodes {
     /// Redis Enterprise's access time of the next key in memory.
     pub const ENTERPRISE_ACCESS: u8 = 107;

@@ -14,15 +14,16 @@ pub(super) const PART_TYPE: (&str, u64) = ("sihai-bfp", 0);
 /// The version of Redis's module value.
 const VERSION: u64 = 4;
 
-/// The number of bits isn't rounded to a power of two.
+/// Option flag: the number of bits isn't rounded to a power of two.
 const UNROUNDED: u64 = 1;
-/// Hashes have 64 bits. Only filters from before 2018 lack this.
+/// Option flag: hashes have 64 bits. Only filters from before 2018 lack this flag.
 const WIDE_HASHES: u64 = 4;
 const NON_SCALING: u64 = 8;
 
-/// Each layer halves the error rate, and no double can be halved this often.
+/// The most layers of a filter. Each layer halves the error rate, and no double can be halved this often.
 pub(crate) const LAYERS_MAX: usize = 1100;
-/// Above any count that a filter's bits allow, and far from an overflow of their sum.
+/// The limit of a layer's capacity and item count. It exceeds any count that a filter's bits allow, and the
+/// sum of the counts can't overflow.
 const COUNT_MAX: u64 = 1 << 48;
 
 const MALFORMED: BadValue = BadValue::Malformed("a Bloom filter with impossible parameters");
@@ -96,7 +97,7 @@ pub(super) fn read_part(from: &mut &[u8]) -> Result<FilterPart, BadValue> {
     if fits { Ok(FilterPart { info, offset, bits }) } else { Err(MALFORMED) }
 }
 
-/// Appends a filter as Redis's module value, or a part of one as ours.
+/// Appends a whole filter as Redis's module value, or a part of a filter as Sihai's own module value.
 pub(super) fn write(to: &mut Vec<u8>, FilterPart { info, offset, bits }: &FilterPart) {
     if bits.len() as u64 != info.bytes() {
         return module::write(to, PART_TYPE, |to| {

@@ -14,7 +14,8 @@ use super::{BadValue, VERSION_FIELD_EXPIRY, VERSION_REDIS_8_10, VERSION_VALKEY, 
 use super::{crc64, module, seal, split_footer, stream, types, write_dump};
 use base::UnixMillis;
 
-/// The latest time at which a field can expire in Redis and here, in the year 4199. Valkey allows later ones.
+/// The latest time at which a hash field can expire in Redis and in Sihai, in the year 4199. Valkey allows
+/// later times.
 pub const FIELD_EXPIRY_MAX: UnixMillis = UnixMillis((1 << 46) - 1);
 
 /// Whether files and dumps of this version can be read.
@@ -27,7 +28,7 @@ pub fn is_foreign_dump(dump: &[u8]) -> bool {
     split_footer(dump).is_some_and(|(version, _)| version > VERSION_FIELD_EXPIRY)
 }
 
-/// Converts a dump of Redis 8.6 or later, or of Valkey 9, to one that `read_dump` accepts. `None` if
+/// Converts a dump of Redis 8.6 or later, or of Valkey 9, to a dump that `read_dump` accepts. `None` if
 /// conversion is unnecessary or impossible; RESTORE then gets the original.
 pub fn portable_dump(dump: &[u8]) -> Option<Vec<u8>> {
     if !is_foreign_dump(dump) {
@@ -52,7 +53,7 @@ pub fn read_any_dump(dump: &[u8]) -> Result<Value, BadValue> {
 
 /// Describes the value in a dump, if it is of a type that Sihai lacks.
 pub fn unsupported_value(dump: &[u8]) -> Option<&'static str> {
-    /// The type byte and a module's id decide, so the value isn't parsed.
+    /// The type byte and a module's id are enough to decide, so only this many bytes are parsed.
     const HEAD_BYTES: usize = 10;
     let (version, typed) = split_footer(dump)?;
     let typed = without_key_metadata(version, typed).ok()?;
@@ -101,7 +102,7 @@ pub(super) fn has_key_metadata(version: u16) -> bool {
     (VERSION_FIELD_EXPIRY + 1..=VERSION_REDIS_8_10).contains(&version)
 }
 
-/// A dump has its key's metadata before the type.
+/// Skips the modules' key metadata that a dump may have before its type byte.
 pub(super) fn without_key_metadata(version: u16, typed: &[u8]) -> Result<&[u8], BadValue> {
     match typed.split_first() {
         Some((&opcodes::KEY_METADATA, mut rest)) if has_key_metadata(version) => {
@@ -112,7 +113,7 @@ pub(super) fn without_key_metadata(version: u16, typed: &[u8]) -> Result<&[u8], 
     }
 }
 
-/// Skips a count of classes, and for each its four-byte id and a module's fields.
+/// Skips key metadata: a count of classes, and for each class a four-byte id and a module's fields.
 pub(super) fn skip_key_metadata(from: &mut &[u8]) -> Result<(), BadValue> {
     for _ in 0..read_number(from)? {
         take(from, 4)?;
@@ -147,7 +148,7 @@ pub(super) fn read_versioned(
     }
 }
 
-/// A field, its value, and its expiry time or -1.
+/// Reads a field of a Valkey hash: its name, its value, and its expiry time or -1.
 pub(super) fn valkey_field(from: &mut &[u8]) -> Result<HashField, BadValue> {
     let (field, value) = (read_owned(from)?, read_owned(from)?);
     let expires_at = match i64::from_le_bytes(take_array(from)?) {

@@ -28,7 +28,7 @@ impl Element<'_> {
         }
     }
 
-    /// The element as an integer, if it is one or parses as one.
+    /// The element as an integer, if it is an integer or a string in canonical decimal form.
     pub fn integer(self) -> Option<i64> {
         match self {
             Element::Bytes(bytes) => integer(bytes),

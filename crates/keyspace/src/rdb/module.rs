@@ -1,5 +1,5 @@
-//! The values of Redis modules. One is a module id, and then fields that each begin with their type, so that
-//! a reader can skip a value that it doesn't know.
+//! The values of Redis modules. A module value is a module id followed by fields. Each field begins with its
+//! type, so that a reader can skip a value that it doesn't know.
 
 use super::string::{read_number, read_string, take, take_array, write_number, write_string};
 use super::{BadValue, Value, filter};
@@ -21,11 +21,12 @@ const MALFORMED: BadValue = BadValue::Malformed("data of a module in a form that
 const CHARACTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 const VERSION_BITS: u32 = 10;
 
-/// A document as text, with an optional index after it.
+/// The module version that stores a JSON document as text, with an optional index after it.
 const JSON_INDEXED: u64 = 2;
-/// A document as text. Redis 8, Redis Stack and Valkey's module all read it.
+/// The module version that stores a JSON document as text. Redis 8, Redis Stack and Valkey's module all read
+/// it.
 const JSON_TEXT: u64 = 3;
-/// A document as CBOR, since Redis 8.8.
+/// The module version that stores a JSON document as CBOR, since Redis 8.8.
 const JSON_CBOR: u64 = 4;
 
 /// The type's name in a module id.
@@ -49,7 +50,7 @@ pub(super) fn read(from: &mut &[u8]) -> Result<Value, BadValue> {
     expect(END, from).map(|()| value)
 }
 
-/// Passes over a value of any module. `take_string` must take each of its strings from the front.
+/// Passes over a value of any module. `take_string` must consume each of the value's strings.
 pub(super) fn walk(from: &mut &[u8], mut take_string: impl FnMut(&mut &[u8]) -> Option<()>) -> Option<()> {
     read_number(from).ok()?;
     loop {

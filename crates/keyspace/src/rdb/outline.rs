@@ -7,7 +7,7 @@ use super::value::{StreamValue, Value};
 use base::UnixMillis;
 use base::database::streams::StreamId;
 
-/// The counts of the pieces so far.
+/// The counts that precede a value's elements in a file, summed over the value's pieces so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outline {
     /// The number of elements or stream entries, or the bytes of a string, a filter or a document's text.
@@ -15,7 +15,7 @@ pub struct Outline {
     /// The earliest expiry time of a hash's fields.
     pub(super) first_expiry: Option<UnixMillis>,
     pub(super) stream: StreamOutline,
-    /// The open containers of a document. `length` lacks their closing brackets.
+    /// The open containers of a document. `length` doesn't count their closing brackets.
     pub(super) document: DocumentText,
 }
 

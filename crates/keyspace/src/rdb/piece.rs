@@ -1,6 +1,6 @@
 //! A large value travels in *pieces*. Each piece is a [`Value`] of the same type with some of the elements.
 //!
-//! The pieces of a stream have first its entries, then its groups, and then its producers. A group may
+//! The pieces of a stream hold first its entries, then its groups, and then its producers. A group may
 //! continue in the next piece, which repeats the consumers that its pending entries need. The last piece has
 //! the stream's final counters. `document_pieces` describes the pieces of a JSON document.
 
@@ -81,7 +81,7 @@ impl Value {
     }
 }
 
-/// Appends a group, or the continuation of the last group without the consumers that it repeats.
+/// Appends a group. If `piece` continues the last group, the two are merged, without the repeated consumers.
 fn append_group(groups: &mut Vec<GroupValue>, mut piece: GroupValue) {
     let Some(group) = groups.last_mut().filter(|last| last.name == piece.name) else {
         return groups.push(piece);

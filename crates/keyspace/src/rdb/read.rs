@@ -88,7 +88,7 @@ pub fn repeated<'a, T>(
     Ok(all)
 }
 
-/// Whether no two of these are equal.
+/// Whether all names differ from each other.
 pub fn distinct<'a>(names: impl Iterator<Item = &'a [u8]>) -> bool {
     let mut sorted: Vec<&[u8]> = names.collect();
     sorted.sort_unstable();
@@ -133,7 +133,7 @@ pub(super) fn sorted_set(mut members: Vec<(Vec<u8>, f64)>) -> Result<Value, BadV
     if !distinct(members.iter().map(|(member, _)| member.as_slice())) {
         return Err(BadValue::Malformed("a sorted set with a member twice"));
     }
-    // Redis writes large ones from the highest score down.
+    // Redis writes a large sorted set from the highest score down.
     members.sort_by(|(a, a_score), (b, b_score)| in_order((a, *a_score), (b, *b_score)));
     Ok(Value::SortedSet(members))
 }

@@ -1,8 +1,8 @@
 //! Decodes a large value piece by piece, as its bytes arrive.
 //!
 //! Each piece is checked as a whole value would be. An element that is repeated in another piece isn't
-//! noticed, since that would take memory for all elements. Values of modules, compressed strings and
-//! collections that are one packed string can't be divided. Nor can one consumer group of a stream.
+//! noticed, since that would take memory for all elements. Some things can't be divided: values of modules,
+//! compressed strings, collections that are one packed string, and a single consumer group of a stream.
 
 use super::foreign::{has_common_encoding, is_of_valkey, valkey_field};
 use super::read::{self, expiring, field, text_score};
@@ -12,7 +12,7 @@ use super::value::{StreamValue, Value};
 use super::{BadValue, types};
 use base::database::streams::StreamInfo;
 
-/// A piece ends with the element that reaches this many encoded bytes.
+/// A piece ends with the element at which it reaches this many encoded bytes.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// The state of a value between two of its pieces.
@@ -64,7 +64,8 @@ impl PieceDecoder {
         Ok(Some(Self { encoding, left: read_number(from)? }))
     }
 
-    /// Takes the next piece. Returns it with the decoder for the rest of the value, if there is a rest.
+    /// Takes the next piece. Also returns the decoder for the rest of the value, unless the value is
+    /// complete.
     pub(super) fn read(mut self, from: &mut &[u8]) -> Result<(Value, Option<Self>), BadValue> {
         let piece = match self.encoding {
             Encoding::String => {
@@ -105,7 +106,7 @@ impl PieceDecoder {
         Ok((piece, (self.left > 0).then_some(self)))
     }
 
-    /// Takes some nodes of a stream, and behind the last node the stream's counters.
+    /// Takes the next nodes of a stream. After the last node, also takes the stream's counters.
     fn read_entries(
         mut self,
         kind: u8,

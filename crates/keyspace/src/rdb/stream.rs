@@ -1,6 +1,6 @@
 //! The RDB encoding of streams. Entries are stored in nodes. A node has a base id, to which the ids of its
-//! entries are relative, and a listpack. That begins with the field names of the first entry, so that entries
-//! with the same fields needn't repeat them:
+//! entries are relative, and a listpack. The listpack begins with the field names of the first entry, so that
+//! entries with the same fields needn't repeat them:
 //!
 //! ```text
 //! node   := live, deleted, field count, fields…, 0, entries…
@@ -23,14 +23,14 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-/// A node has at most so many entries and about so many bytes: Redis's own defaults.
+/// The most entries of a node, and its approximate size limit. Both are Redis's defaults.
 const NODE_ENTRIES_MAX: usize = 100;
 const NODE_BYTES_MAX: usize = 4096;
 
 const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
 
-/// Flags and the two parts of the id.
+/// The listpack elements before an entry's fields: the flags, and the two parts of the id.
 const ENTRY_HEAD_ELEMENTS: usize = 3;
 
 /// Expanding shared field names makes entries larger than their node. Growth beyond this factor is rejected
@@ -223,8 +223,8 @@ pub(super) fn read_node(from: &mut &[u8], entries: &mut Vec<(StreamId, Vec<u8>)>
     Ok(())
 }
 
-/// The most memory that the field names take which a node has only once, and each of its decoded entries
-/// again. `None` if the node is malformed.
+/// An upper bound on the memory of a node's shared field names after decoding, when every entry has its own
+/// copy of them. `None` if the node is malformed.
 pub(super) fn repeated_name_bytes(node: &[u8]) -> Option<usize> {
     let mut elements = Elements(listpack::read(node).ok()?.into_iter());
     let (live, _deleted, count) = (elements.count().ok()?, elements.count().ok()?, elements.count().ok()?);
@@ -235,7 +235,7 @@ pub(super) fn repeated_name_bytes(node: &[u8]) -> Option<usize> {
     Some(live.saturating_mul(names.len()).min(node.len().saturating_mul(GROWTH_MAX)))
 }
 
-/// An entry, unless it is marked as deleted.
+/// Reads an entry of a node. Returns `None` if the entry is marked as deleted.
 fn read_entry(
     base: StreamId,
     shared: &[Element<'_>],
@@ -363,7 +363,7 @@ fn entries_read_by(id: StreamId, extent: Extent, info: StreamInfo) -> Option<u64
     }
 }
 
-/// Milliseconds and sequence, big-endian.
+/// Decodes an id that is stored as big-endian milliseconds and sequence number.
 fn id_of(bytes: &[u8; 16]) -> StreamId {
     let both = u128::from_be_bytes(*bytes);
     StreamId { ms: (both >> 64) as u64, sequence: both as u64 }
@@ -382,14 +382,14 @@ fn write_id(to: &mut Vec<u8>, id: StreamId) {
     write_number(to, id.sequence);
 }
 
-/// A negative time means none.
+/// Reads a time in milliseconds. A negative time gives `None`.
 fn read_time(from: &mut &[u8]) -> Result<Option<UnixMillis>, BadValue> {
     let ms = i64::from_le_bytes(take_array(from)?);
     Ok(u64::try_from(ms).ok().map(UnixMillis))
 }
 
-/// Appends a stream of type `kind`, and returns that. The types before `STREAM_5` lose the producers, and
-/// have released entries under a consumer with an empty name, from which they can be claimed as well.
+/// Appends a stream of type `kind`, and returns `kind`. The types before `STREAM_5` lose the producers. They
+/// store released entries under a consumer with an empty name, from which the entries can still be claimed.
 ///
 /// # Panics
 /// If a pending entry refers to an unknown consumer.
@@ -474,7 +474,7 @@ fn write_node(base: StreamId, entries: &[(StreamId, Vec<u8>)]) -> Vec<u8> {
     node.finish()
 }
 
-/// Appends everything before the pending entries of a group that has `pending` of them.
+/// Appends everything before a group's pending entries. `pending` is the number of these entries.
 pub(super) fn write_group_head(to: &mut Vec<u8>, group: &GroupValue, pending: u64) {
     write_string(to, &group.name);
     write_id(to, group.info.last_delivered);

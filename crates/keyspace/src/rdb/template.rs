@@ -1,6 +1,7 @@
-//! Hash templates of Redis 8.10: lists of field names that many hashes share. They become ordinary hashes.
+//! Hash templates of Redis 8.10: lists of field names that many hashes share. A hash with a template is read
+//! as an ordinary hash.
 //!
-//! A file defines its templates before its keys, which refer to them by id. A dump brings its own.
+//! A file defines its templates before its keys, which refer to them by id. A dump includes its template.
 
 use super::listpack::{self, Element};
 use super::read::{hash, repeated};
@@ -60,7 +61,7 @@ fn read_names(from: &mut &[u8]) -> Result<Names, BadValue> {
     }
 }
 
-/// A listpack of a template's id and the values.
+/// Reads a listpack that holds a template's id, followed by a hash's values.
 fn read_packed_values(from: &mut &[u8]) -> Result<(u64, Vec<Vec<u8>>), BadValue> {
     let packed = read_string(from)?;
     let mut elements = listpack::read(&packed)?.into_iter();

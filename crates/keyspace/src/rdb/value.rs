@@ -29,7 +29,7 @@ pub enum Value {
 }
 
 impl Value {
-    /// Its Redis type.
+    /// The value's Redis type.
     pub fn kind(&self) -> Kind {
         match self {
             Value::String(_) => Kind::String,
@@ -47,16 +47,16 @@ impl Value {
 /// A field of a hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HashField {
-    /// Its name.
+    /// The field's name.
     pub field: Vec<u8>,
-    /// Its value.
+    /// The field's value.
     pub value: Vec<u8>,
     /// The field's own expiry time, if any.
     pub expires_at: Option<UnixMillis>,
 }
 
 impl HashField {
-    /// As [`write_hash`](super::write_hash) takes it.
+    /// The name, value and expiry time, as [`write_hash`](super::write_hash) takes them.
     pub fn parts(&self) -> (&[u8], &[u8], Option<UnixMillis>) {
         (&self.field, &self.value, self.expires_at)
     }
@@ -65,8 +65,8 @@ impl HashField {
 /// A stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamValue {
-    /// Entries, ids ascending and none above the last one of `info`; each has its fields as
-    /// [`Fields::pack`](base::database::streams::Fields::pack) packs them, at least one field.
+    /// The entries, by ascending id. No id is above `info.last_id`. Each entry has at least one field, packed
+    /// by [`Fields::pack`](base::database::streams::Fields::pack).
     pub entries: Vec<(StreamId, Vec<u8>)>,
     /// The stream's metadata.
     pub info: StreamInfo,
@@ -74,7 +74,7 @@ pub struct StreamValue {
     pub groups: Vec<GroupValue>,
     /// The settings and counters of idempotent XADD.
     pub deduplication: Deduplication,
-    /// Its recorded messages, in their order.
+    /// The messages that idempotent XADD remembers, sorted by producer and entry id.
     pub recorded: Vec<RecordedMessage>,
 }
 
@@ -83,14 +83,14 @@ pub struct StreamValue {
 pub struct RecordedMessage {
     /// The producer's id.
     pub producer: Vec<u8>,
-    /// The id of its entry.
+    /// The id of the stream entry that the message has created.
     pub id: StreamId,
-    /// The id that the producer has given to it.
+    /// The id that the producer has given to the message.
     pub message: Vec<u8>,
 }
 
 impl RecordedMessage {
-    /// Its producer and message id.
+    /// The message's producer and message id.
     pub fn key(&self) -> MessageKey<'_> {
         MessageKey { producer: &self.producer, message: &self.message }
     }
@@ -102,7 +102,7 @@ impl StreamValue {
         self.entries.first().map_or(StreamId::MIN, |(id, _)| *id)
     }
 
-    /// Whether it has state that only the format of Redis 8.8 can hold.
+    /// Whether the stream has state that only the format of Redis 8.8 can hold.
     pub(super) fn needs_redis_8_8(&self) -> bool {
         let mut pending = self.groups.iter().flat_map(|group| &group.pending);
         self.deduplication != Deduplication::default()
@@ -114,32 +114,33 @@ impl StreamValue {
 /// A group of consumers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupValue {
-    /// Its name.
+    /// The group's name.
     pub name: Vec<u8>,
-    /// Its delivery position.
+    /// The group's delivery position.
     pub info: GroupInfo,
-    /// Its consumers, with distinct names.
+    /// The group's consumers, with distinct names.
     pub consumers: Vec<ConsumerValue>,
-    /// The pending entries list, by ascending id. Each belongs to one of the consumers, or to none. The
-    /// stream entries themselves may be deleted.
+    /// The pending entries list, by ascending id. Each pending entry belongs to one of the consumers, or to
+    /// none. The stream entries that the list refers to may have been deleted.
     pub pending: Vec<(StreamId, PendingEntry)>,
 }
 
 /// A consumer of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerValue {
-    /// Its name.
+    /// The consumer's name.
     pub name: Vec<u8>,
-    /// The time of its last attempted read.
+    /// The time of the consumer's last attempted read.
     pub seen_at: UnixMillis,
-    /// The time of its last successful read.
+    /// The time of the consumer's last successful read.
     pub active_at: Option<UnixMillis>,
 }
 
-/// A Bloom filter with some of its bits; usually all. Only snapshots and imports split a large one.
+/// A Bloom filter with all its bits, or with a range of them. Only snapshots and imports split a large
+/// filter.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FilterPart {
-    /// Its layers.
+    /// The filter's options and layers.
     pub info: FilterInfo,
     /// Where `bits` begin, in bytes from the start of the first layer.
     pub offset: u64,

@@ -12,7 +12,7 @@ use base::UnixMillis;
 /// needn't convert what it loads.
 const PACKED_MEMBERS_MAX: usize = 128;
 const PACKED_MEMBER_BYTES_MAX: usize = 64;
-/// The same for sets of integers.
+/// The most members of a set that is written as an intset. This is Redis's default too.
 const INTEGERS_MAX: usize = 512;
 /// The size of a list's nodes; longer elements are nodes of their own.
 const NODE_BYTES_MAX: usize = 8192;

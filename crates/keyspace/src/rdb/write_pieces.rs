@@ -15,17 +15,18 @@ use std::collections::BTreeMap;
 pub struct PieceEncoder {
     version: u16,
     outline: Outline,
-    /// The outline of the pieces that are written.
+    /// The outline of the pieces written so far.
     written: Outline,
     stream: StreamEncoder,
     document: DocumentText,
 }
 
-/// A stream's consumers follow their group's pending entries in a file, and list their ids once more. So the
-/// consumers and these ids wait in memory until their group ends. The producers wait until the stream ends.
+/// The state of a stream between its pieces. In a file, a group's consumers follow its pending entries, and
+/// list the pending ids once more. So the consumers and these ids are held in memory until their group ends.
+/// The producers are held until the stream ends.
 #[derive(Debug, Default)]
 struct StreamEncoder {
-    /// Whether the counters behind the entries are written.
+    /// Whether the counters that follow the entries have been written.
     has_counters: bool,
     groups: usize,
     group: Option<OpenGroup>,
@@ -48,13 +49,12 @@ impl PieceEncoder {
         Self { version, outline, written, stream, document }
     }
 
-    /// The approximate memory that waits for later pieces.
+    /// The approximate memory of the data that is held back until later pieces.
     pub fn held_bytes(&self) -> usize {
         self.stream.recorded_bytes + self.stream.group.as_ref().map_or(0, |group| group.held_bytes)
     }
 
-    /// Whether the written pieces are those of the outline. The file is corrupt if the last piece leaves this
-    /// false.
+    /// Whether the written pieces add up to the outline. If not after the last piece, the file is corrupt.
     pub fn is_complete(&self) -> bool {
         self.written == self.outline
     }
@@ -173,7 +173,7 @@ impl StreamEncoder {
         }
     }
 
-    /// Appends the counters between the entries and the groups, unless they are written.
+    /// Appends the counters between the entries and the groups, unless they were written already.
     fn write_counters(&mut self, to: &mut Vec<u8>, piece: &StreamValue, outline: &Outline) {
         if !std::mem::replace(&mut self.has_counters, true) {
             let StreamOutline { first_id, pending, .. } = &outline.stream;

@@ -14,7 +14,7 @@ use super::listpack::Element;
 const HEADER_BYTES: usize = 10;
 const END: u8 = 0xff;
 const COUNT_UNKNOWN: u16 = u16::MAX;
-/// Four bytes of length follow.
+/// A length byte with this value is followed by the real length, in four bytes.
 const LONG: u8 = 254;
 
 const TRUNCATED: BadValue = BadValue::Malformed("a truncated ziplist");

@@ -124,7 +124,7 @@ impl<T: Element> Child<T> {
         }
     }
 
-    /// The number of levels below it.
+    /// The number of levels below the node.
     pub(super) fn height(&self) -> usize {
         match &*self.node {
             Node::Leaf(_) => 0,
@@ -132,7 +132,7 @@ impl<T: Element> Child<T> {
         }
     }
 
-    /// Its child, if it has only one.
+    /// The node's child, if it has exactly one.
     pub(super) fn only_child(&self) -> Option<Self> {
         match &*self.node {
             Node::Inner(children) if children.len() == 1 => Some(children[0].clone()),
@@ -160,7 +160,7 @@ impl<T: Element> Child<T> {
         }
     }
 
-    /// How many elements come before the first for which `is_before` is false, and the last of them.
+    /// The number of leading elements for which `is_before` is true, and the last of these elements.
     pub(super) fn search(&self, key: T::Key, is_before: &impl Fn(&T) -> bool) -> (usize, Option<&T>) {
         visit();
         // Binary search misses the cache at every step unless the whole node is prefetched.
@@ -446,7 +446,7 @@ impl<T: Element> Child<T> {
     }
 }
 
-/// Distributes items evenly over the fewest nodes, so that each of several is at least half full.
+/// Distributes items evenly over the fewest nodes. If there are several nodes, each is at least half full.
 fn group<E, N>(mut items: impl ExactSizeIterator<Item = E>, max: usize, node: fn(Vec<E>) -> N) -> Vec<N> {
     let nodes = (1..=items.len().div_ceil(max)).rev().map(|nodes_left| {
         let count = items.len().div_ceil(nodes_left);
@@ -509,7 +509,7 @@ fn tree_over<T: Element>(mut children: Vec<Child<T>>) -> Tree<T> {
     Tree { root }
 }
 
-/// Grows the vector in small steps, because there are many small collections.
+/// Inserts an item. The vector grows in small steps, because there are many small collections.
 fn insert<T>(all: &mut Vec<T>, index: usize, new: T) {
     if all.len() == all.capacity() {
         all.reserve_exact((all.len() / 4).max(1));

@@ -1,5 +1,5 @@
 //! JSON documents. Every array and object is a persistent tree, so reading or changing one value takes time
-//! in proportion to its depth, also while a snapshot or an undo log shares the document.
+//! in proportion to its depth, even while a snapshot or an undo log shares the document.
 
 use super::{Collection, Contents, OTHER_TYPE, Typed, digest_bytes};
 use crate::blob::Blob;
@@ -34,7 +34,7 @@ pub(crate) enum Stored {
     Null,
     Bool(bool),
     Number(Number),
-    /// With its size, which takes a pass over the text.
+    /// A string and its size, which is cached because computing it takes a pass over the text.
     String(Blob, u32),
     Array(Tree<Stored>),
     Object(Arc<Object>),
@@ -93,7 +93,8 @@ impl Stored {
         }
     }
 
-    /// Changes the value that the ranks lead to. Returns false if the change doesn't fit.
+    /// Changes the value that the child ranks in `at` lead to. Returns false if the change doesn't fit that
+    /// value.
     fn change(&mut self, at: &[usize], change: &Change) -> bool {
         if let [rank, rest @ ..] = at {
             return self.update_child(*rank, |child| child.change(rest, change)).unwrap_or(false);
@@ -124,7 +125,7 @@ impl Stored {
         true
     }
 
-    /// Whether dropping it would free more than about `limit` values.
+    /// Whether dropping this value would free more than about `limit` values.
     fn owns_more_than(&self, limit: usize) -> bool {
         let is_owner = match self {
             Stored::Array(elements) => !elements.is_shared(),
@@ -207,7 +208,7 @@ impl Typed for Stored {
 }
 
 impl Contents for Stored {
-    /// An upper bound on the number of its values.
+    /// An upper bound on the number of values in the document.
     fn count(&self) -> usize {
         (self.size() / NODE_BYTES) as usize
     }
@@ -226,7 +227,7 @@ impl Contents for Stored {
         if self.size() <= WHOLE_BYTES_MAX as u64 {
             return digest_bytes(hasher, &json::to_text(self));
         }
-        // The text of a large document is hashed in stretches, with the same result.
+        // A large document's text is hashed in stretches, which gives the same hash as the whole text.
         let mut length = 0;
         self.visit_text(WHOLE_BYTES_MAX, |text| length += text.len() as u64);
         hasher.write(&length.to_le_bytes());

@@ -1,5 +1,5 @@
-//! Scalable Bloom filters. Their sizes and bits are those that Redis computes, so a filter can move between
-//! the two. The bits of all layers are one array.
+//! Scalable Bloom filters. Their sizes and bits are computed as in Redis, so a filter can move between Sihai
+//! and Redis. The bits of all layers are stored in one array.
 
 use super::{COLLECTION_BYTES, Collection, Contents, OTHER_TYPE, Typed, digest_bytes};
 use crate::chunk::BadChunk;
@@ -21,7 +21,7 @@ use siphasher::sip::SipHasher13;
 
 type Bits = PagedBytes<{ if cfg!(test) { 24 } else { 1024 } }>;
 
-/// The seed of an item's first hash, which seeds the second.
+/// The seed of an item's first hash. The first hash is the seed of the second.
 const SEED: u64 = 0xc6a4_a793_5bd1_e995;
 /// The square of ln 2, with the digits that Redis uses.
 const LN_2_SQUARED: f64 = 0.480_453_013_918_201;
@@ -32,9 +32,9 @@ pub(crate) struct FilterValue {
     bits: Bits,
 }
 
-/// An empty layer, if it is possible.
+/// An empty layer, or `None` if these parameters exceed the limits of a layer.
 fn new_layer(capacity: u64, error_rate: f64) -> Option<LayerInfo> {
-    // The platform's logarithm may differ between replicas.
+    // Use `libm`, because the platform's logarithm may differ between replicas.
     let bits_per_item = -libm::log(error_rate) / LN_2_SQUARED;
     let bytes = ((capacity as f64 * bits_per_item) as u64).max(1).div_ceil(64) * 8;
     let hashes = filter::hashes_for(bits_per_item);
@@ -67,7 +67,8 @@ impl FilterValue {
 
     fn new(options: FilterOptions) -> Result<Self, FilterError> {
         let FilterOptions { error_rate, capacity, expansion, is_scaling } = options;
-        // The rates of all layers, a half, a quarter and so on, add up to the one that was asked for.
+        // The layers get a half, a quarter and so on of the requested error rate, so their rates add up to
+        // it.
         let layer = new_layer(capacity, if is_scaling { error_rate / 2.0 } else { error_rate });
         let info = FilterInfo { expansion, is_scaling, layers: vec![layer.ok_or(FilterError::TooLarge)?] };
         Ok(Self::with_info(info))
@@ -75,7 +76,7 @@ impl FilterValue {
 
     fn has(&self, hashes: (u64, u64)) -> bool {
         let mut end = self.bits.len();
-        // The newest layer has the most items.
+        // Check the newest layer first, because it has the most items.
         self.info.layers.iter().rev().any(|layer| {
             end -= layer.bytes;
             positions(layer, end, hashes).all(|position| self.bits.get(position))
@@ -111,7 +112,7 @@ impl FilterValue {
         Ok(())
     }
 
-    /// Loads a chunk of bits. Its cursor is one more than the offset of its end.
+    /// Loads a chunk of bits for BF.LOADCHUNK. The cursor is the offset of the chunk's end, plus one.
     fn load(&mut self, cursor: u64, chunk: &[u8]) -> Result<(), FilterError> {
         let offset = cursor.checked_sub(1 + chunk.len() as u64).ok_or(FilterError::BadChunk)?;
         if self.bits.write(offset, chunk) { Ok(()) } else { Err(FilterError::BadChunk) }
@@ -127,7 +128,8 @@ impl Filter for FilterValue {
         self.has(hashes_of(item))
     }
 
-    /// No chunk spans two layers: Redis wouldn't load it.
+    /// The chunk at a cursor of BF.SCANDUMP. No chunk spans two layers, because Redis wouldn't load such a
+    /// chunk.
     fn chunk(&self, cursor: u64) -> (u64, Vec<u8>) {
         let Some(offset) = cursor.checked_sub(1) else { return (1, filter::write_header(&self.info)) };
         let mut ends = self.info.layers.iter().scan(0, |end, layer| {

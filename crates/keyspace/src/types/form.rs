@@ -27,10 +27,10 @@ pub(crate) trait TreeForm: Clone + Debug + Sized {
     where
         Self: 'a;
 
-    /// Whether the packed form has the same order as the tree. If not, it is in insertion order.
+    /// Whether the packed form has the same order as the tree. If not, the packed form is in insertion order.
     const IS_ORDERED_WHEN_PACKED: bool = true;
 
-    /// An empty one.
+    /// An empty collection in tree form.
     fn empty(order: MemberOrder) -> Self;
     /// The number of elements.
     fn len(&self) -> usize;
@@ -38,7 +38,7 @@ pub(crate) trait TreeForm: Clone + Debug + Sized {
     fn bytes(&self) -> u64;
     /// The elements from `rank` on, in order.
     fn rows_from(&self, rank: usize) -> impl Iterator<Item = Self::Row<'_>>;
-    /// Adds a new element. If `IS_ORDERED_WHEN_PACKED`, it must sort after all others.
+    /// Adds a new element. If `IS_ORDERED_WHEN_PACKED`, the element must sort after all others.
     fn push(&mut self, row: Self::Row<'_>);
     /// See `Contents::relocate`.
     fn relocate(&mut self, range: MovedRange);

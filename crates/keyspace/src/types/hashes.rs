@@ -1,5 +1,5 @@
 //! Hashes, with an index of field deadlines. A small hash keeps insertion order, which Redis applications
-//! rely on. A large one is ordered by the keyed hash of its field names.
+//! rely on. A large hash is ordered by the keyed hash of its field names.
 
 use super::form::{Form, TreeForm};
 use super::members::{Members, Named};
@@ -76,7 +76,7 @@ impl Element for FieldDeadline {
 #[derive(Clone, Debug)]
 pub(crate) struct HashTree {
     pub(super) fields: Members<Field>,
-    /// Earliest first. A multiset: fields with the same deadline and hash have one element each.
+    /// The fields' deadlines, earliest first. Fields with the same deadline and hash have one element each.
     deadlines: Tree<FieldDeadline>,
 }
 
@@ -162,7 +162,7 @@ impl HashValue {
         }
     }
 
-    /// The names of those fields.
+    /// The names of the fields that have expired at `now` and aren't removed yet.
     pub(crate) fn expired_names(&self, now: UnixMillis) -> Vec<Box<[u8]>> {
         let Form::Tree(hash) = self else {
             return self.rows().filter(|row| !row.is_live(now)).map(|row| Box::from(row.name)).collect();
@@ -215,7 +215,8 @@ impl HashValue {
         self.promote(order).put(row)
     }
 
-    /// Sets fields without deadlines in a hash that has none. Returns the number of new fields.
+    /// Sets fields without deadlines. The hash must have no field with a deadline. Returns the number of new
+    /// fields.
     fn put_all<'a>(
         &mut self,
         fields: impl Iterator<Item = (&'a [u8], &'a [u8])>,

@@ -224,7 +224,7 @@ impl Lists for View<'_> {
             let before = list.count();
             match list {
                 Form::Packed(packed) => _ = packed.replace::<&[u8]>(packed.span::<&[u8]>(from, count), &[]),
-                // Much cheaper than splitting and joining the tree.
+                // Removing a single element is much cheaper than splitting and joining the tree.
                 Form::Tree(tree) if count == 1 && from < before => _ = tree.remove(from),
                 Form::Tree(tree) => {
                     let removed = tree.remove_range(from, count);

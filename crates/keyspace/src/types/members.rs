@@ -9,21 +9,22 @@ use crate::tree::{Element, Tree};
 use base::database::CURSOR_STEP;
 use std::cmp::Ordering;
 
-/// A scan of up to this many elements returns all of them at once, whatever its COUNT. Redis does so for
+/// A scan returns a collection of up to this many elements in one step, whatever its COUNT. Redis does so for
 /// listpacks, and applications rely on it.
 const SCANNED_AT_ONCE_MAX: usize = if cfg!(test) { 8 } else { 128 };
-/// With a longer name Redis wouldn't use a listpack, and applications rely on paging.
+/// A collection with a longer name is scanned in pages, because Redis wouldn't store it as a listpack, and
+/// applications rely on the paging.
 const SCANNED_AT_ONCE_NAME_BYTES_MAX: usize = 64;
 
 /// A cursor omits these low hash bits. That leaves 53 bits, which every client can represent.
 const DROPPED_BITS: u32 = 10;
 
-/// Smaller collections stay in the cache without prefetching.
+/// A collection with fewer elements isn't prefetched, because it stays in the processor's cache.
 const PREFETCH_LEN_MIN: usize = 8192;
-/// For longer names, hashing twice costs more than the cache miss.
+/// A longer name isn't prefetched, because hashing the name twice costs more than the cache miss.
 const PREFETCH_NAME_BYTES_MAX: usize = 256;
 
-/// A pass over a collection is cheaper than searches for one in this many of its elements.
+/// One pass over a collection is cheaper than searches, if there is a search for every `PASS_RATIO` elements.
 const PASS_RATIO: usize = 8;
 
 /// An element with a name, whose key is the hash of that name.
@@ -67,7 +68,8 @@ impl<T: Named> Members<T> {
         }
     }
 
-    /// Prefetches for lookups of these names, if the tree is large enough to benefit. Returns whether it is.
+    /// Prefetches for lookups of these names. Returns false, and does nothing, if the tree is too small to
+    /// benefit.
     pub(crate) fn prefetch<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> bool {
         let is_large = self.tree.len() >= PREFETCH_LEN_MIN;
         if is_large {
@@ -81,7 +83,7 @@ impl<T: Named> Members<T> {
         Some(self.locate(self.hash(name), name).ok()?.1)
     }
 
-    /// Inserts an element, and returns the one with the same name that it replaces.
+    /// Inserts an element. Returns the old element of the same name, if there was one.
     pub(crate) fn put(&mut self, element: T) -> Option<T> {
         match self.locate(element.key(), element.name()) {
             Ok((rank, _)) => Some(self.tree.update(rank, |found| std::mem::replace(found, element))),
@@ -99,7 +101,8 @@ impl<T: Named> Members<T> {
 
     /// Like `put` for each of `elements` in turn.
     pub(crate) fn put_all(&mut self, mut elements: Vec<T>) {
-        // The sort is stable, so the last element of a name wins. It merges sorted runs in linear time.
+        // The sort is stable, so the last element with a name wins. It also merges sorted runs in linear
+        // time.
         elements.sort_by(T::compare);
         elements.dedup_by(|later, kept| {
             let is_same = later.compare(kept).is_eq();
@@ -117,7 +120,8 @@ impl<T: Named> Members<T> {
         }
     }
 
-    /// All elements and the sorted `new` ones, which replace those of their names.
+    /// Merges the tree's elements with the sorted `new` elements. A new element replaces an old element of
+    /// the same name.
     fn merged_with(&self, new: Vec<T>) -> Vec<T> {
         let mut merged = Vec::with_capacity(self.tree.len() + new.len());
         let mut old = self.tree.iter().peekable();
@@ -132,7 +136,8 @@ impl<T: Named> Members<T> {
         merged
     }
 
-    /// Keeps those of the sorted `candidates` whose names are here or, without `is_wanted`, aren't.
+    /// Filters the sorted `candidates`. With `is_wanted`, keeps the candidates whose names are in this
+    /// collection; without it, keeps the others.
     pub(crate) fn filter(&self, candidates: &mut Vec<&T>, is_wanted: bool) {
         if !self.prefers_pass(candidates.len()) {
             return candidates.retain(|one| self.locate(one.key(), one.name()).is_ok() == is_wanted);
@@ -144,7 +149,7 @@ impl<T: Named> Members<T> {
         });
     }
 
-    /// Adds an element. Returns false if one with its name exists.
+    /// Adds an element. Returns false if an element with that name exists.
     pub(crate) fn add(&mut self, element: T) -> bool {
         let Err(rank) = self.locate(element.key(), element.name()) else { return false };
         self.tree.insert(rank, element);

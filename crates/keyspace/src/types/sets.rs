@@ -56,8 +56,8 @@ impl SetTree {
         Member { hash: self.0.hash(bytes), bytes: Blob::new(bytes) }
     }
 
-    /// Merges sets in the order of their hashes. The result shares their long members, and a union also the
-    /// nodes of the largest set that the others leave alone.
+    /// Computes a union, an intersection or a difference by merging the sets in hash order. The result shares
+    /// long members with the inputs. A union also shares the unchanged nodes of the largest set.
     fn combine(operation: SetOperation, mut sets: Vec<Self>, order: MemberOrder) -> Self {
         if operation != SetOperation::Difference {
             sets.sort_by_key(Self::len);
@@ -67,7 +67,8 @@ impl SetTree {
             let mut pending = Vec::new();
             for set in &sets {
                 pending.extend(set.0.tree().iter().cloned());
-                // Not only at the end, so that memory follows the result even if a key is given many times.
+                // Merge early, so that memory stays proportional to the result even if a key is given many
+                // times.
                 if pending.len() >= union.len() {
                     union.0.put_all(std::mem::take(&mut pending));
                 }
@@ -276,7 +277,7 @@ impl Sets for View<'_> {
         let result = SetTree::combine(operation, sources.iter().map(tree_of).collect::<Option<_>>()?, order);
         let count = result.len();
         let translation = self.translate(|view| collections::set_store(view, target, operation, sources));
-        // The target may be a source too, so a replica must not delete it first.
+        // The target may also be a source, so the journal must not make a Redis replica delete it first.
         let journal = self.keyspace_mut().journal.take_if(|_| count > 0);
         let existed = self.remove(target);
         let (position, mut change) = self.change(target);

@@ -34,7 +34,7 @@ pub(crate) struct Scored {
     member: Blob,
 }
 
-/// An integer that sorts like the score. Both zeros map to the same one, as they compare equal.
+/// An integer that sorts like the score. Both zeros map to the same integer, because they compare equal.
 fn order_of(score: f64) -> u64 {
     let bits = (score + 0.0).to_bits();
     if bits >> 63 == 0 { bits | 1 << 63 } else { !bits }
@@ -89,7 +89,7 @@ impl Ranked {
     }
 }
 
-/// The number of members that sort before this one.
+/// The number of members that sort before this score and member.
 fn rank_of(ranked: &Tree<Ranked>, score: f64, member: &[u8]) -> usize {
     let key = order_of(score);
     ranked.search(key, |found| (found.key(), found.member.bytes()) < (key, member))
@@ -137,7 +137,7 @@ impl SortedSetTree {
 
     fn remove(&mut self, member: &[u8]) -> bool {
         let Some(removed) = self.scored.remove(member) else { return false };
-        // Priority queues pop the lowest member, which needs no search, and will pop the next ones soon.
+        // Priority queues pop the lowest member. That needs no search, and the next members are prefetched.
         if self.ranked.first().is_some_and(|first| first.member.bytes() == member) {
             self.ranked.remove(0);
             self.pops = (self.pops + 1) % PREFETCH_BATCH_MAX;
@@ -194,7 +194,7 @@ impl SortedSetValue {
     fn put_all(&mut self, members: &[(impl AsRef<[u8]>, f64)], order: MemberOrder) -> (usize, bool) {
         let (before, mut changed) = (self.count(), false);
         for (at, (member, score)) in members.iter().enumerate() {
-            // A rebuild can't tell whether it changes anything, so it waits until something has.
+            // A rebuild can't tell whether it changes anything, so it is used only after the first change.
             if let Form::Tree(set) = self
                 && changed
                 && members.len() - at >= BULK_MIN

@@ -31,7 +31,7 @@ mod producers;
 #[derive(Clone, Debug)]
 struct Entry {
     id: StreamId,
-    /// As `Fields::pack` encodes them.
+    /// The entry's fields and values, as `Fields::pack` encodes them.
     fields: Blob,
 }
 
@@ -55,9 +55,9 @@ impl Element for Entry {
 pub(crate) struct StreamValue {
     entries: Tree<Entry>,
     info: StreamInfo,
-    /// By name.
+    /// The consumer groups, sorted by name.
     groups: Tree<Group>,
-    /// Absent until it is first used.
+    /// The state of idempotent XADD; `None` until the stream first uses it.
     producers: Option<Box<Producers>>,
 }
 
@@ -85,7 +85,7 @@ impl StreamValue {
         }
     }
 
-    /// How many entries have an id below this one.
+    /// The number of entries whose id is below `id`.
     fn rank(&self, id: StreamId) -> usize {
         self.entries.search(id, |entry| entry.id < id)
     }

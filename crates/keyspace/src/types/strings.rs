@@ -1,5 +1,5 @@
 //! Long strings. They are stored like collections, so that an undo log, a snapshot, a fork or a script's
-//! workspace shares one instead of copying it.
+//! workspace shares a long string instead of copying it.
 
 use super::{COLLECTION_BYTES, Collection, Contents, OTHER_TYPE, Typed};
 use crate::chunk::BadChunk;
@@ -14,7 +14,7 @@ use base::database::strings::Pages;
 use siphasher::sip::SipHasher13;
 use std::hash::Hasher;
 
-/// A longer string is paged. A shorter one is stored in its record.
+/// The longest string that is stored in its record. A longer string is stored in pages.
 pub(crate) const CONTIGUOUS_BYTES_MAX: usize = crate::snapshot::WHOLE_BYTES_MAX;
 /// With its two reference counts, a page fills an allocation of 8 KiB.
 const PAGE_BYTES: u64 = (8 << 10) - 16;
@@ -63,7 +63,7 @@ impl Typed for LongString {
     }
 }
 
-/// Its elements are bytes.
+/// As a collection, a long string has its bytes as elements.
 impl Contents for LongString {
     fn count(&self) -> usize {
         self.length()
@@ -89,7 +89,7 @@ impl Contents for LongString {
         (Value::String(bytes), (end < self.length()).then_some(Cursor { rank: end, ..cursor }))
     }
 
-    /// A snapshot holds a string as fragments, each with its offset.
+    /// Always fails: a snapshot holds a string as fragments with offsets, never as parts.
     fn load_part(&mut self, _: Value, _: MemberOrder) -> Result<(), BadChunk> {
         Err(OTHER_TYPE)
     }

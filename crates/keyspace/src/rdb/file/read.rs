@@ -18,8 +18,8 @@ const VERSION_CHECKED: u16 = 5;
 const WHOLE_BYTES_MAX: usize = 1 << 20;
 
 /// Reads a file. Alternate between `Reader::feed` and draining `Reader::next_item`; at the end of the input
-/// call `Reader::finish` and drain again. Memory use is the bytes of the largest item plus its value, and
-/// the hash templates. `Reader::next_piece` needs memory only for a piece of a large value.
+/// call `Reader::finish` and drain again. The reader's memory holds the largest item, both encoded and
+/// decoded, and the hash templates. `Reader::next_piece` needs memory only for one piece of a large value.
 pub struct Reader {
     bytes: Vec<u8>,
     /// Where in `bytes` the next item begins.
@@ -131,7 +131,8 @@ impl Reader {
         }
     }
 
-    /// Takes over the templates of `prefix`, which was fed the bytes before this reader's checkpoint.
+    /// Takes over the hash templates of the reader `prefix`, which was fed the bytes before this reader's
+    /// checkpoint.
     pub fn inherit(self, mut prefix: Self) -> Self {
         prefix.finish();
         while let Ok(Some(_)) = prefix.next_piece() {}
@@ -412,7 +413,7 @@ fn read_key(version: u16, kind: u8, templates: &Templates, from: &mut &[u8]) -> 
     let key = read_owned(from)?;
     let value = match kind {
         types::MODULE => {
-            // Finding the end first spares a value that is still arriving from being parsed in vain.
+            // Find the value's end first, so that a value that is still arriving isn't parsed in vain.
             let mut value = *from;
             let name = module::name(read_number(from)?);
             module::skip_fields(from)?;
@@ -447,7 +448,7 @@ fn open_key(version: u16, from: &mut &[u8]) -> Result<Option<Step>, BadValue> {
     Ok(PieceDecoder::begin(version, kind, from)?.map(|decoder| Step::Open { key, decoder }))
 }
 
-/// Times before 1970 become 0; they have expired either way.
+/// Converts an expiry time. A time before 1970 becomes 0, which has expired too.
 fn time(ms: i64) -> UnixMillis {
     UnixMillis(u64::try_from(ms).unwrap_or(0))
 }

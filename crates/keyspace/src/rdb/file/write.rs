@@ -57,8 +57,8 @@ impl Default for Writer {
 }
 
 impl Writer {
-    /// The version of Valkey 9: version 11 with its own header and its own type for hashes whose fields
-    /// expire. Valkey refuses version 12.
+    /// The RDB version of Valkey 9. It equals version 11, with Valkey's own header and its own type for
+    /// hashes with field TTLs. Valkey refuses version 12.
     pub const VERSION_VALKEY_9: u16 = 80;
 
     /// A file that Redis reads since 7.2.
@@ -91,7 +91,8 @@ impl Writer {
         self.version
     }
 
-    /// How many streams have lost their idempotent producers, for which the version has no place.
+    /// The number of streams that were written without their idempotent producers, because the file's version
+    /// can't hold producers.
     pub fn streams_without_producers(&self) -> u64 {
         self.streams_without_producers
     }
@@ -139,8 +140,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Begins a key whose value has this outline, and whose first piece is in `key`. All pieces, also the
-    /// first, must then go to [`Writer::piece`] before anything else is written.
+    /// Begins a key whose value has this outline, and whose first piece is in `key`. All pieces, including
+    /// the first, must then go to [`Writer::piece`] before anything else is written.
     pub fn begin_key(&mut self, key: &Key, outline: Outline) -> Result<PieceEncoder, NeedsFieldExpiry> {
         let type_at = self.key_head(key, outline.first_expiry.is_some(), outline.stream.has_producers)?;
         let encoder = PieceEncoder::new(self.version, outline);

@@ -7,13 +7,13 @@ use crate::compaction::MovedRange;
 use crate::tree::{Element, Tree};
 use base::database::documents::{Json, Node, text_size};
 
-/// Up to this many members are searched one by one.
+/// An object with at most this many members gets no index, and is searched member by member.
 const UNINDEXED_MAX: usize = if cfg!(test) { 3 } else { 16 };
 
 #[derive(Clone, Debug)]
 pub(crate) struct Object {
     members: Tree<Member>,
-    /// All names in their order, or none.
+    /// All member names, sorted. Empty if the object has no index.
     index: Tree<Name>,
 }
 
@@ -26,7 +26,8 @@ struct Member {
 #[derive(Clone, Debug)]
 struct Name {
     text: Blob,
-    /// Ascends with the members' ranks and, unlike those, never changes. Replicas may differ in it.
+    /// A number that ascends with the members' ranks but, unlike a rank, never changes. Replicas may have
+    /// different serials.
     serial: u64,
 }
 
@@ -52,7 +53,7 @@ impl Element for Name {
 
     fn key(&self) {}
 
-    /// Counted with the member.
+    /// The name's memory is counted with its member.
     fn bytes(&self) -> u64 {
         0
     }
@@ -78,7 +79,7 @@ impl Object {
         self.members.len()
     }
 
-    /// The size of its members.
+    /// The total size of the object's members.
     pub(super) fn bytes(&self) -> u64 {
         self.members.bytes()
     }

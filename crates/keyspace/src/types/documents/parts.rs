@@ -1,4 +1,4 @@
-//! Writes and loads a large document in parts, so that no snapshot needs a copy of all of it.
+//! Writes and loads a large document in parts, so that a snapshot never needs a copy of the whole document.
 //! `rdb::document_pieces` describes the parts.
 
 use super::Stored;
@@ -34,7 +34,7 @@ impl Stored {
         visit(&text.end());
     }
 
-    /// Loads a later part. Returns `None` if that part doesn't continue the document.
+    /// Loads a part after the first. Returns `None` if the part doesn't continue the document.
     pub(crate) fn load_addition(&mut self, part: &Json) -> Option<()> {
         let addition = Addition::of_piece(part)?;
         (addition.depth.saturating_add(part.depth() - 1) <= DEPTH_MAX).then_some(())?;
@@ -89,7 +89,8 @@ impl Stored {
         }
     }
 
-    /// Advances a `path` that has passed the end of its container. It is empty at the end of the document.
+    /// Moves a `path` that has passed the end of its container to the next value. At the end of the document,
+    /// the path becomes empty.
     fn leave_finished_containers(&self, path: &mut Vec<usize>) {
         while path.last().is_some_and(|rank| *rank == self.parent_of(path).count()) {
             path.pop();
@@ -97,7 +98,7 @@ impl Stored {
         }
     }
 
-    /// The container in which the last rank of `path` counts.
+    /// The container that holds the value at `path`.
     fn parent_of(&self, path: &[usize]) -> &Stored {
         path[..path.len() - 1].iter().fold(self, |parent, rank| {
             parent.named_child(*rank).expect("a cursor leads to a container of its document").1

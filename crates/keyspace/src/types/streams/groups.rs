@@ -11,7 +11,7 @@ use base::database::streams::{ConsumerInfo, GroupInfo, PendingEntry, StreamId};
 #[derive(Clone, Debug)]
 pub(super) struct Pending {
     pub(super) id: StreamId,
-    /// `None` if it was released.
+    /// The consumer that owns the entry; `None` if XNACK has released the entry.
     consumer: Option<Blob>,
     pub(super) delivered_at: UnixMillis,
     pub(super) deliveries: u64,
@@ -33,7 +33,7 @@ pub(super) struct Consumer {
 pub(super) struct Group {
     name: Blob,
     pub(super) info: GroupInfo,
-    /// By name.
+    /// The consumers, sorted by name.
     pub(super) consumers: Tree<Consumer>,
     pub(super) pending: Tree<Pending>,
 }
@@ -139,7 +139,7 @@ impl Group {
         if found { Ok(rank) } else { Err(rank) }
     }
 
-    /// Changes the owner of a pending entry, if it has one.
+    /// Applies `change` to the consumer that owns a pending entry. Does nothing if `name` is `None`.
     fn with_consumer(&mut self, name: Option<&[u8]>, change: impl FnOnce(&mut Consumer)) {
         let Some(name) = name else { return };
         let rank = self.locate(name).ok();
@@ -176,7 +176,7 @@ impl Group {
         }
     }
 
-    /// Deletes a consumer and its pending entries, and returns their number.
+    /// Deletes a consumer and its pending entries, and returns the number of these entries.
     pub(super) fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let rank = self.locate(name).ok()?;
         let consumer = self.consumers.remove(rank);

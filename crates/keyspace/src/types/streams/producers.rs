@@ -1,5 +1,5 @@
-//! The messages that idempotent XADD remembers. Each is in three orders: to find it, to find its producer's
-//! oldest, and to find the oldest of all.
+//! The messages that idempotent XADD remembers. The messages are stored in three orders: to look up a
+//! message, to find a producer's oldest message, and to find the oldest message of all.
 
 use crate::blob::Blob;
 use crate::tree::{Element, Tree, slot_bytes};
@@ -43,7 +43,7 @@ impl Element for Message {
 
     fn key(&self) {}
 
-    /// Its memory in all trees, which share its names.
+    /// The message's memory in all three trees, which share its producer id and message id.
     fn bytes(&self) -> u64 {
         ORDERS.len() as u64 * slot_bytes::<Self>() + self.producer.heap_bytes() + self.name.heap_bytes()
     }

@@ -13,11 +13,11 @@ pub struct Bugs {
     pub snapshot_drops_entry: bool,
     /// A snapshot leaves out the pieces of large operations.
     pub snapshot_omits_uploads: bool,
-    /// A node with a skewed clock leads and expires keys by it.
+    /// A node with a skewed clock stays leader, and expires keys by that clock.
     pub trusts_any_clock: bool,
     /// A new leader serves at once, although its shard's time has moved ahead of its clock.
     pub serves_ahead_of_clock: bool,
-    /// A local database goes by the majority of the clocks.
+    /// A local database follows the majority of the cluster's clocks instead of its own node's clock.
     pub local_databases_follow_majority: bool,
     /// A shard's time steps back to the clocks early, although it has never jumped.
     pub steps_back_without_jump: bool,
@@ -31,15 +31,16 @@ pub struct Bugs {
     pub split_skips_disk: bool,
     /// A backup takes a mark between a split's proposal and its end.
     pub mark_ignores_split: bool,
-    /// A backup takes a mark between a transaction and its swap.
+    /// A backup takes a mark between a transaction with SWAPDB and the swap in the catalog.
     pub mark_ignores_swap: bool,
     /// The shard that a split creates begins all jobs again.
     pub child_restarts_jobs: bool,
     /// A leader hands over to the primary without regard to its health.
     pub primary_ignores_health: bool,
-    /// A lower election timeout takes effect while longer promises still run.
+    /// A lower election timeout takes effect while longer promises not to vote are still running.
     pub lowers_timeout_at_once: bool,
-    /// A node that leads all shards of a transaction commits it in one phase, although they have followers.
+    /// A node that leads all shards of a transaction commits in one phase, although the shards have
+    /// followers.
     pub one_phase_at_any_leader: bool,
     /// A read waits for the entries in flight, but not for the batch that is held behind them.
     pub read_overtakes_held_batch: bool,
@@ -51,11 +52,11 @@ pub struct Bugs {
     pub skips_reservation: bool,
     /// A node doesn't notice that its disk is stalled.
     pub overlooks_disk_stall: bool,
-    /// A node takes a link for sound if it hears the other end.
+    /// A node considers a link healthy as soon as it hears the peer, even if the peer can't hear the node.
     pub overlooks_one_way_links: bool,
     /// A second process replaces a member that keeps answering.
     pub challenge_ignores_traffic: bool,
-    /// A comparison of replicas takes the first answer for all.
+    /// A comparison of replicas uses the first replica's answer as the answer of every replica.
     pub compares_one_replica: bool,
     /// An element popped for a client that has disconnected is not requeued.
     pub skips_requeue: bool,
@@ -91,9 +92,9 @@ pub struct Bugs {
     pub reads_pass_own_writes: bool,
     /// The locks of a long script lapse while it runs.
     pub locks_are_not_renewed: bool,
-    /// The pending state has only the last of the writes in flight to a key.
+    /// The pending state includes only the last of the writes in flight to a key.
     pub pending_state_skips_writes: bool,
-    /// The commands behind a failed one in a pipeline are executed.
+    /// The commands that follow a failed command in a pipeline are executed.
     pub pipelines_ignore_failures: bool,
     /// A job's cursor is logged in an entry of its own, after the page's writes.
     pub cursor_in_own_entry: bool,
@@ -101,13 +102,13 @@ pub struct Bugs {
     pub pages_miss_undecided_keys: bool,
     /// PAUSE and CANCEL are answered without waiting for the shards' fences.
     pub job_stop_skips_fences: bool,
-    /// A node that leads all shards searches them although a transaction is prepared on some.
+    /// A node that leads all shards searches them although a transaction is prepared on some shards.
     pub search_ignores_prepared: bool,
-    /// A search pins each shard by itself, and not all in one cut.
+    /// A search pins each shard separately, instead of pinning all shards at one moment.
     pub search_skips_cut: bool,
     /// Leadership is transferred to a replica that is rebuilding its search indexes, and stays there.
     pub leadership_ignores_indexes: bool,
-    /// A search in a transaction fails if a former leader has its pin.
+    /// A search in a transaction fails if the pinned index is at a former leader.
     pub only_leader_is_asked_for_pin: bool,
     /// Indexes keep the writes of an aborted transaction.
     pub index_misses_aborts: bool,
@@ -119,23 +120,23 @@ pub struct Bugs {
     pub fetch_ignores_revision_base: bool,
     /// A shard executes operations that were routed before a swap of their database.
     pub shards_accept_old_mappings: bool,
-    /// EXEC accepts a command on keys behind a SWAPDB, and so runs it first.
+    /// EXEC accepts a command on keys that follows a SWAPDB, and so runs that command before the swap.
     pub exec_ignores_order: bool,
-    /// A bound swap is aborted without asking for its transaction's receipt.
+    /// A swap that belongs to a transaction is aborted without asking for the transaction's receipt.
     pub swap_ignores_receipt: bool,
     /// A removed node exits without waiting until a member has its available data.
     pub removal_skips_handover: bool,
     /// Only a rejected handshake tells a node of its removal.
     pub removal_notice_is_sent_once: bool,
-    /// WATCH only remembers that a key was missing.
+    /// WATCH only remembers that a key was missing, and logs no watch for the key.
     pub watch_skips_missing_keys: bool,
     /// Other clients see a key expire while a transaction that has read it is undecided.
     pub expiry_ignores_readers: bool,
     /// A script commits although a hash field that it has read has expired.
     pub commits_ignore_field_expiry: bool,
-    /// A leader looks only at the memory of its own node.
+    /// A leader checks only the memory of its own node, and ignores its followers' memory.
     pub leaders_ignore_followers_memory: bool,
-    /// The balancer treats full nodes like any others.
+    /// The balancer treats full nodes like nodes that have room.
     pub balancer_ignores_pressure: bool,
     /// ACL DELUSER replies before its change is committed.
     pub deluser_replies_early: bool,
@@ -157,15 +158,15 @@ pub struct Bugs {
     pub followers_invalidate_nothing: bool,
     /// Subscribers stay connected although a node has been silent for long, or has restarted.
     pub subscribers_outlive_gaps: bool,
-    /// A message that follows a missing one is delivered as if none were missing.
+    /// A published message that follows a lost message is delivered as if there were no gap.
     pub skips_missing_messages: bool,
     /// A replica that no longer leads emits no events for the entries that it has proposed.
     pub former_leader_drops_events: bool,
     /// SIHAI GATHER passes off a silent peer's last status as a fresh one.
     pub gather_hides_age: bool,
-    /// The first initial member takes a silent one for empty, and creates a cluster.
+    /// The first initial member assumes that a silent member has no data, and creates a cluster.
     pub silence_counts_as_promise: bool,
-    /// An initial member joins a cluster although it has promised itself to another.
+    /// An initial member joins a cluster although it has promised itself to another cluster.
     pub promise_is_ignored: bool,
     /// Shards go on applying entries during a backup's barrier.
     pub barrier_pauses_nothing: bool,
@@ -177,7 +178,7 @@ pub struct Bugs {
     pub backup_misses_changes: bool,
 }
 
-/// Known bugs of reads.
+/// Known bugs in the paths that serve reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadBugs {
     /// A leader relies on its lease although `lease-reads` is off.
@@ -188,21 +189,21 @@ pub struct ReadBugs {
     pub joins_sent_request: bool,
     /// A grant from before a restart answers a new request.
     pub ignores_incarnation: bool,
-    /// A replica grants without a lease, and before its first entry as leader.
+    /// A replica grants a follower read without a lease, and before its first entry as leader.
     pub grants_unconfirmed: bool,
     /// Keys expire by the follower's clock.
     pub uses_own_clock: bool,
-    /// A follower reads at any index from the granted one on.
+    /// A follower reads at any index at or after the granted index.
     pub reads_past_point: bool,
-    /// A follower shows prepared values.
+    /// A follower returns values that a prepared transaction has written.
     pub ignores_locks: bool,
     /// A read of several shards takes points that were granted at different times.
     pub cut_mixes_grants: bool,
     /// A follower answers for slots and databases that its shard has given away.
     pub ignores_routing: bool,
-    /// The reads behind a forwarded one are still served by the follower.
+    /// After one read of a connection was forwarded, the follower still serves the connection's later reads.
     pub successors_stay: bool,
-    /// A grant's age counts from its arrival.
+    /// A grant's age is counted from the grant's arrival.
     pub age_from_arrival: bool,
     /// A stale read takes a grant from before its connection's last reply.
     pub stale_ignores_replies: bool,

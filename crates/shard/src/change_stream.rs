@@ -1,5 +1,6 @@
-//! A shard's changes on their way to an attached Redis. The keyspace's [journal](keyspace::journal)
-//! translates each mutation into commands, and an [`AppliedChange`] holds those of one operation.
+//! Converts a shard's changes into commands for an attached Redis replica. The keyspace's
+//! [journal](keyspace::journal) translates each mutation, and an [`AppliedChange`] holds the commands of one
+//! operation.
 //!
 //! A few commands are much shorter than their mutations, and are sent as the client gave them.
 
@@ -10,7 +11,7 @@ use command::args::is;
 use keyspace::Keyspace;
 use keyspace::journal::{Command, Record};
 
-/// How a sparse HyperLogLog begins.
+/// The first bytes of a HyperLogLog in the sparse encoding.
 const SPARSE_SKETCH: &[u8] = b"HYLL\x01";
 
 /// The effect of one operation of a shard's log.
@@ -18,15 +19,15 @@ const SPARSE_SKETCH: &[u8] = b"HYLL\x01";
 pub struct AppliedChange {
     /// The shard.
     pub group: GroupId,
-    /// The entry of the operation.
+    /// The index of the log entry that contains the operation.
     pub index: Index,
-    /// The records, each with its database. A replica executes them as one transaction. The error says why
-    /// no commands can repeat the change.
+    /// The journal's records, each with its database. A Redis replica executes them as one transaction. An
+    /// error gives the reason why the change can't be expressed as commands.
     pub records: Result<Vec<(DatabaseId, Record)>, &'static str>,
 }
 
 impl AppliedChange {
-    /// The effect of the operation that was just applied, if it had any.
+    /// Takes the effect of the operation that was just applied. Returns `None` if nothing has changed.
     pub fn take(group: GroupId, index: Index, keyspace: &mut Keyspace) -> Option<Self> {
         let records = keyspace.take_journal().into_records();
         (!records.is_empty()).then_some(Self { group, index, records: Ok(records) })
@@ -37,7 +38,7 @@ impl AppliedChange {
         Self { group: GroupId::META, index: Index::ZERO, records: Err(why) }
     }
 
-    /// Its approximate size in memory.
+    /// The approximate size of the change in memory.
     pub fn bytes(&self) -> usize {
         let bytes = |(_, record): &(DatabaseId, Record)| match record {
             Record::Command(command) => size_of::<Record>() + command.bytes(),
@@ -64,7 +65,7 @@ pub(crate) fn record_verbatim<R>(
     now: UnixMillis,
     run: impl FnOnce(&mut Keyspace) -> R,
 ) -> R {
-    // A replica would use an expired key.
+    // A Redis replica doesn't expire keys by itself, so it would run the command on the expired value.
     let has_expired_key = spec.keys(args).iter().any(|key| keyspace.is_expired(*database, key, now));
     let mut journal = keyspace.take_journal();
     let result = run(keyspace);

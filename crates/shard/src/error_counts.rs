@@ -25,7 +25,7 @@ pub fn count_error(errors: &mut BTreeMap<String, u64>, reply: &[u8]) {
     }
 }
 
-/// Adds `count` errors of one name. Beyond `ERROR_NAMES_MAX` distinct names, new ones count as ERR.
+/// Adds `count` errors of one name. Beyond `ERROR_NAMES_MAX` distinct names, a new name counts as ERR.
 pub fn add_errors(errors: &mut BTreeMap<String, u64>, name: &str, count: u64) {
     let has_room = errors.len() < ERROR_NAMES_MAX || errors.contains_key(name);
     *errors.entry(if has_room { name } else { "ERR" }.to_string()).or_default() += count;

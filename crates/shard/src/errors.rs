@@ -1,7 +1,7 @@
 //! `RequestError`: why a request to one or several shards has no result.
 //!
-//! Layers pass it on and decide by its variant. It becomes RESP only for a client, for a peer, or for a
-//! rejection in the log, and is parsed again when it comes from one of the latter two.
+//! The layers pass the error on, and act on its variant. The error is encoded as RESP only for a client, for
+//! a peer, or for a rejection in the log. An error from a peer or from the log is parsed back into a variant.
 //!
 //! Nodes of different releases recognize a logged rejection by its bytes, so those texts must never change.
 
@@ -16,10 +16,11 @@ pub const NO_REPLICAS: &str = "NOREPLICAS Not enough good replicas to write.";
 /// Redis's error for a command rejected by `maxmemory`.
 pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
-/// `RequestError::UnknownReply` as RESP, for a place among other replies.
+/// `RequestError::UnknownReply` as RESP, for use as one reply among the replies of several commands.
 pub const UNKNOWN_REPLY: &[u8] = b"-ERR a node of another release answered something unknown\r\n";
 
-/// The failure of a request. Except for `Unknown`, and for an `Other` that says so, nothing was executed.
+/// The failure of a request. Nothing was executed, unless the error is `Unknown`, or an `Other` whose text
+/// says that the request may have been executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RequestError {
     /// The request may have been executed.
@@ -32,19 +33,21 @@ pub enum RequestError {
     NoLeader,
     /// The node hasn't loaded the catalog.
     NoCatalog,
-    /// A reply was lost, and a later command of the connection rules out a repetition.
+    /// A read's reply was lost. Repeating the read could show the effect of a later command of its
+    /// connection.
     Overtaken,
-    /// The request's client has gone, or others keep it from running now.
+    /// The request was interrupted before it had any effect, such as by its client's disconnection.
     Interrupted,
     /// A read, or a write that wasn't sent yet, reached `request-timeout`.
     TimedOut,
     /// A cross-shard transaction holds a key. The gateway may retry by itself.
     Locked,
-    /// The same, once the gateway has given up. Unlike that, it is never logged.
+    /// A cross-shard transaction holds a key, and the gateway has stopped retrying. Unlike `Locked`, this
+    /// error is never logged.
     KeyHeld,
     /// An optimistic transaction timed out while it waited for its turn.
     QueueTimedOut,
-    /// A cross-shard transaction waited too long for others, or for a leader.
+    /// A cross-shard transaction waited too long for other transactions, or for a leader.
     ShardsBusy,
     /// A cross-shard read timed out.
     ReadTimedOut,
@@ -58,7 +61,7 @@ pub enum RequestError {
     MapReduceTimedOut,
     /// A memory limit is reached.
     OutOfMemory,
-    /// Other requests were using the memory that this one needs. Its gateway repeats it.
+    /// Other requests were using the memory that this request needs. The gateway retries the request.
     MemoryBusy,
     /// The disk of the shard's leader is full.
     LeaderDiskFull,
@@ -70,13 +73,13 @@ pub enum RequestError {
     UnknownTime,
     /// The database is fenced or dropped.
     DatabaseGone,
-    /// The shard has been split, and the request was planned for its former slots.
+    /// The shard has been split, and the request was routed by the shard's former range of slots.
     Moved,
-    /// The request was routed by the mapping from before a swap of its database.
+    /// The request was routed by a mapping of database numbers that a SWAPDB has since replaced.
     Swapped,
     /// A peer's reply can't be decoded.
     UnknownReply,
-    /// An error reply that no layer acts on: a command's, a limit's, or one in another release's words.
+    /// An error reply without a variant of its own. It comes from a command, a limit or another release.
     Other(Bytes),
 }
 
@@ -120,7 +123,7 @@ impl RequestError {
         Self::Other(format!("{OF_VALUES}{why}\r\n").into())
     }
 
-    /// Whether it is that error.
+    /// Whether this error was made by `of_values`: the request's cold values can't be loaded.
     pub fn is_of_values(&self) -> bool {
         matches!(self, Self::Other(reply) if reply.starts_with(OF_VALUES.as_bytes()))
     }
@@ -130,22 +133,22 @@ impl RequestError {
         Self::Other(format!("-{}\r\n", command::Error::Overdraft(overdraft)).into())
     }
 
-    /// Whether it is that error.
+    /// Whether this error was made by `of_overdraft`: the request needs more memory than a request may have.
     pub fn is_overdraft(&self) -> bool {
         matches!(self, Self::Other(reply) if Self::is_overdraft_reply(reply))
     }
 
-    /// Whether a command's reply is that error.
+    /// Whether a command's reply says that the request needs more memory than a request may have.
     pub fn is_overdraft_reply(reply: &[u8]) -> bool {
         reply.starts_with(b"-OOM the request needs at least ")
     }
 
-    /// Whether the gateway dispatches the request again, with those behind it in its pipeline.
+    /// Whether the gateway dispatches the request again, together with the later requests of its pipeline.
     pub fn is_repeated(&self) -> bool {
         matches!(self, Swapped | MemoryBusy)
     }
 
-    /// The error that a reply stands for, if that is a repeated one.
+    /// Parses a reply if it is one of the errors for which `is_repeated` is true.
     pub fn of_repeated(reply: &[u8]) -> Option<Self> {
         [Swapped, MemoryBusy].into_iter().find(|error| error.to_resp() == reply)
     }
@@ -155,7 +158,7 @@ impl RequestError {
         FIXED.into_iter().find(|error| error.to_resp() == reply).unwrap_or(Other(reply))
     }
 
-    /// The rejection that a logged reply stands for, if it is one.
+    /// Parses a reply from the log. Returns `None` unless the reply is a rejection of the request.
     #[inline]
     pub fn of_logged(reply: &Bytes) -> Option<Self> {
         let error = (reply.first() == Some(&b'-')).then(|| Self::from_resp(reply.clone()))?;
@@ -188,12 +191,12 @@ impl RequestError {
         self.has_code("NOQUORUM")
     }
 
-    /// Whether the cause lies in the state of the cluster and not in the request, so that it will pass.
+    /// Whether the cause is a temporary state of the cluster, and not the request itself.
     pub fn is_transient(&self) -> bool {
         self.is_retryable() || self.is_unknown() || self.is_no_quorum() || *self == DatabaseGone
     }
 
-    /// Whether a lost leader or majority can be the cause, unlike a limit or a script's own error.
+    /// Whether the loss of a leader or a majority can cause this error. False for limits and script errors.
     pub fn is_outage(&self) -> bool {
         match self {
             Other(_) => ErrorKind::of(&self.to_string()) == ErrorKind::NoQuorum,
@@ -213,12 +216,12 @@ impl RequestError {
         }
     }
 
-    /// Whether a memory limit was in the way.
+    /// Whether a memory limit caused the error.
     pub fn is_out_of_memory(&self) -> bool {
         self.has_code("OOM")
     }
 
-    /// Whether only other clients, a change of leader, a split or a swap were in the way.
+    /// Whether the error was caused only by other clients, a change of leader, a split or a swap.
     pub fn is_contention(&self) -> bool {
         matches!(
             self,
@@ -239,7 +242,7 @@ impl RequestError {
         )
     }
 
-    /// The first word of an error is the same in every release, so this holds for `Other` too.
+    /// Whether the error's first word is `code`. All releases use the same codes, so this works for `Other`.
     fn has_code(&self, code: &str) -> bool {
         self.to_resp().split(|byte| *byte == b' ').next().and_then(|word| word.strip_prefix(b"-"))
             == Some(code.as_bytes())

@@ -1,6 +1,6 @@
-//! One page of a job: [`listing`] chooses its keys at the shard's leader, and `run` processes them in a
-//! workspace. `emit` has the writes that the function queues. The shard's record of the committed pages is in
-//! [`crate::state_machine::jobs`].
+//! Processes one page of a job's keys. [`listing`] chooses the keys at the shard's leader, `run` processes
+//! them in a workspace, and `emit` handles the writes that the job's function queues. The shard's record of
+//! committed pages is in [`crate::state_machine::jobs`].
 
 use crate::scripting::step::Script;
 use crate::state_machine::jobs::Checkpoint;
@@ -17,9 +17,9 @@ mod run;
 pub struct Page {
     /// The job.
     pub definition: Arc<JobDefinition>,
-    /// The shard of its keys.
+    /// The shard that holds the page's keys.
     pub group: GroupId,
-    /// The call of the function. Its keys are those listed, some of which may be gone by the time it runs.
+    /// The call of the job's function on the listed keys. Some keys may be gone when the function runs.
     pub script: Script,
     /// The checkpoint after the page, without the counts and the result that the execution adds.
     pub checkpoint: Checkpoint,

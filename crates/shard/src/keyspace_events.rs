@@ -13,8 +13,8 @@ use keyspace::{Event, Keyspace, View};
 #[inline]
 pub(crate) fn record_lookups(view: &mut View<'_>, spec: &Spec, args: &[&[u8]]) {
     let is_used = spec.touches_on_read();
-    // MEMORY USAGE doesn't count in Redis either. The node itself issues PEXPIRETIME before every blocking
-    // pop.
+    // MEMORY USAGE doesn't count as a lookup in Redis either. PEXPIRETIME doesn't count because the node
+    // itself issues it before every blocking pop.
     if !is_used && matches!(spec.id, id::MEMORY_USAGE | id::PEXPIRETIME) {
         return;
     }
@@ -35,7 +35,7 @@ pub(crate) fn notify_misses(keyspace: &mut Keyspace, reads: &[Invocation<'_>], n
     if !keyspace.listening().has(EventClass::KeyMiss) {
         return;
     }
-    // Redis emits no `keymiss` for these either.
+    // Redis emits no `keymiss` for OBJECT and MEMORY either.
     let notifies = |read: &&Invocation<'_>| !matches!(read.spec.container(), id::OBJECT | id::MEMORY);
     for read in reads.iter().filter(notifies) {
         let mut view = keyspace.database(read.database, now);
@@ -77,7 +77,7 @@ pub fn messages(enabled: EventClasses, index: usize, event: &Event) -> Vec<(Byte
     let fields = event.fields.iter().map(|field| with_length(field)).collect::<Vec<_>>().join(&b',');
     add(EventClasses::SUBKEYSPACE, subkeyspace, &[key], &[name, b"|", &fields]);
     add(EventClasses::SUBKEYEVENT, subkeyevent, &[name], &[&with_length(key), b"|", &fields]);
-    // A line break separates the key from the field.
+    // In this channel's name, a line break ends the key. So keys that contain a line break are left out.
     for field in event.fields.iter().filter(|_| !key.contains(&b'\n')) {
         add(EventClasses::SUBKEYSPACE_ITEM, item, &[key, b"\n", field], &[name]);
     }

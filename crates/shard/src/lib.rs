@@ -1,25 +1,37 @@
-//! A Raft group's log operations and its deterministic state machine.
+//! The replicated state of one Raft group: the operations in its log, and the state machine that applies
+//! them. The same code serves the shards, the meta group and each node's local group. The crate does no I/O
+//! and knows nothing of leaders or connections; the `multiraft` crate drives it.
 //!
-//! [`StateMachine::apply`] applies a committed entry, and its `read` methods serve queries. The same entries
-//! give the same state, replies and snapshots on every replica: an entry carries its own time and random
-//! seed. The crate does no I/O and knows nothing of leaders or connections.
+//! The main entry points are methods of [`StateMachine`]:
 //!
-//! A write travels through:
+//! - [`StateMachine::apply`] applies a committed log entry, which is a batch of operations.
+//! - `read` and `fetch` serve queries, which are not logged.
+//! - `begin_snapshot` and `next_chunk` write a snapshot. `from_header` and `load_chunk` load a snapshot.
 //!
-//! 1. [`op`]: the operations of the log, and the batch that makes up an entry. [`limits`] bounds its size.
-//! 2. [`lock_set`]: the keys that an operation needs, which a cross-shard transaction may have locked.
-//! 3. [`state_machine`]: deduplication, fences, execution and snapshots. [`prefetch`] warms the CPU cache for
-//!    it.
-//! 4. [`keyspace_events`] and [`change_stream`]: the change as notifications, and as commands for Redis
-//!    replicas.
-//! 5. [`errors`]: the reasons why a request has no result. [`error_counts`] counts error replies.
+//! Invariants:
 //!
-//! Scripts and cross-shard commands execute elsewhere first: [`scripting`] runs them in a [`workspace`],
-//! whose write set then takes the path above.
+//! - The same entries give the same state, replies and snapshots on every replica. Each entry therefore
+//!   carries its own time, its random seed and any limit on its memory.
+//! - A write that a gateway has forwarded takes effect at most once, however often the gateway resends it.
+//! - A replica never skips an entry that it can't decode. `apply` fails, and the node must stop.
 //!
-//! The rest serves particular commands: [`wait`] and [`nil`] the blocking ones, [`whole_shard`] those over
-//! all keys, [`page`] map-reduce functions, [`job`] the pages of jobs, [`offline`] `sihai import`, and
-//! [`sizing`] `sihai restore`. [`bugs`] lists the bugs that the simulator can plant.
+//! A write passes through these modules:
+//!
+//! 1. [`op`] defines the operations and the batch that makes up an entry. [`limits`] bounds their sizes.
+//! 2. [`lock_set`] lists the keys that an operation needs, which a cross-shard transaction may have locked.
+//! 3. [`state_machine`] deduplicates the operation, checks its fences and executes it. [`prefetch`] warms the
+//!    CPU cache beforehand, and `spending` enforces the entry's limit on memory.
+//! 4. [`keyspace_events`] and [`change_stream`] turn the change into notifications, and into commands for
+//!    Redis replicas.
+//! 5. [`errors`] lists the reasons why a request has no result. [`error_counts`] counts error replies.
+//!
+//! Scripts and some cross-shard commands first execute on a private copy of their keys, called a workspace.
+//! [`scripting`] runs them in the [`workspace`], and the resulting write set then takes the path above.
+//!
+//! The other modules serve particular commands. [`wait`] and [`nil`] serve blocking commands, [`whole_shard`]
+//! serves commands over all keys, [`page`] serves map-reduce functions, and [`job`] serves jobs. [`offline`]
+//! is for `sihai import`, and [`sizing`] for `sihai restore`. [`bugs`] lists the bugs that the simulator can
+//! inject.
 #![forbid(unsafe_code)]
 
 pub mod bugs;

@@ -29,11 +29,11 @@ pub enum CommitCondition {
     NoErrors,
 }
 
-/// A shard's replies are stored by all its replicas and sent as one message, which must not grow with the
-/// number of clients.
+/// The limit on the replies of a batch of transactions on one shard. All replicas store these replies, and
+/// they travel as one message, whose size must not grow with the number of clients.
 pub const BATCH_REPLIES_BYTES_MAX: usize = 4 << 20;
 
-/// The rejection of a batch above that. Its gateway divides it.
+/// The rejection of a batch whose replies exceed `BATCH_REPLIES_BYTES_MAX`. The gateway divides the batch.
 pub const BATCH_TOO_LARGE: &[u8] = b"-TRYAGAIN one by one\r\n";
 
 impl CommitCondition {
@@ -72,11 +72,12 @@ pub fn visit_locks<'a>(
         }),
         Op::Scan { database, .. } => visit(*database, None, Mode::Shared),
         Op::Drop(database) | Op::Fence { database, .. } => visit(*database, None, Mode::Exclusive),
-        // Transactions emit their keyspace events when they commit, and those name the old indexes.
+        // Wait for prepared transactions: they emit keyspace events at their commit, with the old database
+        // numbers.
         Op::FenceMapping(_, databases) => {
             databases.iter().all(|database| visit(*database, None, Mode::Exclusive))
         }
-        // An `Execute` needs the locks of the operation that it stands for, which only the shard knows.
+        // An `Execute` needs the locks of the uploaded operation, which only the shard can look up.
         Op::Upload(_) => true,
         // Expiry and eviction check locks key by key when they are applied.
         Op::Catalog(_)
@@ -167,7 +168,7 @@ pub fn read_part(transaction: Transaction<'_>) -> Part {
     conditional_read_part(CommitCondition::Always, transaction)
 }
 
-/// The same with a condition.
+/// Like `read_part`, but the shard accepts the part only under `condition`.
 pub fn conditional_read_part(condition: CommitCondition, transaction: Transaction<'_>) -> Part {
     Part { locks: locks_of(&transaction), checks: Vec::new(), operations: encode(condition, transaction) }
 }

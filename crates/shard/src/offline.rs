@@ -1,7 +1,8 @@
 //! An in-memory data set outside any cluster, on which `sihai import` replays an append-only file.
 //!
-//! Nothing expires in it, as in a Redis that is loading: a later command may extend a TTL that has passed by
-//! now. Keys come out with their expiry times, in an order that depends on the contents alone.
+//! As in a Redis that is loading, no key expires during the replay, because a later command may extend a TTL
+//! that has passed by now. `Dataset::into_keys` returns the keys with their expiry times, in an order that
+//! depends only on the contents.
 
 use base::database::{BadDump, Database, ScanPosition};
 use base::{DatabaseId, UnixMillis};
@@ -45,8 +46,8 @@ impl Dataset {
         self.keyspace.database(id, EPOCH).put_value(&key.key, key.value, key.expires_at)
     }
 
-    /// Executes a command whose expiry times are absolute. `now` is the time that streams record. The error
-    /// is the command's.
+    /// Executes a command whose expiry times are absolute. `now` is the time that streams record. If the
+    /// command fails, returns its error message.
     pub fn execute(&mut self, database: u64, args: &[&[u8]], now: UnixMillis) -> Result<(), String> {
         self.try_execute(database, args, now).map_err(|error| error.to_string())
     }
@@ -71,8 +72,8 @@ impl Dataset {
             _ if spec.scope != Scope::Keys => return Err(Error::Other("ERR it needs a running server")),
             _ => {
                 let target = spec.target(args)?.map(|index| self.id(index.0.into())).filter(|to| *to != id);
-                // Streams record the time, so their commands run at `now`, with the key's expiry lifted
-                // meanwhile.
+                // Streams record the time, so their commands run at `now`. The key's TTL is removed during
+                // the command, so that the key doesn't count as expired.
                 let is_stream = spec.group == Group::Stream;
                 let mut view = self.keyspace.database(id, EPOCH);
                 let mut lifted = Vec::new();

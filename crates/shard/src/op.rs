@@ -83,17 +83,18 @@ pub enum Op<'a> {
     Fence {
         /// The database.
         database: DatabaseId,
-        /// The number of the closing that requests it.
+        /// The number of the closing that requests the change. A change with an outdated number is ignored.
         number: u64,
         /// The change to make.
         action: FenceAction,
     },
     /// An encoded `CrdtOp`. Only in the local group.
     Crdt(&'a [u8]),
-    /// Rejects a forwarded write with this reply. It is logged because the gateway has sent the write before:
-    /// a delayed duplicate, perhaps at another leader, must find it answered.
+    /// Rejects a forwarded write with this reply. The rejection is logged because the gateway has sent the
+    /// write before: a delayed duplicate, perhaps at another leader, must not be executed.
     Reject(&'a [u8]),
-    /// Asks for the results of a request that was forwarded for execution, and cancels it if it has none.
+    /// Asks for the results of a request that was forwarded for execution. If the request has not been
+    /// executed, the shard promises never to execute it.
     Settle(RequestId),
     /// Evaluates one command of an optimistic transaction. A query, never logged.
     Evaluate(Box<Evaluation<'a>>),
@@ -103,37 +104,37 @@ pub enum Op<'a> {
     Jobs(Box<JobFences>),
     /// Fetches the partial results of a job. A query, never logged.
     Accumulator(JobId),
-    /// Gives the changes of later entries at least this revision.
+    /// Makes the keys that later entries change have at least this revision.
     RaiseRevisions(Revision),
-    /// Has every replica report the digests of a page of its keys, as of the end of this entry.
+    /// Makes every replica report the digests of a page of its keys, as of the end of this entry.
     Digest(DigestRequest),
-    /// Records a jump of the shard's time, or takes it back.
+    /// Records a jump of the shard's time, steps the time back, or lowers the time's upper bound.
     Time(TimeChange),
-    /// Detaches the upper slots as a new shard. It is the first operation of its entry.
+    /// Detaches the upper slots as a new shard. A split is always the first operation of its entry.
     Split(Box<Split>),
     /// An encoded `search::wire::Question`. A query, never logged.
     Search(&'a [u8]),
-    /// Has these databases reject all that a mapping before this epoch has routed.
+    /// Makes these databases reject every operation that was routed by a mapping older than this epoch.
     FenceMapping(MappingEpoch, Vec<DatabaseId>),
-    /// A WATCH of keys that were missing. It gives them versions, which their creation ends.
+    /// A WATCH of missing keys. The shard gives each key a version, which changes when the key is created.
     Watch(Invocation<'a>),
 }
 
 /// The split of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Split {
-    /// The shard's slots before it.
+    /// The shard's slots before the split.
     pub slots: SlotRange,
     /// The first slot of the new shard.
     pub at: Slot,
     /// The new shard.
     pub child: GroupId,
-    /// Its replicas, which are those of the parent.
+    /// The replicas of the new shard, which are on the same nodes as the parent's.
     pub members: Membership,
 }
 
 impl Split {
-    /// The split that an entry begins with, if any. It may turn out to be void.
+    /// The split that an entry begins with, if any. The split may still have no effect when it is applied.
     pub fn of_entry(entry: &Entry) -> Option<Self> {
         let Payload::Command(batch) = &entry.payload else { return None };
         match BatchReader::new(batch).ok()?.next().ok()?? {
@@ -165,9 +166,9 @@ impl Decode for Split {
 /// A change of a shard's time, other than its steady advance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeChange {
-    /// This entry's time follows a span that its leader's clock hasn't run through.
+    /// The shard's time has jumped ahead, over a span that the leader's clock hasn't run through.
     Jumped {
-        /// The length of that span.
+        /// The length of the jump.
         skipped_ms: u64,
     },
     /// Sets the time back, unless that could revive a key.
@@ -180,19 +181,20 @@ pub enum TimeChange {
     ReleaseBound,
 }
 
-/// A request for digests.
+/// A request for the digests of a page of keys, by which a shard's replicas are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DigestRequest {
-    /// The node that compares them.
+    /// The node that compares the digests.
     pub asker: NodeId,
-    /// Its id of the request.
+    /// The id that the asking node has given to the request.
     pub id: u64,
     /// Where the page begins.
     pub from: keyspace::KeyCursor,
 }
 
 impl<'a> Op<'a> {
-    /// The epoch by which it was routed. A batch of transactions is as old as its oldest command.
+    /// The mapping epoch by which the operation was routed. A batch of transactions counts as being as old as
+    /// its oldest command.
     #[inline]
     pub fn epoch(&self) -> MappingEpoch {
         let of_transaction = |it: &Transaction<'_>| {
@@ -209,7 +211,8 @@ impl<'a> Op<'a> {
         }
     }
 
-    /// Whether it may run a metered command. The commands of a Prepare or an upload aren't looked at.
+    /// Whether the operation may run a command that needs a memory meter. Always true for a Prepare, an
+    /// uploaded operation and a wake-up, whose commands aren't inspected.
     #[inline]
     pub fn may_be_metered(&self) -> bool {
         match self {
@@ -219,7 +222,7 @@ impl<'a> Op<'a> {
         }
     }
 
-    /// The client commands that it executes, excluding the retries of blocking commands.
+    /// The client commands that the operation executes, excluding the retries of blocking commands.
     #[inline]
     pub fn commands(&self) -> &[Invocation<'a>] {
         match self {
@@ -230,28 +233,28 @@ impl<'a> Op<'a> {
     }
 }
 
-/// A command with all its context. Its effect is a pure function of this and the shard's state.
+/// A command with all its context. Its effect is a pure function of the invocation and the shard's state.
 #[derive(Clone, Debug)]
 pub struct Invocation<'a> {
-    /// Its entry in the command table.
+    /// The command's entry in the command table.
     pub spec: &'static Spec,
     /// The database that the client selected.
     pub database: DatabaseId,
     /// The other database, for COPY and MOVE.
     pub target: Option<DatabaseId>,
-    /// The epoch of the mapping that has led to those databases.
+    /// The epoch of the mapping by which the gateway translated the client's database numbers.
     pub epoch: MappingEpoch,
     /// The protocol version of the reply.
     pub protocol: Protocol,
-    /// The dialect of its arguments.
+    /// The dialect of the command's arguments.
     pub dialect: command::Dialect,
     /// The command's name and arguments.
     pub args: Args<'a>,
 }
 
 impl Invocation<'_> {
-    /// The context in which it runs on `db`, outside a script and without having blocked. The reply goes to
-    /// `to`.
+    /// The context in which the command runs on `db`, outside a script and without having blocked. The reply
+    /// is appended to `to`.
     #[inline]
     pub(crate) fn context<'c>(
         &'c self,
@@ -264,19 +267,19 @@ impl Invocation<'_> {
         Context { target: self.target, dialect: self.dialect, seed, is_available, ..context }
     }
 
-    /// Whether its arguments limit its memory, so that it needs no meter.
+    /// Whether the size of the arguments limits the command's memory, so that the command needs no meter.
     #[inline]
     pub fn is_bounded(&self) -> bool {
         command::is_bounded(self.spec, &self.args)
     }
 
-    /// Whether it empties its database.
+    /// Whether the command is FLUSHDB or FLUSHALL.
     #[inline]
     pub fn is_flush(&self) -> bool {
         matches!(self.spec.id, id::FLUSHDB | id::FLUSHALL)
     }
 
-    /// Whether it may set a TTL relative to its execution time.
+    /// Whether the command may set a TTL relative to its execution time.
     pub fn has_relative_ttl(&self) -> bool {
         let is_unit = |arg: &&[u8]| arg.eq_ignore_ascii_case(b"EX") || arg.eq_ignore_ascii_case(b"PX");
         match self.spec.id {
@@ -290,7 +293,7 @@ impl Invocation<'_> {
         }
     }
 
-    /// Whether it may set a TTL that ends at a given time.
+    /// Whether the command may set an absolute expiry time.
     pub fn has_deadline(&self) -> bool {
         let is_unit = |arg: &&[u8]| arg.eq_ignore_ascii_case(b"EXAT") || arg.eq_ignore_ascii_case(b"PXAT");
         match self.spec.id {
@@ -311,22 +314,23 @@ pub struct FetchKey<'a> {
     pub database: DatabaseId,
     /// The key.
     pub key: &'a [u8],
-    /// How much of it is fetched.
+    /// How much of the key is fetched.
     pub level: FetchLevel,
 }
 
 /// How much of a key is fetched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FetchLevel {
-    /// Only its version.
+    /// Only the key's version.
     Version,
-    /// Also its type and expiry; enough for a key that is overwritten.
+    /// The key's version, type and expiry. This is enough for a key that will be overwritten.
     Metadata,
-    /// Also its value if that has at most this many bytes, and otherwise its size.
+    /// The key's metadata, and its value if that has at most this many bytes. A larger value gives its size.
     SmallValue(u32),
-    /// Also its value.
+    /// The key's metadata and value.
     Value,
-    /// The same despite a lock, which is the asker's own. Its commit verifies that.
+    /// Like `Value`, but ignores the key's lock, which the asking transaction holds itself. The transaction's
+    /// commit verifies that claim.
     LockedValue,
 }
 
@@ -347,12 +351,12 @@ pub struct Evicted<'a> {
     pub database: DatabaseId,
     /// The key.
     pub key: &'a [u8],
-    /// The shard revision of its last change when it was chosen.
+    /// The revision that the key had when the leader chose it.
     pub revision: Revision,
 }
 
 /// Commands that take effect atomically unless a watched key has changed. The result is a pure function of
-/// this and the shard's state. As a query, it is read-only.
+/// the transaction and the shard's state. A transaction that is sent as a query is read-only.
 #[derive(Clone, Debug, Default)]
 pub struct Transaction<'a> {
     /// Keys that must still have these versions.
@@ -363,33 +367,36 @@ pub struct Transaction<'a> {
     pub write_set: Option<WriteSet<'a>>,
     /// KEYS, SCAN and DBSIZE commands that must still have the same results.
     pub listings: Vec<ListingCheck<'a>>,
-    /// The shard's time must be earlier. A hash field that was read expires then, without a new version.
+    /// The transaction fails once the shard's time reaches this deadline. A hash field that the transaction
+    /// has read expires at that time, and the expiry of a field doesn't change its key's version.
     pub deadline: Option<UnixMillis>,
-    /// The forwarded requests that it executes. None of them may be executed or cancelled already.
+    /// The forwarded requests that the transaction executes. It fails if one was already executed or
+    /// cancelled.
     pub receipts: Vec<Receipt<'a>>,
-    /// The search indexes that its flushes drop. The shard keeps these marks if the transaction commits.
+    /// The search indexes that the transaction's flushes drop. The shard keeps these marks after the commit.
     pub flush_marks: Vec<FlushMark>,
-    /// The encoded checkpoint of the job whose page this is. It must be the job's next one.
+    /// The encoded checkpoint, if the transaction is a page of a job. It must be the job's next checkpoint.
     pub checkpoint: Option<&'a [u8]>,
-    /// If it concerns a whole database in a cluster that has split a shard: the last slot that its sender
-    /// expects the shard to have.
+    /// The last slot that the sender expects the shard to have, which reveals an unexpected split. It is set
+    /// only if the transaction concerns a whole database, and the cluster has ever split a shard.
     pub last_slot: Option<Slot>,
-    /// The epoch by which it was routed, unless all its commands have a later one.
+    /// The mapping epoch by which the transaction was routed, unless all its commands have a later epoch.
     pub epoch: MappingEpoch,
-    /// Whether its commands must only keep their order, and needn't take effect together. It then ends at the
-    /// first command that has to wait for memory, and keeps the effects of the earlier ones.
+    /// Whether the commands must only keep their order, and needn't take effect together. Such a pipeline
+    /// ends at the first command that has to wait for memory, and the earlier commands keep their effects.
     pub is_pipeline: bool,
 }
 
 impl Transaction<'_> {
-    /// Whether a command may overdraw after another has written, so that the transaction must be undone.
+    /// Whether a command may exceed its memory after an earlier command has written, which needs an undo log.
     pub fn may_need_undo(&self) -> bool {
         let mut behind_write = self.commands.iter().skip_while(|command| !command.spec.is_write()).skip(1);
         !self.is_pipeline && behind_write.any(|command| !command.is_bounded())
     }
 }
 
-/// States in each part that concerns a whole database where `slots` has its shard end.
+/// Sets `last_slot` in every part from `slots`, if any part concerns a whole database and a shard has ever
+/// been split. A shard whose range ends elsewhere then rejects its part.
 pub fn expect_ranges(parts: &mut BTreeMap<GroupId, Transaction<'_>>, slots: &SlotMap) {
     let is_whole = |part: &Transaction<'_>| {
         !part.listings.is_empty() || part.commands.iter().any(|it| it.spec.scope == command::Scope::Cluster)
@@ -405,10 +412,10 @@ pub fn expect_ranges(parts: &mut BTreeMap<GroupId, Transaction<'_>>, slots: &Slo
 pub struct ListingCheck<'a> {
     /// The command.
     pub command: Invocation<'a>,
-    /// The shard time at which it ran. It is repeated at that time, so that keys that have merely expired
-    /// since are no conflict.
+    /// The shard time at which the command ran. Validation repeats the command at that time, so that keys
+    /// that have merely expired since cause no conflict.
     pub time: UnixMillis,
-    /// The digest of its result.
+    /// The digest of the command's result.
     pub digest: u64,
 }
 
@@ -428,11 +435,11 @@ pub struct Evaluation<'a> {
     pub time: UnixMillis,
     /// The seed of the command's random choices.
     pub seed: u64,
-    /// Whether it is the retry of a blocking command.
+    /// Whether the command is the retry of a blocking command.
     pub has_waited: bool,
-    /// Whether a script has called it.
+    /// Whether a script has called the command.
     pub in_script: bool,
-    /// Whether the answer may say when a hash field that it names expires.
+    /// Whether the answer may include the time at which a hash field that the command names expires.
     pub wants_deadline: bool,
     /// The largest value that the answer includes.
     pub small_bytes_max: u32,
@@ -443,7 +450,7 @@ pub struct Evaluation<'a> {
 /// The encoded mutations of an optimistic transaction on one shard, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriteSet<'a> {
-    /// Whether one of its commands is rejected when memory is full (`DENYOOM`).
+    /// Whether a command that produced these mutations is rejected when memory is full (`DENYOOM`).
     pub grows: bool,
     count: u64,
     bytes: &'a [u8],
@@ -472,7 +479,7 @@ impl<'a> WriteSet<'a> {
         std::iter::from_fn(move || if rest.is_empty() { None } else { Mutation::decode(&mut rest).ok() })
     }
 
-    /// The logical size of the keys and elements that it stores. Its removals aren't subtracted.
+    /// The logical size of the keys and elements that the write set stores. Removals aren't subtracted.
     pub fn stored_bytes(&self) -> u64 {
         let (mut rest, mut before, mut bytes) = (self.bytes, self.bytes.len(), 0);
         while let Ok(mutation) = Mutation::decode(&mut rest) {
@@ -484,8 +491,8 @@ impl<'a> WriteSet<'a> {
         bytes as u64
     }
 
-    /// The bytes that it adds beyond its own size: padding, copies, decoded values and empty filters.
-    /// `stored_bytes` gives the size of a key before the write set.
+    /// The bytes that the write set adds beyond its own size: padding, copies, decoded values and empty
+    /// filters. `stored_bytes` gives the size of a key before the write set.
     pub fn implied_growth(&self, stored_bytes: impl Fn(DatabaseId, &[u8]) -> u64) -> u64 {
         let (mut sizes, mut growth) = (BTreeMap::new(), 0u64);
         for Mutation { database, key, action } in self.mutations() {
@@ -510,9 +517,9 @@ impl<'a> WriteSet<'a> {
         growth
     }
 
-    /// The memory that its deltas take beyond its own size, if it writes to an available database. Elements
-    /// have metadata, and a change inside a string, a rename and a copy each send a whole value.
-    /// `stored_bytes` gives a key's size.
+    /// The memory that the CRDT deltas of a write to an available database take beyond the write set's own
+    /// size. Elements have metadata, and a change inside a string, a rename and a copy each send a whole
+    /// value. `stored_bytes` gives a key's size.
     pub fn resent_bytes(&self, stored_bytes: impl Fn(DatabaseId, &[u8]) -> u64) -> u64 {
         let (mut sizes, mut sum) = (BTreeMap::new(), 0u64);
         for mutation in self.mutations().filter(|it| is_available(it.database)) {
@@ -538,8 +545,8 @@ impl<'a> WriteSet<'a> {
         sum
     }
 
-    /// The sources of its copies. A fork has only the keys that its operation writes or watches, so these
-    /// must stay among the watched ones.
+    /// The source keys of the write set's copies. A fork contains only the keys that its operation writes or
+    /// watches, so the source keys must stay in the transaction's list of watched keys.
     pub fn copied_keys(&self) -> impl Iterator<Item = (DatabaseId, &'a [u8])> {
         let copies = self.mutations().filter(|it| matches!(it.action, Action::Copy { .. }));
         copies.map(|it| (it.database, it.key))
@@ -553,7 +560,7 @@ pub struct Watched<'a> {
     pub database: DatabaseId,
     /// The key.
     pub key: &'a [u8],
-    /// Its version then.
+    /// The version that the client has seen.
     pub version: Revision,
 }
 
@@ -562,7 +569,7 @@ pub struct Watched<'a> {
 pub struct RequestId {
     /// The gateway's session.
     pub session: SessionId,
-    /// Its position among the session's writes to this group, from 1.
+    /// The write's position among the session's writes to this group, from 1.
     pub sequence: u64,
     /// The lowest sequence that the gateway still awaits a reply for. Cached replies below it may be dropped.
     pub watermark: u64,

@@ -12,7 +12,7 @@ use keyspace::View;
 /// The maximum number of keys in a page.
 const PAGE_KEYS: usize = 1000;
 
-/// A page ends after the key that takes it to this size: the shard is blocked while the page is copied.
+/// A page ends after the key with which it reaches this size, because copying a page blocks the shard.
 pub const PAGE_BYTES: u64 = 1 << 20;
 
 impl StateMachine {
@@ -31,7 +31,7 @@ impl StateMachine {
         Some(page)
     }
 
-    /// A page up to its values, and its keys.
+    /// Scans a page. Returns the encoded page without its values, and the keys whose values must follow.
     pub(crate) fn begin_page(
         &mut self,
         database: DatabaseId,
@@ -66,8 +66,8 @@ pub fn decode_page(
     Ok((next, keys, values))
 }
 
-/// Scans one page, and encodes the start of the next page and the keys. Returns the keys. `after`
-/// follows the shard's last page.
+/// Scans one page, and encodes the start of the next page and the keys. Returns the keys. If the scan reaches
+/// the end of the shard, the next page starts at `after`.
 fn encode_page_keys(
     view: &View<'_>,
     from: ScanPosition,

@@ -13,7 +13,7 @@ use crdt::Store;
 use keyspace::Keyspace;
 use keyspace::prefetch::{PREFETCH_BATCH_MAX, Prefetch, prefetch_batch};
 
-/// If all peeked operations have the same key (a queue, perhaps), this many are assumed to have it.
+/// If all peeked operations use one key, such as a queue, this many operations are assumed to use that key.
 const ONE_KEY_OPERATIONS: usize = 8 * PREFETCH_BATCH_MAX;
 
 /// Beyond this many keys, prefetched lines would be evicted before they are used.
@@ -22,7 +22,7 @@ pub const TRANSACTION_KEYS_MAX: usize = 512;
 /// A shorter pipeline isn't worth prefetching.
 pub const PREFETCH_MIN: usize = 4;
 
-/// While a client writes, check again after this many bytes whether it has switched to reads.
+/// While a client sends writes, the node checks after this many bytes whether it has switched to reads.
 pub const RECHECK_BYTES: usize = 4096;
 
 /// Shorter input can't hold `PREFETCH_MIN` commands: each has `*2`, `$3`, a name and a key.
@@ -32,8 +32,8 @@ pub const BYTES_MIN: usize = PREFETCH_MIN * 20;
 /// and a key.
 const BATCH_BYTES_MIN: usize = PREFETCH_MIN * 12;
 
-/// Prefetches for the operations at the front of `rest`, the remainder of a batch. Returns how many need no
-/// further prefetch, at least one. `available` is the local group's CRDT store.
+/// Prefetches the keys of the operations at the front of `rest`, the remainder of a batch. Returns how many
+/// operations need no further prefetch, at least one. `available` is the local group's CRDT store.
 #[inline]
 pub(crate) fn prefetch_entry(keyspace: &Keyspace, available: Option<&Store>, rest: &[u8]) -> usize {
     if rest.len() < BATCH_BYTES_MIN {
@@ -111,19 +111,20 @@ struct Peek<'a> {
     database: DatabaseId,
     /// The argument after the command name.
     key: &'a [u8],
-    /// The first argument after the key; `last` is the last one.
+    /// The first argument after the key. `last` is the command's last argument.
     first: &'a [u8],
     last: &'a [u8],
 }
 
 impl<'a> Peek<'a> {
-    /// Hash fields come before their values, and sorted set members after their scores.
+    /// The argument that probably names a member. Hash fields come before their values, and sorted set
+    /// members after their scores.
     fn member(&self, kind: Kind) -> &'a [u8] {
         if kind == Kind::Hash { self.first } else { self.last }
     }
 }
 
-/// Peeks at the commands at the front of a batch. Validates nothing, and stops at the first other operation.
+/// Peeks at the commands at the front of a batch, without validation, until an operation is no command.
 fn peek_batch(mut rest: &[u8]) -> impl Iterator<Item = Peek<'_>> {
     std::iter::from_fn(move || {
         if byte(&mut rest).ok()? == 1 {

@@ -1,6 +1,6 @@
-//! Predicts the memory that keys will take in a cluster, with their entries in search indexes.
-//! `sihai restore` and `sihai import --dry-run` use it to learn whether their keys fit, before any is
-//! written.
+//! Predicts the memory that keys will take in a cluster, including their entries in search indexes.
+//! `sihai restore` and `sihai import --dry-run` use the prediction to learn whether their keys fit, before
+//! they write any key.
 //!
 //! Each key is put into a scratch keyspace, so the figure comes from the accounting that enforces the limits.
 
@@ -15,13 +15,13 @@ use std::sync::Arc;
 /// for a large text index is somewhat too high.
 const SCRATCH_BYTES_MAX: u64 = 32 << 20;
 
-/// The CRDT state of an available database takes about this much for a string, for a collection, and for each
-/// element beyond a second copy of its bytes.
+/// The approximate size of an available database's CRDT state: for each string, for each collection, and for
+/// each element. The state also holds a second copy of each element's bytes, which is counted separately.
 const CRDT_STRING_BYTES: u64 = 48;
 const CRDT_COLLECTION_BYTES: u64 = 640;
 const CRDT_ELEMENT_BYTES: u64 = 200;
 
-/// Measures one key after the other.
+/// Predicts the memory of keys, one key at a time.
 #[derive(Debug)]
 pub struct Sizer {
     definitions: Arc<[Definition]>,

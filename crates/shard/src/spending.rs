@@ -1,10 +1,11 @@
-//! How operations spend memory (`docs/decisions/0060-memory.md`).
+//! Limits the memory that logged operations use (`docs/decisions/0060-memory.md`).
 //!
-//! If a replica's memory is capped, the leader logs a [`Grant`] with each entry that has a metered command.
-//! The entries in flight share their room, so the [`History`] records what each has kept. One operation's
-//! [`Spending`] gives each of its commands a meter for what is left.
+//! If a replica's memory is capped, the leader logs a [`Grant`] of memory with each entry that has a metered
+//! command. The entries in flight share the same free memory, so the [`History`] records how much each entry
+//! has kept. Each operation has a [`Spending`], which gives each command a meter for the remaining memory.
 //!
-//! Invariant: whether an operation overdraws depends only on the log, never on the node that applies it.
+//! Invariant: whether an operation overdraws (exceeds its memory) depends only on the log, never on the node
+//! that applies it.
 
 use crate::errors::RequestError;
 use base::Index;
@@ -14,22 +15,22 @@ use command::Error;
 use std::cell::Cell;
 use std::collections::VecDeque;
 
-/// A reply counts in whole multiples of this size, and a shorter one is free. The digits of a reply such as
-/// that of MEMORY USAGE may differ between releases.
+/// A reply is charged in whole multiples of this size, rounded down. The rounding hides small differences in
+/// length between releases, such as in the digits of a MEMORY USAGE reply.
 const REPLY_UNIT_BYTES: usize = 64;
 
 /// The memory that a leader allows the operations of one entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant {
-    /// The last entry that the leader had applied when it measured the room.
+    /// The last entry that the leader had applied when it measured the free memory.
     pub since: Index,
     /// The memory that all entries after `since` may spend together, up to the entry with this grant.
     pub room: Allowance,
-    /// The most that an operation could get by waiting for the others. One that needs more is refused for
-    /// good.
+    /// The most memory that an operation could get by waiting for other operations. An operation that needs
+    /// more is refused, and is not retried.
     pub limit: Allowance,
-    /// The work that each operation has even if the room is spent, so that large requests never stop small
-    /// ones.
+    /// The working memory that each operation gets even if `room` is used up, so that large requests never
+    /// stop small requests.
     pub work_bytes_min: u32,
 }
 
@@ -39,7 +40,7 @@ base::codec!(Grant { since, room, limit, work_bytes_min });
 #[derive(Debug, Default)]
 pub(crate) struct History {
     entries: VecDeque<(Index, Allowance)>,
-    /// The most that an operation has had to wait for since this was last taken. It isn't replicated.
+    /// The largest need refused with `MemoryBusy` since this field was last taken. It isn't replicated.
     pub(crate) awaited: Option<Allowance>,
 }
 
@@ -48,7 +49,7 @@ impl History {
         self.entries.is_empty()
     }
 
-    /// The spending of the next operation under `grant`.
+    /// Creates the budget of the next operation: the grant, less what entries after `grant.since` have kept.
     pub(crate) fn open(&self, grant: Grant) -> Spending {
         let unseen = self.entries.iter().filter(|(index, _)| *index > grant.since);
         let mut available = unseen.fold(grant.room, |room, (_, kept)| room.zip(*kept, usize::saturating_sub));
@@ -56,12 +57,12 @@ impl History {
         Spending::new(available, grant.limit)
     }
 
-    /// Forgets the entries that a grant's leader had seen. Every later grant has seen them too.
+    /// Forgets the entries up to `since`. The leader has measured their memory in this and every later grant.
     pub(crate) fn forget_through(&mut self, since: Index) {
         self.entries.retain(|(index, _)| *index > since);
     }
 
-    /// Records what an operation of this entry has kept.
+    /// Records the memory that an operation of the entry at `index` has kept.
     pub(crate) fn record(&mut self, index: Index, spending: &Spending) {
         let kept = spending.kept.get();
         self.awaited =
@@ -91,7 +92,7 @@ impl Decode for History {
     }
 }
 
-/// The memory of one operation, which is a command or a transaction.
+/// The memory budget of one operation, which is a command or a transaction.
 #[derive(Clone, Debug)]
 pub(crate) struct Spending {
     available: Allowance,
@@ -100,14 +101,14 @@ pub(crate) struct Spending {
     kept: Cell<Allowance>,
     /// The memory that the operation's last refused command had asked for.
     refused: Cell<Option<Allowance>>,
-    /// The need of a command that was refused, but would fit into `limit`.
+    /// The memory needed by a command that was refused, but that would fit into `limit`.
     awaited: Cell<Option<Allowance>>,
-    /// The number of shards whose parts of a KEYS share this memory. A grant is for one shard alone.
+    /// The number of shards whose parts of a KEYS share this budget. It is 1 for a logged operation.
     pub(crate) shards: usize,
 }
 
 impl Spending {
-    /// An operation that may use `available` now, and could get `limit` by waiting.
+    /// The budget of an operation that may use `available` now, and could get `limit` by waiting.
     fn new(available: Allowance, limit: Allowance) -> Self {
         Self {
             available,
@@ -119,19 +120,19 @@ impl Spending {
         }
     }
 
-    /// A read on one of this many shards.
+    /// The budget of one shard's part of a read. The parts of a KEYS on all `shards` share the allowance.
     pub(crate) fn of_read(allowance: Allowance, shards: usize) -> Self {
         Self { shards, ..Self::new(allowance, allowance) }
     }
 
-    /// Takes over what the same operation has spent on a fork, or in a rehearsal.
+    /// Takes over what the same operation has spent on a fork, or in a trial run (`rehearse`).
     pub(crate) fn adopt(&self, fork: &Self) {
         self.kept.set(fork.kept.get());
         self.refused.set(fork.refused.get());
         self.awaited.set(fork.awaited.get());
     }
 
-    /// Runs a command with a meter for what is left. The command appends its reply to `to`.
+    /// Runs a command with a meter for the remaining memory. The command appends its reply to `to`.
     #[inline]
     pub(crate) fn run(
         &self,
@@ -152,7 +153,7 @@ impl Spending {
         Account::within(left, self.limit)
     }
 
-    /// Records what a finished command keeps, or the memory for which it was refused.
+    /// Records the memory that a finished command keeps, or the memory that a refused command needed.
     #[inline]
     pub(crate) fn settle(&self, account: &Account, result: &Result<(), Error>, reply_bytes: usize) {
         let needed = account.needed();
@@ -165,12 +166,12 @@ impl Spending {
         }
     }
 
-    /// The error for the last command alone, if it was refused. The operation may go on.
+    /// Takes the error of the last command, if it was refused for lack of memory. The operation may go on.
     pub(crate) fn take_refusal_of_command(&self) -> Option<RequestError> {
         self.refused.take().map(|needed| self.refusal(needed))
     }
 
-    /// Whether a command was refused.
+    /// Whether a command was refused for lack of memory.
     #[inline]
     pub(crate) fn is_overdrawn(&self) -> bool {
         self.refused.get().is_some()

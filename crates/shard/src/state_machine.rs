@@ -8,8 +8,9 @@
 //! [`StateMachine::apply`] passes each operation through `sessions` (deduplication), [`fences`] and the locks
 //! of `participant` (two-phase commit), and then to `execute`. Available databases go through `crdt`. `read`
 //! serves queries, [`fork`] moves long operations to another thread, and `snapshot` writes and loads the
-//! state. [`split`] divides a shard. `replay`, `recovery` and [`revisions`] serve restores and recoveries,
-//! [`cold`] values on disk, [`indexes`] and [`flush_marks`] searches, and [`mapping`] swaps.
+//! state. [`split`] divides a shard. `replay`, `recovery` and [`revisions`] serve restores and recoveries.
+//! [`cold`] handles values on disk, [`indexes`] and [`flush_marks`] serve searches, and [`mapping`] serves
+//! SWAPDB.
 
 use crate::bugs::Bugs;
 use crate::errors::RequestError;
@@ -77,19 +78,19 @@ pub struct StateMachine {
     state: State,
     /// The last entry that was applied.
     pub(crate) applied: Index,
-    /// Added to a log index, it gives the revision of the keys that the entry changes.
+    /// The keys that an entry changes get the entry's log index plus this base as their revision.
     revision_base: u64,
     /// The group's time. It goes back only by a logged step, and is equal on all replicas at equal `applied`.
     pub(crate) time: UnixMillis,
-    /// An upper bound on the time that any read or write sees, until another entry raises it.
+    /// An upper bound on the time that any read or write sees, until another entry raises the bound.
     time_bound: UnixMillis,
-    /// How far the time may step back.
+    /// The recent forward jumps of the time, which limit how far the time may step back.
     jumps: time::Jumps,
     /// The shard's records of cross-shard transactions.
     txns: TxnTable<UndoLog>,
     /// The databases whose operations are rejected.
     fences: Fences,
-    /// The mappings of indexes to databases that swaps have ended.
+    /// The oldest mapping epoch that each swapped database accepts.
     mapping: mapping::MappingFences,
     /// The pieces of large operations.
     uploads: uploads::Uploads,
@@ -97,7 +98,7 @@ pub struct StateMachine {
     available: Option<Box<CrdtState>>,
     /// Keys changed by resolved cross-shard transactions, which may wake blocked clients.
     pub(crate) ready_keys: Vec<DatabaseKey>,
-    /// Databases flushed by such transactions.
+    /// Databases flushed by resolved cross-shard transactions, which may also wake blocked clients.
     flushed: Vec<base::DatabaseId>,
     /// The deduplication state of each gateway.
     sessions: BTreeMap<NodeId, Session>,
@@ -111,9 +112,9 @@ pub struct StateMachine {
     spending_history: History,
     /// The shard's slots, once a split has changed them.
     ownership: Option<split::Ownership>,
-    /// The half that the last split has detached, until it is taken. Not part of the replicated state.
+    /// The new shard that the last split has detached, until `take_half`. Not part of the replicated state.
     half: Option<Box<split::Half>>,
-    /// The last entry that has changed more of the catalog than the progress of jobs. Not part of the
+    /// The last entry that has changed anything in the catalog besides the progress of jobs. Not part of the
     /// replicated state.
     catalog_changed_at: Index,
     /// The number of operations that changed data since this replica was started. Not part of the replicated
@@ -152,11 +153,11 @@ pub enum State {
 pub enum ApplyResult<'a> {
     /// Executed; carries the reply.
     Done(&'a [u8]),
-    /// Executed earlier. Carries the cached reply, unless the gateway has acknowledged it.
+    /// Executed earlier. Carries the cached reply, unless the gateway has acknowledged that reply.
     Duplicate(Option<Bytes>),
     /// Not executed: an earlier write of its session is missing.
     OutOfOrder,
-    /// Not executed: the gateway has restarted since.
+    /// Not executed: the gateway has restarted since it sent the operation.
     Stale,
     /// Not executed: a cross-shard transaction locks one of its keys, its database is fenced, or it needs
     /// more memory than its entry's grant. Carries the error reply.
@@ -285,7 +286,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Caches and reports the result of an operation that has run, or that has overdrawn without an effect.
+    /// Caches and reports the result of an operation that has run. If the operation exceeded its memory, it
+    /// has had no effect, and the result is a rejection.
     #[inline]
     fn finish_op(
         &mut self,
@@ -311,7 +313,7 @@ impl StateMachine {
         }
     }
 
-    /// Whether `routing_error` can be anything but `None`, for an operation that isn't a CRDT write.
+    /// Whether `routing_error` can return an error in this state. The answer doesn't cover CRDT writes.
     #[inline]
     pub fn checks_routing(&self) -> bool {
         !self.fences.is_empty() || self.ownership.is_some() || !self.mapping.is_empty()
@@ -334,7 +336,7 @@ impl StateMachine {
         }
     }
 
-    /// Why an operation can't be executed in the present state, if it can't.
+    /// The reason why an operation can't be executed in the present state, or `None` if it can.
     #[inline]
     fn rejection_of(&self, op: &Op<'_>) -> Option<RequestError> {
         if let Some(error) = self.routing_error(op) {
@@ -360,13 +362,13 @@ impl StateMachine {
         }
     }
 
-    /// The request for digests in the entry that was just applied, if it had one.
+    /// Takes the request for digests from the entry that was just applied, if the entry had such a request.
     #[inline]
     pub fn take_digest_request(&mut self) -> Option<DigestRequest> {
         self.digest_request.take()
     }
 
-    /// The largest need that has been refused with `RequestError::MemoryBusy` since the last call.
+    /// The largest amount of memory that was refused with `RequestError::MemoryBusy` since the last call.
     #[inline]
     pub fn take_awaited_memory(&mut self) -> Option<base::meter::Allowance> {
         self.spending_history.awaited.take()
@@ -401,7 +403,7 @@ pub struct WallClock {
 }
 
 impl WallClock {
-    /// From simultaneous readings of both clocks.
+    /// Creates the clock from simultaneous readings of the monotonic clock and the wall clock.
     pub fn new(at: Time, wall: UnixMillis) -> Self {
         Self { at, wall }
     }

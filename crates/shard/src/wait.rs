@@ -24,11 +24,11 @@ pub type Position = (UnixMillis, WaitToken);
 /// A gateway's registration of a blocked command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WaitRequest {
-    /// The keys that it waits for, each with its condition.
+    /// The keys that the command waits for, each with its condition.
     pub keys: Vec<(DatabaseKey, WaitCondition)>,
-    /// When it blocked, by the gateway's clock.
+    /// When the command blocked, by the gateway's clock.
     pub since: UnixMillis,
-    /// Whether it consumes elements, so that no more such waiters are woken than there are elements for.
+    /// Whether the command consumes elements. The leader wakes only as many consumers as it has elements for.
     pub exclusive: bool,
 }
 
@@ -39,14 +39,14 @@ impl WaitRequest {
     }
 }
 
-/// What a consumer does when it is served.
+/// The elements that a blocked consumer will take when it is served, and where it will put them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Demand {
-    /// The most elements that it takes; at least 1.
+    /// The most elements that the consumer takes; at least 1.
     pub count: u32,
-    /// The list to which it moves its element, if that is on the same shard.
+    /// The list to which the consumer moves its element, if that list is on the same shard.
     pub destination: Option<DatabaseKey>,
-    /// Whether its keys span several shards, so that its attempts are transactions.
+    /// Whether the consumer's keys span several shards, so that each attempt is a transaction.
     pub cross_shard: bool,
 }
 
@@ -58,7 +58,7 @@ impl Demand {
     pub fn of(spec: &Spec, database: DatabaseId, args: &[&[u8]]) -> Self {
         let limit = |arg: &&[u8]| u32::try_from(integer(arg).ok()?).ok().filter(|count| *count > 0);
         let count = match spec.id {
-            // The keys follow the timeout and their number. Then come the end, COUNT and its value.
+            // The arguments are: name, timeout, numkeys, the keys, the end to pop from, COUNT, count.
             id::BLMPOP | id::BZMPOP => args.get(5 + spec.keys(args).len()).map_or(Some(1), limit),
             id::XREADGROUP => stream_count(args).and_then(limit),
             _ => Some(1),
@@ -98,15 +98,15 @@ pub fn awaited_keys<'a>(spec: &Spec, args: &[&'a [u8]]) -> Keys<'a> {
     keys
 }
 
-/// A command's wait condition for each of its keys, in order, padded endlessly.
+/// A command's wait condition for each of its keys, in order, followed by `KeyExists` without end.
 pub fn wait_conditions(spec: &Spec, args: &[&[u8]]) -> impl Iterator<Item = WaitCondition> + use<> {
     command::blocking::wait_conditions(spec, args)
         .into_iter()
         .chain(std::iter::repeat(WaitCondition::KeyExists))
 }
 
-/// The number of elements that `key` has for the consumers with this condition. Not 0 if the condition is
-/// met.
+/// The number of elements that `key` has for the consumers with this condition. The number is at least 1 if
+/// the condition is met.
 pub fn available(db: &dyn Database, key: &[u8], condition: &WaitCondition) -> u64 {
     if !condition.is_met(db, key) {
         return 0;
@@ -119,7 +119,7 @@ pub fn available(db: &dyn Database, key: &[u8], condition: &WaitCondition) -> u6
         },
         WaitCondition::Undelivered(group) => {
             let stream = db.stream(key).ok().flatten();
-            // Without the group, each of its consumers gets an error.
+            // If the group is gone, all its consumers are woken so that each gets an error.
             let Some((stream, group)) = stream.and_then(|stream| Some((stream, stream.group(group)?))) else {
                 return u64::MAX;
             };
@@ -130,13 +130,14 @@ pub fn available(db: &dyn Database, key: &[u8], condition: &WaitCondition) -> u6
     count.max(1) as u64
 }
 
-/// A checksum of the ids that a gateway has registered with a leader, independent of their order. Both keep
-/// one, so a single message shows whether they agree. Specified in `docs/formats/wire.md`.
+/// A checksum of the wait ids that a gateway has registered with a leader, independent of their order. The
+/// gateway and the leader each keep a checksum, so a single message shows whether they agree. Specified in
+/// `docs/formats/wire.md`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WaitDigest(pub u64);
 
 impl WaitDigest {
-    /// Adds an id that isn't in the set, or removes one that is.
+    /// Adds an id that isn't in the set, or removes an id that is in the set.
     pub fn toggle(&mut self, id: u64) {
         const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
         self.0 ^= id.wrapping_mul(ODD).rotate_left(32).wrapping_mul(ODD);

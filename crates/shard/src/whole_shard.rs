@@ -12,21 +12,21 @@ use command::{glob, id, scatter};
 use keyspace::View;
 use resp::Writer;
 
-/// The charge for a listed key besides its name: its places in the lists of the shard and of the gateway.
+/// The memory charged for a listed key besides its name, for its entries in the shard's and gateway's lists.
 const NAME_BYTES: usize = 32;
 
 /// One shard's result, as encoded between nodes.
 pub struct Part {
-    /// The number of keys in its part of the database.
+    /// The number of keys in the shard's part of the database.
     pub count: u64,
     /// The keys that the command selected.
     pub keys: Vec<Bytes>,
-    /// Where a SCAN continues in this shard, if it does.
+    /// Where a SCAN continues in this shard. `None` if the scan has reached the shard's end.
     pub next: Option<ScanPosition>,
 }
 
 impl Part {
-    /// Equal for equal results of one command. KEYS and SCAN don't depend on the number of keys.
+    /// A hash of the result, by which a commit validates it. For KEYS and SCAN, the hash leaves out `count`.
     pub(crate) fn digest(&self, spec: &command::Spec) -> u64 {
         if matches!(spec.id, id::DBSIZE | id::EXISTS) {
             return self.count;
@@ -54,7 +54,8 @@ pub(crate) fn run_part(
     Part { next, ..part }.encode(&mut Encoder::new(to));
 }
 
-/// Whether the keys that a command would list fit into its memory. If not, the error is appended to `to`.
+/// Whether the keys that a command would list fit into the command's memory. If they don't fit, the error is
+/// appended to `to`.
 pub(crate) fn admit_listing(
     invocation: &Invocation<'_>,
     db: &dyn Database,
@@ -74,8 +75,8 @@ pub(crate) fn admit_listing(
     false
 }
 
-/// Charges the names that KEYS or SCAN would copy, in a pass that copies none. The gateway of a KEYS holds
-/// the parts of all `shards` together, so each name counts once for each of them.
+/// Charges the meter for the key names that KEYS or SCAN would copy, without copying them. The gateway of a
+/// KEYS holds the parts of all `shards` together, so each name is charged once per shard.
 fn charge_listing(
     invocation: &Invocation<'_>,
     db: &dyn Database,
@@ -102,7 +103,7 @@ fn charge_listing(
     meter.charge_work(bytes)
 }
 
-/// One shard's part of CLUSTER SLOT-STATS: for each slot with keys, its number and their count.
+/// One shard's part of CLUSTER SLOT-STATS: the number and the key count of each slot that has keys.
 pub(crate) fn count_slots(db: &View<'_>, to: &mut Vec<u8>) {
     let counts: Vec<_> = db.slot_lengths().collect();
     let mut to = Encoder::new(to);

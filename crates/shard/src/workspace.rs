@@ -1,13 +1,14 @@
 //! `Workspace`: the private keyspace of an optimistic transaction, on which cross-shard commands and scripts
 //! execute (`docs/decisions/0011-computing-over-shards.md`).
 //!
-//! It records a write set and the versions of all keys read. The shards apply the write set only if those
-//! versions are unchanged, so no result depends on where a key was loaded from, or on how fresh it was.
+//! A workspace records a write set, and the version of every key that it reads. The shards apply the write
+//! set only if those versions are unchanged, so no result depends on where a key was loaded from, or on how
+//! fresh the key was.
 //!
-//! Before a command runs, `load` gets its keys from this node's replicas. If something is still lacking, the
-//! command halts with `Halt::Missing`, and may be run again once that is supplied. A command on a large value
-//! of another node is sent there (`remote`, `evaluate`), and so are KEYS, SCAN and DBSIZE (`listing`).
-//! `flush` empties a database.
+//! Before a command runs, `load` gets the command's keys from this node's replicas. If a key is still
+//! lacking, the command halts with `Halt::Missing`, and may run again once the key is supplied. A command on
+//! a large value of another node is sent to that node (`remote`, `evaluate`). KEYS, SCAN and DBSIZE are sent
+//! to the shards' leaders (`listing`). `flush` empties a database.
 //!
 //! A workspace knows nothing of nodes, clients or rounds, and can be sent to another thread.
 
@@ -72,10 +73,11 @@ pub struct Workspace {
     bytes: u64,
     /// The most bytes of mutations that an execution has produced.
     written_bytes_max: usize,
-    /// The values that may be cold, and that came straight from the local replicas.
+    /// The number and size of the values read directly from local replicas that a value cache could make
+    /// cold.
     peeked: LoadedValues,
     answers: BTreeMap<Question, Bytes>,
-    /// Whether a script is running on it.
+    /// Whether a script is running in the workspace.
     pub(crate) in_script: bool,
     /// Whether any execution has begun.
     has_begun: bool,
@@ -93,23 +95,24 @@ struct ExecutionState {
     now: UnixMillis,
     keyspace: Keyspace,
     writes: WriteLog,
-    /// The KEYS, SCAN and DBSIZE commands that each shard has evaluated, with their times and digests. One
-    /// that is repeated has the same answer, and is validated only once.
+    /// The KEYS, SCAN and DBSIZE commands that each shard has evaluated, with their times and digests. A
+    /// repeated command gets the same answer, and is validated only once.
     listings: BTreeMap<Question, (GroupId, (OwnedInvocation, UnixMillis, u64))>,
     /// The size of the messages, emitted commands and partial results that wait for the commit.
     effect_bytes: usize,
     /// The commands that each shard executes in the commit of a job's page.
     deferred: Vec<(GroupId, OwnedInvocation)>,
-    /// That page's shard and encoded checkpoint.
+    /// The shard and the encoded checkpoint of a job's page.
     checkpoint: Option<(GroupId, Bytes)>,
     /// The number of commands that have run.
     commands: u64,
-    /// The number of SCANs among them.
+    /// The number of SCAN commands that have run.
     scans: u64,
     grows: bool,
-    /// The growth that its commands were charged.
+    /// The growth of the data that the execution's commands were charged for.
     grown_bytes: usize,
-    /// Whether nothing that follows counts, because it builds on a guess or on a command that lacked keys.
+    /// Whether the execution's further results must be discarded, because they build on a guessed key or on a
+    /// command that lacked keys. A spoiled execution continues only to discover which keys it needs.
     is_spoiled: bool,
 }
 
@@ -123,7 +126,7 @@ pub struct Layout {
     pub slots: SlotMap,
     /// The thresholds of OBJECT ENCODING.
     pub encodings: Encodings,
-    /// The keyspace events that are enabled. Others aren't recorded.
+    /// The classes of keyspace events that are enabled. Events of other classes aren't recorded.
     pub event_classes: EventClasses,
     /// The most bytes that may be written to one shard.
     pub write_bytes_max: usize,
@@ -133,39 +136,40 @@ pub struct Layout {
     pub small_bytes_max: u32,
     /// An execution leaves the engine's thread once it has read this much of the values that may be cold.
     pub peeked_bytes_max: Option<u64>,
-    /// Or once it has copied this much.
+    /// An execution also leaves the engine's thread once it has copied this many bytes.
     pub inline_bytes_max: u64,
-    /// An execution guesses no further key once it has this many, which wouldn't fit into memory.
+    /// An execution stops guessing keys once it has this many, because more keys wouldn't fit into memory.
     pub keys_max: usize,
-    /// The growth that all commands of an execution may cause together, and the work that each may take.
+    /// The growth that all commands of an execution may cause together, and each command's working memory.
     pub allowance: Option<Allowance>,
-    /// Whether it asks for values that only later commands may need.
+    /// Whether the workspace also fetches values that only later commands may need.
     pub reads_ahead: bool,
-    /// Whether it also does so for numbered keys. A wrong guess may wait for a lock or for a shard's leader,
-    /// so this pays only where values may be cold.
+    /// Whether the workspace also fetches ahead in a sequence of numbered keys. A wrong guess may wait for a
+    /// lock or for a shard's leader, so this pays only where values may be cold.
     pub predicts_sequences: bool,
     /// Whether the cluster version lets shards and nodes answer questions.
     pub can_ask: bool,
-    /// Whether it lets them check that keys were absent at an earlier time.
+    /// Whether the cluster version lets shards check that keys were absent at an earlier time.
     pub checks_absence: bool,
-    /// Whether the database merges single bits.
+    /// Whether the database merges single bits, so that the write set must say which bits were set.
     pub records_bits: bool,
     /// The hash fields that must not expire before the commit.
     pub field_checks: FieldChecks,
-    /// The hashes that are exempt, because a lock keeps others from seeing their fields expire.
+    /// The hashes that are exempt from `field_checks`, because a lock hides their fields' expiry from others.
     pub locked_hashes: BTreeSet<DatabaseKey>,
 }
 
 /// The reason why a command produced no reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Halt {
-    /// It needs keys or answers. Unless the execution is spoiled, it has had no effect, and may be repeated.
+    /// The command needs keys or answers. Unless the execution is spoiled, the command has had no effect, and
+    /// may be repeated.
     Missing(Needs),
     /// A key has changed since it was loaded.
     Conflict,
-    /// It would take too long on the engine's thread, or can't be part of a batch.
+    /// The command would take too long on the engine's thread, or can't be part of a batch.
     TooLong,
-    /// It can't be executed; carries the error for the client.
+    /// The command can't be executed. The variant carries the error for the client.
     Failed(Bytes),
 }
 
@@ -216,8 +220,9 @@ impl Workspace {
         }
     }
 
-    /// The transaction that runs `commands` on their one key, on condition that it doesn't exist. It isn't
-    /// rejected when memory is full, and its shard decides whether an expiry time has passed.
+    /// Builds a transaction that runs `commands` on one key, on condition that the key doesn't exist. The
+    /// transaction isn't rejected when memory is full, and the shard decides whether an expiry time has
+    /// passed.
     pub fn create_key(
         layout: Layout,
         key: DatabaseKey,
@@ -281,32 +286,34 @@ impl Workspace {
         self.layout.predicts_sequences
     }
 
-    /// The approximate number of bytes copied for it.
+    /// The approximate number of bytes that were copied to load the workspace's keys.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// What has counted against `peeked_bytes_max` since the last call.
+    /// Takes the number and size of the values that have counted against `peeked_bytes_max` since the last
+    /// call.
     pub fn take_peeked(&mut self) -> LoadedValues {
         std::mem::take(&mut self.peeked)
     }
 
-    /// The time at which its commands run.
+    /// The time at which the workspace's commands run.
     pub fn now(&self) -> UnixMillis {
         self.execution.now
     }
 
-    /// Whether the results of further commands don't count, so that only a new run can have one.
+    /// Whether the execution's results must be discarded, so that only a new execution can give a result.
     pub fn is_spoiled(&self) -> bool {
         self.execution.is_spoiled
     }
 
-    /// Ends the execution for further commands.
+    /// Marks the execution as spoiled, so that the results of further commands are discarded.
     pub(crate) fn spoil(&mut self) {
         self.execution.is_spoiled = true;
     }
 
-    /// Runs the next command and appends its reply to `out`. `replicas` are given on the engine's thread.
+    /// Runs the next command and appends its reply to `out`. `replicas` is `Some` only on the engine's
+    /// thread.
     pub fn run(
         &mut self,
         invocation: &Invocation<'_>,
@@ -324,7 +331,7 @@ impl Workspace {
         }
         let mut named = named_keys(invocation, self.layout.small_bytes_max);
         named.retain(|key| !self.execution.writes.has_flushed(key.database));
-        // Loading a value counts as a use of its key, and EXISTS or TTL is none.
+        // Loading a value counts as a use of its key for eviction, but EXISTS or TTL must not count as a use.
         let is_use = self.in_script || !spec.is_readonly() || spec.touches_on_read() || spec.id == id::TOUCH;
         if !is_use || !self.layout.reads_ahead {
             named.iter_mut().for_each(|key| key.level = key.required_level());
@@ -351,7 +358,7 @@ impl Workspace {
             return Err(Halt::TooLong);
         }
         self.check_request_size(0)?;
-        // One shard's share is checked at the commit. This only bounds the memory.
+        // The commit checks each shard's share against the limit. This looser check only bounds the memory.
         if self.execution.writes.bytes() > 2 * self.layout.write_bytes_max {
             return Err(Halt::Failed(write_set_too_large(
                 self.execution.writes.bytes(),
@@ -378,8 +385,9 @@ impl Workspace {
             .map_err(|overdraft| Halt::Failed(RequestError::of_overdraft(overdraft).to_resp()))
     }
 
-    /// Executes a command on the keyspace. Returns false if it must be repeated, because it has accessed keys
-    /// that it doesn't name, as SORT … BY does. If `is_complete`, there can be none.
+    /// Executes a command on the keyspace. Returns false if the command must be repeated, because it has
+    /// accessed keys that it doesn't name, as SORT … BY does. `is_complete` promises that there are no such
+    /// keys.
     fn execute(
         &mut self,
         invocation: &Invocation<'_>,
@@ -394,7 +402,7 @@ impl Workspace {
         let grown_bytes = self.execution.grown_bytes;
         let account = self.layout.allowance.map(Account::new);
         let meter = Meter::of(&account);
-        // The earlier commands were allowed this much.
+        // Charge the growth of the earlier commands again. This can't fail, because it was allowed before.
         _ = meter.charge_growth(grown_bytes);
         let mut db = RecordingView {
             view: self.execution.keyspace.database(database, self.execution.now),
@@ -419,8 +427,8 @@ impl Workspace {
         }
         let (missing_bytes, missing) = (db.missing_bytes.get(), db.missing.into_inner());
         if missing.is_empty() {
-            // The reply carries any other error. An overdraft ends the whole execution, which then has no
-            // effect.
+            // An overdraft of memory ends the whole execution, which then has no effect. Any other error is
+            // already in the reply.
             if let Err(error @ Error::Overdraft(_)) = result {
                 return Err(Halt::Failed(format!("-{error}\r\n").into()));
             }
@@ -469,7 +477,7 @@ impl Workspace {
         answer.ok_or_else(|| Halt::Missing(Needs { questions: [question].into(), ..Needs::default() }))
     }
 
-    /// Whether shards and nodes answer questions.
+    /// Whether the cluster version lets shards and nodes answer a `Question`.
     pub(crate) fn can_ask(&self) -> bool {
         self.layout.can_ask
     }
@@ -516,7 +524,7 @@ impl Workspace {
             && loaded().is_some_and(|it| it.field_expiry().is_some_and(|at| at < soon))
     }
 
-    /// The shard of all keys that the execution has accessed, if there is one.
+    /// The shard that holds all keys that the execution has accessed, if a single shard does.
     pub fn only_shard(&self) -> Option<GroupId> {
         let accessed = self.keys.iter().filter(|loaded| loaded.is_touched.get());
         let mut groups = accessed.map(|loaded| self.layout.slots.group_of_key(&loaded.fetched.key));
@@ -528,8 +536,8 @@ impl Workspace {
         Self::new(self.layout.clone(), self.seed)
     }
 
-    /// The size that the workspace's write set may reach. An execution that has written too much for the
-    /// engine's thread is stopped there, so the size is then unlimited.
+    /// The size that the workspace's write set may reach. Returns `u64::MAX` if an execution was stopped for
+    /// writing too much on the engine's thread, because the full size is then unknown.
     pub fn expected_write_bytes(&self) -> u64 {
         if self.written_bytes_max > INLINE_WRITE_BYTES_MAX { u64::MAX } else { self.written_bytes_max as u64 }
     }
@@ -539,12 +547,12 @@ impl Workspace {
         self.execution.writes.count()
     }
 
-    /// Keeps the mutations so far, whatever follows: the execution may yet be cut off here.
+    /// Protects the mutations so far from compaction, because `truncate_writes` may cut the write set here.
     pub(crate) fn keep_writes(&mut self) {
         self.execution.writes.keep();
     }
 
-    /// Their total size.
+    /// The total size of the mutations so far.
     pub(crate) fn write_bytes(&self) -> usize {
         self.execution.writes.bytes()
     }

@@ -1,9 +1,9 @@
-//! `redis.emit`: writes that a job's function queues. They take effect after its own, in order, and
-//! atomically with the page.
+//! `redis.emit`: writes that a job's function queues. They take effect in order, after the function's direct
+//! writes, and atomically with the page.
 //!
-//! A command on one key that the page doesn't otherwise access is *deferred*: its shard executes it in the
-//! commit. Its key isn't read here, so pages of all shards can push to one list without conflicts. Any other
-//! command runs in the workspace, like a call.
+//! A command on a single key that the page doesn't otherwise access is *deferred*: the key's shard executes
+//! the command during the commit. The page never reads that key, so the pages of all shards can push to one
+//! list without conflicts. Any other command runs in the workspace, as if the function had called it.
 
 use crate::scripting::execute::Place;
 use crate::workspace::needs::Needs;
@@ -17,7 +17,7 @@ use command::spec::Group;
 use command::{Flags, Spec};
 use std::collections::BTreeSet;
 
-/// Runs or defers the commands.
+/// Runs each emitted command in the workspace, or defers it to the commit.
 pub(super) fn apply(
     workspace: &mut Workspace,
     job: &JobSpec,
@@ -65,11 +65,11 @@ pub(crate) fn error_of(spec: &Spec, reply: &[u8]) -> Bytes {
 
 fn can_defer(job: &JobSpec, command: &OwnedInvocation) -> bool {
     let [named] = named_keys(&command.invocation(), 0)[..] else { return false };
-    // Only the workspace can tell whether a key is new.
+    // A job must not create keys that it selects, and only the workspace can tell whether a key is new.
     let may_feed_job = command.spec.flags.has(Flags::DENYOOM)
         && named.database == job.database
         && kind_written_by(command.spec).map_or(job.matches(named.key), |kind| job.selects(named.key, kind));
-    // Only a two-phase commit can undo a page whose command fails, and the local group has none.
+    // Only two-phase commit can undo a page whose deferred command fails, and the local group doesn't use it.
     is_consistent(job.database)
         && !job.is_dry_run
         && !may_feed_job

@@ -1,17 +1,17 @@
 //! Chooses the keys of a job's next page.
 //!
-//! The listing takes no lock and isn't validated. It needn't be: a replica that has a job's cursor also has
-//! every key that existed when the job began, and the page's transaction reads each listed key again.
+//! The listing takes no lock and isn't validated. This is safe because a replica that has a job's cursor also
+//! has every key that existed when the job began, and because the page's transaction reads each key again.
 
 use crate::state_machine::StateMachine;
 use base::database::{Database, ScanPosition};
 use bytes::Bytes;
 use catalog::jobs::JobSpec;
 
-/// A page ends after this many keys, selected or not, since the shard waits for the listing.
+/// A page ends after scanning this many keys, selected or not, because the listing blocks the shard.
 const SCANNED_MAX: u64 = 4096;
 
-/// A page ends after the key that takes its values to this size.
+/// A page ends after the key with which the total size of its values reaches this limit.
 const PAGE_BYTES: u64 = 1 << 20;
 
 /// The keys of a page.
@@ -21,13 +21,13 @@ pub struct Listing {
     pub keys: Vec<Bytes>,
     /// The number of keys that the cursor passes, selected or not.
     pub scanned: u64,
-    /// Where the following page begins; `None` if there is none.
+    /// Where the following page begins; `None` if this page is the last.
     pub next: Option<ScanPosition>,
 }
 
 impl StateMachine {
-    /// Lists up to `keys_max` keys from `from` on, and more only if they have the same position. `None` while
-    /// a flush of the database is undecided.
+    /// Lists up to `keys_max` keys, starting at `from`. Keys with the same scan position stay in one page,
+    /// even beyond that limit. Returns `None` while a prepared transaction has flushed the database.
     pub fn list_page(&mut self, spec: &JobSpec, from: ScanPosition, keys_max: usize) -> Option<Listing> {
         let (database, now) = (spec.database, self.time);
         if self.txns().undos().any(|undo| undo.flushed().any(|flushed| flushed == database)) {
@@ -57,8 +57,8 @@ impl StateMachine {
         Some(listing)
     }
 
-    /// Adds the keys in the page's range that prepared transactions have written. One that is absent now
-    /// comes back if its transaction aborts.
+    /// Adds the keys in the page's range that prepared transactions have written. A key that such a
+    /// transaction has deleted comes back if the transaction aborts, so the page must not skip that key.
     fn add_undecided_keys(&self, spec: &JobSpec, from: ScanPosition, keys_max: usize, listing: &mut Listing) {
         let Some(keyspace) = self.keyspace() else { return };
         let is_in_range = |at: ScanPosition| at >= from && listing.next.is_none_or(|next| at < next);

@@ -19,7 +19,7 @@ use script::{Call, Limits};
 use std::sync::Arc;
 
 impl ScriptRunner {
-    /// Runs a page. Its result has no reply.
+    /// Runs the job's function on a page of keys. The result contains no reply, because no client waits.
     pub(crate) fn run_page(
         &mut self,
         mut workspace: Box<Workspace>,
@@ -95,7 +95,7 @@ fn partial_of(reply: Bytes) -> Result<Option<Bytes>, Halt> {
             reply.len()
         ))),
         Some(&PARTIAL_TAG) => Ok((!is_nil(&reply)).then_some(reply)),
-        // The function's own error must not look like one that passes.
+        // An error of the function itself must not look like a transient error of the cluster.
         Some(_) if RequestError::from_resp(reply.clone()).is_transient() => {
             Err(Halt::Failed([b"-ERR ", &reply[1..]].concat().into()))
         }

@@ -9,14 +9,14 @@ use base::codec::{Decode, Encode, Encoder};
 use base::compact::byte;
 use bytes::Bytes;
 
-/// The version of a batch without a grant, and that of a batch with one.
+/// The format versions of a batch without a grant of memory, and of a batch with a grant.
 const VERSION: u8 = 1;
 const VERSION_WITH_GRANT: u8 = 2;
 
 /// The size of an encoded [`Grant`].
 const GRANT_BYTES: usize = 44;
 
-/// The version, the time and the seed.
+/// The size of a batch's header, which holds the version, the time and the seed.
 pub(super) const HEADER_BYTES: usize = 17;
 
 /// Builds a batch.
@@ -31,7 +31,7 @@ impl BatchWriter {
         self.bytes.is_empty()
     }
 
-    /// How many bytes it has so far.
+    /// The number of bytes in the batch so far.
     pub fn len(&self) -> usize {
         self.bytes.len()
     }
@@ -95,11 +95,11 @@ impl BatchWriter {
 #[derive(Debug)]
 pub struct BatchReader<'a> {
     rest: &'a [u8],
-    /// The leader's time when it was proposed.
+    /// The leader's time when it proposed the batch.
     pub time: UnixMillis,
     /// The seed of the batch's random choices.
     pub seed: u64,
-    /// The memory that its operations may use. Without a grant, they may use any amount.
+    /// The memory that the batch's operations may use. Without a grant, they may use any amount.
     pub grant: Option<Grant>,
 }
 

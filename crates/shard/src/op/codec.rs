@@ -140,7 +140,7 @@ fn encode_mapping_fence(to: &mut Vec<u8>, epoch: MappingEpoch, databases: &[Data
     databases.iter().for_each(|database| put_varint(to, database.0));
 }
 
-/// The epoch of an encoded operation, if that is an `Op::FenceMapping`.
+/// The epoch of an encoded `Op::FenceMapping`. Returns `None` for any other operation.
 #[inline]
 pub fn fenced_epoch(op: &[u8]) -> Option<MappingEpoch> {
     varint(&mut op.strip_prefix(&[29])?).ok().map(MappingEpoch)

@@ -19,22 +19,23 @@ const DISCARD: u8 = 20;
 pub struct UploadId {
     /// The gateway's session.
     pub session: SessionId,
-    /// Its number among that session's uploads.
+    /// The upload's number among that session's uploads.
     pub number: u64,
 }
 
 /// A step of an upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UploadOp<'a> {
-    /// Adds a piece. The reply is the number of bytes that the upload has then, as a little-endian `u64`.
+    /// Adds a piece. The reply is the number of bytes received so far, as a little-endian `u64`.
     Piece(Piece<'a>),
-    /// Stands for the operation that the complete upload holds.
+    /// Executes the operation that the complete upload holds.
     Execute(UploadId),
     /// Drops the upload.
     Discard(UploadId),
 }
 
-/// A piece of an upload. It has no effect unless it begins where the upload ends, so it may be sent again.
+/// A piece of an upload. A piece has no effect unless it begins where the received bytes end, so sending it
+/// twice is harmless.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Piece<'a> {
     /// The upload.
@@ -43,7 +44,7 @@ pub struct Piece<'a> {
     pub grows: bool,
     /// The size of the complete upload.
     pub total_bytes: usize,
-    /// The position of this piece in it.
+    /// The position of this piece in the upload.
     pub offset: usize,
     /// The content.
     pub bytes: &'a [u8],
@@ -90,14 +91,14 @@ impl<'a> UploadOp<'a> {
 }
 
 impl UploadId {
-    /// The part that stands for the uploaded one in a Prepare.
+    /// A small placeholder that a Prepare carries instead of the uploaded part.
     pub fn to_part(self) -> Part {
         let mut operations = Vec::new();
         UploadOp::Execute(self).encode(&mut operations);
         Part { operations: operations.into(), ..Part::default() }
     }
 
-    /// The upload that a Prepare's operations stand for, if any.
+    /// The id of the upload, if a Prepare's operations are a placeholder made by `to_part`.
     pub fn of_part(operations: &[u8]) -> Option<Self> {
         let mut rest = operations.strip_prefix(&[EXECUTE])?;
         match UploadOp::decode(EXECUTE, &mut rest) {
@@ -107,7 +108,7 @@ impl UploadId {
     }
 }
 
-/// The start of an uploaded part. Its operations follow, to the end of the upload.
+/// Encodes the locks and checks with which an uploaded part begins. The part's operations fill the rest.
 pub fn encode_part_header(part: &Part) -> Bytes {
     let mut header = Vec::new();
     let mut to = Encoder::new(&mut header);
@@ -126,14 +127,14 @@ pub(crate) fn decode_part(content: Bytes) -> Result<Part, DecodeError> {
 /// The size of a client's operation.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OpSize {
-    /// The bytes of its arguments and its write set: what `write-bytes-max` limits.
+    /// The size of the operation's arguments and write set. `write-bytes-max` limits this size.
     pub data_bytes: usize,
-    /// An estimate of what its encoding adds.
+    /// An estimate of the bytes that the encoding adds.
     pub overhead_bytes: usize,
 }
 
 impl OpSize {
-    /// Measures an operation. Those that are never split have no size.
+    /// Measures an operation. The kinds of operation that are never uploaded in pieces have size zero.
     #[inline]
     pub fn of(op: &Op<'_>) -> Self {
         let mut size = Self::default();
@@ -151,7 +152,7 @@ impl OpSize {
         size
     }
 
-    /// About the length of the encoding.
+    /// The approximate length of the encoded operation.
     #[inline]
     pub fn encoded_bytes(self) -> usize {
         self.data_bytes + self.overhead_bytes

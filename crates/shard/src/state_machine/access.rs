@@ -26,7 +26,7 @@ impl StateMachine {
         }
     }
 
-    /// The keyspace, mutably, as views need it.
+    /// The keyspace, if this is a shard. Even a view for reading needs mutable access.
     pub fn keyspace_mut(&mut self) -> Option<&mut Keyspace> {
         match &mut self.state {
             State::Shard(keyspace) => Some(keyspace),
@@ -62,7 +62,7 @@ impl StateMachine {
         self.time
     }
 
-    /// An upper bound on the time that any read or write sees, until another entry raises it.
+    /// An upper bound on the time that any read or write sees, until another entry raises the bound.
     #[inline]
     pub fn time_bound(&self) -> UnixMillis {
         self.time_bound
@@ -96,24 +96,24 @@ impl StateMachine {
         self.changes
     }
 
-    /// The last entry since this replica was started that has changed more of the catalog than the progress
-    /// of jobs.
+    /// The last entry since this replica was started that has changed anything in the catalog besides the
+    /// progress of jobs.
     pub fn catalog_changed_at(&self) -> Index {
         self.catalog_changed_at
     }
 
-    /// Labels the state with an index, for a snapshot that no entry led to.
+    /// Sets the applied index, for a snapshot whose state was built without applying entries.
     pub fn set_applied(&mut self, index: Index) {
         self.applied = index;
     }
 
-    /// The CRDT state of available databases. Only the local group has one.
+    /// The CRDT state of available databases. It is `None` except in the local group.
     #[inline]
     pub fn available(&self) -> Option<&CrdtState> {
         self.available.as_deref()
     }
 
-    /// Takes what applied operations have produced for gossip.
+    /// Takes the deltas and other events that applied operations have produced for gossip.
     pub fn take_crdt_events(&mut self) -> Vec<CrdtEvent> {
         self.available.as_mut().map(|available| available.take_events()).unwrap_or_default()
     }

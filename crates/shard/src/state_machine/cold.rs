@@ -1,9 +1,9 @@
-//! The values that an operation needs in memory (`docs/decisions/0059-cold-values.md`). An entry is applied
-//! once they are loaded, and a `read` runs on a fork that loads them. A `task` is such work for another
-//! thread, and `offline` does it at once.
+//! Finds the values that an operation needs in memory (`docs/decisions/0059-cold-values.md`). A cold value is
+//! only on disk. An entry is applied once its cold values are loaded. In `read`, a query runs on a fork that
+//! loads them. `task` packages the disk work for another thread, and `offline` does it synchronously.
 //!
-//! Invariant: an operation uses no value that isn't listed here. So a command needs all of its keys, unless
-//! it is known not to.
+//! Invariant: an operation uses no value that this module doesn't list for it. So a command is assumed to
+//! need the values of all its keys, unless `uses_values` knows otherwise.
 
 use super::{State, StateMachine};
 use crate::lock_set::{self, visit_locks};
@@ -50,7 +50,7 @@ pub fn uses_values(spec: &Spec, args: &[&[u8]]) -> bool {
 }
 
 impl StateMachine {
-    /// If not, no value is cold.
+    /// Whether any value may be cold. If this is false, all values are in memory.
     #[inline]
     pub fn may_have_cold_values(&self) -> bool {
         self.keyspace().is_some_and(Keyspace::may_have_cold_values)
@@ -67,8 +67,8 @@ impl StateMachine {
         is_cold
     }
 
-    /// The cold values that an entry needs in the present state, each once. An operation with more work than
-    /// `inline_bytes_max` is forked, and its written keys are then replaced by their copies.
+    /// The cold values that an entry needs in the present state, without duplicates. An operation with more
+    /// work than `inline_bytes_max` runs on a fork, and then also needs the values that it only overwrites.
     pub fn cold_values_of(&mut self, entry: &Entry, inline_bytes_max: u64) -> Vec<ColdValue> {
         let (mut values, mut seen) = (Vec::new(), BTreeSet::new());
         if !self.may_have_cold_values() {
@@ -76,7 +76,7 @@ impl StateMachine {
         }
         let is_forked = self.is_forked(entry, inline_bytes_max);
         let Some(keyspace) = self.keyspace() else { return values };
-        // The entry may abort these before it uses their keys.
+        // The entry may abort a prepared flush, and then use the keys that the abort has restored.
         let flushes = Vec::from_iter(self.txns.undos().filter(|undo| undo.flushed().next().is_some()));
         self.visit_entry(entry, is_forked, &mut |database, key| {
             let aside = flushes.iter().flat_map(|undo| keyspace.cold_values_aside(undo, database, key));
@@ -95,7 +95,7 @@ impl StateMachine {
         }
     }
 
-    /// Puts loaded values into the records that still have them.
+    /// Puts loaded values into the keyspace and into the undo logs, wherever those still refer to the values.
     pub fn install(&mut self, load: &Load) {
         let State::Shard(keyspace) = &mut self.state else { return };
         keyspace.install(load);
@@ -114,7 +114,7 @@ impl StateMachine {
         }
     }
 
-    /// Whether an operation under a grant runs with an undo log, which holds the values that it overwrites.
+    /// Whether an operation with limited memory needs an undo log, which holds the values that it overwrites.
     pub fn may_need_undo(&self, op: &Op<'_>) -> bool {
         let needs_undo = |op: &Op<'_>| matches!(op, Op::Transaction(it) if it.may_need_undo());
         match op {
@@ -125,7 +125,7 @@ impl StateMachine {
         }
     }
 
-    /// Visits the keys whose values an operation uses. `with_written` adds those that it only overwrites.
+    /// Visits the keys whose values an operation uses. `with_written` adds the keys that it only overwrites.
     pub fn visit_needed_keys(&self, op: &Op<'_>, with_written: bool, visit: Visit<'_>) {
         op.commands().iter().for_each(|command| self.visit_command(command, visit));
         match op {
@@ -159,7 +159,7 @@ impl StateMachine {
                 let operation = Operation::from_bytes(Bytes::copy_from_slice(operation));
                 let Ok(Operation::Prepare(mut prepare)) = operation else { return };
                 self.uploads.resolve_prepare(&mut prepare);
-                // Snapshots hold undo logs by value.
+                // A snapshot includes the old values in undo logs, so overwritten values are needed too.
                 if let Some((_, transaction)) = lock_set::decode(&prepare.operations) {
                     self.visit_needed_keys(&Op::Transaction(transaction), true, visit);
                 }
@@ -184,7 +184,7 @@ impl StateMachine {
             Some(key) => visit(database, key),
             None => spec.keys(args).into_iter().for_each(|key| visit(database, key)),
         }
-        // Gateways that know of a value cache send no such command.
+        // This is a fallback: gateways that know of a value cache send no command with key patterns.
         for pattern in spec.key_patterns(args) {
             let prefix = pattern.split(|byte| *byte == b'*').next().unwrap_or_default();
             let keys = self.keyspace().into_iter().flat_map(|it| it.all_keys(database, self.txns.undos()));
@@ -197,7 +197,7 @@ fn batch_of(entry: &Entry) -> Option<BatchReader<'_>> {
     if let Payload::Command(batch) = &entry.payload { BatchReader::new(batch).ok() } else { None }
 }
 
-/// The operations of an entry, as far as they can be decoded. `apply` reports the rest.
+/// The operations of an entry, up to the first that can't be decoded. `apply` reports that error.
 fn ops_of(entry: &Entry) -> impl Iterator<Item = Op<'_>> {
     let mut batch = batch_of(entry);
     std::iter::from_fn(move || Some(batch.as_mut()?.next().ok()??.1))

@@ -3,7 +3,7 @@
 
 use super::{State, StateMachine};
 
-/// The place at which a replica's compaction goes on.
+/// The position at which a replica's compaction continues.
 #[derive(Clone, Copy, Debug)]
 pub enum CompactionCursor {
     /// In the keyspace.
@@ -21,7 +21,8 @@ impl Default for CompactionCursor {
 }
 
 impl StateMachine {
-    /// Moves about `budget_bytes` from `cursor` on, and deducts them. Returns whether the pass has ended.
+    /// Compacts about `budget_bytes` of data from `cursor` on, and deducts the moved bytes from the budget.
+    /// Returns whether the pass has ended.
     pub fn compact(&mut self, cursor: &mut CompactionCursor, budget_bytes: &mut u64) -> bool {
         let State::Shard(keyspace) = &mut self.state else { return true };
         if let CompactionCursor::Keys(at) = cursor

@@ -33,7 +33,8 @@ pub use op::CrdtOp;
 /// The changes of one entry are split into several deltas once they reach this size.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// A replay keeps at most about this many bytes of deltas for the peers, which repair what they lack.
+/// While the log is replayed, about this many bytes of deltas are kept for the peers. Peers get the discarded
+/// changes through anti-entropy.
 const REPLAYED_BYTES_MAX: usize = 4 << 20;
 
 /// The first byte of snapshot chunks that don't belong to the keyspace.
@@ -43,7 +44,7 @@ pub const CRDT_CHUNK: u8 = 0xff;
 /// version of `crdt`.
 const SYNCED: u8 = 0xff;
 
-/// The same for the chunks that mark a rule as enabled.
+/// The one-byte content of the snapshot chunk that marks each rule as enabled.
 const RULES: [(Rule, u8); 6] = [
     (Rule::Annotations, 0xfe),
     (Rule::StageRanges, 0xfd),
@@ -163,7 +164,7 @@ impl CrdtState {
     pub(super) fn end_incarnation(&mut self) {
         self.has_origin = false;
         self.store.abort_repair();
-        // A replay counts nothing.
+        // Evictions and collections that were only replayed from the log must not be counted again.
         self.events.retain(|event| !matches!(event, CrdtEvent::Evicted(_) | CrdtEvent::Collected));
     }
 
@@ -277,7 +278,7 @@ impl CrdtState {
         self.end_batch();
         let mut view = Materialized { keyspace, now };
         let (merged, bytes) = match op {
-            // A merge that was in flight has written, so the incarnation stays unnumbered.
+            // A merge has already written under the unnumbered origin, so the incarnation keeps that origin.
             CrdtOp::Begin(origin) if origin.number().is_some() && self.has_used_unnumbered_origin() => return,
             CrdtOp::Begin(origin) => {
                 self.store.start(origin);
@@ -363,9 +364,9 @@ impl StateMachine {
         Ok(())
     }
 
-    /// If `entry` begins by committing a repair, which may take seconds, does one step of that in advance.
-    /// Returns whether the entry can be applied now. The final state doesn't depend on how often this was
-    /// called.
+    /// Committing a repair may take seconds. If `entry` begins with such a commit, this does one step of the
+    /// commit in advance. Returns whether the entry can be applied now. The final state doesn't depend on the
+    /// number of calls.
     #[inline]
     pub fn prepare_apply(&mut self, entry: &Entry) -> bool {
         let revision = self.revision_at(entry.index);
@@ -383,8 +384,8 @@ impl StateMachine {
         available.commit_repair_step(keyspace, self.time.max(batch.time))
     }
 
-    /// Discards the deltas that a replay has piled up. Many entries are replayed before anyone takes their
-    /// deltas, and a short entry such as a RENAME can make a large one.
+    /// Discards the deltas that a replay of the log has piled up. Many entries are replayed before the deltas
+    /// are taken, and a short entry such as a RENAME can produce a large delta.
     #[inline]
     pub fn limit_replayed_deltas(&mut self) {
         if let Some(available) = self.available.as_mut().filter(|it| it.delta_bytes > REPLAYED_BYTES_MAX) {
@@ -406,7 +407,7 @@ impl StateMachine {
         self.keyspace().map_or(0, Keyspace::memory_bytes) + available + self.uploads.memory_bytes()
     }
 
-    /// The same for one database, with its indexes.
+    /// The memory used by one database, including its CRDT metadata and its search indexes.
     pub fn memory_bytes_of(&self, database: DatabaseId) -> u64 {
         let available =
             self.available.as_ref().map_or(0, |available| available.store.memory_bytes_of(database));
@@ -426,7 +427,8 @@ impl StateMachine {
         let Some(keyspace) = self.keyspace() else { return Vec::new() };
         let mut keys = keyspace.expired(now, keys_max);
         if let Some(available) = &self.available {
-            // The store lists the keys that aren't annotated, if it deletes them at once.
+            // Without generations, the store lists an available database's expired keys, except annotated
+            // keys.
             let hides = available.store.is_enabled(Rule::Generations);
             keys.retain(|(database, key)| {
                 hides || !is_available(*database) || keyspace.is_annotated(*database, key)

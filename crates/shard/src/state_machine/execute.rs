@@ -26,8 +26,8 @@ use keyspace::Keyspace;
 use search::Indexes;
 
 impl StateMachine {
-    /// Executes an operation, and appends its reply to `self.reply`. With a `fork`, it has already run there.
-    /// An operation that overdraws has no effect.
+    /// Executes an operation, and appends its reply to `self.reply`. If `fork` is given, the operation has
+    /// already run on that fork, which is only joined. An operation that exceeds its memory has no effect.
     pub(super) fn run(&mut self, op: &Op<'_>, execution: Execution<'_>, fork: Option<Box<Fork>>) {
         if let Op::Fence { database, number, action } = op {
             let keys = self.apply_fence(*database, *number, *action);
@@ -109,7 +109,7 @@ impl StateMachine {
         }
     }
 
-    /// Watches those of the keys that are missing, and replies with the version of every key.
+    /// Sets a watch on each missing key of a WATCH, and replies with the version of every key.
     fn watch(&mut self, watch: &Invocation<'_>) {
         let State::Shard(keyspace) = &mut self.state else { return };
         let keys = &watch.args[1..];
@@ -180,7 +180,7 @@ impl StateMachine {
                 false => keyspace.rollback(undo),
             };
         }
-        // A transaction without writes runs to its end, and is then refused as a whole.
+        // A transaction without writes runs to its end even after it exceeds its memory, and is refused then.
         if took_effect && !execution.is_overdrawn() {
             self.receipts.commit(&transaction.receipts);
             self.flush_marks.commit(&transaction.flush_marks);
@@ -195,9 +195,9 @@ impl StateMachine {
 pub(super) struct Execution<'a> {
     /// The shard's time.
     pub(super) now: UnixMillis,
-    /// The seed of its random choices.
+    /// The seed of the operation's random choices.
     pub(super) seed: u64,
-    /// Its memory, if that is limited.
+    /// The operation's memory budget, if its memory is limited.
     pub(super) spending: Option<&'a Spending>,
 }
 
@@ -268,9 +268,9 @@ pub(super) fn begin_undoable(keyspace: &mut Keyspace, transaction: &Transaction<
     keyspace.begin_undoable(keys);
 }
 
-/// Returns whether a transaction on an available database fits into its memory, and otherwise records the
-/// overdraft. The CRDT store has no undo log, so the transaction runs on the materialized values alone, and
-/// is rolled back.
+/// Does a trial run of a transaction on an available database, and returns whether the transaction fits into
+/// its memory. If it doesn't fit, the overdraft is recorded. The CRDT store has no undo log, so the trial
+/// changes only the materialized values, and is then rolled back.
 fn rehearse(keyspace: &mut Keyspace, transaction: &Transaction<'_>, execution: Execution<'_>) -> bool {
     let Some(spending) = execution.spending else { return true };
     let (trial, lookups) = (spending.clone(), keyspace.take_lookups());
@@ -287,8 +287,8 @@ fn rehearse(keyspace: &mut Keyspace, transaction: &Transaction<'_>, execution: E
     !trial.is_overdrawn()
 }
 
-/// Whether an overdraft of one command ends the transaction and undoes it. Otherwise the transaction is a
-/// pipeline, or has no effects.
+/// Whether the whole transaction must be undone if one command exceeds its memory. This is false for a
+/// pipeline, and for a transaction without writes.
 fn is_atomic(transaction: &Transaction<'_>) -> bool {
     let Transaction { commands, is_pipeline, write_set, .. } = transaction;
     let writes = write_set.is_some() || commands.iter().any(|command| command.spec.is_write());
@@ -308,12 +308,12 @@ pub(super) struct Attached<'a> {
 
 /// Executes a transaction and returns whether it took effect.
 ///
-/// The output is one byte (1 if it took effect, 0 if a watched key had changed), then each command's reply
-/// with a four-byte little-endian length prefix. The gateway builds the client's reply from it. If `alone`,
-/// no other shard takes part, so a command over all shards gives its final reply; otherwise this shard's
-/// partial result, to be merged.
+/// The output is one byte (1 if the transaction took effect, 0 if a watched key had changed), then each
+/// command's reply with a four-byte little-endian length prefix. The gateway builds the client's reply from
+/// this output. If `alone`, no other shard takes part, so a command over all shards gives its final reply.
+/// Otherwise such a command gives this shard's partial result, which the gateway merges.
 ///
-/// An atomic transaction that overdraws ends early, and its caller must undo it.
+/// An atomic transaction that exceeds its memory ends early, and the caller must undo it.
 pub(super) fn run_transaction(
     keyspace: &mut Keyspace,
     Attached { mut available, mut indexes }: Attached<'_>,
@@ -361,15 +361,15 @@ pub(super) fn run_transaction(
             );
         }
         if let Some(spending) = spending.filter(|spending| spending.is_overdrawn()) {
-            // A rehearsal lets a counter be copied or renamed, which the CRDT store refuses. Only then can a
-            // transaction overdraw that has passed its rehearsal, and it is too late to undo it.
+            // `rehearse` lets a counter be copied or renamed, which the CRDT store refuses. Only that
+            // difference lets a transaction overdraw after its trial run, and it can't be undone here.
             let is_rehearsed =
                 available.is_some() && transaction.may_need_undo() && has_available_command(transaction);
             if is_atomic(transaction) && !is_rehearsed {
                 base::mark!("transaction_overdraws");
                 return false;
             }
-            // A logged transaction without writes keeps the refusal, and so is refused as a whole.
+            // A logged transaction without writes leaves the refusal in `spending`, and so fails as a whole.
             let fails_alone = transaction.is_pipeline || is_rehearsed;
             let refusal = fails_alone.then(|| spending.take_refusal_of_command()).flatten();
             if let Some(error) = refusal.filter(|_| transaction.is_pipeline) {

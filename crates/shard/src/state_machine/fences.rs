@@ -1,7 +1,7 @@
 //! Fences: a group rejects all operations on a database that is closing or dropped.
 //!
-//! A fence is an entry in the group's log, so a gateway with a stale catalog can't write to the database
-//! after the check that it is empty.
+//! A fence is an entry in the group's log. So once the group has reported that the database is empty, not
+//! even a gateway with a stale catalog can write to the database.
 
 use super::{State, StateMachine};
 use crate::lock_set;
@@ -51,7 +51,7 @@ pub struct Fences(BTreeMap<DatabaseId, Fence>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Fence {
-    /// The number of the closing that last changed it. Changes with a lower number are stale and ignored.
+    /// The number of the closing that last changed the fence. Changes with a lower number are ignored.
     number: u64,
     closed: bool,
 }
@@ -109,8 +109,8 @@ impl Decode for Fences {
 }
 
 impl StateMachine {
-    /// Whether an operation touches a fenced database, or an available one before this incarnation has its
-    /// origin.
+    /// Whether an operation touches a fenced database. An available database also counts as fenced until this
+    /// incarnation has its CRDT origin.
     #[inline]
     pub(super) fn is_fenced(&self, op: &Op<'_>) -> bool {
         let has_origin = self.available.as_ref().is_none_or(|available| available.has_origin());
@@ -126,8 +126,8 @@ impl StateMachine {
         let State::Shard(keyspace) = &mut self.state else { return 0 };
         let keys = count_live_keys(keyspace, self.available.as_deref_mut(), database, self.time);
         self.fences.set(database, number, action != FenceAction::Open);
-        // An available database keeps its data: peers may still send changes, and it may be reopened because
-        // of them.
+        // An available database keeps its data. Peers may still send changes, and those changes may cause the
+        // database to be reopened.
         if self.fences.is_closed(database)
             && !is_available(database)
             && (action == FenceAction::Clear || keys == 0)

@@ -1,10 +1,11 @@
-//! Flush marks: a shard's record that a flush has committed, and that its database's search indexes must go.
+//! A flush mark is a shard's record that a flush has committed, and that the flushed database's search
+//! indexes must be dropped.
 //!
 //! The catalog takes no part in a transaction, so a flush's gateway drops the indexes in a second step. The
 //! mark commits together with the flush, and lets the shard's leader take that step if the gateway doesn't.
 //!
 //! Invariant: a mark names only indexes that existed before its flush. The catalog never reuses an index's
-//! id, so a mark can stay for ever, and acting on it twice does no harm.
+//! id, so a mark can stay for ever, and acting on a mark twice does no harm.
 
 use super::StateMachine;
 use base::{DatabaseId, GroupId, SessionId, Slot};

@@ -1,8 +1,8 @@
 //! Long operations, such as a union of large sets. They run on a fork of their keys, on another thread, so
 //! that they don't stall the node's other shards (`docs/decisions/0036-long-operations.md`).
 //!
-//! A read just returns its reply. A write must be the first operation of its entry. It runs before that entry
-//! is applied, and `apply` then joins its fork instead of executing it.
+//! A forked read just returns its reply. A forked write must be the first operation of its entry. The write
+//! runs before that entry is applied, and `apply` then copies the fork's results into the shard (a *join*).
 //!
 //! Invariant: the state and the replies don't depend on whether an operation was forked.
 
@@ -25,7 +25,7 @@ use twophase::{Mode, Operation};
 /// An element that an operation carries counts as this many bytes of work.
 const ELEMENT_BYTES: u64 = 16;
 
-/// A command or transaction with the keys that it accesses.
+/// A command or transaction, with a copy-on-write copy of the keys that it accesses.
 #[derive(Debug)]
 pub struct Fork {
     /// The encoded `Op::Command`, `Op::Transaction` or `Op::Digest`.
@@ -37,7 +37,7 @@ pub struct Fork {
     is_write: bool,
     /// The operation's output, once it has run.
     output: Vec<u8>,
-    /// That of `Op::Digest`.
+    /// The output of an `Op::Digest`.
     page: DigestPage,
 }
 
@@ -56,7 +56,7 @@ impl Fork {
             Ok(Op::Digest(_)) => page.keys = keyspace.key_digests(),
             _ => unreachable!("no other operation is forked"),
         }
-        // Serializing and freeing take long too.
+        // Serializing the journal and freeing memory also take long, so they are done on this thread.
         if *is_write {
             keyspace.serialize_journal();
             while keyspace.reclaim(1 << 16) {}
@@ -65,19 +65,19 @@ impl Fork {
         }
     }
 
-    /// The read of its cold values, if it has any. It must just have been made of `shard`.
+    /// The disk read that loads the fork's cold values, if any. `shard` must be unchanged since the fork.
     pub fn cold_values(&self, shard: &Keyspace) -> Option<Load> {
         Some(shard.cold_values_of(&self.keyspace)).filter(|it| !it.is_empty()).map(|it| shard.new_load(it))
     }
 
-    /// Like `run`, once those are read.
+    /// Installs the cold values that `load` has read, and then executes the operation.
     pub(super) fn run_with(&mut self, load: &Load) {
         self.keyspace.install(load);
         self.run();
     }
 
-    /// Charges what the fork has spent to its operation, and returns whether that fits. A fork whose
-    /// operation is rejected must charge nothing, because other replicas haven't run it.
+    /// Charges the memory that the fork has spent to its operation, and returns whether the memory fits. If
+    /// the operation is rejected, this must not be called, because other replicas haven't run the operation.
     fn charge(&self, execution: Execution<'_>) -> bool {
         execution.spending.zip(self.spending.as_ref()).into_iter().for_each(|(own, fork)| own.adopt(fork));
         !execution.is_overdrawn()
@@ -93,8 +93,8 @@ impl Fork {
         self.page
     }
 
-    /// Gives the shard the effects of a write that has run, and appends its output to `to`. Returns false,
-    /// and does neither, if the write has overdrawn.
+    /// Copies the effects of a write that has run into the shard, and appends the write's output to `to`. If
+    /// the write has exceeded its memory, does neither and returns false.
     pub(super) fn join(self, shard: &mut Keyspace, execution: Execution<'_>, to: &mut Vec<u8>) -> bool {
         if !self.charge(execution) {
             return false;
@@ -105,7 +105,7 @@ impl Fork {
         true
     }
 
-    /// Like `join`, for a transaction. Returns whether it took effect, as `run_transaction` does.
+    /// Like `join`, for a transaction. Returns whether the transaction took effect.
     pub(super) fn join_transaction(
         self,
         shard: &mut Keyspace,
@@ -122,13 +122,13 @@ impl StateMachine {
     #[inline]
     pub fn is_long_command(&mut self, command: &Invocation<'_>, bytes_max: u64) -> bool {
         let Invocation { spec, database, ref args, .. } = *command;
-        // A command on many keys gains nothing, since each of them is forked and joined.
+        // Keys don't count as work that a fork saves, since each key has to be forked and joined.
         let elements = || (args.len() + 2).saturating_sub(2 * spec.keys(args).len()) as u64;
         if (args.len() as u64 + 2) * ELEMENT_BYTES > bytes_max && elements() * ELEMENT_BYTES > bytes_max {
             return true;
         }
         if work::may_walk(spec) {
-            // The estimate may look into the values.
+            // The estimate may read the values, so it is skipped if a value is cold.
             let (is_cold, time) = (self.is_cold_command(command), self.time);
             let keyspace = self.keyspace_mut().filter(|_| !is_cold);
             return keyspace
@@ -190,7 +190,8 @@ impl StateMachine {
         Some(fork)
     }
 
-    /// The encoded command or transaction that a write executes, if that is long.
+    /// Returns the encoded command or transaction that a write executes, if it has more work than
+    /// `bytes_max`.
     #[inline]
     fn long_write(&mut self, op: &Op<'_>, bytes_max: u64) -> Option<Bytes> {
         let encoded = match op {
@@ -221,7 +222,8 @@ impl StateMachine {
                 if transaction.write_set.is_some_and(|writes| has_more_work(&writes, bytes_max)))
     }
 
-    /// Forks an operation, unless it accesses keys that it doesn't name. A write has a `revision`.
+    /// Forks an operation, unless the operation accesses keys that it doesn't name. `revision` is `None` for
+    /// a read.
     fn fork_op(
         &self,
         op: Bytes,
@@ -276,13 +278,15 @@ fn has_more_work(writes: &WriteSet<'_>, bytes_max: u64) -> bool {
         Action::SortedSetPut { members } => members.len() as u64 * ELEMENT_BYTES,
         _ => 0,
     };
-    // Like a command, a write set counts as at least one element, so that a limit of zero forks them all.
+    // Like a command, a write set counts as at least one element, so that a limit of zero forks every write
+    // set.
     writes.len() as u64 * ELEMENT_BYTES > bytes_max
         && writes.mutations().map(|mutation| work(mutation.action)).sum::<u64>().max(ELEMENT_BYTES)
             > bytes_max
 }
 
-/// The distinct keys that an operation locks in a wanted mode. `None` if it locks a whole database.
+/// The distinct keys that an operation locks in a wanted mode. `None` if the operation locks a whole
+/// database.
 pub(super) fn keys_of<'a>(
     op: &Op<'a>,
     is_wanted: impl Fn(Mode) -> bool,

@@ -1,10 +1,11 @@
 //! A shard's side of search (`docs/decisions/0053-search.md`).
 //!
-//! A search over several nodes takes its cut with a *pin*: a command that locks its database for reading, as
-//! `KEYS` does, and has the leader keep a fork of an index. It may be part of a transaction, and so be
-//! logged.
+//! A search over several nodes must see all shards at one moment. It sends each shard a *pin*: a command that
+//! locks its database for reading, as `KEYS` does, and makes the leader keep a fork of an index. A pin is
+//! logged if it is part of a logged transaction.
 //!
-//! Invariant: a pin's reply is its seed, whatever the indexes are. So they never affect the replicated state.
+//! Invariant: a pin's reply is its random seed, whatever the indexes contain. So the indexes never affect the
+//! replicated state.
 
 use super::{State, StateMachine};
 use crate::op::Invocation;
@@ -17,7 +18,7 @@ use search::wire::{Answer, Question};
 use search::{Fork, Indexes};
 use twophase::Mode;
 
-/// The arguments of a pin, which travels as an `FT.SEARCH` whatever the client has sent.
+/// The arguments of a pin. A pin always travels as an `FT.SEARCH`, whichever command the client has sent.
 pub fn pin_args(index: u64, token: u64) -> Vec<Vec<u8>> {
     vec![b"ft.search".to_vec(), index.to_le_bytes().to_vec(), token.to_le_bytes().to_vec()]
 }
@@ -81,7 +82,7 @@ impl StateMachine {
         indexes.fork(index, keyspace, now)
     }
 
-    /// Answers a search's question at `now`, or returns the work that does.
+    /// Answers a search's question at `now`, or returns the work that must run to produce the answer.
     pub fn answer_search(&mut self, question: Question, now: UnixMillis) -> Result<Answer, Box<Work>> {
         let last = self.checked_slots().map(|slots| slots.last);
         let Some((indexes, keyspace)) = self.indexes_mut() else { return Ok(Answer::Retry) };

@@ -1,10 +1,10 @@
-//! A shard's part of the jobs: for each its cursor, its accumulator and its fence
+//! A shard's state for each job: the job's cursor, its accumulator and its fence
 //! (`docs/decisions/0037-jobs.md`).
 //!
 //! A page's [`Checkpoint`] is part of the transaction that has the page's writes.
 //!
-//! Invariant: a checkpoint is accepted only as the successor of the last one, and only while its job is open.
-//! So each range of keys is committed once, whichever leaders have worked on it.
+//! Invariant: a checkpoint is accepted only if it follows the last checkpoint, and only while its job is
+//! open. So each range of keys is committed once, whichever leaders have worked on that range.
 
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::ScanPosition;
@@ -29,9 +29,9 @@ pub struct ShardJobs {
 /// The progress of one job on a shard.
 #[derive(Debug, Default)]
 pub struct ShardJob {
-    /// Whether it may commit pages.
+    /// Whether the job may commit pages.
     pub is_open: bool,
-    /// Where the next page begins; `None` after the last.
+    /// Where the next page begins; `None` after the last page.
     pub cursor: Option<ScanPosition>,
     /// The counts so far.
     pub counts: Counts,
@@ -46,20 +46,20 @@ pub struct ShardJob {
 pub struct Checkpoint {
     /// The job.
     pub job: JobId,
-    /// Where the next page begins; `None` after the last.
+    /// Where the next page begins; `None` after the last page.
     pub cursor: Option<ScanPosition>,
     /// The new counts. `pages` orders the checkpoints.
     pub counts: Counts,
-    /// The partial result that joins the accumulator.
+    /// The partial result that is appended to the accumulator.
     pub partial: Option<Bytes>,
-    /// Whether the accumulator is cleared first, because `partial` is its fold.
+    /// Whether the accumulator is cleared first, because `partial` combines all earlier partial results.
     pub is_fold: bool,
 }
 
-/// The jobs that a shard keeps, and which of them may run. Those not listed have ended.
+/// The jobs that a shard keeps, and which of them may run. A job that isn't listed has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobFences {
-    /// The revision of the catalog's job table. An older one than the shard's is ignored.
+    /// The revision of the catalog's job table. The shard ignores fences that aren't newer than its own.
     pub revision: u64,
     /// Each job, its database, and whether it is open.
     pub jobs: Vec<(JobId, DatabaseId, bool)>,
@@ -97,13 +97,13 @@ impl ShardJobs {
         }
     }
 
-    /// Gives the keys from slot `at` on to a new shard. Counts and accumulators stay.
+    /// Gives the keys from slot `at` on to a new shard. Counts and accumulators stay with the parent.
     pub(super) fn split_off(&mut self, at: base::Slot) -> Self {
         let cut = ScanPosition { slot: at, hash: 0 };
         let jobs = self.jobs.iter_mut().map(|(id, job)| {
             let cursor = job.cursor.map(|cursor| cursor.max(cut));
             job.cursor.take_if(|cursor| *cursor >= cut);
-            // A page in flight may have listed keys of both halves.
+            // Invalidate the checkpoint of any page in flight, which may have listed keys of both halves.
             job.counts.pages += 1;
             (*id, ShardJob { is_open: job.is_open, cursor, ..ShardJob::default() })
         });
@@ -151,7 +151,7 @@ impl ShardJobs {
         }
     }
 
-    /// The reply to `Op::Accumulator`: the job's partial results, if it has processed all keys here.
+    /// The reply to `Op::Accumulator`: the job's partial results, if the job has finished on this shard.
     pub fn encode_accumulator(&self, id: JobId) -> Vec<u8> {
         let mut reply = Vec::new();
         if let Some(job) = self.jobs.get(&id).filter(|job| job.cursor.is_none()) {
@@ -172,7 +172,7 @@ impl ShardJob {
         &self.accumulator
     }
 
-    /// Their size in memory.
+    /// The size of the partial results in memory.
     pub fn accumulator_bytes(&self) -> usize {
         self.accumulator_bytes
     }

@@ -1,7 +1,7 @@
 //! A shard's side of SWAPDB (`docs/decisions/0054-swaps.md`).
 //!
-//! Invariant: once a database is fenced at an epoch, nothing that an older mapping has routed reads or writes
-//! it.
+//! Invariant: once a database is fenced at a mapping epoch, no operation that was routed by an older mapping
+//! reads or writes that database.
 
 use super::StateMachine;
 use crate::errors::RequestError;
@@ -16,7 +16,7 @@ use twophase::Prepare;
 #[derive(Clone, Debug, Default)]
 pub struct MappingFences {
     epochs: BTreeMap<DatabaseId, MappingEpoch>,
-    /// The highest of them.
+    /// The highest epoch in `epochs`.
     newest: MappingEpoch,
     /// The highest epoch of any applied operation. Not part of the replicated state.
     used: MappingEpoch,
@@ -58,7 +58,8 @@ impl MappingFences {
     }
 }
 
-/// The session of the receipts that decide swaps. No gateway has it.
+/// The reserved session of the receipts that record whether a swap's transaction has committed. No gateway
+/// uses this session.
 const SWAP_SESSION: SessionId = SessionId { node: NodeId::NONE, incarnation: 0 };
 
 /// The slot whose shard has the receipts of swaps.
@@ -66,19 +67,20 @@ pub fn swap_receipt_slot() -> Slot {
     Slot::of_hash(0)
 }
 
-/// The receipt of the transaction to which the swap with this fence is bound. It replaces that of any earlier
-/// swap, which has ended by then.
+/// The receipt of a transaction that contains a swap. `fence` is the epoch of the swap's fence. The receipt
+/// replaces the receipt of any earlier swap, which has ended by then.
 pub fn swap_receipt(fence: MappingEpoch) -> Receipt<'static> {
     Receipt { id: RequestId { session: SWAP_SESSION, sequence: fence.0, watermark: fence.0 }, results: b"" }
 }
 
-/// Whether a receipt decides a swap.
+/// Whether a receipt is a `swap_receipt`, and so decides whether a swap takes place.
 #[inline]
 pub(super) fn decides_swap(receipt: &Receipt<'_>) -> bool {
     receipt.id.session == SWAP_SESSION
 }
 
-/// The last shard that has been split off, by the reply to `Op::FenceMapping`. It lacks that fence.
+/// Decodes the reply to `Op::FenceMapping`: the last shard that was split off from the replying shard. That
+/// child shard hasn't inherited the fence.
 pub fn last_child_of(reply: &[u8]) -> Option<GroupId> {
     Some(GroupId(u32::from_le_bytes(reply.try_into().ok()?)))
 }
@@ -117,7 +119,7 @@ impl StateMachine {
         matches!(op, Op::Transaction(transaction) if transaction.receipts.iter().any(is_settled))
     }
 
-    /// Whether a database may be used by the mapping of `epoch`.
+    /// Whether a database accepts operations that were routed by the mapping of `epoch`.
     pub fn accepts_epoch(&self, database: DatabaseId, epoch: MappingEpoch) -> bool {
         if base::bug!(self.bugs.shards_accept_old_mappings) {
             return true;
@@ -125,7 +127,7 @@ impl StateMachine {
         epoch >= self.mapping.of(database)
     }
 
-    /// Turns a Prepare that an old mapping has routed into a rejection.
+    /// Turns a Prepare into a rejection if it was routed by a mapping that a swap has fenced off.
     pub(super) fn reject_stale(&mut self, prepare: &mut Prepare) {
         let part = if self.mapping.is_empty() { None } else { lock_set::decode(&prepare.operations) };
         let Some((_, part)) = part.filter(|(condition, _)| *condition != CommitCondition::Reject) else {

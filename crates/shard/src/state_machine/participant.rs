@@ -140,16 +140,16 @@ impl StateMachine {
         self.txns.prepared_result_bytes()
     }
 
-    /// Whether this transaction is prepared here. Its locked keys then don't change until it is resolved.
+    /// Whether a transaction is prepared on this shard. Its locked keys don't change until it is resolved.
     pub fn has_prepared(&self, id: TxId) -> bool {
         self.txns.prepared(id).is_some()
     }
 
     /// Whether a snapshot can be taken now.
     ///
-    /// It must wait for prepared transactions whose undo logs hold a whole flushed database or are too large,
-    /// and for a partly committed repair. In the local group it also waits briefly for the incarnation's
-    /// origin, so that a node loading it knows that the following entries were accepted.
+    /// A snapshot must wait for prepared transactions whose undo logs hold a whole flushed database or are
+    /// too large, and for a partly committed repair. The local group also waits briefly for the incarnation's
+    /// origin, so that a node that loads the snapshot knows that the following entries were accepted.
     pub fn can_snapshot(&self) -> bool {
         if self.is_committing_repair()
             || self.available.as_ref().is_some_and(|available| !available.has_origin())
@@ -210,12 +210,12 @@ impl Shard for ShardData<'_> {
             _ if let Some(error) = self.execution.spending.and_then(Spending::take_refusal) => {
                 error.to_resp()
             }
-            // A read whose watched key has changed is prepared, and says so in its result. Replicas of 0.1.0
-            // do the same, and know no listings or deadlines.
+            // If only a watched key has changed, a read is still prepared, and its result reports the change.
+            // Logs written by release 0.1.0 rely on this, and contain no listings or deadlines.
             _ if !is_valid && (!transaction.listings.is_empty() || transaction.deadline.is_some()) => {
                 RequestError::Contention.to_resp()
             }
-            // With its length prefix, as `run_transaction` writes each reply.
+            // The pattern is the reply `:0` with the length prefix that `run_transaction` writes.
             CommitCondition::AllOrNone if outcome.get(1..) == Some(b"\x04\0\0\0:0\r\n") => ":0\r\n".into(),
             CommitCondition::Batch if outcome.len() > BATCH_REPLIES_BYTES_MAX => {
                 lock_set::BATCH_TOO_LARGE.into()
@@ -253,7 +253,7 @@ impl Shard for ShardData<'_> {
     }
 }
 
-/// The error of the first command that has failed. `outcome` is as `run_transaction` writes it.
+/// The error of the first command that has failed. `outcome` is the output of `run_transaction`.
 fn first_error(transaction: &Transaction<'_>, outcome: &[u8]) -> Option<Bytes> {
     let mut rest = outcome.get(1..)?;
     transaction.commands.iter().find_map(|command| {

@@ -1,7 +1,8 @@
 //! The pending state: the values that some keys will have once a leader's entries in flight are applied
-//! (`docs/decisions/0056-pending-state.md`). The operations that they depend on are replayed on a fork.
+//! (`docs/decisions/0056-pending-state.md`). The operations that affect those keys are replayed on a fork.
 //!
-//! Invariant: a replay gives exactly what `apply` will, or nothing. Versions can't catch a wrong one.
+//! Invariant: a replay gives exactly the values that `apply` will give, or no result at all. A wrong value
+//! would carry the right version, so validation could not detect it.
 
 use super::StateMachine;
 use super::execute::{Attached, Execution, run_command, run_transaction};
@@ -18,20 +19,21 @@ use twophase::{Mode, Operation};
 
 type Keys<'a> = BTreeSet<(DatabaseId, &'a [u8])>;
 
-/// An operation in flight, with what its entry determines.
+/// An operation in flight, with the revision, time and seed that its entry gives it.
 struct PendingOp<'a> {
     op: Op<'a>,
     from: Option<RequestId>,
     revision: Revision,
     time: UnixMillis,
     seed: u64,
-    /// Whether it may overdraw, which depends on all operations before it.
+    /// Whether the operation may exceed its memory. That depends on all earlier operations, so it isn't
+    /// replayed.
     is_metered: bool,
 }
 
 impl StateMachine {
-    /// Those of the `wanted` keys that the next `entries` may write, as they will be afterwards. `None` if
-    /// that is in doubt, or takes more than `work_max` for one operation.
+    /// Predicts the state after `entries` of each `wanted` key that those entries may write. Returns `None`
+    /// if the prediction is uncertain, or if one operation has more work than `work_max`.
     pub fn peek_pending<'a>(
         &mut self,
         entries: &[&'a [u8]],
@@ -68,8 +70,8 @@ impl StateMachine {
                 Op::Wakeup { invocation, .. } => {
                     _ = run_command(&mut fork, None, invocation, true, execution, reply)
                 }
-                // Receipts and checkpoints depend on state that a fork lacks. So do the watches of missing
-                // keys, which other keys may share.
+                // Receipts and checkpoints depend on state that a fork lacks. A watch on a missing key does
+                // too, because other keys may share that watch.
                 Op::Transaction(txn)
                     if txn.receipts.is_empty()
                         && txn.checkpoint.is_none()
@@ -108,8 +110,8 @@ fn may_write<'a>(op: &Op<'a>, keys: &Keys<'a>) -> bool {
     })
 }
 
-/// Whether an operation may change or lock these keys, or alter what others do to them, in a way that isn't
-/// replayed. A Resolve concerns only keys that are locked.
+/// Whether an operation that the replay leaves out may change or lock these keys, or alter the effect of
+/// other operations on them. A Resolve is harmless: it concerns only locked keys, which are never predicted.
 fn may_interfere(op: &Op<'_>, keys: &Keys<'_>) -> bool {
     match op {
         Op::Command(_) | Op::Wakeup { .. } | Op::Transaction(_) => false,

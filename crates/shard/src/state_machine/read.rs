@@ -17,8 +17,8 @@ use keyspace::Keyspace;
 use resp::Writer;
 use twophase::Mode;
 
-/// A shard whose time is further ahead of a transaction's is read only at its own time: the transaction's
-/// TTLs would be too short there.
+/// The most by which a shard's time may be ahead of a transaction's time for `peek` to succeed. Beyond that,
+/// the transaction must use the shard's time, because its TTLs would otherwise be too short on that shard.
 const TIME_LEAD_MS_MAX: u64 = 10;
 
 /// The inputs of a read, besides its query and the data.
@@ -35,7 +35,7 @@ pub struct ReadInput {
 }
 
 impl ReadInput {
-    /// The spending of a read with this allowance.
+    /// The read's memory budget, if the read has an allowance.
     #[inline]
     pub(crate) fn spending(self) -> Option<Spending> {
         self.allowance.map(|allowance| Spending::of_read(allowance, self.shards))
@@ -140,8 +140,9 @@ impl StateMachine {
     }
 
     /// Reads a key without the guarantees of a read: this replica may be behind, and a prepared transaction's
-    /// value is returned as if it had committed. Validating the version catches both. Gives `None` where it
-    /// wouldn't, for a cold value, or where `now` may not be the shard's time.
+    /// value is returned as if it had committed. The caller catches both cases by validating the version.
+    /// Returns `None` if validation could miss a wrong value, if the value is cold, or if `now` is too far
+    /// behind the shard's time.
     pub fn peek(&mut self, wanted: FetchKey<'_>, now: UnixMillis) -> Option<FetchedKey> {
         if self.is_key_moved(wanted.key) {
             return None;
@@ -168,7 +169,8 @@ impl StateMachine {
     }
 }
 
-/// Reads a key at `now` from a shard whose time is `time`, unless its version wouldn't validate that.
+/// Reads a key at `now` from a shard whose time is `time`. Returns `None` if a later check of the key's
+/// version couldn't prove the result right.
 pub(super) fn peek_key(
     keyspace: &mut Keyspace,
     time: UnixMillis,
@@ -183,15 +185,15 @@ pub(super) fn peek_key(
         .then(|| read_set::fetch_key(&mut keyspace.database(wanted.database, now), &wanted, true))
 }
 
-/// Appends a key's version for WATCH as a little-endian number. `in_entry`: more operations of the last entry
-/// may follow.
+/// Appends a key's version for WATCH as a little-endian number. `in_entry` is true if the current entry may
+/// have more operations, which could change the key again without changing its revision.
 pub(super) fn push_version(keyspace: &Keyspace, version: Revision, in_entry: bool, to: &mut Vec<u8>) {
     let is_changing = in_entry && version == keyspace.revision();
     to.extend_from_slice(&if is_changing { Revision::CHANGING } else { version }.0.to_le_bytes());
 }
 
-/// Appends to the reply of a blocking read that found nothing the arguments with which its gateway must
-/// retry. Appends nothing if they are unchanged.
+/// After a blocking read has found nothing, appends to its reply the arguments with which the gateway must
+/// retry. Appends nothing if the arguments are unchanged.
 fn push_blocking_args(
     keyspace: &mut Keyspace,
     invocation: &Invocation<'_>,
@@ -203,7 +205,8 @@ fn push_blocking_args(
     push_args(args.unwrap_or_default(), to);
 }
 
-/// Appends arguments to such a reply, each with a four-byte little-endian length prefix.
+/// Appends the arguments for a retry to a blocking command's reply. Each argument has a four-byte
+/// little-endian length prefix.
 pub fn push_args(args: Vec<Vec<u8>>, to: &mut Vec<u8>) {
     for arg in args {
         // Arguments come from requests, which are bounded far below 4 GiB.

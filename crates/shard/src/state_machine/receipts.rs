@@ -1,9 +1,9 @@
 //! Receipts: the results of requests that a gateway has forwarded for execution at this shard's leader
 //! (`docs/decisions/0031-scripts-at-the-leader.md`).
 //!
-//! A request's receipt is part of the transaction that executes it. A gateway that gets no reply *settles*
-//! the request: the shard returns its results, or promises never to accept it. The transaction of a swap is
-//! settled in the same way (`mapping::swap_receipt`).
+//! A request's receipt is part of the transaction that executes the request. A gateway that gets no reply
+//! *settles* the request: the shard either returns the results, or promises never to execute the request. The
+//! transaction of a swap is settled in the same way (`mapping::swap_receipt`).
 //!
 //! Invariant: a request id is used at most once, either by a committed transaction or by that promise.
 
@@ -20,9 +20,9 @@ use twophase::{TxId, TxnStatus, TxnTable};
 pub enum Settlement {
     /// The request was never executed, and never will be.
     NotExecuted,
-    /// It was executed, with these results.
+    /// The request was executed, with these results.
     Executed(Bytes),
-    /// A transaction that executes it is prepared, and its outcome isn't known yet.
+    /// A transaction that executes the request is prepared, and its outcome isn't known yet.
     Prepared,
 }
 
@@ -38,7 +38,7 @@ pub struct Receipts {
 #[derive(Debug, Default)]
 struct Gateway {
     incarnation: u64,
-    /// The gateway no longer waits for a request below this sequence, so none is accepted.
+    /// The gateway has stopped waiting for the requests below this sequence, so the shard rejects them.
     watermark: u64,
     /// The results by sequence; `None` for a request that was settled as not executed.
     used: BTreeMap<u64, Option<Bytes>>,
@@ -55,7 +55,7 @@ impl Receipts {
         !self.is_used(id) && !self.prepared.contains_key(&(id.session, id.sequence))
     }
 
-    /// Whether none ever will again.
+    /// Whether the request was executed, cancelled or abandoned, so that no transaction can ever execute it.
     pub fn is_used(&self, id: RequestId) -> bool {
         let is_used = |gateway: &Gateway| {
             gateway.incarnation > id.session.incarnation
@@ -98,7 +98,8 @@ impl Receipts {
         }
     }
 
-    /// Decides the fate of a request, unless a prepared transaction will.
+    /// Returns the results of a request, or cancels the request if it hasn't been executed. A request in a
+    /// prepared transaction is left to that transaction.
     pub(super) fn settle(&mut self, id: RequestId) -> Settlement {
         if self.prepared.contains_key(&(id.session, id.sequence)) {
             return Settlement::Prepared;
@@ -106,7 +107,7 @@ impl Receipts {
         if self.accepts(id) {
             self.record(id, None);
         }
-        // The gateway no longer waits for the reply if its watermark or its incarnation has moved on.
+        // The results may have been dropped, but only if the gateway has stopped waiting for them.
         self.results(id).cloned().map_or(Settlement::NotExecuted, Settlement::Executed)
     }
 

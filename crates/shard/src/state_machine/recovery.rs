@@ -1,4 +1,4 @@
-//! Prepares a shard's state for a cluster that replaces the one that wrote it.
+//! Prepares a shard's state for a new cluster, which replaces the cluster that wrote the state.
 
 use super::StateMachine;
 

@@ -21,7 +21,7 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Commits or aborts a prepared transaction without a log entry. Any other is left alone.
+    /// Commits or aborts a prepared transaction without a log entry. Does nothing if `id` isn't prepared.
     pub fn resolve_prepared(&mut self, id: TxId, decision: Decision) {
         let Some(participants) = self.txns.prepared(id).cloned() else { return };
         let resolve = Operation::Resolve { id, participants, decision, has_results: true };

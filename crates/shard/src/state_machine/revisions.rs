@@ -1,6 +1,6 @@
-//! Key revisions across a restore or a recovery. A key's revision is the log index of its last change, plus
-//! its shard's base. Clients use revisions as fencing tokens, so a cluster that replaces another raises its
-//! bases above every revision that the other can have issued.
+//! Keeps key revisions increasing across a restore or a recovery. A key's revision is the log index of its
+//! last change, plus its shard's base. Clients use revisions as fencing tokens. So a new cluster raises its
+//! bases to a *floor*, which lies above every revision that the replaced cluster can have issued.
 
 use super::{State, StateMachine};
 use base::{Index, Revision, UnixMillis};
@@ -8,25 +8,27 @@ use base::{Index, Revision, UnixMillis};
 /// The time from which floors count: the beginning of 2026.
 const EPOCH: UnixMillis = UnixMillis(1_767_225_600_000);
 
-/// The floor at that time. Before 0.4.0, each restore added about a quarter of this. Floors stay below 10^14,
-/// from where Lua prints numbers rounded, for twenty years.
+/// The floor at `EPOCH`. In data from before 0.4.0, each restore has added about a quarter of this number.
+/// For twenty years, floors stay below 10^14, from where Lua rounds the numbers that it prints.
 const EPOCH_FLOOR: u64 = 1 << 44;
 
 /// More entries than a shard commits in a millisecond.
 const ENTRIES_PER_MS: u64 = 128;
 
-/// The least distance from the highest known revision, for a clock that is behind.
+/// The least distance between a floor and the highest known revision, in case the clock is behind.
 const MARGIN: u64 = 1 << 40;
 
 /// The highest floor. Lua and JavaScript hold integers exactly up to twice as much.
 pub const REVISION_FLOOR_MAX: u64 = 1 << 52;
 
-/// The highest index of a snapshot. No log reaches it, and the revisions after it still fit a key's 56 bits.
+/// The highest log index that a snapshot may have. No log reaches this index, and the revisions after it
+/// still fit into a key's 56 bits.
 pub const INDEX_MAX: Index = Index(1 << 55);
 
-/// A revision above all that a cluster can have issued until `now`, if `highest` was its highest at
-/// `known_at`. With correct clocks it depends on the time alone, so it also exceeds those of all earlier
-/// restores, of any backup. Revisions that were ahead of their time keep their lead, however late `now` is.
+/// Returns a revision above all revisions that a cluster can have issued until `now`. `highest` was the
+/// cluster's highest revision at `known_at`. With correct clocks the result depends only on the time, so it
+/// also exceeds the revisions of all earlier restores, from any backup. If `highest` was ahead of the floor
+/// for its time, the result keeps that lead, however late `now` is.
 pub fn revision_floor((highest, known_at): (Revision, UnixMillis), now: UnixMillis) -> Revision {
     let by_time = |time| EPOCH.until(time).saturating_mul(ENTRIES_PER_MS);
     let is_ahead = highest.0.saturating_sub(by_time(known_at.min(now))) >= EPOCH_FLOOR;
@@ -47,7 +49,7 @@ impl StateMachine {
         Revision(index.0 + self.revision_base)
     }
 
-    /// Gives all later changes a revision of at least `floor`. Existing keys keep theirs.
+    /// Gives all later changes a revision of at least `floor`. Existing keys keep their revisions.
     pub fn raise_revisions(&mut self, floor: Revision) {
         if matches!(self.state, State::Shard(_)) {
             let base = floor.0.min(REVISION_FLOOR_MAX).saturating_sub(self.applied.0);

@@ -17,13 +17,13 @@ pub(super) struct Session {
     pub(super) replies: VecDeque<(u64, Bytes)>,
 }
 
-/// Whether an operation is executed, or else its result.
+/// The verdict of deduplication: execute the operation, or skip it and report this result.
 pub(super) enum Admission {
     Run,
     Skip(ApplyResult<'static>),
 }
 
-/// Whether a request must wait for an earlier one that is neither applied nor abandoned by its gateway.
+/// Whether a request must wait for an earlier request that is neither applied nor abandoned by its gateway.
 fn follows_gap(last: u64, from: RequestId) -> bool {
     from.sequence > last.max(from.watermark.saturating_sub(1)) + 1
 }
@@ -58,7 +58,7 @@ impl StateMachine {
         Admission::Run
     }
 
-    /// Whether `deduplicate` will let each of these requests run, if they are applied next. In doubt, false.
+    /// Whether `deduplicate` is certain to let each of these requests run, if they are applied next.
     pub(super) fn admits_all(&self, mut requests: impl Iterator<Item = RequestId>) -> bool {
         let mut newest = BTreeMap::new();
         requests.all(|from| {
@@ -80,7 +80,7 @@ impl StateMachine {
         }
     }
 
-    /// Records the current reply as that of a forwarded write.
+    /// Caches `self.reply` as the reply to a forwarded write, for any retry of that write.
     pub(super) fn cache_reply(&mut self, from: RequestId) {
         let session = self.sessions.entry(from.session.node).or_default();
         session.last = session.last.max(from.sequence);

@@ -30,7 +30,7 @@ const SNAPSHOT_WITHOUT_HISTORY: u8 = 10;
 /// The format version without flush marks.
 const SNAPSHOT_WITHOUT_FLUSH_MARKS: u8 = 9;
 
-/// The format version without fences of swaps, and watches on missing keys.
+/// The format version without fences of swaps, and without watches on missing keys.
 const SNAPSHOT_WITHOUT_SWAPS: u8 = 8;
 
 /// The format version without a range of slots.
@@ -146,7 +146,7 @@ impl StateMachine {
         self.next_open_chunk(bytes, None).map(|mut chunk| chunk.finish())
     }
 
-    /// The same for a shard that may have a value cache. See `Keyspace::next_open_chunk`.
+    /// Like `next_chunk`, but the chunk may still have to load cold values. See `Keyspace::next_open_chunk`.
     pub fn next_open_chunk(&mut self, bytes: usize, target: Option<(FileId, u32)>) -> Option<OpenChunk> {
         if let Some(chunk) = self.snapshot_header.take().or_else(|| self.uploads.next_chunk(bytes)) {
             return Some(chunk.into());
@@ -258,7 +258,7 @@ impl StateMachine {
         self.load_chunk_from(chunk, None)
     }
 
-    /// The same for a chunk in whose file values may stay. See `Keyspace::load_chunk_from`.
+    /// Like `load_chunk`, but values may stay on disk in the file `source`. See `Keyspace::load_chunk_from`.
     pub fn load_chunk_from(
         &mut self,
         chunk: &[u8],
@@ -273,7 +273,8 @@ impl StateMachine {
                     Some(available) => available.load(keyspace, chunk)?,
                     None => keyspace.load_chunk_from(chunk, source).map_err(|_| BAD_CHUNK)?,
                 }
-                // Otherwise the following entries would find keys with revisions from their future.
+                // No key may have a revision above the snapshot's, because later entries will assign those
+                // revisions.
                 if keyspace.revision() > revision {
                     return Err(DecodeError::Invalid("a chunk newer than its snapshot's header"));
                 }
@@ -282,7 +283,7 @@ impl StateMachine {
         }
     }
 
-    /// Equal on replicas that have applied the same entries.
+    /// A hash of the replicated state. It is equal on replicas that have applied the same entries.
     pub fn digest(&self) -> u64 {
         self.try_digest().expect("all cold values can be read")
     }

@@ -1,11 +1,11 @@
 //! Splits a shard, and rejects operations on the slots that it has given away
 //! (`docs/decisions/0046-splits.md`).
 //!
-//! Sessions, receipts, uploads and the records of transactions stay with the parent, since retries and
-//! questions go to the group that the original went to.
+//! Sessions, receipts, uploads and the records of transactions stay with the parent, because a retry or a
+//! query about a request goes to the same group as the original request.
 //!
-//! Invariant: a shard that knows its range executes nothing outside of it, and nothing on a whole database
-//! for a sender that expects another range.
+//! Invariant: a shard that knows its range of slots executes nothing outside that range. It also executes
+//! nothing on a whole database for a sender that expects a different range.
 
 use super::{State, StateMachine};
 use crate::errors::RequestError;
@@ -21,18 +21,18 @@ use twophase::Prepare;
 /// The slots of a shard that has been split, or was created by a split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ownership {
-    /// Its range.
+    /// The shard's range of slots.
     pub slots: SlotRange,
-    /// The index after which its log begins; 0 unless a split has created it.
+    /// The index after which the shard's log begins. It is 0 unless a split has created the shard.
     pub origin: Index,
-    /// The shard that it has split off last, which begins after its range.
+    /// The child that this shard has split off last. The child's slots begin right after `slots`.
     pub last_child: Option<GroupId>,
 }
 
 /// The upper half of a shard, detached by the entry that was just applied.
 #[derive(Debug)]
 pub struct Half {
-    /// The operation.
+    /// The split that has detached this half.
     pub split: Split,
     /// The new shard's state.
     pub machine: StateMachine,
@@ -50,13 +50,13 @@ impl StateMachine {
         self.ownership.is_some_and(|own| own.last_child >= Some(child))
     }
 
-    /// Takes the half that the last entry has detached, if it has.
+    /// Takes the new shard that the last applied entry has split off, if there is such a shard.
     #[inline]
     pub fn take_half(&mut self) -> Option<Box<Half>> {
         self.half.take()
     }
 
-    /// Frees the keys of a half lazily.
+    /// Discards a half that was split off, and frees its keys lazily.
     pub fn discard(&mut self, half: StateMachine) {
         if let (State::Shard(own), State::Shard(other)) = (&mut self.state, half.state) {
             own.discard(other);
@@ -69,7 +69,7 @@ impl StateMachine {
         self.checked_slots().is_some_and(|slots| !covers(slots, op))
     }
 
-    /// Like `is_moved`, for a key.
+    /// Whether a key belongs to a slot that this shard has given away.
     pub fn is_key_moved(&self, key: &[u8]) -> bool {
         self.checked_slots().is_some_and(|slots| !slots.contains(slot_of(key)))
     }
@@ -82,13 +82,14 @@ impl StateMachine {
         self.ownership = Some(Ownership { slots, origin: Index::ZERO, last_child: None });
     }
 
-    /// Where a scan continues after this shard. Its sender may not know that a new shard begins there.
+    /// The position at which a scan continues after this shard. The scan's sender may not know yet that a new
+    /// shard begins there.
     pub(crate) fn position_after(&self) -> Option<ScanPosition> {
         Slot::new(self.checked_slots()?.last.number() + 1).map(|slot| ScanPosition { slot, hash: 0 })
     }
 
-    /// Turns a Prepare that concerns moved slots into a rejection. This precedes the checks of versions, to
-    /// which a moved key looks deleted.
+    /// Turns a Prepare that concerns moved slots into a rejection. This must happen before versions are
+    /// checked, because a moved key would look deleted to that check.
     pub(super) fn reject_moved(&self, prepare: &mut Prepare) {
         let Some(slots) = self.checked_slots() else { return };
         let is_moved = lock_set::decode(&prepare.operations).is_some_and(|(condition, transaction)| {
@@ -103,7 +104,8 @@ impl StateMachine {
         }
     }
 
-    /// Detaches the upper half, unless that is done already, or an undo log may refer to both halves.
+    /// Detaches the upper half of the slots. Does nothing if the split was already applied, or if a
+    /// transaction is prepared, because its undo log may refer to both halves.
     pub(super) fn split(&mut self, split: &Split) {
         let is_busy = self.txns.all_prepared().next().is_some();
         let is_busy = is_busy && !base::bug!(self.bugs.split_ignores_prepared);
@@ -135,7 +137,7 @@ impl StateMachine {
         self.half = Some(Box::new(Half { split: split.clone(), machine }));
     }
 
-    /// The slots to which it confines operations.
+    /// The slots to which the shard confines operations. `None` if the shard was never part of a split.
     #[inline]
     pub fn checked_slots(&self) -> Option<SlotRange> {
         if base::bug!(self.bugs.parent_ignores_range) {
@@ -148,9 +150,9 @@ impl StateMachine {
 /// Whether a shard with these slots can execute an operation.
 fn covers(slots: SlotRange, op: &Op<'_>) -> bool {
     let transaction = match op {
-        // Every leader logs these for its own shard.
+        // Every leader logs fences and drops for its own shard, so they are never misrouted.
         Op::Fence { .. } | Op::Drop(_) => return true,
-        // Its reply names the shard that has the other slots.
+        // The reply to a mapping fence names the shard that has the other slots.
         Op::FenceMapping(..) => return true,
         Op::Scan { from, .. } => return from.slot <= slots.last,
         Op::Command(command) if command.spec.id == id::SCAN => {
@@ -167,13 +169,13 @@ fn covers(slots: SlotRange, op: &Op<'_>) -> bool {
             });
         }
     };
-    // The source of a copy takes no lock.
+    // The source of a copy takes no lock, so the keys of the mutations are checked separately.
     let mut mutations = transaction.write_set.iter().flat_map(WriteSet::mutations);
     lock_set::visit_locks(op, &mut |_, key, _| is_covered(slots, key, transaction))
         && mutations.all(|mutation| slots.contains(slot_of(mutation.key)))
 }
 
-/// Whether the slots cover a lock of a transaction. Without a key, it is on a whole database.
+/// Whether the slots cover one lock of a transaction. A lock without a key is on a whole database.
 fn is_covered(slots: SlotRange, key: Option<&[u8]>, transaction: &Transaction<'_>) -> bool {
     let Transaction { commands, listings, last_slot, .. } = transaction;
     let is_wide = |command: &&Invocation<'_>| {

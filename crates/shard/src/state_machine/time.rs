@@ -8,15 +8,15 @@ use super::{StateMachine, TIME_BOUND_AHEAD_MS};
 use crate::op::TimeChange;
 use base::UnixMillis;
 
-/// A jump that has stood for this long was right.
+/// After this long, a jump of the time counts as correct, and can't be taken back.
 const JUMP_MEMORY_MS: u64 = 7 * 24 * 3_600_000;
 
 /// The recent jumps of a shard's time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Jumps {
-    /// Their sum, less what has been taken back.
+    /// The sum of the jumps, less the part that has been taken back.
     skipped_ms: u64,
-    /// The time after the last one.
+    /// The shard's time after the last jump or step back.
     last_at: UnixMillis,
 }
 
@@ -29,8 +29,8 @@ impl StateMachine {
         UnixMillis(self.time.0.saturating_sub(self.skipped_ms()))
     }
 
-    /// Whether a step back would revive nothing. A prepared transaction may have replaced an expired key,
-    /// which its abort would restore.
+    /// Whether a step back would revive no expired key. This is false while a transaction is prepared,
+    /// because the transaction may have replaced an expired key, which an abort would restore.
     pub fn may_step_back(&self) -> bool {
         self.txns.all_prepared().next().is_none() && self.next_expiry().is_none_or(|first| first > self.time)
     }

@@ -1,8 +1,8 @@
 //! The uploads that a shard holds: large operations whose pieces are in the log, and which haven't been
 //! executed (`docs/decisions/0034-large-operations.md`).
 //!
-//! They are replicated state, so they survive a change of leader. No command sees them, and they take no
-//! locks. `snapshot` writes and loads them.
+//! Uploads are replicated state, so they survive a change of leader. No command sees an upload, and uploads
+//! take no locks. The `snapshot` module writes and loads them.
 
 use super::{State, StateMachine};
 use crate::lock_set;
@@ -32,16 +32,16 @@ pub struct Uploads {
     held: BTreeMap<UploadId, Upload>,
     /// The operations that the current entry has executed.
     executed: Vec<Bytes>,
-    /// What the snapshot in progress has yet to write.
+    /// The parts of uploads that the snapshot in progress has yet to write.
     unwritten: VecDeque<snapshot::Unwritten>,
-    /// The uploads that a snapshot has yet to load, each with the length that it will have.
+    /// The uploads whose content is yet to be loaded from a snapshot, each with its length in the snapshot.
     unloaded: VecDeque<(UploadId, usize)>,
 }
 
 #[derive(Debug)]
 struct Upload {
     total_bytes: usize,
-    /// The shard's time at its last piece.
+    /// The shard's time when the upload's last piece was applied.
     active_at: UnixMillis,
     content: Content,
 }
@@ -52,22 +52,22 @@ enum Content {
     Complete(Bytes),
 }
 
-/// The uploads that were complete when an entry began. Its operations borrow from them.
+/// The uploads that were complete when an entry began. The entry's operations borrow their bytes.
 pub(super) type CompleteUploads = BTreeMap<UploadId, Bytes>;
 
 impl Uploads {
-    /// Whether there are none.
+    /// Whether the shard holds no upload.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.held.is_empty()
     }
 
-    /// The memory that they take once they are complete. It is reserved from the first piece on.
+    /// The total size of the uploads once they are complete. An upload's first piece reserves its full size.
     pub fn memory_bytes(&self) -> u64 {
         self.held.values().map(|upload| upload.total_bytes as u64).sum()
     }
 
-    /// Whether an entry with this time would drop one.
+    /// Whether an entry with this time would drop an abandoned upload.
     pub fn has_abandoned(&self, now: UnixMillis) -> bool {
         self.held.values().any(|upload| upload.is_abandoned(now))
     }
@@ -90,7 +90,7 @@ impl Uploads {
         decode_part(self.content(id)?.clone()).ok()
     }
 
-    /// Begins an entry: drops the abandoned uploads, and returns the complete ones.
+    /// Begins an entry: drops the abandoned uploads, and returns the complete uploads.
     #[inline]
     pub(super) fn begin_entry(&mut self, now: UnixMillis) -> CompleteUploads {
         if self.held.is_empty() {
@@ -104,13 +104,13 @@ impl Uploads {
         self.held.keys().filter_map(|id| Some((*id, self.content(*id)?.clone()))).collect()
     }
 
-    /// Follows a step back of the shard's time.
+    /// Lowers the uploads' timestamps after the shard's time has stepped back to `now`.
     pub(super) fn step_back(&mut self, now: UnixMillis) {
         self.held.values_mut().for_each(|upload| upload.active_at = upload.active_at.min(now));
     }
 
-    /// Replaces an `Execute` with the operation that it stands for, and returns its upload. That stays until
-    /// [`Self::mark_executed`], because an operation that meets a lock is tried again.
+    /// Replaces an `Execute` with the uploaded operation, and returns the upload's id. The upload is kept
+    /// until [`Self::mark_executed`], because an operation that meets a lock is tried again.
     #[inline]
     pub(super) fn resolve<'a>(
         &self,
@@ -147,7 +147,7 @@ impl Uploads {
         }
     }
 
-    /// Adds a piece if it is the next, and returns the number of bytes that its upload has then.
+    /// Adds a piece if it is the next piece of its upload. Returns the number of bytes received so far.
     fn add(&mut self, piece: &Piece<'_>, now: UnixMillis) -> usize {
         if piece.offset == 0 {
             self.held.entry(piece.id).or_insert_with(|| Upload::new(piece.total_bytes, now));
@@ -156,7 +156,8 @@ impl Uploads {
         upload.active_at = now;
         if piece.offset == upload.received().len() && piece.total_bytes == upload.total_bytes {
             if let Content::Partial(received) = &mut upload.content {
-                // Growing by steps would copy all earlier pieces at once. If this fails, it still grows so.
+                // Reserve the full size, since each reallocation would copy all earlier pieces. If the
+                // reservation fails, the buffer grows in steps.
                 _ = received.try_reserve_exact(piece.total_bytes - received.len());
             }
             upload.append(piece.bytes);
@@ -194,7 +195,8 @@ impl Upload {
         }
     }
 
-    /// The local group's time can also be set back.
+    /// Whether no piece has come for too long. The difference is absolute, because the local group's time can
+    /// be set back.
     fn is_abandoned(&self, now: UnixMillis) -> bool {
         now.0.abs_diff(self.active_at.0) > ABANDONED_AFTER_MS
     }
@@ -219,8 +221,8 @@ impl StateMachine {
         }
     }
 
-    /// Ends an entry: the keys that its uploaded operations have written may wake blocked clients, who can't
-    /// find them in the entry.
+    /// Ends an entry by recording the keys that its uploaded operations have written. Those keys may wake
+    /// blocked clients, and the entry itself doesn't name the keys.
     #[inline]
     pub(super) fn end_uploads(&mut self) {
         while let Some(content) = self.uploads.executed.pop() {

@@ -1,7 +1,7 @@
 //! Applies a write set at the shard of its keys, identically on every replica.
 //!
 //! The read set was validated just before, so the keys are as the transaction saw them. A mutation that still
-//! doesn't fit, because a faulty node sent it, is a no-op.
+//! doesn't match the state of its key, because a faulty node sent it, is a no-op.
 
 use crate::state_machine::crdt::CrdtState;
 use crate::workspace::write_set::{Action, Mutation, edits};
@@ -49,8 +49,8 @@ pub(crate) fn apply_write_set<'a>(
     }
 }
 
-/// Postpones an expiry that has become due since the command ran until just after `now`. Otherwise a
-/// following mutation would find the key missing and recreate it without a TTL.
+/// If an expiry time has passed since the command ran, postpones the expiry until just after `now`. Otherwise
+/// a following mutation would find the key missing and recreate it without a TTL.
 fn postpone_expiry(action: Action<'_>, now: UnixMillis) -> Action<'_> {
     let later = |at: UnixMillis| at.max(now.plus(1));
     match action {
@@ -74,12 +74,12 @@ fn put(db: &mut View<'_>, key: &[u8], value: &[u8], expires_at: Option<UnixMilli
     db.put_value(key, value, expires_at).ok()
 }
 
-/// The offset of a string's part, if the string may be that long.
+/// Converts the offset of a string's part. `None` if the part would end beyond the maximum string length.
 fn offset_of(offset: u64, part: &[u8]) -> Option<usize> {
     usize::try_from(offset).ok().filter(|offset| offset.saturating_add(part.len()) <= rdb::STRING_BYTES_MAX)
 }
 
-/// Applies one action. `None` if it doesn't fit the state.
+/// Applies one action. Returns `None` if the action doesn't match the state of its key.
 fn replay(db: &mut dyn Database, key: &[u8], action: &Action<'_>) -> Option<()> {
     match action {
         Action::PutString { value, expiry } => {

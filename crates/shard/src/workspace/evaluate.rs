@@ -31,7 +31,7 @@ pub(super) struct Evaluated {
     /// When the first hash field that the command names expires.
     pub(super) deadline: Option<UnixMillis>,
     mutations: Bytes,
-    /// The keys that the command names, as it has left them.
+    /// The state, after the command, of the keys that the command names.
     pub(super) keys: Vec<FetchedKey>,
 }
 
@@ -100,7 +100,7 @@ impl StateMachine {
             slots: SlotMap::all_to(0, GroupId(1)),
             encodings,
             event_classes,
-            // The transaction's own node checks the limit.
+            // The node that runs the transaction checks the real limit.
             write_bytes_max: usize::MAX / 2,
             round_trip_bytes: 0,
             small_bytes_max: 0,

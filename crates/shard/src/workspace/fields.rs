@@ -1,5 +1,6 @@
-//! A hash field expires without a new version of its key. So a transaction that has read one gets a deadline,
-//! which its shard checks like a version: it must not commit after another client has missed the field.
+//! Validates reads of hash fields that have a TTL. A field expires without changing its key's version. So a
+//! transaction that has read such a field gets a deadline, which the shard checks like a version. The
+//! transaction must not commit after another client has seen the field expire.
 
 use super::keys::LoadedKey;
 use super::read_plan::NamedKey;
@@ -15,20 +16,22 @@ use std::collections::BTreeSet;
 /// The fields whose expiry is a conflict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldChecks {
-    /// None: the cluster version has no deadlines, or the database is available.
+    /// No field is checked: the cluster version has no deadlines, or the database is available.
     None,
-    /// Those that a command has named. A leader that evaluates one reports these; the asker knows the rest.
+    /// The fields that a command has named. A leader that evaluates a command for another node reports only
+    /// these fields, because the asking node tracks the other fields itself.
     Named,
-    /// Also those that a command such as HLEN or HGETALL has only counted or listed.
+    /// The named fields, and the fields that a command such as HLEN or HGETALL has only counted or listed.
     All,
 }
 
 /// The parts of a hash that an execution has read.
 #[derive(Debug, Default)]
 pub(super) struct ReadFields {
-    /// Only the first access to a field counts. A later one may find a TTL that the transaction has set.
+    /// The fields that commands have named. Only the first access to a field counts for the deadline, because
+    /// a later access may find a TTL that the transaction itself has set.
     named: BTreeSet<Vec<u8>>,
-    /// When the first of those expires.
+    /// The earliest expiry time of the named fields.
     deadline: Option<UnixMillis>,
     is_listed: bool,
 }
@@ -38,7 +41,7 @@ impl LoadedKey {
         (self.fetched.database, self.fetched.key.clone())
     }
 
-    /// When the first field that was read expires.
+    /// The earliest expiry time of the fields that the execution has read from this hash.
     pub(super) fn deadline(&self, layout: &Layout) -> Option<UnixMillis> {
         let first = self.fetched.content.as_ref()?.field_expiry()?;
         match layout.field_checks {
@@ -50,7 +53,7 @@ impl LoadedKey {
         }
     }
 
-    /// Records that a field which a command has named expires then.
+    /// Records that a command has named a field that expires at `at`.
     pub(super) fn record_deadline(&mut self, at: UnixMillis) {
         let deadline = &mut self.fields.get_or_insert_default().deadline;
         *deadline = Some(deadline.map_or(at, |known| known.min(at)));
@@ -58,13 +61,14 @@ impl LoadedKey {
 }
 
 impl Workspace {
-    /// For each hash, when the first field that the execution has read expires.
+    /// For each hash, the earliest expiry time of the fields that the execution has read.
     pub fn field_deadlines(&self) -> impl Iterator<Item = (DatabaseKey, UnixMillis)> {
         let touched = self.keys.iter().filter(|loaded| loaded.is_touched.get());
         touched.filter_map(|loaded| loaded.deadline(&self.layout).map(|at| (loaded.name(), at)))
     }
 
-    /// Records the fields that a command is about to read. Any argument may be the name of one.
+    /// Records the fields that a command is about to read. Every argument after the key counts as a field
+    /// name.
     pub(super) fn record_fields(&mut self, command: &Invocation<'_>, named: &[NamedKey<'_>]) {
         let now = self.execution.now;
         for &NamedKey { database, key, needs_value, .. } in named {

@@ -7,17 +7,17 @@ use bytes::Bytes;
 /// An `Invocation` that owns its arguments.
 #[derive(Clone, Debug)]
 pub struct OwnedInvocation {
-    /// Its entry in the command table.
+    /// The command's entry in the command table.
     pub spec: &'static command::Spec,
     /// The database that the client selected.
     pub database: DatabaseId,
     /// The other database, for COPY and MOVE.
     pub target: Option<DatabaseId>,
-    /// The epoch of the mapping that has led to those databases.
+    /// The epoch of the mapping by which the gateway translated the client's database numbers.
     pub epoch: MappingEpoch,
     /// The protocol version of the reply.
     pub protocol: resp::Protocol,
-    /// The dialect of its arguments.
+    /// The dialect of the command's arguments.
     pub dialect: command::Dialect,
     /// The command's name and arguments.
     pub args: Vec<Bytes>,
@@ -40,7 +40,7 @@ impl OwnedInvocation {
         }
     }
 
-    /// Borrows it as an invocation.
+    /// Borrows the command as an `Invocation`.
     pub fn invocation(&self) -> Invocation<'_> {
         let Self { spec, database, target, epoch, protocol, dialect, args } = self;
         let args = args.iter().map(|arg| &arg[..]).collect();

@@ -1,4 +1,4 @@
-//! The keys that a workspace has loaded, and what has happened to each in the current run.
+//! The keys that a workspace has loaded, and what has happened to each key in the current execution.
 
 use super::fields::ReadFields;
 use crate::workspace::read_set::FetchedKey;
@@ -11,9 +11,10 @@ use std::cell::Cell;
 #[derive(Debug)]
 pub(super) struct KeyTable {
     keys: Vec<LoadedKey>,
-    /// The hash of each key, and its place in `keys`. It is never iterated over.
+    /// The hash of each key, and its place in `keys`. The table's order is arbitrary, so nothing iterates
+    /// over it.
     index: HashTable<(u64, usize)>,
-    /// Keyed, so that clients can't choose keys that collide.
+    /// The hash function has a secret key, so that clients can't choose keys that collide.
     hasher: SipHasher13,
     /// The total length of the keys' names.
     name_bytes: usize,
@@ -24,20 +25,20 @@ pub(super) struct KeyTable {
 pub(super) struct LoadedKey {
     /// The key as its shard had it.
     pub(super) fetched: FetchedKey,
-    /// Whether it wasn't fetched at all, and is only assumed to be absent.
+    /// Whether the key was never fetched, and is only assumed to be absent.
     pub(super) is_guess: bool,
-    /// Whether a command has accessed it, so that its version must be validated.
+    /// Whether a command has accessed the key, so that its version must be validated.
     pub(super) is_touched: Cell<bool>,
     /// Whether the keyspace holds only a placeholder of the right type and expiry.
     pub(super) is_placeholder: Cell<bool>,
-    /// Whether a command has changed the key while it was a placeholder. Its value then can't be loaded
-    /// without running everything again.
+    /// Whether a command has changed the key while its value was a placeholder. Loading the real value then
+    /// requires a new execution from the start.
     pub(super) has_diverged: bool,
-    /// The size of the value, if the shard has withheld it for that reason.
+    /// The size of the value, if the shard has withheld the value because it is too large.
     pub(super) withheld_bytes: Option<u64>,
-    /// The cost of the commands that its shard has evaluated on it, in bytes.
+    /// The cost, in bytes, of the commands that the key's shard has evaluated on this key.
     pub(super) evaluation_cost: u64,
-    /// The parts that commands have read, if it is a hash with fields that expire.
+    /// The fields that commands have read, if the key is a hash with fields that expire.
     pub(super) fields: Option<Box<ReadFields>>,
 }
 
@@ -116,7 +117,7 @@ impl KeyTable {
         self.keys.iter().filter(move |loaded| loaded.fetched.database == database)
     }
 
-    /// Removes all keys, and returns those that were really fetched.
+    /// Removes all keys, and returns the keys that were fetched rather than guessed.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = FetchedKey> + use<> {
         self.index.clear();
         self.name_bytes = 0;

@@ -18,18 +18,18 @@ use command::scatter::{self, Cursor, Scan};
 use resp::Writer;
 use std::collections::BTreeMap;
 
-/// After this many SCANs, an execution is taken to walk the whole database, and gets larger pages: each costs
-/// a round trip.
+/// After this many SCANs, an execution is assumed to walk the whole database. It then gets larger pages,
+/// because each page costs a round trip.
 const SMALL_PAGES_MAX: u64 = 8;
 
-/// The minimum COUNT of those pages.
+/// The minimum COUNT of a SCAN once an execution has run `SMALL_PAGES_MAX` SCANs.
 const LARGE_PAGE_KEYS: usize = 1000;
 
-/// A part that a shard has returned, with what the commit validates.
+/// One shard's result of a listing, with the command, time and digest that the commit validates.
 type Listed = (Part, (Question, (GroupId, (OwnedInvocation, UnixMillis, u64))));
 
 impl Workspace {
-    /// The slot map by which it routes.
+    /// The slot map by which the workspace assigns keys to shards.
     pub fn slots(&self) -> &routing::SlotMap {
         &self.layout.slots
     }
@@ -65,7 +65,8 @@ impl Workspace {
             id::SCAN => match Scan::parse(args) {
                 Ok(scan) => {
                     let (parts, next) = self.scan_shards(invocation, &scan)?;
-                    // A key may come on any page, so the new ones come on the last.
+                    // SCAN may return a key on any page, so the keys that the transaction has created come
+                    // last.
                     let keys =
                         self.adjust(database, parts, next.is_none(), |key, kind| scan.matches(key, kind));
                     scatter::reply_page(&mut reply, next, &keys);
@@ -77,7 +78,7 @@ impl Workspace {
         Ok(())
     }
 
-    /// Every shard's part.
+    /// Asks every shard for its part of a KEYS or DBSIZE.
     fn list_all(&mut self, invocation: &Invocation<'_>) -> Result<Vec<Part>, Halt> {
         let (mut listed, mut needs) = (Vec::new(), Needs::default());
         for group in self.layout.slots.groups() {
@@ -158,7 +159,8 @@ impl Workspace {
         parts
     }
 
-    /// The keys of the parts that still match, followed by the created ones if `with_created`.
+    /// The listed keys that still exist and match in the workspace. If `with_created`, the keys that the
+    /// transaction has created follow.
     fn adjust(
         &mut self,
         database: DatabaseId,
@@ -186,7 +188,7 @@ impl Workspace {
 
     fn deleted_count(&mut self, database: DatabaseId) -> usize {
         let db = self.execution.keyspace.database(database, self.execution.now);
-        // The commit validates only the keys that were used. Another may have expired before it was counted.
+        // Only accessed keys count: the commit validates no other key, which may have expired before DBSIZE.
         let used = self.keys.of(database).filter(|loaded| loaded.is_touched.get());
         let present = used.map(|loaded| &loaded.fetched).filter(|fetched| fetched.content.is_some());
         present.filter(|fetched| db.kind(&fetched.key).is_none()).count()
@@ -194,7 +196,8 @@ impl Workspace {
 }
 
 impl SubTransaction {
-    /// Requires that no DBSIZE has counted a key which was read as absent. It may have expired in between.
+    /// Adds a check that no DBSIZE has counted a key which the transaction has read as absent. Such a key may
+    /// have expired between the DBSIZE and the read.
     pub(super) fn check_absence_at_counts(&mut self) {
         let counts = self.listings.iter().filter(|(command, ..)| command.spec.id == id::DBSIZE);
         let counts = BTreeMap::from_iter(

@@ -21,8 +21,8 @@ use keyspace::rdb::{self, Value};
 /// A speculative execution ends once it has found this many missing keys.
 const MISSING_MAX: usize = 1 << 20;
 
-/// Its guesses take memory that nobody has reserved. So beyond this fraction of `Layout::keys_max`, they may
-/// only double the number of keys.
+/// Guessed keys take memory that isn't reserved. So an execution may guess `Layout::keys_max` divided by this
+/// number, or as many keys as it had already loaded, whichever is more.
 const GUESSES_PER_KEYS_MAX: usize = 8;
 
 impl Workspace {
@@ -49,8 +49,8 @@ impl Workspace {
         Ok(())
     }
 
-    /// Adds what a command has needed. The execution can continue with that command, unless it is spoiled
-    /// now.
+    /// Adds the keys and answers that a command has lacked. The execution can continue with that command,
+    /// unless the new keys have spoiled the execution.
     pub fn supply(&mut self, supplies: Supplies) -> Result<(), Halt> {
         self.answers.extend(supplies.answers);
         supplies.keys.into_iter().try_for_each(|fetched| self.insert(fetched, false))
@@ -76,8 +76,8 @@ impl Workspace {
         }
     }
 
-    /// Loads a command's keys as far as it needs them, except for values that their shards withhold. Returns
-    /// whether none of them is a placeholder.
+    /// Loads as much of each named key as the command needs, except for values that the shards withhold.
+    /// Returns true if none of the keys is left as a placeholder.
     pub(super) fn load_named(
         &mut self,
         named: &[NamedKey<'_>],
@@ -89,7 +89,8 @@ impl Workspace {
                 let is_reused =
                     loaded.is_touched.replace(true) && !self.in_script && level != FetchLevel::Metadata;
                 if !loaded.is_placeholder.get() || !needs_value || loaded.withheld_bytes.is_some() {
-                    // For eviction, each command is a use of its key, and not only the one that loads it.
+                    // For eviction, every command counts as a use of its key, even if the key is already
+                    // loaded.
                     if is_reused {
                         self.peek(FetchKey { database, key, level: FetchLevel::SmallValue(0) }, replicas);
                     }
@@ -111,7 +112,7 @@ impl Workspace {
         if needs.is_empty() { Ok(has_values) } else { Err(Halt::Missing(needs)) }
     }
 
-    /// Loads keys from the local replicas, and returns those that remain.
+    /// Loads keys from the local replicas, and returns the needs that the replicas couldn't satisfy.
     pub(super) fn load_missing(
         &mut self,
         mut needs: Needs,
@@ -139,7 +140,7 @@ impl Workspace {
         if is_large { Err(Halt::TooLong) } else { Ok(()) }
     }
 
-    /// Adds a key, or the value of one that was loaded without it.
+    /// Adds a key, or adds the value of a key that was loaded without its value.
     fn insert(&mut self, fetched: FetchedKey, is_touched: bool) -> Result<(), Halt> {
         if fetched.version == Revision::CHANGING {
             return Err(Halt::Conflict);
@@ -164,8 +165,8 @@ impl Workspace {
         if self.bytes > WORKSPACE_BYTES_MAX {
             return Err(Halt::Failed(read_set::too_large()));
         }
-        // The next execution stores all keys. Only a speculative one needs this before, unless it is costly
-        // to decode.
+        // The next execution stores all keys anyway. A spoiled execution needs the key only to discover
+        // further keys, which isn't worth decoding a serialized value.
         if self.has_begun
             && (!self.execution.is_spoiled || !matches!(value, Some(read_set::Value::Serialized(_))))
         {

@@ -1,5 +1,5 @@
-//! What a workspace lacks to run a command, and how it gets that: at once from this node's replicas, or later
-//! as supplies.
+//! The keys and answers that a workspace lacks to run a command. The workspace gets them at once from this
+//! node's `Replicas`, or later as `Supplies`.
 
 use crate::lock_set::DatabaseKey;
 use crate::op::{FetchKey, FetchLevel};
@@ -11,27 +11,28 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// This node's replicas, while a workspace runs on the engine's thread.
 pub trait Replicas: std::fmt::Debug {
-    /// A key as the local replica of `group` has it, if there is one that can tell. The replica may be
-    /// behind, so the key's version must be validated.
+    /// Reads a key from the local replica of `group`. `None` if this node has no replica that can answer. The
+    /// replica may be behind, so the key's version must be validated.
     fn peek(&self, group: GroupId, wanted: FetchKey<'_>, now: UnixMillis) -> Option<FetchedKey>;
 }
 
-/// The keys and answers without which there is no result.
+/// The keys and answers that an execution must be given before it can have a result.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Needs {
-    /// The keys, and how much of each.
+    /// The keys, and how much of each key is needed.
     pub keys: BTreeMap<DatabaseKey, FetchLevel>,
     /// The questions.
     pub questions: BTreeSet<Question>,
 }
 
-/// Something that a workspace can't compute from keys. It includes everything that its answer depends on,
-/// apart from the state of the one asked, so an answer also serves the next execution of the same attempt.
+/// A request for a result that a workspace can't compute from its keys. The answer depends only on the
+/// question and on the state of the shard or node asked, so the next execution of the same attempt can reuse
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Question {
     /// An encoded `Op::Evaluate`, for a shard's leader.
     Shard(GroupId, Bytes),
-    /// A command about the node or its subscribers, answered in RESP. For PUBLISH, it lacks the message.
+    /// A command about the node or its subscribers, answered in RESP. A PUBLISH is sent without its message.
     Node {
         /// The command's name and arguments.
         args: Vec<Bytes>,
@@ -55,12 +56,12 @@ impl Needs {
         self.keys.is_empty() && self.questions.is_empty()
     }
 
-    /// Whether a shard must evaluate a command. Its reply can't be guessed.
+    /// Whether a shard must evaluate a command. Unlike a missing key, the command's reply can't be guessed.
     pub fn has_evaluations(&self) -> bool {
         self.questions.iter().any(|question| matches!(question, Question::Shard(..)))
     }
 
-    /// Whether it has a key that `known` lacks, or more of one.
+    /// Whether these needs include a key that `known` lacks, or that `known` has at a lower fetch level.
     pub fn has_keys_beyond(&self, known: &Needs) -> bool {
         self.keys.iter().any(|(key, level)| known.keys.get(key).is_none_or(|known| known < level))
     }

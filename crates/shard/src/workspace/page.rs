@@ -16,7 +16,8 @@ impl Workspace {
         !self.execution.deferred.is_empty()
     }
 
-    /// The sub-transaction that has nothing but the checkpoint, if there is one.
+    /// The sub-transaction that contains only the page's checkpoint. The map is empty if there is no
+    /// checkpoint.
     pub fn checkpoint_part(&self) -> BTreeMap<GroupId, SubTransaction> {
         let part = |(group, checkpoint): &(GroupId, Bytes)| {
             (*group, SubTransaction::of_checkpoint(checkpoint.clone()))
@@ -24,7 +25,7 @@ impl Workspace {
         self.execution.checkpoint.iter().map(part).collect()
     }
 
-    /// The type of a loaded key. It joins the read set.
+    /// The type of a loaded key. The call adds the key to the read set.
     pub(crate) fn read_kind(&self, database: DatabaseId, key: &[u8]) -> Option<Kind> {
         let loaded = self.keys.get(database, key)?;
         loaded.is_touched.set(true);
@@ -36,7 +37,7 @@ impl Workspace {
         self.keys.get(database, key).is_some_and(|loaded| loaded.is_touched.get())
     }
 
-    /// Has the shard of `key` execute a command in the commit. The execution must not access that key.
+    /// Makes the shard of `key` execute a command during the commit. The execution must not access that key.
     pub(crate) fn defer(&mut self, key: &[u8], command: OwnedInvocation) {
         self.execution.deferred.push((self.layout.slots.group_of_key(key), command));
     }

@@ -1,4 +1,4 @@
-//! The keys that a command names, and how much of each it needs.
+//! Lists the keys that a command names, and how much of each key the command needs.
 
 use crate::op::{FetchLevel, Invocation};
 use crate::workspace::read_set::FetchedKey;
@@ -12,18 +12,18 @@ use std::collections::BTreeSet;
 /// A key that a command names.
 #[derive(Clone, Copy, Debug)]
 pub struct NamedKey<'a> {
-    /// Its database.
+    /// The key's database.
     pub database: DatabaseId,
     /// The key.
     pub key: &'a [u8],
-    /// How much of it to fetch from another node.
+    /// How much of the key to fetch from another node.
     pub level: FetchLevel,
-    /// Whether the command needs more than its type and expiry.
+    /// Whether the command needs more than the key's type and expiry.
     pub needs_value: bool,
 }
 
 impl NamedKey<'_> {
-    /// Its level without what is fetched only for later commands.
+    /// The fetch level that this command needs, without reading ahead for later commands.
     pub fn required_level(&self) -> FetchLevel {
         if self.needs_value { self.level } else { FetchLevel::Metadata }
     }
@@ -33,10 +33,11 @@ impl NamedKey<'_> {
 pub type NamedKeys<'a> = SmallVec<NamedKey<'a>, 4>;
 
 /// Lists the keys that a command names. For a script, those are its declared keys. A value of more than
-/// `small_bytes_max` is left where it is.
+/// `small_bytes_max` isn't fetched from another node.
 pub fn named_keys<'a>(invocation: &Invocation<'a>, small_bytes_max: u32) -> NamedKeys<'a> {
     let Invocation { spec, database, target, args, .. } = invocation;
-    // A small value is fetched for these all the same, because a later command will probably read it.
+    // These commands need no value. A small value is fetched anyway, since a later command will probably read
+    // it.
     let reads_metadata =
         matches!(
             spec.id,

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use keyspace::SharedEntry;
 use keyspace::{SharedValue, View, cold};
 
-/// The most bytes that may be copied for one cross-shard command or script (`scratch-bytes-max`). Short
-/// values, and those sent by other nodes, count.
+/// The most bytes that may be copied for one cross-shard command or script (`scratch-bytes-max`). Only short
+/// values and values from other nodes count, because other values are shared without a copy.
 pub const WORKSPACE_BYTES_MAX: u64 = 1 << 30;
 
 /// The error for exceeding `WORKSPACE_BYTES_MAX`.
@@ -35,25 +35,26 @@ pub fn too_large_for_cap(bytes: u64, room: u64) -> Bytes {
 /// One key as fetched from its shard.
 #[derive(Clone, Debug)]
 pub struct FetchedKey {
-    /// Its database.
+    /// The key's database.
     pub database: DatabaseId,
     /// The key.
     pub key: Bytes,
-    /// The shard revision of its last change; if it doesn't exist, 0 or the version of a watch on it;
-    /// `Revision::CHANGING` if the entry being applied has changed it.
+    /// The revision of the key's last change. A missing key has 0, or the version of a watch on the key. The
+    /// version is `Revision::CHANGING` if the entry that is being applied has changed the key.
     pub version: Revision,
-    /// Its content, if it exists and more than its version was requested.
+    /// The key's metadata and value, if the key exists and more than its version was requested.
     pub content: Option<Content>,
 }
 
 impl FetchedKey {
-    /// The bytes that were copied to fetch it.
+    /// The bytes that were copied to fetch the key.
     pub fn copied_bytes(&self) -> u64 {
         let value = self.content.as_ref().and_then(|content| content.value.as_ref());
         self.key.len() as u64 + value.map_or(0, Value::copied_bytes)
     }
 
-    /// The size of its value, if a value cache may have loaded that for it.
+    /// The size of the key's value, if its type and size mean that a value cache may have loaded it from
+    /// disk.
     pub fn loaded_bytes(&self) -> Option<u64> {
         let content = self.content.as_ref()?;
         let bytes = match content.value.as_ref()? {
@@ -72,9 +73,9 @@ impl FetchedKey {
 /// The number and size of the values that count against `loaded-bytes-max`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LoadedValues {
-    /// Their number.
+    /// The number of values.
     pub keys: usize,
-    /// Their total size.
+    /// The total size of the values.
     pub bytes: u64,
 }
 
@@ -106,7 +107,7 @@ pub struct Content {
 }
 
 impl Content {
-    /// When its first field expires, unless the key does so before.
+    /// The earliest expiry time of the hash's fields, unless the whole key expires first.
     pub(super) fn field_expiry(&self) -> Option<UnixMillis> {
         self.first_expiry.filter(|at| Some(*at) != self.expires_at)
     }
@@ -115,14 +116,14 @@ impl Content {
 /// A fetched value.
 #[derive(Clone, Debug)]
 pub enum Value {
-    /// From a leader on this node.
+    /// A value that a shard on this node shares with the workspace.
     Shared(SharedValue),
-    /// From another node, as `rdb::write_typed` writes it.
+    /// A value from another node, in the format of `rdb::write_typed`.
     Serialized(Bytes),
 }
 
 impl Value {
-    /// The bytes that were copied to fetch it.
+    /// The bytes that were copied to fetch the value.
     pub fn copied_bytes(&self) -> u64 {
         match self {
             Value::Shared(shared) => shared.copied_bytes(),
@@ -140,8 +141,9 @@ pub struct ReadSet {
     pub keys: Vec<FetchedKey>,
 }
 
-/// Fetches one key. A short string costs a copy, which a local reader saves until it needs the value: with
-/// `is_local`, a string above the level's size comes without its value, and nothing is withheld.
+/// Fetches one key. `is_local` is for a reader on this node, which can cheaply fetch the key again. Such a
+/// reader gets every collection, since sharing is free. A string may cost a copy, so a string above the
+/// level's size comes without its value, but isn't marked as withheld.
 pub(crate) fn fetch_key(db: &mut View<'_>, wanted: &FetchKey<'_>, is_local: bool) -> FetchedKey {
     let FetchKey { database, key: name, level } = *wanted;
     let key = Bytes::copy_from_slice(name);
@@ -170,7 +172,7 @@ pub(crate) fn fetch_key(db: &mut View<'_>, wanted: &FetchKey<'_>, is_local: bool
 }
 
 impl ReadSet {
-    /// Encodes it for another node. `None` if the values exceed `WORKSPACE_BYTES_MAX`.
+    /// Encodes the read set for another node. `None` if the values exceed `WORKSPACE_BYTES_MAX`.
     pub fn encode(&self) -> Option<Vec<u8>> {
         // A buffer that grows would take twice the memory.
         let expected = self.keys.iter().map(|it| it.copied_bytes() + KEY_HEADER_BYTES).sum::<u64>();
@@ -196,7 +198,7 @@ impl ReadSet {
                     put_slice(&mut to, &shared.to_rdb());
                 }
                 Some(Value::Serialized(bytes)) => put_slice(&mut to, bytes),
-                // No serialized value is empty.
+                // No serialized value is empty, so an empty slice marks a withheld value.
                 None => content.withheld_bytes.into_iter().for_each(|bytes| {
                     put_slice(&mut to, b"");
                     put_varint(&mut to, bytes);
@@ -209,7 +211,7 @@ impl ReadSet {
 
 const ABSENT: u8 = 0;
 
-/// About what precedes a value in an encoded read set.
+/// The approximate size of the metadata that precedes each value in an encoded read set.
 const KEY_HEADER_BYTES: u64 = 32;
 
 /// Decodes a shard's reply to the fetch of `requested`.

@@ -1,10 +1,10 @@
-//! Runs commands on large values of which this node has no replica. The command travels, not the value: the
-//! shard's leader evaluates it, and returns its reply and its mutations, which take effect only with the
-//! transaction's commit.
+//! Runs commands on large values of which this node has no replica. The shard withholds such a value, so the
+//! command is sent to the shard's leader. The leader evaluates the command, and returns the reply and the
+//! mutations. The mutations take effect only when the transaction commits.
 //!
 //! Pops from several keys, and moves between shards, are first reduced to commands on one key each. Any other
-//! command over several shards fetches the value, and so do many commands on one value, once their round
-//! trips have cost as much as that would.
+//! command over several shards fetches the value. A value is also fetched once the round trips of the
+//! commands on it have cost as much as the fetch would.
 
 use super::evaluate::Evaluated;
 use super::keys::LoadedKey;
@@ -85,7 +85,8 @@ impl Workspace {
         Err(Halt::Missing(self.needs_for_values(&wanted)))
     }
 
-    /// Halts if one of these values is the result of an evaluation. Fetching its key alone may not help.
+    /// Halts if a needed value is the result of a command that a shard has evaluated. The shard still has the
+    /// old value, so fetching that key alone may not be enough.
     pub(super) fn check_fetchable(&mut self, needs: &Needs) -> Result<(), Halt> {
         let is_evaluated = |loaded: &LoadedKey| loaded.has_diverged && loaded.withheld_bytes.is_some();
         let mut keys = needs.keys.keys();
@@ -98,8 +99,8 @@ impl Workspace {
         Err(Halt::Missing(self.needs_for_values(&[&named])))
     }
 
-    /// What must be fetched to have the values of these keys. A value that evaluations have produced can only
-    /// be computed again, from all values that they have read.
+    /// Lists the keys that must be fetched to get the values of `wanted`. A value that evaluations have
+    /// changed must be computed again, which needs every value that those evaluations have read.
     fn needs_for_values(&mut self, wanted: &[&NamedKey<'_>]) -> Needs {
         let mut needs = Needs::default();
         let has_diverged = wanted
@@ -118,7 +119,7 @@ impl Workspace {
         needs
     }
 
-    /// Reduces a pop from several keys to one from the first that exists.
+    /// Reduces a pop from several keys to a pop from the first key that exists.
     fn narrow_pop<'a>(&mut self, invocation: &Invocation<'a>, named: &[NamedKey<'_>]) -> Invocation<'a> {
         let db = self.execution.keyspace.database(invocation.database, self.execution.now);
         let nth = named.iter().position(|key| db.kind(key.key).is_some()).unwrap_or(0);
@@ -132,7 +133,7 @@ impl Workspace {
         Invocation { args, ..invocation.clone() }
     }
 
-    /// Runs LMOVE, SMOVE or one of their kin as a read, a removal and an insertion.
+    /// Runs LMOVE, SMOVE or a similar command as a read, a removal and an insertion.
     fn run_move(
         &mut self,
         invocation: &Invocation<'_>,
@@ -142,7 +143,7 @@ impl Workspace {
     ) -> Result<(), Halt> {
         let Invocation { spec, database, protocol, ref args, .. } = *invocation;
         let (source, destination) = (args[1], args[2]);
-        // Without keys, the command checks its arguments and gives the reply for an absent source.
+        // On an empty keyspace, the command checks its arguments and gives the reply for an absent source.
         let (mut unmoved, mut empty) = (Vec::new(), keyspace::Keyspace::new(self.layout.hash_key));
         let mut db = empty.database(database, self.execution.now);
         let context = invocation.context(&mut db, seed, &mut unmoved);
@@ -185,7 +186,7 @@ impl Workspace {
                 return Ok(());
             }
         };
-        // Neither half may take effect before both are known.
+        // Neither the insertion nor the removal may take effect before the results of both are known.
         let insertion = self.prepare(part_of(invocation, &[push, destination, &element]), false, seed);
         let halves = match (insertion, self.prepare(part_of(invocation, &removal), false, seed)) {
             (Err(Halt::Missing(mut needs)), Err(Halt::Missing(more))) => {
@@ -199,7 +200,7 @@ impl Workspace {
         Ok(())
     }
 
-    /// Has a command on one shard evaluated there, if it needs a withheld value. Changes no key.
+    /// Asks a command's shard to evaluate the command, if it needs a withheld value. Changes no key.
     fn prepare<'a>(
         &mut self,
         invocation: Invocation<'a>,
@@ -301,7 +302,7 @@ impl Workspace {
     }
 }
 
-/// Another command in the same database.
+/// Builds an invocation of `args` with the database, protocol and dialect of `whole`.
 fn part_of<'a>(whole: &Invocation<'_>, args: &[&'a [u8]]) -> Invocation<'a> {
     let spec = command::lookup(args[0]).expect("the command is in the table");
     Invocation {

@@ -1,8 +1,8 @@
 //! The view through which a command accesses a workspace. It records mutations in the write set, and notices
 //! keys and values that aren't loaded.
 //!
-//! Such a key appears absent, so that the command runs to its end and may reveal more of them. Its reply is
-//! then discarded.
+//! A key that isn't loaded appears absent, so that the command runs to its end and may reveal more keys that
+//! it needs. The command's reply is then discarded.
 
 use super::Layout;
 use super::keys::KeyTable;
@@ -54,13 +54,14 @@ pub(super) struct RecordingView<'a> {
     pub(super) view: View<'a>,
     pub(super) database: DatabaseId,
     pub(super) layout: &'a Layout,
-    /// `None` if all keys that the command can access are loaded with their values, and marked as touched.
+    /// The loaded keys. `None` if all keys that the command can access have their values and are marked as
+    /// touched.
     pub(super) keys: Option<&'a KeyTable>,
-    /// The keys and values that the command has accessed in vain.
+    /// The keys and values that the command has accessed, but that aren't loaded.
     pub(super) missing: RefCell<Needs>,
-    /// The total length of their names.
+    /// The total length of the names of the `missing` keys.
     pub(super) missing_bytes: Cell<usize>,
-    /// Whether it made an access that needs all keys of a shard.
+    /// Whether the command made an access that needs all keys of a shard.
     pub(super) needs_whole_shard: Cell<bool>,
     pub(super) writes: &'a mut WriteLog,
     /// Whether a copy is logged with its value even within one shard.
@@ -87,8 +88,8 @@ impl RecordingView<'_> {
         }
     }
 
-    /// Records a key that must be loaded. A pattern of SORT can name any number of long keys, so the record
-    /// ends where it is too large for the transaction anyway.
+    /// Records a key that must be loaded. A pattern of SORT can name any number of long keys, so recording
+    /// stops once the list is too large for the transaction anyway.
     fn record_missing(&self, database: DatabaseId, key: &[u8]) {
         let (mut missing, bytes) = (self.missing.borrow_mut(), self.missing_bytes.get());
         let (count, bytes_max) =
@@ -99,8 +100,8 @@ impl RecordingView<'_> {
         }
     }
 
-    /// Tracks an overwrite or deletion, which doesn't need the old value. It must be certain to happen: from
-    /// now on, whatever the key holds counts as its real value.
+    /// Tracks an overwrite or deletion, which doesn't need the old value. Call this only if the overwrite is
+    /// certain to happen, because the key stops counting as a placeholder.
     fn track_overwrite(&self, database: DatabaseId, key: &[u8]) {
         self.track_metadata_read(database, key);
         if let Some(loaded) = self.keys.and_then(|keys| keys.get(database, key)) {
@@ -146,8 +147,9 @@ impl RecordingView<'_> {
         Ok(result)
     }
 
-    /// The expiry time of a hash field, if it has one. The field may expire before the write set is applied
-    /// without the hash's version changing. So a mutation of it must state its value and expiry explicitly.
+    /// The expiry time of a hash field, if the field has a TTL. The field may expire before the write set is
+    /// applied, without a new version of the hash. So a mutation of the field must state its value and
+    /// expiry.
     fn field_expiry(&self, key: &[u8], field: &[u8]) -> Option<UnixMillis> {
         let hash = self.view.hash(key).ok().flatten().filter(|_| !is_available(self.database))?;
         hash.expires_at(field, self.view.now()).flatten()
@@ -233,7 +235,7 @@ impl Database for RecordingView<'_> {
     fn remove(&mut self, key: &[u8]) -> bool {
         self.track_overwrite(self.database, key);
         let existed = self.view.remove(key);
-        // An available database hides what has expired, and an extension would bring it back.
+        // An available database only hides an expired key, and a concurrent TTL extension would revive it.
         if existed || is_available(self.database) {
             self.record(key, Action::Remove);
         }

@@ -12,19 +12,19 @@ use base::{DatabaseId, GroupId, MappingEpoch, Revision, UnixMillis};
 use bytes::Bytes;
 use catalog::state::databases::is_available;
 
-/// Mutations are compacted whenever they have doubled, and grown by this much.
+/// The log is compacted whenever it has doubled, plus this many bytes, since the last compaction.
 const COMPACTION_BYTES_MIN: usize = 32 << 10;
 
-/// The encoded mutations of all shards, in order. Those whose key is overwritten or deleted later are
-/// dropped, so that the log gets the outcome, and not every intermediate value.
+/// The encoded mutations for all shards, in order. Compaction drops a mutation whose key is later overwritten
+/// or deleted, so that the shards log the final values and not every intermediate value.
 #[derive(Debug)]
 pub(super) struct WriteLog {
     bytes: Vec<u8>,
-    /// The shard of each mutation, and where it ends in `bytes`. One that was dropped is empty.
+    /// The shard of each mutation, and the mutation's end in `bytes`. A dropped mutation has length zero.
     ends: Vec<(GroupId, usize)>,
-    /// The last flush of each database, with its position in `ends`, where it is an empty mutation.
+    /// The last flush of each database, with its position in `ends`. A flush has length zero there.
     flushes: BTreeMap<DatabaseId, (usize, OwnedInvocation)>,
-    /// The number of mutations that are never dropped.
+    /// The number of leading mutations that compaction never drops.
     kept: usize,
     /// The size of `bytes` at which to compact next.
     compaction_bytes: usize,
@@ -106,7 +106,7 @@ impl WriteLog {
                 // Each write to an available database takes part in merges.
                 _ if is_available(mutation.database) => {}
                 Action::Notify { .. } => {}
-                // They read their key.
+                // A rename or a copy reads its source key, so the earlier mutations of that key must stay.
                 Action::Rename { .. } | Action::Copy { .. } => _ = overwritten.remove(&key),
                 _ if mutation.overwrites() => *is_dropped = !overwritten.insert(key),
                 _ => *is_dropped = overwritten.contains(&key),
@@ -129,17 +129,17 @@ impl WriteLog {
         nth.checked_sub(1).map_or(0, |before| self.ends[before].1)..self.ends[nth].1
     }
 
-    /// The size of all mutations, including the dropped ones.
+    /// The size of all mutations, including the dropped mutations.
     pub(super) fn produced_bytes(&self) -> usize {
         self.bytes.len() + self.dropped_bytes
     }
 
-    /// The number of mutations, including the dropped ones.
+    /// The number of mutations, including the dropped mutations.
     pub(super) fn count(&self) -> usize {
         self.ends.len()
     }
 
-    /// Their total size.
+    /// The size of the mutations that haven't been dropped, or `oversized_bytes` if that is larger.
     pub(super) fn bytes(&self) -> usize {
         self.bytes.len().max(self.oversized_bytes)
     }
@@ -170,11 +170,11 @@ pub struct SubTransaction {
     pub watched: Vec<(DatabaseId, Bytes, Revision)>,
     /// The KEYS, SCAN and DBSIZE commands to validate, each with its time and the digest of its result.
     pub listings: Vec<(OwnedInvocation, UnixMillis, u64)>,
-    /// When the first hash field that it has read expires.
+    /// The earliest expiry time of the hash fields that the transaction has read on this shard.
     pub deadline: Option<UnixMillis>,
     /// The forwarded requests that the transaction executes, each with its results.
     pub receipts: Vec<(RequestId, Bytes)>,
-    /// The encoded checkpoint, if it is a job's page on this shard.
+    /// The encoded checkpoint, if the transaction is a page of a job on this shard.
     pub checkpoint: Option<Bytes>,
     /// The commands that run before the write set is applied: flushes, or the commands that a job's page has
     /// deferred. The keys of a deferred command aren't in the read set or the write set.
@@ -186,7 +186,7 @@ pub struct SubTransaction {
 }
 
 impl SubTransaction {
-    /// One that only logs an encoded checkpoint.
+    /// A sub-transaction that only logs an encoded checkpoint.
     pub fn of_checkpoint(checkpoint: Bytes) -> Self {
         Self { checkpoint: Some(checkpoint), ..Self::default() }
     }
@@ -197,7 +197,7 @@ impl SubTransaction {
         self.mutations.extend_from_slice(mutation);
     }
 
-    /// The size of its write set.
+    /// The encoded size of the write set.
     pub fn write_bytes(&self) -> usize {
         self.mutations.len()
     }
@@ -231,7 +231,7 @@ impl SubTransaction {
         (self.count > 0).then(|| WriteSet::new(self.grows, self.count, &self.mutations))
     }
 
-    /// Whether it sets an expiry time.
+    /// Whether any mutation sets an expiry time.
     pub fn sets_expiry(&self) -> bool {
         self.write_set().is_some_and(|write_set| write_set.mutations().any(|mutation| mutation.sets_expiry()))
     }

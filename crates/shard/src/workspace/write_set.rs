@@ -1,8 +1,8 @@
-//! The elements of a write set: the mutator calls that commands made in a workspace. They depend on the
-//! values read, so they travel with the versions of those values.
+//! The mutations that make up a write set. Each records one call that a command made to change a workspace.
+//! The mutations depend on the values that were read, so they travel with the versions of those values.
 //!
 //! The format is specified in `docs/formats/operations.md` and pinned by golden tests. Mutations are
-//! validated when applied: one that doesn't fit the state is a no-op on every replica.
+//! validated when applied: a mutation that doesn't match the state of its key is a no-op on every replica.
 
 use crate::op::{BadBatch, slice};
 use base::compact::{byte, put_slice, put_varint, varint};
@@ -35,7 +35,7 @@ pub enum Action<'a> {
     PutString { value: &'a [u8], expiry: Expiry },
     /// Overwrites a part of a string.
     Splice { offset: u64, part: &'a [u8] },
-    /// Like `Splice`, for the bits of a mask that is as long as the part.
+    /// Like `Splice`, but writes only the bits that are set in `mask`, which is as long as `part`.
     SetBits { offset: u64, part: &'a [u8], mask: &'a [u8] },
     /// Deletes the key.
     Remove,
@@ -106,7 +106,7 @@ pub enum Action<'a> {
 }
 
 impl<'a> Mutation<'a> {
-    /// Whether it sets an expiry time.
+    /// Whether the mutation sets an expiry time.
     pub fn sets_expiry(&self) -> bool {
         matches!(
             self.action,
@@ -143,7 +143,7 @@ impl<'a> Mutation<'a> {
         }
     }
 
-    /// Whether its key's state afterwards doesn't depend on that before.
+    /// Whether the mutation replaces its key completely, so that the key's earlier state doesn't matter.
     pub(super) fn overwrites(&self) -> bool {
         match self.action {
             Action::Put { .. } | Action::Remove => true,
@@ -152,7 +152,7 @@ impl<'a> Mutation<'a> {
         }
     }
 
-    /// The keys that it changes, each with its database; none for an event.
+    /// The keys that the mutation changes, each with its database. A keyspace event changes no key.
     pub fn written_keys(&self) -> impl Iterator<Item = (DatabaseId, &'a [u8])> + use<'a> {
         let own = (!matches!(self.action, Action::Notify { .. } | Action::Copy { .. }))
             .then_some((self.database, self.key));

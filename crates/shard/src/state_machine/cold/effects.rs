@@ -1,4 +1,4 @@
-//! The effects of a write on eligible values, for admission control.
+//! Tells admission control how a write affects eligible values, which are the values that may leave memory.
 
 use super::uses_values;
 use crate::op::{Invocation, Op, WriteSet};
@@ -8,7 +8,8 @@ use command::id;
 use keyspace::Keyspace;
 use keyspace::cold::VALUE_BYTES_MIN;
 
-/// Whether an operation may change or move an eligible value, and whether it may fix one in memory.
+/// Returns whether an operation may change or move an eligible value, and whether the operation may make such
+/// a value fixed, so that the value has to stay in memory.
 pub fn effects_on_values(keyspace: &Keyspace, op: &Op<'_>) -> (bool, bool) {
     let (mut changes, mut changes_document, mut fixes) = (false, false, false);
     let mut visit = |database, key: &[u8], is_fixing: bool| {
@@ -22,7 +23,7 @@ pub fn effects_on_values(keyspace: &Keyspace, op: &Op<'_>) -> (bool, bool) {
         let is_fixing = match (spec.id, &args[..]) {
             (id::GETDEL | id::GETEX | id::DELEX, _) => continue,
             _ if !spec.is_write() || !uses_values(spec, args) => continue,
-            // EX, PX, EXAT or PXAT.
+            // The option is EX, PX, EXAT or PXAT, which gives fields a TTL.
             (id::HGETEX, [_, _, option, ..]) => matches!(option, [_, b'x' | b'X', ..]),
             (id::RENAME | id::RENAMENX, [_, _, to]) => keyspace.is_under_index(*database, to),
             (id::MOVE, [_, key, _]) => target.is_some_and(|into| keyspace.is_under_index(into, key)),
@@ -34,7 +35,7 @@ pub fn effects_on_values(keyspace: &Keyspace, op: &Op<'_>) -> (bool, bool) {
     let (mut puts, mut puts_indexed) = (false, false);
     for Mutation { database, key, action } in write_set.iter().flat_map(WriteSet::mutations) {
         match action {
-            // A value from another shard.
+            // A `Put` may bring an eligible value from another shard.
             Action::Put { value, .. } if value.len() >= VALUE_BYTES_MIN as usize => {
                 puts = true;
                 puts_indexed |= !keyspace::rdb::is_string(value) && keyspace.is_under_index(database, key);

@@ -1,4 +1,4 @@
-//! A value cache for a restore or a recovery, which may wait for a disk. Its spill files are temporary.
+//! A value cache for a restore or a recovery. It reads and writes its temporary spill files synchronously.
 
 use crate::state_machine::StateMachine;
 use base::Entry;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 pub struct OfflineCache {
     /// The bytes of eligible values that stay in memory.
     pub bytes: u64,
-    /// The size from which a value is eligible.
+    /// The size from which a value is eligible to leave memory.
     pub value_bytes_min: u32,
     /// Creates a spill file.
     pub create_file: fn() -> Result<Arc<dyn ValueFile>, String>,
@@ -25,15 +25,15 @@ impl Default for OfflineCache {
 }
 
 impl OfflineCache {
-    /// Call it before a shard gets its first key. The local group can't have one.
+    /// Enables the value cache in a shard that has no keys yet. The local group can't have a value cache.
     pub fn attach(&self, machine: &mut StateMachine) {
         if let Some(keyspace) = machine.keyspace_mut() {
             keyspace.enable_value_cache(self.value_bytes_min, Default::default());
         }
     }
 
-    /// Spills what exceeds its size. Without room for that, the values stay in memory, where they may well
-    /// fit.
+    /// Writes values to spill files until the rest fits into `bytes`. If the disk has no room, the values
+    /// stay in memory, where they may well fit.
     pub fn trim(&self, machine: &mut StateMachine) {
         let Some(keyspace) = machine.keyspace_mut() else { return };
         keyspace.track_changed_values();
@@ -56,7 +56,7 @@ impl OfflineCache {
         }
     }
 
-    /// Call it before an entry is applied.
+    /// Loads the cold values that an entry needs. Call this before the entry is applied.
     pub fn prepare(&self, machine: &mut StateMachine, entry: &Entry) -> Result<(), String> {
         self.trim(machine);
         let values = machine.cold_values_of(entry, u64::MAX);
@@ -66,7 +66,7 @@ impl OfflineCache {
         load.run_or_fail().map(|()| machine.install(&load)).map_err(in_temporary_file)
     }
 
-    /// Completes a chunk of a snapshot.
+    /// Completes a chunk of a snapshot by reading its cold values from disk.
     pub fn fill(mut chunk: OpenChunk) -> Result<Vec<u8>, String> {
         chunk.load_mut().map_or(Ok(()), |load| load.run_or_fail()).map_err(in_temporary_file)?;
         Ok(chunk.finish())

@@ -1,5 +1,6 @@
-//! Reads that need cold values. Their keys are forked at their linearization point, and another thread loads
-//! the values and executes them. So they hold nothing up, and later writes don't affect them.
+//! Reads that need cold values. A read's keys are forked at its linearization point. Another thread then
+//! loads the values and executes the read. So the read blocks no other request, and later writes don't affect
+//! it.
 
 use crate::keyspace_events::{notify_misses, record_lookups};
 use crate::op::{FetchKey, FetchLevel, Invocation, Op, Transaction, decode_op, encode_op};
@@ -12,23 +13,23 @@ use keyspace::cold::Load;
 use keyspace::{Encodings, Keyspace};
 use std::collections::BTreeSet;
 
-/// The circumstances of a read.
+/// The inputs of a cold read, besides its query and the data.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadContext {
-    /// Its time, seed and allowance.
+    /// The read's time, random seed and memory allowance.
     pub input: ReadInput,
-    /// Whether it is one shard's part of a cross-shard read.
+    /// Whether the read is one shard's part of a cross-shard read.
     pub is_part: bool,
-    /// As for `StateMachine::evaluate`.
+    /// The encoding thresholds and the enabled event classes, which `StateMachine::evaluate` needs.
     pub settings: (Encodings, EventClasses),
 }
 
 /// The result of a read.
 #[derive(Debug)]
 pub enum ReadResult {
-    /// Its reply.
+    /// The read's reply.
     Done(Bytes),
-    /// That of `Op::Fetch`.
+    /// The keys that an `Op::Fetch` has fetched.
     Fetched(ReadSet),
     /// An error.
     Failed(Bytes),
@@ -44,11 +45,12 @@ pub struct ColdRead {
     is_page: bool,
     is_simple: bool,
     copied_bytes: u64,
-    /// Until it has run.
+    /// The copy-on-write fork of the read's keys. It is `None` once the read has run.
     fork: Option<Keyspace>,
-    /// What was known at once: the head of a page, or the output of a transaction without its cold commands.
+    /// The output that needed no disk: the start of a page, or a transaction's output without its cold
+    /// commands.
     known: Vec<u8>,
-    /// For each command, whether it is cold.
+    /// For each command, whether it needs a cold value and so runs on the fork.
     deferred: Vec<bool>,
     result: Option<ReadResult>,
 }
@@ -73,7 +75,7 @@ impl StateMachine {
         });
         match op {
             _ if !is_cold => 0,
-            // Its fork also has the keys whose values it doesn't return.
+            // The fork of a fetch also holds the keys whose values the fetch doesn't return.
             Op::Fetch(keys, _) => {
                 keys.iter().filter_map(|it| keyspace.copied_bytes(it.database, it.key)).sum()
             }
@@ -136,7 +138,8 @@ impl StateMachine {
         })
     }
 
-    /// Those of a transaction may need more than a fork has, such as all keys or an index.
+    /// Runs the commands of a transaction that need no cold value, and returns their output. They run on the
+    /// shard itself, because they may need data that a fork lacks, such as all keys or an index.
     fn run_resident_commands(&mut self, op: &Op<'_>, deferred: &[bool], context: ReadContext) -> Vec<u8> {
         let (State::Shard(keyspace), mut output) = (&mut self.state, Vec::new()) else { return Vec::new() };
         let those =
@@ -159,32 +162,32 @@ impl StateMachine {
 }
 
 impl ColdRead {
-    /// Whether its values are worth keeping in memory. Those of a scan over all keys aren't.
+    /// Whether the loaded values are worth keeping in memory. The values of a scan over all keys aren't.
     pub fn fills_cache(&self) -> bool {
         !self.is_page
     }
 
-    /// Whether it is one command on one key, so that the size of that value bounds its work.
+    /// Whether the read is one command on one key, so that the size of that key's value bounds the work.
     pub fn is_simple(&self) -> bool {
         self.is_simple
     }
 
-    /// The number and the size of the values that it loads.
+    /// The number and the total size of the values that the read loads.
     pub fn size(&self) -> (usize, u64) {
         (self.load.values().len(), self.load.bytes())
     }
 
-    /// The size of its copies of resident values.
+    /// The size of the data that the read has copied from memory.
     pub fn copied_bytes(&self) -> u64 {
         self.copied_bytes + self.known.len() as u64
     }
 
-    /// Whether one of its values isn't loaded.
+    /// Whether a value that the read needs isn't loaded.
     pub fn lacks_value(&self) -> bool {
         self.load.missing().next().is_some()
     }
 
-    /// Executes it. A command whose value wasn't loaded gets an error that names the key.
+    /// Executes the read. A command whose value wasn't loaded gets an error that names the key.
     pub(super) fn execute(&mut self) {
         let Some(mut fork) = self.fork.take() else { return };
         fork.install(&self.load);
@@ -233,7 +236,8 @@ impl ColdRead {
         });
     }
 
-    /// The output of a transaction, as `run_transaction` writes it.
+    /// Runs a transaction's cold commands, and merges their replies with `known` in `run_transaction`'s
+    /// format.
     fn merge(
         &self,
         commands: &[Invocation<'_>],
@@ -255,7 +259,7 @@ impl ColdRead {
         output
     }
 
-    /// Its result. If its load has failed for good, it is executed now.
+    /// The read's result. If the read hasn't run because loading a value failed, it is executed now.
     pub fn into_result(mut self) -> ReadResult {
         self.execute();
         self.result.expect("it has been executed")

@@ -4,24 +4,24 @@ use super::read::ColdRead;
 use crate::state_machine::fork::Fork;
 use keyspace::cold::{Load, OpenChunk, Spill};
 
-/// A write of values, or a read with the work that needs them.
+/// A task that writes values to disk, or that reads values and then does the work that needs them.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "it is boxed, and most are reads")]
 pub enum ValueTask {
-    /// Dirty values on their way out of memory.
+    /// Writes changed values to a spill file, so that they can leave memory.
     Spill(Spill),
-    /// Just the values.
+    /// Loads values, and does nothing else.
     Load(Load),
-    /// A query.
+    /// Loads a query's values, and executes the query.
     Read(ColdRead),
-    /// A snapshot's chunk, and its bytes once it is complete.
+    /// Loads the values of a snapshot's chunk. The second field receives the bytes of the complete chunk.
     Chunk(OpenChunk, Vec<u8>),
-    /// The digests of a page of keys.
+    /// Loads the values of a page of keys, and computes their digests.
     Digests(Load, Box<Fork>),
 }
 
 impl ValueTask {
-    /// Does the work, unless a value is unreadable. It can run again once that has been supplied.
+    /// Does the work, unless a value is unreadable. The task can run again once that value has been supplied.
     pub fn run(&mut self) {
         if self.load_mut().is_some_and(|load| !load.run()) {
             return;
@@ -35,7 +35,7 @@ impl ValueTask {
         }
     }
 
-    /// The values that it reads.
+    /// The values that the task reads from disk.
     pub fn load_mut(&mut self) -> Option<&mut Load> {
         match self {
             Self::Spill(_) => None,

@@ -16,16 +16,16 @@ const COLLECT: u8 = 16;
 /// `docs/formats/operations.md`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CrdtOp {
-    /// Begins an incarnation. It comes first, because each incarnation's dots use an origin that was never
-    /// used before.
+    /// Begins an incarnation. This operation precedes the incarnation's writes, because their dots need an
+    /// origin that was never used before.
     Begin(Origin),
-    /// The group's time had run ahead of the majority's clocks, and is reset to this.
+    /// The group's time had run ahead of the majority's clocks, and is reset to the given time.
     RewindClock(UnixMillis, Rewrite),
     /// The initial sync is complete. From now on the node serves available databases, whichever peers it
     /// reaches.
     Synced,
-    /// These incarnations have ended, and no replica has changes of theirs that this one lacks. This node
-    /// takes over their counter contributions.
+    /// These incarnations have ended, and this replica has every change of theirs that any replica has. This
+    /// node takes over their counter contributions.
     TakeOver(Vec<Origin>),
     /// Compacts the contributions in a range, folding in the parts that other nodes have deleted.
     Compact(Range),
@@ -53,7 +53,8 @@ pub enum CrdtOp {
 }
 
 impl CrdtOp {
-    /// Whether an encoded op only carries data from peers, which would send it again if it were lost.
+    /// Whether an encoded op only carries data from peers. If such an op is lost, the peers send the data
+    /// again.
     pub fn is_refetchable(op: &[u8]) -> bool {
         matches!(op, [DELTA | RANGE | COMPARE | COMMIT_REPAIR, ..])
     }

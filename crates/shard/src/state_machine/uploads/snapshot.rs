@@ -1,5 +1,6 @@
-//! Uploads in snapshots. The header lists them, and their contents are the chunks that follow it. An upload
-//! only grows, so the snapshot needs no copy: it writes the prefix that the upload had when it began.
+//! Writes and loads the uploads in a snapshot. The header lists the uploads, and the next chunks hold their
+//! contents. An upload only grows, so no copy is needed: the snapshot writes the prefix that the upload had
+//! when the snapshot began.
 
 use super::{Upload, Uploads};
 use crate::op::upload::UploadId;
@@ -21,7 +22,7 @@ pub(super) struct Unwritten {
 }
 
 impl Uploads {
-    /// Appends the header's section, and schedules the contents.
+    /// Appends the list of uploads to the snapshot's header, and queues their contents for `next_chunk`.
     pub(in crate::state_machine) fn begin_snapshot(&mut self, to: &mut Encoder<'_>) {
         to.u32(self.held.len() as u32);
         self.held.iter().for_each(|(id, upload)| encode_upload(to, *id, upload));
@@ -58,7 +59,7 @@ impl Uploads {
         }
     }
 
-    /// Reads the header's section.
+    /// Reads the list of uploads from a snapshot's header.
     pub(in crate::state_machine) fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         let mut uploads = Self::default();
         for _ in 0..from.u32()? {
@@ -74,7 +75,7 @@ impl Uploads {
         Ok(uploads)
     }
 
-    /// Loads a chunk's content, which continues the first upload that lacks some.
+    /// Loads a chunk, which continues the first upload whose content isn't fully loaded.
     pub(in crate::state_machine) fn load_chunk(&mut self, content: &[u8]) -> Result<(), DecodeError> {
         let invalid = DecodeError::Invalid("a chunk of an upload");
         let Some((id, length)) = self.unloaded.front().copied() else { return Err(invalid) };
@@ -87,7 +88,7 @@ impl Uploads {
         Ok(())
     }
 
-    /// Continues the state's digest.
+    /// Adds the uploads to the state's digest, whose value so far is `seed`.
     pub(in crate::state_machine) fn digest(&self, seed: u64) -> u64 {
         self.held.iter().fold(seed, |digest, (id, upload)| {
             let mut header = Vec::new();

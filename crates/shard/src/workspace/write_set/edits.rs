@@ -1,4 +1,4 @@
-//! The encodings of the edits in a write set: those of documents, of filters, and of a stream's producers.
+//! Encodes the edits in a write set: edits of documents, of filters, and of a stream's producers.
 
 use super::{id, many, put_id, score};
 use crate::op::{BadBatch, slice};

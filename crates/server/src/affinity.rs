@@ -21,7 +21,8 @@ const UNPIN_PERIOD: Duration = Duration::from_millis(2);
 /// The cores that the process may use, once a thread has been pinned.
 static ALLOWED: OnceLock<CpuSet> = OnceLock::new();
 
-/// Lets this thread use all cores again. One that a pinned engine has started would keep its core for ever.
+/// Lets this thread use all cores again. A thread that was started by a pinned engine inherits the engine's
+/// affinity, and would otherwise stay on that core for ever.
 pub fn release_thread() {
     if let Some(allowed) = ALLOWED.get() {
         let _ = sched_setaffinity(None, allowed);
@@ -40,7 +41,7 @@ pub async fn colocate_threads(disk: Pid, mut is_contended: impl FnMut() -> bool)
     }
 }
 
-/// This thread and one other, pinned to one core.
+/// This thread and one other thread, both pinned to the same core.
 struct Pinning {
     other: Pid,
     core: CpuSet,
@@ -48,8 +49,8 @@ struct Pinning {
 }
 
 impl Pinning {
-    /// Returns `None` unless exactly two cores are allowed. A thread whose affinity was set by hand is left
-    /// alone.
+    /// Pins this thread and `other` to the current core. Returns `None` unless exactly two cores are allowed.
+    /// A thread whose affinity was set by hand is left alone.
     fn pin(other: Pid) -> Option<Self> {
         let original = sched_getaffinity(None).ok().filter(|cores| cores.count() == 2)?;
         ALLOWED.get_or_init(|| original);

@@ -1,7 +1,8 @@
 //! Returns free memory to the operating system.
 //!
 //! mimalloc releases free pages only during later allocations, so a node that falls idle after a FLUSHALL
-//! would keep them. A thread therefore asks it to release them. `.ci/long bulk` checks the effect.
+//! would keep those pages. A thread therefore asks mimalloc to release them. `.ci/long bulk` checks the
+//! effect.
 
 use base::Duration;
 // `build.rs` compiles the source of this crate.
@@ -12,23 +13,25 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// How often the thread of [`spawn_purger`] runs.
 const PURGE_INTERVAL: Duration = Duration::from_secs(2);
-/// The same after [`save_memory`].
+/// How often that purging thread runs after a call of [`save_memory`].
 const SHORT_PURGE_INTERVAL: Duration = Duration::from_millis(100);
 
 static SAVES_MEMORY: AtomicBool = AtomicBool::new(false);
 
-/// With this variable, mimalloc maps each of its pages on its own, and unmaps it when it is free.
+/// If this environment variable is set, mimalloc maps each page separately, and unmaps the page when it is
+/// free.
 const NO_ARENAS_VARIABLE: &str = "MIMALLOC_DISALLOW_ARENA_ALLOC";
 
-/// If this variable is 0, mimalloc reserves no spare addresses behind a large block that grows.
+/// If this environment variable is 0, mimalloc reserves no spare addresses behind a large block that grows.
 const REMAP_VARIABLE: &str = "MIMALLOC_REMAP_THRESHOLD";
 
-/// With more memory, single pages of 64 KiB could exceed the kernel's usual limit of 65,530 mappings.
+/// The highest memory limit under which arenas are disabled. With more memory, separately mapped pages of 64
+/// KiB could exceed the kernel's usual limit of 65,530 mappings.
 const NO_ARENAS_BYTES_MAX: u64 = 8 << 30;
 
-/// Under `ulimit -d` or `ulimit -v`, replaces this process with one whose allocator has no arenas. Those
-/// limits count mappings, and an arena stays mapped when it is empty. mimalloc reads its options before
-/// `main`.
+/// Under `ulimit -d` or `ulimit -v`, restarts this process with mimalloc's arenas disabled. Those limits
+/// count mapped memory, and an arena stays mapped when it is empty. The restart is needed because mimalloc
+/// reads its options before `main`.
 pub fn restart_if_mappings_are_limited() -> std::io::Result<()> {
     let is_limited = crate::machine::limit_of_mappings().is_some_and(|bytes| bytes <= NO_ARENAS_BYTES_MAX);
     if !is_limited || std::env::var_os(NO_ARENAS_VARIABLE).is_some() {
@@ -39,7 +42,7 @@ pub fn restart_if_mappings_are_limited() -> std::io::Result<()> {
     Err(Command::new(std::env::current_exe()?).args(arguments).envs(variables).exec())
 }
 
-/// Releases the free pages of the process, and those that the allocator caches for the calling thread.
+/// Releases the free pages of the process, and the pages that the allocator caches for the calling thread.
 pub(crate) fn purge() {
     mimalloc::collect(true);
 }

@@ -1,10 +1,10 @@
 //! Where backups are stored.
 //!
-//! The node decides what a backup holds (the crate `backup`). This side only stores objects: `envelope`
-//! compresses and encrypts them, and `store` puts them into a `directory` or a bucket (`s3`). `driver` does
-//! that for a node's continuous backup; the subcommands use the store directly.
+//! The node decides what a backup holds (the crate `backup`). This module only stores objects: `envelope`
+//! compresses and encrypts them, and `store` puts them into a `directory` or a bucket (`s3`). `driver`
+//! executes the requests of a node's continuous backup; the subcommands use `store` directly.
 
-/// The credentials of a file.
+/// Reads a bucket's credentials from a file.
 mod credentials;
 /// A directory of backups.
 mod directory;

@@ -1,5 +1,6 @@
-//! Client connections: reading into a thread's shared chunk, and writing output that the socket didn't take
-//! at once. They are served by the engine or by an I/O thread, each a `ClientHost`.
+//! Client connections. This module reads input into a buffer that a thread's clients share, and writes the
+//! output that a socket didn't take at once. A connection is served by a `ClientHost`: the engine or an I/O
+//! thread.
 //!
 //! Each client is one task and owns no read buffer, so ten thousand idle clients are cheap. Its host writes
 //! the replies at the end of a round; the task takes over only when the socket is full.
@@ -37,20 +38,20 @@ use tokio::time::timeout;
 
 /// How long a client that is being disconnected may take to read its last replies.
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-/// One that is simply done has as long as it needs, unless it reads nothing for this long.
+/// A client whose connection ends normally may take any time, unless it reads nothing for this long.
 const FINAL_STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long further input is then discarded, so that a TCP reset doesn't destroy those replies.
+/// How long input is discarded after the last reply, so that a TCP reset doesn't destroy unread replies.
 const LINGER: Duration = Duration::from_secs(1);
 
 /// The thread that serves a client's socket.
 pub(crate) trait ClientHost: 'static {
-    /// Its clients, and their shared buffers.
+    /// The thread's clients, and their shared buffers.
     fn sockets(&self) -> &Sockets;
     /// Passes an input to the node.
     fn input(&self, client: &Client, input: Input);
-    /// Tells the node what it must know after a write to a client's socket.
+    /// Reports a change of the client's output backlog to the node, after a write to the client's socket.
     fn report_output(&self, client: &Client);
-    /// Whether it takes more of a client's input. If not, it wakes the client when it does.
+    /// Whether the host accepts more of a client's input. If not, the host wakes the client once it has room.
     fn has_room(&self, _client: &Client) -> bool {
         true
     }
@@ -65,14 +66,14 @@ pub(crate) struct Client {
     outgoing: RefCell<Outgoing>,
     /// Used only on an I/O thread.
     pub(crate) flow: RefCell<ConnectionFlow>,
-    /// Whether it is queued for writing at the end of this round.
+    /// Whether the client is queued for writing at the end of this round.
     pub(crate) dirty: Cell<bool>,
     reading: Cell<bool>,
     closing: Cell<bool>,
     /// Whether `FINAL_WRITE_TIMEOUT` applies.
     must_close_soon: Cell<bool>,
-    /// The client has shut down its sending side. It may still be waiting for replies, so the node closes the
-    /// connection once they are sent.
+    /// The client has shut down its sending side. The client may still be waiting for replies, so the node
+    /// closes the connection only after sending them.
     read_closed: Cell<bool>,
     broken: Cell<bool>,
     /// The backlog last reported to the node, in bytes.
@@ -129,13 +130,13 @@ impl Client {
         }
     }
 
-    /// The number of queued bytes, if it differs from the last one reported to the node.
+    /// The number of queued bytes, if that number differs from the last backlog reported to the node.
     pub(crate) fn backlog_change(&self) -> Option<usize> {
         let bytes = self.outgoing.borrow().bytes();
         (self.backlog.replace(bytes) != bytes && !self.closing.get()).then_some(bytes)
     }
 
-    /// The number of bytes that the socket has taken, and whether more output waits for it.
+    /// The number of bytes that the socket has taken, and whether more output is queued.
     pub(crate) fn written(&self) -> (u64, bool) {
         let outgoing = self.outgoing.borrow();
         (outgoing.written(), !outgoing.is_empty())
@@ -314,7 +315,7 @@ async fn write_rest(sockets: &Sockets, client: &Client) -> bool {
 
 /// Closes without losing the last replies: writes them, shuts down the sending side, and drains the input.
 async fn close_gracefully(sockets: &Sockets, client: &Client, read: &mut (impl AsyncRead + Unpin)) {
-    // A client may send all its commands before it reads.
+    // Keep discarding input, because a client may send all its commands before it reads any reply.
     let discarding = async {
         discard_input(sockets, read).await;
         std::future::pending().await

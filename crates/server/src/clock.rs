@@ -12,7 +12,7 @@ const CLOCK: ClockId = ClockId::Boottime;
 #[cfg(not(target_os = "linux"))]
 const CLOCK: ClockId = ClockId::Monotonic;
 
-/// Monotonic time. Sample it after receiving the input that it timestamps, never before.
+/// The monotonic time. Read the clock after receiving the input that is to be timestamped, never before.
 #[inline]
 pub fn now() -> Time {
     let time = clock_gettime(CLOCK);
@@ -21,7 +21,7 @@ pub fn now() -> Time {
 
 /// The wall clock; a clock before 1970 reads as 1970.
 pub fn wall() -> UnixMillis {
-    // This goes through the C library, where tools like libfaketime can shift it.
+    // `SystemTime` goes through the C library, where tools like libfaketime can shift the time.
     let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     UnixMillis(elapsed.as_millis() as u64)
 }

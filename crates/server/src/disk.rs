@@ -62,7 +62,7 @@ impl RealDisk {
     }
 }
 
-/// Whether the directory is empty or missing. An unreadable one counts as used.
+/// Whether the directory is empty or missing. An unreadable directory counts as used.
 pub fn is_new(path: &Path) -> bool {
     match std::fs::read_dir(path) {
         Ok(mut files) => files.next().is_none(),
@@ -182,12 +182,12 @@ impl Disk for RealDisk {
             std::fs::copy(self.at(name), target.join(name))?;
             File::open(target.join(name))?.sync_all()
         };
-        // Some file systems have no links.
+        // Some file systems have no hard links.
         let link =
             |name: &String| std::fs::hard_link(self.at(name), target.join(name)).or_else(|_| copy(name));
         let filled = fixed.iter().try_for_each(link).and_then(|()| changing.iter().try_for_each(copy));
         filled.and_then(|()| sync_directory(&target)).and_then(|()| self.sync_directory()).inspect_err(|_| {
-            // It may have filled the disk.
+            // The incomplete copy may have filled the disk.
             let _ = std::fs::remove_dir_all(&target);
         })
     }
@@ -197,7 +197,7 @@ impl Disk for RealDisk {
     }
 }
 
-/// Syncs all files concurrently. A thread is cheap compared with an fsync, and a single file needs none.
+/// Syncs all files concurrently. A thread is cheap compared with an fsync, and a single file needs no thread.
 fn sync_in_parallel<F: DiskFile + Sync>(files: &[&F]) -> Vec<io::Result<()>> {
     let Some((last, others)) = files.split_last() else { return Vec::new() };
     std::thread::scope(|scope| {
@@ -306,7 +306,7 @@ impl DiskHandle {
     fn end(&mut self) {
         self.requests = None;
         if let Some(thread) = self.thread.take() {
-            // A panic in that thread has aborted the process already.
+            // A panic in the disk thread has aborted the process already.
             let _ = thread.join();
         }
     }

@@ -1,5 +1,5 @@
-//! The event loop: one thread that owns a node and the sockets of its peers and, unless I/O threads have
-//! them, of its clients.
+//! The event loop: one thread that owns a node and the sockets of its peers. The thread also owns the
+//! clients' sockets, unless there are I/O threads.
 //!
 //! In each round, every ready socket is read and its input is stepped into the core. Then the core is flushed
 //! once, its effects are applied in order, and each socket gets its output in one write.
@@ -8,8 +8,8 @@
 //! the flusher, which goes to the back. A round therefore costs one wake-up, plus one read and one write per
 //! client, however many commands arrived.
 //!
-//! The engine must never borrow the core across an await, block (disk I/O and HTTP have their own threads),
-//! or sample the time before the input that it timestamps was received.
+//! The engine must never borrow the core across an await, and must never block (disk I/O and HTTP have their
+//! own threads). It must read the time for an input only after that input has arrived.
 
 mod former_clusters;
 
@@ -97,7 +97,7 @@ impl Traffic {
 pub struct Engine<C> {
     core: RefCell<C>,
     out: RefCell<Outbox<Effect>>,
-    /// An empty outbox with capacity, swapped in while the other one's effects are applied.
+    /// An empty outbox with capacity, which replaces `out` while the effects in `out` are applied.
     spare: RefCell<Outbox<Effect>>,
     /// The clients that this thread serves itself.
     sockets: Sockets,
@@ -205,12 +205,12 @@ impl<C: NodeCore> Engine<C> {
         PeerAcceptor::new(self.links.clone(), self.pending_joins.clone(), self.clone())
     }
 
-    /// Its links to other nodes.
+    /// The node's links to other nodes.
     pub(crate) fn links(&self) -> &Links {
         &self.links
     }
 
-    /// Has this many threads, each running `body`, serve the sockets of further clients.
+    /// Starts `count` I/O threads, each running `body`. They serve the sockets of all later clients.
     pub fn start_io_threads(&self, count: usize, body: fn(Endpoint)) -> io::Result<()> {
         self.io_threads.replace(Some(IoThreads::spawn(count, body)?));
         self.want_flush();
@@ -269,13 +269,13 @@ impl<C: NodeCore> Engine<C> {
         (client, loopback)
     }
 
-    /// The load of its I/O threads.
+    /// The load of the engine's I/O threads.
     pub fn io_thread_stats(&self) -> Vec<IoThreadStats> {
         self.io_threads.borrow().as_ref().map(IoThreads::stats).unwrap_or_default()
     }
 
-    /// Steps all that the I/O threads have read. A disconnection must be known before the flush that would
-    /// hand its client a popped element.
+    /// Passes the node all input that the I/O threads have read. The node must learn of a disconnection
+    /// before the flush that would hand the disconnected client a popped element.
     fn take_thread_inputs(&self) {
         let Some(mut messages) = self.io_threads.borrow_mut().as_mut().map(IoThreads::take) else { return };
         let now = clock::now();
@@ -346,7 +346,7 @@ impl<C: NodeCore> Engine<C> {
             tokio::task::spawn_local(self.clone().run_batch(batch));
         }
         self.spare.replace(effects);
-        // Peers come first: the next replies wait for their answers.
+        // Write to peers first, because the next replies to clients depend on the peers' answers.
         self.sockets.with_scratch(|scratch| self.links.write_now(scratch));
         self.write_to_clients();
         if let Some(watcher) = self.watcher.take() {

@@ -22,19 +22,19 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 pub const BYTES_MAX: usize = node::api::PEER_FRAME_BYTES_MAX;
 /// The length of the header.
 pub const HEADER_BYTES: usize = 8;
-/// The limit on the total length of a connection's bodies that have begun to arrive in fragments.
+/// The limit on the total length of one connection's bodies whose fragments are still arriving.
 pub const INCOMPLETE_BYTES_MAX: usize = 3 * BYTES_MAX;
 /// The acceptor's answer to a dialer that offers fragments.
 pub const FRAGMENTS_ACCEPTED: u8 = 1;
-/// Marks a fragment, in the length.
+/// The bit of a frame's length that marks the frame as a fragment.
 const FRAGMENT_BIT: u32 = 1 << 31;
 /// The bytes of a fragment's body before its data.
 const FRAGMENT_PREFIX_BYTES: usize = 8;
-/// The read buffer isn't kept after a longer frame.
+/// After a frame longer than this, the read buffer is freed instead of being reused.
 const REUSED_BYTES_MAX: usize = 1 << 20;
 /// How much the read buffer grows at a time.
 const READ_BYTES: usize = 64 * 1024;
-/// Shorter bodies are copied out of the buffer.
+/// Bodies shorter than this are copied out of the read buffer.
 const COPIED_BYTES_MAX: usize = READ_BYTES / 4;
 
 /// The header for `body`.
@@ -49,9 +49,9 @@ pub fn header(body: &[u8]) -> [u8; HEADER_BYTES] {
 /// The body to which a fragment belongs.
 #[derive(Clone, Copy, Debug)]
 pub struct Fragment {
-    /// Distinguishes it from the other incomplete bodies of its connection.
+    /// Distinguishes the body from the other incomplete bodies of its connection.
     pub id: u32,
-    /// Its whole length.
+    /// The length of the whole body.
     pub length: usize,
 }
 
@@ -81,7 +81,7 @@ pub enum FrameError {
     },
     /// The checksum doesn't match.
     Corrupt,
-    /// A fragment doesn't fit the others, or too many bodies are incomplete.
+    /// A fragment contradicts the earlier fragments of its body, or the incomplete bodies are too large.
     BadFragment,
     /// The connection broke.
     Io(std::io::Error),
@@ -113,13 +113,13 @@ pub struct FrameReader {
 }
 
 impl FrameReader {
-    /// For bodies of at most `bytes_max`.
+    /// Creates a reader for bodies of at most `bytes_max`.
     pub fn new(bytes_max: usize) -> Self {
         Self { buffer: BytesMut::new(), bytes_max, bytes_read: 0, incomplete: BTreeMap::new() }
     }
 
-    /// The next complete frame, if any. A large one isn't copied. A small one is, because part of it may be
-    /// retained (an entry in a log cache) and must not pin the whole buffer.
+    /// The next complete frame, if any. A large frame isn't copied. A small frame is copied, because a part
+    /// of it may be kept (such as an entry in a log cache) and must not keep the whole buffer alive.
     pub fn next_frame(&mut self) -> Result<Option<Bytes>, FrameError> {
         loop {
             let Some(mut header) = self.buffer.get(..HEADER_BYTES) else { return Ok(None) };

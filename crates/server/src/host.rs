@@ -158,7 +158,7 @@ fn engine_count(settings: &Settings) -> Result<u16, String> {
     }
 }
 
-/// Each engine uses the ports that follow those of the previous one.
+/// The settings of engine `number`. Each engine's ports are one higher than the previous engine's.
 fn engine_settings(first: &Settings, number: u16) -> Result<Settings, String> {
     let shift = |port: u16| match port {
         0 => Ok(0),

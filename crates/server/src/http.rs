@@ -28,12 +28,13 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// A request for the node's status.
 pub type StatusRequest = oneshot::Sender<Status>;
 
-/// The HTTP thread's channel to the engine, once there is one.
+/// The HTTP thread's channel to the engine, once the engine exists.
 #[derive(Clone, Debug, Default)]
 pub struct StatusHandle {
     engine: Arc<Mutex<Option<mpsc::Sender<StatusRequest>>>>,
     has_ended: Arc<AtomicBool>,
-    /// For a process's first engine, the others. A rollout stops them all, so it must wait for them all.
+    /// The handles of the other engines, if this is the process's first engine. A rollout stops all engines
+    /// of a process, so `/readyz` must wait for all of them.
     other_engines: Arc<[StatusHandle]>,
 }
 
@@ -45,7 +46,8 @@ impl StatusHandle {
         std::iter::once(first).chain(others).collect()
     }
 
-    /// Call when the engine has ended. If it was removed, its process goes on without it.
+    /// Records that the engine has ended. If the engine was removed from the cluster, the process keeps
+    /// running.
     pub fn end(&self) {
         self.has_ended.store(true, Ordering::Relaxed);
     }
@@ -106,7 +108,7 @@ pub fn router(
 ) -> Router {
     let (connector, hosts) = (Arc::new(connector.clone()), access.hosts.clone());
     let console = Console::new(console::Config { connector, hosts, port, demo: None });
-    // With `--http-auth`, a report is for the users who may execute the command that tells the same.
+    // With `--http-auth`, a report is open only to users who may run the command with the same information.
     let report = |path, handler, command| {
         let route = Router::new().route(path, handler).with_state(handle.clone());
         if access.auth { console.require_login(route, command) } else { route }
@@ -164,7 +166,7 @@ async fn readyz(State(handle): State<StatusHandle>) -> (StatusCode, String) {
 
 async fn engine_readiness(handle: &StatusHandle) -> (StatusCode, String) {
     match handle.query().await {
-        // Other nodes' problems and changes in progress leave this one ready, and are reported in the body.
+        // The node is ready despite other nodes' problems and changes in progress. The body reports them.
         EngineState::Running(status) if status.ready => (
             StatusCode::OK,
             status

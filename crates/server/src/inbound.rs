@@ -1,7 +1,7 @@
 //! The peer port: inbound connections from members and joining nodes. A connection must prove the cluster
-//! secret before its messages are read. One that fails gets a rejection and a rate-limited log line.
+//! secret before its messages are read. A connection that fails gets a rejection and a rate-limited log line.
 
-/// Pauses within a frame.
+/// Tells a congested link from a silent peer.
 mod congestion;
 /// A member's accepted connection.
 mod incoming;
@@ -56,7 +56,7 @@ pub struct PeerAcceptor {
 }
 
 impl PeerAcceptor {
-    /// For the node behind `sink`.
+    /// Creates the acceptor for the node behind `sink`.
     pub fn new(links: Rc<Links>, pending_joins: Rc<PendingJoins>, sink: Rc<dyn InputSink>) -> Rc<Self> {
         Rc::new(Self { links, pending_joins, sink, handshakes: Cell::new(0), log: RefusalLog::new("peer") })
     }
@@ -115,8 +115,9 @@ impl PeerAcceptor {
             }
             Ok(InboundPeer::SilentLink(node)) => {
                 drop(slot);
-                // The peer closes this connection if it receives from this node meanwhile. Data on it means
-                // that it still doesn't.
+                // The peer has dialed this second connection because it hears nothing from this node, and
+                // closes it if that changes. So data on this connection means that the peer still hears
+                // nothing.
                 if let Ok(Ok(first)) = timeout(HANDSHAKE_TIMEOUT, stream.read_u8()).await {
                     self.links.replace(node);
                     self.serve_member(stream, &[first], node, incoming).await;
@@ -146,7 +147,8 @@ impl PeerAcceptor {
         }
     }
 
-    /// Accepts a member's process, unless another of that member keeps answering.
+    /// Decides whether to accept a member's process. The process is refused if the member was removed, or if
+    /// another process with the same node id is still sending.
     async fn judge(&self, node: NodeId, process: Option<u64>) -> Verdict {
         if self.links.is_removed(node) {
             self.sink.input(clock::now(), Input::RemovedPeerCalled(node));
@@ -160,15 +162,15 @@ impl PeerAcceptor {
             if other.keeps_answering().await {
                 return Verdict::Duplicate(other.address.ip().to_string());
             }
-            // It may have replaced its connection meanwhile.
+            // The other process may have reconnected meanwhile, and must then be checked again.
             if self.links.incoming.borrow().get(&node).is_none_or(|newest| Rc::ptr_eq(newest, &other)) {
                 return Verdict::Accepted;
             }
         }
     }
 
-    /// Forwards a member's messages until its connection breaks or a newer one replaces it. `early` holds
-    /// input that was already read.
+    /// Forwards a member's messages until its connection breaks or a newer connection replaces it. `early`
+    /// holds input that was already read.
     async fn serve_member(&self, mut stream: Stream, early: &[u8], node: NodeId, own: Rc<Incoming>) {
         let address = own.address;
         tracing::info!("node {node} has linked up from {address}");
@@ -176,8 +178,8 @@ impl PeerAcceptor {
             older.ended.notify_one();
         }
         let why = tokio::select! {
-            // Once a newer connection exists, unread messages here are dropped, so that they can't arrive
-            // after later ones.
+            // Once a newer connection exists, this connection's unread messages are dropped, so that they
+            // can't arrive after later messages.
             biased;
             () = own.ended.notified() => "this node closed it".to_string(),
             why = self.forward_frames(&mut stream, early, node, &own) => why,
@@ -223,7 +225,8 @@ impl PeerAcceptor {
             own.record_read();
             loop {
                 match frames.next_frame() {
-                    // A dialer that doesn't offer fragments would close the link at this byte.
+                    // An empty first frame offers fragments. Other dialers would close the link at the
+                    // answer.
                     Ok(Some(bytes)) if is_first && bytes.is_empty() => {
                         if let Err(error) = write.write_u8(frame::FRAGMENTS_ACCEPTED).await {
                             return error.to_string();
@@ -247,7 +250,8 @@ impl PeerAcceptor {
         }
     }
 
-    /// Tells both nodes, by an empty message, that the other is alive although heartbeats are held up.
+    /// Sends an empty message to this node and to the peer. Each then knows that the other is alive, although
+    /// congestion delays the heartbeats.
     fn report_congestion(&self, node: NodeId, now: Time) {
         self.links.record_received(node, now);
         self.sink.input(now, Input::Peer { from: node, bytes: Bytes::new() });
@@ -291,7 +295,8 @@ impl PeerAcceptor {
         write.shutdown().await.map_err(|error| error.to_string())
     }
 
-    /// Returns whether a node may join without a cluster secret. Asks for its credential if one is needed.
+    /// Returns whether a node may join without a cluster secret. Asks the node for its credential if
+    /// necessary.
     async fn check_credential(&self, stream: &mut Stream) -> Result<bool, String> {
         let users_are_known = async {
             while self.sink.admits_joiner(None).is_none() {

@@ -1,24 +1,26 @@
-//! Replaces a node's files by the recovered ones. The new files are written into a subdirectory of each
-//! mirror, whose name records the stage. Every later step is one rename, chosen from the names alone, so a
-//! run that was interrupted is finished by the next. `docs/formats/log.md` specifies the names.
+//! Replaces a node's files by the files that a recovery has written. The new files are written into a
+//! subdirectory of each mirror, and the subdirectory's name records the stage. Every later step is one
+//! rename, chosen from the file names alone, so the next run can finish an interrupted run.
+//! `docs/formats/log.md` specifies the names.
 //!
-//! Invariants: no old file is deleted. From the commit until the last step, no node starts here: the format
-//! file leaves first and arrives last, which also stops older releases.
+//! Invariants: no old file is deleted. From the commit until the last step, no node starts in the directory.
+//! The format file is moved out first and moved in last, which also keeps older releases from starting.
 
 use crate::host;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-/// The new files while they are written. They are discarded after a crash.
+/// The directory of the new files while they are written. They are discarded after a crash.
 const WRITING: &str = "recovery-writing";
-/// The new files are complete on every mirror, and the old ones are being moved into `OLD`.
+/// The directory of the new files once they are complete on every mirror, while the old files move into
+/// `OLD`.
 const WRITTEN: &str = "recovery-written";
-/// The old files are gone, and the new ones are being moved up.
+/// The directory of the new files once the old files are gone, while the new files move into place.
 const INSTALLING: &str = "recovery-installing";
-/// The old files while they are moved.
+/// The directory of the old files while they are moved.
 const OLD: &str = "recovery-old";
-/// The old files in the end; a number is appended if the name is taken.
+/// The final directory of the old files. A number is appended if the name is taken.
 const KEPT: &str = "before-recovery";
 /// The text of the plan, which ends up with the old files.
 const PLAN: &str = "recovery-plan.txt";

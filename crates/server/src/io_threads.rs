@@ -36,13 +36,14 @@ pub enum ToEngine {
     Accepted(Box<(DetachedStream, Arrival)>),
     /// A client has sent bytes.
     Received(ClientId, bytes::Bytes),
-    /// It has shut down its sending side.
+    /// A client has shut down its sending side.
     ReadClosed(ClientId),
-    /// Its socket is closed.
+    /// A client's socket is closed.
     Closed(ClientId),
-    /// How much of its output the socket has taken.
+    /// How much of a client's output the socket has taken.
     Written(ClientId, Progress),
-    /// A thread has stopped reading from this client, or from all, until the engine has come this far.
+    /// The thread with this number has stopped reading from a client (from all clients if `None`), until the
+    /// engine has processed this message.
     WindowFull(usize, Option<ClientId>),
 }
 
@@ -51,11 +52,11 @@ pub enum ToEngine {
 pub enum ToThread {
     /// Serve this connection.
     Serve(ClientId, Box<DetachedStream>, Permit),
-    /// An effect for one of its connections.
+    /// An effect of the node for one of the thread's connections.
     Output(ClientId, Output),
     /// The answer to [`ToEngine::WindowFull`].
     WindowOpen(Option<ClientId>),
-    /// Confirm that all output before this was offered to the sockets.
+    /// Confirm that all output before this message was offered to the sockets.
     Confirm(oneshot::Sender<()>),
     /// Close all connections, and end.
     Exit,
@@ -66,15 +67,15 @@ pub enum ToThread {
 pub struct Endpoint {
     /// The thread's number, from 0.
     pub number: usize,
-    /// Its messages.
+    /// The messages for the thread.
     pub inbox: Arc<Mailbox<ToThread>>,
-    /// Those of the engine.
+    /// The messages for the engine.
     pub engine: Arc<Mailbox<ToEngine>>,
-    /// Its CPU time, which it publishes now and then.
+    /// The thread's CPU time, which the thread updates periodically.
     pub cpu_us: Arc<AtomicU64>,
 }
 
-/// An engine's I/O threads. They end when this is dropped.
+/// An engine's I/O threads. The threads end when this value is dropped.
 pub(crate) struct IoThreads {
     inbox: Arc<Mailbox<ToEngine>>,
     /// An empty batch with capacity.
@@ -82,7 +83,7 @@ pub(crate) struct IoThreads {
     threads: Vec<Thread>,
     /// The thread of each client, and its output that isn't known to be written.
     clients: ById<(usize, Backlog)>,
-    /// Dropping it ends the thread that accepts.
+    /// Dropping this sender ends the thread that accepts connections.
     acceptor: Option<oneshot::Sender<()>>,
 }
 
@@ -115,7 +116,7 @@ impl IoThreads {
         Ok(this)
     }
 
-    /// Starts the thread that accepts on these ports. So a storm of handshakes delays no connected client.
+    /// Starts a separate thread that accepts on these ports, so that handshakes delay no connected client.
     pub(crate) fn accept(
         &mut self,
         listeners: Vec<(Listener, Port)>,
@@ -136,7 +137,7 @@ impl IoThreads {
                 let listener = bound.register().expect("its descriptors are reserved");
                 tokio::task::spawn_local(clients::accept(listener, port, counts.clone(), adopt));
             }
-            // Nothing is ever sent.
+            // Nothing is ever sent, so this waits until the sender is dropped.
             let _ = ended.await;
         };
         std::thread::Builder::new()
@@ -145,7 +146,7 @@ impl IoThreads {
             .map(drop)
     }
 
-    /// Gives a connection to the thread that has the fewest.
+    /// Gives a connection to the thread that has the fewest connections.
     pub(crate) fn assign(&mut self, id: ClientId, stream: DetachedStream, permit: Permit) {
         let least = self.threads.iter_mut().enumerate().min_by_key(|(_, thread)| thread.clients);
         let (number, thread) = least.expect("there is a thread");
@@ -154,7 +155,7 @@ impl IoThreads {
         self.clients.insert(id.0, (number, Backlog::default()));
     }
 
-    /// Whether messages wait. If not, `waker` is woken by the next.
+    /// Whether messages for the engine are waiting. If not, the next message wakes `waker`.
     pub(crate) fn has_input(&self, waker: Option<&Waker>) -> bool {
         self.inbox.has_messages(waker)
     }
@@ -183,7 +184,7 @@ impl IoThreads {
                 let bytes = self.clients.get_mut(&client.0)?.1.record_progress(progress)?;
                 Some(Input::Backlog { client, bytes })
             }
-            // The answer leaves with this round's effects, so a pause that the input causes takes hold first.
+            // The answer is sent with this round's effects, so any pause of the client takes effect first.
             ToEngine::WindowFull(thread, client) => {
                 self.threads[thread].batch.push(ToThread::WindowOpen(client));
                 None
@@ -207,12 +208,13 @@ impl IoThreads {
         bytes.map(|bytes| Input::Backlog { client, bytes })
     }
 
-    /// Ends the round.
+    /// Ends the round by sending each thread its batch of messages.
     pub(crate) fn hand_over(&mut self) {
         self.threads.iter_mut().for_each(|thread| thread.mailbox.send(&mut thread.batch));
     }
 
-    /// Each receiver completes once its thread has written the output so far, as far as the sockets take it.
+    /// Asks every thread to write its queued output, as far as the sockets take it. Returns one receiver per
+    /// thread, which completes when that thread is done.
     pub(crate) fn write_all(&mut self) -> Vec<oneshot::Receiver<()>> {
         let confirm = |thread: &mut Thread| {
             let (sender, receiver) = oneshot::channel();

@@ -1,15 +1,29 @@
-//! The driver that ships: it runs nodes on tokio, with real sockets, disks and clocks.
+//! The production driver: it runs nodes on tokio, with real sockets, disks and clocks.
+//!
+//! A node (the crate `node`) is a state machine without I/O. This crate turns socket reads, disk completions
+//! and timers into the node's inputs, and carries out the effects that the node returns. It holds all of a
+//! node's clocks, sockets, files and threads. Protocol decisions are made in the node, which the simulator
+//! runs too.
+//!
+//! The entry point is `host::run`. It takes the settings and runs one or more *engines* until shutdown. An
+//! engine is one thread with an event loop that owns one node.
 //!
 //! - Startup: [`config`] produces the settings; [`host`] and [`serve`] start one [`engine`] per thread.
 //! - Clients: [`clients`], [`outgoing`], [`io_threads`], and [`loading`] until the node has joined a cluster.
-//! - Peers: [`peers`] (outbound), [`inbound`], [`frame`], [`handshake`], [`join`]. Without a
-//!   cluster secret, `local_peers` decides who may be one.
+//! - Peers: [`peers`] (outbound), [`inbound`], [`frame`], [`handshake`], [`join`]. Without a cluster secret,
+//!   `local_peers` decides which processes may be peers.
 //! - Transport: [`ports`], [`stream`] and [`tls`].
 //! - Background threads: [`disk`] for storage, [`workers`] for scripts, [`archive`] for backups, [`http`] for
 //!   probes, metrics and the console.
 //!
-//! All of a node's clocks, sockets, files and threads live in this crate. Protocol decisions are made in the
-//! sans-IO cores, which the simulator runs too.
+//! Invariants:
+//!
+//! - An engine never waits for a disk, a long script or a slow client. Such work goes to another thread or
+//!   into a queue.
+//! - An input's timestamp is taken after the input has arrived, never before.
+//! - A disk request is reported as complete only after the store has completed it.
+//! - No message of a peer reaches the node before the peer has passed the handshake.
+//! - A panic stops the process, unless it happens on the HTTP thread.
 
 /// CPU affinity on two-core machines.
 #[cfg(target_os = "linux")]
@@ -40,7 +54,7 @@ pub mod host;
 pub mod http;
 /// Inbound connections on the peer port.
 pub mod inbound;
-/// Replaces a node's files by recovered ones.
+/// Replaces a node's files by the files that a recovery has written.
 pub mod install;
 /// Threads that serve clients' sockets for an engine.
 pub mod io_threads;

@@ -1,6 +1,7 @@
-//! Serves the client port during bootstrap. A command gets LOADING at once, unless it sets up its connection:
-//! that one is held. So are those that came with it, since the engine must know of an error in a pipeline.
-//! Connections are handed to the engine when the node has started.
+//! Serves the client port during bootstrap. Most commands get LOADING at once. A command that sets up its
+//! connection is held for the engine instead. The commands that arrived with it are held too, since the
+//! engine must know of any error in a pipeline. Connections are handed to the engine when the node has
+//! started.
 
 use crate::ports::Listener;
 use crate::tls::Establishing;
@@ -14,7 +15,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// The longest command that is buffered; a longer one closes the connection.
+/// The longest command that is buffered. A longer command closes the connection.
 const COMMAND_BYTES_MAX: usize = 1 << 20;
 /// The size of a read. A pipeline should arrive whole, so that an error stops all of it.
 const READ_BYTES: usize = 64 << 10;
@@ -26,11 +27,11 @@ const LINGER: Duration = Duration::from_millis(100);
 
 /// A client that connected before the node started.
 pub struct EarlyClient {
-    /// Its connection.
+    /// The client's connection.
     pub stream: Establishing,
-    /// Its address.
+    /// The client's address.
     pub address: SocketAddr,
-    /// The bytes of its unanswered commands.
+    /// The bytes of the client's unanswered commands.
     pub bytes: Bytes,
 }
 
@@ -72,7 +73,7 @@ async fn wait_started(started: &mut watch::Receiver<bool>) {
     let _ = started.wait_for(|started| *started).await;
 }
 
-/// Serves one client. Returns it when the node has started, unless it has disconnected.
+/// Serves one client until the node has started. Then returns the client, unless it has disconnected.
 async fn serve_client(
     mut establishing: Establishing,
     address: SocketAddr,
@@ -81,7 +82,7 @@ async fn serve_client(
 ) -> Option<EarlyClient> {
     let mut stream = tokio::select! {
         stream = &mut establishing => stream?,
-        // A slow handshake must neither delay the start nor fail by it.
+        // A slow handshake must not delay the node's start, and the start must not abort the handshake.
         () = wait_started(&mut started) => {
             return Some(EarlyClient { stream: establishing, address, bytes: Bytes::new() });
         }
@@ -97,7 +98,7 @@ async fn serve_client(
                 return Some(EarlyClient { stream, address, bytes: Bytes::copy_from_slice(&input) });
             }
             () = tokio::time::sleep_until(hold_ends), if is_held => {
-                // Unread input would reset the connection, and the reply with it.
+                // Closing a socket with unread input sends a reset, which would discard the reply.
                 let close = async {
                     stream.write_all(&line).await?;
                     stream.shutdown().await?;

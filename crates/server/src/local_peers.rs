@@ -1,11 +1,13 @@
-//! Whom a node without a cluster secret trusts on the peer port: only processes of its own user on its own
-//! machine, which could also read its data directory. Entry points: `check_dialer` and `check_acceptor`.
+//! Decides which processes a node without a cluster secret trusts on the peer port. The node trusts only
+//! processes of its own user on its own machine, because those could also read its data directory. The entry
+//! points are `check_dialer` and `check_acceptor`.
 //!
-//! The rule doesn't depend on the cluster's passwords or users, so no change of those can break a link.
+//! The rule doesn't depend on the cluster's passwords or users, so changing a password or user never breaks a
+//! link.
 //!
 //! Only Linux tells the owner of a TCP socket. On other systems, only the address is checked.
 
-/// The kernel's answer to who owns a socket.
+/// Asks the kernel which user owns a socket.
 #[cfg(target_os = "linux")]
 mod socket_owner;
 

@@ -26,7 +26,7 @@ static QUEUE: OnceLock<LogQueue> = OnceLock::new();
 /// Starts logging to stderr.
 pub fn init(level: &str, format: LogFormat) -> Result<(), ConfigError> {
     let level = match level.trim().to_ascii_lowercase().as_str() {
-        // The levels of Redis.
+        // Redis's names of log levels are accepted too.
         "warning" => "warn",
         "notice" | "verbose" => "info",
         _ => level.trim(),
@@ -36,7 +36,7 @@ pub fn init(level: &str, format: LogFormat) -> Result<(), ConfigError> {
             "--log-level {level} isn't understood{why}: say error, warn, info, debug or trace"
         ))
     };
-    // A single word that is no level would be taken for the name of a module, and silence all others.
+    // A single word that isn't a level would be taken for a module's name, and silence all other modules.
     if !level.contains('=') && level.parse::<tracing::level_filters::LevelFilter>().is_err() {
         return Err(wrong(String::new()));
     }
@@ -56,7 +56,7 @@ pub fn init(level: &str, format: LogFormat) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Waits until the log is written, before an exit. Returns false if nobody reads it.
+/// Waits until the log is written, before an exit. Returns false if the log's reader doesn't take it in time.
 pub fn flush() -> bool {
     QUEUE.get().is_none_or(|queue| queue.wait_written(FLUSH_TIMEOUT))
 }
@@ -68,8 +68,8 @@ fn write_raw(text: &str) {
     }
 }
 
-/// Every field of every line passes through here, so no name that a client chose can forge a line or control
-/// the terminal. JSON has its own escapes.
+/// Writes one field of a log line with control characters escaped, so that a name chosen by a client can't
+/// forge a line or control the terminal. The JSON format has its own escapes.
 fn write_field(to: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) -> fmt::Result {
     if field.name() != "message" {
         write!(to, "{field}=")?;
@@ -154,7 +154,7 @@ fn http_scheme(settings: &Settings) -> &'static str {
     if settings.tls.is_some() { "https" } else { "http" }
 }
 
-/// The console's URL. Unless a host is advertised it prefers loopback, which protected mode admits.
+/// The console's URL. Unless a host is advertised, the URL prefers loopback, which protected mode admits.
 fn console_url(settings: &Settings, addresses: &Addresses) -> String {
     let has_loopback = |ip: &IpAddr| *ip == Ipv4Addr::LOCALHOST || *ip == Ipv4Addr::UNSPECIFIED;
     match addresses.http.rsplit_once(':') {

@@ -1,5 +1,5 @@
-//! The threads for the shards' long operations, long searches and cold values. They are apart from the script
-//! workers, because a shard must not wait behind an endless script.
+//! The threads for the shards' long operations, long searches and cold values. They are separate from the
+//! script workers, because a shard must not wait behind an endless script.
 
 use node::api::SearchTask;
 use node::api::{LongOperation, LongWork, ValueTask};
@@ -7,35 +7,38 @@ use std::sync::{LazyLock, OnceLock};
 use std::thread;
 use tokio::sync::{Semaphore, oneshot};
 
-/// Searches share the processors, so that a few very long ones don't hold up the others.
+/// How many searches run at once per processor. Sharing keeps a few very long searches from blocking the
+/// rest.
 const SEARCHES_PER_PROCESSOR: usize = 8;
-/// By how much their threads' priority is lower than the engine's.
+/// How much lower a search thread's priority is than the engine's.
 #[cfg(target_os = "linux")]
 const SEARCH_NICENESS: i32 = 5;
 
 /// One operation per processor runs at a time, and the others wait in order.
 static THREADS: LazyLock<Semaphore> = LazyLock::new(|| per_processor(1));
-/// An operation may use all the memory that a cap leaves for work. So under a cap, one read and one write run
-/// for each `BYTES_PER_CAPPED_THREAD` of it, and writes don't wait for reads.
+/// The permits for long reads and for long writes under a memory cap. One operation may use all the working
+/// memory that a cap leaves, so only one read and one write run per `BYTES_PER_CAPPED_THREAD` of the cap.
+/// Writes have their own permits, so that they don't wait for reads.
 static CAPPED_THREADS: OnceLock<[Semaphore; 2]> = OnceLock::new();
 static SEARCH_THREADS: LazyLock<Semaphore> = LazyLock::new(|| per_processor(SEARCHES_PER_PROCESSOR));
 
-/// These mostly wait for the disk. Each kind has its own, so that no shard pauses behind clients' reads or a
-/// snapshot.
+/// Tasks on cold values mostly wait for the disk. Each kind of task has its own permits, so that a shard's
+/// log never waits behind clients' reads or a snapshot.
 static COLD_READ_THREADS: Semaphore = Semaphore::const_new(16);
 static LARGE_SEARCH: Semaphore = Semaphore::const_new(1);
 static LOAD_THREADS: Semaphore = Semaphore::const_new(8);
 static SPILL_THREADS: Semaphore = Semaphore::const_new(2);
 static BACKGROUND_THREADS: Semaphore = Semaphore::const_new(8);
 
-/// Waking a thread costs more than a short read, so this many share one. That needs a kernel that fetches
-/// their values in parallel.
+/// Waking a thread costs more than a short read, so this many reads share one thread. Sharing needs a kernel
+/// that can prefetch their values in parallel.
 const BATCH_READS_MAX: usize = if cfg!(target_os = "linux") { 16 } else { 1 };
 
-/// The allocator keeps pages for every size that a thread has used, up to megabytes each, until that ends.
+/// A task with more bytes of values than this gets its own thread instead of a pooled thread. Until a thread
+/// ends, the allocator keeps up to megabytes of pages for every allocation size that the thread has used.
 const POOLED_BYTES_MAX: u64 = 16 << 10;
 
-/// A large load counts as several, which bounds the memory of those that run.
+/// A load takes one permit for each this many bytes, which bounds the memory of the loads that run at once.
 const BYTES_PER_PERMIT: u64 = 1 << 20;
 const PERMITS_MAX: u64 = 8;
 
@@ -44,7 +47,8 @@ const BYTES_PER_CAPPED_THREAD: u64 = 2 << 30;
 /// The engines' configuration, if the process has a memory cap.
 static CAPPED_CONFIG: OnceLock<node::Config> = OnceLock::new();
 
-/// The work that a search may still do. The results of those before it in the queue may be in memory by now.
+/// The working memory that is free for a search, under a memory cap. It is measured when the search starts,
+/// because the results of earlier searches may have taken memory while the search was queued.
 fn spare_work_bytes() -> Option<usize> {
     let config = CAPPED_CONFIG.get()?;
     let engines = config.memory_cap_shares;
@@ -105,10 +109,10 @@ fn is_short_read(operation: &LongOperation) -> bool {
     matches!(&**task, ValueTask::Read(read) if read.is_simple() && read.size().1 <= POOLED_BYTES_MAX)
 }
 
-/// Runs a batch on another thread, and returns it.
+/// Runs a batch on another thread, and returns the finished batch.
 ///
-/// Under a memory cap, the searches that run at once divide the spare memory. One that needs more than its
-/// part begins again, and only one such search runs at a time.
+/// Under a memory cap, the searches that run at once divide the spare memory. A search that needs more than
+/// its share starts again with all the spare memory, and only one such search runs at a time.
 pub async fn run(batch: Batch) -> Batch {
     let mut batch = run_once(batch, |task, spare_bytes| {
         task.begin_trial(spare_bytes / (SEARCHES_PER_PROCESSOR * processors()))
@@ -126,7 +130,8 @@ fn search_of(work: &mut LongWork) -> Option<&mut SearchTask> {
     Some(task)
 }
 
-/// Like `run`. Under a memory cap, `limit` gets a search and the spare memory just before that search starts.
+/// Runs a batch once on another thread. If the batch is a search under a memory cap, `limit` is called with
+/// the search and the spare memory just before the search starts.
 async fn run_once(mut batch: Batch, limit: impl FnOnce(&mut SearchTask, usize)) -> Batch {
     let work = &mut batch[0].work;
     let is_search = matches!(work, LongWork::Search(..) | LongWork::Pin(..));
@@ -149,7 +154,7 @@ async fn run_once(mut batch: Batch, limit: impl FnOnce(&mut SearchTask, usize)) 
     };
     match done {
         Some(batch) => batch,
-        // The process is ending: a panic stops it, too.
+        // The thread was cancelled or has panicked. In both cases the process is ending.
         None => std::future::pending().await,
     }
 }
@@ -168,7 +173,8 @@ fn run_here(mut batch: Batch) -> Batch {
     batch
 }
 
-/// A thread for one search, whose priority can't be raised again, or for one task with large buffers.
+/// A thread that runs one task and then ends. A search needs such a thread because its lowered priority can't
+/// be raised again, and a task with large buffers because the allocator would keep their memory.
 struct OwnThread {
     input: oneshot::Sender<Batch>,
     output: oneshot::Receiver<Batch>,
@@ -178,7 +184,7 @@ impl OwnThread {
     fn start(is_search: bool) -> Option<Self> {
         let ((input, given), (done, output)) = (oneshot::channel(), oneshot::channel());
         let work = move || {
-            // On Linux, this concerns only the calling thread.
+            // On Linux, `nice` affects only the calling thread.
             #[cfg(target_os = "linux")]
             let _ = is_search.then(|| rustix::process::nice(SEARCH_NICENESS));
             if let Ok(batch) = given.blocking_recv() {

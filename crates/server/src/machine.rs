@@ -20,7 +20,7 @@ static OS: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// Takes a measurement, in a few microseconds. `dirs` are the mirrors of the data directory, and `failed`
-/// names those that the node has dropped.
+/// names the mirrors that the node has dropped.
 pub fn measure(dirs: &[PathBuf], failed: &[String], tls: Option<&NodeTls>) -> SystemStats {
     let is_gone = |dir: &PathBuf| dir.join(storage::FORMAT_FILE).try_exists().is_ok_and(|exists| !exists);
     SystemStats {
@@ -38,8 +38,8 @@ pub fn measure(dirs: &[PathBuf], failed: &[String], tls: Option<&NodeTls>) -> Sy
     }
 }
 
-/// Names the files of damaged local groups, until an operator has deleted them. They may hold the last copy
-/// of some writes.
+/// Warns of the files that were set aside from damaged local groups, until an operator has deleted them. The
+/// files may hold the last copy of some writes.
 fn set_aside_warnings(dirs: &[PathBuf]) -> impl Iterator<Item = String> {
     let files = dirs.iter().filter_map(|dir| std::fs::read_dir(dir).ok()).flatten().flatten();
     files
@@ -60,14 +60,14 @@ pub(crate) fn thread_cpu_us() -> u64 {
     time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000
 }
 
-/// The sizes of this process, in the order of proc_pid_statm(5).
+/// The memory sizes of this process in bytes, in the order of proc_pid_statm(5).
 fn process_sizes() -> Vec<u64> {
     let text = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     let pages = text.split_ascii_whitespace().map_while(|number| number.parse::<u64>().ok());
     pages.map(|pages| pages * rustix::param::page_size() as u64).collect()
 }
 
-/// The position of the resident memory among those sizes.
+/// The position of the resident memory in the result of `process_sizes`.
 const RESIDENT_FIELD: usize = 1;
 
 #[cfg(target_os = "linux")]
@@ -84,7 +84,7 @@ pub fn total_bytes() -> u64 {
     0
 }
 
-/// The user and system time of all threads. Without it, a busy node would count as starved.
+/// The user and system time of all threads. Without this figure, a busy node would look starved of CPU time.
 fn processor_us() -> Option<(u64, u64)> {
     let usage = getrusage(UsageWho::RUSAGE_SELF).ok()?;
     Some([usage.user_time(), usage.system_time()].map(|time| time.num_microseconds().unsigned_abs()).into())

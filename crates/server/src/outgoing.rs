@@ -48,7 +48,7 @@ impl Outgoing {
         self.buffers.is_empty()
     }
 
-    /// Drops the queued bytes, and keeps the count of the written ones.
+    /// Drops the queued bytes, but keeps the count of the bytes written.
     pub fn discard_queued(&mut self) {
         *self = Self { written: self.written, ..Self::default() };
     }

@@ -51,7 +51,7 @@ const RETRY_MIN: Duration = Duration::from_millis(50);
 /// The maximum backoff.
 const RETRY_MAX: Duration = Duration::from_secs(1);
 
-/// An older process never exits because another has its id.
+/// A process exits over a duplicate node id only during this period after its start.
 const STARTUP_PERIOD: Duration = Duration::from_secs(30);
 
 /// All links of a node.
@@ -65,7 +65,7 @@ pub struct Links {
     process: (u64, Time),
     /// Accepted connections.
     pub(crate) incoming: RefCell<BTreeMap<NodeId, Rc<Incoming>>>,
-    /// Removed members that the cluster has no further need of.
+    /// The removed members from which the cluster needs nothing more.
     removed: RefCell<Vec<NodeId>>,
     /// Links with output queued in this round.
     dirty: RefCell<Vec<Rc<Link>>>,
@@ -75,7 +75,7 @@ pub struct Links {
     pub(crate) other_clusters: RefCell<OtherClusters>,
     /// The latest claim of another cluster on this node's address.
     pub(crate) claim: watch::Sender<Option<Claim>>,
-    /// Speaks for the engine while it is stalled.
+    /// Sends keepalives for the engine while the engine is stalled.
     pub(crate) keepalive: Arc<Keepalive>,
 }
 
@@ -103,15 +103,15 @@ struct Link {
     dropped: Cell<bool>,
     /// When data was last received from the node.
     last_received: Cell<Time>,
-    /// When the node was last sent a keepalive for a long frame of its own.
+    /// When this node last sent the peer a keepalive to acknowledge that the peer's long frame is arriving.
     acknowledged_at: Cell<Time>,
     /// Requests a second connection.
     second_wanted: Notify,
     /// The node has reported that it receives nothing on this link.
     peer_reports_silence: Cell<bool>,
-    /// When a second connection last replaced the current one.
+    /// When a second connection last replaced the link's connection.
     replaced: Cell<Option<Time>>,
-    /// It is connected, and waits for the handshake's result.
+    /// Whether the link is connected, and waits for the result of its handshake.
     is_shaking_hands: Cell<bool>,
     retry: Notify,
     waker: RefCell<Option<Waker>>,
@@ -119,7 +119,7 @@ struct Link {
 }
 
 impl Links {
-    /// For a node of this identity.
+    /// Creates the links of a node with this identity. `set_peers` says which nodes to dial.
     pub fn new(me: Identity, secret: Secret, tls: Option<Arc<NodeTls>>) -> Self {
         Self {
             me,
@@ -189,7 +189,7 @@ impl Links {
         self.mark_dirty(link);
     }
 
-    /// Has a link's task report when it has sent as much as is queued now.
+    /// Makes a link's task report `Input::LinkDrained` once it has sent as many bytes as are queued now.
     pub fn drain(&self, node: NodeId) {
         if let Some(link) = self.outgoing.borrow().get(&node)
             && let Some((_, queue)) = &mut *link.output.lock()
@@ -199,7 +199,7 @@ impl Links {
         }
     }
 
-    /// Tells a node that its long frame is arriving, so that it neither suspects this node nor resends.
+    /// Tells a peer that its long frame is arriving, so that the peer neither suspects this node nor resends.
     pub(crate) fn acknowledge_long_frame(&self, from: NodeId, now: Time) {
         if let Some(link) = self.outgoing.borrow().get(&from)
             && now.since(link.acknowledged_at.get()) >= KEEPALIVE_INTERVAL
@@ -239,15 +239,15 @@ impl Links {
         }
     }
 
-    /// Dials a second connection to a silent node, and switches to it unless data arrives from the node
-    /// first.
+    /// Dials a second connection to a silent node. The link switches to that connection, unless data arrives
+    /// from the node first.
     pub fn open_second(&self, node: NodeId) {
         if let Some(link) = self.outgoing.borrow().get(&node) {
             link.second_wanted.notify_one();
         }
     }
 
-    /// Replaces the connection to a node that receives nothing on it.
+    /// Replaces the connection to a node that has reported that it receives nothing from this node.
     pub(crate) fn replace(&self, node: NodeId) {
         if let Some(link) = self.outgoing.borrow().get(&node) {
             link.peer_reports_silence.set(true);
@@ -277,7 +277,8 @@ impl Links {
         self.outgoing.borrow().values().all(|link| link.output.lock().is_some())
     }
 
-    /// Whether this process is new, and a member at its recorded address has yet to accept or refuse it.
+    /// Whether this process has just started, and a member that it has reached has yet to accept or refuse
+    /// it.
     pub(crate) fn awaits_verdict(&self) -> bool {
         let is_waiting = |link: &Rc<Link>| link.is_shaking_hands.get() && link.output.lock().is_none();
         clock::now().since(self.process.1) < handshake::HANDSHAKE_TIMEOUT
@@ -351,13 +352,14 @@ impl Link {
         sink: &Rc<dyn InputSink>,
         dialer: &mut Dialer,
     ) -> Result<Stream, io::Error> {
-        // Nothing can overtake what the kernel has queued. The option only affects latency.
+        // A heartbeat can't overtake data in the kernel's queue, so keep that queue short. This affects only
+        // latency.
         #[cfg(target_os = "linux")]
         let _ =
             socket2::SockRef::from(stream.socket()).set_tcp_notsent_lowat(send_queue::FRAGMENT_BYTES as u32);
         let Stream { read, write } = stream;
         let mut queue = SendQueue::default();
-        // An empty first frame offers fragments.
+        // An empty first frame offers the peer to send large messages in fragments.
         queue.push_keepalive();
         self.full.set(true);
         self.broken.set(false);
@@ -418,7 +420,8 @@ impl Link {
     }
 }
 
-/// On an outbound connection the peer only says that it accepts fragments. Any other result ends the link.
+/// Reads the only byte that a peer sends on an outbound connection, which says that the peer accepts
+/// fragments. Any other result ends the link.
 fn poll_acceptance(read: &mut ReadHalf, context: &mut Context<'_>) -> Poll<io::Result<()>> {
     let mut byte = [0; 1];
     let mut buffer = ReadBuf::new(&mut byte);
@@ -502,7 +505,7 @@ impl Dialer {
         }
     }
 
-    /// Returns a second connection once one is requested, established and still needed.
+    /// Returns a second connection once it has been requested and established, if it is still needed then.
     async fn dial_second(&mut self, link: &Link) -> Stream {
         loop {
             link.second_wanted.notified().await;
@@ -510,7 +513,7 @@ impl Dialer {
             if !peer_reports_silence
                 && link.replaced.get().is_some_and(|at| requested_at.since(at) < RETRY_MAX)
             {
-                // The current connection is itself a fresh replacement, so another won't help.
+                // The current connection is itself a fresh replacement, so another replacement won't help.
                 continue;
             }
             match self.dial(link, !peer_reports_silence).await {

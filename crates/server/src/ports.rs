@@ -60,11 +60,11 @@ impl Listeners {
 /// What a port is for, and the flags that move it, for error messages.
 #[derive(Clone, Copy, Debug)]
 pub struct Purpose {
-    /// Its users, as in "clients".
+    /// Who connects to the port, as in "clients".
     pub name: &'static str,
-    /// The flag that sets its number.
+    /// The flag that sets the port's number.
     pub port_flag: &'static str,
-    /// The flag that sets its addresses.
+    /// The flag that sets the port's addresses.
     pub address_flag: &'static str,
 }
 
@@ -77,7 +77,8 @@ pub struct BoundPort {
 }
 
 impl BoundPort {
-    /// With port 0, the first address gets any free port and the others the same one.
+    /// Opens a port on all `addresses`. With port 0, the first address gets any free port, and the other
+    /// addresses get that same port.
     pub fn open(addresses: &[IpAddr], mut port: u16, purpose: Purpose) -> Result<Self, String> {
         let mut sockets = Vec::new();
         // By default `::` takes IPv4 too, and would collide with an IPv4 socket.
@@ -118,7 +119,8 @@ impl Listener {
         Self { sockets, next: Cell::new(0), tls: tls.map(Rc::new) }
     }
 
-    /// Takes the sockets out of the current thread's runtime. Handshakes that have begun go on there.
+    /// Takes the sockets out of the current thread's runtime. Handshakes that have begun continue on this
+    /// thread.
     pub(crate) fn deregister(self) -> io::Result<BoundPort> {
         let sockets: Vec<_> = self.sockets.into_iter().map(|it| it.into_std()).collect::<io::Result<_>>()?;
         let port = sockets[0].local_addr()?.port();

@@ -30,13 +30,13 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-/// How much longer than its own timeouts a draining node is waited for.
+/// How long a draining node is waited for beyond its own timeouts.
 const STOP_MARGIN: Duration = Duration::from_secs(1);
 /// How often the wall clock is reported and the machine is measured.
 const TICK: Duration = Duration::from_secs(1);
 /// The interval between two measurements of the resident memory, under a memory cap.
 const RESIDENT_INTERVAL: Duration = Duration::from_millis(20);
-/// Collecting the status is too expensive to do after every flush.
+/// The pause between checks of readiness. Collecting the status is too expensive to do after every flush.
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl NodeCore for Node {
@@ -52,12 +52,12 @@ impl NodeCore for Node {
 /// How an engine has ended, unless it has failed.
 pub(crate) enum Exit {
     Stopped,
-    /// It is no member any more. A removal is planned if the engine was running, and has handed everything
-    /// over.
+    /// The engine was removed from the cluster. The removal is planned if the engine was running, and has
+    /// handed everything over.
     Removed {
         is_planned: bool,
     },
-    /// It is no member any more, and may have the only copy of some data.
+    /// The engine was removed from the cluster, and may have the only copy of some data.
     RemovedWithData,
 }
 
@@ -102,7 +102,7 @@ pub(crate) async fn run(
     .map_err(|error| format!("the disk's thread can't be started: {error}"))?;
     let (script_done, script_results) = mpsc::unbounded_channel();
     let workers = Workers::spawn(move |work| {
-        // As above.
+        // The receiver is gone only at shutdown.
         let _ = script_done.send(work);
     })
     .map_err(|error| format!("the threads for scripts can't be started: {error}"))?;
@@ -166,7 +166,7 @@ async fn wait_for_stop(host: &Host, signals: &mut Signals) {
     }
 }
 
-/// Waits for the node to exit. A signal starts a graceful shutdown, and a second one cuts it short.
+/// Waits for the node to exit. A signal starts a graceful shutdown, and a second signal cuts it short.
 async fn run_until_exit(
     host: &Host,
     engine: &Rc<Engine<Node>>,
@@ -224,7 +224,7 @@ fn serve_ports(
     opened().map_err(|error| format!("the ports can't be served: {error}"))
 }
 
-/// Closes the connections to the Sentinel port of a node that is loading, so that their clients ask another.
+/// Closes connections to the Sentinel port while the node is loading, so that the clients ask another node.
 async fn turn_away(sentinel: Option<&Listener>) -> ! {
     let Some(listener) = sentinel else { std::future::pending().await };
     loop {
@@ -275,8 +275,8 @@ async fn tick(engine: Rc<Engine<Node>>, dirs: Vec<PathBuf>) {
     }
 }
 
-/// Reports the resident memory of a process with a cap. When each of its `engines` is close to
-/// `bytes_max`, the allocator first returns what is free.
+/// Reports the resident memory of a process with a memory cap. `bytes_max` is the limit for each of the
+/// `engines`. When the process is close to the total limit, the allocator first releases its free memory.
 async fn watch_resident_memory(engine: Rc<Engine<Node>>, bytes_max: u64, engines: u64) {
     let mut ticks = interval(RESIDENT_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

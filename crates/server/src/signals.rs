@@ -1,7 +1,7 @@
 //! SIGTERM, SIGINT and SIGHUP, which stop a node, a demo or an import.
 //!
-//! SIGHUP does so only in a terminal, which it reports closed. Elsewhere it is meant as a reload, and a
-//! supervisor wouldn't restart a process that has exited with 0.
+//! SIGHUP stops only a process that has a terminal, where the signal means that the terminal was closed.
+//! Elsewhere SIGHUP is meant as a reload, and a supervisor wouldn't restart a process that has exited with 0.
 
 use std::io::IsTerminal;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -10,7 +10,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 pub struct Signals {
     terminate: Signal,
     interrupt: Signal,
-    /// SIGHUP; `None` if the process was started with it ignored (`nohup`).
+    /// The handler of SIGHUP; `None` if the process was started with SIGHUP ignored (`nohup`).
     hangup: Option<Signal>,
     has_terminal: bool,
 }
@@ -21,7 +21,7 @@ impl Signals {
         let listen =
             |kind| signal(kind).map_err(|error| format!("signal handlers can't be installed: {error}"));
         let is_ignored = ignores_hangup();
-        // Where that is unknown, `nohup` shows only in the output that it has redirected.
+        // Without `/proc`, the only sign of `nohup` is that it has redirected the standard output.
         let may_be_detached = is_ignored.is_none() && !std::io::stdout().is_terminal();
         Ok(Self {
             terminate: listen(SignalKind::terminate())?,
@@ -31,7 +31,7 @@ impl Signals {
         })
     }
 
-    /// Waits for one of them.
+    /// Waits for a signal that stops the process.
     pub async fn next(&mut self) {
         let hangup = async {
             while let Some(signal) = &mut self.hangup

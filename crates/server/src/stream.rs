@@ -1,7 +1,8 @@
-//! A TCP connection of a node, plain or with TLS. A plain one costs one branch per read or write.
+//! A TCP connection of a node, plain or with TLS. A plain connection costs one extra branch per read or
+//! write.
 //!
-//! Writes need no flush. One that would block must be repeated with the same bytes first (see
-//! `tls::Session`), as every queue and `write_all` do.
+//! Writes need no flush. After a write has returned `WouldBlock`, the next write must begin with the same
+//! bytes (see `tls::Session`). Every output queue and `write_all` behave that way.
 
 use client::tls::Session;
 use std::cell::RefCell;
@@ -15,7 +16,8 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 thread_local! {
-    /// Shared by the connections of a thread, so that idle ones stay cheap.
+    /// The read buffer for encrypted data. A thread's connections share it, so that idle connections are
+    /// cheap.
     static CIPHERTEXT: RefCell<Vec<u8>> = RefCell::new(vec![0; Session::READ_BYTES]);
 }
 
@@ -50,7 +52,7 @@ pub struct DetachedStream {
 }
 
 impl DetachedStream {
-    /// Registers it with the current thread's runtime.
+    /// Registers the connection with the current thread's runtime.
     pub(crate) fn attach(self) -> io::Result<Stream> {
         Ok(Stream::new(TcpStream::from_std(self.socket)?, self.tls))
     }
@@ -110,8 +112,8 @@ impl Stream {
 }
 
 impl WriteHalf {
-    /// Writes without blocking. It bypasses tokio, which takes a socket for full until its runtime has polled
-    /// it.
+    /// Writes without blocking. The write bypasses tokio, which assumes that a socket is full until the
+    /// runtime has polled the socket.
     pub(crate) fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let socket = socket2::SockRef::from(self.socket.as_ref());
         write_with(self.tls.as_ref(), slices, |slices| match slices {
@@ -151,7 +153,7 @@ fn write_with(
     }
 }
 
-/// Reads the socket once. That may complete no record, and so add nothing to `to`.
+/// Reads the socket once, and decrypts the data into `to`. If no TLS record is completed, `to` gets nothing.
 fn poll_decrypt(
     socket: &mut OwnedReadHalf,
     tls: &Session,

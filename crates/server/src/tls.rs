@@ -1,7 +1,7 @@
-//! TLS for a node's three ports, on what `client::tls` shares with clients.
+//! TLS for a node's client, peer and HTTP ports. It builds on `client::tls`, which the clients use too.
 //!
-//! `NodeTls` holds a process's certificate, and `reload` keeps it current. `Acceptor` secures inbound
-//! connections, and `NodeTls::dial` outbound ones.
+//! `NodeTls` holds a process's certificate, and `reload` keeps the certificate current. `Acceptor` secures
+//! inbound connections, and `NodeTls::dial` secures outbound connections.
 //!
 //! Invariant: files that fail a check are never used, at the start or at a reload.
 
@@ -40,15 +40,16 @@ pub enum Mode {
 /// The TLS settings of a node.
 #[derive(Clone, Debug)]
 pub struct TlsSettings {
-    /// Its certificate, with any intermediate ones.
+    /// The node's certificate, with any intermediate certificates.
     pub cert_file: PathBuf,
-    /// Its private key.
+    /// The node's private key.
     pub key_file: PathBuf,
     /// The CAs of peers and clients.
     pub ca_file: PathBuf,
-    /// The certificate that it shows to peers and its key, if that is another.
+    /// The certificate and the key that the node uses with peers, if they differ from `cert_file` and
+    /// `key_file`.
     pub peer_identity: Option<(PathBuf, PathBuf)>,
-    /// The CAs of peers, if those are others.
+    /// The CAs of peers, if they differ from `ca_file`.
     pub peer_ca_file: Option<PathBuf>,
     /// Whether plain connections are allowed.
     pub mode: Mode,
@@ -64,7 +65,7 @@ pub struct NodeTls {
 
 struct State {
     configs: Arc<Configs>,
-    /// Why the files on disk aren't the ones in use.
+    /// The reason why the files on disk couldn't be reloaded.
     reload_error: Option<String>,
     /// The address that clients are given, once it is known.
     advertised: Option<String>,
@@ -78,12 +79,12 @@ impl NodeTls {
         Ok(Arc::new(Self { settings, state }))
     }
 
-    /// The settings that it was loaded with.
+    /// The settings from which the TLS state was loaded.
     pub fn settings(&self) -> &TlsSettings {
         &self.settings
     }
 
-    /// When a certificate in use, or one that it depends on, expires; in Unix seconds.
+    /// The earliest expiry of a certificate in use or in its chain, in Unix seconds.
     pub fn expiry_s(&self) -> u64 {
         self.configs().validity.not_after_s
     }
@@ -95,7 +96,8 @@ impl NodeTls {
         expiry.into_iter().chain(state.reload_error.clone()).collect()
     }
 
-    /// Records the `HOST:PORT` that clients are given, for a warning if the certificate doesn't name it.
+    /// Records the `HOST:PORT` that clients are given, so that a certificate without that name causes a
+    /// warning.
     pub(crate) fn set_advertised(&self, address: &str) {
         self.state().advertised = Some(address.into());
     }

@@ -17,8 +17,8 @@ use std::time::Duration;
 /// The maximum number of workers: scripts are short, and the engine needs a CPU too.
 const WORKERS_MAX: usize = 4;
 
-/// Replaced workers that may still be busy. Each holds a script's memory and takes processor time, so beyond
-/// this none is replaced.
+/// The most replaced workers that may still be busy. Each holds a script's memory and takes processor time,
+/// so no further worker is replaced beyond this limit.
 const REPLACED_MAX: usize = 4;
 
 /// How often the supervisor checks the workers.
@@ -99,7 +99,7 @@ struct Worker {
 struct Status {
     /// The kill flag of the present task.
     killed: Option<Arc<AtomicBool>>,
-    /// How many checks have found that flag set.
+    /// How many of the supervisor's checks have found the kill flag set.
     overdue_checks: u32,
     is_replaced: bool,
 }
@@ -119,17 +119,17 @@ impl<T: Task, D: Fn(T) + Clone + Send + 'static> Pool<T, D> {
         Ok(Worker { thread: builder.spawn(move || serve(&queue, &worker_status, &done))?, status })
     }
 
-    /// Workers end when all senders are dropped.
+    /// Whether all workers have ended, which happens when all senders are dropped.
     fn has_ended(&self) -> bool {
         self.workers.iter().all(|worker| worker.thread.is_finished())
     }
 
-    /// One check of the supervisor.
+    /// Runs one check of the supervisor, which replaces workers that stay busy with a killed script.
     fn replace_overdue(&mut self) {
         self.replaced.retain(|thread| !thread.is_finished());
         for at in 0..self.workers.len() {
             let status = Arc::clone(&self.workers[at].status);
-            // Held to the end, so that the worker can't take its next task between the check and the
+            // Hold the lock to the end, so that the worker can't take its next task between the check and the
             // replacement.
             let mut status = lock(&status);
             if !status.killed.as_ref().is_some_and(|killed| killed.load(Ordering::Relaxed)) {

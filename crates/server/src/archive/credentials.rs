@@ -1,4 +1,5 @@
-//! The credentials for a bucket in a file. It is read for every request, so a renewed token counts at once.
+//! Reads a bucket's credentials from a file. Every request reads the file, so a renewed token is used at
+//! once.
 
 use client::files;
 use futures_util::future::{BoxFuture, ready};
@@ -9,7 +10,7 @@ use std::sync::Arc;
 
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// Such a file, and the section to use.
+/// A credentials file, and the profile (section) to use.
 #[derive(Debug)]
 pub(super) struct CredentialsFile {
     pub(super) path: PathBuf,
@@ -45,7 +46,8 @@ impl CredentialProvider for CredentialsFile {
     }
 }
 
-/// A value in a file of the AWS command line, or in one of environment variables. An empty one is none.
+/// Looks up `name` in a credentials file of the AWS command line, or in a file of environment variables. An
+/// empty value counts as missing.
 fn value_of<'a>(text: &'a str, profile: &str, name: &str) -> Option<&'a str> {
     let mut is_wanted = true;
     text.lines().map(str::trim).find_map(|line| {
@@ -59,7 +61,8 @@ fn value_of<'a>(text: &'a str, profile: &str, name: &str) -> Option<&'a str> {
     })
 }
 
-/// A value without its quotes and its comment. A secret may contain `#` and `;`, or begin with one.
+/// Strips a value's quotes and trailing comment. A secret may contain `#` and `;`, even as its first
+/// character.
 fn bare(value: &str) -> &str {
     if let Some((quoted, _)) = ['"', '\''].into_iter().find_map(|it| value.strip_prefix(it)?.split_once(it)) {
         return quoted;

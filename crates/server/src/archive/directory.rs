@@ -1,4 +1,5 @@
-//! A directory of backups. It may be the top of a volume, so a listing enters only the folders of series.
+//! A directory of backups. The directory may be the root of a volume with unrelated files, so a listing
+//! enters only the folders of backup series.
 
 use backup::format::is_series;
 use backup::inventory::Listed;
@@ -14,7 +15,7 @@ use std::time::UNIX_EPOCH;
 /// The number of `/` in the name of an object of a series.
 const DEPTH: usize = 2;
 
-/// Opens a directory, and makes it first if it `creates`.
+/// Opens a directory of backups. If `creates` is true, a missing directory is created first.
 pub(super) fn open(path: &Path, creates: bool) -> Result<LocalFileSystem, ArchiveError> {
     let shown = path.display();
     if !path.is_absolute() {
@@ -40,7 +41,7 @@ pub(super) fn list(root: &Path, prefix: &str, after: &str) -> Result<Vec<Listed>
     while let Some(folder) = folders.pop() {
         let failed = |error: io::Error| format!("{}: {error}", root.join(&folder).display());
         let entries = match fs::read_dir(root.join(&folder)) {
-            // Retention has just deleted it.
+            // The removal of expired backups has just deleted the folder.
             Err(error) if is_absent(&error) && !folder.is_empty() => continue,
             entries => entries.map_err(failed)?,
         };

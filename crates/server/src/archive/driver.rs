@@ -1,5 +1,5 @@
-//! Executes the requests of a node's continuous backup. Each gets a thread, so that a store that hangs holds
-//! up neither the engine, nor the next request, nor the process's exit.
+//! Executes the requests of a node's continuous backup. Each request gets its own thread, so that a store
+//! that hangs blocks neither the engine, nor the next request, nor the process's exit.
 
 use super::store::Store;
 use crate::clock;
@@ -10,19 +10,20 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
-/// The most requests at a time. Those to a share that hangs never end.
+/// The most requests that run at a time. A request to a network share that hangs never ends.
 const THREADS_MAX: usize = 64;
 
 type Request = (Box<ArchiveRequest>, oneshot::Sender<Result<(), ArchiveError>>);
 
-/// A store in which an object was found or created. So it is the right place, and its key is the right one.
+/// A store in which `object` was found or created. That proves that the location and the key are right.
 struct Checked {
     location: Location,
     store: Arc<Store>,
     object: String,
 }
 
-/// The thread that starts the others. They would inherit an engine's CPU affinity if that started them.
+/// The thread that starts the requests' threads. If an engine started them, they would inherit its CPU
+/// affinity.
 static DISPATCHER: LazyLock<Sender<Request>> = LazyLock::new(|| {
     let (sender, requests) = channel::<Request>();
     // If a thread can't be started, its requests are dropped, and so fail.
@@ -47,7 +48,7 @@ static DISPATCHER: LazyLock<Sender<Request>> = LazyLock::new(|| {
 /// The store that has last passed a check.
 static CHECKED: Mutex<Option<Arc<Checked>>> = Mutex::new(None);
 
-/// Prepares for requests. Call it before any thread is pinned to a core.
+/// Starts the dispatcher thread. Call this before any thread is pinned to a core.
 pub(crate) fn start() {
     LazyLock::force(&DISPATCHER);
 }
@@ -88,7 +89,7 @@ fn execute(ArchiveRequest { location, action, .. }: &ArchiveRequest) -> Result<(
         }
         ArchiveAction::Audit(extent) => {
             let Checked { store, object, .. } = last?;
-            // A node whose share was just unmounted misses everything.
+            // If the share was just unmounted, all objects seem lost. Check for that before reporting a loss.
             audit(&**store, extent).or_else(|error| {
                 store.find(object).map_err(|gone| gone.to_string())?;
                 Err(error)
@@ -103,7 +104,8 @@ fn execute(ArchiveRequest { location, action, .. }: &ArchiveRequest) -> Result<(
     }
 }
 
-/// Keeps the store that `open` gives for the following requests. After a failure, it is opened again.
+/// Calls `open`, and keeps the resulting store for the following requests. If `open` fails, the previous
+/// store is forgotten too.
 fn check(
     location: &Location,
     object: &str,

@@ -1,10 +1,10 @@
-//! The URL of a bucket, which names it once: in the host name or in the path.
+//! Builds the URL of a bucket. The bucket's name must appear exactly once: in the host name or in the path.
 
 /// The domains of Alibaba OSS and Tencent COS, which refuse a bucket's name in the path.
 const VIRTUAL_HOSTED_DOMAINS: [&str; 2] = [".aliyuncs.com", ".myqcloud.com"];
 
-/// How the host names of public services begin and end. Only before one of them is a label known to be a
-/// bucket: the private server `backup.example.net` may well have a bucket `backup`.
+/// The prefixes and suffixes of public services' host names. A leading label counts as the bucket's name only
+/// in front of such a host: the private server `backup.example.net` may well have a bucket `backup`.
 const SERVICES: [(&str, &str); 10] = [
     ("s3", ".amazonaws.com"),
     ("s3", ".amazonaws.com.cn"),

@@ -1,5 +1,5 @@
-//! The envelope of every object: compression, optional encryption, and a checksum
-//! (`docs/formats/backup.md`). The object's name is authenticated too, so none can stand in for another.
+//! The envelope of every object: compression, optional encryption, and a checksum (`docs/formats/backup.md`).
+//! The object's name is authenticated too, so no object can be passed off as another.
 
 use crate::random;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ const VERSION: u8 = 1;
 const SALT_BYTES: usize = 32;
 /// The fastest regular level: a continuous backup shares the processor with the engine.
 const LEVEL: i32 = 1;
-/// A key is used as it is, without stretching, so a password won't do.
+/// The minimum length of a key. Keys aren't stretched, so a password would be too weak.
 const KEY_BYTES_MIN: usize = 32;
 const KEY_FILE_BYTES_MAX: u64 = 64 << 10;
 
@@ -23,12 +23,12 @@ const NOT_ENCRYPTED: &str = "isn't encrypted: leave out --key-file, and unset SI
 const ENCRYPTED: &str = "is encrypted: give its key with --key-file";
 const OTHER_KEY: &str = "was encrypted with another key";
 
-/// Why an object doesn't open. The text completes a sentence that begins with its name.
+/// Why an object can't be opened. The text completes a sentence that begins with the object's name.
 #[derive(Debug, PartialEq, Eq)]
 pub enum OpenError {
     /// The key is wrong, missing or superfluous.
     Key(&'static str),
-    /// The object is damaged, or of a later release.
+    /// The object is damaged, or was written by a later release.
     Object(String),
 }
 
@@ -60,7 +60,8 @@ impl Key {
         Ok(Self(key))
     }
 
-    /// The key of one object. It encrypts nothing else, so the nonce can be constant.
+    /// Derives the key of one object from its salt. That key encrypts nothing else, so the nonce can be
+    /// constant.
     fn of_object(&self, salt: &[u8]) -> (LessSafeKey, Nonce) {
         let secret = Salt::new(HKDF_SHA256, salt).extract(&self.0);
         let key = secret.expand(&[b"sihai backup"], &AES_256_GCM).expect("HKDF yields far longer keys");
@@ -68,7 +69,7 @@ impl Key {
     }
 }
 
-/// Packs an object.
+/// Compresses an object, encrypts it if there is a key, and appends a checksum.
 pub fn seal(name: &str, pieces: &[Bytes], key: Option<&Key>) -> io::Result<Vec<u8>> {
     let mut sealed = [MAGIC, &[VERSION, u8::from(key.is_some())]].concat();
     let salt = random::bytes::<SALT_BYTES>();
@@ -86,7 +87,7 @@ pub fn seal(name: &str, pieces: &[Bytes], key: Option<&Key>) -> io::Result<Vec<u
     Ok(sealed)
 }
 
-/// Whether an object is encrypted. Fails if it is damaged, which needs no key to tell.
+/// Whether an object is encrypted. Fails if the checksum is wrong, which can be checked without a key.
 pub(super) fn is_encrypted(name: &str, sealed: &[u8]) -> Result<bool, String> {
     Ok(body_of(name, sealed)?.get(1) == Some(&1))
 }
@@ -98,7 +99,7 @@ fn body_of<'a>(name: &str, sealed: &'a [u8]) -> Result<&'a [u8], String> {
     body.ok_or_else(|| DAMAGED.into())
 }
 
-/// Unpacks an object.
+/// Verifies, decrypts and decompresses an object.
 pub fn open(name: &str, sealed: &[u8], key: Option<&Key>) -> Result<Bytes, OpenError> {
     let damaged = || OpenError::Object(DAMAGED.into());
     let mut decrypted;

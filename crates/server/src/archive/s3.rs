@@ -25,13 +25,14 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
-    /// Prepares the client for `BUCKET/PREFIX`. It has neither timeouts nor retries, which are the store's.
+    /// Prepares the client for `BUCKET/PREFIX`. The client has no timeouts or retries, because `Store` adds
+    /// them.
     pub(super) fn open(path: &str, location: &Location) -> Result<Self, String> {
         let (name, prefix) = path.split_once('/').unwrap_or((path, ""));
         let prefix = ObjectPath::parse(prefix).ok().filter(|_| !name.is_empty());
         let prefix =
             prefix.ok_or_else(|| format!("{} isn't of the form s3://BUCKET/PREFIX", location.url))?;
-        // Fails only if it has been done before.
+        // This fails only if a default provider is already installed.
         let _ = client::tls::provider().as_ref().clone().install_default();
         let builder = configure(name, location, &aws_variables(std::env::vars_os()))?;
         let client = builder.clone().build().map_err(|error| match cause(&error) {
@@ -45,12 +46,12 @@ impl Bucket {
         Ok(Self { builder, client, prefix })
     }
 
-    /// Its objects.
+    /// The objects under the prefix.
     pub(super) fn objects(&self) -> PrefixStore<AmazonS3> {
         PrefixStore::new(self.client.clone(), self.prefix.clone())
     }
 
-    /// The same, through a client that deletes each with a request of its own.
+    /// Like `objects`, but through a client that deletes each object with a separate request.
     pub(super) fn without_bulk_deletion(&self) -> Result<PrefixStore<AmazonS3>, Error> {
         Ok(PrefixStore::new(
             self.builder.clone().with_disable_bulk_delete(true).build()?,
@@ -58,8 +59,9 @@ impl Bucket {
         ))
     }
 
-    /// One page of the objects whose names begin with `prefix` and sort after `after`, and the next one's
-    /// token. The server filters them, so other applications' keys needn't be valid paths.
+    /// Lists one page of the objects whose names begin with `prefix` and sort after `after`, and returns the
+    /// token of the next page. The server filters the names, so other applications' keys needn't be valid
+    /// paths.
     pub(super) async fn list(
         &self,
         (prefix, after): (&str, &str),
@@ -88,7 +90,7 @@ fn aws_variables(all: impl Iterator<Item = (OsString, OsString)>) -> BTreeMap<St
         .collect()
 }
 
-/// The settings of the `variables`, overridden by the location's options.
+/// Builds the client's settings from the environment `variables`, overridden by the location's options.
 fn configure(
     bucket: &str,
     location: &Location,
@@ -107,13 +109,13 @@ fn configure(
             options =
                 options.with_root_certificate(Certificate::from_der(&certificate).map_err(|it| cause(&it))?);
         }
-        // An IAM role's tokens come from Amazon.
+        // An IAM role's tokens come from Amazon's servers, so the system's CAs are still needed then.
         options = options.with_no_system_certificates(given(option::IAM_ROLE).is_none());
     } else if is_plain && given(option::IAM_ROLE).is_none() {
         options = options.with_no_system_certificates(true);
     }
     let mut builder = AmazonS3Builder::new().with_client_options(options);
-    // Object Lock requires a checksum. The variable is that of Amazon's SDKs.
+    // Object Lock requires a checksum. Amazon's SDKs use the same variable to turn checksums off.
     if variable("AWS_REQUEST_CHECKSUM_CALCULATION")
         .is_none_or(|when| !when.eq_ignore_ascii_case("when_required"))
     {
@@ -137,7 +139,7 @@ fn configure(
     }
     builder = nonempty(option::REGION).into_iter().fold(builder, AmazonS3Builder::with_region);
     builder = with_endpoints(builder, bucket, endpoint, given(option::VIRTUAL_HOSTED).is_some())?;
-    // Only an endpoint that says so is reached without TLS.
+    // Allowing HTTP is safe: only an endpoint that begins with `http://` is reached without TLS.
     Ok(builder
         .with_bucket_name(bucket)
         .with_allow_http(true)
@@ -157,7 +159,7 @@ fn with_endpoints(
     };
     let region = builder.get_config_value(&ConfigKey::Region).unwrap_or_default();
     let service = if is_on(ConfigKey::UseDualstackEndpoint) { "s3.dualstack" } else { "s3" };
-    // In this style, which a variable can choose too, the library takes an endpoint for the bucket's URL.
+    // A variable can also choose the virtual-hosted style. The endpoint is then used as the bucket's URL.
     let is_verbatim = is_on(ConfigKey::VirtualHostedStyleRequest);
     let url = match (endpoint, in_china(service, &region)) {
         (Some(endpoint), _) => {
@@ -178,7 +180,7 @@ fn with_endpoints(
     Ok(url.into_iter().fold(builder, |builder, url| builder.with_config(ConfigKey::S3Endpoint, url)))
 }
 
-/// The innermost cause of an error. The outer ones repeat URLs.
+/// The innermost cause of an error. The outer errors only repeat URLs.
 pub(super) fn cause(error: &Error) -> String {
     let innermost =
         std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source()).last();

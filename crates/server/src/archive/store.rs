@@ -1,5 +1,5 @@
-//! The objects at a location, behind blocking calls. Every object goes through its envelope, and every error
-//! names the object. A bucket's requests are timed and repeated one by one.
+//! A blocking interface to the objects at a backup location. Every object goes through `envelope`, and every
+//! error names the object. Each request to a bucket has its own timeout and retries.
 
 use super::directory;
 use super::envelope::{self, Key};
@@ -24,18 +24,20 @@ use tokio::runtime::Runtime;
 
 /// How many objects are read at a time.
 const READS_MAX: usize = 6;
-/// How many objects one attempt deletes: as many as S3 takes in a request, or one by one in a few seconds.
+/// How many objects one attempt deletes. In bulk, this is as many as S3 accepts in a request. One by one, it
+/// is as many as take a few seconds.
 const BULK_DELETIONS_MAX: usize = 1000;
 const SINGLE_DELETIONS_MAX: usize = 100;
 /// The time for a first attempt, apart from the transfer of its bytes.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
-/// The rate that a first attempt must reach. Each attempt that times out doubles the next one's time.
+/// The transfer rate that a first attempt must reach. Each timeout doubles the time of the next attempt.
 const BYTES_PER_MS: u64 = 1024;
-/// How often the time is doubled.
+/// The most times that an attempt's time limit is doubled.
 const DOUBLINGS_MAX: u32 = 4;
 /// A page of a listing or a deletion gets the time of this many bytes.
 const PAGE_BYTES: u64 = 4 << 20;
-/// How long a node retries, and a subcommand before its first success. A node then reports the failure.
+/// How long a node retries a request before it reports the failure. A subcommand also uses this limit until
+/// its first request has succeeded.
 const SHORT_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A directory, or a prefix in a bucket.
@@ -49,7 +51,7 @@ pub struct Store {
     has_succeeded: AtomicBool,
 }
 
-/// The time limits of one attempt.
+/// The time limit of one attempt, as the number of doublings. `None` means that there is no limit.
 #[derive(Clone, Copy)]
 struct Attempt(Option<u32>);
 
@@ -80,7 +82,7 @@ impl Store {
         Ok(Self { url, objects, bucket, key, runtime, is_of_subcommand, has_succeeded: false.into() })
     }
 
-    /// Whether it is a bucket, and opening it again would give the same key.
+    /// Whether the store is a bucket, and the key file at `location` still holds the store's key.
     pub(super) fn is_reusable(&self, location: &Location) -> bool {
         self.bucket.is_some() && read_key(location).is_ok_and(|key| key == self.key)
     }
@@ -104,12 +106,12 @@ impl Store {
         Ok(bytes)
     }
 
-    /// Fails unless an object is stored, and opens with the key.
+    /// Fails unless the object exists and can be opened with the store's key.
     pub(super) fn expect(&self, name: &str) -> Result<(), ArchiveError> {
         Ok(self.unseal(name, &self.fetch(name)?).map(drop)?)
     }
 
-    /// Whether an object is sound, but the store's key or lack of one doesn't fit it.
+    /// Whether an object is undamaged, but the store's key is wrong, missing or superfluous for it.
     pub fn needs_other_key(&self, name: &str) -> bool {
         let opened = self.fetch(name).map(|sealed| envelope::open(name, &sealed, self.key.as_ref()));
         matches!(opened, Ok(Err(envelope::OpenError::Key(_))))
@@ -189,7 +191,8 @@ impl Store {
         envelope::open(name, sealed, self.key.as_ref()).map_err(|why| format!("{name} {why}"))
     }
 
-    /// An object and whether it is encrypted, or its fault. The outer error says nothing about it.
+    /// Returns an object and whether it is encrypted, or the inner error if the object is missing or damaged.
+    /// The outer error is a failure of the store, and says nothing about the object.
     fn inspect(&self, name: &str) -> Result<Result<(Bytes, bool), String>, String> {
         match self.fetch(name) {
             Ok(sealed) => Ok(match envelope::is_encrypted(name, &sealed) {
@@ -201,14 +204,15 @@ impl Store {
         }
     }
 
-    /// A directory's requests have no timeout: they couldn't be cancelled.
+    /// The time limit of an attempt. A directory's requests have no limit, because they couldn't be
+    /// cancelled.
     fn attempt(&self, doublings: u32) -> Attempt {
         Attempt(self.bucket.as_ref().map(|_| doublings))
     }
 
-    /// Makes a request, and repeats it while a bucket's failure may pass.
+    /// Makes a request. A request to a bucket is retried as long as its failure may be temporary.
     fn request<T>(&self, send: impl AsyncFn(Attempt) -> Result<T, Error>) -> Result<T, ArchiveError> {
-        // Until something has worked, a wrong flag is the likelier cause.
+        // Until a request has succeeded, a wrong flag is more likely than an outage, so give up early.
         let has_succeeded = self.has_succeeded.load(Ordering::Relaxed);
         let timeout =
             if has_succeeded && self.is_of_subcommand { RETRY_TIMEOUT } else { SHORT_RETRY_TIMEOUT };
@@ -222,12 +226,12 @@ impl Store {
             let cause = cause(&error);
             if matches!(error, Error::Generic { store: TIMED_OUT, .. }) && doublings < DOUBLINGS_MAX {
                 doublings += 1;
-                // A slow link needs a longer attempt, however long the others have taken.
+                // A slow link needs a longer attempt, however long the earlier attempts have taken.
                 if has_succeeded || doublings == 1 {
                     deadline.renew();
                 }
             }
-            // An expired token or a revoked key may be replaced in its file.
+            // Other errors of credentials are retried, since the credentials file may get a new token or key.
             if self.bucket.is_none() || cause.starts_with("AccessDenied") {
                 return Err(Failure::permanent(cause));
             }

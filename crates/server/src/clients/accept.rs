@@ -26,7 +26,7 @@ pub struct ClientCounts {
     max: usize,
 }
 
-/// Counts as an open connection until it is dropped.
+/// Counts one connection as open until the permit is dropped.
 #[derive(Debug)]
 pub struct Permit(Arc<AtomicUsize>);
 
@@ -39,7 +39,7 @@ pub struct Arrival {
 }
 
 impl ClientCounts {
-    /// For at most `max` clients at once.
+    /// Creates a counter that admits at most `max` clients at once.
     pub fn new(max: usize) -> Self {
         Self { open: Arc::default(), max }
     }
@@ -109,7 +109,7 @@ pub(crate) fn reject(stream: TcpStream) {
 
 /// Enables `TCP_NODELAY` and TCP keepalive.
 pub(crate) fn configure_socket(stream: &TcpStream) {
-    // Neither is needed for correctness, and neither fails on a live socket.
+    // Neither option is needed for correctness, and neither fails on a live socket.
     let _ = stream.set_nodelay(true);
     let _ = socket2::SockRef::from(stream)
         .set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE / 3));

@@ -1,7 +1,7 @@
 //! The console's connections to the engine: in-memory pipes from the HTTP thread.
 //!
-//! Each is an ordinary client with the browser's address. Over the client port it would have a loopback
-//! address, and protected mode would admit any browser.
+//! Each pipe is an ordinary client with the browser's address. A connection over the client port would have a
+//! loopback address instead, and protected mode would then admit any browser.
 
 use super::accept::TOO_MANY;
 use super::writer::Writer;
@@ -22,7 +22,7 @@ const ACCEPT_QUEUE_MAX: usize = 256;
 
 const LOADING: &[u8] = b"-LOADING sihai is starting: it isn't a member of a cluster yet\r\n";
 
-/// Connects to the engine, once there is one. Clones share it.
+/// Connects the console to the engine, once the engine exists. Clones connect to the same engine.
 #[derive(Clone, Debug, Default)]
 pub struct InProcessConnector {
     engine: Arc<OnceLock<mpsc::Sender<(DuplexStream, SocketAddr)>>>,
@@ -64,7 +64,7 @@ impl Connector for InProcessConnector {
     }
 }
 
-/// Closes a new pipe with an error reply, for which it always has room.
+/// Closes a new pipe with an error reply. The pipe is empty, so the write never blocks.
 async fn reject(mut pipe: DuplexStream, error: &[u8]) {
     // The client may have gone.
     let _ = pipe.write_all(error).await;

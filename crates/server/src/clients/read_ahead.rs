@@ -1,8 +1,8 @@
-//! The input of a paused client whose socket takes no more output.
+//! Buffers the input of a paused client whose socket takes no more output.
 //!
 //! Many libraries send a whole pipeline before they read a reply. If the node waited for such a client to
-//! read, and the client for the node, neither would go on. Under a memory cap, such clients take turns, so
-//! that the node holds about one large pipeline at a time.
+//! read, and the client waited for the node to read, they would deadlock. Under a memory cap, such clients
+//! take turns at being read, so that the node holds about one large pipeline at a time.
 
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -14,24 +14,26 @@ use std::time::Duration;
 use tokio::sync::{Notify, futures::Notified};
 use tokio::time::{Instant, Sleep};
 
-/// The most input that a process holds for all such clients.
+/// The most input that a process buffers for all paused clients together.
 const READ_AHEAD_BYTES_MAX: usize = 256 << 20;
-/// They take turns once they hold this part of the cap.
+/// Paused clients take turns once their buffered input reaches the memory cap divided by this number.
 const WINDOWS_PER_CAP: u64 = 16;
-/// A client needs no turn for this much, so one that has sent everything never takes it.
+/// A client may buffer this much without a turn, so a client that has little left to send never takes the
+/// turn.
 const FREE_BYTES: usize = 128 << 10;
 /// A turn ends when the node has taken the client's input, and at the latest after this time.
 const TURN_TIMEOUT: Duration = Duration::from_secs(2);
-/// Clients that wait ask again this often. Nothing notifies them, since a turn also ends by its timeout.
+/// A waiting client asks for the turn this often. It isn't notified, since a turn can also end by its
+/// timeout.
 const TURN_RETRY: Duration = Duration::from_millis(20);
 
 static PROCESS: Budget = Budget::new();
 
-/// The memory for such input, which all clients of a process share.
+/// The memory for the buffered input of paused clients, which all clients of a process share.
 struct Budget {
     held_bytes: AtomicUsize,
     window_bytes: AtomicUsize,
-    /// Notified when `held_bytes` falls from the limit.
+    /// Notified when `held_bytes` decreases after having reached `READ_AHEAD_BYTES_MAX`.
     freed: Notify,
     /// The start of the current turn.
     turn: Mutex<Option<Instant>>,
@@ -57,24 +59,24 @@ impl Budget {
     }
 }
 
-/// Makes the clients of this process take turns, since it has a memory cap.
+/// Sets, from the process's memory cap, how much input paused clients may buffer before they take turns.
 pub(crate) fn fit_read_ahead(cap_bytes: u64) {
     let window = usize::try_from(cap_bytes / WINDOWS_PER_CAP).unwrap_or(usize::MAX);
     PROCESS.window_bytes.store(window, Ordering::SeqCst);
 }
 
-/// The input that clients may have waiting before they take turns. Without a memory cap, there is no limit.
+/// How much input paused clients may buffer before they take turns. Without a memory cap, there is no limit.
 pub(super) fn window_bytes() -> usize {
     PROCESS.window_bytes.load(Ordering::Relaxed)
 }
 
-/// One client's input that the node hasn't got yet.
+/// One client's input that has been read from the socket, but not yet passed to the node.
 pub(super) struct ReadAhead {
     budget: &'static Budget,
-    /// An empty piece is the end of the input.
+    /// The buffered input. An empty piece marks the end of the input.
     pieces: VecDeque<Bytes>,
     bytes: usize,
-    /// The start of its last turn.
+    /// The start of the client's last turn.
     turn: Option<Instant>,
     freed: Option<Pin<Box<Notified<'static>>>>,
     retry: Option<Pin<Box<Sleep>>>,
@@ -109,7 +111,7 @@ impl ReadAhead {
         self.poll_turn(context)
     }
 
-    /// Ready if it has the turn, or needs none.
+    /// Ready if the client has the turn, or needs no turn.
     fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let Budget { held_bytes, window_bytes, .. } = self.budget;
         loop {
@@ -123,7 +125,7 @@ impl ReadAhead {
             {
                 return Poll::Ready(());
             }
-            // After a turn of its own, those that wait go first.
+            // A client whose turn has timed out waits once, so that other waiting clients go first.
             if self.turn.take().is_none() {
                 self.turn = self.budget.begin_turn();
             }
@@ -131,7 +133,7 @@ impl ReadAhead {
         }
     }
 
-    /// Copies the bytes, which would keep their whole chunk alive.
+    /// Buffers a copy of the bytes. Keeping the original would keep the whole shared read chunk alive.
     pub(super) fn push(&mut self, bytes: &[u8]) {
         self.bytes += cost(bytes);
         self.budget.held_bytes.fetch_add(cost(bytes), Ordering::SeqCst);

@@ -15,7 +15,7 @@ const CHUNK_ROOM_MIN: usize = 16 * 1024;
 
 /// One read may always take this much, however many clients are paused.
 const READ_BYTES_MIN: usize = 2 * 1024;
-/// Under a memory cap, the reads of one round take one part in this many of the window for input.
+/// Under a memory cap, the reads of one round take at most `read_ahead::window_bytes` divided by this number.
 const READS_PER_WINDOW: usize = 4;
 
 /// A map by connection id.
@@ -26,11 +26,11 @@ pub(crate) type ById<T> = HashMap<u64, T, BuildHasherDefault<IdHasher>>;
 pub enum Output {
     /// Send these bytes.
     Send(Bytes),
-    /// Close it after its output.
+    /// Close the connection once its output is written.
     Finish,
-    /// The same, but soon.
+    /// Like `Finish`, but don't wait long for a slow reader.
     Close,
-    /// Close it without its output.
+    /// Close the connection and discard its output.
     Abort,
     /// Pause or resume reading.
     SetReading(bool),
@@ -44,16 +44,16 @@ pub(crate) struct Sockets {
     dirty: RefCell<Vec<Rc<Client>>>,
     chunk: RefCell<BytesMut>,
     scratch: RefCell<Vec<u8>>,
-    /// The number of clients that the node doesn't want to be read.
+    /// The number of clients whose reading the node has paused.
     paused: Cell<usize>,
     /// The bytes that were read in this round.
     round_bytes: Cell<usize>,
 }
 
 impl Sockets {
-    /// The most that one read may take. A node can pause a client only at the end of the round in which it
-    /// was read, and holds those bytes meanwhile. So under a memory cap, reads get short once a round has
-    /// read much, and shorter as more clients are paused.
+    /// The most bytes that one read may take. The node can pause a client only at the end of the round in
+    /// which the client was read, and holds the client's bytes meanwhile. So under a memory cap, reads get
+    /// short once a round has read a lot, and shorter as more clients are paused.
     pub(crate) fn read_bytes_max(&self) -> usize {
         let window = read_ahead::window_bytes() / READS_PER_WINDOW;
         let own = match self.paused.get() {
@@ -104,7 +104,8 @@ impl Sockets {
         self.clients.borrow().get(&id.0).cloned()
     }
 
-    /// Does nothing if the client has disconnected meanwhile. Bytes wait for [`Sockets::write`].
+    /// Applies the node's effect to a client, unless the client has disconnected meanwhile. Output is only
+    /// queued here, and is sent by [`Sockets::write`].
     pub(crate) fn apply(&self, id: ClientId, output: Output) {
         let Some(client) = self.get(id) else { return };
         match output {

@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use tokio::io::{AsyncWrite, DuplexStream, WriteHalf};
 
-/// An enum rather than a trait object, so that a write to a socket stays a direct call.
+/// The sending side of a socket or an in-process pipe. An enum keeps a write to a socket a direct call.
 pub(crate) enum Writer {
     Tcp(stream::WriteHalf),
     InProcess(WriteHalf<DuplexStream>),

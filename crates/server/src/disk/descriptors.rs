@@ -1,7 +1,8 @@
 //! File descriptors in reserve, so that storage can open its files when the process has none left.
 //!
-//! Running out of descriptors says nothing about a disk, so it is never reported as an I/O error: storage
-//! uses a spare descriptor, and waits if it has none. To the node, that is a slow disk.
+//! Running out of descriptors says nothing about a disk's health, so it is never reported as an I/O error.
+//! Storage uses a spare descriptor, and waits if no spare is left. To the node, the wait looks like a slow
+//! disk.
 
 use rustix::io::Errno;
 use std::cell::RefCell;
@@ -10,7 +11,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-/// How many are held back for each directory.
+/// How many spare descriptors are kept for each directory.
 const SPARES: usize = 8;
 /// The pause between two attempts without a spare, and the number of attempts between two log lines.
 const RETRY: Duration = Duration::from_millis(20);
@@ -23,7 +24,8 @@ pub(super) struct Descriptors {
 }
 
 impl Descriptors {
-    /// Opens a file, whatever the number of open descriptors.
+    /// Opens a file. If the process is out of descriptors, closes a spare descriptor or waits, and tries
+    /// again.
     pub(super) fn open(&self, path: &Path, options: &OpenOptions) -> io::Result<File> {
         self.open_by(|| options.open(path))
     }

@@ -1,4 +1,4 @@
-//! Files of cold values. The last handle of a deleted one may be dropped on an engine's thread, which must
+//! Files of cold values. The last handle of a deleted file may be dropped on an engine's thread, which must
 //! not wait while the file system frees gigabytes.
 
 use super::RealFile;
@@ -25,7 +25,7 @@ impl Detached {
 impl Drop for Detached {
     fn drop(&mut self) {
         let file = self.0.take();
-        // Without a thread, it is closed here.
+        // If no thread can be started, the file is closed on this thread.
         let _ = std::thread::Builder::new().name("close".into()).spawn(move || drop(file));
     }
 }

@@ -1,26 +1,28 @@
-//! The budget of file descriptors. Everything but clients is bounded and reserved first, for every engine;
-//! clients get the rest. So no number of connections to any port takes the descriptors that storage needs.
+//! The budget of file descriptors. Every use except clients is bounded, and is reserved first for every
+//! engine. Clients get the rest. So no number of connections to any port takes the descriptors that storage
+//! needs.
 
 use crate::config::Settings;
 use crate::{http, inbound};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The minimum reserve of a process.
+/// The fewest descriptors that a process reserves.
 const RESERVED_MIN: u64 = 256;
-/// Standard streams, name lookups, and files that are read for a moment.
+/// The descriptors for standard streams, name lookups, and files that are open only briefly.
 const PER_PROCESS: u64 = 32;
-/// An engine's two runtimes, its connections for MIGRATE, and connections that are accepted only to be
-/// rejected.
+/// The descriptors for an engine's two runtimes, its connections for MIGRATE, and connections that are
+/// accepted only to be rejected.
 const PER_ENGINE: u64 = 20;
-/// A directory's lock, spare segment, spare descriptors and other files, beside segments and snapshots.
+/// The descriptors for a directory's lock, spare segment, spares and other files, besides segments and
+/// snapshots.
 const PER_DIRECTORY: u64 = 20;
-/// Shorter segments are for tests, which have little data.
+/// The least segment size that the estimate assumes. Shorter segments are for tests, which have little data.
 const SEGMENT_BYTES_USUAL: u64 = 64 << 20;
-/// What a value cache is meant for.
+/// With a value cache, the data is assumed to be up to this many times as large as the memory.
 const DATA_PER_MEMORY: u64 = 10;
-/// The runtime of an I/O thread, or of the thread that accepts for them.
+/// The descriptors for the runtime of an I/O thread, or of the thread that accepts their connections.
 const PER_IO_THREAD: u64 = 4;
-/// Links are reserved for this many machines, each with as many engines as this one.
+/// Descriptors for peer links are reserved for this many machines, each with as many engines as this process.
 const MACHINES: u64 = 12;
 /// Clients get at least this fraction (1/n) of the limit, even if that cuts into the reserve.
 const CLIENTS_SHARE_MIN: u64 = 8;
@@ -51,8 +53,8 @@ fn reserved(settings: &Settings, engines: u64) -> u64 {
     // The shards, the meta group and the local group. `--shards` isn't repeated on later starts, so count the
     // snapshots too.
     let groups = snapshots_on_disk(settings).max(u64::from(settings.node.shards) + 2);
-    // Each group keeps its snapshot open, and a second one while that is being written. A value cache opens
-    // both again, and a spill file for each.
+    // Each group keeps its snapshot open, and a second snapshot while that is being written. A value cache
+    // opens both files again, and a spill file for each.
     let files = if settings.node.value_cache.is_some() { 6 } else { 2 } * groups
         + segments_max(settings, engines)
         + PER_DIRECTORY;
@@ -67,7 +69,8 @@ fn reserved(settings: &Settings, engines: u64) -> u64 {
     (PER_PROCESS + engines * engine).max(RESERVED_MIN)
 }
 
-/// The log may grow to half of the data, which fits into memory, or is a multiple of it with a value cache.
+/// The most log segments that an engine may have. The log may grow to half of the data. The data is assumed
+/// to be as large as the memory, or `DATA_PER_MEMORY` times as large with a value cache.
 fn segments_max(settings: &Settings, engines: u64) -> u64 {
     let data_bytes = settings.node.memory_cap_bytes.unwrap_or(crate::machine::total_bytes() / engines);
     let data_bytes = data_bytes * settings.node.value_cache.map_or(1, |_| DATA_PER_MEMORY);
@@ -84,8 +87,8 @@ fn snapshots_on_disk(settings: &Settings) -> u64 {
     files.filter(|file| file.file_name().as_encoded_bytes().starts_with(b"snapshot-")).count() as u64
 }
 
-/// Returns the new limit; `None` if there is none. It takes all that is allowed, since CONFIG SET maxclients
-/// may want more later.
+/// Raises the limit of open files to the hard limit, because CONFIG SET maxclients may want more clients
+/// later. Returns the new limit, or `None` if open files are unlimited.
 fn raise_limit(needed: u64) -> Option<u64> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let raised = maximum.unwrap_or(needed).max(current?);

@@ -29,7 +29,7 @@ pub(super) fn restrict_existing(dir: &Path) {
 }
 
 fn restrict_directory(dir: &Path) -> io::Result<()> {
-    // Storage reports such a path as an error.
+    // Storage will report an error for a path that isn't a directory.
     if !dir.is_dir() {
         return Ok(());
     }
@@ -61,7 +61,8 @@ pub(crate) fn is_data_file(name: &str) -> bool {
         || name.starts_with("snapshot-")
 }
 
-/// A mode that already keeps others out was chosen by the operator, perhaps for a backup group, and stays.
+/// Removes the permissions of the group and of others. A mode that already keeps others out is left alone,
+/// because the operator has chosen it, perhaps to let a backup group read.
 fn restrict(path: &Path) -> io::Result<()> {
     let mode = fs::metadata(path)?.permissions().mode();
     if mode & OTHERS == 0 {

@@ -12,22 +12,22 @@ use tokio::time::{Instant, sleep_until};
 
 /// How long a connection may take from its start, or from a response, to the end of the next request's head.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a stream may go without an event. Events are taken from it only while its client reads them. This
-/// is longer than the console waits for a node that doesn't reply.
+/// How long a stream may go without an event. A stream yields events only while its client reads them. The
+/// timeout is longer than the console's wait for a node that doesn't reply.
 pub(super) const STREAM_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The state of a connection.
 #[derive(Clone, Copy)]
 pub(super) enum Activity {
-    /// It has been waiting for a request since this time.
+    /// The connection has been waiting for a request since this time.
     Idle(Instant),
     /// A request is being handled.
     Handling,
-    /// A response of unknown length is being sent; the time is that of its last part.
+    /// A response of unknown length is being sent. Its last part was sent at this time.
     Streaming(Instant),
 }
 
-/// Follows one connection's activity. Clones share it.
+/// Tracks one connection's activity. Clones share the same state.
 #[derive(Clone)]
 pub(super) struct Tracker(Rc<Cell<Activity>>);
 

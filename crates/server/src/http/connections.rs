@@ -1,8 +1,9 @@
 //! The HTTP port's accept loop, with a cap on connections and timeouts.
 //!
-//! At the cap, a connection is closed for the new one: the one that has been idle longest, or an event stream
-//! if those leave too little room. Refusing the new one instead would let others lock out the probes, and a
-//! failed liveness probe gets a healthy node killed.
+//! At the cap, an old connection is closed to make room for a new connection. The victim is the connection
+//! that has been idle longest, or an event stream if too few connections are idle. Refusing the new
+//! connection instead would let other clients lock out the probes, and a failed liveness probe gets a healthy
+//! node killed.
 
 use super::activity::{Activity, Tracker};
 use crate::ports::Listener;
@@ -33,7 +34,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The longest request head.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
-/// Among a request's extensions if its client has presented a valid certificate.
+/// A marker in a request's extensions: the client has presented a valid certificate.
 #[derive(Clone, Copy)]
 pub(super) struct ClientCertificate;
 
@@ -60,8 +61,8 @@ pub async fn accept(listener: Listener, router: Router) {
     }
 }
 
-/// Returns when fewer than [`CONNECTIONS_MAX`] are open. Handlers have a timeout, so some connection can be
-/// closed soon.
+/// Returns when fewer than [`CONNECTIONS_MAX`] connections are open. Handlers have a timeout, so some
+/// connection can be closed soon.
 async fn make_room(connections: &mut Vec<Connection>) {
     loop {
         connections.retain(|connection| !connection.task.is_finished());
@@ -72,7 +73,7 @@ async fn make_room(connections: &mut Vec<Connection>) {
             Some((from, index)) if from <= Instant::now() => {
                 let evicted = connections.swap_remove(index).task;
                 evicted.abort();
-                // Its descriptor is free only once the task has been dropped.
+                // The connection's descriptor is free only once its task has been dropped.
                 let _ = evicted.await;
             }
             Some((from, _)) => sleep_until(from).await,
@@ -81,13 +82,13 @@ async fn make_room(connections: &mut Vec<Connection>) {
     }
 }
 
-/// The time from which a connection may be closed for a new one, and its index.
+/// Chooses the connection to close next. Returns the earliest time at which it may be closed, and its index.
 fn next_to_evict(connections: &[Connection]) -> Option<(Instant, usize)> {
     let (mut idle, mut streams) = (Vec::new(), Vec::new());
     for (index, connection) in connections.iter().enumerate() {
         match connection.tracker.activity() {
             Activity::Idle(since) => idle.push((since + EVICTION_GRACE, index)),
-            // No grace: a busy stream would always be within it.
+            // A stream gets no grace period, because a busy stream would always be within that period.
             Activity::Streaming(last_event) => streams.push((last_event, index)),
             Activity::Handling => {}
         }

@@ -1,4 +1,5 @@
-//! A member's accepted connection, which another process with its id may challenge.
+//! A member's accepted connection. If a second process claims the same node id, `keeps_answering` tells
+//! whether the first process is still alive.
 
 use node::challenge::{Challenge, Incumbent, POLL_INTERVAL};
 use std::cell::Cell;
@@ -8,10 +9,10 @@ use tokio::sync::Notify;
 /// The newest connection from a member.
 #[derive(Debug)]
 pub(crate) struct Incoming {
-    /// Closes it.
+    /// A notification closes the connection.
     pub(crate) ended: Notify,
     pub(super) address: SocketAddr,
-    /// The id of the process at its other end, if that has sent one.
+    /// The id of the member's process, if that process has sent an id.
     pub(super) process: Option<u64>,
     is_open: Cell<bool>,
     reads: Cell<u64>,
@@ -30,7 +31,7 @@ impl Incoming {
         self.is_open.set(false);
     }
 
-    /// Waits until its process has ended or fallen silent. Returns true if it goes on sending instead.
+    /// Waits until the member's process has ended or fallen silent. Returns true if it keeps sending instead.
     pub(super) async fn keeps_answering(&self) -> bool {
         let mut challenge = Challenge::default();
         loop {

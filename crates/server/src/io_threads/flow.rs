@@ -1,7 +1,7 @@
 //! Flow control between an engine and its I/O threads. It does no I/O.
 //!
-//! Input: a thread reads one window, and then waits until the engine has stepped it. Output: the engine
-//! counts what it has sent as backlog, until the thread reports it written.
+//! Input: a thread reads one window of bytes, and then waits until the engine has processed them. Output: the
+//! engine counts the bytes that it has sent to a thread as backlog, until the thread reports them as written.
 //!
 //! Invariant: the node's figure for a client's backlog is never more than `BACKLOG_BYTES_MIN` too low, and
 //! returns to zero once everything is written.
@@ -14,14 +14,15 @@ const BACKLOG_BYTES_MIN: u64 = 64 << 10;
 /// While the socket takes everything, progress is reported in steps of this size.
 const PROGRESS_BYTES: u64 = BACKLOG_BYTES_MIN / 2;
 
-/// The input since the engine has last confirmed it.
+/// Counts the input that a thread has read since the engine last confirmed its input.
 #[derive(Debug, Default)]
 pub(super) struct Window<const BYTES: usize> {
     bytes: usize,
 }
 
 impl<const BYTES: usize> Window<BYTES> {
-    /// Counts input. Returns true if that fills the window, so that the engine must be asked to open it.
+    /// Counts input. Returns true if the input fills the window, so that the engine must be asked to reopen
+    /// it.
     pub(super) fn record(&mut self, bytes: usize) -> bool {
         let was_open = self.is_open();
         self.bytes += bytes;
@@ -40,9 +41,9 @@ impl<const BYTES: usize> Window<BYTES> {
 /// How much of a connection's output its socket has taken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// The bytes since the connection began.
+    /// The bytes that the socket has taken since the connection began.
     pub written: u64,
-    /// Whether more waits for the socket.
+    /// Whether the socket is full while more output is queued.
     pub is_blocked: bool,
 }
 
@@ -50,7 +51,7 @@ pub struct Progress {
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionFlow {
     pub(super) window: Window<CONNECTION_WINDOW_BYTES>,
-    /// Whether it waits for the thread's window.
+    /// Whether the connection waits for the thread's window to reopen.
     pub(super) is_waiting: bool,
     reported: Progress,
 }

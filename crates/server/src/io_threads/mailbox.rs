@@ -22,7 +22,7 @@ impl<T> Default for Mailbox<T> {
 }
 
 impl<T> Mailbox<T> {
-    /// Appends a batch, and leaves it empty.
+    /// Appends the messages of `batch`, and leaves `batch` empty.
     pub fn send(&self, batch: &mut Vec<T>) {
         if batch.is_empty() {
             return;
@@ -38,7 +38,7 @@ impl<T> Mailbox<T> {
         waker.into_iter().for_each(Waker::wake);
     }
 
-    /// Whether messages wait. If not, `waker` is woken by the next.
+    /// Whether messages are waiting. If not, the next message wakes `waker`.
     pub fn has_messages(&self, waker: Option<&Waker>) -> bool {
         let mut state = self.state();
         if let Some(waker) = waker.filter(|_| state.messages.is_empty()) {

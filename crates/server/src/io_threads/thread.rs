@@ -1,5 +1,5 @@
-//! One I/O thread. Its rounds are the engine's: every ready socket is read, the input is handed over at once,
-//! and each socket gets its output in one write.
+//! One I/O thread. Like the engine, it works in rounds: it reads every ready socket, hands all the input to
+//! the engine together, and gives each socket its output in one write.
 
 use super::flow::{Progress, THREAD_WINDOW_BYTES, Window};
 use super::{Endpoint, ToEngine, ToThread};
@@ -21,7 +21,7 @@ struct IoThread {
     /// The messages of this round.
     batch: RefCell<Vec<ToEngine>>,
     window: RefCell<Window<THREAD_WINDOW_BYTES>>,
-    /// The clients that wait for that window.
+    /// The clients that wait for the thread's window to reopen.
     waiting: RefCell<Vec<ClientId>>,
     /// The task that ends a round, while it waits.
     flusher: Cell<Option<Waker>>,
@@ -45,7 +45,7 @@ pub fn serve_sockets(endpoint: Endpoint) {
             waiting: RefCell::default(),
             flusher: Cell::new(None),
         };
-        // As a task it runs behind the ready sockets. A panic ends the process.
+        // The loop is a task, so that it runs after the ready sockets. A panic ends the process.
         let _ = tokio::task::spawn_local(Rc::new(thread).run()).await;
     });
 }

@@ -51,7 +51,7 @@ fn find_socket(local: SocketAddr, remote: SocketAddr) -> io::Result<Option<OpenS
         let error = io::Error::from_raw_os_error(-i32::from_ne_bytes(word(ERROR_AT)));
         return if error.kind() == ErrorKind::NotFound { Ok(None) } else { Err(error) };
     }
-    // A socket that is closed or not yet accepted has no inode, and may count as root's whoever has made it.
+    // A socket that is closed or not yet accepted has no inode, and the kernel may report root as its owner.
     Ok((word(INODE_AT) != [0; 4]).then(|| OpenSocket {
         is_listening: reply[STATE_AT] == TCP_LISTEN,
         user: u32::from_ne_bytes(word(USER_AT)),

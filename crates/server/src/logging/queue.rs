@@ -1,5 +1,5 @@
-//! A bounded queue between those who log and the thread that writes, so that a reader who stops reading
-//! blocks no engine.
+//! A bounded queue between the threads that log and the thread that writes the log. If the log's reader stops
+//! reading, lines are dropped and no engine blocks.
 
 use std::io::{self, Write};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Lines are dropped while this many bytes wait.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
 
-/// Each write to it is one line, which is queued or dropped as a whole.
+/// The queue of log lines. Each write is one line, which is queued or dropped as a whole.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LogQueue(Arc<(Mutex<State>, Condvar)>);
 

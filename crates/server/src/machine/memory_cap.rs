@@ -6,23 +6,25 @@ use node::api::ValueCache;
 use rustix::process::{Resource, getrlimit};
 use std::path::{Path, PathBuf};
 
-/// Segments of the log per cap: a start checks each in memory, with a copy from every mirror.
+/// A log segment is at most the memory cap divided by this number. At startup, each segment is checked in
+/// memory, with a copy from every mirror.
 const SEGMENTS_PER_CAP: u64 = 32;
-/// The log caches of all groups together take at most this fraction of the cap.
+/// The log caches of all groups together take at most the memory cap divided by this number.
 const CACHES_PER_CAP: u64 = 16;
 
-/// The position of the resident pages of files, such as the binary, among the sizes of a process.
+/// The position of the resident pages of files, such as the binary, in the result of `process_sizes`.
 const FILE_FIELD: usize = 2;
 
-/// A node needs about this much of its binary in memory. Under a cap, the kernel drops the rest of its pages.
+/// A node needs about this much of its binary in memory. Under a cap, the kernel drops the binary's other
+/// pages.
 const NEEDED_FILE_BYTES: u64 = 24 << 20;
 
-/// A resource limit. It counts mappings, whether or not they are resident.
+/// A resource limit (`ulimit`). Such a limit counts mapped memory, whether or not that memory is resident.
 struct ResourceLimit {
     resource: Resource,
-    /// The position of what it counts among the process's sizes.
+    /// The position of the size that the limit counts, in the result of `process_sizes`.
     field: usize,
-    /// An engine's mappings that hold nothing: stacks, and the C library's arenas for threads.
+    /// The size of an engine's mappings that hold no data: stacks, and the C library's arenas for threads.
     unused_bytes: u64,
 }
 
@@ -39,7 +41,8 @@ const FILLED_PERCENT: u64 = 80;
 /// the values on their way to and from the disk.
 const VALUE_CACHE_PERCENT_MAX: u64 = 70;
 
-/// With less memory for data, the allocator would keep too much of it for a value cache's threads.
+/// With less memory for data than this, a node with a value cache calls `allocator::save_memory`. The
+/// allocator would otherwise keep too much memory for the cache's threads.
 const AMPLE_BYTES_MIN: u64 = 1 << 30;
 
 /// The memory that a process with this many engines may use, if it is limited.
@@ -49,10 +52,10 @@ pub fn memory_cap(engines: usize) -> Option<u64> {
     of_rlimits.chain(Cgroup::of_this_process().map(|cgroup| cgroup.limit_bytes)).min()
 }
 
-/// The cgroup that has the lowest memory limit among those of a process.
+/// The cgroup with the lowest memory limit among a process's cgroups.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cgroup {
-    /// The memory that all its processes may use together.
+    /// The memory that all processes of the cgroup may use together.
     pub limit_bytes: u64,
     directory: PathBuf,
 }
@@ -65,7 +68,7 @@ impl Cgroup {
         lowest_cgroup(Path::new("/sys/fs/cgroup"), &groups).filter(|it| it.limit_bytes < super::total_bytes())
     }
 
-    /// The memory of all its processes that the kernel can't drop, and this process's part of it.
+    /// The memory that the kernel can't drop: the total of the cgroup's processes, and this process's part.
     pub fn used_bytes(&self) -> Option<(u64, u64)> {
         let text = std::fs::read_to_string(self.directory.join("memory.stat")).ok()?;
         // The field's name differs between the two versions of cgroups.
@@ -76,7 +79,7 @@ impl Cgroup {
     }
 }
 
-/// The resource limits that are set. Each comes with its field, and the part of it that holds nothing.
+/// The resource limits that are set, each as its `field`, its limit, and the bytes that hold no data.
 fn resource_limits(engines: usize) -> impl Iterator<Item = (usize, u64, u64)> {
     RESOURCE_LIMITS.into_iter().filter_map(move |ResourceLimit { resource, field, unused_bytes }| {
         let limit = getrlimit(resource).current?;
@@ -89,7 +92,8 @@ pub(crate) fn limit_of_mappings() -> Option<u64> {
     resource_limits(1).map(|(_, limit, _)| limit).min()
 }
 
-/// The memory of this process as its cap counts it: what is resident, or what is mapped and may be used.
+/// The memory of this process as its cap counts it: the resident memory or, under a resource limit, the
+/// mapped memory that may hold data, whichever is more.
 pub(crate) fn counted_bytes(engines: usize) -> u64 {
     let sizes = super::process_sizes();
     let size = |field: usize| sizes.get(field).copied().unwrap_or(0);
@@ -99,7 +103,8 @@ pub(crate) fn counted_bytes(engines: usize) -> u64 {
     mapped.fold(size(super::RESIDENT_FIELD).saturating_sub(droppable), u64::max)
 }
 
-/// Gives each of the `engines` its share of the cap, if there is one, and sizes the log to it.
+/// Gives each of the `engines` its share of the memory cap, if there is a cap. Also shrinks the log's caches
+/// and segments to fit that share.
 pub fn fit_to_memory_cap(settings: &mut Settings, engines: usize) {
     let Some(cap) = memory_cap(engines) else { return };
     tracing::info!(
@@ -111,7 +116,7 @@ pub fn fit_to_memory_cap(settings: &mut Settings, engines: usize) {
     let node = &mut settings.node;
     (node.memory_cap_bytes, node.memory_cap_shares) = (Some(share), engines as u64);
     crate::long_operations::fit_to_memory_cap(cap, node);
-    // The cluster may have more shards than a new one would get.
+    // An existing cluster may have more shards than the setting for a new cluster says.
     let groups = u64::from(node.shards.max(16) + 1);
     node.log_cache_bytes = node.log_cache_bytes.min(share / CACHES_PER_CAP / groups);
     settings.segment_bytes = settings.segment_bytes.min(share / SEGMENTS_PER_CAP);
@@ -147,8 +152,8 @@ pub fn fit_value_cache(node: &mut node::Config, engines: u64) -> Result<(), Stri
     Ok(())
 }
 
-/// The one with the lowest memory limit among the cgroups in `groups` (the text of `/proc/self/cgroup`) and
-/// their ancestors, mounted at `root`.
+/// Finds the cgroup with the lowest memory limit among the cgroups in `groups` (the text of
+/// `/proc/self/cgroup`) and their ancestors, mounted at `root`.
 fn lowest_cgroup(root: &Path, groups: &str) -> Option<Cgroup> {
     let limits = groups.lines().filter_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;

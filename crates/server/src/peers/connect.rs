@@ -21,7 +21,7 @@ pub(crate) async fn connect(address: &str, secret: &Secret, tls: Option<&NodeTls
     let open = || connect_resolved(resolve(address), secret);
     if let Some(tls) = tls {
         match tls.dial(open().await?).await {
-            // Never after a bad certificate: that must show before TLS is required.
+            // Fall back to plain TCP, but never for a bad certificate: that must show before TLS is required.
             Err(error) if tls.settings().mode == Mode::Optional && is_not_tls(&error) => {}
             dialed => return dialed,
         }
@@ -35,7 +35,7 @@ pub(crate) async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     Ok(found.map_err(|_| timed_out("the name lookup"))??.collect())
 }
 
-/// Tries the addresses in order. The lookup's time doesn't count against a connection's.
+/// Tries the addresses in order. The time of the name lookup doesn't count against `CONNECT_TIMEOUT`.
 async fn connect_resolved(
     lookup: impl Future<Output = io::Result<Vec<SocketAddr>>>,
     secret: &Secret,

@@ -1,8 +1,8 @@
 //! Keepalives for a stalled engine.
 //!
-//! One step of an engine can outlast an election timeout: a command on millions of elements, a copy of a huge
-//! value. Its peers would elect other leaders, which would then stall on the same entry. So a thread sends
-//! empty frames meanwhile. They delay elections, but renew no lease.
+//! One step of an engine can outlast an election timeout: a command on millions of elements, or a copy of a
+//! huge value. The engine's peers would elect other leaders, which would then stall on the same entry. So a
+//! thread sends empty frames meanwhile. Those frames delay elections, but renew no lease.
 //!
 //! The thread falls silent after `STALL_MAX`, so that an engine that hangs loses its leaderships.
 
@@ -12,7 +12,7 @@ use base::{Duration, Time};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-/// The interval between keepalives. An engine that runs flushes twice as often.
+/// The interval between keepalives. An engine that isn't stalled flushes twice as often.
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(50);
 /// An engine that hasn't flushed for this long counts as hung.
 const STALL_MAX: Duration = Duration::from_secs(10);
@@ -25,7 +25,7 @@ pub(crate) struct Keepalive {
 }
 
 impl Keepalive {
-    /// Starts the thread. It ends with the links.
+    /// Starts the keepalive thread. The thread ends when this `Keepalive` is dropped.
     pub(crate) fn spawn(self: &Arc<Self>) -> std::io::Result<()> {
         let shared = Arc::downgrade(self);
         let thread = std::thread::Builder::new().name("keepalive".into()).spawn(move || {
@@ -36,17 +36,17 @@ impl Keepalive {
         thread.map(drop)
     }
 
-    /// Records that the engine runs.
+    /// Records that the engine has flushed, and so isn't stalled.
     pub(crate) fn record_flush(&self, now: Time) {
         self.flushed_at_ns.store(now.as_nanos(), Ordering::Relaxed);
     }
 
-    /// Replaces the links.
+    /// Sets the links on which keepalives are sent.
     pub(super) fn set_outputs(&self, outputs: Vec<Weak<Output>>) {
         *self.outputs.lock().unwrap_or_else(PoisonError::into_inner) = outputs;
     }
 
-    /// One check of the thread. Returns whether keepalives were due.
+    /// Sends a keepalive on every link if the engine is stalled. Returns whether keepalives were due.
     pub(crate) fn send_if_stalled(&self, now: Time) -> bool {
         let stall = now.since(Time::from_nanos(self.flushed_at_ns.load(Ordering::Relaxed)));
         let is_due = (KEEPALIVE_INTERVAL..STALL_MAX).contains(&stall);
@@ -59,11 +59,11 @@ impl Keepalive {
 }
 
 fn send_keepalive(output: &Output) {
-    // The engine is writing to this link, and the other links must not wait for that.
+    // If the engine is writing to this link, skip the link, so that the other links don't wait.
     let Ok(mut connection) = output.0.try_lock() else { return };
     let Some((socket, queue)) = &mut *connection else { return };
     queue.push_keepalive();
-    // Tokio's view of the socket's readiness is as stalled as the engine, which meets an error again in its
-    // next write.
+    // Write directly, because tokio's view of the socket's readiness stalls with the engine. Errors are
+    // ignored, because the engine meets them again in its next write.
     let _ = queue.write(&mut Vec::new(), |slices| socket.try_write(slices));
 }

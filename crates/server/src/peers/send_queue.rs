@@ -14,10 +14,10 @@ use std::ops::Bound;
 
 /// The most that one flow sends in its turn, and about the most that a heartbeat waits for.
 pub(super) const FRAGMENT_BYTES: usize = 256 << 10;
-/// One call writes about this much at most, so that a fast reader can't keep the engine from other work.
+/// One call of `write` writes about this much at most, so that a fast reader can't monopolize the engine.
 const WRITE_BYTES_MAX: usize = 2 << 20;
-/// With this many bytes queued, a flow that has `FLOW_BYTES_MAX` behind its first message drops further ones,
-/// and the protocols above recover.
+/// Once this many bytes are queued, a flow with `FLOW_BYTES_MAX` behind its first message drops further
+/// messages. The protocols above recover from the loss.
 const CONGESTED_BYTES: usize = 64 << 20;
 const FLOW_BYTES_MAX: usize = 4 << 20;
 /// With this many bytes queued, all messages but heartbeats are dropped.
@@ -47,7 +47,7 @@ pub(super) struct SendQueue {
     /// The id of the last fragmented message.
     last_id: u32,
     accepts_fragments: bool,
-    /// The bytes that are yet to be written since `await_drain`.
+    /// The bytes that must still be written before the wait of `await_drain` is over.
     drain_bytes: Option<usize>,
 }
 
@@ -55,7 +55,7 @@ pub(super) struct SendQueue {
 struct FlowQueue {
     messages: VecDeque<Bytes>,
     bytes: usize,
-    /// The id of the first message and the number of its bytes that are framed, once it is begun.
+    /// If the first message is being sent in fragments: its id, and how many of its bytes are framed.
     begun: Option<(u32, usize)>,
 }
 
@@ -96,12 +96,12 @@ impl SendQueue {
         self.drain_bytes = Some(self.bytes());
     }
 
-    /// Whether that wait is over.
+    /// Whether the wait that `await_drain` has begun is over.
     pub(super) fn is_drained(&self) -> bool {
         self.drain_bytes.is_some_and(|bytes| bytes == 0 || self.bytes() == 0)
     }
 
-    /// The same, but only once.
+    /// Like `is_drained`, but returns true only once for each call of `await_drain`.
     pub(super) fn take_drained(&mut self) -> bool {
         self.is_drained() && self.drain_bytes.take().is_some()
     }

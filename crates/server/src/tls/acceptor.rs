@@ -43,7 +43,7 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    /// For a port of this protocol.
+    /// Creates the acceptor for a port with this protocol.
     pub fn new(tls: Arc<NodeTls>, service: Service) -> Self {
         Self { tls, service, log: RefusalLog::new(service.noun()) }
     }
@@ -59,7 +59,8 @@ impl Acceptor {
             // Normal for port probes.
             Ok(Ok(0) | Err(_)) => None,
             Ok(_) if first == [FIRST_BYTE] => self.handshake(socket, address, deadline).await,
-            // A silent connection too: a pool opens plain ones long before it uses them.
+            // A silent connection counts as plain too: a pool opens plain connections long before it uses
+            // them.
             _ if self.tls.settings.mode == Mode::Optional => Some(Stream::plain(socket)),
             Ok(_) => {
                 self.log(address, "it doesn't use TLS, which this node requires (--tls-mode)");
@@ -109,7 +110,8 @@ impl Acceptor {
     }
 }
 
-/// Closing a socket with unread input sends a reset, which would discard the reason.
+/// Sends `reason`, and drains the input before closing. Closing a socket with unread input sends a reset,
+/// which would discard the reason.
 async fn close(mut stream: Stream, reason: &[u8]) {
     let closing = async {
         stream.write_all(reason).await?;

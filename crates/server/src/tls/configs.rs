@@ -12,7 +12,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 use std::sync::Arc;
 
-/// Nodes need no older version, and their channel binding is defined for this one.
+/// Peers use only TLS 1.3. No node needs an older version, and the peers' channel binding is defined for 1.3.
 const PEER_VERSIONS: &[&SupportedProtocolVersion] = &[&rustls::version::TLS13];
 
 #[derive(PartialEq, Eq)]
@@ -29,7 +29,8 @@ pub(super) struct Configs {
     pub files: Files,
     pub certificate: CertificateDer<'static>,
     pub validity: Validity,
-    /// Why peers would refuse this node's connections. A single node can do without them.
+    /// Why peers would refuse this node's outbound connections. This is no error, since a single node has no
+    /// peers.
     pub dialing_fault: Option<String>,
     pub dialer: Arc<ClientConfig>,
     client: PortConfigs,
@@ -45,7 +46,8 @@ impl Configs {
         let (peer_identity, peer_verifier, peer_validity) =
             check(peer_cert, peer_key, peer_ca.as_ref().unwrap_or(ca))?;
         let asking = |is_mandatory| Arc::new(verifier.clone().with_mandatory_certificate(is_mandatory));
-        // A browser that is asked for a certificate asks its user. Probes have none, so the routes decide.
+        // Ask for a certificate only if required, since a browser then prompts its user. Probes have no
+        // certificate, so the handshake succeeds without one, and each route decides.
         let http: Arc<dyn ClientCertVerifier> =
             if auth_clients { asking(false) } else { Arc::new(NoClientAuth) };
         Ok(Self {
@@ -60,7 +62,7 @@ impl Configs {
             client: port_configs(rustls::ALL_VERSIONS, asking(auth_clients), &identity),
             peer: port_configs(PEER_VERSIONS, Arc::new(peer_verifier.clone()), &peer_identity),
             http: port_configs(rustls::ALL_VERSIONS, http, &identity),
-            // Members move, and are dialed at discovered addresses. The cluster secret identifies them.
+            // Names aren't checked, since members move to new addresses. The cluster secret identifies them.
             dialer: client_config(PEER_VERSIONS, peer_verifier.with_name_check(false), Some(peer_identity)),
             files,
         })

@@ -1,8 +1,8 @@
 //! Lets a client's preference choose the key exchange.
 //!
-//! rustls insists on P-384 if both sides have it. Most clients have sent a key share for X25519, so that
-//! costs them another round trip, and the engine several times the work. Among the other groups, rustls
-//! follows the client. So a connection's configuration has P-384 only if its ClientHello prefers that.
+//! rustls insists on P-384 if both sides support it. Most clients have sent a key share for X25519, so P-384
+//! costs them another round trip, and costs the engine several times the work. Among the other groups, rustls
+//! follows the client. So a connection's configuration includes P-384 only if the ClientHello prefers P-384.
 
 use client::tls::provider;
 use rustls::crypto::CryptoProvider;
@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 
 /// The size of a read, which holds a usual ClientHello.
 const READ_BYTES: usize = 2 << 10;
-/// rustls accepts no longer handshake message.
+/// The longest handshake message that rustls accepts.
 const HELLO_BYTES_MAX: usize = 64 << 10;
 
 /// The first input of a connection.
@@ -22,12 +22,13 @@ const HELLO_BYTES_MAX: usize = 64 << 10;
 pub(super) struct Hello {
     /// The bytes that were read, which the handshake has yet to process.
     pub bytes: Vec<u8>,
-    /// The client's groups, the preferred one first.
+    /// The client's key exchange groups, in order of preference.
     pub groups: Vec<NamedGroup>,
 }
 
 impl Hello {
-    /// Reads up to the end of the ClientHello. Bad input has no groups, and the handshake names its fault.
+    /// Reads up to the end of the ClientHello. Invalid input gives no groups, and the handshake reports the
+    /// error.
     pub(super) async fn read(socket: &mut TcpStream) -> io::Result<Self> {
         let (mut hello, mut parser) = (Self::default(), rustls::server::Acceptor::default());
         let mut parsed = 0;
@@ -61,7 +62,7 @@ impl PortConfigs {
         Self { with_p384: build(provider()), without_p384: build(reduced.into()) }
     }
 
-    /// The one that selects the first of a client's `groups` that is supported.
+    /// Returns the configuration that selects the first supported group among a client's `groups`.
     pub(super) fn choose(&self, groups: &[NamedGroup]) -> Arc<ServerConfig> {
         let supported = &self.with_p384.crypto_provider().kx_groups;
         match groups.iter().find(|group| supported.iter().any(|ours| ours.name() == **group)) {

@@ -1,7 +1,7 @@
 //! The thread that reloads changed certificate files, and logs the warnings about them.
 //!
-//! It compares contents, so it notices a write in place, a rename and a swapped symbolic link alike. A reload
-//! affects only new connections.
+//! The thread compares the files' contents, so it notices a write in place, a rename and a swapped symbolic
+//! link alike. A reload affects only new connections.
 
 use super::NodeTls;
 use super::configs::Configs;
@@ -20,7 +20,7 @@ impl NodeTls {
             loop {
                 std::thread::sleep(INTERVAL);
                 let error = self.reload().err();
-                // The first failure may have fallen between the replacements of the certificate and the key.
+                // Ignore a single failure: the certificate may have been replaced, and the key not yet.
                 let is_lasting = std::mem::replace(&mut had_failed, error.is_some());
                 self.state().reload_error = error.filter(|_| is_lasting).map(|why| {
                     format!("the TLS files aren't reloaded, and the previous ones stay in use: {why}")
@@ -49,9 +49,9 @@ impl NodeTls {
         Ok(())
     }
 
-    /// Logs each warning once a day. Takes and returns the logged ones, each with its day.
+    /// Logs each warning once a day. `logged` and the result list the logged warnings, each with its day.
     fn log_warnings(&self, logged: &[(u64, String)]) -> Vec<(u64, String)> {
-        // These two may be intended, so they stay out of the status.
+        // These two conditions may be intended, so they are logged but stay out of the node's status.
         let remarks = [self.configs().dialing_fault.clone(), self.name_warning()];
         let warnings = self.warnings().into_iter().chain(remarks.into_iter().flatten());
         let warnings: Vec<_> = warnings.map(|warning| (now_s() / DAY_S, warning)).collect();

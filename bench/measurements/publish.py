@@ -20,24 +20,18 @@ SECTIONS = ("run", "one node", "three nodes", "latency", "etcd", "memory", "fail
 PAGE_PARTS = (
     "zones", "reads", "leases", "idle", "cold", "threads", "search-writes", "search-builds", "search-scale", "search-vectors"
 )
-# The loads that the READMEs repeat.
-HEADLINES = ("SET", "SET, pipelines of 16", "GET", "GET, pipelines of 16", "script", "MGET of 10 keys", BULLMQ)
+# The loads that the READMEs repeat. GET without pipelines is left out, because the client limits it on every server.
+HEADLINES = ("SET", "SET, pipelines of 16", "GET, pipelines of 16", "script", BULLMQ)
 READMES = {
     ROOT / "README.md": {
-        "head": "Sihai's rate ÷ the peer's|SET|SET, pipelined|GET|GET, pipelined|a script|MGET|BullMQ",
-        "one": "one node ÷ {}",
-        "leader": "three nodes ÷ {} with two replicas, at the leader",
-        "follower": "the same through a follower",
-        "sharded": "the same with `--shards 16`",
-        "note": "Under the load of etcd's own benchmark, three nodes take {ratio} times the writes of three members "
-        "of etcd {etcd}. Measured on {date} with `{version}`.",
+        "head": "Sihai's rate ÷ that of {}|one node|three nodes, at the leader",
+        "loads": "`SET`|`SET`, pipelined|`GET`, pipelined|a Lua script|BullMQ jobs",
+        "note": "Three nodes write {ratio} times as fast as three members of etcd {etcd}, under etcd's own "
+        "benchmark load. Measured on {date} with `{version}`.",
     },
     ROOT / "README.zh-CN.md": {
-        "head": "Sihai 的吞吐量 ÷ 对方|SET|SET（流水线）|GET|GET（流水线）|脚本|MGET|BullMQ",
-        "one": "单节点 ÷ {}",
-        "leader": "三节点 ÷ {} 一主两从，连接领导者",
-        "follower": "同上，连接跟随者",
-        "sharded": "同上，使用 `--shards 16`",
+        "head": "Sihai 的吞吐量 ÷ {} 的吞吐量|单节点|三节点，连接领导者",
+        "loads": "`SET`|`SET`（流水线）|`GET`（流水线）|Lua 脚本|BullMQ 任务",
         "note": "在 etcd 自带基准测试的负载下，三节点的写入吞吐量是三成员 etcd {etcd} 的 {ratio} 倍。测于 {date}，版本 `{version}`。",
     },
 }
@@ -111,20 +105,32 @@ def write_page(page: Path, sections: Sequence[Sequence[str]]) -> None:
         pages.write(page, part, ["", "*Not measured for this build.*"])
 
 
+def report_describes(page: Path, options: Namespace) -> bool:
+    """Whether the page's report names this run's machine and rounds, so that a part's tables needn't repeat them."""
+    recorded = pages.read(page, "run")
+    facts = (_machine_line(options.scratch), _rounds_words(options.pairs, options.seconds))
+    return not options.quick and all(fact in recorded for fact in facts)
+
+
+def _machine_line(folder: Path) -> str:
+    return f"- Machine: {machine(folder)}."
+
+
+def _rounds_words(rounds: int, seconds: float) -> str:
+    return f"- Rounds: {rounds} of about {seconds:g} s"
+
+
 def _run(report: Report, build: builds.Build, folder: Path, options: Namespace, facts: dict[str, str]) -> list[str]:
     origin = "given by `--sihai`, in a checkout of" if options.sihai else "the release build of"
     peers = f"{report.valkey.name}, {report.redis.name}, etcd {facts['etcd']}"
     clients = f"redis-benchmark {version('redis-benchmark')}, BullMQ {report.bullmq.version}, Node.js {version('node')}"
-    rounds = (
-        f"{report.rounds} of about {report.seconds:g} s, but {report.slow_rounds} for latency, restart and failover"
-    )
     return [
         *(["- **A quick run, not to be quoted.**"] if options.quick else []),
         f"- Measured: {build}, {origin} commit `{facts['commit']}`, on {facts['date']}.",
-        f"- Machine: {machine(folder)}.",
+        _machine_line(folder),
         f"- Peers: {peers}. Clients: {clients}.",
         f"- Data: {report.keys:,} keys of 16 bytes, with values of 64 bytes.",
-        f"- Rounds: {rounds}.",
+        f"{_rounds_words(report.rounds, report.seconds)}, but {report.slow_rounds} for latency, restart and failover.",
     ]
 
 
@@ -177,18 +183,10 @@ def _failovers(report: Report) -> list[str]:
 
 
 def _headlines(report: Report, words: dict[str, str], facts: dict[str, str]) -> list[str]:
-    def row(title: str, group: Group, ours: str, theirs: str) -> list[str]:
-        rates = [group.rates[load] for load in HEADLINES]
-        return [title, *(Ratio(runs[ours], runs[theirs]).headline for runs in rates)]
+    def column(group: Group, ours: str, theirs: str) -> list[str]:
+        return [Ratio(group.rates[load][ours], group.rates[load][theirs]).headline for load in HEADLINES]
 
-    rows = [
-        *(
-            row(words["one"].format(peer.name), report.one, ONE_NODE, peer.name)
-            for peer in (report.valkey, report.redis)
-        ),
-        row(words["leader"].format(report.valkey.name), report.three, AT_LEADER, report.replicated),
-        row(words["follower"], report.three, AT_FOLLOWER, report.replicated),
-        row(words["sharded"], report.three, SHARDED, report.replicated),
-    ]
+    one, three = column(report.one, ONE_NODE, report.valkey.name), column(report.three, AT_LEADER, report.replicated)
+    rows = zip(words["loads"].split("|"), one, three, strict=True)
     note = words["note"].format(ratio=Ratio(*report.etcd_rates).headline, **facts)
-    return [*table(words["head"].split("|"), rows), "", note]
+    return [*table(words["head"].format(report.valkey.name).split("|"), rows), "", note]

@@ -28,14 +28,15 @@ def of_search_builds(binary: Path, folder: Path, options: Namespace) -> list[str
     count = DOCUMENTS // (20 if options.quick else 1)
     writes = Documents(count, WORDS).writes(count, new_share=1)
     binaries = [binary, *([options.baseline.resolve()] if options.baseline else [])]
+    names = ["Sihai", *(f"`{run(path, '--version')}`" for path in binaries[1:])]
     with ExitStack() as stack:
         nodes = [start_cluster(stack, folder / str(n), 1, binary=path, shards=1)[0] for n, path in enumerate(binaries)]
         for node in nodes:
             send_all(node.port, writes, CLIENTS, 100)
         seconds = in_turns(options.pairs, [partial(_build_seconds, node, count) for node in nodes])
         rows = [
-            [f"`{run(path, '--version')}`", f"{statistics.median(own):.1f}", *_latency_cells(node)]
-            for path, node, own in zip(binaries, nodes, seconds, strict=True)
+            [name, f"{statistics.median(own):.1f}", *_latency_cells(node)]
+            for name, node, own in zip(names, nodes, seconds, strict=True)
         ]
     if options.baseline:
         say_target("a build ÷ the baseline's", Ratio(*seconds).median, TARGET, at_most=True)

@@ -4,10 +4,11 @@ import subprocess
 import sys
 import tempfile
 import unittest
+from argparse import Namespace
 from pathlib import Path
 
 from . import builds, pages, publish
-from .provenance import ROOT
+from .provenance import ROOT, machine
 from .tables import Ratio
 
 
@@ -50,6 +51,19 @@ class Reports(unittest.TestCase):
         self.page.write_text(publish.PAGE.read_text())
         publish.write_page(self.page, [["new"]] * len(publish.SECTIONS))
         self.assertNotIn("---:|", self.page.read_text())
+
+    def test_a_report_describes_only_parts_with_its_machine_and_rounds(self) -> None:
+        def describes(pairs: int = 5, seconds: float = 5.0, quick: bool = False) -> bool:
+            options = Namespace(scratch=self.folder, pairs=pairs, seconds=seconds, quick=quick)
+            return publish.report_describes(self.page, options)
+
+        self.assertFalse(describes())
+        rounds = "- Rounds: 5 of about 5 s, but 3 for latency, restart and failover."
+        pages.write(self.page, "run", [f"- Machine: {machine(self.folder)}.", rounds])
+        self.assertTrue(describes())
+        self.assertFalse(describes(pairs=3) or describes(seconds=2.0) or describes(quick=True))
+        pages.write(self.page, "run", ["- Machine: another.", rounds])
+        self.assertFalse(describes())
 
     def _stand_in(self, name: str, version: str = "sihai 1.0.0") -> Path:
         path = self.folder / name

@@ -33,16 +33,16 @@ AT_LEADER, AT_FOLLOWER = "Sihai at the leader", "Sihai at a follower"
 NO_WAIT, OWN_WAIT, SHARED_WAIT = "Valkey without WAIT", "Valkey with WAIT 1", "Valkey with a shared WAIT 1"
 # The last argument of ioredis_mix.js.
 WAITS = {NO_WAIT: "none", OWN_WAIT: "each", SHARED_WAIT: "shared"}
+# The READMEs quote this limiter only.
+HEADLINE_LIMITER = "script"
 README_WORDS = {
     ROOT / "README.md": (
-        "100 handlers on one ioredis connection, zones {} ms apart|with INCR|with a script|with MULTI",
-        "three zones ÷ {} with `WAIT 1`, at the leader",
-        "the same ÷ {} that waits for no replica",
+        "In three zones {ms} ms apart, an application with a scripted rate limiter runs {waiting} times as fast as on "
+        "{valkey} with `WAIT 1`, and {plain} times as fast as on Valkey without `WAIT`."
     ),
     ROOT / "README.zh-CN.md": (
-        "100 个处理程序共用一个 ioredis 连接，可用区间往返 {} 毫秒|用 INCR|用脚本|用 MULTI",
-        "三可用区 ÷ 使用 `WAIT 1` 的 {}，连接领导者",
-        "同上 ÷ 不等待副本的 {}",
+        "在往返 {ms} 毫秒的三个可用区中，对于用脚本限流的应用，Sihai 的吞吐量是 {valkey} 使用 `WAIT 1` 时的 "
+        "{waiting} 倍，是 Valkey 不使用 `WAIT` 时的 {plain} 倍。"
     ),
 }
 
@@ -179,13 +179,10 @@ def _ratios_table(turns: Mapping[Case, Sequence[Turn]]) -> list[str]:
     return table(["", *LIMITERS], ([" ÷ ".join(pair), *map(str, _ratios(turns, *pair))] for pair in pairs))
 
 
-def _headlines(turns: Mapping[Case, Sequence[Turn]], words: Sequence[str], valkey: Peer) -> list[str]:
-    head, *titles = words
-    rows = [
-        [title.format(valkey.name), *(ratio.headline for ratio in _ratios(turns, AT_LEADER, peer))]
-        for title, peer in zip(titles, (OWN_WAIT, NO_WAIT), strict=True)
-    ]
-    return table(head.format(ROUND_TRIP_MS).split("|"), rows)
+def _headlines(turns: Mapping[Case, Sequence[Turn]], words: str, valkey: Peer) -> list[str]:
+    column = LIMITERS.index(HEADLINE_LIMITER)
+    waiting, plain = (_ratios(turns, AT_LEADER, peer)[column].headline for peer in (OWN_WAIT, NO_WAIT))
+    return [words.format(ms=ROUND_TRIP_MS, valkey=valkey.name, waiting=waiting, plain=plain)]
 
 
 def _targets_table(turns: Mapping[Case, Sequence[Turn]]) -> list[str]:

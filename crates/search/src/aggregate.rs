@@ -1,8 +1,8 @@
 //! The pipeline of `FT.AGGREGATE`.
 //!
-//! Shards run the steps up to the first GROUPBY, SORTBY or LIMIT, and as much of that as they can. The
-//! gateway merges their results, and runs the rest. After KNN it runs all steps, since only it knows the
-//! nearest rows.
+//! Each shard runs the steps before the first GROUPBY, SORTBY or LIMIT, and computes a partial result of that
+//! step. The gateway merges the shards' results, and runs the remaining steps. After a KNN query the gateway
+//! runs all steps, since only the gateway knows which rows are the nearest overall.
 
 use crate::budget::{Budget, LOOKUP_STEPS};
 use crate::error::Result;
@@ -26,7 +26,8 @@ pub(crate) struct Pipeline {
     steps: Vec<Step>,
     /// The columns of the last step, with their names.
     pub(crate) shown: Vec<(Bytes, usize)>,
-    /// The columns for which the reply has all matches of a JSON path, while the steps see the first.
+    /// The columns whose JSON path is returned with all its matches, although the steps see only the first
+    /// match.
     pub(crate) arrays: Option<Projection>,
 }
 
@@ -44,7 +45,7 @@ enum Step {
 struct Arrangement {
     /// Columns, and whether each is in descending order.
     keys: Vec<(usize, bool)>,
-    /// Whether it sorts groups. As in Redis, nil is their least value.
+    /// Whether the rows are groups. As in Redis, nil then sorts as the least value.
     is_grouped: bool,
     offset: usize,
     count: usize,
@@ -78,7 +79,7 @@ impl Pipeline {
         grouping.merge(all, more, budget)
     }
 
-    /// Runs the remaining steps on the merged results of the shards, or all steps `from_start`.
+    /// Runs the remaining steps on the merged results of the shards. With `from_start`, runs all steps.
     pub(crate) fn run_on_gateway(
         &self,
         all: Partial,
@@ -109,7 +110,7 @@ impl Pipeline {
         Ok(Partial { total, rows, ..Partial::default() })
     }
 
-    /// The leading steps that look at single rows, and the others.
+    /// Splits the steps into the leading APPLY and FILTER steps, which work on single rows, and the rest.
     fn split(&self) -> (&[Step], &[Step]) {
         self.steps.split_at(
             self.steps.iter().take_while(|it| matches!(it, Step::Apply(..) | Step::Filter(_))).count(),

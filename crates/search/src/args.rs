@@ -41,7 +41,7 @@ impl<'a> Args<'a> {
         number(arg).ok_or_else(|| bad_value(option, arg, "a number"))
     }
 
-    /// A count, and that many arguments.
+    /// Takes a count, and then that many arguments.
     pub(crate) fn list(&mut self, option: &str) -> Result<&'a [&'a [u8]]> {
         let count = self.count(option)?;
         check_limit(count, TERMS_MAX, &format!("arguments of {option}"), "search-terms-max")?;
@@ -77,7 +77,7 @@ pub(crate) fn bad_value(option: &str, arg: &[u8], expected: &str) -> Error {
     rejected(format_args!("Bad arguments for {option}: '{}' is not {expected}", shown(arg)))
 }
 
-/// The error for an option that no parser has taken. `of_redis` are those that only Redis has.
+/// The error for an option that no parser has taken. `of_redis` lists the options that only Redis supports.
 pub(crate) fn unknown_option(option: &str, of_redis: &[&str]) -> Error {
     match of_redis.contains(&option) {
         true => unsupported(option),

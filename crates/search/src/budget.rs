@@ -16,7 +16,8 @@ pub(crate) struct Budget<'a> {
     cancelled: Option<&'a AtomicBool>,
     /// The size of results that the node's memory cap leaves room for.
     pub(crate) allowed_bytes: usize,
-    /// Larger results end the work as a lack of steps does, so that it is repeated where it has more room.
+    /// The size of results that a trial run may have. Larger results end the run with `Error::OverBudget`, as
+    /// a lack of steps does, so that the work is repeated where it has more room.
     pub(crate) trial_bytes: usize,
     /// The memory that the plans and the lists of matches take beside the results.
     held_bytes: usize,
@@ -42,7 +43,7 @@ impl<'a> Budget<'a> {
         check_limit(bytes, RESULTS_BYTES_MAX, "bytes of results", "search-results-bytes-max")
     }
 
-    /// Fails if this run has no room for that much memory beside what it holds.
+    /// Fails if this run has no room for `bytes` in addition to the memory that it holds.
     pub(crate) fn check_allowed(&self, bytes: usize) -> Result<()> {
         let needed_bytes = bytes.saturating_add(self.held_bytes);
         if needed_bytes > self.trial_bytes {
@@ -82,7 +83,8 @@ impl<'a> Budget<'a> {
         if steps as u64 <= self.left { Ok(()) } else { Err(Error::OverBudget) }
     }
 
-    /// Pays for work, preferably before it is done.
+    /// Deducts steps, preferably before the work is done. Fails if too few are left, or the search is
+    /// cancelled.
     #[inline]
     pub(crate) fn spend(&mut self, steps: usize) -> Result<()> {
         if self.cancelled.is_some_and(|flag| flag.load(Ordering::Relaxed)) {

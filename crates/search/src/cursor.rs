@@ -1,5 +1,5 @@
-//! The rows of an aggregation `WITHCURSOR`, which its gateway keeps and hands out in pages. They are all
-//! computed at once, so all pages show one moment.
+//! The rows of an aggregation `WITHCURSOR`, which the gateway keeps and hands out in pages. All rows are
+//! computed at once, so all pages show the same moment.
 
 use crate::args::{Args, bad_value, count, unknown_option};
 use crate::error::Result;
@@ -9,23 +9,23 @@ use base::Duration;
 use bytes::{Buf, Bytes};
 use resp::{Frame, Protocol, Writer};
 
-/// The default and the most of `MAXIDLE`, as in Redis.
+/// The default and the maximum of `MAXIDLE`, as in Redis.
 const IDLE_MAX: Duration = Duration::from_secs(300);
 
 /// The options of `WITHCURSOR`.
 #[derive(Clone, Copy, Debug)]
 pub struct CursorOptions {
-    /// The rows of a page.
+    /// The number of rows in a page.
     pub count: usize,
     /// How long the cursor lasts without a read.
     pub idle_max: Duration,
 }
 
-/// The rows that are left.
+/// The rows of a cursor that haven't been sent yet.
 #[derive(Debug)]
 pub struct Pages {
     total: u64,
-    /// One after the other, in RESP2.
+    /// The rows, encoded one after the other in RESP2.
     rows: Bytes,
     len: usize,
 }
@@ -35,7 +35,7 @@ impl CursorOptions {
         Self { count: 1000, idle_max: IDLE_MAX }.change(args)
     }
 
-    /// With the options of `FT.CURSOR READ`.
+    /// These options, overridden by the arguments of `FT.CURSOR READ`.
     pub fn with(self, args: &[&[u8]]) -> Result<Self> {
         let mut args = Args(args);
         let options = self.change(&mut args)?;
@@ -57,7 +57,7 @@ impl CursorOptions {
 }
 
 impl Pages {
-    /// The rows of a task's output, unless that is an error.
+    /// The rows of a task's output; `None` if the output is an error.
     pub fn of(output: &Bytes) -> Option<Self> {
         let mut lines = output.strip_prefix(b"*")?.splitn(3, |byte| *byte == b'\n');
         let number = |line: &[u8]| count(line.trim_ascii(), "").ok();
@@ -65,12 +65,12 @@ impl Pages {
         Some(Self { total: total as u64, rows: output.slice_ref(lines.next()?), len: elements - 1 })
     }
 
-    /// Whether any are left after a page of `count`.
+    /// Whether rows are left after a page of `count` rows.
     pub fn outlast(&self, count: usize) -> bool {
         self.len > count
     }
 
-    /// Takes a page, and writes it with the cursor's id, or with 0 if it is the last.
+    /// Writes and removes the next page. The reply has the cursor's `id`, or 0 after the last page.
     pub fn write_next(&mut self, count: usize, id: u64, to: &mut Writer<'_>) {
         let count = count.min(self.len);
         self.len -= count;

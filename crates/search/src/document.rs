@@ -1,7 +1,7 @@
 //! An indexed key, and the values that a schema selects from it.
 //!
-//! A document shares its content with the keyspace, copy-on-write. So a fork has the contents of its moment,
-//! and an index needs neither word positions nor a second copy of its fields.
+//! A document shares its content with the keyspace, copy-on-write. So a fork sees the contents as of its
+//! creation, and an index needs neither word positions nor a second copy of the fields.
 
 use crate::args::number;
 use crate::error::shown;
@@ -17,10 +17,11 @@ use keyspace::SharedValue;
 use smallvec::SmallVec;
 use std::borrow::Cow;
 
-/// The time at which stored values are read: before any deadline. A fork removes what has expired.
+/// A time before every deadline, at which values are read as they are stored. A fork removes expired data
+/// itself.
 pub(crate) const AS_STORED: UnixMillis = UnixMillis(0);
 
-/// The bytes of text that take as long to index as a number.
+/// Indexing a number takes as long as indexing this many bytes of text.
 pub(crate) const NUMBER_BYTES: usize = 8;
 
 /// An indexed key.
@@ -61,12 +62,12 @@ pub(crate) struct Occurrences<'a> {
 }
 
 impl Document {
-    /// When it, or one of its fields, expires next.
+    /// The next time at which the key, or one of its hash fields, expires.
     pub(crate) fn deadline(&self) -> Option<UnixMillis> {
         self.expires_at.into_iter().chain(self.content.first_field_expiry()).min()
     }
 
-    /// Its memory, without what it shares with the keyspace.
+    /// The document's memory, without the content that it shares with the keyspace.
     pub(crate) fn memory_bytes(&self) -> u64 {
         let copied = if self.content.is_packed() { self.content.memory_bytes() } else { 0 };
         (size_of::<Self>() + 48 + self.key.len()) as u64 + copied
@@ -79,7 +80,8 @@ impl Document {
 }
 
 impl TextSize {
-    /// Adds that of a further piece of the text, whose `frequency_max` includes the earlier pieces.
+    /// Adds the size of a further piece of the text. The piece's `frequency_max` must already count the
+    /// earlier pieces.
     pub(crate) fn add(&mut self, piece: Self) {
         self.words = self.words.saturating_add(piece.words);
         self.frequency_max = self.frequency_max.max(piece.frequency_max);
@@ -111,7 +113,7 @@ impl Locator {
 impl<'a> Values<'a> {
     /// Reads all fields. An error keeps the whole key out of the index, as in Redis.
     pub(crate) fn all_of(schema: &Schema, content: &'a SharedValue) -> Result<Vec<Self>, String> {
-        // Many fields may have the same value, so the limit is checked after each.
+        // Many fields may select the same value, so the limit is checked after each field.
         let mut bytes = 0;
         let read = |field| {
             let values = Self::of(field, content)?;
@@ -210,12 +212,13 @@ impl<'a> Values<'a> {
         if let Values::Texts(texts) = self { texts } else { &[] }
     }
 
-    /// The number of its vector's elements, or 0 for other values.
+    /// The number of elements of a vector, or 0 for other values.
     pub(crate) fn vector_elements(&self) -> usize {
         if let Values::Vector(vector) = self { vector.len() } else { 0 }
     }
 
-    /// The measure of the work of indexing them. A vector is only copied.
+    /// The work of indexing these values, measured in bytes of text. A vector counts as 0, because it is only
+    /// copied.
     pub(crate) fn indexed_bytes(&self) -> usize {
         match self {
             Values::Missing | Values::Vector(_) => 0,
@@ -225,7 +228,7 @@ impl<'a> Values<'a> {
         }
     }
 
-    /// The numbers under which it is ordered. Those of points are their latitudes.
+    /// The numbers under which a document with these values is ordered. A point is ordered by its latitude.
     pub(crate) fn numbers(&self) -> SmallVec<f64, 2> {
         match self {
             Values::Numbers(numbers) => numbers.clone(),
@@ -246,7 +249,8 @@ impl<'a> Values<'a> {
     }
 }
 
-/// The terms of those values that are TEXT, in order. Each comes with the position of its field.
+/// The sorted terms and the size of a document's TEXT values. Each of `values` comes with the position of its
+/// field in the schema.
 pub(crate) fn terms<'a>(
     schema: &Schema,
     values: impl Iterator<Item = (usize, &'a Values<'a>)>,
@@ -255,7 +259,8 @@ pub(crate) fn terms<'a>(
     for (field, values) in values.map(|(field, values)| (&schema.fields[field], values)) {
         let FieldKind::Text { weight, bit: fields } = field.kind else { continue };
         let frequency = (weight as u32).max(1);
-        // Always in pieces, so that a text has the same terms in one step and in several.
+        // Always tokenize in pieces, so that a text has the same terms whether it is indexed at once or in
+        // slices.
         for text in values.texts().iter().flat_map(|text| pieces(text)) {
             terms.reserve(text.len() / 6);
             if text.is_empty() && field.has(Flag::IndexEmpty) {

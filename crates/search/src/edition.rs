@@ -2,8 +2,8 @@
 //!
 //! The gateway and the leader of each shard all parse a search, and their results fit together only if they
 //! follow the same rules. So the gateway chooses the newest edition that its cluster version allows, and
-//! names that edition in its questions. The paths and the `FILTER` of an index keep the edition of its
-//! definition, so that all replicas index the same values.
+//! names that edition in its questions to the shards. The paths and the `FILTER` of an index keep the edition
+//! of the index's definition, so that all replicas index the same values.
 
 use crate::args::bad_value;
 use crate::error::Result;
@@ -16,8 +16,8 @@ use std::borrow::Cow;
 pub enum Edition {
     /// The rules up to release 0.4.0.
     V26,
-    /// Follows Redis in the case of `SORTABLE` text, in JSON arrays and paths, in backslashes and in the
-    /// scores of tags. Distances travel between nodes in double precision.
+    /// Follows Redis in how it folds the case of `SORTABLE` text, treats JSON arrays, paths and backslashes,
+    /// and scores tags. Distances travel between nodes in double precision.
     V27,
 }
 

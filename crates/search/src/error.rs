@@ -6,15 +6,15 @@ use std::fmt::{self, Display};
 /// Why a command has no result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// It is malformed, unsupported or beyond a limit. The text is the reply, without `ERR`.
+    /// The command is malformed, unsupported or beyond a limit. The text is the reply, without `ERR`.
     Rejected(String),
-    /// It needs more steps than its budget has.
+    /// The search needs more steps than its budget has, or more memory than its trial run has.
     OverBudget,
-    /// Its results need more memory than the node has for them.
+    /// The search's results need more memory than the node has for them.
     Overdraft(Overdraft),
-    /// Its index lacks recent writes or expiries, and the search has no memory to change their entries.
+    /// The index lacks recent writes or expiries, and the search has no memory to apply them to its fork.
     Backlog(Overdraft),
-    /// It was cancelled. Only a shard does that to a search that a client still waits for.
+    /// The search was cancelled. If a client still waits for the search, only a shard can have cancelled it.
     Cancelled,
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn unsupported(feature: impl Display) -> Error {
     rejected(format_args!("{feature} is not supported"))
 }
 
-/// Fails if `count` of `what` exceed the limit of this name.
+/// Fails if `count` exceeds `max`. The error says `what` was counted, and gives the limit's `name`.
 pub(crate) fn check_limit(count: usize, max: usize, what: &str, name: &str) -> Result<()> {
     if count <= max {
         Ok(())

@@ -3,7 +3,7 @@
 use crate::args::number;
 use crate::error::{Result, rejected, shown};
 
-/// As in Redis.
+/// The radius of the earth that Redis uses.
 const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
 
 /// A position in degrees.
@@ -67,7 +67,7 @@ impl Circle {
         self.center.distance_m(point) <= self.radius_m
     }
 
-    /// The latitudes that it reaches, with a margin for rounding.
+    /// The lowest and the highest latitude that the circle reaches, with a margin for rounding.
     pub(crate) fn latitudes(self) -> (f64, f64) {
         let reach = (self.radius_m / EARTH_RADIUS_M).to_degrees() + 1e-9;
         (self.center.latitude - reach, self.center.latitude + reach)

@@ -1,5 +1,5 @@
 //! `HIGHLIGHT`: puts tags around the query's words in the returned TEXT fields. As in Redis, a word is marked
-//! wherever it occurs, also outside the phrase or the field that the query names.
+//! wherever it occurs, even outside the phrase or the field that the query names.
 
 use crate::args::Args;
 use crate::budget::Budget;
@@ -11,7 +11,7 @@ use crate::text::{copied_bytes, unescape, visit_word_ranges};
 use crate::value::Value;
 use std::ops::Range;
 
-/// The option as it was written.
+/// The arguments of `HIGHLIGHT`, before their names are resolved.
 pub(crate) struct HighlightOptions<'a> {
     fields: &'a [&'a [u8]],
     tags: [&'a [u8]; 2],
@@ -74,7 +74,7 @@ impl Highlight {
     /// Marks the content of a row.
     pub(crate) fn apply(&self, row: &mut Row, schema: &Schema, budget: &mut Budget<'_>) -> Result<()> {
         let mut bytes = 0;
-        // Tags could make an array's text invalid JSON.
+        // Skip fields that are JSON arrays, because tags could make an array's text invalid JSON.
         let names =
             Vec::from_iter(self.names.iter().filter(|(_, at)| !row.has_array(&schema.fields[*at].locator)));
         for (_, value) in row.content.iter_mut().filter(|(name, _)| names.iter().any(|(it, _)| it == name)) {
@@ -97,9 +97,9 @@ impl Highlight {
         Ok(())
     }
 
-    /// The places of the matching words, in order. Adjacent ideographs make one.
+    /// The byte ranges of the matching words, in order. Adjacent matching ideographs share one range.
     fn matches(&self, text: &[u8], schema: &Schema, budget: &Budget<'_>) -> Result<Vec<Range<usize>>> {
-        // A list that grows by doubling may have room for twice its places.
+        // A vector that grows by doubling may have room for twice as many ranges as it holds.
         let bytes_of = |count: usize| 2 * count * size_of::<Range<usize>>();
         let copied_bytes = copied_bytes(text);
         budget.check_allowed(copied_bytes)?;

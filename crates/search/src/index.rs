@@ -40,7 +40,7 @@ const BYTES_PER_WORD: usize = 6;
 #[derive(Clone, Debug)]
 pub(crate) struct Index {
     pub(crate) schema: Arc<Schema>,
-    /// Keyed, so that clients can't make keys collide.
+    /// A keyed hash, so that clients can't make keys collide.
     hasher: SipHasher13,
     documents: Slab<Arc<Document>>,
     by_key_hash: Numbers,
@@ -50,9 +50,9 @@ pub(crate) struct Index {
     /// For each word that differs from its stem: the stem, a zero byte, and the word. So a word is stemmed
     /// once, and not in every document.
     stems: Texts,
-    /// In the order of the schema's fields.
+    /// The index of each field, in the order of the schema's fields.
     fields: Vec<FieldIndex>,
-    /// The sum of the documents' words.
+    /// The total number of words in all documents.
     length: u64,
     document_bytes: u64,
     backlog: Backlog,
@@ -60,7 +60,7 @@ pub(crate) struct Index {
 
 #[derive(Clone, Debug)]
 pub(crate) enum FieldIndex {
-    /// A TEXT field, or one with NOINDEX.
+    /// No index of its own: TEXT fields share `Index::words`, and NOINDEX and GEOSHAPE fields aren't indexed.
     None,
     Tags(Dictionary),
     Numbers(Numbers),
@@ -105,12 +105,12 @@ impl Index {
         self.backlog.len()
     }
 
-    /// The bytes of their values that are still to be indexed.
+    /// The bytes of the values in the backlog that are still to be indexed.
     pub(crate) fn backlog_bytes(&self) -> usize {
         self.backlog.bytes()
     }
 
-    /// A bound above all ids.
+    /// An id above all documents' ids.
     pub(crate) fn end(&self) -> Id {
         self.documents.end()
     }
@@ -129,7 +129,7 @@ impl Index {
         self.documents.values.iter()
     }
 
-    /// The same in no useful order, but without a pass over free ids.
+    /// The documents in no useful order. Unlike `documents`, this needn't pass over unused ids.
     pub(crate) fn any_documents(&self) -> impl Iterator<Item = &Arc<Document>> {
         self.by_key_hash.range(0, u64::MAX).map(|id| self.document(id))
     }
@@ -143,7 +143,7 @@ impl Index {
         &self.words
     }
 
-    /// The other words with this stem.
+    /// The postings of the words that have this stem and differ from it.
     pub(crate) fn variants(&self, stem: &[u8]) -> Vec<&Postings> {
         let prefix = [stem, &[0]].concat();
         self.stems.with_prefix(&prefix).filter_map(|entry| self.words.get(&entry[prefix.len()..])).collect()
@@ -174,7 +174,7 @@ impl Index {
             + self.entry_bytes_of(document)
     }
 
-    /// A document's share of the entries, by its words.
+    /// Estimates a document's share of the entries' memory from its number of words.
     fn entry_bytes_of(&self, document: &Document) -> u64 {
         let all = self.live_entry_bytes();
         let share = u128::from(all) * (1 + u128::from(document.size.words));
@@ -191,7 +191,8 @@ impl Index {
         self.words.memory_bytes() + self.stems.memory_bytes() + self.fields.iter().map(of_field).sum::<u64>()
     }
 
-    /// Takes a step of the construction of a graph, and returns its cost; `None` if all are complete.
+    /// Takes one step in the construction of an HNSW graph, and returns its cost; `None` if all graphs are
+    /// complete.
     pub(crate) fn build_graph(&mut self) -> Option<usize> {
         self.fields.iter_mut().find_map(|field| match field {
             FieldIndex::Vectors(vectors) if vectors.has_work() => Some(vectors.work()),
@@ -199,8 +200,9 @@ impl Index {
         })
     }
 
-    /// Indexes a key's value in place of its old one. Without a value of the schema's type that passes its
-    /// filter, the key is removed; so it is with an invalid one, and the error says why.
+    /// Indexes a key's value in place of its old value. The key is removed from the index if it has no value
+    /// of the schema's type that passes the schema's filter. A key with an invalid value is removed too, and
+    /// the error says why.
     pub(crate) fn put(
         &mut self,
         key: &[u8],
@@ -252,7 +254,8 @@ impl Index {
         due.filter(move |document| document.expires_at.is_some_and(|at| at <= now))
     }
 
-    /// Removes what has expired at `now`. Only for a fork: the keyspace keeps it until that is logged.
+    /// Removes the keys and fields that have expired at `now`. Call this only on a fork, because the
+    /// replica's index must keep them until their expiry is logged.
     pub(crate) fn expire(&mut self, now: UnixMillis, budget: &mut Budget<'_>) -> Result<()> {
         budget.spend(self.count_due(now) * DOCUMENT_STEPS)?;
         let due = Vec::from_iter(self.by_deadline.range(0, now.0));
@@ -262,7 +265,7 @@ impl Index {
             let document = Arc::clone(self.document(id));
             budget.spend(document.size.words as usize * LOOKUP_STEPS)?;
             let rest = document.content.at(now).filter(|_| document.expires_at.is_none_or(|at| at > now));
-            // The fields that remain are valid.
+            // The remaining fields were valid before, so the result can be ignored.
             let stored = rest.map(|content| (content, document.expires_at));
             _ = self.put(&document.key, stored, &mut Allowance::for_slice(PIECE_BYTES));
         }
@@ -277,7 +280,7 @@ impl Index {
         document.into_iter().for_each(|new| self.count(id, &new, true));
     }
 
-    /// Adds a document to the totals and the deadlines, or takes it out.
+    /// Adds a document to the totals and the deadlines or, without `is_added`, removes it from them.
     fn count(&mut self, id: Id, document: &Document, is_added: bool) {
         let change = if is_added { u64::strict_add } else { u64::strict_sub };
         self.length = change(self.length, document.size.words.into());

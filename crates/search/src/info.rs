@@ -1,5 +1,5 @@
-//! `FT.INFO`. A field of Redis that has no true value here is omitted. Some clients read the reply by
-//! position, so fields are only ever appended.
+//! `FT.INFO`. A field of Redis's reply is omitted if Sihai has no true value for it. Some clients read the
+//! reply by position, so new fields are only ever appended.
 
 use crate::schema::{Field, FieldKind, Flag, Schema};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
@@ -13,13 +13,14 @@ pub struct Status {
     pub documents: u64,
     /// The number of distinct words.
     pub terms: u64,
-    /// The size of the index.
+    /// The memory of the index.
     pub memory_bytes: u64,
-    /// The part of it that vectors take.
+    /// The part of `memory_bytes` that vectors take.
     pub vector_bytes: u64,
-    /// The vectors that aren't in their graph yet.
+    /// The number of vectors that aren't in their graph yet.
     pub pending_vectors: u64,
-    /// The keys of the database, and those that the build has passed: none while it lists them.
+    /// The number of keys in the database. `scanned_keys` counts the keys that the build has indexed, and is
+    /// 0 while the build is still listing them.
     pub(crate) keys: u64,
     pub(crate) scanned_keys: u64,
     pub(crate) is_building: bool,
@@ -30,16 +31,16 @@ pub struct Status {
 /// The writes whose keys couldn't be indexed, since this replica has built the index.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Failures {
-    /// Their number.
+    /// The number of failed writes.
     pub count: u64,
-    /// The reason of the last.
+    /// The reason for the last failure.
     pub error: String,
-    /// Its key.
+    /// The key of the last failure.
     pub key: Bytes,
 }
 
 impl Status {
-    /// Adds another shard's.
+    /// Adds another shard's status to this sum.
     pub fn add(&mut self, mut other: Self) {
         self.counters()
             .into_iter()
@@ -61,7 +62,7 @@ impl Status {
         self.is_building && self.scanned_keys == 0 && self.keys > 0
     }
 
-    /// The part of the existing keys that is indexed, from 0 to 1.
+    /// The fraction of the existing keys that is indexed, from 0 to 1.
     pub fn progress(&self) -> f64 {
         if self.is_building {
             self.scanned_keys as f64 / self.keys.max(self.scanned_keys + 1) as f64
@@ -70,7 +71,8 @@ impl Status {
         }
     }
 
-    /// Writes the reply of `FT.INFO`, given the open cursors of the gateway, and those of this index.
+    /// Writes the reply of `FT.INFO`. `cursors` counts the gateway's open cursors, and `own_cursors` counts
+    /// the cursors of this index among them.
     pub fn write(&self, name: &[u8], schema: &Schema, [cursors, own_cursors]: [u64; 2], to: &mut Writer<'_>) {
         let megabytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
         to.map(24 + usize::from(schema.has_own_stop_words));
@@ -152,7 +154,8 @@ fn write_list(texts: &[Vec<u8>], to: &mut Writer<'_>) {
     texts.iter().for_each(|text| to.bulk(text));
 }
 
-/// In RESP2 the flags follow the pairs, and in RESP3 they are one more entry.
+/// Describes one field. In RESP2 its flags follow the pairs of names and values, and in RESP3 they are one
+/// more entry.
 fn write_field(field: &Field, to: &mut Writer<'_>) {
     let pairs = 3 + match field.kind {
         FieldKind::Text { .. } | FieldKind::Tag { .. } | FieldKind::Shape { .. } => 1,

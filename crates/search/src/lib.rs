@@ -1,23 +1,30 @@
 //! Search: secondary indexes over hashes and JSON documents, and the queries of `FT.SEARCH` and
 //! `FT.AGGREGATE` (`docs/decisions/0053-search.md`).
 //!
-//! An index is a persistent structure, so a [`Fork`] of it takes constant time and can be searched on any
-//! thread. The crate is deterministic: it reads no clock, and measures work in steps.
+//! The entry points are `Schema`, the parsed definition of an index; `Indexes`, the indexes of one replica;
+//! `Request`, a parsed search; and `task`, which runs a request on forks of the indexes.
 //!
-//! A write travels through:
+//! A write passes through these modules:
 //!
-//! 1. [`replica`]: a replica's indexes, which follow its keyspace.
-//! 2. `document`: the values that a [`schema`] selects from a key. `text` splits them into terms.
-//! 3. `index`: one index, made of dictionaries, ordered numbers and vectors. Large changes take slices.
+//! 1. [`replica`] keeps a replica's indexes up to date with its keyspace.
+//! 2. `document` reads the values that a [`schema`] selects from a key, and `text` splits them into terms.
+//! 3. `index` stores the terms, numbers and vectors. A large change is indexed in slices.
 //!
-//! A search travels through:
+//! A search passes through these modules:
 //!
-//! 1. [`request`]: the command's options. `query` parses its query, and `aggregate` its pipeline, by the
-//!    rules of an [`Edition`].
-//! 2. [`task`]: the work on forks, which [`wire`] carries between nodes.
-//! 3. `plan`: the matching documents, and their scores. `select` makes a `row` of the best, and `highlight`
-//!    marks its words.
-//! 4. `reply`: the merged rows as RESP, or in the pages of a [`cursor`]. [`info`] answers `FT.INFO`.
+//! 1. [`request`] parses the command's options, `query` its query, and `aggregate` its pipeline. All follow
+//!    the rules of one [`Edition`].
+//! 2. [`task`] runs the search on forks, and [`wire`] carries the work and its results between nodes.
+//! 3. `plan` finds and scores the matching documents. `select` turns the best matches into rows (`row`), and
+//!    `highlight` marks their words.
+//! 4. `reply` writes the merged rows as RESP, and [`cursor`] hands them out in pages.
+//!
+//! [`info`] answers `FT.INFO`.
+//!
+//! Invariants:
+//! - An index is derived from its replica's keyspace, and is never logged or stored in a snapshot.
+//! - An index is copy-on-write, so a [`Fork`] copies no documents, and can be searched on any thread.
+//! - The crate is deterministic: it reads no clock, and measures work in steps.
 
 #![deny(unsafe_code)]
 

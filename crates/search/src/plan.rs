@@ -1,7 +1,8 @@
 //! Finds the documents that match a query in one fork.
 //!
-//! Every clause knows an upper bound of its matches. A conjunction lists those of its most selective part,
-//! and has the others filter them. So the cost follows the smallest part, and not the size of the index.
+//! Every clause has an upper bound on its number of matches. A conjunction lists the matches of its most
+//! selective part, and filters them by the other parts. So the cost depends on the smallest part, and not on
+//! the size of the index.
 //!
 //! Invariant: lists of ids are sorted, and have no duplicates.
 
@@ -29,7 +30,7 @@ pub(crate) struct Plan<'a> {
 
 #[derive(Debug)]
 struct Node<'a> {
-    /// At least the number of its matches.
+    /// An upper bound on the number of the node's matches.
     estimate: usize,
     operator: Operator<'a>,
 }
@@ -37,13 +38,14 @@ struct Node<'a> {
 #[derive(Debug)]
 enum Operator<'a> {
     All,
-    /// The most selective part first.
+    /// A conjunction, with the most selective part first.
     And(Vec<Node<'a>>),
     Or(Vec<Node<'a>>),
     Not(Box<Node<'a>>),
     Optional(Box<Node<'a>>),
     Weighted(f64, Box<Node<'a>>),
-    /// Any of these terms. Those that add to the score have a number, which is the same on every shard.
+    /// Matches any of these terms. If they add to the score, `scored` numbers them, in the same way on every
+    /// shard.
     Terms {
         terms: Vec<&'a Postings>,
         fields: u64,
@@ -76,7 +78,7 @@ impl<'a> Plan<'a> {
         Ok(Self { fork, query, root })
     }
 
-    /// Whether it matches every document of the index.
+    /// Whether the plan matches every document of the index.
     pub(crate) fn matches_all(&self) -> bool {
         matches!(self.root.operator, Operator::All | Operator::Optional(_)) && self.fork.slots.is_none()
     }
@@ -107,7 +109,7 @@ impl<'a> Plan<'a> {
                 for part in parts {
                     let more = budget.holding(size_of_val(&ids[..]), |budget| self.collect(part, budget))?;
                     ids.extend(more);
-                    // Many large parts must not pile up.
+                    // Remove duplicates early, so that the matches of many large parts don't pile up.
                     if ids.len() > 2 * self.fork.index.len() {
                         normalize(&mut ids);
                     }
@@ -126,9 +128,9 @@ impl<'a> Plan<'a> {
         Ok(ids)
     }
 
-    /// Those of `ids` that match.
+    /// Keeps the `ids` that match `node`.
     fn retain(&self, node: &Node<'_>, ids: Vec<Id>, budget: &mut Budget<'_>) -> Result<Vec<Id>> {
-        // Each level of a nested query may have its own list.
+        // Count the list's memory, because each level of a nested query may have its own list.
         budget.holding(size_of_val(&ids[..]), |budget| self.filter(node, ids, budget))
     }
 
@@ -246,7 +248,7 @@ impl<'a> Plan<'a> {
                 });
                 return Ok(is_found);
             }
-            // Only the latest words are kept, since those of a whole text take many times its size.
+            // Keep only the latest words, since the words of a whole text take many times its size.
             let mut words: Vec<Cow<'_, [u8]>> = Vec::new();
             tokenizer.tokenize(text, |token| {
                 let (Token::Word(word), false) = (token, is_found) else { return };
@@ -261,7 +263,8 @@ impl<'a> Plan<'a> {
         })
     }
 
-    /// Whether any of a document's texts in these fields `matches`. That test may pass over the text's words.
+    /// Whether `matches` accepts any of a document's texts in these fields. The budget holds enough memory
+    /// for `matches` to tokenize the text.
     fn any_text(
         &self,
         document: &Document,
@@ -321,7 +324,7 @@ impl<'a> Binder<'a, '_, '_> {
             },
             Clause::Range { field, min, max } => self.range(*field, (*min, *max)),
             Clause::Near { field, circle } => checked(self.range(*field, circle.latitudes()), 0),
-            // These read every candidate, so they come last.
+            // These clauses read every candidate, so a penalty puts them last in a conjunction.
             Clause::Within { .. } | Clause::Missing { .. } => checked(everything(Operator::All), 1),
             Clause::Keys(keys) => {
                 self.budget.spend(keys.len() * LOOKUP_STEPS)?;
@@ -350,7 +353,7 @@ impl<'a> Binder<'a, '_, '_> {
         for lead in IDEOGRAPH_LEADS {
             for term in words.texts().with_prefix(&[lead]) {
                 self.budget.spend(4)?;
-                // The documents of a pair also have its characters.
+                // Pairs can be skipped, because a document with a pair also has its single characters.
                 let is_ideograph = term.len() <= char::MAX.len_utf8() && has_ideographs(term);
                 ideographs.extend(is_ideograph.then(|| words.get(term)).flatten());
             }
@@ -360,7 +363,7 @@ impl<'a> Binder<'a, '_, '_> {
         if with_ideographs.estimate == 0 {
             return Ok(with_ideographs);
         }
-        // Only some shards get here, and all must give the same numbers to the scored terms.
+        // Score none of these terms: only some shards get here, and all must number the scored terms alike.
         let scored = self.scored.take();
         let with_letters = self.bind(candidates)?;
         self.scored = scored;
@@ -394,7 +397,7 @@ fn normalize(ids: &mut Vec<Id>) {
     ids.dedup();
 }
 
-/// Keeps the ids that are among `others`, or those that aren't.
+/// Keeps the ids that are among `others` if `is_among`, and otherwise the ids that aren't.
 fn keep(ids: &mut Vec<Id>, others: &[Id], is_among: bool) {
     let mut others = others.iter().peekable();
     ids.retain(|id| {

@@ -26,7 +26,7 @@ pub(crate) struct Query {
 pub(crate) enum Clause {
     All,
     And(Vec<Clause>),
-    /// Without parts, it matches nothing.
+    /// A disjunction. Without parts, it matches nothing.
     Or(Vec<Clause>),
     Not(Box<Clause>),
     /// Matches everything, and adds to the score where its part matches.
@@ -36,7 +36,8 @@ pub(crate) enum Clause {
         pattern: Pattern,
         fields: u64,
     },
-    /// Consecutive words. A document that has them also has all `terms`.
+    /// Consecutive words. `terms` are index terms that every document with the phrase has, and select the
+    /// candidates.
     Phrase {
         words: Vec<Vec<u8>>,
         terms: Vec<Vec<u8>>,
@@ -54,7 +55,7 @@ pub(crate) enum Clause {
         pattern: Pattern,
         is_scored: bool,
     },
-    /// Both bounds are included.
+    /// A numeric range that includes both bounds.
     Range {
         field: usize,
         min: f64,
@@ -64,7 +65,7 @@ pub(crate) enum Clause {
         field: usize,
         circle: Circle,
     },
-    /// Within the radius of one of the query's vectors.
+    /// The documents within the radius of one of the query's vectors.
     Within {
         vector: usize,
     },
@@ -79,12 +80,13 @@ pub(crate) enum Clause {
 pub(crate) enum PhraseKind {
     WithoutStopWords,
     WithStopWords,
-    /// With stop words. Anything may precede its first word, follow its last, or both.
+    /// Compares stop words too. With `has_start`, the phrase's first word may be the end of a longer word.
+    /// With `has_end`, its last word may be the start of a longer word.
     Affix {
         has_start: bool,
         has_end: bool,
     },
-    /// Its only word must follow a minus sign.
+    /// The phrase is a single number, which must follow a minus sign in the text.
     Negative,
 }
 
@@ -93,7 +95,7 @@ pub(crate) struct VectorQuery {
     pub(crate) field: usize,
     pub(crate) space: Space,
     pub(crate) vector: Arc<[Word]>,
-    /// Infinite for KNN.
+    /// The radius of VECTOR_RANGE; infinite for KNN.
     pub(crate) radius: f64,
     /// The name under which results have their distance.
     pub(crate) alias: Option<Vec<u8>>,
@@ -104,12 +106,13 @@ pub(crate) struct VectorQuery {
 pub(crate) struct Knn {
     pub(crate) vector: usize,
     pub(crate) k: usize,
-    /// The width of a graph search, unless it is the index's.
+    /// The width of a graph search; `None` for the index's `EF_RUNTIME`.
     pub(crate) ef: Option<usize>,
 }
 
 impl PhraseKind {
-    /// Whether as many words of a text are the phrase. An affix has at least two.
+    /// Whether `words`, as many as the phrase has, match the phrase. An `Affix` phrase has at least two
+    /// words.
     pub(crate) fn matches(self, phrase: &[Vec<u8>], words: &[Cow<'_, [u8]>]) -> bool {
         words.iter().zip(phrase).enumerate().all(|(at, (word, wanted))| match self {
             Self::Affix { has_start: true, .. } if at == 0 => word.ends_with(wanted),
@@ -122,8 +125,8 @@ impl PhraseKind {
 impl Clause {
     pub(crate) const NOTHING: Self = Clause::Or(Vec::new());
 
-    /// Whether its matches can differ in their scores. Tags tell matches apart only as a choice, where some
-    /// matches have a tag and others don't.
+    /// Whether the clause's matches can differ in their scores. A tag makes a difference only in a choice
+    /// (`is_choice`), where some matches have the tag and others don't.
     pub(crate) fn is_ranked(&self, is_choice: bool) -> bool {
         match self {
             Clause::And(parts) => parts.iter().any(|part| part.is_ranked(is_choice)),

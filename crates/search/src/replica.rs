@@ -1,9 +1,9 @@
 //! The indexes of one replica. They are local state: nothing in the log, a snapshot or a digest depends on
 //! them.
 //!
-//! They mirror the keyspace as it is stored, with the writes of prepared transactions and with keys whose
-//! expiry isn't logged yet. So the caller may fork one only while no transaction holds a write lock in its
-//! database, and a fork hides what has expired.
+//! The indexes mirror the keyspace as it is stored, including the writes of prepared transactions and the
+//! keys whose expiry isn't logged yet. So the caller may fork an index only while no transaction holds a
+//! write lock in its database. A fork hides the keys and fields that have expired.
 
 use crate::index::Index;
 use crate::index::array::Id;
@@ -26,30 +26,32 @@ mod local;
 pub use compaction::CompactionCursor;
 pub use following::Room;
 
-/// A pin first spends this much on an incomplete index, so that a small one is never seen incomplete.
+/// A pin first spends this many steps on building an incomplete index, so that a search never finds a small
+/// index incomplete.
 const PIN_BUILD_STEPS: usize = 200_000;
-/// A pin is dropped after this long: its gateway has given up.
+/// A pin is dropped after this long, because its gateway must have given up.
 const PIN_LIFETIME: Duration = Duration::from_secs(20);
 /// A pin delays the end of its replica or node for this long.
 const PIN_AWAITED_FOR: Duration = Duration::from_secs(1);
-/// A smaller index is freed at once, and a larger one on another thread.
+/// An index up to this size is freed at once. A larger index is freed on another thread.
 const FREED_AT_ONCE_BYTES_MAX: u64 = 256 << 10;
 
 /// The reply to a search whose index doesn't fit.
 const BUILD_PAUSED: &str = "OOM the index is incomplete, because a node's memory cap leaves no room for the rest of it. \
     Drop an index, delete keys, or raise the cap";
 
-/// A paused index is built anew if removed documents have one part in this many of its memory.
+/// A paused index is built anew once the entries of removed documents exceed its memory divided by this
+/// number.
 const DOOMED_PARTS: u64 = 8;
 
 /// An index as the catalog defines it.
 #[derive(Clone, Debug)]
 pub struct Definition {
-    /// Never reused, and new after `FT.ALTER`.
+    /// The index's id. Ids are never reused, and `FT.ALTER` gives the index a new id.
     pub id: u64,
-    /// The database whose keys it covers.
+    /// The database whose keys the index covers.
     pub database: DatabaseId,
-    /// Its fields.
+    /// The index's prefixes, options and fields.
     pub schema: Arc<Schema>,
 }
 
@@ -57,7 +59,7 @@ pub struct Definition {
 #[derive(Debug, Default)]
 pub struct Indexes {
     definitions: Arc<[Definition]>,
-    /// One for each definition, from the oldest to the newest.
+    /// One index for each definition, from the oldest to the newest.
     locals: Vec<LocalIndex>,
     /// The forks that wait for their gateways, by token.
     pins: BTreeMap<u64, Pinned>,
@@ -70,22 +72,22 @@ pub struct Indexes {
     discarded: Discarded,
 }
 
-/// An index at one moment.
+/// A copy-on-write copy of an index at one moment, on which a search runs.
 #[derive(Clone, Debug)]
 pub struct Fork {
     pub(crate) index: Index,
-    /// The shard's time.
+    /// The shard's time when the fork was made.
     pub(crate) now: UnixMillis,
-    /// The shard's slots, while the index has documents of others.
+    /// The shard's slots, if the index still has documents of other slots after a split.
     pub(crate) slots: Option<SlotRange>,
 }
 
 /// Names a fork that a shard keeps for a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pin {
-    /// Chosen by the gateway. A further attempt with the same token replaces the fork.
+    /// Chosen by the search's gateway. A further attempt with the same token replaces the fork.
     pub token: u64,
-    /// Chosen by the shard, for this attempt alone.
+    /// Chosen by the shard, to tell this attempt from others with the same token.
     pub stamp: u64,
 }
 
@@ -98,7 +100,7 @@ struct Pinned {
     index: u64,
     stamp: u64,
     fork: Fork,
-    /// When a tick first saw it.
+    /// When `expire_pins` first saw the pin.
     since: Option<Time>,
 }
 
@@ -127,7 +129,7 @@ impl Indexes {
         true
     }
 
-    /// Whether there are none.
+    /// Whether the replica has no index.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.locals.is_empty()
@@ -138,11 +140,11 @@ impl Indexes {
         !self.is_paused && self.locals.iter().any(|local| !local.is_held && local.has_work())
     }
 
-    /// Follows the node's decision on the memory of its indexes. While they are paused, nothing is built, and
-    /// a search of an incomplete index gets OOM. An index with an id above `turn` stays empty.
+    /// Applies the node's decision on the memory of its indexes. While the indexes are paused, nothing is
+    /// built, and a search of an incomplete index gets OOM. An index with an id above `turn` stays empty.
     ///
-    /// A paused index removes no entries either. So it is emptied once many of its keys have been deleted, or
-    /// deletions would never make the room that it needs.
+    /// A paused index removes no entries either. So it is emptied once many of its keys have been deleted.
+    /// Otherwise deletions would never make the room that the index needs.
     pub fn ration(&mut self, is_paused: bool, turn: Option<u64>, keyspace: &Keyspace) {
         self.is_paused = is_paused;
         for local in &mut self.locals {
@@ -165,8 +167,8 @@ impl Indexes {
         self.locals.iter().find(|local| local.is_behind()).map(|local| local.id)
     }
 
-    /// Spends about `steps` on building, and returns how many it has. Searches wait for an incomplete index,
-    /// so those come first.
+    /// Spends about `steps` on building, and returns the steps spent. Incomplete indexes come first, because
+    /// searches wait for them.
     pub fn work(&mut self, keyspace: &mut Keyspace, steps: usize) -> usize {
         self.follow(keyspace);
         let (mut spent, is_building) = (0, self.is_building());
@@ -192,12 +194,13 @@ impl Indexes {
         !self.locals.iter().all(LocalIndex::is_complete)
     }
 
-    /// The ids of those that can be searched.
+    /// The ids of the indexes that can be searched.
     pub fn complete(&self) -> impl Iterator<Item = u64> {
         self.built(false)
     }
 
-    /// The same, in order. With `allows_backlog`, also those that only a large change holds up.
+    /// The ids of the complete indexes, in order. With `allows_backlog`, also the ids of built indexes that
+    /// are incomplete only because of a large backlog.
     pub fn built(&self, allows_backlog: bool) -> impl Iterator<Item = u64> {
         self.locals
             .iter()
@@ -205,13 +208,13 @@ impl Indexes {
             .map(|it| it.id)
     }
 
-    /// The documents in all of them, and the writes that they couldn't index.
+    /// The number of documents in all indexes, and the number of writes that couldn't be indexed.
     pub fn counts(&self) -> (u64, u64) {
         self.locals.iter().map(LocalIndex::counts).fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1))
     }
 
-    /// Gives both halves of a split shard the whole indexes, each filtered by its slots. Returns those of the
-    /// upper half. All earlier changes must have been followed.
+    /// Gives both halves of a split shard the whole indexes, each filtered by the half's slots. Returns the
+    /// indexes of the upper half. `follow` must have seen all earlier changes.
     #[must_use]
     pub fn split_off(&mut self, [lower, upper]: [SlotRange; 2], upper_keyspace: &mut Keyspace) -> Self {
         let (definitions, locals) = (Arc::clone(&self.definitions), self.locals.clone());
@@ -242,7 +245,7 @@ impl Indexes {
         Some(Fork { index: local.index.clone(), now, slots: local.slots() })
     }
 
-    /// Sets whether pins keep no forks. A follower's would never be asked for.
+    /// Sets whether pins are ignored, and keep no forks. No gateway would ask for a follower's forks.
     #[inline]
     pub fn ignore_pins(&mut self, ignores_pins: bool) {
         self.ignores_pins = ignores_pins;
@@ -265,8 +268,8 @@ impl Indexes {
         }
     }
 
-    /// Answers a gateway's question, or returns the work that does. `last` is the shard's last slot, if a
-    /// split has changed it.
+    /// Answers a gateway's question. If the answer must be computed, returns the `Work` for it as `Err`.
+    /// `last` is the shard's last slot, if a split has changed it.
     pub fn answer(
         &mut self,
         question: Question,
@@ -294,7 +297,7 @@ impl Indexes {
                 return Ok(Answer::Status(status));
             }
         };
-        // A fork outlives a change of its index.
+        // A pinned fork stays valid even if its index has since been altered or dropped.
         let pinned =
             self.pins.get(&pin.token).filter(|it| it.stamp == pin.stamp && it.index == question.index);
         let Some(fork) = pinned.map(|pinned| pinned.fork.clone()) else {

@@ -43,7 +43,7 @@ impl Request {
     }
 }
 
-/// Begins a reply with this many rows, each of so many parts.
+/// Begins a reply with `rows` rows, each of which has `parts` elements in RESP2.
 pub(crate) fn write_head(total: u64, (rows, parts): (usize, usize), to: &mut Writer<'_>) {
     if to.protocol() == Protocol::Resp3 {
         to.map(5);

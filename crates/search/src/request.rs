@@ -37,11 +37,11 @@ pub struct Request {
     pub(crate) schema: Arc<Schema>,
     pub(crate) edition: Edition,
     pub(crate) query: Query,
-    /// `None` if no score is needed.
+    /// The scoring function; `None` if no score is needed.
     pub(crate) scorer: Option<Scorer>,
     /// The values that each row has from the start.
     pub(crate) columns: Vec<Source>,
-    /// `None` for no content at all.
+    /// The parts of each document that the reply has; `None` for no content at all.
     pub(crate) projection: Option<Projection>,
     /// Whether a JSON path returns all its matches, as in dialect 3.
     pub(crate) as_arrays: bool,
@@ -71,14 +71,14 @@ pub(crate) struct Page {
     pub(crate) shown: Vec<(Bytes, usize)>,
 }
 
-/// The options of both commands.
+/// The options that `FT.SEARCH` and `FT.AGGREGATE` share.
 struct Options<'a> {
     context: Context<'a>,
     scorer: Scorer,
     timeout: Option<Duration>,
 }
 
-/// Those of `FT.SEARCH` that can be resolved only with its query.
+/// The options of `FT.SEARCH` that can be resolved only once its query is parsed.
 #[derive(Default)]
 struct SearchOptions<'a> {
     has_no_content: bool,
@@ -104,7 +104,7 @@ impl Request {
         }
     }
 
-    /// The rules by which every node must parse it.
+    /// The rules by which every node must parse this request.
     pub fn edition(&self) -> Edition {
         self.edition
     }
@@ -124,7 +124,7 @@ impl Request {
         self.cursor
     }
 
-    /// Whether the nodes of cluster version 25 can't take part in it.
+    /// Whether the request uses a feature that nodes of cluster version 25 lack.
     pub fn is_extended(&self) -> bool {
         self.cursor.is_some()
             || matches!(self.output, Output::Tags(_) | Output::Page(Page { highlight: Some(_), .. }))
@@ -223,7 +223,7 @@ impl<'a> Options<'a> {
                 context.language = context.language.as_ref().map(|_| Cow::Owned(language));
             }
             "DIALECT" => match args.count(option)? {
-                // The fourth only changes how Redis searches.
+                // Dialect 4 differs from dialect 3 only in how Redis executes a search.
                 dialect @ 1..=4 => context.dialect = dialect,
                 other => return Err(unsupported(format_args!("DIALECT {other}"))),
             },
@@ -250,14 +250,14 @@ impl<'a> Options<'a> {
                     other => return Err(unsupported(format_args!("SCORER {other}"))),
                 }
             }
-            // The total is always exact.
+            // These options are ignored, because the total is always exact.
             "WITHCOUNT" | "WITHOUTCOUNT" => {}
             _ => return Err(unknown_option(option, UNSUPPORTED)),
         }
         Ok(())
     }
 
-    /// Without words or a choice of tags, all matches are equally good.
+    /// The scorer to use. Without words or a choice of tags, all matches are equally good, so none is scored.
     fn scorer_for(&self, query: &Query) -> Scorer {
         if query.clause.is_ranked(false) { self.scorer } else { Scorer::Document }
     }
@@ -340,7 +340,7 @@ impl<'a> SearchOptions<'a> {
             for (vector, query) in query.vectors.iter().enumerate() {
                 query.alias.iter().for_each(|alias| show(alias, Source::Distance(vector)));
             }
-            // As in Redis. A hash has the field anyway.
+            // As in Redis, a JSON result also shows the SORTBY field. A hash's content has that field anyway.
             if let Some((name, field)) =
                 self.sort.filter(|_| schema.is_json).and_then(|(name, _)| Some((name, schema.field(name)?)))
             {
@@ -361,7 +361,7 @@ impl<'a> SearchOptions<'a> {
 }
 
 impl Source {
-    /// The key, a distance, or a field of the schema.
+    /// Resolves a name to a vector's distance, a field of the schema, or the key.
     pub(crate) fn named(name: &[u8], context: &Context<'_>, query: &Query) -> Option<Self> {
         let distance = query
             .vectors
@@ -372,7 +372,7 @@ impl Source {
         distance.or_else(field).or((name == b"__key").then_some(Source::Key))
     }
 
-    /// The same, or any field of a hash, or a JSON path.
+    /// Like `named`, but also resolves any field of a hash, or a JSON path.
     pub(crate) fn in_content(name: &[u8], context: &Context<'_>, query: &Query) -> Option<Self> {
         let schema = context.schema;
         let other = || {

@@ -1,7 +1,7 @@
 //! A match on its way to the reply, and the sources of its values.
 //!
-//! A row first has only the values that decide whether it is kept. The content is read when it is known to be
-//! needed, or must leave its node.
+//! A row first has only the values that decide whether it is kept. The document's content is read later, when
+//! the row is known to be in the reply, or must leave its node.
 
 use crate::budget::{Budget, LOOKUP_STEPS};
 use crate::document::{AS_STORED, Document, Values};
@@ -24,14 +24,14 @@ use std::sync::Arc;
 
 #[derive(Debug, Default)]
 pub(crate) struct Row {
-    /// The document, on the node that has it.
+    /// The row's document, while the row is on the node that has the document.
     document: Option<Arc<Document>>,
-    /// Its key, on another node.
+    /// The document's key, once the row is on another node.
     key: Bytes,
     pub(crate) score: f64,
     /// The ranking distance from the vector of KNN.
     pub(crate) distance: f64,
-    /// By column.
+    /// The row's values, by column.
     pub(crate) values: SmallVec<Value, 2>,
     /// The returned parts of the content.
     pub(crate) content: Vec<(Bytes, Value)>,
@@ -42,14 +42,14 @@ pub(crate) struct Row {
 pub(crate) enum Source {
     Key,
     Score,
-    /// From one of the query's vectors.
+    /// The distance from one of the query's vectors.
     Distance(usize),
     /// A field of the schema, and whether its case is folded.
     Field(usize, bool),
     /// A field of the schema, only where its value is a JSON array.
     Array(usize),
     Other(Locator),
-    /// APPLY sets it later.
+    /// A column that APPLY sets later.
     Computed,
 }
 
@@ -60,12 +60,13 @@ pub(crate) enum Projection {
     Named(Vec<(Bytes, Source)>),
 }
 
-/// Collects rows, and keeps the first in an order.
+/// Collects rows, and keeps the first `count_max` of them in an order.
 pub(crate) struct Best<F> {
     rows: Vec<Row>,
     count_max: usize,
     order: F,
-    /// Whether the last of the first `count_max` rows is known, so that later ones can be turned away.
+    /// Whether the last of the first `count_max` rows is known, so that rows that sort after it can be
+    /// dropped at once.
     has_threshold: bool,
     bytes: usize,
 }
@@ -83,7 +84,8 @@ impl Row {
         self.values.get(column).unwrap_or(const { &Value::Missing })
     }
 
-    /// The order without SORTBY, and among equals. The key makes it the same on every replica.
+    /// The order of rows without SORTBY, and of rows that SORTBY finds equal. The key breaks ties, so the
+    /// order is the same on every replica.
     pub(crate) fn natural_order(&self, other: &Self) -> Ordering {
         let by_distance = self.distance.total_cmp(&other.distance);
         by_distance.then(other.score.total_cmp(&self.score)).then_with(|| self.key().cmp(other.key()))
@@ -94,9 +96,9 @@ impl Row {
         size_of::<Self>() + self.values.iter().map(Value::bytes).chain(content).sum::<usize>()
     }
 
-    /// Whether the first match of a path in its document is an array.
+    /// Whether the first match of a path in the row's document is an array.
     pub(crate) fn has_array(&self, locator: &Locator) -> bool {
-        // A field's path has been followed without an error when the document was indexed.
+        // An error can't occur, because the field's path was followed when the document was indexed.
         let nodes = self.document.as_ref().and_then(|it| locator.in_document(&it.content).ok());
         nodes.is_some_and(|nodes| nodes.first().is_some_and(|first| first.content() == Content::Array))
     }
@@ -163,7 +165,8 @@ impl Row {
         Ok(())
     }
 
-    /// Reads the content, unless another node has, or its copy would exceed the allowance.
+    /// Copies the returned content into the row, if the document is on this node. Fails if the copy would
+    /// exceed the allowance.
     pub(crate) fn read_content(
         &mut self,
         projection: &Projection,
@@ -208,7 +211,7 @@ impl Row {
             let nodes = matches_of(locator, &document.content)?;
             let value = match nodes.first().map(|first| (first, first.content())) {
                 Some(_) if as_arrays => Value::Text(array_of(&nodes).into()),
-                // All digits are kept.
+                // A number is returned as its JSON text, so that no digit is lost.
                 Some((first, Content::Number(_))) => Value::Text(json::to_text(*first).into()),
                 Some((first, _)) => value_of(*first),
                 None => locator.in_hash(&document.content).map_or(Value::Missing, Value::text),
@@ -243,7 +246,7 @@ fn matches_of<'a>(locator: &Locator, content: &'a SharedValue) -> Result<Vec<&'a
     locator.in_document(content).map_err(Error::Rejected)
 }
 
-/// The size of the value that a locator selects from a key, or with `takes_all` that of all its matches.
+/// The size of the value that a locator selects from a key. With `takes_all`, the size of all its matches.
 pub(crate) fn copied_bytes(locator: &Locator, content: &SharedValue, takes_all: bool) -> Result<usize> {
     let copied = matches_of(locator, content)?.into_iter().take(if takes_all { usize::MAX } else { 1 });
     Ok(copied.map(|node| node.size() as usize).sum::<usize>()

@@ -24,14 +24,14 @@ pub struct Schema {
     pub(crate) fields: Vec<Field>,
     pub(crate) filter: Option<filter::Filter>,
     names_tokenizer: bool,
-    /// The value of `EDITION`, if it is given.
+    /// The value of `EDITION`, if the definition has that option.
     edition: Option<Edition>,
 }
 
 /// An indexed field.
 #[derive(Debug)]
 pub(crate) struct Field {
-    /// Its name in queries.
+    /// The field's name in queries.
     pub(crate) name: Vec<u8>,
     pub(crate) locator: Locator,
     pub(crate) kind: FieldKind,
@@ -41,7 +41,7 @@ pub(crate) struct Field {
 /// The place of a value in a key.
 #[derive(Debug)]
 pub(crate) struct Locator {
-    /// A field of a hash, or the text of `path`.
+    /// The name of a hash field, or the text of `path`.
     pub(crate) text: Vec<u8>,
     pub(crate) path: Option<Path>,
 }
@@ -55,12 +55,12 @@ pub(crate) enum FieldKind {
     },
     Tag {
         separator: Option<u8>,
-        /// `None` with CASESENSITIVE.
+        /// The rules for folding case; `None` with CASESENSITIVE.
         folding: Option<Rules>,
     },
     Numeric,
     Geo,
-    /// Accepted, but never indexed.
+    /// A GEOSHAPE field, which is accepted but never indexed.
     Shape {
         is_flat: bool,
     },
@@ -71,7 +71,7 @@ pub(crate) enum FieldKind {
 pub(crate) enum Flag {
     CaseSensitive,
     Sortable,
-    /// Sorts by the original text, and not in lower case.
+    /// UNF: sorts by the original text instead of its lower-case form.
     Unnormalized,
     NoStem,
     NoIndex,
@@ -85,7 +85,7 @@ pub(crate) struct VectorOptions {
     pub(crate) element: Element,
     pub(crate) dimensions: usize,
     pub(crate) metric: Metric,
-    /// `None` for FLAT.
+    /// The parameters of HNSW; `None` for FLAT.
     pub(crate) graph: Option<GraphOptions>,
 }
 
@@ -113,12 +113,12 @@ pub(crate) struct GraphOptions {
 }
 
 impl Schema {
-    /// The prefixes of the indexed keys. The empty one covers all.
+    /// The prefixes of the indexed keys. The empty prefix covers all keys.
     pub fn prefixes(&self) -> &[Vec<u8>] {
         &self.prefixes
     }
 
-    /// Whether it has an option that cluster version 25 lacks.
+    /// Whether the definition has an option that cluster version 25 lacks.
     pub fn is_extended(&self) -> bool {
         let is_new = |field: &Field| match field.kind {
             FieldKind::Vector(options) => options.element != Element::Float32,
@@ -127,7 +127,8 @@ impl Schema {
         self.names_tokenizer || self.filter.is_some() || self.fields.iter().any(is_new)
     }
 
-    /// The arguments that go before those of a new index. Their defaults are those of older indexes.
+    /// The arguments to put before a new index's own arguments, which select the current rules. The parser's
+    /// defaults can't change, because older indexes rely on them.
     pub fn new_defaults(&self, edition: Edition) -> Vec<&'static [u8]> {
         let mut arguments: Vec<&[u8]> = Vec::new();
         if !self.names_tokenizer {
@@ -139,17 +140,18 @@ impl Schema {
         arguments
     }
 
-    /// Whether it has the option `EDITION`, which cluster version 26 lacks.
+    /// Whether the definition has the option `EDITION`, which cluster version 26 lacks.
     pub fn names_edition(&self) -> bool {
         self.edition.is_some()
     }
 
-    /// The rules of its paths and its `FILTER`.
+    /// The rules for the definition's paths and its `FILTER`.
     pub(crate) fn edition(&self) -> Edition {
         self.edition.unwrap_or(Edition::V26)
     }
 
-    /// Whether it covers the same keys as an older one, and begins with its fields.
+    /// Whether this schema covers the same keys as `old`, and has the fields of `old` followed by further
+    /// fields.
     pub(crate) fn extends(&self, old: &Self) -> bool {
         let [keys, old_keys] =
             [self, old].map(|it| (it.is_json, &it.prefixes, it.filter.as_ref().map(|it| &it.text)));
@@ -165,7 +167,7 @@ impl Schema {
         self.fields.len()
     }
 
-    /// Whether a key has one of its prefixes.
+    /// Whether a key has one of the index's prefixes.
     pub fn covers(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
@@ -186,13 +188,13 @@ impl Field {
         self.flags.contains(&flag)
     }
 
-    /// Whether its options ask for sorting without case.
+    /// Whether the field's options ask for case-insensitive sorting.
     pub(crate) fn sorts_folded(&self) -> bool {
         let is_text = matches!(self.kind, FieldKind::Text { .. } | FieldKind::Tag { .. });
         is_text && self.has(Flag::Sortable) && !self.has(Flag::Unnormalized) && !self.has(Flag::CaseSensitive)
     }
 
-    /// Its bit in postings; 0 unless it is a TEXT field.
+    /// The field's bit in postings; 0 unless it is a TEXT field.
     pub(crate) fn text_bit(&self) -> u64 {
         if let FieldKind::Text { bit, .. } = self.kind { bit } else { 0 }
     }
@@ -212,7 +214,7 @@ impl FieldKind {
 }
 
 impl Flag {
-    /// In the order of `FT.INFO`.
+    /// The flags with their names, in the order in which `FT.INFO` lists them.
     const NAMES: [(Self, &str); 8] = [
         (Flag::CaseSensitive, "CASESENSITIVE"),
         (Flag::Sortable, "SORTABLE"),
@@ -248,7 +250,8 @@ impl Element {
         [2, 4, 8][self as usize]
     }
 
-    /// A document's number as the index has it, so that it equals the same in a query.
+    /// Rounds a number of a JSON document to this type, so that it equals the same number in a query's
+    /// vector.
     pub(crate) fn round(self, number: f64) -> Option<f64> {
         match self {
             Element::Float16 => json::Precision::Half.round(number),

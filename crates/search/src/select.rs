@@ -1,7 +1,7 @@
 //! A search's work on the forks of shards, and the merge of their results.
 //!
-//! A shard returns all that the reply could need of it: its first rows up to the end of the page, its `k`
-//! nearest for KNN, or its partial groups.
+//! A shard returns everything that the reply could need from it: its first rows up to the end of the page,
+//! its `k` nearest rows for KNN, or its partial groups.
 
 use crate::aggregate::group::Groups;
 use crate::budget::{Budget, LOOKUP_STEPS};
@@ -41,13 +41,13 @@ pub(crate) struct Matches<'a> {
     fork: &'a Fork,
     plan: &'a Plan<'a>,
     ids: Vec<Id>,
-    /// Each is empty, or has an entry for every id.
+    /// `scores` and `distances` are each either empty or have an entry for every id.
     scores: Vec<f64>,
     distances: Vec<f64>,
 }
 
 impl Request {
-    /// Evaluates the search on one fork. KNN needs nothing beyond the ranking distance `bound`.
+    /// Evaluates the search on one fork. KNN may leave out documents beyond the ranking distance `bound`.
     pub(crate) fn select(
         &self,
         fork: &Fork,
@@ -130,8 +130,8 @@ impl Request {
         }
     }
 
-    /// Encodes a shard's result for the gateway. The rows of KNN have their distances in single precision,
-    /// and from edition 27 their exact ranking distances follow.
+    /// Encodes a shard's result for the gateway. The rows of KNN carry their distances in single precision.
+    /// From edition 27 on, their exact ranking distances follow the rows.
     pub(crate) fn encode_partial(&self, mut part: Partial) -> Bytes {
         let (mut bytes, mut exact) = (Vec::new(), Vec::new());
         if let Some(knn) = self.query.knn {
@@ -211,7 +211,7 @@ fn tags_of(fork: &Fork, field: usize, budget: &mut Budget<'_>) -> Result<Partial
 }
 
 impl Matches<'_> {
-    /// Makes a row of each, and hands it to `visit`.
+    /// Makes a row of each match, and hands the row to `visit`.
     pub(crate) fn for_each(
         &self,
         budget: &mut Budget<'_>,

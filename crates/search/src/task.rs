@@ -1,7 +1,8 @@
-//! A piece of a search that needs nothing but its own data, and so can run on any thread.
+//! A task: a piece of a search that needs nothing but its own data, and so can run on any thread.
 //!
-//! Its cost isn't known beforehand. So it is first tried on the engine's thread with a small budget, and
-//! moves to another thread if that runs out. There it starts again, except for the finished shards.
+//! A task's cost isn't known beforehand. So the task is first tried on the engine's thread with a small
+//! budget, and moves to another thread if the budget runs out. There the task starts again, but keeps the
+//! results of the shards that it has finished.
 
 use crate::budget::Budget;
 use crate::error::{Result, rejected};
@@ -33,30 +34,30 @@ pub enum Work {
     Free(Discarded),
 }
 
-/// The forks of all shards, and the results of the first of them.
+/// The forks of all shards, and the results of the forks that have been searched so far.
 #[derive(Debug)]
 pub struct Forks {
     forks: Vec<Fork>,
     results: Vec<Partial>,
-    /// The memory of those results.
+    /// The memory of `results`.
     result_bytes: usize,
-    /// For KNN, the smallest ranking distances in those results, in order.
+    /// For KNN, the smallest ranking distances in `results`, in order.
     distances: Vec<f64>,
 }
 
 /// Work that runs on another thread.
 #[derive(Debug)]
 pub struct Task {
-    /// Until it has run.
+    /// The work; `None` once it has run.
     work: Option<Work>,
     cancellation: Cancellation,
     allowed_bytes: usize,
-    /// The size of results at which its next run ends without an output.
+    /// If the results of the next run exceed this size, that run ends without an output.
     trial_bytes: usize,
     output: Vec<u8>,
 }
 
-/// Ends a task early.
+/// A handle that ends a task early.
 #[derive(Clone, Debug, Default)]
 pub struct Cancellation(Arc<AtomicBool>);
 
@@ -85,28 +86,28 @@ impl Task {
         }
     }
 
-    /// Limits the size of its results to the work of an allowance.
+    /// Limits the size of the task's results to the `work_bytes` of an allowance.
     #[must_use]
     pub fn within(self, allowance: Option<Allowance>) -> Self {
         Self { allowed_bytes: allowance.map_or(usize::MAX, |it| it.work_bytes), ..self }
     }
 
-    /// Lowers that limit, if less memory is left when the task starts.
+    /// Lowers the limit on the size of results, if less memory is left when the task starts.
     pub fn limit_to(&mut self, work_bytes: usize) {
         self.allowed_bytes = self.allowed_bytes.min(work_bytes);
     }
 
-    /// Makes its next run a trial, which leaves the task undone if its results exceed this size.
+    /// Makes the next run a trial, which leaves the task undone if its results exceed `bytes`.
     pub fn begin_trial(&mut self, bytes: usize) {
         self.trial_bytes = bytes;
     }
 
-    /// Whether it has its output.
+    /// Whether the task has run and has its output.
     pub fn is_done(&self) -> bool {
         self.work.is_none()
     }
 
-    /// The means to end it early.
+    /// A handle that ends the task early.
     pub fn cancellation(&self) -> Cancellation {
         self.cancellation.clone()
     }
@@ -123,14 +124,14 @@ impl Task {
         }
     }
 
-    /// The output, once it has run.
+    /// The task's output, once the task has run.
     pub fn into_output(self) -> Bytes {
         self.output.into()
     }
 }
 
 impl Work {
-    /// The TIMEOUT of its search.
+    /// The TIMEOUT of the search that this work belongs to.
     pub fn timeout(&self) -> Option<base::Duration> {
         match self {
             Work::Whole(request, ..)
@@ -141,7 +142,8 @@ impl Work {
         }
     }
 
-    /// The output, unless it takes more than `steps`, or its results exceed `bytes`.
+    /// Runs the work and returns its output. `None` if it needs more than `steps`, or its results exceed
+    /// `bytes`.
     pub fn try_within(&mut self, steps: u64, bytes: usize) -> Option<Vec<u8>> {
         let mut budget = Budget::new(steps, None);
         budget.trial_bytes = bytes;
@@ -227,14 +229,14 @@ impl Forks {
             self.distances.truncate(width);
             self.results.push(part);
         }
-        // If the merge runs out of steps, all starts again.
+        // Reset the state, because the whole search starts again if the merge runs out of steps.
         self.distances.clear();
         self.result_bytes = 0;
         Ok(std::mem::take(&mut self.results))
     }
 }
 
-/// A fork without a backlog, and without what has expired at its time.
+/// The fork with its backlog indexed, and without the keys and fields that have expired at its time.
 fn settled<'a>(fork: &'a Fork, budget: &mut Budget<'_>) -> Result<std::borrow::Cow<'a, Fork>> {
     let mut fork = std::borrow::Cow::Borrowed(fork);
     if fork.index.backlog_len() > 0 || fork.index.count_due(fork.now) > 0 {

@@ -1,8 +1,8 @@
 //! Splits text into terms, for documents and queries alike.
 //!
-//! Words end at white space and punctuation other than `_`. A backslash escapes that of ASCII. Chinese,
-//! Japanese and Korean need no dictionary: each character is a word, and each adjacent pair is a further
-//! term.
+//! Words end at white space and at punctuation other than `_`. A backslash escapes ASCII punctuation and
+//! white space. Chinese, Japanese and Korean need no dictionary: each character is a word, and each adjacent
+//! pair is a further term.
 
 use crate::error::{Result, shown, unsupported};
 use frostem::Stemmer;
@@ -19,20 +19,20 @@ pub(crate) use rules::{Rules, fold_fully};
 const STOP_WORDS: &str = "a an and are as at be but by for if in into is it no not of on or such that the their \
     then there these they this to was will with";
 
-/// As in Redis, a shorter word of a document isn't stemmed.
+/// The shortest word of a document that is stemmed, as in Redis.
 const STEMMED_BYTES_MIN: usize = 4;
 
 /// The longest word that is stemmed. Some stemmers take quadratic time.
 const STEMMED_BYTES_MAX: usize = 128;
 
-/// The text that is indexed in about a millisecond.
+/// The bytes of text that are indexed in about a millisecond.
 pub(crate) const PIECE_BYTES: usize = 4096;
 
 /// A term of a text, in lower case.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Token<'a> {
     Word(Cow<'a, [u8]>),
-    /// The last two words, which are adjacent ideographs. It has no position of its own.
+    /// The two preceding words together, which are adjacent ideographs. A pair has no position of its own.
     Pair(Cow<'a, [u8]>),
 }
 
@@ -40,7 +40,7 @@ pub(crate) enum Token<'a> {
 #[derive(Clone, Debug)]
 pub(crate) struct Tokenizer {
     pub(crate) rules: Rules,
-    /// The words that aren't indexed, in order, each after its head.
+    /// The words that aren't indexed, sorted. Each is paired with its `head`.
     stop_words: Vec<(u64, Vec<u8>)>,
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct Language {
 }
 
 impl Tokenizer {
-    /// With these stop words, or else the standard ones.
+    /// A tokenizer with these stop words, or else with the default stop words.
     pub(crate) fn new(rules: Rules, stop_words: Option<&[&[u8]]>) -> Self {
         let given =
             stop_words.map_or_else(|| STOP_WORDS.split(' ').map(str::as_bytes).collect(), <[_]>::to_vec);
@@ -88,7 +88,7 @@ impl Tokenizer {
         }
     }
 
-    /// Whether a character beyond ASCII ends a word within this one.
+    /// Whether a character beyond ASCII divides `word` into several words.
     #[inline]
     pub(crate) fn divides(&self, word: &[u8]) -> bool {
         has_any(word, |it| self.rules.stands_alone(it) || self.rules.separates(it))
@@ -110,7 +110,7 @@ impl Tokenizer {
                 continue;
             }
             let current = self.rules.stands_alone(character).then_some(character);
-            // Beside an ideograph, as in 维生素A, letters are no English word.
+            // Letters beside an ideograph, as in 维生素A, aren't an English word, so they are never a stop word.
             let is_attached = follows_ideograph || is_ideograph(character);
             if !letters.is_empty() && (is_attached || !self.is_stop_word(letters.as_bytes())) {
                 visit(Token::Word(letters.as_bytes().to_vec().into()));
@@ -144,7 +144,7 @@ impl Language {
         Self::named(b"english").expect("the English stemmer is built in")
     }
 
-    /// The stem by which a document's word is found too, if that differs.
+    /// The stem by which a document's word is found too, if the stem differs from the word.
     pub(crate) fn stem_of_indexed(&self, word: &[u8]) -> Option<Vec<u8>> {
         (word.len() >= STEMMED_BYTES_MIN).then(|| self.stem(word))?.filter(|stem| stem != word)
     }
@@ -162,7 +162,7 @@ impl fmt::Debug for Language {
     }
 }
 
-/// The first bytes of a term, as a number of the same order.
+/// The *head* of a term: its first eight bytes, as a number that sorts like the term.
 #[inline]
 pub(crate) fn head(term: &[u8]) -> u64 {
     match term.first_chunk() {
@@ -171,7 +171,7 @@ pub(crate) fn head(term: &[u8]) -> u64 {
     }
 }
 
-/// Orders two terms that come with their heads. Most comparisons read no text, and so miss no cache.
+/// Orders two terms that come with their heads. Most comparisons read no text, and so cause no cache miss.
 #[inline]
 pub(crate) fn compare((one_head, one): (u64, &[u8]), (other_head, other): (u64, &[u8])) -> Ordering {
     let is_short = one.len().min(other.len()) <= size_of::<u64>();
@@ -196,7 +196,7 @@ pub(crate) fn find_unescaped(text: &[u8], is_end: impl Fn(u8) -> bool) -> usize 
     at.min(text.len())
 }
 
-/// The parts between such bytes.
+/// Splits a text at the unescaped bytes that `is_end` accepts.
 pub(crate) fn split_unescaped(text: &[u8], is_end: impl Fn(u8) -> bool) -> impl Iterator<Item = &[u8]> {
     let mut rest = Some(text);
     std::iter::from_fn(move || {
@@ -206,8 +206,8 @@ pub(crate) fn split_unescaped(text: &[u8], is_end: impl Fn(u8) -> bool) -> impl 
     })
 }
 
-/// The memory that a pass over a text's words takes: the copies of its longest run between two ASCII
-/// separators, such as a text in Chinese. Those of a short text don't count.
+/// The memory that tokenizing a text takes: the copies of its longest run between two ASCII separators, which
+/// in Chinese may be the whole text. A short text counts as 0.
 pub(crate) fn copied_bytes(text: &[u8]) -> usize {
     const COPIES: usize = 3;
     match text.len() > PIECE_BYTES {
@@ -216,7 +216,7 @@ pub(crate) fn copied_bytes(text: &[u8]) -> usize {
     }
 }
 
-/// Visits the places of a text's words, as they are written.
+/// Visits the byte range of each word in a text, before any unescaping or folding.
 pub(crate) fn visit_word_ranges(text: &[u8], rules: Rules, mut visit: impl FnMut(Range<usize>)) {
     let mut visit = |range: Range<usize>| {
         if !range.is_empty() {
@@ -248,7 +248,7 @@ pub(crate) fn visit_word_ranges(text: &[u8], rules: Rules, mut visit: impl FnMut
 
 /// Cuts a text between words, into pieces of about `PIECE_BYTES`. Only an empty text has an empty piece.
 ///
-/// A cut between two ideographs leaves the first in both pieces, so that their pair isn't lost.
+/// A cut between two ideographs leaves the first ideograph in both pieces, so that their pair isn't lost.
 pub(crate) fn pieces(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = Some(text);
     std::iter::from_fn(move || {
@@ -260,7 +260,7 @@ pub(crate) fn pieces(text: &[u8]) -> impl Iterator<Item = &[u8]> {
             let end = Some(at + first.len_utf8()).filter(|end| *end < text.len())?;
             match is_separator(text[at]) || Rules::Basic.separates(first) {
                 true => Some((end, end)),
-                // A kana and its voicing mark may become one character.
+                // Don't cut at a voicing mark, because a kana and its mark may become one character.
                 false if [first, character(end)?].iter().any(|it| matches!(it, '\u{3099}' | '\u{309a}')) => {
                     None
                 }
@@ -302,13 +302,13 @@ pub(crate) fn unescape_punctuation(text: &[u8]) -> Cow<'_, [u8]> {
     .collect()
 }
 
-/// The text in lower case. Of invalid UTF-8, only ASCII letters change.
+/// The text in lower case. In invalid UTF-8, only ASCII letters change.
 pub(crate) fn lower(text: &[u8]) -> Cow<'_, [u8]> {
     if text.iter().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
         return text.into();
     }
     match str::from_utf8(text) {
-        // By character, so that a prefix is folded like the whole word.
+        // Convert each character by itself, so that a prefix is folded like the whole word.
         Ok(text) => String::from_iter(text.chars().flat_map(char::to_lowercase)).into_bytes().into(),
         Err(_) => text.to_ascii_lowercase().into(),
     }
@@ -327,7 +327,7 @@ fn has_any(text: &[u8], is_wanted: impl Fn(char) -> bool) -> bool {
 /// The bytes with which an ideograph can begin in UTF-8.
 pub(crate) const IDEOGRAPH_LEADS: RangeInclusive<u8> = 0xe3..=0xf0;
 
-/// Han, kana and Hangul, whose words aren't reliably set apart by spaces.
+/// Whether a character is Han, kana or Hangul. In these scripts, spaces don't reliably separate words.
 fn is_ideograph(character: char) -> bool {
     matches!(
         u32::from(character),

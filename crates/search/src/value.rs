@@ -6,12 +6,13 @@ use bytes::Bytes;
 use resp::Writer;
 use std::cmp::Ordering;
 
-/// Lists are nested no deeper: `split` makes one, and each GROUPBY with TOLIST flattens it.
+/// The deepest nesting of lists that is decoded. Real lists are far shallower: `split` makes a list, and each
+/// GROUPBY with TOLIST flattens it.
 const LIST_DEPTH_MAX: usize = 8;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Value {
-    /// The row lacks it, and a reply omits it.
+    /// The row has no such value, and a reply omits the column.
     #[default]
     Missing,
     Null,
@@ -63,7 +64,7 @@ impl Value {
         if let Value::List(elements) = self { elements } else { std::slice::from_ref(self) }
     }
 
-    /// Its approximate memory.
+    /// The value's approximate memory.
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>()
             + match self {
@@ -114,8 +115,8 @@ impl Value {
     }
 }
 
-/// As in Redis: an integer in full, and any other number with twelve significant digits. One that
-/// has more before its point isn't rounded.
+/// Formats a number as Redis does: an integer in full, and any other number with twelve significant digits. A
+/// number with twelve or more digits before its point isn't rounded.
 fn format_number(number: f64) -> Vec<u8> {
     if number.fract() == 0.0 && number.abs() < i64::MAX as f64 {
         return (number as i64).to_string().into_bytes();

@@ -11,42 +11,43 @@ use bytes::Bytes;
 /// The most keys in an [`Answer::Keys`].
 pub const KEYS_PER_ANSWER: usize = 1000;
 
-/// A request about one index. It is a query, and never logged.
+/// A gateway's request about one index. A question is a read, and is never logged.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Question {
     /// The id of the index's definition.
     pub index: u64,
-    /// Its kind and arguments.
+    /// The question's kind and arguments.
     pub subject: Subject,
 }
 
 /// The kinds of question.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Subject {
-    /// The index's state, from a shard that ends at this slot.
+    /// Asks for the index's state. The gateway expects the shard to end at this slot.
     Status(Slot),
-    /// Some of its keys, from such a shard.
+    /// Asks for some of the index's keys. The gateway expects the shard to end at this slot.
     Keys(Slot),
-    /// The statistics of a pinned fork, for the command with these arguments.
+    /// Asks for the statistics of a pinned fork, for the command with these arguments.
     Statistics(Pin, Vec<Bytes>, Edition),
-    /// Its rows, scored by the statistics of all shards. This ends the pin.
+    /// Asks for the rows of a pinned fork, scored by the statistics of all shards. This question ends the
+    /// pin.
     Rows(Pin, Vec<Bytes>, Edition, Statistics),
 }
 
 /// A shard's answer.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
-    /// Also the answer to any question that must wait for the index.
+    /// The index's state. This is also the answer to any question that must wait for the index to be built.
     Status(Status),
-    /// As many keys as one command should delete, or fewer if there are no more.
+    /// As many of the index's keys as one command should delete, or fewer if there are no more.
     Keys(Vec<Bytes>),
     /// See [`Subject::Statistics`].
     Statistics(Statistics),
-    /// Encoded, for [`Work::Merge`](crate::task::Work::Merge).
+    /// The shard's encoded rows, for [`Work::Merge`](crate::task::Work::Merge).
     Rows(Bytes),
     /// The shard lacks the definition or the pin, or has other slots. The search must start again.
     Retry,
-    /// The client's error, without its dash.
+    /// The error reply for the client, without RESP's leading `-`.
     Failed(String),
 }
 

@@ -1,4 +1,5 @@
-//! The expressions of APPLY and FILTER. Arithmetic on a missing value gives none, and it equals only NULL.
+//! The expressions of APPLY and FILTER. Arithmetic on a missing value gives a missing value. A missing value
+//! equals only NULL or another missing value.
 
 use super::functions::Function;
 use crate::args::{is, number};
@@ -10,10 +11,10 @@ use crate::row::Row;
 use crate::text::{find_unescaped, is_separator, unescape};
 use crate::value::Value;
 
-/// The binary operators, from the loosest to the tightest. A longer one precedes its prefix.
+/// The binary operators by precedence, from the loosest to the tightest. `<=` must be tried before `<`.
 const LEVELS: [&[&str]; 6] =
     [&["||"], &["&&"], &["==", "!=", "<=", ">=", "<", ">"], &["+", "-"], &["*", "/", "%"], &["^"]];
-/// The level of the operand of `!`.
+/// The precedence level of the operand of `!`, which is the level of comparisons.
 const NEGATED_LEVEL: usize = 2;
 
 #[derive(Debug)]
@@ -21,7 +22,8 @@ pub(crate) enum Expression {
     Literal(Value),
     Column(usize),
     Not(Box<Expression>),
-    /// Operators of one level, from left to right. A list keeps long ones from nesting.
+    /// Operators of one precedence level, applied from left to right. A flat list keeps a long chain from
+    /// nesting deeply.
     Chain(Box<Expression>, Vec<(&'static str, Expression)>),
     Call(Function, Vec<Expression>),
 }
@@ -35,7 +37,7 @@ struct Parser<'a> {
 }
 
 impl Expression {
-    /// `column` resolves the name of a property.
+    /// Parses an expression. `column` resolves the name of a property to its column.
     pub(crate) fn parse(
         text: &[u8],
         context: &Context<'_>,
@@ -47,7 +49,8 @@ impl Expression {
         if parser.rest.trim_ascii().is_empty() { Ok(expression) } else { Err(parser.syntax_error()) }
     }
 
-    /// Whether it is true as the FILTER of an index, where every comparison with a missing value is false.
+    /// Whether the expression is true as an index's FILTER, where every comparison with a missing value is
+    /// false.
     pub(crate) fn holds(&self, row: &Row, budget: &mut Budget<'_>) -> Result<bool> {
         match self {
             Expression::Not(operand) => Ok(!operand.holds(row, budget)?),
@@ -101,7 +104,7 @@ impl Expression {
 
 fn apply(left: &Value, operator: &str, right: &Value) -> Result<Value> {
     if LEVELS[NEGATED_LEVEL].contains(&operator) {
-        // A field that isn't NUMERIC is text, also if it has a number.
+        // A field that isn't NUMERIC is text even if it holds digits, so two such fields compare as text.
         let order = match (left, right) {
             _ if left.is_absent() || right.is_absent() => {
                 (left.is_absent() == right.is_absent()).then_some(std::cmp::Ordering::Equal)
@@ -135,7 +138,7 @@ fn apply(left: &Value, operator: &str, right: &Value) -> Result<Value> {
 }
 
 impl<'a> Parser<'a> {
-    /// An expression whose operators are of this level or tighter.
+    /// Parses an expression whose operators have precedence `level_min` or bind tighter.
     fn binary(&mut self, level_min: usize) -> Result<Expression> {
         self.depth += 1;
         check_limit(self.depth, DEPTH_MAX, "levels of nesting", "search-depth-max")?;
@@ -182,7 +185,7 @@ impl<'a> Parser<'a> {
         self.word()
     }
 
-    /// A number, NULL, or a call.
+    /// Parses a number, NULL, or a function call.
     fn word(&mut self) -> Result<Expression> {
         let mut length = find_unescaped(self.rest, |byte| is_separator(byte) && byte != b'.');
         if let ([b'0'..=b'9' | b'.', .., b'e' | b'E'], [b'+' | b'-', exponent @ ..]) =

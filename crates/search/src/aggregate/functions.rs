@@ -1,4 +1,5 @@
-//! The functions of expressions. Except for `exists`, `case` and `format`, a missing argument gives no value.
+//! The functions of expressions. A missing argument gives a missing result, except in `exists`, `case` and
+//! `format`.
 
 use crate::args::is;
 use crate::budget::Budget;
@@ -15,20 +16,21 @@ const DAY_S: f64 = 86_400.0;
 /// The 400 years after which the Gregorian calendar repeats.
 const CYCLE_S: f64 = 146_097.0 * DAY_S;
 
-/// A function, whose number of arguments is checked.
+/// A function whose number of arguments has been checked.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Function {
-    /// The form in which the index compares a text.
+    /// Folds a text into the form in which the index compares it.
     Fold(Rules),
     Numeric(fn(f64) -> f64),
-    /// One of the others, which gives nil unless its argument is text.
+    /// Like the `Other` function of this name, but gives nil unless its argument is text.
     OfText(&'static str),
     Other(&'static str),
 }
 
 type Numeric = (&'static str, fn(f64) -> f64);
 
-/// The functions of one number. Those of dates take seconds since 1970, and count from 0 as Redis does.
+/// The functions of one number. The date functions take seconds since 1970, and count from 0 where Redis
+/// does.
 const NUMERIC: [Numeric; 17] = [
     ("abs", f64::abs),
     ("ceil", f64::ceil),
@@ -81,7 +83,7 @@ impl Function {
         }
     }
 
-    /// Whether it is `case`, which evaluates only the argument that it chooses.
+    /// Whether the function is `case`, which evaluates only the argument that it chooses.
     pub(super) fn is_choice(self) -> bool {
         matches!(self, Function::Other("case"))
     }
@@ -165,7 +167,8 @@ fn format(template: &[u8], args: &[Value]) -> Result<Vec<u8>> {
     Ok(text)
 }
 
-/// A negative offset counts from the end, and so does a negative length, where -1 takes all the rest.
+/// Implements `substr`. A negative offset or length counts from the end, and a length of -1 takes all the
+/// rest.
 fn substring(text: &Bytes, offset: f64, length: f64) -> Bytes {
     let all = text.len() as f64;
     let start = (if offset < 0.0 { all + offset } else { offset }).clamp(0.0, all) as usize;
@@ -179,7 +182,7 @@ fn strip(text: &[u8], stripped: &[u8]) -> Option<Value> {
     Some(Value::text(&text[text.iter().position(is_kept)?..=text.iter().rposition(is_kept)?]))
 }
 
-/// Each of two points is a text, or two numbers.
+/// The distance in meters between two points. Each point is given as one text or as two numbers.
 fn distance(args: &[Value]) -> Option<f64> {
     let mut args = args.iter();
     let mut point = || {
@@ -192,8 +195,8 @@ fn distance(args: &[Value]) -> Option<f64> {
     Some(point()?.distance_m(point()?))
 }
 
-/// A part of the date in UTC. The calendar repeats, so a time is moved into the first cycle after 1970, and
-/// none is out of range.
+/// A part of the date in UTC. The calendar repeats every 400 years, so the time is moved into the first cycle
+/// after 1970, and no time is out of range.
 fn date_part(time: f64, part: fn(&NaiveDate) -> u32) -> f64 {
     let date =
         DateTime::from_timestamp(time.floor().rem_euclid(CYCLE_S) as i64, 0).filter(|_| time.is_finite());

@@ -8,7 +8,7 @@ use crate::value::Value;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use std::collections::BTreeMap;
 
-/// One GROUPBY. Its rows have the keys, and then a column for each reducer.
+/// One GROUPBY step. Its output rows have a column for each key, and then a column for each reducer.
 #[derive(Debug)]
 pub(super) struct Grouping {
     pub(super) keys: Vec<usize>,
@@ -33,7 +33,7 @@ pub(super) enum ReducerKind {
     Deviation,
     Quantile(f64),
     List,
-    /// By a column and its direction, or else in the order of the rows.
+    /// FIRST_VALUE. `by` is the column and direction that rank the rows; without it, the rows' order counts.
     First {
         by: Option<(usize, bool)>,
     },
@@ -46,16 +46,16 @@ pub(crate) struct Groups {
     bytes: usize,
 }
 
-/// A partial result. A reducer uses only some of the fields.
+/// A reducer's partial result for one group. Each reducer uses only some of the fields.
 #[derive(Clone, Debug, Default)]
 struct State {
     count: u64,
     sum: f64,
     /// The sum of the squared differences from the mean.
     squares: f64,
-    /// The first value so far, after what ranks it.
+    /// The sort key and the value of the row that ranks first so far.
     first: Option<(Value, Value)>,
-    /// Distinct values, with their numbers.
+    /// The distinct values, each with its number of occurrences.
     values: BTreeMap<Value, u64>,
 }
 
@@ -67,7 +67,8 @@ impl Groups {
 }
 
 impl Grouping {
-    /// Adds a row, whose place among all rows `rank` gives. A list puts it in the group of each element.
+    /// Adds a row to its group. `rank` gives the row's place among all rows. If a key is a list, the row
+    /// joins the group of each element.
     pub(super) fn add(
         &self,
         groups: &mut Groups,
@@ -129,7 +130,7 @@ impl Grouping {
 }
 
 impl Reducer {
-    /// The result for one row alone.
+    /// The partial result for a single row.
     fn state_of(&self, row: &Row, rank: impl Fn() -> Value) -> State {
         let (value, mut state) = (row.value(self.column), State::default());
         match (self.kind, value.to_number()) {
@@ -151,11 +152,11 @@ impl Reducer {
         state
     }
 
-    /// Returns how much the state has grown.
+    /// Merges the partial result `more` into `state`. Returns the bytes by which the state has grown.
     fn merge(&self, state: &mut State, more: State) -> usize {
         let (count, added) = (state.count as f64, more.count as f64);
         if state.count > 0 && more.count > 0 {
-            // Chan, Golub and LeVeque's update, which doesn't cancel as a sum of squares does.
+            // Chan, Golub and LeVeque's update avoids the cancellation that a plain sum of squares suffers.
             state.squares += (more.sum / added - state.sum / count).powi(2) * count * added / (count + added);
         }
         state.count = state.count.saturating_add(more.count);

@@ -1,6 +1,6 @@
 //! Parses the steps of `FT.AGGREGATE`, and resolves their names to columns.
 //!
-//! That takes two passes, because the query and PARAMS, which may come last, define names too.
+//! Parsing takes two passes, because the query and PARAMS define names too, and PARAMS may come last.
 
 use super::expression::Expression;
 use super::functions::Function;
@@ -42,14 +42,15 @@ enum Written<'a> {
 struct Columns<'a> {
     query: &'a Query,
     context: &'a Context<'a>,
-    /// A later column hides an earlier one of the same name.
+    /// The columns' names. A later column hides an earlier column of the same name.
     names: Vec<Bytes>,
-    /// Those of the rows before the first GROUPBY.
+    /// The source of each column before the first GROUPBY.
     sources: Vec<Source>,
     is_grouped: bool,
     /// The columns that APPLY has set.
     computed: Vec<usize>,
-    /// The SORTABLE fields of hashes that no LOAD has named, in edition 26. That folds them only for GROUPBY.
+    /// In edition 26: the columns of SORTABLE hash fields that no LOAD has named. That edition folds their
+    /// case only for GROUPBY.
     folded: Vec<usize>,
     /// The JSON paths that are returned as arrays.
     arrays: Vec<(Bytes, Source)>,
@@ -57,7 +58,7 @@ struct Columns<'a> {
 }
 
 impl<'a> PipelineParser<'a> {
-    /// Takes a step, unless `option` is another option.
+    /// Parses the step that `option` begins. Returns false if `option` isn't part of the pipeline.
     pub(crate) fn parse_step(&mut self, option: &str, args: &mut Args<'a>) -> Result<bool> {
         match option {
             "ADDSCORES" => self.adds_scores = true,
@@ -86,7 +87,8 @@ impl<'a> PipelineParser<'a> {
         check_limit(self.steps.len(), FIELDS_MAX, "steps", "search-fields-max").map(|()| true)
     }
 
-    /// The pipeline, the columns that its rows start with, and the content that it returns.
+    /// Resolves the names. Returns the pipeline, the sources of its rows' first columns, and the projection
+    /// for `LOAD *`.
     pub(crate) fn finish(
         self,
         query: &Query,
@@ -144,7 +146,8 @@ impl<'a> PipelineParser<'a> {
                     steps.push(Step::Group(grouping));
                 }
                 Written::Sort(keys, max) => {
-                    // A sort must follow the steps that compute its keys, and a LIMIT before it is its own.
+                    // A sort must follow the steps that compute its keys, so an earlier LIMIT moves into this
+                    // step.
                     let earlier =
                         last_arrangement(&steps).filter(|(_, it)| it.keys.is_empty()).map(|(at, _)| at);
                     let mut arrangement = match earlier.map(|at| steps.remove(at)) {
@@ -185,7 +188,7 @@ impl Columns<'_> {
         self.names.iter().rposition(|known| known == name)
     }
 
-    /// The columns that no later one hides, with their names.
+    /// The columns that no later column hides, with their names.
     fn visible(&self) -> Vec<(Bytes, usize)> {
         let all = self.names.iter().cloned().zip(0..);
         all.filter(|(name, column)| self.position(name) == Some(*column)).collect()
@@ -285,8 +288,8 @@ impl Columns<'_> {
         Ok(Grouping { keys, reducers })
     }
 
-    /// The column of a key of GROUPBY. The other steps see the first element of a JSON array of numbers.
-    /// Where Redis groups by the array's text, a further column has that text.
+    /// The column of a GROUPBY key. Other steps see only the first element of a JSON array of numbers. In the
+    /// cases where Redis groups by the array's text, a further column with that text is added.
     fn group_key(&mut self, name: &[u8]) -> Result<usize> {
         let (known, column, context) = (self.names.len(), self.find(name)?, self.context);
         let Some(Source::Field(at, _)) = self.source(column) else { return Ok(column) };

@@ -9,7 +9,8 @@ const BRANCH: usize = 128;
 type Leaf<T> = [Option<T>; LEAF];
 type Branch<T> = [Option<Arc<Leaf<T>>>; BRANCH];
 
-/// The number of a document in its index, or of a node in its graph. It is local to a replica, and reused.
+/// The number of a document in its index, or of a node in its graph. Ids are local to a replica, and are
+/// reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Id(pub(crate) u32);
 
@@ -102,12 +103,12 @@ impl<T> Default for Slab<T> {
 }
 
 impl<T: Clone> Slab<T> {
-    /// A bound above all ids.
+    /// An id above all ids that were allocated.
     pub(crate) fn end(&self) -> Id {
         self.end
     }
 
-    /// An unused id.
+    /// Allocates an unused id.
     pub(crate) fn allocate(&mut self) -> Id {
         if let Some(last) = self.free.len().checked_sub(1) {
             return self.free.remove(last);
@@ -160,7 +161,7 @@ impl BitSet {
         self.0.get(id as usize / 64).is_some_and(|word| word >> (id % 64) & 1 == 1)
     }
 
-    /// Returns whether the id is new.
+    /// Adds an id, and returns whether the id is new.
     #[inline]
     pub(crate) fn insert(&mut self, id: Id) -> bool {
         let is_new = !self.contains(id);

@@ -1,10 +1,11 @@
-//! Changes of documents that are too large or too many for one step of the engine.
+//! The backlog: changes of documents that are too large or too many to index in one step of the engine.
 //!
-//! The document is replaced at once, and its entries follow in pieces: those of the old values are removed,
-//! and then those of the new ones are added. Further writes meanwhile merge into one change.
+//! A changed document is replaced at once, and its *entries* (postings, numbers and vectors) follow in
+//! pieces. First the entries of the old values are removed, and then the entries of the new values are added.
+//! Further writes to the document meanwhile merge into one change.
 //!
-//! Invariants: only an index without a backlog is searched, so a fork first catches up by itself. The id of a
-//! removed document is reused only when its entries are gone.
+//! Invariants: only an index without a backlog is searched, so a fork first works off its own backlog. The id
+//! of a removed document is reused only when the document's entries are gone.
 
 use super::array::Id;
 use super::entries::FieldChange;
@@ -17,49 +18,52 @@ use crate::text::{PIECE_BYTES, pieces};
 use keyspace::tree::{Element, Tree};
 use std::sync::Arc;
 
-/// The cost of indexing a byte of text.
+/// The steps that indexing one byte of text costs.
 const STEPS_PER_BYTE: usize = 16;
 
 /// The memory that the entries of one byte of the backlog may take. Vectors count by their memory.
 const MEMORY_PER_BYTE: usize = 8;
 
-/// The memory that a fork may copy to change the entries of one byte of text. Each word copies a whole
-/// table of the dictionary, which the fork has shared with the replica until then.
+/// The memory that a fork may copy to change the entries of one byte of text. Each changed word copies a
+/// whole table of the dictionary, which the fork has shared with the replica until then.
 const COPIED_PER_BYTE: usize = 512;
 
-/// A log entry's changes may together be this many times as large as one. That covers an entry full of new
-/// values, whose writers should be slowed down to the rate of indexing, or else the backlog would grow.
+/// A log entry may index this many times as much at once as a single document may. That covers an entry full
+/// of new values. Their writers should be slowed down to the rate of indexing, or the backlog would grow.
 const DOCUMENTS_PER_ENTRY: usize = 16;
 
-/// Decides which changes of a batch are made at once.
+/// Decides which changes of a batch are indexed at once. The other changes go to the backlog.
 #[derive(Debug)]
 pub(crate) struct Allowance {
     document_bytes_max: usize,
     total_bytes_max: usize,
     spent: usize,
-    /// The elements of vectors that may still be added. They take little time, but memory in every index.
+    /// The number of vector elements that may still be added. They take little time, but memory in every
+    /// index.
     elements_left: usize,
 }
 
-/// The changes whose entries are still to be made.
+/// The changed documents whose entries aren't up to date yet.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Backlog {
     waiting: Tree<Waiting>,
     current: Option<Change>,
-    /// The documents take turns from this id on, so that one that is written often holds up no other.
+    /// The id at which the next change is chosen. Documents take turns, so that a frequently written document
+    /// doesn't hold up the others.
     next: Id,
-    /// About the memory that the entries of removed documents still take. It isn't reported, or eviction
-    /// would go on until they are gone.
+    /// About the memory that the entries of removed documents still take. The index leaves it out of its
+    /// reported size, because eviction would otherwise go on until the entries are gone.
     doomed_bytes: u64,
 }
 
-/// A document whose entries are those of an earlier version, or will be after the current change.
+/// A document that waits in the backlog. Its entries are those of the earlier version `indexed`, or will be
+/// once the current change has ended.
 #[derive(Clone, Debug)]
 struct Waiting {
     id: Id,
     indexed: Option<Arc<Document>>,
     bytes: usize,
-    /// Its part of `Backlog::doomed_bytes`, as in `Change`.
+    /// The document's part of `Backlog::doomed_bytes`.
     doomed_bytes: u64,
 }
 
@@ -67,7 +71,7 @@ struct Waiting {
 #[derive(Clone, Debug)]
 struct Change {
     id: Id,
-    /// The version that it leads to.
+    /// The version of the document whose entries exist after this change.
     target: Option<Arc<Document>>,
     pieces: Arc<[Piece]>,
     done: usize,
@@ -87,7 +91,7 @@ struct Piece {
 
 #[derive(Debug)]
 enum Content {
-    /// Texts one after the other, and their lengths.
+    /// The concatenated texts, and the length of each.
     Texts(Vec<u8>, Vec<usize>),
     Numbers(Vec<f64>),
 }
@@ -99,26 +103,27 @@ impl Element for Waiting {
         self.id
     }
 
-    // The tree then sums up the work.
+    // The tree adds up these bytes, and so knows the total work of the backlog.
     fn bytes(&self) -> u64 {
         self.bytes as u64
     }
 }
 
 impl Allowance {
-    /// For the writes of a log entry, each of which may change this many bytes.
+    /// The allowance for the writes of one log entry, each of which may change `bytes_max`.
     pub(crate) fn for_entry(bytes_max: usize) -> Self {
         let total_bytes_max = bytes_max.saturating_mul(DOCUMENTS_PER_ENTRY);
         Self { total_bytes_max, elements_left: total_bytes_max, ..Self::for_slice(bytes_max) }
     }
 
-    /// For changes of this many bytes in all.
+    /// An allowance for changes of `bytes_max` in total.
     pub(crate) fn for_slice(bytes_max: usize) -> Self {
         let elements_left = bytes_max.saturating_mul(STEPS_PER_BYTE);
         Self { document_bytes_max: bytes_max, total_bytes_max: bytes_max, spent: 0, elements_left }
     }
 
-    /// Removals get less: a short command can cause any number, but they can't outrun the additions.
+    /// Deducts a change, or returns false if it must wait. Removals get a smaller total than additions: one
+    /// short command can cause any number of them, and the backlog never has more to remove than was added.
     fn take(&mut self, bytes: usize, elements: usize, is_removal: bool) -> bool {
         let total_max = if is_removal { self.document_bytes_max } else { self.total_bytes_max };
         let has_time = bytes == 0 || bytes <= self.document_bytes_max && self.spent + bytes <= total_max;
@@ -147,8 +152,8 @@ impl Backlog {
 }
 
 impl Index {
-    /// Brings a document's entries from its version `before` to the `new` values, now or later. Returns the
-    /// size of its text if that has changed now.
+    /// Changes a document's entries from the version `before` to the `new` values, at once or through the
+    /// backlog. Returns the new size of the document's text, if the text was indexed at once.
     pub(super) fn update_entries(
         &mut self,
         id: Id,
@@ -220,7 +225,7 @@ impl Index {
         Ok(())
     }
 
-    /// Indexes the next piece of the backlog, and returns the cost; `None` if there is none.
+    /// Indexes the next piece of the backlog, and returns the cost; `None` if the backlog is empty.
     pub(crate) fn backlog_step(&mut self) -> Option<usize> {
         let mut change = self.backlog.current.take().or_else(|| self.begin_change())?;
         let Some(piece) = change.pieces.get(change.done) else {
@@ -231,7 +236,8 @@ impl Index {
         let (values, missing) = (piece.content.values(), Values::Missing);
         let (old, new) = if piece.is_new { (&missing, &values) } else { (&values, &missing) };
         let before = self.entry_bytes();
-        // A removed document gets no further entries. Its removal follows, and skips those that it lacks.
+        // A removed document gets no further entries. Its removal follows, and skips the entries that are
+        // missing.
         let is_needed = !piece.is_new || self.get(change.id).is_some();
         if is_needed
             && let Some(more) =
@@ -272,7 +278,7 @@ impl Index {
     }
 
     fn end_change(&mut self, Change { id, size, doomed_bytes, target, .. }: Change) {
-        // Or the document would be copied.
+        // Drop this reference first, or `Arc::make_mut` below would copy the document.
         drop(target);
         if let Some((document, size)) = self.documents.values.get_mut(id).zip(size) {
             self.length = self.length - u64::from(document.size.words) + u64::from(size.words);
@@ -281,7 +287,7 @@ impl Index {
         if self.get(id).is_none() && self.backlog.rank_of(id).is_none() {
             self.documents.release(id);
         }
-        // The rest was the error of its estimate, which must not add up.
+        // The remaining `doomed_bytes` are the error of the estimate, which must not accumulate.
         self.backlog.doomed_bytes -= doomed_bytes;
     }
 

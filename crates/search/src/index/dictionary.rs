@@ -1,8 +1,8 @@
-//! An inverted index: terms, each with the documents that have it.
+//! An inverted index: terms, each with the documents that contain it.
 //!
-//! A term is found by its hash, in one of many small tables. Those split in turn as terms are added (linear
-//! hashing), so no write rehashes all, and one beside a fork copies little. Only patterns need the terms'
-//! order.
+//! A term is found by its hash, in one of many small tables. The tables split in turn as terms are added
+//! (linear hashing). So no write rehashes all terms, and a write copies little while a fork shares the
+//! dictionary. Only patterns need the terms in order.
 
 use super::array::{Array, Id};
 use super::postings::{Posting, Postings};
@@ -18,13 +18,13 @@ use std::sync::Arc;
 /// The overhead of an allocation with reference counts.
 const ALLOCATION_BYTES: u64 = 24;
 
-/// The mean size of a table.
+/// The mean number of terms in a table.
 const TERMS_PER_TABLE: usize = 32;
 
 /// The terms of one TAG field, or of all TEXT fields.
 #[derive(Clone, Debug)]
 pub(crate) struct Dictionary {
-    /// Keyed, so that clients can't make terms collide.
+    /// A keyed hash, so that clients can't make terms collide.
     hasher: SipHasher13,
     tables: Array<Arc<HashTable<Term>>>,
     texts: Texts,
@@ -43,7 +43,7 @@ pub(crate) struct Texts(Tree<Text>);
 
 #[derive(Clone, Debug)]
 struct Text {
-    /// Its first bytes, which decide most comparisons without a cache miss.
+    /// The text's first eight bytes, which decide most comparisons without a cache miss.
     head: u64,
     bytes: Arc<[u8]>,
 }
@@ -70,8 +70,8 @@ impl Dictionary {
         Some(&self.tables.get(table_of(hash, self.tables.len()))?.find(hash, has_text(text))?.postings)
     }
 
-    /// Loads the places of a document's postings into the cache. A change waits for each miss in turn, while
-    /// here those of different terms overlap.
+    /// Prefetches the places of a document's postings under these terms. A change would wait for each cache
+    /// miss in turn, while here the misses of different terms overlap.
     pub(crate) fn prefetch<'a>(&self, texts: impl Iterator<Item = &'a [u8]>, id: Id) {
         let tables = SmallVec::<_, 32>::from_iter(texts.filter_map(|text| {
             let hash = self.hasher.hash(text);
@@ -79,15 +79,15 @@ impl Dictionary {
             prefetch_slice(std::slice::from_ref(table));
             Some((table, hash))
         }));
-        // The first candidate is nearly always the term, and a comparison would wait for it.
+        // The first candidate is nearly always the term, and comparing its text would wait for a cache miss.
         let terms = tables.iter().filter_map(|(table, hash)| table.find(*hash, |_| true));
         let all =
             terms.inspect(|term| prefetch_slice(std::slice::from_ref(*term))).map(|term| &term.postings);
         Postings::prefetch(&SmallVec::<_, 32>::from_iter(all), id);
     }
 
-    /// Adds a posting, or adds to the one that its document has. Returns the frequency then, and whether the
-    /// term is new.
+    /// Adds a posting, or merges it into the posting that its document already has. Returns the resulting
+    /// frequency, and whether the term is new.
     pub(crate) fn add(&mut self, text: &[u8], posting: Posting) -> (u32, bool) {
         if self.len() >= self.tables.len() * TERMS_PER_TABLE {
             self.add_table();
@@ -106,7 +106,7 @@ impl Dictionary {
         (posting.frequency, true)
     }
 
-    /// Removes a document's posting, if it has one. Returns whether the term is gone with it.
+    /// Removes a document's posting, if there is one. Returns whether that was the term's last posting.
     pub(crate) fn remove(&mut self, text: &[u8], id: Id) -> bool {
         let hash = self.hasher.hash(text);
         let Some(table) = self.tables.get_mut(table_of(hash, self.tables.len())) else { return false };
@@ -123,12 +123,12 @@ impl Dictionary {
         is_gone
     }
 
-    /// Moves the terms within `range` and their postings, and lets `range` pass the whole dictionary.
+    /// Moves the terms within `range` and their postings, and advances `range` past the whole dictionary.
     pub(crate) fn relocate(&mut self, range: &mut MovedRange) {
         self.texts.relocate(range);
         for number in range.next_parts(self.tables.len(), self.memory_bytes()) {
             let Some(table) = self.tables.get_mut(Id(number as u32)).and_then(move_node) else { continue };
-            // The order within a table is never seen.
+            // The order of a hash table's iteration affects no result here.
             for Term { text, postings } in table.iter_mut() {
                 postings.relocate();
                 // The table shares each text with the ordered texts.
@@ -146,7 +146,7 @@ impl Dictionary {
         if let Some(old) =
             self.tables.get_mut(table_of(u64::from(new.0) << TABLE_SHIFT, count)).map(Arc::make_mut)
         {
-            // The order within a table is never seen.
+            // The order of a hash table's iteration affects no result here.
             for term in old.extract_if(|term| table_of(hash(term), count + 1) == new) {
                 table.insert_unique(hash(&term), term, hash);
             }
@@ -156,10 +156,11 @@ impl Dictionary {
     }
 }
 
-/// A table uses the lowest and the highest bits of a hash itself.
+/// The table's number comes from the middle bits of a hash, because the table itself uses the lowest and
+/// highest bits.
 const TABLE_SHIFT: u32 = 16;
 
-/// The one of `count` tables that has a hash.
+/// The number of the table that holds a hash, when there are `count` tables.
 fn table_of(hash: u64, count: usize) -> Id {
     let range = count.next_power_of_two();
     let number = (hash >> TABLE_SHIFT) as usize & (range - 1);
@@ -192,22 +193,22 @@ impl Texts {
         self.0.bytes()
     }
 
-    /// Those that begin with `prefix`, in order.
+    /// The texts that begin with `prefix`, in order.
     pub(crate) fn with_prefix<'a>(&'a self, prefix: &[u8]) -> impl Iterator<Item = &'a [u8]> {
         self.0.iter_from(self.rank(prefix)).map(|it| &*it.bytes).take_while(move |it| it.starts_with(prefix))
     }
 
-    /// Moves the texts within `range`, and lets `range` pass all texts.
+    /// Moves the texts within `range`, and advances `range` past all texts.
     pub(crate) fn relocate(&mut self, range: &mut MovedRange) {
         range.next_part(self.memory_bytes()).into_iter().for_each(|part| self.0.relocate(part));
     }
 
-    /// Adds a text that it lacks.
+    /// Adds a text, which must not be in the set.
     pub(crate) fn insert(&mut self, text: &[u8]) {
         self.insert_shared(text);
     }
 
-    /// Removes a text that it has.
+    /// Removes a text, which must be in the set.
     pub(crate) fn remove(&mut self, text: &[u8]) {
         self.0.remove(self.rank(text));
     }

@@ -1,11 +1,12 @@
 //! Distances between vectors.
 //!
-//! A search compares *ranking distances*, which have the order of the true distances also where those would
-//! overflow or round to the same number. [`Space::reported`] gives the distance that a client sees.
+//! A search compares *ranking distances*. They have the same order as the true distances, even where the true
+//! distances would overflow or round to the same number. [`Space::reported`] gives the distance that a client
+//! sees.
 //!
 //! Invariant: every processor computes the same bits. Each of `SUMS` partial sums takes its elements in
-//! order, without fused multiplication, and the compiler may only choose how many of them an instruction
-//! holds.
+//! order, without fused multiplication. The compiler may only choose how many partial sums one instruction
+//! handles.
 
 use super::array::Id;
 use crate::schema::{Element, Metric, VectorOptions};
@@ -47,12 +48,13 @@ impl Space {
         Self { metric: options.metric, is_double: options.element == Element::Float64 }
     }
 
-    /// The length of a prepared vector.
+    /// The number of words in a prepared vector.
     pub(crate) fn words(self, dimensions: usize) -> usize {
         dimensions << usize::from(self.is_double)
     }
 
-    /// The form in which vectors are stored and compared: for the cosine, of unit length.
+    /// Converts a vector to the form in which it is stored and compared. For the cosine metric, that form has
+    /// unit length.
     pub(crate) fn prepare(self, vector: &[f64]) -> Arc<[Word]> {
         let mut vector = vector.to_vec();
         if self.metric == Metric::Cosine {
@@ -78,8 +80,8 @@ impl Space {
         self.portable(one, other)
     }
 
-    /// The distance that Redis gives for a ranking distance: L2 is squared, and the other metrics are 1 less
-    /// the inner product.
+    /// Converts a ranking distance to the distance that Redis reports: the squared distance for L2, and 1
+    /// minus the inner product for the other metrics.
     pub(crate) fn reported(self, ranking: f64) -> f64 {
         let sum = match ranking.abs() {
             size if size > *DOUBLE_SUMS.end() => f64::INFINITY.copysign(ranking),
@@ -89,14 +91,16 @@ impl Space {
         self.round(if self.metric == Metric::InnerProduct { 1.0 + sum } else { sum })
     }
 
-    /// Rounds a distance or a radius to the precision of the vectors, if it is within their type's range.
+    /// Rounds a distance or a radius to the precision of the vectors, if it is within the range of their
+    /// type.
     pub(crate) fn round(self, distance: f64) -> f64 {
         let single = distance as f32;
         if !self.is_double && single.is_normal() { single.into() } else { distance }
     }
 
-    /// Visits each of a few vectors with its distance from `query`. Their first lines are loaded together,
-    /// which overlaps the misses of the TLB, and the rest of each while the one before it is compared.
+    /// Visits each of a few vectors with its distance from `query`. The first cache lines of all vectors are
+    /// prefetched together, which overlaps their TLB misses. The rest of each vector is prefetched while the
+    /// previous vector is compared.
     #[inline]
     pub(crate) fn for_each_distance(
         self,
@@ -135,8 +139,8 @@ impl Space {
 }
 
 impl Metric {
-    /// The ranking distance, computed in the precision of `N`. That of the inner product is its negative,
-    /// since adding 1 would make all small products equal.
+    /// The ranking distance, computed in the precision of `N`. For the inner product it is the negated
+    /// product, since adding 1 would make all small products equal.
     #[inline(always)]
     fn sum<E: Copy, N: Float>(self, one: &[E], other: &[E], number: impl Fn(E) -> N + Copy) -> N {
         let mut factor = N::from(1.0);
@@ -166,7 +170,8 @@ impl Metric {
             Metric::InnerProduct => (x.abs().sqrt() * y.abs().sqrt()).copysign(-x * y),
         });
         let largest = largest(roots.clone());
-        // Terms of a usual size have only cancelled each other.
+        // If the terms have a usual size, the sum is small only because they cancel each other, and it is
+        // valid.
         if largest == 0.0 || (1e-140..=1e140).contains(&largest) {
             return plain;
         }
@@ -185,7 +190,7 @@ impl Metric {
     }
 }
 
-/// The cost of one distance.
+/// The steps that computing one distance costs.
 pub(crate) fn steps(vector: &[Word]) -> usize {
     3 + vector.len() / SUMS
 }
@@ -224,7 +229,7 @@ fn sum<E: Copy, N: Float>(one: &[E], other: &[E], term: impl Fn(E, E) -> N) -> N
     fold(&sums) + rest
 }
 
-/// Adds the partial sums. Inlined, it would keep the compiler from holding them in vector registers.
+/// Adds up the partial sums. Inlining this would keep the compiler from holding the sums in vector registers.
 #[inline(never)]
 fn fold<N: Float>(sums: &[N; SUMS]) -> N {
     let eight: [N; 8] = std::array::from_fn(|at| (sums[at] + sums[at + 8]) + (sums[at + 16] + sums[at + 24]));

@@ -17,8 +17,8 @@ pub(super) struct FieldChange<'a> {
 }
 
 impl<'a> FieldChange<'a> {
-    /// The fields whose entries differ between two versions of a document, each of which has a value for
-    /// every field or for none. A posting covers all TEXT fields, so those change together.
+    /// The fields whose entries differ between two versions of a document. Each version has values for every
+    /// field or for none. A posting covers all TEXT fields, so the TEXT fields change together.
     pub(super) fn all(schema: &Schema, old: &'a [Values<'a>], new: &'a [Values<'a>]) -> SmallVec<Self, 8> {
         let value =
             |all: &'a [Values<'a>], field: usize| all.get(field).unwrap_or(const { &Values::Missing });
@@ -29,15 +29,15 @@ impl<'a> FieldChange<'a> {
         all.filter(|change| if is_text(change) { has_new_text } else { change.old != change.new }).collect()
     }
 
-    /// The measure of its work.
+    /// The work of indexing this change, measured in bytes of text.
     pub(super) fn bytes(&self) -> usize {
         self.old.indexed_bytes() + self.new.indexed_bytes()
     }
 }
 
 impl Index {
-    /// Removes the entries of the old values, and adds those of the new ones. If any are TEXT, returns the
-    /// size of the new text.
+    /// Removes the entries of the old values, and adds the entries of the new values. If a TEXT field has
+    /// changed, returns the size of the new text.
     pub(super) fn change_entries(&mut self, id: Id, changes: &[FieldChange<'_>]) -> Option<TextSize> {
         let mut has_text = false;
         for FieldChange { field, old, new } in changes {
@@ -90,7 +90,7 @@ impl Index {
     }
 }
 
-/// Those of `some` that `others` lacks. Both are in order.
+/// The occurrences in `some` that aren't in `others`. Both slices must be sorted.
 fn difference<'a, 'b>(
     some: &'a [Occurrences<'b>],
     others: &[Occurrences<'b>],

@@ -1,10 +1,12 @@
 //! HNSW, a hierarchical navigable small world graph (Malkov and Yashunin, 2016), as a persistent structure.
 //!
-//! A write only queues its vector, and [`Graph::work`] inserts it later. A removed node stays as a tombstone
-//! that searches pass through, until `sweep` has taken the links to it away.
+//! A write only queues its vector, and [`Graph::work`] inserts the vector later. A removed node stays as a
+//! tombstone that searches pass through, until `sweep` has removed the links to it.
 //!
-//! Invariants: no link leads to a freed node, and no new link to a tombstone. A vector is pending, or has a
-//! node with its id; a node without an incoming link on the base layer is listed as unreachable.
+//! Invariants:
+//! - No link leads to a freed node, and no new link leads to a tombstone.
+//! - Every vector is either pending or has a node with the same id.
+//! - A node without an incoming link on the base layer is listed as unreachable.
 
 use super::array::{Array, BitSet, Id, IdSet};
 use super::distance::{Space, Word, steps};
@@ -27,9 +29,9 @@ pub(super) struct Graph {
     space: Space,
     vectors: Store,
     nodes: Array<Node>,
-    /// A node on the highest layer.
+    /// The node at which searches begin. It is on the highest layer.
     entry: Option<Id>,
-    /// Vectors without a node.
+    /// The vectors that wait to be inserted, and have no node yet.
     pending: IdSet,
     unreachable: IdSet,
     /// The tombstones for the next sweep.
@@ -44,10 +46,10 @@ pub(super) struct Graph {
 struct Node {
     /// For a tombstone, the number of sweeps that had begun at its removal.
     removed_at: Option<u32>,
-    /// The links to it on the base layer.
+    /// The number of links to this node on the base layer.
     incoming: u32,
     base: Arc<[Id]>,
-    /// Its links from layer 1 up.
+    /// The node's links on each layer from layer 1 up.
     upper: Arc<[Vec<Id>]>,
 }
 
@@ -79,7 +81,7 @@ impl Graph {
         &self.vectors
     }
 
-    /// Its memory, without the vectors.
+    /// The graph's memory, without the vectors.
     pub(super) fn memory_bytes(&self) -> u64 {
         ((self.nodes.len() + self.pending.len()) * (size_of::<Node>() + 40 + 8 * self.options.m)) as u64
     }
@@ -127,7 +129,8 @@ impl Graph {
         self.insert(id) * steps(self.vectors.get(id))
     }
 
-    /// Accepted documents near `query`. `None` if the search was confined to too small a part of the graph.
+    /// The documents near `query` that `accepts` allows. `None` if the search reached too small a part of the
+    /// graph.
     pub(super) fn search(
         &self,
         query: &[Word],
@@ -174,8 +177,8 @@ impl Graph {
         Some(best)
     }
 
-    /// The paper's algorithm 2: collects the nodes of accepted documents. `pay` gets the number of distances
-    /// before they are computed.
+    /// Searches one layer (the paper's algorithm 2), and collects the nodes of accepted documents in `beam`.
+    /// `pay` gets the number of distances before they are computed.
     fn search_layer<E>(
         &self,
         query: &[Word],
@@ -210,7 +213,7 @@ impl Graph {
         Ok(())
     }
 
-    /// The paper's algorithm 1. Returns the number of distances.
+    /// Inserts a vector's node (the paper's algorithm 1). Returns the number of distances computed.
     fn insert(&mut self, id: Id) -> usize {
         let vector = self.vectors.get(id);
         let level =
@@ -235,7 +238,7 @@ impl Graph {
         distances
     }
 
-    /// The nearest nodes on each layer from `level` down, and the number of distances.
+    /// The nearest nodes on each layer from `level` down, and the number of distances computed.
     fn candidates(&self, vector: &[Word], level: usize) -> (Vec<Vec<Neighbor>>, usize) {
         let (Some(mut start), mut layers, mut distances) = (self.descend(vector, level), Vec::new(), 1)
         else {
@@ -256,7 +259,8 @@ impl Graph {
         (layers, distances)
     }
 
-    /// The paper's algorithm 4. Of candidates in order, it keeps those that no kept one is nearer to.
+    /// Selects a node's neighbors (the paper's algorithm 4). The candidates come nearest first. A candidate
+    /// is skipped if it is nearer to a neighbor that was already selected than to the node.
     fn select(&self, candidates: &[Neighbor], count_max: usize, distances: &mut usize) -> Vec<Id> {
         let mut kept: Vec<Id> = Vec::with_capacity(count_max);
         for candidate in candidates {
@@ -272,7 +276,7 @@ impl Graph {
         kept
     }
 
-    /// Adds a link, and prunes the node's links if they are too many.
+    /// Adds a link, and prunes the links of `from` if there are too many.
     fn link(&mut self, from: Id, to: Id, layer: usize, distances: &mut usize) {
         let (node, count_max) =
             (self.node(from), if layer == 0 { 2 * self.options.m } else { self.options.m });

@@ -4,8 +4,8 @@ use super::array::Id;
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
-/// Beyond its bound, a beam is this many times narrower, down to a minimum. With these, many shards find
-/// about as many true neighbors as one does at the full width.
+/// Beyond its bound, a beam is `NARROWING` times narrower, but at least `NARROW_WIDTH_MIN` wide. With these
+/// values, many shards together find about as many true neighbors as one shard does at the full width.
 const NARROWING: usize = 3;
 const NARROW_WIDTH_MIN: usize = 7;
 
@@ -23,8 +23,9 @@ pub(super) struct Nearest {
     count_max: usize,
 }
 
-/// The nodes from which a graph search goes on. Other shards may have as many within a bound. Then a node
-/// beyond it is no result, and only the few nearest of those are followed, since they may lead to one.
+/// The best nodes that a graph search has found, from which the search goes on. Other shards may already have
+/// enough results within `bound`. A node beyond the bound is then no result. Only the few nearest of such
+/// nodes are followed, since they may lead to a result.
 #[derive(Debug)]
 pub(super) struct Beam {
     wide: Nearest,
@@ -46,7 +47,7 @@ impl Beam {
         self.wide.admits(distance) && (distance <= self.bound || self.narrow.admits(distance))
     }
 
-    /// Whether one that was admitted no longer is.
+    /// Whether a node at this distance, which was admitted earlier, is no longer worth following.
     pub(super) fn is_beyond(&self, distance: f64) -> bool {
         self.wide.is_beyond(distance) || distance > self.bound && self.narrow.is_beyond(distance)
     }
@@ -64,7 +65,7 @@ impl Beam {
         self.is_beyond(f64::INFINITY) && self.visited + 1 >= self.wide.count_max
     }
 
-    /// The nearest first.
+    /// The neighbors, nearest first.
     pub(super) fn into_vec(self) -> Vec<Neighbor> {
         self.wide.into_vec()
     }
@@ -82,7 +83,7 @@ impl Nearest {
             || self.heap.peek().is_some_and(|farthest| distance < farthest.distance)
     }
 
-    /// Whether all that are kept are nearer, and there is no room for more.
+    /// Whether the heap is full, and all neighbors in it are nearer than `distance`.
     fn is_beyond(&self, distance: f64) -> bool {
         self.heap.len() >= self.count_max
             && self.heap.peek().is_none_or(|farthest| distance > farthest.distance)
@@ -97,7 +98,7 @@ impl Nearest {
         }
     }
 
-    /// The nearest first.
+    /// The neighbors, nearest first.
     pub(super) fn into_vec(self) -> Vec<Neighbor> {
         self.heap.into_sorted_vec()
     }

@@ -31,7 +31,7 @@ impl Numbers {
         self.0.bytes()
     }
 
-    /// Moves the pairs within `range`, and lets `range` pass all pairs.
+    /// Moves the pairs within `range`, and advances `range` past all pairs.
     pub(crate) fn relocate(&mut self, range: &mut MovedRange) {
         range.next_part(self.memory_bytes()).into_iter().for_each(|part| self.0.relocate(part));
     }
@@ -55,7 +55,7 @@ impl Numbers {
         self.0.search(max, |_| true).saturating_sub(self.0.search(min, |_| false))
     }
 
-    /// Their documents. One with several numbers may be repeated.
+    /// The documents with a number from `min` to `max`. A document with several numbers may be repeated.
     pub(crate) fn range(&self, min: u64, max: u64) -> impl Iterator<Item = Id> {
         let from_min = self.0.iter_from(self.0.search(min, |_| false));
         from_min.take_while(move |entry| entry.number <= max).map(|entry| entry.id)

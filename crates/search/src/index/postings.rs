@@ -1,7 +1,7 @@
-//! The documents that have a term, in the order of their ids.
+//! The documents that contain a term, in the order of their ids.
 //!
 //! New documents have the highest ids, and are appended to a short tail. A full tail becomes a block of a
-//! tree, so a write beside a fork copies little.
+//! tree, so a write copies little while a fork shares the postings.
 
 use super::array::Id;
 use keyspace::compaction::{MovedRange, move_node};
@@ -21,11 +21,11 @@ const OVERHEAD_BYTES: u64 = 80;
 pub(crate) struct Posting {
     pub(crate) id: Id,
     pub(crate) frequency: u32,
-    /// The bits of the fields that have it.
+    /// The bits of the fields that contain the term.
     pub(crate) fields: u64,
 }
 
-/// Most terms are in one document, and need no allocation.
+/// The postings of one term. Most terms are in a single document, and need no allocation.
 #[derive(Clone, Debug)]
 pub(crate) enum Postings {
     One(Posting),
@@ -41,7 +41,8 @@ pub(crate) struct List {
     tail: Vec<Posting>,
 }
 
-/// The postings from the previous block's `end` to before its own. It is never empty.
+/// The postings whose ids are at least the previous block's `end`, and below this block's `end`. A block is
+/// never empty.
 #[derive(Clone, Debug)]
 struct Block {
     end: Id,
@@ -90,7 +91,7 @@ impl Postings {
         some.get(position(some, id).ok()?)
     }
 
-    /// Visits them in the order of their ids.
+    /// Visits the postings in the order of their ids.
     pub(crate) fn for_each(&self, mut visit: impl FnMut(&Posting)) {
         match self {
             Postings::One(only) => visit(only),
@@ -100,7 +101,7 @@ impl Postings {
         }
     }
 
-    /// Loads a document's place in each into the cache, one level at a time.
+    /// Prefetches a document's place in each of these posting lists, one level of the lists at a time.
     pub(super) fn prefetch(all: &[&Self], id: Id) {
         let lists =
             all.iter().filter_map(|it| if let Postings::Many(list) = it { Some(&**list) } else { None });
@@ -119,7 +120,8 @@ impl Postings {
         if let Postings::Many(list) = self { list.blocks.bytes() + bytes_of(&list.tail) } else { 0 }
     }
 
-    /// Adds a posting, or adds to the one that its document has. Returns the frequency then.
+    /// Adds a posting, or merges it into the posting that its document already has. Returns the resulting
+    /// frequency.
     pub(super) fn add(&mut self, posting: Posting) -> u32 {
         match self {
             Postings::One(only) if only.id == posting.id => only.merge(posting),
@@ -132,7 +134,8 @@ impl Postings {
         }
     }
 
-    /// Removes a document's posting. Returns whether that was the only one, which then stays.
+    /// Removes a document's posting. If it is the only posting, it stays, and the result is true: the caller
+    /// must then remove the whole term.
     pub(super) fn remove(&mut self, id: Id) -> bool {
         let Postings::Many(list) = self else { return self.get(id).is_some() };
         Arc::make_mut(list).remove(id);
@@ -209,13 +212,13 @@ fn position(some: &[Posting], id: Id) -> Result<usize, usize> {
     }
 }
 
-/// Makes a block of the first `count` postings, which aren't all.
+/// Moves the first `count` postings into a new block. At least one posting must remain.
 fn split_front(some: &mut Vec<Posting>, count: usize) -> Block {
     let rest = some.split_off(count);
     Block { end: rest[0].id, postings: Arc::new(std::mem::replace(some, rest)) }
 }
 
-/// A quarter more, for spare capacity.
+/// The memory of a block or a tail, with a quarter added for spare capacity.
 fn bytes_of(some: &[Posting]) -> u64 {
     OVERHEAD_BYTES + size_of_val(some) as u64 * 5 / 4
 }

@@ -1,5 +1,6 @@
-//! The vectors of one field, side by side in blocks. A scan reads them in the order of their addresses, a
-//! graph finds one by its node's id alone, and a write beside a fork copies one block.
+//! The vectors of one field, side by side in blocks. A scan reads the vectors in the order of their
+//! addresses, and a graph finds a vector by its node's id alone. While a fork shares the store, a write
+//! copies one block.
 
 use super::array::{Array, Id, Slab};
 use super::distance::Word;
@@ -12,17 +13,17 @@ const BLOCK_VECTORS_MAX: usize = 64;
 /// The memory of a vector, without its words.
 const OVERHEAD_BYTES: u64 = 24;
 
-/// Vectors by their own ids. One outlives its document for as long as a graph needs it.
+/// Vectors by their own ids. A vector outlives its document for as long as a graph needs it.
 #[derive(Clone, Debug)]
 pub(super) struct Store {
-    /// The words of one vector.
+    /// The number of words in one vector.
     length: usize,
-    /// A block has 2 to this power of vectors.
+    /// The base-2 logarithm of the number of vectors in a block.
     block_bits: u32,
     blocks: Array<Block>,
     documents: Slab<Id>,
     of_document: Array<Id>,
-    /// The number of vectors, with those that have no document.
+    /// The number of vectors, including the vectors that have lost their document.
     stored: u64,
 }
 
@@ -44,12 +45,13 @@ impl Store {
         self.of_document.len()
     }
 
-    /// A bound above all ids.
+    /// An id above all vectors' ids.
     pub(super) fn end(&self) -> Id {
         self.documents.end()
     }
 
-    /// As for an allocator, free places don't count: the next vectors fill them.
+    /// The memory of the stored vectors. Free places in blocks don't count, because the next vectors fill
+    /// them.
     pub(super) fn memory_bytes(&self) -> u64 {
         self.stored * (OVERHEAD_BYTES + (size_of::<Word>() * self.length) as u64)
     }
@@ -74,7 +76,7 @@ impl Store {
         self.documents.values.iter().map(|(id, document)| (*document, self.get(id)))
     }
 
-    /// Gives a vector to a document that has none, and returns its id.
+    /// Stores a vector for a document that has none, and returns the vector's id.
     pub(super) fn insert(&mut self, document: Id, vector: &[Word]) -> Id {
         let id = self.documents.allocate();
         let (number, start) = self.place(id);
@@ -90,7 +92,7 @@ impl Store {
         id
     }
 
-    /// Takes a document's vector from it, and returns the id, which stays valid until it is freed.
+    /// Detaches a vector from its document, and returns the vector's id. The id stays valid until `free`.
     pub(super) fn detach(&mut self, document: Id) -> Option<Id> {
         self.of_document.set(document, None).inspect(|id| _ = self.documents.values.set(*id, None))
     }

@@ -1,6 +1,6 @@
-//! The vectors of one field, and the search for the nearest.
+//! The vectors of one field, and the search for the nearest vectors.
 //!
-//! Invariant: every vector is a candidate. Those that a graph can't reach are compared one by one.
+//! Invariant: every vector is a candidate. The vectors that a graph can't reach are compared one by one.
 
 use super::array::{BitSet, Id};
 use super::distance::{Space, Word, steps};
@@ -11,10 +11,10 @@ use crate::budget::Budget;
 use crate::error::Result;
 use crate::schema::VectorOptions;
 
-/// A graph search compares about this many vectors for each that it keeps.
+/// A graph search compares about this many vectors for each neighbor that it keeps.
 const VISITS_PER_RESULT: usize = 25;
 
-/// The vectors that a scan compares at once.
+/// The number of vectors that a scan compares in one batch.
 const BATCH: usize = 16;
 
 #[derive(Clone, Debug)]
@@ -80,8 +80,9 @@ impl Vectors {
         ef.or(self.options.graph.map(|graph| graph.ef_runtime)).unwrap_or(0).max(k)
     }
 
-    /// The `k` nearest documents `among` some or all, in no order. `ef` is the width of a graph search.
-    /// Other shards have that many documents within `bound`, so those beyond it may be left out.
+    /// The `k` nearest documents, in no order. `among` restricts the candidates, and `ef` is the width of a
+    /// graph search. Other shards have `ef` documents within `bound`, so documents beyond `bound` may be left
+    /// out.
     pub(crate) fn nearest(
         &self,
         query: &[Word],

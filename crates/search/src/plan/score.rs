@@ -16,11 +16,11 @@ const B: f64 = 0.75;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scorer {
     Bm25,
-    /// Normalized by the document's most frequent term.
+    /// TF-IDF, normalized by the document's most frequent term.
     TfIdf,
-    /// Normalized by the document's length.
+    /// TF-IDF, normalized by the document's length.
     TfIdfByLength,
-    /// The index's SCORE alone.
+    /// Every document gets the index's SCORE.
     Document,
 }
 
@@ -28,14 +28,14 @@ pub(crate) enum Scorer {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Statistics {
     documents: u64,
-    /// The sum of their words.
+    /// The total number of words in the documents.
     length: u64,
-    /// For each scored word or tag of the query, the documents that have it.
+    /// For each scored word or tag of the query, the number of documents that contain it.
     frequencies: Vec<u64>,
 }
 
 impl Statistics {
-    /// Adds another shard's.
+    /// Adds another shard's statistics to this sum.
     pub fn add(&mut self, other: &Self) {
         self.documents = self.documents.saturating_add(other.documents);
         self.length = self.length.saturating_add(other.length);
@@ -49,7 +49,7 @@ impl Statistics {
     /// The score of one word of the query, as a function of its occurrences in a document.
     fn term_scorer(&self, scorer: Scorer, term: usize) -> impl Fn(f64, TextSize) -> f64 {
         let all = self.documents.max(1) as f64;
-        // A document with several terms of one pattern is counted for each.
+        // A document with several terms of one pattern is counted for each term, so the count needs a limit.
         let having = (self.frequencies.get(term).copied().unwrap_or(0) as f64).clamp(1.0, all);
         let average = (self.length as f64 / all).max(f64::MIN_POSITIVE);
         let rarity = match scorer {
@@ -111,7 +111,8 @@ impl Plan<'_> {
         let mut parts = Vec::new();
         let scoring = Scoring { plan: self, scorer, statistics };
         scoring.add(&self.root, ids, self.fork.index.schema.score, &mut parts, budget)?;
-        // A conjunction's order differs between shards, and a sum's rounding depends on its order.
+        // Sort before adding: a conjunction's order differs between shards, and a sum's rounding depends on
+        // its order.
         parts.sort_by_key(|part| (part.id, part.term));
         let mut parts = parts.into_iter().peekable();
         let sum = |id: &Id| {
@@ -135,7 +136,7 @@ struct Contribution {
 }
 
 impl Scoring<'_> {
-    /// Adds the contributions of a node to `ids`, which all match it.
+    /// Appends a node's contributions to the scores of `ids`, which must all match the node.
     fn add(
         &self,
         node: &Node<'_>,

@@ -28,10 +28,10 @@ pub(crate) struct Context<'a> {
     pub(crate) edition: Edition,
     pub(crate) dialect: usize,
     pub(crate) parameters: BTreeMap<&'a [u8], &'a [u8]>,
-    /// The total length of the parameters' values so far, with each counted as often as it was used.
+    /// The total length of the parameters' values so far, with each value counted as often as it was used.
     substituted_bytes: Cell<usize>,
     pub(crate) tokenizer: Cow<'a, Tokenizer>,
-    /// `None` with VERBATIM.
+    /// The language for stemming; `None` with VERBATIM.
     pub(crate) language: Option<Cow<'a, Language>>,
     /// The TEXT fields that are searched.
     pub(crate) fields: u64,
@@ -51,7 +51,7 @@ struct Parser<'a> {
 type Operand = Result<Option<Clause>>;
 
 impl<'a> Context<'a> {
-    /// The defaults.
+    /// A context with the default options.
     pub(crate) fn new(schema: &'a Schema, edition: Edition) -> Self {
         Self {
             schema,
@@ -105,7 +105,7 @@ impl<'a> Parser<'a> {
         if self.is_first_dialect() { self.sequence(b"") } else { self.alternatives() }
     }
 
-    /// Operands with spaces between them, until the end or one of `ends`.
+    /// Parses operands with spaces between them, until the end or one of `ends`.
     fn sequence(&mut self, ends: &[u8]) -> Operand {
         let mut parts = Vec::new();
         loop {
@@ -116,7 +116,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Operands with `|` between them.
+    /// Parses operands with `|` between them.
     fn alternatives(&mut self) -> Operand {
         let mut parts = Vec::new();
         loop {
@@ -174,13 +174,14 @@ impl<'a> Parser<'a> {
         check_limit(self.terms, TERMS_MAX, "terms in a query", "search-terms-max")
     }
 
-    // Characters.
+    // The methods below scan the query's characters.
 
     fn rest(&self) -> &'a [u8] {
         &self.text[self.at..]
     }
 
-    /// The next byte that means something. As in Redis, other punctuation counts as a space.
+    /// Skips to the next byte with a meaning, and returns it. As in Redis, other punctuation counts as a
+    /// space.
     fn peek(&mut self) -> Option<u8> {
         loop {
             let follows_word = self.at > 0 && !is_separator(self.text[self.at - 1]);
@@ -224,14 +225,14 @@ impl<'a> Parser<'a> {
         if self.eat(byte) { Ok(()) } else { Err(self.syntax_error()) }
     }
 
-    /// The text up to a byte that `is_end` accepts, with its backslashes.
+    /// Takes the text up to a byte that `is_end` accepts. Backslashes stay in the text.
     fn take_until(&mut self, is_end: impl Fn(u8) -> bool) -> &'a [u8] {
         let text = &self.rest()[..find_unescaped(self.rest(), is_end)];
         self.at += text.len();
         text
     }
 
-    /// The text up to a closing bracket or quote, which is taken too.
+    /// Takes the text up to a closing bracket or quote, and skips that byte.
     fn enclosed(&mut self, close: u8) -> Result<&'a [u8]> {
         let text = self.take_until(|byte| byte == close);
         if self.eat_adjacent(&[close]) { Ok(text) } else { Err(self.syntax_error()) }
@@ -245,7 +246,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Like `resolve`, for a word or a tag, whose parameter may have backslashes too.
+    /// Like `resolve`, for a word or a tag. Here a parameter's value may have escaping backslashes too.
     fn resolve_term(&self, text: &'a [u8]) -> Result<Cow<'a, [u8]>> {
         match text {
             [b'$', name @ ..] => Ok(self.context.edition.unescape_parameter(self.context.parameter(name)?)),

@@ -56,7 +56,8 @@ impl Pattern {
         if let Pattern::Wildcard(symbols) = self { Some(symbols) } else { None }
     }
 
-    /// All its terms in one of an index's dictionaries. Unlike in Redis, no limit cuts them short.
+    /// The postings of all terms in a dictionary that match the pattern. Unlike in Redis, their number has no
+    /// limit.
     pub(crate) fn expand<'a>(
         &self,
         index: &'a Index,
@@ -78,7 +79,7 @@ impl Pattern {
         Ok(terms)
     }
 
-    /// The cost of matching it against this many bytes.
+    /// The steps that matching the pattern against this many bytes costs.
     pub(crate) fn steps(&self, bytes: usize) -> usize {
         match self {
             Pattern::Wildcard(symbols) => bytes * symbols.len() / 16,
@@ -100,7 +101,8 @@ impl Pattern {
     }
 }
 
-/// After a mismatch, only the last `*` takes more, so the time is at most the product of the lengths.
+/// Matches a wildcard pattern. After a mismatch, only the last `*` takes more text, so the time is at most
+/// the product of the two lengths.
 fn matches_wildcard(mut symbols: &[Symbol], mut text: &[u8]) -> bool {
     let mut retry: Option<(&[Symbol], &[u8])> = None;
     loop {

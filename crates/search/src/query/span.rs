@@ -1,8 +1,8 @@
 //! Wildcard patterns and fuzzy words that span several words of a text.
 //!
-//! Redis takes all characters between two ASCII separators as one word. Our index has such a text as several
-//! words if it contains ideographs, emoji or other punctuation, so no single term can match a pattern like
-//! `*华人民*`. The index then only finds candidates, and [`Span::is_in`] compares their texts.
+//! Redis takes all characters between two ASCII separators as one word. Sihai's index has such a text as
+//! several words if it contains ideographs, emoji or other punctuation, so no single term can match a pattern
+//! like `*华人民*`. The index then only finds candidates, and [`Span::is_in`] compares their texts.
 
 use super::pattern::Symbol;
 use crate::text::{Rules, Tokenizer, has_ideographs, is_separator, split_unescaped, unescape};
@@ -14,7 +14,7 @@ pub(crate) struct Span {
     /// The Levenshtein distance that a match may have.
     distance_max: usize,
     /// Whether the pattern's own characters could all be in one word. Such a pattern spans several words only
-    /// in a text with ideographs, so the indexes of other texts need no comparison.
+    /// in a text with ideographs, so other texts need no comparison.
     pub(crate) needs_ideographs: bool,
 }
 
@@ -53,19 +53,19 @@ impl Span {
         Self { glyphs, distance_max, needs_ideographs: false }
     }
 
-    /// The texts between its wildcards.
+    /// The literal texts between the span's wildcards.
     pub(crate) fn literals(&self) -> Vec<String> {
         let character = |glyph: &Glyph| if let Glyph::Literal(it) = glyph { Some(*it) } else { None };
         let parts = self.glyphs.split(|glyph| character(glyph).is_none()).filter(|part| !part.is_empty());
         parts.map(|part| part.iter().filter_map(character).collect()).collect()
     }
 
-    /// The cost of comparing it with this many bytes.
+    /// The steps that comparing the span with this many bytes costs.
     pub(crate) fn steps(&self, bytes: usize) -> usize {
         bytes * (2 + self.glyphs.len() / 4)
     }
 
-    /// Whether it matches a run of words between two ASCII separators of a text.
+    /// Whether the span matches a run of words between two ASCII separators of a text.
     pub(crate) fn is_in(&self, text: &[u8], tokenizer: &Tokenizer) -> bool {
         split_unescaped(text, is_separator).filter(|part| tokenizer.divides(part)).any(|part| {
             let unescaped = unescape(part);

@@ -1,7 +1,7 @@
 //! The compaction of a replica's indexes, in steps of a bounded size.
 //!
 //! The indexes share their documents' values with the keyspace, whose own compaction skips shared memory. So
-//! this pass moves those values too.
+//! this pass moves the shared values too.
 
 use super::Indexes;
 use crate::index::array::Id;
@@ -21,7 +21,8 @@ pub struct CompactionCursor {
 }
 
 impl Indexes {
-    /// Moves about `budget_bytes` from `cursor` on, and deducts them. Returns whether the pass has ended.
+    /// Moves about `budget_bytes` from `cursor` on, and deducts the moved bytes from the budget. Returns
+    /// whether the pass has ended.
     pub fn compact(
         &mut self,
         keyspace: &mut Keyspace,

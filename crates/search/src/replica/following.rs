@@ -1,19 +1,20 @@
 //! Keeps a replica's indexes up to date with the writes to its keyspace, within the node's memory.
 //!
-//! A write is already in the log when the indexes see it, so they can't refuse it. Yet its entries may take
-//! far more memory than the write, and any number of indexes may cover it. So the indexes measure themselves
-//! after each key, and give way in two steps:
+//! A write is already in the log when the indexes see it, so they can't refuse it. Yet a write's index
+//! entries may take far more memory than the write, and any number of indexes may cover its key. So the
+//! indexes measure their memory after each key, and give way in two steps:
 //!
 //! 1. Without room, an index only lists the changed key, and leaves the key's entries to its backlog.
-//! 2. If those lists use up a margin too, the newest indexes are emptied. They are built again, like new
-//!    ones, when the node has room.
+//! 2. If the listed keys use up a further margin, the newest indexes are emptied. They are built again, like
+//!    new indexes, when the node has room.
 
 use super::Indexes;
 use crate::index::backlog::Allowance;
 use base::DatabaseId;
 use keyspace::{Keyspace, Touched};
 
-/// The memory that a node has left for its indexes. A growth is negative on a node that is beyond that point.
+/// The memory that a node has left for its indexes, as limits on growth. A limit is negative if the node is
+/// already beyond it.
 #[derive(Clone, Copy, Debug)]
 pub struct Room {
     /// The growth after which changes wait in the backlogs.
@@ -99,7 +100,7 @@ impl Indexes {
         let local = &mut self.locals[at];
         let Some(ceiling) = self.ceiling else { return local.follow_key(keyspace, key, allowance) };
         let before = local.memory_bytes();
-        // A deletion never waits for memory, since it frees its entries.
+        // A deletion never waits for memory, since removing a key's entries frees memory.
         let lacks_room = self.is_paused || *bytes > ceiling.entries_bytes;
         if lacks_room && keyspace.share_stored(local.database, key).is_some() {
             local.follow_key(keyspace, key, &mut Allowance::for_slice(0));
@@ -113,7 +114,7 @@ impl Indexes {
         }
     }
 
-    /// Empties the newest indexes until they have freed `needed_bytes`, and returns how much they have. They
+    /// Empties the newest indexes until `needed_bytes` are freed, and returns the bytes freed. The indexes
     /// are freed on this thread, because the next write may need their memory.
     fn empty_newest(&mut self, keyspace: &Keyspace, needed_bytes: u64) -> u64 {
         let mut freed_bytes = 0;

@@ -1,7 +1,7 @@
 //! One index of a replica: its build from existing keys, and its share of a split.
 //!
-//! A build first lists all documents, and leaves their entries to the backlog. So their number is soon exact,
-//! and programs name new keys by it.
+//! A build first lists all documents, and leaves their entries to the backlog. So the number of documents is
+//! soon exact, which matters because some applications name new keys by that number.
 
 use super::Definition;
 use crate::budget::LOOKUP_STEPS;
@@ -22,11 +22,11 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The keys that a build lists at once.
+/// The number of keys that a build lists in one step.
 const SCANNED_KEYS: usize = 32;
 
-/// A search indexes up to this much of a backlog in its own fork, which takes about a second. For a larger
-/// one it waits, as for a build.
+/// The largest backlog that a search indexes in its own fork, which takes about a second. With a larger
+/// backlog, a search waits as it does for a build.
 const FORKED_BACKLOG_BYTES_MAX: usize = 1 << 20;
 
 /// A search has the memory to index this much of a backlog on any node.
@@ -42,17 +42,19 @@ pub(super) struct LocalIndex {
     pub(super) is_held: bool,
     /// The largest backlog that a search may index in its fork. A memory cap lowers it.
     forked_bytes_max: usize,
-    /// Where the listing continues.
+    /// Where the build's listing of keys continues; `None` once all keys are listed.
     scan: Option<ScanPosition>,
-    /// The documents of the backlog that are still part of the build.
+    /// The number of documents in the backlog that still belong to the build.
     build_documents: usize,
     purge: Option<Purge>,
-    /// The documents that the purge has yet to remove, once somebody has asked.
+    /// The number of documents that the purge has yet to remove. It is counted on first use.
     foreign_documents: Cell<Option<usize>>,
-    /// The index before `FT.ALTER`, which tells the number of documents until this one has listed them.
+    /// The index from before `FT.ALTER`. It supplies the number of documents until this index has listed
+    /// them.
     previous: Option<Box<Self>>,
     failures: Failures,
-    /// The keys whose writes have failed during the listing, which mustn't count them again.
+    /// The keys whose writes couldn't be indexed during the listing. The listing must not count these
+    /// failures again.
     failed_early: BTreeSet<Vec<u8>>,
 }
 
@@ -61,7 +63,8 @@ pub(super) struct LocalIndex {
 struct Purge {
     slots: SlotRange,
     next: Id,
-    /// About the memory of those documents, which both halves share and must not count twice.
+    /// About the memory of the other half's documents. Both halves share this memory, and must not count it
+    /// twice.
     foreign_bytes: u64,
 }
 
@@ -99,17 +102,17 @@ impl LocalIndex {
         self.forked_bytes_max = bytes.clamp(HARMLESS_BACKLOG_BYTES_MAX, FORKED_BACKLOG_BYTES_MAX);
     }
 
-    /// Whether it may have replaced that index by `FT.ALTER`, and is still listing its keys.
+    /// Whether this index may have replaced `old` by `FT.ALTER`, and is still listing its keys.
     pub(super) fn succeeds(&self, old: &Self) -> bool {
         !self.has_all_keys() && self.database == old.database && self.index.schema.extends(&old.index.schema)
     }
 
-    /// Keeps the index that it succeeds.
+    /// Keeps the index that this index replaces, to count documents by it during the listing.
     pub(super) fn count_by(&mut self, old: &Self) {
         self.previous = if old.has_all_keys() { Some(Box::new(old.clone())) } else { old.previous.clone() };
     }
 
-    /// Gives that index back, once it isn't needed.
+    /// Returns the index from before `FT.ALTER` for freeing, once the listing has ended.
     pub(super) fn take_previous(&mut self) -> Option<Index> {
         self.previous.take_if(|_| self.scan.is_none()).map(|previous| previous.index)
     }
@@ -122,7 +125,7 @@ impl LocalIndex {
         self.has_all_keys() && self.build_documents == 0
     }
 
-    /// Whether it can be forked for a search.
+    /// Whether the index can be forked for a search.
     pub(super) fn is_complete(&self) -> bool {
         self.is_built() && self.index.backlog_bytes() <= self.forked_bytes_max
     }
@@ -132,12 +135,13 @@ impl LocalIndex {
         !self.is_built() || self.index.backlog_bytes() > HARMLESS_BACKLOG_BYTES_MAX
     }
 
-    /// For a database that was just emptied: `follow` gets all keys that it has by now.
+    /// Ends the build for a database that was just flushed. `follow` will see every key written since the
+    /// flush.
     pub(super) fn skip_build(&mut self) {
         self.scan = None;
     }
 
-    /// The shard's slots, while the index has documents of others.
+    /// The shard's slots, if the index still has documents of other slots after a split.
     pub(super) fn slots(&self) -> Option<SlotRange> {
         self.purge.map(|purge| purge.slots)
     }
@@ -252,13 +256,14 @@ impl LocalIndex {
     pub(super) fn backlog_step(&mut self) -> Option<usize> {
         let (before, cost) = (self.index.backlog_len(), self.index.backlog_step());
         let left = self.build_documents.saturating_sub(before - self.index.backlog_len());
-        // Other writes may have taken the turns of the build's documents.
+        // Other writes may have taken the turns of the build's documents, so a large backlog prolongs the
+        // build.
         let goes_on = self.build_documents > 0 && self.index.backlog_bytes() > self.forked_bytes_max;
         self.build_documents = left.min(self.index.backlog_len()).max(goes_on.into());
         cost
     }
 
-    /// Takes either step, while the build lasts.
+    /// Takes a step of the listing or of the backlog, while the build lasts. Returns the cost.
     pub(super) fn build_step(&mut self, keyspace: &mut Keyspace) -> Option<usize> {
         self.scan_step(keyspace).or_else(|| (self.build_documents > 0).then(|| self.backlog_step())?)
     }
@@ -270,7 +275,7 @@ impl LocalIndex {
         self.previous.iter_mut().for_each(|previous| previous.restrict(slots));
     }
 
-    /// Removes the next document if it is foreign, and returns the cost.
+    /// Removes the next document if a split has given it to the other half, and returns the cost.
     pub(super) fn purge_step(&mut self) -> Option<usize> {
         let mut purge = self.purge.take().filter(|purge| purge.next < self.index.end())?;
         let foreign = self.index.get(purge.next).filter(|document| !purge.slots.contains(document.slot));

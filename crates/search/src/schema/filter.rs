@@ -41,8 +41,8 @@ impl Filter {
         Ok(Self { text: text.to_vec(), expression, columns })
     }
 
-    /// Whether a key passes. As in Redis, one on which the expression fails doesn't, and that is no error. A
-    /// key on which the filter exceeds a limit is an error.
+    /// Whether a key passes the filter. As in Redis, a key on which the expression fails doesn't pass, and
+    /// that is no error. It is an error if the filter exceeds a limit on the key.
     pub(crate) fn accepts(&self, key: &[u8], content: &SharedValue) -> std::result::Result<bool, String> {
         let budget = &mut Budget::new(FILTER_STEPS_MAX, None);
         budget.allowed_bytes = DOCUMENT_BYTES_MAX;

@@ -9,7 +9,7 @@ use crate::limits::{DIMENSIONS_MAX, FIELDS_MAX, TEXT_FIELDS_MAX};
 use crate::text::{Language, Rules, Tokenizer};
 use std::ops::RangeInclusive;
 
-/// Larger parameters of a graph would make one insertion stall its node.
+/// The allowed parameters of HNSW. Larger values would make one insertion stall the node.
 const M_RANGE: RangeInclusive<usize> = 2..=256;
 const EF_CONSTRUCTION_RANGE: RangeInclusive<usize> = 1..=4096;
 
@@ -33,7 +33,7 @@ impl Schema {
             names_tokenizer: false,
             edition: None,
         };
-        // These depend on options or fields that may follow them.
+        // These options are applied later, because they depend on options or fields that may follow them.
         let (mut stop_words, mut rules, mut filter) = (None, None, None);
         while !args.eat("SCHEMA") {
             let option =
@@ -113,7 +113,7 @@ impl Schema {
         Ok(Field { name, locator, kind, flags })
     }
 
-    /// The place that a field of a hash or a JSON path names.
+    /// Parses the name of a hash field or, for a JSON index, a path.
     pub(crate) fn locator(&self, text: &[u8], edition: Edition) -> Result<Locator> {
         let bad_path = |error| rejected(format_args!("'{}': {error}", shown(text)));
         let path = self.is_json.then(|| edition.parse_path(text).map_err(bad_path)).transpose()?;
@@ -185,7 +185,7 @@ fn parse_vector(args: &mut Args<'_>) -> Result<VectorOptions> {
                     .find(|it| is(name, it.name()));
                 metric = Some(known.ok_or_else(|| bad_value(&option, name, "COSINE, L2 or IP"))?);
             }
-            // Memory grows by the vector, and range queries are exact.
+            // These options are ignored: memory grows as vectors are added, and range queries are exact.
             ("INITIAL_CAP" | "BLOCK_SIZE" | "EPSILON", _) => _ = args.number(&option)?,
             _ => return Err(unknown_option(&option, &[])),
         }

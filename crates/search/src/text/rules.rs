@@ -1,7 +1,7 @@
 //! The rules by which an index folds case and finds the ends of words beyond ASCII.
 //!
-//! They are part of its definition, so that all replicas agree. None may ever change: newer data of Unicode
-//! needs a new name.
+//! The rules are part of an index's definition, so that all replicas agree. Existing rules must never change:
+//! newer Unicode data needs a new `TOKENIZER` name.
 
 use super::{is_ideograph, lower};
 use crate::args::{bad_value, is};
@@ -13,9 +13,9 @@ use unicode_normalization::UnicodeNormalization;
 /// The value of `TOKENIZER`, for an index's language.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rules {
-    /// Lower case, and the punctuation of a few blocks.
+    /// Folds to lower case, and separates words at the punctuation of a few Unicode blocks.
     Basic,
-    /// Normalization form C, simple case folding, and general categories.
+    /// Applies normalization form C and simple case folding, and separates words by general category.
     Unicode { has_dotless_i: bool, keeps_invisible: bool },
 }
 
@@ -37,7 +37,7 @@ impl Rules {
         if self == Rules::Basic { "basic" } else { "unicode" }
     }
 
-    /// Tags are identifiers, so ID equals id in every language.
+    /// The rules for tags. Tags are identifiers, so `ID` equals `id` in every language.
     pub(crate) fn for_tags(self) -> Self {
         if self == Rules::Basic {
             self
@@ -46,7 +46,7 @@ impl Rules {
         }
     }
 
-    /// The form in which a word or a tag is indexed. Of invalid UTF-8, only ASCII letters change.
+    /// The form in which a word or a tag is indexed. In invalid UTF-8, only ASCII letters change.
     #[inline]
     pub(crate) fn fold(self, text: &[u8]) -> Cow<'_, [u8]> {
         match self {
@@ -56,7 +56,7 @@ impl Rules {
             {
                 let kept = text.chars().filter(|it| keeps_invisible || !is_invisible(*it));
                 let folded = kept.nfc().flat_map(|it| fold_character(it, has_dotless_i)).flatten();
-                // Some letters compose only in lower case.
+                // Normalize again, because some letters compose only in lower case.
                 String::from_iter(folded.nfc()).into_bytes().into()
             }
             _ => lower(text),
@@ -72,7 +72,7 @@ impl Rules {
         is_ideograph(character) || self != Rules::Basic && is_symbol() && !self.separates(character)
     }
 
-    /// The one character that two become in a word, if they do.
+    /// The single character that two adjacent characters become in a word, if they combine.
     pub(crate) fn compose(self, first: char, second: char) -> Option<char> {
         let composed = unicode_normalization::char::compose(first, second);
         composed.or(is_invisible(second).then_some(first)).filter(|_| self != Rules::Basic)
@@ -104,12 +104,12 @@ pub(crate) fn fold_fully(text: &[u8]) -> Cow<'_, [u8]> {
     full.into_bytes().into()
 }
 
-/// Soft hyphens, joiners and variation selectors change only how a word is drawn.
+/// Whether a character changes only how a word is drawn, as soft hyphens, joiners and variation selectors do.
 fn is_invisible(character: char) -> bool {
     matches!(u32::from(character), 0xad | 0x200d | 0x2060 | 0xfe00..=0xfe0f | 0xe0100..=0xe01ef)
 }
 
-/// Full folding would make Maße equal to Masse.
+/// Simple case folding of one character. Full folding would make Maße equal to Masse.
 fn fold_character(character: char, has_dotless_i: bool) -> [Option<char>; 2] {
     match (character, has_dotless_i) {
         ('I', true) => [Some('ı'), None],
@@ -122,8 +122,8 @@ fn fold_character(character: char, has_dotless_i: bool) -> [Option<char>; 2] {
     }
 }
 
-/// The categories of ASCII's separators, but not the other symbols: an emoji is a word. Byte order marks and
-/// marks of direction are invisible, and would hide the word beside them.
+/// Whether a character has a category that ASCII's separators have. Other symbols don't separate, because an
+/// emoji is a word. Byte order marks and direction marks do, because they would hide the word beside them.
 fn has_separating_category(character: char) -> bool {
     matches!(character, '\u{feff}' | '\u{200e}' | '\u{200f}' | '\u{61c}' | '\u{2066}'..='\u{2069}')
         || matches!(

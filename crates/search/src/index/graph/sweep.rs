@@ -1,7 +1,7 @@
-//! Frees a graph's tombstones in small steps, after the consolidation of FreshDiskANN (Singh and others,
-//! 2021): each link to one is replaced by a link to one of its neighbors.
+//! Frees a graph's tombstones in small steps, following the consolidation of FreshDiskANN (Singh and others,
+//! 2021): each link to a tombstone is replaced by a link to one of the tombstone's neighbors.
 //!
-//! A sweep covers the tombstones from before it began. Nothing is inserted until it has ended.
+//! A sweep covers the tombstones that existed when it began. No vector is inserted until the sweep has ended.
 
 use super::{Graph, Node};
 use crate::budget::LOOKUP_STEPS;
@@ -16,11 +16,11 @@ const NODES_PER_TOMBSTONE: usize = 5;
 pub(super) struct Sweep {
     /// The next node whose links are repaired.
     next: Id,
-    /// A bound above all nodes.
+    /// An id above all nodes' ids.
     end: Id,
-    /// The tombstones that are freed after that.
+    /// The tombstones that are freed once all links are repaired.
     doomed: IdSet,
-    /// The highest node so far that stays.
+    /// The surviving node with the highest layer so far. It becomes the graph's entry.
     highest: Option<Id>,
 }
 
@@ -67,7 +67,7 @@ impl Graph {
         node.removed_at.is_some_and(|sweeps| sweeps < self.sweeps)
     }
 
-    /// Replaces a node's links to doomed ones, and returns the cost.
+    /// Replaces a node's links to the tombstones of this sweep, and returns the cost.
     fn repair(&mut self, id: Id) -> usize {
         let (node, mut distances) = (self.node(id).clone(), 0);
         for layer in 0..=node.upper.len() {
@@ -86,7 +86,8 @@ impl Graph {
             if !lost.is_empty() {
                 self.set_links(id, layer, links);
             }
-            // After a mass deletion, too little of a neighborhood is left to repair it from.
+            // After a mass deletion, too few neighbors are left for a repair, so the vector is inserted
+            // again.
             if let Some(document) = self.vectors.document(id).filter(|_| is_isolated) {
                 let vector = self.vectors.get(id).to_vec();
                 self.set(document, Some(&vector));

@@ -14,7 +14,7 @@ use std::borrow::Cow;
 impl<'a> Parser<'a> {
     pub(super) fn field_clause(&mut self) -> Operand {
         let mut names = Vec::new();
-        // `eat` would skip a comparison's operator.
+        // Use `eat_adjacent`, because `eat` would skip a comparison's operator as punctuation.
         while names.is_empty() || self.eat_adjacent(b"|") {
             self.eat(b'@');
             names.push(unescape(self.take_until(is_separator)));
@@ -43,7 +43,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// `ismissing(@field)`
+    /// Parses `ismissing(@field)`.
     pub(super) fn missing(&mut self) -> Operand {
         self.enclosed(b'(')?;
         self.expect(b'@')?;
@@ -59,7 +59,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// The field of this name, which must be of this type. In dialect 1 an unknown one matches nothing.
+    /// The field of this name, which must be of this type. `None` matches nothing, and stands for a NOINDEX
+    /// field, or an unknown field in dialect 1.
     pub(super) fn field(&self, name: &[u8], kind: &str) -> Result<Option<(usize, &'a Field)>> {
         let schema = self.context.schema;
         match schema.field(name).map(|at| (at, &schema.fields[at])) {
@@ -79,7 +80,7 @@ impl<'a> Parser<'a> {
         rejected(format_args!("Unknown field at offset {} near {}", self.at, shown(name)))
     }
 
-    /// `{a | b}`. Unlike in Redis, punctuation needs no backslash where it can't be misread.
+    /// Parses `{a | b}`. Unlike in Redis, punctuation needs no backslash where it can't be misread.
     fn tags(&mut self, name: &[u8]) -> Operand {
         let (found, mut parts) = (self.field(name, "TAG")?, Vec::new());
         let is_scored = self.context.edition >= Edition::V27;
@@ -171,7 +172,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// `@field >= 5`
+    /// Parses a comparison such as `@field >= 5`, after its operator.
     fn comparison(&mut self, name: &[u8], operator: &str) -> Result<Clause> {
         let rest = self.rest().trim_ascii_start();
         let value = &rest[..find_unescaped(rest, |byte| is_separator(byte) && !b"+-.$".contains(&byte))];
@@ -204,7 +205,8 @@ impl super::Context<'_> {
         Ok(self.bound(min, f64::next_up)?.zip(self.bound(max, f64::next_down)?).unwrap_or(EMPTY))
     }
 
-    /// A bound of a range. After `(` it is excluded, and `inward` gives its neighbor if it has one.
+    /// Parses a bound of a range. After `(` the bound is excluded, and `inward` gives the next number inside
+    /// the range. `None` if there is no such number.
     fn bound(&self, text: &[u8], inward: fn(f64) -> f64) -> Result<Option<f64>> {
         let (is_excluded, unsigned) = text.strip_prefix(b"(").map_or((false, text), |rest| (true, rest));
         let value = match unsigned {

@@ -1,4 +1,5 @@
-//! The wildcard patterns and fuzzy words of TEXT fields. Each matches single terms, and may span several.
+//! The wildcard patterns and fuzzy words of TEXT fields. A pattern matches single terms, and may also match a
+//! span of several words.
 
 use super::{Operand, Parser, join};
 use crate::error::Result;
@@ -25,10 +26,10 @@ impl Parser<'_> {
                 Token::Word(word) if tokenizer.divides(&word) => characters.push(word.into_owned()),
                 Token::Word(letters) => partial.push(Pattern::affix(true, &letters, true)),
             });
-            // Pairs are far rarer than their characters.
+            // Prefer pairs as candidates, because they are far rarer than their characters.
             whole.extend(if pairs.is_empty() { characters } else { pairs }.into_iter().map(Pattern::Exact));
         }
-        // Letters may be part of a longer word. If that can be a stop word, the index may lack it.
+        // Letters may be part of a longer word. If that word can be a stop word, the index may lack it.
         partial.retain(|letters| !stop_words.iter().any(|stop_word| letters.matches(stop_word)));
         let required = self.terms(if whole.is_empty() { partial } else { whole })?;
         Ok(Some(self.with_span(pattern, span, join(required, Clause::And))))
@@ -41,7 +42,7 @@ impl Parser<'_> {
         self.peek();
         let text = String::from_utf8_lossy(&tokenizer.rules.fold(&self.word()?)).into_owned();
         (0..distance).try_for_each(|_| self.expect(b'%'))?;
-        // Such a parameter would match every short word.
+        // A parameter that has only separators, or is empty, would match every short word.
         if text.bytes().all(is_separator) {
             return Ok(Some(Clause::NOTHING));
         }
@@ -49,7 +50,7 @@ impl Parser<'_> {
         if !tokenizer.divides(text.as_bytes()) {
             return Ok(Some(self.text(Pattern::Fuzzy(word, distance))));
         }
-        // Each edit takes away at most one of the characters that are words by themselves.
+        // Each edit removes at most one of the characters that are words by themselves.
         let alone = word.iter().filter(|character| tokenizer.rules.stands_alone(**character));
         let alone = self.terms(alone.map(|it| Pattern::Exact(it.to_string().into_bytes())).collect())?;
         let (span, candidates) =
@@ -61,7 +62,8 @@ impl Parser<'_> {
         patterns.into_iter().map(|pattern| self.count_term().map(|()| self.text(pattern))).collect()
     }
 
-    /// Matches the terms of a pattern, and the candidates that have its span. The default is all documents.
+    /// Matches the terms of a pattern, and the `candidates` whose text has the span. Without `candidates`,
+    /// all documents are compared.
     fn with_span(&self, pattern: Pattern, span: Span, candidates: Option<Clause>) -> Clause {
         let (candidates, fields) =
             (Box::new(candidates.unwrap_or(Clause::All)), self.fields & self.context.fields);

@@ -11,7 +11,7 @@ use crate::schema::FieldKind;
 use crate::text::{split_unescaped, unescape};
 use std::borrow::Cow;
 
-/// A name in upper case, and its value.
+/// An attribute's name in upper case, and its value.
 type Attribute<'a> = (String, Cow<'a, [u8]>);
 
 impl<'a> Parser<'a> {
@@ -45,7 +45,7 @@ impl<'a> Parser<'a> {
                 "HYBRID_POLICY" if !is(&value, "BATCHES") => {
                     return Err(bad_value(&name, &value, "ADHOC_BF or BATCHES"));
                 }
-                // These only trade results for speed in Redis.
+                // These options only trade results for speed in Redis, so they are ignored.
                 "HYBRID_POLICY" | "BATCH_SIZE" | "SHARD_K_RATIO" => {}
                 _ => return Err(unsupported(format_args!("the KNN option {name}"))),
             }
@@ -54,7 +54,7 @@ impl<'a> Parser<'a> {
         Ok(knn)
     }
 
-    /// `@field:[VECTOR_RANGE radius $vector]`
+    /// Parses `@field:[VECTOR_RANGE radius $vector]`.
     pub(super) fn vector_range(&mut self, field: &[u8], radius: &'a [u8], vector: &[u8]) -> Result<Clause> {
         let text = self.resolve(radius)?;
         let radius = number(&text).filter(|radius| *radius >= 0.0);
@@ -77,7 +77,7 @@ impl<'a> Parser<'a> {
                 ("YIELD_DISTANCE_AS", Some(Clause::Within { vector })) => {
                     self.set_alias(*vector, value.into_owned())?
                 }
-                // Range queries are exact.
+                // EPSILON is ignored, because range queries are exact.
                 ("EPSILON", Some(Clause::Within { .. })) => {}
                 _ => {
                     return Err(unsupported(format_args!(
@@ -93,7 +93,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// `$name: value; …}`
+    /// Parses `$name: value; …}`, after `=>{`.
     fn attributes(&mut self) -> Result<Vec<Attribute<'a>>> {
         let parts = split_unescaped(self.enclosed(b'}')?, |byte| byte == b';').map(<[u8]>::trim_ascii);
         let attribute =

@@ -55,7 +55,7 @@ impl<'a> Parser<'a> {
             }
             tokens
         };
-        // NOSTOPWORDS doesn't put them into the index.
+        // A parameter uses the index's stop words, which are missing from the index even with NOSTOPWORDS.
         let tokens =
             tokens_by(if is_parameter { &self.context.schema.tokenizer } else { &self.context.tokenizer });
         tokens.iter().skip(1).try_for_each(|_| self.count_term())?;
@@ -97,8 +97,8 @@ impl<'a> Parser<'a> {
         Clause::Text { pattern, fields: self.fields & self.context.fields }
     }
 
-    /// A word, its stem, and the stem's other words. A document with the word itself matches twice, and so
-    /// scores higher.
+    /// The clause for a word, its stem, and the stem's other words. A document with the word itself matches
+    /// twice, and so scores higher.
     fn stemmed(&self, word: &[u8]) -> Option<Clause> {
         let mut parts = vec![self.text(Pattern::Exact(word.to_vec()))];
         let stemmed = self.context.schema.text_bits(|field| !field.has(Flag::NoStem));
@@ -112,8 +112,8 @@ impl<'a> Parser<'a> {
         join(parts, Clause::Or)
     }
 
-    /// The clause for a parameter's value, if the index lacks some of its words. Leaving those out would let
-    /// a user's text widen the query, so the documents' texts decide.
+    /// The clause for a parameter's value that has stop words, which the index lacks. Leaving them out would
+    /// let a user's text widen the query, so the documents' texts are compared instead.
     fn with_stop_words(&mut self, value: &[u8], tokens: &[Token<'_>]) -> Operand {
         let mut all = Vec::new();
         self.context.tokenizer.without_stop_words().tokenize_word(value.into(), &mut |token| all.push(token));
@@ -124,8 +124,8 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// An affix that the index has as several words, like `pizza🍕ti*`. `None` if its words are whole anyway,
-    /// because each `*` is beside an ideograph, an emoji or a separator.
+    /// The clause for an affix that the index has as several words, like `pizza🍕ti*`. `None` if those words
+    /// are whole anyway, because each `*` is beside an ideograph, an emoji or a separator.
     fn affix_of_words(
         &self,
         (has_start, text, has_end): (bool, &[u8], bool),
@@ -154,12 +154,12 @@ impl<'a> Parser<'a> {
         join(parts, Clause::And)
     }
 
-    /// A phrase of these tokens, whose candidates have the `indexed` ones.
+    /// The clause for a phrase of `tokens`. Its candidates are the documents with the `indexed` tokens.
     fn phrase(&self, tokens: &[Token<'_>], indexed: &[Token<'_>], kind: PhraseKind) -> Clause {
         let word = |token: &Token<'_>| if let Token::Word(word) = token { Some(word.to_vec()) } else { None };
         let pair = |token: &Token<'_>| if let Token::Pair(pair) = token { Some(pair.to_vec()) } else { None };
         let mut terms = Vec::from_iter(indexed.iter().filter_map(pair));
-        // Pairs are far rarer than their characters.
+        // Prefer pairs as candidates, because they are far rarer than their characters.
         let has_pairs = !terms.is_empty();
         terms.extend(indexed.iter().filter_map(word).filter(|word| !(has_pairs && has_ideographs(word))));
         let words = tokens.iter().filter_map(word).collect();

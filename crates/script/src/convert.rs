@@ -133,7 +133,7 @@ fn write_tagged(table: &Table, writer: &mut Writer<'_>) -> mlua::Result<bool> {
             return Ok(true);
         }
         Value::Integer(number) => {
-            // It came from a Lua number, so the conversion is exact.
+            // The integer came from a Lua number, so the conversion is exact.
             writer.double(number as f64);
             return Ok(true);
         }

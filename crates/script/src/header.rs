@@ -8,15 +8,15 @@ use std::fmt;
 pub struct Flags(u8);
 
 impl Flags {
-    /// It only reads.
+    /// The script or function only reads.
     pub const NO_WRITES: Self = Self(1);
-    /// It may write while memory is full.
+    /// The script or function may write while memory is full.
     pub const ALLOW_OOM: Self = Self(2);
-    /// It may run on stale data.
+    /// The script or function may run on stale data.
     pub const ALLOW_STALE: Self = Self(4);
-    /// It must not run in a Redis Cluster.
+    /// The script or function must not run in a Redis Cluster.
     pub const NO_CLUSTER: Self = Self(8);
-    /// It may access keys of several slots, which is always allowed here.
+    /// The script or function may access keys of several slots, which Sihai always allows.
     pub const ALLOW_CROSS_SLOT_KEYS: Self = Self(16);
 
     const NAMES: [(Self, &'static str); 5] = [
@@ -65,7 +65,8 @@ pub struct Header {
     pub name: String,
     /// The script's flags; `None` for a script without a shebang, and for a library.
     pub flags: Option<Flags>,
-    /// The offset of the code. It includes the shebang's line end, so that line numbers stay correct.
+    /// The offset of the code. The code starts with the shebang's line end, so that line numbers stay
+    /// correct.
     pub code_at: usize,
 }
 

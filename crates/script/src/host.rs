@@ -3,7 +3,7 @@
 
 use resp::Protocol;
 
-/// The error for `redis.emit` in any other function than the one that processes a job's pages.
+/// The error for a call of `redis.emit` outside the function that processes a job's pages.
 pub const NOT_IN_A_JOB: &str = "ERR redis.emit can only be called by the function of a job (JOB START)";
 
 /// Serves `redis.call`, `redis.pcall`, `redis.emit`, `redis.acl_check_cmd` and `redis.log`.

@@ -29,9 +29,9 @@ use std::rc::Rc;
 /// The inputs of one execution of a script or function.
 #[derive(Clone, Debug, Default)]
 pub struct Call {
-    /// Its keys.
+    /// The keys: `KEYS` of a script, or the first argument of a function.
     pub keys: Vec<Bytes>,
-    /// Its arguments.
+    /// The other arguments: `ARGV` of a script, or the second argument of a function.
     pub arguments: Vec<Bytes>,
     /// Seeds `math.random`.
     pub seed: u64,
@@ -39,7 +39,7 @@ pub struct Call {
     pub protocol: Protocol,
     /// The function's role; see `CallMode`.
     pub mode: CallMode,
-    /// Its resource limits.
+    /// The execution's resource limits.
     pub limits: Limits,
 }
 
@@ -52,7 +52,7 @@ pub enum CallMode {
     /// The map step before a [`CallMode::Merge`]: the function gets keys and may return any value, which is
     /// passed on unchanged. The output starts with [`PARTIAL_TAG`], or is an error reply.
     Partial,
-    /// A fold: the function gets the list of non-nil partial results and returns another.
+    /// A fold: the function gets the list of non-nil partial results and returns a new partial result.
     Combine(Vec<Bytes>),
     /// The reduce step: the function gets the list of non-nil partial results and returns a reply.
     Merge(Vec<Bytes>),
@@ -61,14 +61,14 @@ pub enum CallMode {
 /// The outcome of an execution.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The reply for the client. The script's effects stand even if it is an error, because Redis doesn't
-    /// roll back.
+    /// The reply for the client. The script's effects stand even if the reply is an error, because Redis
+    /// doesn't roll back.
     Replied(Vec<u8>),
     /// The execution was stopped early, and all its effects must be discarded.
     Stopped(StopReason),
 }
 
-/// Runs scripts and functions, one at a time. It belongs to one thread.
+/// Runs scripts and functions, one at a time. An interpreter belongs to one thread.
 #[derive(Debug)]
 pub struct Interpreter<H: Host + 'static> {
     meter: Rc<Meter>,
@@ -77,7 +77,7 @@ pub struct Interpreter<H: Host + 'static> {
     compiled: CompileCache,
 }
 
-/// The scripts and libraries compiled in a Lua state. When the cache is full, the oldest is evicted.
+/// The scripts and libraries compiled in a Lua state. When the cache is full, the oldest entry is evicted.
 #[derive(Debug, Default)]
 struct CompileCache {
     functions: BTreeMap<(Kind, Sha), Function>,
@@ -193,14 +193,14 @@ impl<H: Host + 'static> Interpreter<H> {
         })
     }
 
-    /// The instructions charged to the last execution. Lua's own count in whole thousands. Compiling is
-    /// included if the source wasn't cached.
+    /// The instructions charged to the last execution. Lua's own instructions are counted in whole thousands.
+    /// Compiling is included if the source wasn't cached.
     pub fn spent(&self) -> u64 {
         self.meter.spent_with_compiling()
     }
 
-    /// Runs a library's source to find the functions that it registers. Whatever the limits are, it gets
-    /// only the instructions for loading. The error is a message for the client.
+    /// Runs a library's source to find the functions that it registers. The instruction budget is always
+    /// `LOAD_INSTRUCTIONS_MAX`, whatever `limits` says. The error is a message for the client.
     pub fn load(&mut self, text: &[u8], limits: &Limits) -> Result<Library, String> {
         check_length(text).map_err(failure_message)?;
         let header = Header::of_library(text).map_err(|error| format!("ERR {error}"))?;
@@ -288,7 +288,7 @@ impl<H: Host + 'static> Interpreter<H> {
         body: impl FnOnce(&mut Self) -> Result<Vec<u8>, Failure>,
     ) -> (Outcome, H) {
         self.meter.begin(&call.limits, rand48_state(call.seed));
-        // It may have been killed while it waited for a worker.
+        // The script may have been killed while it waited for a worker.
         if let Err(reason) = self.meter.charge(0) {
             return (Outcome::Stopped(reason), host);
         }
@@ -322,7 +322,7 @@ impl<H: Host + 'static> Interpreter<H> {
         if let Some(reason) = self.meter.stopped() {
             return Err(Failure::Stopped(reason));
         }
-        // No more Lua code runs, and tables are read faster without a limit.
+        // Lift the memory limit: no more Lua code runs, and tables are read faster without a limit.
         lua.set_memory_limit(0)?;
         let (mut reply, protocol) = (Vec::new(), call.protocol);
         if ok && matches!(call.mode, CallMode::Partial | CallMode::Combine(_)) {

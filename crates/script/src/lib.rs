@@ -1,19 +1,22 @@
 //! Redis-compatible Lua 5.1 scripts and functions, in a sandbox whose limits a script can't catch or bypass.
 //!
-//! - [`header`] parses the shebang line.
-//! - An [`Interpreter`] compiles the source and runs it with its keys and arguments, with its own globals
-//!   (`sandbox`) and the libraries that Redis provides (`stdlib`).
-//! - `redis.call` goes to the [`Host`]. `replies` turns its replies into Lua values, and `convert` the
-//!   script's result into a reply.
-//! - [`library`] describes the functions that a library registers, which are found by running it once.
+//! The entry point is the [`Interpreter`]: `eval` runs a script, `load` validates a library, and `fcall` runs
+//! one of a library's functions. The crate knows no commands and no keyspace: `redis.call` goes to the
+//! caller's [`Host`].
 //!
-//! An execution is a deterministic function of the source, its keys and arguments, the time, the seed and the
-//! host's replies. No state survives it: no global, no library variable, no `cjson` setting. The one
+//! - [`header`] parses the shebang line.
+//! - `sandbox` gives a script its read-only globals, and `stdlib` the libraries that Redis provides.
+//! - `replies` turns the host's replies into Lua values, and `convert` turns a script's result into a reply.
+//! - [`library`] describes the functions that a library registers, which are found by running the library
+//!   once.
+//!
+//! An execution is a deterministic function of the source, its keys and arguments, the seed and the host's
+//! replies. No state survives an execution: no global, no library variable, no `cjson` setting. The one
 //! exception to determinism is the iteration order of a table keyed by tables or functions, which depends on
 //! their addresses.
 //!
-//! The host may report that it can't serve a call. As with an exceeded limit, that stops the execution, and
-//! neither `pcall` nor a coroutine can intercept it.
+//! The host may report that it can't serve a call. Like an exceeded limit, that report stops the execution,
+//! and neither `pcall` nor a coroutine can intercept it.
 #![forbid(unsafe_code)]
 
 /// Argument checking for library functions, as Lua does it.

@@ -6,20 +6,20 @@ use mlua::{MultiValue, Table, Value};
 /// A function that a library has registered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Function {
-    /// Its name, which is unique across all libraries.
+    /// The function's name, which is unique across all libraries.
     pub name: String,
-    /// Its description, if given.
+    /// The function's description, if given.
     pub description: Option<Vec<u8>>,
-    /// Its declared flags.
+    /// The function's declared flags.
     pub flags: Flags,
 }
 
 /// A loaded library's name and functions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Library {
-    /// The name from its shebang.
+    /// The name from the library's shebang.
     pub name: String,
-    /// Its functions, in registration order; at least one.
+    /// The library's functions, in registration order; at least one.
     pub functions: Vec<Function>,
 }
 

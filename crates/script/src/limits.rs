@@ -17,8 +17,8 @@ pub const INSTRUCTIONS_MAX: u64 = 500_000_000;
 /// The instruction budget for loading a library.
 pub const LOAD_INSTRUCTIONS_MAX: u64 = 50_000_000;
 
-/// The budget between two commands, once a reply was speculative. The execution then only serves to reveal
-/// which data it needs. The host bounds the number of commands.
+/// The instruction budget between two commands, once a reply was speculative. The execution then only serves
+/// to reveal which data it needs. The host bounds the number of commands.
 pub const SPECULATIVE_INSTRUCTIONS_MAX: u64 = 2_000_000;
 
 /// The memory limit of an execution.
@@ -166,8 +166,8 @@ impl Meter {
         Ok(())
     }
 
-    /// Renews the budget of a speculative execution after a command. The first speculative reply makes it
-    /// one.
+    /// Renews the budget of a speculative execution after a command. An execution is speculative from its
+    /// first speculative reply on.
     pub fn after_command(&self, is_speculative: bool) {
         if is_speculative || self.speculating.get() {
             self.speculating.set(true);
@@ -181,8 +181,8 @@ impl Meter {
         bytes as u64 * if self.short_scripts { SHORT_SCRIPT_SOURCE_BYTE_COST } else { 1 }
     }
 
-    /// Checks that the budget covers compiling a source. It is checked for cached code too, and leaves the
-    /// budget whole, so that the cache never decides where an execution stops.
+    /// Checks that the budget covers compiling a source. The check applies to cached code too, and deducts
+    /// nothing, so that the cache never decides where an execution stops.
     pub fn check_source(&self, bytes: usize) -> Result<(), StopReason> {
         if self.compile_cost(bytes) > self.instructions.get() {
             Err(self.stop(StopReason::Instructions))
@@ -199,8 +199,8 @@ impl Meter {
     /// Charges for one interval of the instruction hook.
     pub fn charge_interval(&self, lua: &Lua) -> Result<(), StopReason> {
         if self.short_scripts {
-            // An operator is charged one interval at most (see `lua_user.h`). No string that the execution
-            // made is longer than the heap's growth, so that serves as an estimate of the rest, with its own
+            // An operator is charged one interval at most (see `lua_user.h`). The heap's growth bounds the
+            // length of the execution's strings, so it estimates the uncharged work. The estimate has its own
             // budget.
             let grown = lua.used_memory().saturating_sub(self.heap_base_bytes.get());
             self.operators.set(self.operators.get() + (grown / BYTES_PER_INSTRUCTION) as u64);
@@ -269,7 +269,7 @@ impl Meter {
         self.spent.get()
     }
 
-    /// The same, with the cost of compiling if the source wasn't cached.
+    /// The instructions charged so far, plus the cost of compiling if the source wasn't cached.
     pub fn spent_with_compiling(&self) -> u64 {
         self.spent.get().saturating_add(self.compiling.get())
     }

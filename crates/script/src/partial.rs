@@ -6,7 +6,7 @@ use resp::{Frame, Protocol, Writer};
 /// The first byte of a partial result. No RESP reply starts with it.
 pub const PARTIAL_TAG: u8 = 0;
 
-/// Deeper than any value that a function can return.
+/// The deepest nesting that is decoded, which is deeper than any partial result that a function can return.
 const DEPTH_MAX: usize = 32;
 
 /// Whether a partial result is nil.
@@ -14,11 +14,11 @@ pub fn is_nil(partial: &[u8]) -> bool {
     partial == [PARTIAL_TAG, 0xc0]
 }
 
-/// Turns a partial result that is the table of `redis.error_reply` into that error. Returns any other as it
-/// is.
+/// If a partial result is the table of `redis.error_reply`, turns it into that error reply. Any other partial
+/// result is returned unchanged.
 pub fn raise_error(partial: Bytes) -> Bytes {
     let mut reply = Vec::new();
-    // A map of one entry, whose key is a string of three bytes.
+    // The MessagePack prefix of a map with the single key `err`.
     let text = partial.strip_prefix(&[PARTIAL_TAG, 0x81, 0xa3, b'e', b'r', b'r']).and_then(|mut rest| {
         write_value(&mut rest, &mut Writer::new(&mut reply, Protocol::Resp3), 0)?;
         Some(Frame::parse(&reply).ok()??.0.as_bytes()?.to_vec())
@@ -30,7 +30,7 @@ pub fn raise_error(partial: Bytes) -> Bytes {
 }
 
 /// Writes a partial result as a reply, without the losses of Redis's conversion: a table with other keys than
-/// 1 to n is a map, and a fraction is a double. `None` if it is malformed.
+/// 1 to n is a map, and a fraction is a double. `None` if the partial result is malformed.
 pub fn write_reply(partial: &[u8], to: &mut Writer<'_>) -> Option<()> {
     write_value(&mut partial.strip_prefix(&[PARTIAL_TAG])?, to, 0)
 }

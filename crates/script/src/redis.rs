@@ -51,20 +51,20 @@ impl<H> Default for ExecutionState<H> {
 /// A library that is being loaded.
 #[derive(Debug)]
 pub(crate) enum Loading {
-    /// For `FUNCTION LOAD`, which validates and lists all its functions.
+    /// Loading for `FUNCTION LOAD`, which validates and lists all the library's functions.
     All {
-        /// Its functions, in registration order.
+        /// The library's functions, in registration order.
         functions: Vec<Function>,
-        /// Their names.
+        /// The functions' names.
         names: BTreeSet<String>,
-        /// The total length of their names and descriptions, which lie outside Lua's heap.
+        /// The total length of the functions' names and descriptions, which lie outside Lua's heap.
         bytes: usize,
     },
-    /// For a call, which needs only one callback of a library that is known to be valid.
+    /// Loading for a call, which needs only one callback of a library that is known to be valid.
     One {
         /// The function's name.
         name: mlua::LuaString,
-        /// Its callback, once it is registered.
+        /// The function's callback, once it is registered.
         callback: Option<mlua::Function>,
     },
 }
@@ -151,7 +151,7 @@ fn registration(args: &Arguments<'_>) -> mlua::Result<(Function, mlua::Function)
 
 /// The callback in the arguments of `redis.register_function`, if they register the function `wanted`.
 fn callback_named(args: &Arguments<'_>, wanted: &mlua::LuaString) -> mlua::Result<Option<mlua::Function>> {
-    // Lua interns strings, so equal ones have the same address.
+    // Lua interns strings, so equal strings have the same address.
     let is_other = |name: &Value| name.is_string() && name.to_pointer() != wanted.to_pointer();
     let skips = match args.value(1) {
         Value::Table(named) => is_other(&named.raw_get("function_name")?),
@@ -259,7 +259,7 @@ fn with_command<T>(args: &Arguments<'_>, use_command: impl FnOnce(&[&[u8]]) -> T
         converted.push(arg);
     }
     let command: SmallVec<&[u8], 16> = converted.iter().map(CommandArg::bytes).collect();
-    // The host may copy them.
+    // The host may copy the arguments, so charge for their size.
     let bytes = command.iter().map(|arg| arg.len()).sum();
     args.meter.charge_growth(bytes, bytes).map_err(stop)?;
     Ok(use_command(&command))

@@ -1,12 +1,12 @@
 //! A script's read-only globals.
 //!
-//! Lua 5.1 has no read-only tables, so scripts see each library through an empty proxy table. The globals
-//! are a proxy too: one for all scripts, whose backing table has the current `KEYS` and `ARGV`, and one for
-//! all functions. After each execution, [`Sandbox::reset`] checks that the proxies are still empty. If they
-//! aren't, the state is discarded.
+//! Lua 5.1 has no read-only tables, so scripts see each library through an empty proxy table. The globals are
+//! proxies too. All scripts share one proxy, whose backing table has the current `KEYS` and `ARGV`, and all
+//! functions share another. After each execution, [`Sandbox::reset`] checks that the proxies are still empty.
+//! If they aren't, the Lua state is discarded.
 //!
-//! A script must never get a reference to a shared backing table: all runs on a state share them, whoever
-//! their users are.
+//! A script must never get a reference to a shared backing table: all executions on a Lua state share these
+//! tables, whichever user runs them.
 
 use crate::arguments::{Arguments, add, metered, type_name};
 use crate::error::{OUT_OF_MEMORY, PRELUDE, ScriptError, raise, stop, to_script_value};
@@ -29,7 +29,8 @@ use std::rc::Rc;
 /// The instruction rate that `os.clock` assumes, which makes it deterministic.
 const CLOCK_INSTRUCTIONS_PER_SECOND: f64 = 1e8;
 
-/// The collector's pause: a cycle starts when memory reaches this percentage of what survived the last one.
+/// The collector's pause: a cycle starts when memory reaches this percentage of the memory that survived the
+/// last cycle.
 const COLLECT_AT_PERCENT: i32 = 150;
 
 /// The least garbage for which an interpreter for short scripts starts a collection.
@@ -44,7 +45,7 @@ const PASSTHROUGH: &[&str] =
 /// A Lua state with the whole script API, reusable for any number of executions.
 #[derive(Debug)]
 pub(crate) struct Sandbox {
-    /// The state.
+    /// The Lua state.
     pub lua: Lua,
     /// Lua's own `xpcall`.
     xpcall: Function,
@@ -97,7 +98,7 @@ impl Proxies {
 struct Globals {
     /// The proxy that an execution sees as `_G`.
     visible: Table,
-    /// Its backing table. No entry is ever removed, so the order of `pairs(_G)` doesn't change.
+    /// The proxy's backing table. No entry is ever removed, so the order of `pairs(_G)` doesn't change.
     backing: Table,
     /// The proxy's metatable.
     meta: Table,
@@ -270,7 +271,7 @@ impl Sandbox {
         let globals = lua.globals();
         let (shared_meter, shared_state) = (Rc::clone(meter), Rc::clone(execution));
         let inspect_error = lua.create_function(move |lua, value: Value| {
-            // `error` and `assert` have copied the message.
+            // Charge for the message's length, because `error` and `assert` have copied it.
             let bytes = value.as_string().map_or(0, |message| message.as_bytes().len());
             if shared_meter.charge(ERROR_COST + (bytes / BYTES_PER_INSTRUCTION) as u64).is_err() {
                 return Ok((true, value));
@@ -399,7 +400,7 @@ impl Sandbox {
         for (name, table) in all {
             api.raw_set(name, self.read_only_proxy(&table)?)?;
         }
-        // Valkey's name for it.
+        // Valkey calls the `redis` table `server`.
         api.raw_set("server", api.raw_get::<Value>("redis")?)?;
         // All strings share one metatable, which provides their methods.
         let meta: Option<Table> = lua.type_metatable::<LuaString>();
@@ -473,7 +474,8 @@ impl Sandbox {
     pub fn reset(&self, meter: &Meter) -> mlua::Result<bool> {
         let lua = &self.lua;
         lua.set_memory_limit(0)?;
-        // Only `setfenv` could change these, and no script has it.
+        // Only `setfenv` could change the environments of the prelude's functions, and no script has
+        // `setfenv`.
         debug_assert!(
             self.glue.iter().all(|glue| glue.environment().as_ref() == Some(&self.glue_environment))
         );

@@ -18,7 +18,7 @@ impl Source {
     }
 
     /// Trusts that `sha` is the SHA-1 of `text`. An interpreter finds compiled code by the hash alone, so a
-    /// wrong one makes it run another script.
+    /// wrong hash makes it run another script.
     pub fn with_sha(text: Bytes, sha: Sha) -> Self {
         Self { text, sha }
     }

@@ -27,14 +27,14 @@ const SHIFT_MAX: i64 = 1 << 23;
 /// Elements moved per charged instruction.
 const MOVES_PER_INSTRUCTION: i64 = 2;
 
-/// Longer arrays are sorted with a comparator that the hook interrupts: Lua's quicksort is quadratic on some
-/// inputs.
+/// The longest array that is sorted without interruption. A longer array gets a comparator that the hook
+/// interrupts, because Lua's quicksort is quadratic on some inputs.
 const UNINTERRUPTED_SORT_MAX: usize = 10_000;
 
-/// The same, in an interpreter for short scripts.
+/// The longest array that an interpreter for short scripts sorts without interruption.
 const SHORT_SCRIPT_SORT_MAX: usize = 200;
 
-/// Longer strings are sorted with a comparator that charges for the bytes that it compares.
+/// An array with a longer string is sorted with a comparator that charges for the bytes that it compares.
 const SHORT_STRING_BYTES_MAX: usize = 256;
 
 /// Wraps `string.upper` and the others that build a string.
@@ -83,7 +83,7 @@ pub(crate) fn wrap_table(lua: &Lua, table: &Table, meter: &Rc<Meter>) -> mlua::R
         if let Value::Table(list) = args.value(1) {
             let length = list.raw_len() as i64;
             let (first, last) = (c_int(args, 3)?.unwrap_or(1), c_int(args, 4)?.unwrap_or(length));
-            // It fails at the first absent element, however far the range goes.
+            // `table.concat` fails at the first absent element, however far the range goes.
             args.charge((last - first + 1).clamp(0, length) as u64)?;
         }
         copying(args, native)
@@ -125,8 +125,8 @@ pub(crate) struct Callbacks {
 }
 
 impl Callbacks {
-    /// Wraps the functions of `table` that take a callback. The hook interrupts them in the callback, which
-    /// must be a Lua function for that.
+    /// Wraps the functions of `table` that take a callback. The instruction hook can interrupt them only
+    /// inside the callback, so the callback must be a Lua function.
     pub fn wrap_table<H: 'static>(
         &self,
         lua: &Lua,
@@ -234,9 +234,9 @@ pub(crate) fn before_compiling(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Fun
     })
 }
 
-/// Takes the arguments of `unpack`, and returns arguments that are safe for Lua's own: its count of results
-/// overflows an `int` on a wide range (CVE-2025-46817). The prelude makes the call, because fewer strings can
-/// pass through Rust at once than `unpack` may return.
+/// Takes the arguments of `unpack`, and returns arguments that are safe for Lua's own `unpack`, whose count
+/// of results overflows an `int` on a wide range (CVE-2025-46817). The prelude makes the call, because fewer
+/// strings can pass through Rust at once than `unpack` may return.
 pub(crate) fn unpack_range(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Function> {
     metered(lua, meter, "unpack", |args| {
         let Value::Table(list) = args.value(1) else { return Err(args.wrong_type(1, "table")) };
@@ -252,7 +252,8 @@ pub(crate) fn unpack_range(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Functio
         }
         args.charge(count as u64)?;
         let safe = if first == i64::from(i32::MIN) || last == i64::from(i32::MAX) {
-            // The C code computes `first - 1` and `last + 1`: it gets a copy that begins at 1.
+            // The C code would overflow in `first - 1` or `last + 1`, so it gets a copy of the range that
+            // begins at index 1.
             let copy = args.lua.create_table()?;
             for (to, from) in (1..).zip(first..=last) {
                 copy.raw_set(to, list.raw_get::<Value>(from)?)?;
@@ -278,8 +279,8 @@ fn wrap<R: mlua::IntoLuaMulti>(
     add(lua, library, meter, name, move |args| wrapper(args, &native))
 }
 
-/// Calls a function that builds its result by copying strings, and charges for the result's length. That
-/// isn't known in advance, but the memory limit bounds it.
+/// Calls a function that builds its result by copying strings, and charges for the result's length. The
+/// length isn't known in advance, but the memory limit bounds it.
 fn copying(args: &Arguments<'_>, native: &Function) -> mlua::Result<LuaString> {
     let result: LuaString = forward(args, native)?;
     args.charge((result.as_bytes().len() / COPIED_BYTES_PER_INSTRUCTION) as u64)?;
@@ -292,7 +293,7 @@ fn shift(args: &Arguments<'_>, count: i64) -> mlua::Result<()> {
     args.charge((count.max(0) / MOVES_PER_INSTRUCTION) as u64)
 }
 
-/// The argument at `at` as the C code will read it, or `None` if that isn't a number.
+/// The argument at `at` as the C code will read it, or `None` if the argument isn't a number.
 fn c_int(args: &Arguments<'_>, at: usize) -> mlua::Result<Option<i64>> {
     Ok(match args.value(at) {
         Value::Integer(number) => Some(i64::from(*number as i32)),

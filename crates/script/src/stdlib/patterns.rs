@@ -1,6 +1,6 @@
-//! Metered reimplementations of `string.find`, `match`, `gmatch` and `gsub`. Lua's own can take exponential
-//! time on a short string, where no hook interrupts them, and can recurse without bound. These charge for
-//! every step and limit their depth.
+//! Metered reimplementations of `string.find`, `match`, `gmatch` and `gsub`. Lua's own functions can take
+//! exponential time on a short string, where no hook interrupts them, and can recurse without bound. The
+//! reimplementations charge for every step and limit their depth.
 
 use crate::arguments::{Arguments, metered, type_name};
 use crate::error::{ScriptError, raise, stop};
@@ -18,7 +18,7 @@ const CAPTURES_MAX: usize = 32;
 /// The matcher's maximum recursion depth.
 const DEPTH_MAX: usize = 200;
 
-/// Steps are charged in batches of this size. Each costs an instruction.
+/// Steps are charged in batches of this size. Each step costs one instruction.
 const STEPS_PER_CHARGE: usize = 1024;
 
 /// Bytes of a set (`[a-z]`) scanned per charged step.

@@ -58,7 +58,7 @@ impl Reader<'_> {
             Type::I8 | Type::I16 | Type::I32 | Type::I64 => Ok(signed(self.from.i64()?)),
             Type::F32 | Type::F64 => Ok(float(self.from.f64()?)),
             Type::F16 => {
-                // The library decodes these only with two more dependencies.
+                // `minicbor` decodes half-precision floats only with two more dependencies.
                 let start = self.from.position() + 1;
                 let bits = self.from.input()[start..].first_chunk().ok_or_else(malformed)?;
                 self.from.set_position(start + bits.len());
@@ -74,7 +74,7 @@ impl Reader<'_> {
     }
 
     fn packed_array(&mut self) -> Result<Json, BadJson> {
-        /// Redis's own tag: the RFC has none for this type.
+        /// Redis's own tag for arrays of bfloat16, for which the RFC has no tag.
         const BFLOAT16: u64 = 0x10000;
         let narrow = |precision: Precision, number| float(precision.shortest(number));
         match self.from.tag()?.as_u64() {
@@ -116,7 +116,7 @@ fn signed(number: i64) -> Json {
     Json::Number(Number::Integer(number))
 }
 
-/// JSON has no infinity and no NaN. Redis shows them as null.
+/// Converts a float. Infinity and NaN, which JSON lacks, become null as in Redis.
 fn float(number: f64) -> Json {
     if number.is_finite() { Json::Number(Number::Float(number)) } else { Json::Null }
 }

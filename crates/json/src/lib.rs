@@ -1,8 +1,14 @@
-//! JSON documents as text and as CBOR, and the paths that select values in them. The values themselves are
-//! those of [`base::database::documents`].
+//! JSON documents as text and as CBOR, and the JSONPath expressions that select values in them. The types of
+//! the values are defined in [`base::database::documents`], and the `keyspace` crate stores them.
 //!
-//! Logged commands parse their arguments with this crate. So what it accepts, and what a path selects, must
-//! be the same in every release.
+//! The entry points are `parse`, which reads JSON text; `format` and `to_text`, which write text as Redis
+//! does; `path::Path`, which parses a path and selects its matches; and `cbor::decode`, which reads the
+//! documents in the RDB files of Redis 8.8.
+//!
+//! Invariants:
+//! - Logged commands parse their arguments with this crate. So the input that it accepts, and the values that
+//!   a path selects, must be the same in every release.
+//! - Input is untrusted. The depth and size of a document, and the work of a path, are limited.
 #![forbid(unsafe_code)]
 
 /// Decoding of the CBOR in which Redis 8.8 saves documents.
@@ -27,13 +33,13 @@ use std::fmt;
 /// Why a value is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BadJson {
-    /// It is malformed. The text says where and how.
+    /// The input is malformed. The text says where and how.
     Syntax(String),
-    /// It exceeds [`DEPTH_MAX`].
+    /// The value is nested deeper than [`DEPTH_MAX`].
     TooDeep,
-    /// It exceeds [`DOCUMENT_BYTES_MAX`].
+    /// The value takes more memory than [`DOCUMENT_BYTES_MAX`].
     TooLarge,
-    /// It exceeds its request's allowance.
+    /// The value exceeds its request's memory allowance.
     Overdraft(Overdraft),
 }
 

@@ -1,4 +1,4 @@
-//! Parses JSON text. The limits are checked on the way, so that a refused value is never built.
+//! Parses JSON text. The limits are checked during parsing, so that a refused value is never built in full.
 
 use crate::BadJson;
 use base::database::documents::{
@@ -10,7 +10,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Parses one value. Of members with the same name, the last counts.
+/// Parses one value. If an object repeats a member's name, the last value counts.
 pub fn parse(text: &[u8]) -> Result<Json, BadJson> {
     parse_metered(text, Meter::NONE)
 }
@@ -50,7 +50,7 @@ pub(crate) fn object_of(members: Vec<(Vec<u8>, Json)>) -> Json {
 struct Builder<'a> {
     depth: usize,
     size_left: &'a Cell<u64>,
-    /// The limit that has stopped the parser, if one has.
+    /// The limit that has stopped the parser, if any.
     exceeded: &'a Cell<Option<BadJson>>,
     meter: Meter<'a>,
 }

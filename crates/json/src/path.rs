@@ -1,8 +1,8 @@
 //! JSONPath in the dialect of Redis 8.8, which differs from RFC 9535 in its names, its comparisons and its
 //! regular expressions. `Path::parse` parses a path, and `Path::select` finds its matches.
 //!
-//! A *legacy* path doesn't begin with `$`. It selects in the same way, but commands reply with one result
-//! instead of a list.
+//! A *legacy* path doesn't begin with `$`. A legacy path selects values like any other path, but commands
+//! reply with one result instead of a list.
 
 use base::database::documents::{Json, Node};
 use base::meter::{Meter, Overdraft};
@@ -29,7 +29,7 @@ pub struct Path {
 
 /// A value that a path has selected.
 pub struct Match<'a> {
-    /// The ranks that lead from the root to it.
+    /// The child ranks that lead from the document's root to the value.
     pub at: Vec<usize>,
     /// The value.
     pub node: &'a dyn Node,
@@ -38,11 +38,11 @@ pub struct Match<'a> {
 /// Why a path has no result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BadPath {
-    /// It is malformed at this offset, where something else is expected.
+    /// The path is malformed at this offset. The text says what was expected there.
     Syntax(usize, &'static str),
-    /// It would visit the document's values too often, or compile too large regular expressions.
+    /// The path would visit the document's values too often, or compile too large regular expressions.
     TooCostly,
-    /// Its matches exceed the request's allowance.
+    /// The path's matches exceed the request's memory allowance.
     Overdraft(Overdraft),
 }
 
@@ -93,30 +93,30 @@ enum Condition {
 #[derive(Debug)]
 enum Term {
     Literal(Json),
-    /// `@…`
+    /// A path from the value that the filter tests: `@…`.
     Relative(Vec<Segment>),
-    /// `$…`
+    /// A path from the document's root: `$…`.
     Absolute(Vec<Segment>),
 }
 
 impl Path {
-    /// Parses a path of either kind, whose regular expressions know this alphabet.
+    /// Parses a path, legacy or not. Its regular expressions use `alphabet`.
     pub fn parse(text: &[u8], alphabet: Alphabet) -> Result<Self, BadPath> {
         let is_legacy = !matches!(text, [b'$'] | [b'$', b'.' | b'[', ..]);
         Ok(Self { is_legacy, alphabet, segments: parse::path(text, is_legacy, alphabet)? })
     }
 
-    /// Whether it is a legacy path.
+    /// Whether the path is a legacy path, which doesn't begin with `$`.
     pub fn is_legacy(&self) -> bool {
         self.is_legacy
     }
 
-    /// Whether it names the whole document.
+    /// Whether the path names the whole document.
     pub fn is_root(&self) -> bool {
         self.segments.is_empty()
     }
 
-    /// Whether it consists of single names and indexes, and so has at most one match.
+    /// Whether the path consists of single names and indexes, and so has at most one match.
     pub fn is_singular(&self) -> bool {
         self.segments.iter().all(|segment| match &segment.selector {
             Selector::Names(names) => names.len() == 1 && !segment.descends,
@@ -125,7 +125,7 @@ impl Path {
         })
     }
 
-    /// The name with which a singular path ends, unless it ends with an index.
+    /// The name with which a singular path ends; `None` if the path ends with an index.
     pub fn last_name(&self) -> Option<&[u8]> {
         let Selector::Names(names) = &self.segments.last()?.selector else { return None };
         Some(&names[0])

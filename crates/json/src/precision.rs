@@ -1,5 +1,6 @@
-//! The floating-point types in which Redis packs arrays of numbers. Here every number is a double: the one
-//! with the fewest digits that the narrower type stores in the same way, which is what Redis shows.
+//! The floating-point types in which Redis packs arrays of numbers. Sihai stores every such number as a
+//! double. It chooses the double with the fewest digits that rounds to the same value of the narrower type,
+//! because Redis shows that number.
 
 use base::database::documents::{Json, Number};
 
@@ -17,7 +18,7 @@ pub enum Precision {
 }
 
 impl Precision {
-    /// Rounds the numbers of every array that has nothing else. Returns false if one is out of range.
+    /// Rounds the numbers of every array that holds only numbers. Returns false if a number is out of range.
     pub fn round_arrays(self, value: &mut Json) -> bool {
         match value {
             Json::Array(elements) if elements.iter().all(|element| matches!(element, Json::Number(_))) => {
@@ -47,7 +48,7 @@ impl Precision {
         (libm::ilogb(rounded) <= exponent_max).then_some(rounded)
     }
 
-    /// The decimal with the fewest digits that rounds to `number`, which is of this type.
+    /// The decimal with the fewest digits that rounds to `number`, which must be a value of this type.
     pub(crate) fn shortest(self, number: f64) -> f64 {
         match self {
             Precision::Double => number,

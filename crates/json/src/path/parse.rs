@@ -16,9 +16,9 @@ use std::cmp::Ordering;
 
 /// The longest path (`json-path-bytes-max`).
 const BYTES_MAX: usize = 1 << 20;
-/// How deeply filters and parentheses may be nested. It bounds the stack.
+/// The deepest nesting of filters and parentheses, which bounds the stack.
 const NESTING_MAX: usize = 32;
-/// How many regular expressions a path may have. It bounds their memory.
+/// The most regular expressions in a path, which bounds their memory.
 const PATTERNS_MAX: usize = 256;
 
 /// Parses a whole path.
@@ -56,7 +56,7 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    /// Parses as many segments as there are. The first needs no dot.
+    /// Parses as many segments as there are. The first segment needs no dot.
     fn segments(&mut self) -> Result<Vec<Segment>, BadPath> {
         let first = self.name_or_wildcard().map(|selector| Segment { descends: false, selector });
         let mut segments = Vec::from_iter(first);
@@ -114,7 +114,7 @@ impl<'a> Parser<'a> {
         Ok(Selector::Slice { start: start.unwrap_or(0), end: end.unwrap_or(i64::MAX), step })
     }
 
-    /// Parses an integer, which saturates.
+    /// Parses an integer. A number out of range saturates.
     fn index(&mut self) -> Option<i64> {
         self.peek();
         let is_negative = matches!(self.text[self.at..], [b'-', b'0'..=b'9', ..]);
@@ -126,7 +126,7 @@ impl<'a> Parser<'a> {
         (!digits.is_empty()).then_some(if is_negative { -number } else { number })
     }
 
-    /// Parses a quoted string. A backslash escapes only its quote and itself.
+    /// Parses a quoted string. A backslash escapes only the string's quote and another backslash.
     fn string(&mut self) -> Result<Vec<u8>, BadPath> {
         let Some(quote @ (b'"' | b'\'')) = self.peek() else { return Err(self.expected("a quoted name")) };
         let mut string = Vec::new();

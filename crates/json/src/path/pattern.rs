@@ -8,7 +8,7 @@ use regex_automata::meta;
 use regex_automata::nfa::thompson::WhichCaptures;
 use regex_syntax::ast::{self, Ast, ClassSetItem};
 
-/// The greatest size of a compiled expression, for each alphabet. That for Unicode is the one of Redis.
+/// The greatest size of a compiled expression, for each alphabet. The limit for Unicode is Redis's.
 const ASCII_BYTES_MAX: usize = 256 << 10;
 const UNICODE_BYTES_MAX: usize = 10 << 20;
 
@@ -18,7 +18,7 @@ const CLASS_STEPS: usize = 1 << 14;
 /// The characters that `\w`, `\d`, `\s`, `\b` and `(?i)` know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Alphabet {
-    /// Those of the commands and index definitions from before cluster version 27.
+    /// ASCII only, for the commands and index definitions from before cluster version 27.
     Ascii,
     /// All characters, as in Redis.
     Unicode,
@@ -27,7 +27,7 @@ pub enum Alphabet {
 /// A compiled regular expression.
 #[derive(Debug)]
 pub(super) struct Pattern {
-    /// The length of its text.
+    /// The length of the expression's text.
     length: usize,
     engine: Engine,
 }
@@ -42,7 +42,8 @@ enum Engine {
 struct ClassCounter(usize);
 
 impl Pattern {
-    /// Compiles an expression, if it is valid and of moderate size. `charge` takes the steps.
+    /// Compiles an expression; `None` if it is invalid or too large. `charge` is called with the steps that
+    /// compiling costs.
     pub(super) fn compile(
         text: &[u8],
         alphabet: Alphabet,
@@ -60,7 +61,7 @@ impl Pattern {
         Ok(engine.map(|engine| Self { length: text.len(), engine }))
     }
 
-    /// The cost of matching it against one byte.
+    /// The steps that matching the expression against one byte costs.
     pub(super) fn steps_per_byte(&self) -> usize {
         1 + self.length / 256
     }
@@ -83,8 +84,8 @@ fn compile_unicode(
     let Ok(translated) = regex_syntax::hir::translate::Translator::new().translate(text, &tree) else {
         return Ok(None);
     };
-    // The other engines exist only if some crate enables their features. They would change the memory that is
-    // charged, and so which commands fail.
+    // Disable the optional engines, which exist only if some crate enables their features. They would change
+    // the memory that is charged, and so which commands fail.
     let config = meta::Config::new()
         .auto_prefilter(false)
         .backtrack(false)

@@ -184,14 +184,14 @@ impl<'a> Search<'a, '_> {
         Ok(are_equal(one, other, |one, other| compare_numbers(one, other) == Some(Ordering::Equal)))
     }
 
-    /// Compiles a pattern from the document. As in Redis, an invalid one matches nothing.
+    /// Compiles a pattern from the document. As in Redis, an invalid pattern matches nothing.
     fn compile(&mut self, text: &[u8]) -> Result<Option<Rc<Pattern>>, BadPath> {
         self.charge(COMPILE_STEPS + text.len())?;
         if let Some(known) = self.patterns.get(text) {
             return Ok(known.clone());
         }
         let pattern = Pattern::compile(text, self.alphabet, |steps| self.charge(steps))?.map(Rc::new);
-        // Only these have paid for their memory, so the budget bounds how many are kept.
+        // Only Unicode patterns are charged for their memory, so only they are cached within the budget.
         if self.alphabet == Alphabet::Unicode {
             self.patterns.insert(text.to_vec(), pattern.clone());
         }

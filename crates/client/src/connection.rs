@@ -23,7 +23,7 @@ pub struct Credentials {
     pub user: Option<String>,
     /// The password, if any.
     pub password: Option<Vec<u8>>,
-    /// `None` for a plain connection.
+    /// The TLS configuration; `None` for a plain connection.
     pub tls: Option<Connector>,
 }
 
@@ -117,8 +117,8 @@ impl Connection {
         self.receive()
     }
 
-    /// Like [`Self::call`], but an error reply is a failure too. After a transient one, the connection may be
-    /// broken.
+    /// Like [`Self::call`], but an error reply is a failure too. After a transient failure, the connection
+    /// may be broken.
     pub fn execute(&mut self, args: &[&[u8]]) -> Result<Frame, Failure> {
         let reply = self.call(args).map_err(|error| Failure::broken(&self.address, &error))?;
         match reply.error() {

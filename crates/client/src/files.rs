@@ -4,9 +4,9 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-/// No file with a password or a secret is read beyond this.
+/// The most bytes that are read from a file with a password or a secret.
 pub const SECRET_BYTES_MAX: u64 = 64 * 1024;
-/// A longer file can't be a password file.
+/// The longest password that a password file may hold.
 const PASSWORD_BYTES_MAX: usize = 4096;
 
 /// Reads a file of at most `bytes_max` bytes. The bound also ends the reading of a device that was named by
@@ -62,8 +62,9 @@ pub fn read_password(path: &Path) -> Result<Vec<u8>, String> {
     Ok(password.to_vec())
 }
 
-/// A path without white space around it, and with `~/` expanded, which no shell does in a file. A path that
-/// exists as it is written is left alone: it may hold a node's data.
+/// Cleans up a path that a person has written: removes white space around it, and expands `~/`, which no
+/// shell does inside a file. A path that exists as it is written is left alone, because it may hold a node's
+/// data.
 pub fn path(written: PathBuf) -> PathBuf {
     let Some(text) = written.to_str().map(str::trim).filter(|text| !text.is_empty() && !written.exists())
     else {

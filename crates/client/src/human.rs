@@ -5,7 +5,7 @@ use chrono::DateTime;
 use std::borrow::Cow;
 use std::time::Duration;
 
-/// `1 key`, `1,000 keys`.
+/// A number of keys: `1 key`, `1,000 keys`.
 pub fn keys(count: u64) -> String {
     format!("{} {}", grouped(count), if count == 1 { "key" } else { "keys" })
 }
@@ -55,11 +55,11 @@ pub enum DateStyle {
     Minutes,
     /// `2030-01-31 12:00:00 UTC`.
     Seconds,
-    /// `2030-01-31T12:00:00.000Z`, which flags take too.
+    /// `2030-01-31T12:00:00.000Z`, which command-line flags accept too.
     Rfc3339,
 }
 
-/// A time in UTC. One beyond the calendar is shown as its number.
+/// A time in UTC. A time beyond the calendar's range is shown as its number of milliseconds.
 pub fn date(time: UnixMillis, style: DateStyle) -> String {
     let pattern = match style {
         DateStyle::Minutes => "%F %R UTC",

@@ -1,7 +1,13 @@
-//! A blocking client of a node or a Redis, for the subcommands, MIGRATE and the tests.
+//! A blocking RESP client of a node or a Redis server, for the subcommands, MIGRATE and the tests.
 //!
-//! [`connection`] is the client, [`url`] and [`tls`] say where it connects and how, and [`retry`] decides
-//! which failures are worth another attempt. The crate knows nothing of a node's insides.
+//! The entry point is `Connection`, in [`connection`]. [`url`] parses the address and the credentials, and
+//! [`retry`] repeats an attempt after a transient failure. [`tls`] holds the TLS code, which the server
+//! shares. `files` reads the small files that people write, and `human` formats text for people.
+//!
+//! Invariants:
+//! - The crate knows nothing of a node's internals, and speaks only RESP.
+//! - A connection never repeats a command by itself: the caller decides whether a retry is safe.
+//! - No error message shows a password or a private key.
 #![forbid(unsafe_code)]
 
 /// A blocking RESP connection.

@@ -1,5 +1,5 @@
-//! Which failures may pass, and the one loop that repeats an attempt while a node restarts or a shard elects
-//! a leader.
+//! Tells transient failures from permanent failures, and repeats an attempt while a node restarts or a shard
+//! elects a leader.
 //!
 //! The caller decides whether its commands are safe to repeat: after a transient failure, they may have been
 //! executed.
@@ -25,17 +25,17 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// Another attempt may succeed.
+    /// A failure after which another attempt may succeed.
     pub fn transient(message: String) -> Self {
         Self { is_transient: true, kind: None, message }
     }
 
-    /// Another attempt would fail too.
+    /// A failure that another attempt would meet too.
     pub fn permanent(message: String) -> Self {
         Self { is_transient: false, kind: None, message }
     }
 
-    /// The connection to `address` has broken.
+    /// The transient failure of a broken connection to `address`.
     pub fn broken(address: &str, error: &io::Error) -> Self {
         // A socket's timeout is reported as EAGAIN.
         let is_timeout = error.kind() == io::ErrorKind::WouldBlock;
@@ -43,7 +43,8 @@ impl Failure {
         Self::transient(format!("the connection to {address} broke: {cause}"))
     }
 
-    /// The server at `address` has replied with `error`.
+    /// The failure for an `error` reply of the server at `address`. The error's kind decides whether it is
+    /// transient.
     pub fn answered(address: &str, error: &str) -> Self {
         let kind = ErrorKind::of(error);
         let message = match kind {
@@ -94,7 +95,7 @@ impl Deadline {
 }
 
 /// Repeats `attempt` until it succeeds, fails permanently, or has made no progress for [`RETRY_TIMEOUT`]. The
-/// error is that of the last attempt.
+/// error is the last attempt's.
 pub fn retry<T>(attempt: impl FnMut(&mut Deadline) -> Result<T, Failure>) -> Result<T, Failure> {
     retry_within(RETRY_TIMEOUT, attempt)
 }

@@ -1,7 +1,7 @@
-//! TLS on rustls, as far as clients and nodes share it.
+//! The TLS code that clients and nodes share, built on rustls.
 //!
-//! `pem` reads certificates and keys, a `Verifier` checks the other side's, and a `Session` encrypts
-//! one connection. `Connector` puts them together for a client.
+//! `pem` reads certificates and keys, a `Verifier` checks the other side's certificate, and a `Session`
+//! encrypts one connection. `Connector` puts them together for a client.
 
 mod connector;
 mod ecdsa;
@@ -33,7 +33,8 @@ pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 #[expect(deprecated, reason = "ring has no post-quantum key exchange, but a far shorter build than aws-lc")]
 pub fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
-    // TLS 1.2 can't change keys, so rustls closes a connection with AES-GCM after 2^24 records.
+    // Prefer ChaCha20 in TLS 1.2, which can't change keys: rustls closes an AES-GCM connection after 2^24
+    // records.
     provider.cipher_suites.sort_by_key(|suite| match suite.suite() {
         _ if suite.tls13().is_some() => 0,
         TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256 | TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256 => 1,

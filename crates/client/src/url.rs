@@ -1,7 +1,7 @@
 //! `redis://` and `rediss://` URLs, as `--addr` and `--from` take them.
 //!
-//! A URL may hold a password, and in a malformed one it may be anywhere. So errors are static strings, which
-//! can't quote it.
+//! A URL may hold a password, and in a malformed URL the password may be anywhere. So errors are static
+//! strings, which can't quote the URL.
 
 use crate::connection::Credentials;
 use std::path::Path;

@@ -41,7 +41,7 @@ fn handshake(mut tcp: &TcpStream, tls: &Session, ciphertext: &mut Vec<u8>) -> io
         if !tls.is_handshaking() {
             return Ok(());
         }
-        // The alert tells the server the reason, if it still listens.
+        // After a failure, send the TLS alert, which tells the server the reason if it still listens.
         decrypt(Uninterrupted(tcp), tls, ciphertext, &mut ReadBuf::new(&mut []))
             .inspect_err(|_| _ = tls.send_pending(|slices| tcp.write_vectored(slices)))?;
     }

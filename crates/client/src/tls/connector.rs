@@ -21,11 +21,11 @@ const SYSTEM_BUNDLES: [&str; 4] = [
 /// The TLS flags of a subcommand, for one server.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ConnectorOptions {
-    /// The trusted CAs; otherwise those of the system.
+    /// The file of trusted CAs; `None` for the system's CAs.
     pub ca_file: Option<PathBuf>,
     /// The client certificate.
     pub cert_file: Option<PathBuf>,
-    /// Its key; otherwise the certificate's file has it.
+    /// The client certificate's key; `None` if the certificate's file holds the key too.
     pub key_file: Option<PathBuf>,
     /// Whether the server's certificate may name any host.
     pub any_name: bool,
@@ -36,7 +36,7 @@ pub struct ConnectorOptions {
 pub struct Connector(Arc<ClientConfig>);
 
 impl Connector {
-    /// Reads the files. The error is a message for the user.
+    /// Reads the certificate and key files. The error is a message for the user.
     pub fn new(options: &ConnectorOptions) -> Result<Self, String> {
         let read = |role, path: &PathBuf| PemFile::read(role, &files::path(path.clone()));
         let ca_file = options.ca_file.clone().or_else(system_bundle);

@@ -1,5 +1,6 @@
-//! ECDSA keys whose public part is missing, as Java writes them, or compressed. `ring` needs it in full, so
-//! it is taken from the certificate. `ring` then checks that the two parts belong together.
+//! Completes ECDSA keys whose public part is compressed or, as Java writes them, missing. `ring` needs the
+//! full public part, so it is taken from the certificate. `ring` then checks that the two parts belong
+//! together.
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::ParsedCertificate;

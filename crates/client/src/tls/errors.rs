@@ -1,15 +1,17 @@
-//! TLS failures in the words of an operator. "It" is the other side of the connection.
+//! Error messages for TLS failures, worded for an operator. In the messages, "it" is the other side of the
+//! connection.
 
 use super::{HANDSHAKE_TIMEOUT, format_date};
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 use std::io::{self, ErrorKind};
 
-/// Whether a dial has failed as it does at a node without TLS, which closes the connection without a reply.
+/// Whether connecting has failed as it does at a node without TLS, which closes the connection without a
+/// reply.
 pub fn is_not_tls(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::ConnectionReset)
 }
 
-/// The other side has closed the connection before the handshake was complete.
+/// The error for a connection that the other side has closed during the handshake.
 pub fn disconnected(has_sent_anything: bool) -> io::Error {
     match has_sent_anything {
         true => io::Error::other("it disconnected during the TLS handshake"),
@@ -19,7 +21,7 @@ pub fn disconnected(has_sent_anything: bool) -> io::Error {
     }
 }
 
-/// The handshake has taken longer than [`HANDSHAKE_TIMEOUT`].
+/// The error for a handshake that has taken longer than [`HANDSHAKE_TIMEOUT`].
 pub fn timed_out() -> io::Error {
     let seconds = HANDSHAKE_TIMEOUT.as_secs();
     io::Error::new(ErrorKind::TimedOut, format!("the TLS handshake wasn't done within {seconds} s"))
@@ -66,7 +68,7 @@ pub fn certificate_fault(error: &Error) -> String {
              SHA-384, by Ed25519, or by RSA with SHA-256 to SHA-512"
                 .into()
         }
-        // rustls passes these on from its verifier without a variant of their own.
+        // rustls passes these errors on from its verifier without a variant of their own.
         CertificateError::Other(other) => match other.to_string().as_str() {
             "CaUsedAsEndEntity" => "is self-signed or a CA's own, and isn't in the CA file".into(),
             "UnsupportedCertVersion" => "is of X.509 version 1: issue it with a subjectAltName".into(),

@@ -1,11 +1,12 @@
 //! Finds out when a certificate chain stops being valid, by asking rustls to verify it at future times.
 //!
-//! So the certificates that count are those of the best path that rustls finds: an expired cross-certificate
-//! or CA doesn't matter if a renewed one replaces it.
+//! So only the certificates on the best path that rustls finds count: an expired cross-certificate or CA
+//! doesn't matter if a renewed certificate replaces it.
 //!
 //! rustls trusts every certificate of a CA file as it is, and ignores its dates. Clients that use OpenSSL
-//! follow the chain on to its root, and check all dates. To foresee their verdict, rustls is given only the
-//! unexpired roots of the CA file to trust, and the file's other certificates as intermediate ones.
+//! follow the chain on to its root, and check all dates. To predict what those clients will decide, rustls is
+//! given only the unexpired roots of the CA file to trust, and the file's other certificates as
+//! intermediates.
 
 use super::Verifier;
 use super::validity::{Validity, now_s, parse};
@@ -13,7 +14,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, Error};
 use std::time::Duration;
 
-/// The validity period of the certificate whose expiry ends that of `chain`, or has ended it. `verifier` must
+/// The validity period of the certificate whose expiry makes `chain` invalid, or already has. `verifier` must
 /// accept the chain now. `None` if the dates of the chain can't be read.
 pub fn limiting_period(chain: &[CertificateDer<'static>], verifier: &Verifier) -> Option<Validity> {
     let (now_s, trusted) = (now_s(), verifier.trusted());
@@ -22,7 +23,8 @@ pub fn limiting_period(chain: &[CertificateDer<'static>], verifier: &Verifier) -
     periods.sort_by_key(|period| period.not_after_s);
 
     let intermediates = [&chain[1..], trusted].concat();
-    // Verifies at `time_s`, or now if that has passed, with those `anchors` that last until `time_s`.
+    // Verifies the chain at `time_s`, or now if that time has passed, against the `anchors` that last so
+    // long.
     let verify = |anchors: &[CertificateDer<'static>], time_s: u64| {
         let lasts =
             |anchor: &&CertificateDer<'_>| Validity::of(anchor).is_none_or(|it| it.not_after_s >= time_s);
@@ -36,7 +38,7 @@ pub fn limiting_period(chain: &[CertificateDer<'static>], verifier: &Verifier) -
         Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
             return periods.into_iter().find(|period| period.not_after_s == not_after.as_secs());
         }
-        // rustls can't follow the chain to a root, as when that has signed with an unsupported algorithm.
+        // rustls can't follow the chain to a root, as when the root has signed with an unsupported algorithm.
         Err(_) => trusted,
     };
     let outlived = periods.partition_point(|period| verify(anchors, period.not_after_s + 1).is_ok());

@@ -7,7 +7,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, Error, SupportedProtocolVersion};
 use std::sync::Arc;
 
-/// A key with its chain. The key's own certificate comes first, wherever the file has it.
+/// Pairs a key with its certificate chain. The key's own certificate is put first, wherever the file has it.
 pub fn identity(cert: &PemFile, key: &PemFile) -> Result<Arc<CertifiedKey>, String> {
     let mut chain = cert.certificates()?;
     let (der, keys) = (key.private_key()?, provider().key_provider);

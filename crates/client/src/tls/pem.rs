@@ -1,6 +1,6 @@
-//! Certificate and key files, as editors, templates and other tools leave them: in any encoding of
-//! `config::text`, indented, on one line, with `\n` spelled out, among other text, several kinds in one file,
-//! or as DER. No error message shows their content.
+//! Reads certificate and key files as editors, templates and other tools leave them. A file may be in any
+//! encoding of `files::decode`, indented, on one line, with `\n` spelled out, among other text, with several
+//! kinds of section, or in DER. No error message shows a file's content.
 
 use super::validity::Validity;
 use crate::files;
@@ -9,9 +9,9 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::fmt;
 use std::path::Path;
 
-/// Several times a system's CA bundle.
+/// The largest file that is read: several times the size of a system's CA bundle.
 const FILE_BYTES_MAX: u64 = 4 << 20;
-/// The bytes in a line of 64 characters.
+/// The bytes that one line of 64 base64 characters encodes.
 const LINE_BYTES: usize = 48;
 
 /// The content of a file. It displays as the file's role and path.
@@ -24,7 +24,7 @@ pub struct PemFile {
 impl PemFile {
     /// Reads a file. `role` names it in error messages.
     pub fn read(role: &str, path: &Path) -> Result<Self, String> {
-        // A variable is easily given the key itself, which must not reach a log.
+        // An environment variable may hold the key itself instead of a path, and a key must not reach a log.
         if path.to_string_lossy().contains("-----BEGIN") {
             return Err(format!("the TLS {role} was given as text: save it, and give the file's path"));
         }

@@ -1,5 +1,5 @@
-//! The encryption of one connection, apart from its socket. So the same code serves tokio's sockets, blocking
-//! ones, and the keepalive thread, which writes past a stalled runtime.
+//! The encryption of one connection, separate from its socket. So the same code serves tokio's sockets,
+//! blocking sockets, and the keepalive thread, which writes while the runtime is stalled.
 //!
 //! Invariant: a write reports bytes as written only once the socket has taken all of their ciphertext. So
 //! nothing needs a flush, and the callers' queues measure the whole backlog. In return, a write that would
@@ -15,7 +15,7 @@ use tokio::io::ReadBuf;
 /// The exporter label of RFC 9266.
 const BINDING_LABEL: &[u8] = b"EXPORTER-Channel-Binding";
 
-/// One TLS connection. Its reader and its writer each have a clone.
+/// One TLS connection. The connection's reader and its writer each have a clone.
 #[derive(Clone, Debug)]
 pub struct Session(Arc<Mutex<State>>);
 
@@ -28,8 +28,8 @@ struct State {
     unreported: usize,
     has_received: bool,
     is_at_end: bool,
-    /// The error that has ended the input. It is reported after the plaintext that came before it: Redis 8
-    /// follows a complete snapshot with a record that can't be decrypted.
+    /// The error that has ended the input. The error is reported after the plaintext that came before it,
+    /// because Redis 8 follows a complete snapshot with a record that can't be decrypted.
     failure: Option<rustls::Error>,
 }
 
@@ -54,7 +54,7 @@ impl Session {
         self.lock().connection.is_handshaking()
     }
 
-    /// Whether the other side has presented a certificate, which is then a valid one.
+    /// Whether the other side has presented a certificate. A presented certificate has been verified.
     pub fn has_remote_certificate(&self) -> bool {
         self.lock().connection.peer_certificates().is_some_and(|chain| !chain.is_empty())
     }
@@ -80,8 +80,9 @@ impl Session {
         Ok(true)
     }
 
-    /// Decrypts the result of a read from the socket, which is empty at its end. An end without TLS's closing
-    /// message is no error: many clients send none, and every protocol here delimits its own messages.
+    /// Decrypts the bytes of one read from the socket. Empty `ciphertext` means the end of the input. An end
+    /// without TLS's closing message is no error: many clients send none, and every protocol here delimits
+    /// its own messages.
     pub fn decrypt(&self, mut ciphertext: &[u8], to: &mut ReadBuf<'_>) -> io::Result<()> {
         let state = &mut *self.lock();
         state.is_at_end |= ciphertext.is_empty();
@@ -159,7 +160,7 @@ fn put(bytes: &[u8], to: &mut ReadBuf<'_>) -> usize {
     count
 }
 
-/// A function as the `Write` that rustls takes.
+/// Adapts a function to the `Write` that rustls takes.
 struct WriteWith<F>(F);
 
 impl<F: FnMut(&[IoSlice<'_>]) -> io::Result<usize>> Write for WriteWith<F> {

@@ -7,16 +7,16 @@ use yasna::{ASN1Result, BERReader, BERReaderSeq, Tag};
 
 /// The seconds of a day.
 pub const DAY_S: u64 = 86_400;
-/// The warning begins this long before the expiry, but only in the last quarter of the lifetime: automatic
-/// renewal usually comes with a third left.
+/// The warning begins this long before the expiry, but only in the last quarter of a certificate's lifetime,
+/// because automatic renewal usually comes when a third is left.
 const WARNING_S: u64 = 30 * DAY_S;
 
 /// A validity period, in Unix seconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Validity {
-    /// Its first second.
+    /// The first second of the period.
     pub not_before_s: u64,
-    /// Its last second.
+    /// The last second of the period.
     pub not_after_s: u64,
 }
 
@@ -29,7 +29,7 @@ impl Validity {
         (self.not_before_s..=self.not_after_s).contains(&now_s)
     }
 
-    /// A message for the operator, if the end is near or past.
+    /// A warning for the operator, if the period ends soon or has ended.
     pub fn warning(self, now_s: u64) -> Option<String> {
         let date = format_date(self.not_after_s);
         let notice_s = WARNING_S.min(self.not_after_s.saturating_sub(self.not_before_s) / 4);
@@ -52,7 +52,7 @@ pub fn format_date(unix_s: u64) -> String {
     human::date(UnixMillis(unix_s.saturating_mul(1000)), DateStyle::Minutes)
 }
 
-/// The fields of a certificate that matter for its expiry. The names are DER.
+/// The fields of a certificate that matter for its expiry. `issuer` and `subject` are encoded in DER.
 pub(super) struct Fields {
     pub issuer: Vec<u8>,
     pub validity: Validity,

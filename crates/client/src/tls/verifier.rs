@@ -1,6 +1,7 @@
-//! The check of the other side's certificate. It is rustls's own, with two differences: the check of the host
-//! name can be left out, and a self-signed certificate is accepted if the CA file holds that one. OpenSSL
-//! accepts those too, and marks them as CAs by default, for which rustls would refuse them.
+//! Verifies the other side's certificate. The check is rustls's own, with two differences. The check of the
+//! host name can be left out. A self-signed certificate is accepted if the CA file holds that very
+//! certificate. OpenSSL accepts such certificates too, and marks them as CAs by default, for which rustls
+//! would refuse them.
 
 use super::pem::PemFile;
 use super::validity::Validity;
@@ -26,15 +27,15 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    /// With all checks on.
+    /// A verifier that trusts the certificates of a CA file, with all checks on.
     pub fn new(ca: &PemFile) -> Result<Self, String> {
         Self::trusting(ca.certificates()?).ok_or_else(|| format!("{ca} has no valid certificate"))
     }
 
-    /// With all checks on. `None` if none of the certificates is valid.
+    /// A verifier that trusts these certificates, with all checks on. `None` if none of them is valid.
     pub(super) fn trusting(trusted: Vec<CertificateDer<'static>>) -> Option<Self> {
         let mut roots = RootCertStore::empty();
-        // A system's bundle may have some that can't be parsed.
+        // A system's bundle may have certificates that can't be parsed.
         roots.add_parsable_certificates(trusted.iter().cloned());
         let roots = Arc::new(roots);
         let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider()).build();
@@ -48,14 +49,14 @@ impl Verifier {
         })
     }
 
-    /// Checks a chain of this side as a client would, but for the name.
-    /// The error completes a sentence that begins with "the certificate".
+    /// Checks this side's own chain as a client would, except for the host name. The error completes a
+    /// sentence that begins with "the certificate".
     pub fn check_server(&self, chain: &[CertificateDer<'_>]) -> Result<(), String> {
         self.verify_server_chain(&chain[0], &chain[1..], UnixTime::now())
             .map_err(|error| errors::certificate_fault(&error))
     }
 
-    /// Checks a chain of this side as a server would.
+    /// Checks this side's own chain as a server would.
     pub fn check_client(&self, chain: &[CertificateDer<'_>]) -> Result<(), String> {
         let verified = self.verify_client_cert(&chain[0], &chain[1..], UnixTime::now());
         verified.map(|_| ()).map_err(|error| errors::certificate_fault(&error))

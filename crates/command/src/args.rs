@@ -49,7 +49,7 @@ pub fn block_seconds(arg: &[u8]) -> Result<Option<u64>, Error> {
 /// time must fit an `i64` of milliseconds.
 const BLOCK_MILLIS_MAX: f64 = (i64::MAX / 2) as f64;
 
-/// Parses a cursor. A large one may be spelled as Lua and JSON spell a double, like `1.2345678901234e+15`.
+/// Parses a cursor. A large cursor may be written as Lua and JSON write a double, like `1.2345678901234e+15`.
 pub fn cursor(arg: &[u8]) -> Result<u64, Error> {
     let exact = str::from_utf8(arg).ok().and_then(|text| text.parse().ok());
     let large =
@@ -69,7 +69,7 @@ pub fn is(arg: &[u8], option: &str) -> bool {
     arg.eq_ignore_ascii_case(option.as_bytes())
 }
 
-/// The start of a stored string, which is all of it if it can be a number. A long string isn't copied.
+/// The start of a stored string, as far as a number can reach. The rest of a long string isn't copied.
 pub(crate) fn number_text(value: StringRef<'_>) -> Cow<'_, [u8]> {
     value.slice(0..crate::long_double::CHARS_MAX)
 }

@@ -8,8 +8,9 @@ use crate::spec::{Flags, Spec};
 use base::database::{Database, StreamId};
 use resp::frame::Frame;
 
-/// The command's timeout in milliseconds: `None` if it doesn't block, `Some(None)` if it blocks indefinitely.
-/// A request with an invalid argument doesn't block, or it would wait behind other clients for its error.
+/// The command's timeout in milliseconds: `None` if the command doesn't block, `Some(None)` if it blocks
+/// indefinitely. A request with an invalid argument doesn't block, so that its error needn't wait behind
+/// other clients.
 pub fn timeout_ms(spec: &Spec, args: &[&[u8]]) -> Option<Option<u64>> {
     if !spec.flags.has(Flags::BLOCKING) {
         return None;
@@ -28,8 +29,8 @@ pub fn timeout_ms(spec: &Spec, args: &[&[u8]]) -> Option<Option<u64>> {
     }
 }
 
-/// How often a blocked command is retried although its keys haven't changed. XREADGROUP with CLAIM also waits
-/// for pending entries to become idle.
+/// How often a blocked command is retried although its keys haven't changed. Only XREADGROUP with CLAIM needs
+/// such retries, because it also waits for pending entries to become idle.
 pub fn retry_interval_ms(spec: &Spec, args: &[&[u8]]) -> Option<u64> {
     let idle_ms = (spec.id == id::XREADGROUP).then(|| streams::claim_idle_ms(args))??;
     Some((idle_ms / 4).clamp(100, 1000))

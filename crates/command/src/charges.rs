@@ -1,5 +1,5 @@
-//! Which commands are metered, and the charges for values and elements that several families of commands
-//! share.
+//! Decides which commands need a memory meter, and computes the charges for values and elements that several
+//! families of commands share.
 
 use crate::args::is;
 use crate::error::Error;
@@ -16,9 +16,9 @@ const FIELD_BYTES: usize = 16;
 /// The charge for a pending entry, which is listed by its group and by its consumer.
 pub(crate) const PENDING_ENTRY_BYTES: usize = 2 * STORED_ELEMENT_BYTES;
 
-/// Whether a command's arguments limit its reply and the data that it adds. A bounded command runs without a
-/// meter, so it can't overdraw. Any other command is metered. The list decides how logs replay, so a change
-/// needs a new dialect.
+/// Whether a command's arguments limit the size of its reply and of the data that it adds. Such a bounded
+/// command runs without a meter, so it is never refused for exceeding its memory allowance. Any other command
+/// is metered. The list decides how logs replay, so changing the list needs a new dialect.
 #[inline]
 pub fn is_bounded(spec: &Spec, args: &[&[u8]]) -> bool {
     let has_option = |from: usize, names: &[&str]| {
@@ -39,12 +39,12 @@ pub fn is_bounded(spec: &Spec, args: &[&[u8]]) -> bool {
     }
 }
 
-/// The bytes of a string in one piece, which may take a copy.
+/// The bytes of a string in one piece. That may need a copy, which is charged to the meter.
 pub(crate) fn contiguous<'a>(value: StringRef<'a>, meter: Meter<'_>) -> Result<Cow<'a, [u8]>, Overdraft> {
     meter.charge_copy(value.len()).map(|()| value.bytes())
 }
 
-/// Charges the growth by a new value with these elements.
+/// Charges the meter for the growth that a new value with these elements causes.
 pub(crate) fn charge_stored<'a>(
     elements: impl Iterator<Item = &'a [u8]>,
     meter: Meter<'_>,
@@ -55,12 +55,12 @@ pub(crate) fn charge_stored<'a>(
     meter.charge_growth(elements.map(|element| element.len() + meter.element_bytes()).sum())
 }
 
-/// Charges a change that an available database sends to its peers as the key's whole value.
+/// In an available database, charges the key's whole value, because the change sends that value to the peers.
 pub(crate) fn charge_rewrite(c: &Context<'_>, key: &[u8]) -> Result<(), Error> {
     if c.is_available { charge_value(c, key) } else { Ok(()) }
 }
 
-/// Charges the growth by a copy of a key's value.
+/// Charges the meter for the growth that a copy of a key's value causes.
 pub(crate) fn charge_value(c: &Context<'_>, key: &[u8]) -> Result<(), Error> {
     if c.meter.is_on() {
         c.meter.charge_growth(size_with(c.db, key, c.meter.element_bytes())?)?;
@@ -73,12 +73,12 @@ pub(crate) fn entry_bytes(fields: Fields<'_>) -> usize {
     STORED_ELEMENT_BYTES + fields.items().map(|item| item.len() + FIELD_BYTES).sum::<usize>()
 }
 
-/// The logical size of a key's value; 0 if the key is missing. It takes a walk over the value.
+/// The logical size of a key's value; 0 if the key is missing. Computing the size walks over the value.
 pub(crate) fn value_bytes(db: &dyn Database, key: &[u8]) -> Result<usize, Error> {
     size_with(db, key, STORED_ELEMENT_BYTES)
 }
 
-/// The size of a key's value if each of its elements counts `element_bytes` besides its own.
+/// The size of a key's value if each element counts as its own length plus `element_bytes`.
 fn size_with(db: &dyn Database, key: &[u8], element_bytes: usize) -> Result<usize, Error> {
     let mut bytes = 0;
     let mut add = |length: usize| {

@@ -1,8 +1,9 @@
-//! Copies of the elements that a command stores. Its result borrows from the database that it then changes.
+//! Copies of the elements that a command such as SUNIONSTORE stores. The command's result borrows from the
+//! database, so the result must be copied before the command can change that database.
 
 use base::meter::{Meter, Overdraft};
 
-/// Byte strings in one allocation, however many they are.
+/// A list of byte strings that share one buffer.
 #[derive(Debug, Default)]
 pub(crate) struct Copies {
     bytes: Vec<u8>,
@@ -10,7 +11,7 @@ pub(crate) struct Copies {
 }
 
 impl Copies {
-    /// Charges and copies these elements.
+    /// Copies these elements, and charges the meter for the copies.
     pub(crate) fn of<'a>(
         mut elements: impl Iterator<Item = &'a [u8]>,
         meter: Meter<'_>,
@@ -19,7 +20,7 @@ impl Copies {
         elements.try_for_each(|element| copies.push(element, meter)).map(|()| copies)
     }
 
-    /// Charges a copy, and appends it.
+    /// Charges the meter for a copy of `element`, and appends the copy.
     pub(crate) fn push(&mut self, element: &[u8], meter: Meter<'_>) -> Result<(), Overdraft> {
         meter.charge_copy(element.len())?;
         self.bytes.extend_from_slice(element);

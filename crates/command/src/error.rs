@@ -58,8 +58,8 @@ pub enum Error {
     Overdraft(Overdraft),
     /// Source and target are the same key.
     SameObject,
-    /// No data is available yet, and the command may block. Carries the reply for when it can't block: after
-    /// its timeout, or in a transaction.
+    /// No data is available yet, and the command may block. Carries the reply to send if the command can't
+    /// block: after its timeout, or in a transaction.
     ///
     /// XREADGROUP has already created its consumer and updated its seen time, as it does on every attempt.
     WouldBlock(NilReply),
@@ -75,7 +75,7 @@ pub enum Error {
     UnsupportedOption(Box<str>),
     /// Wrong number of arguments. Carries the command's full name.
     Arity(&'static str),
-    /// Some node of the cluster may not know the command. Carries its name.
+    /// Some node of the cluster may not know the command. Carries the command's name.
     NeedsUpgrade(&'static str),
     /// Any other error, formatted at run time: the full message, starting with its code.
     Formatted(Box<str>),

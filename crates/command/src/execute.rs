@@ -11,7 +11,8 @@ use resp::Writer;
 /// Size limit of replies that a count argument alone can inflate, such as HRANDFIELD with a negative count.
 pub const REPLY_BYTES_MAX: usize = 512 * 1024 * 1024;
 
-/// Rejects a reply larger than [`REPLY_BYTES_MAX`], or than its allowance.
+/// Rejects a reply that is larger than [`REPLY_BYTES_MAX`], or that has exceeded the command's memory
+/// allowance.
 pub(crate) fn check_length(bytes: usize, meter: Meter<'_>) -> Result<(), Error> {
     if bytes > REPLY_BYTES_MAX { Err(Error::ReplyTooLong) } else { Ok(meter.check()?) }
 }
@@ -35,13 +36,13 @@ pub struct Context<'a> {
     pub target: Option<DatabaseId>,
     /// The arguments, starting with the command's name. [`resolve`](crate::resolve) has checked the arity.
     pub args: &'a [&'a [u8]],
-    /// Their dialect.
+    /// The dialect of the arguments, which selects the revision of the command's behaviour.
     pub dialect: Dialect,
     /// The output for the reply.
     pub reply: Writer<'a>,
     /// Keeps the command within its memory allowance.
     pub meter: Meter<'a>,
-    /// Seeds the command's random choices. It is logged with the command.
+    /// The seed of the command's random choices. The seed is logged with the command.
     pub seed: u64,
     /// True on a retry after blocking. Keys of the wrong type then count as empty instead of raising
     /// WRONGTYPE.
@@ -54,7 +55,7 @@ pub struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    /// The context of a command that comes from no log: in the latest dialect, with seed 0, no target and no
+    /// The context of a command that isn't logged: in the latest dialect, with seed 0, no target and no
     /// meter, in a consistent database. A logged command must run in the dialect of its entry.
     pub fn new(
         db: &'a mut dyn Database,
@@ -78,7 +79,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Whether the request may use what this dialect has added.
+    /// Whether the request may use the features that `dialect` has added.
     pub(crate) fn has(&self, dialect: Dialect) -> bool {
         self.dialect >= dialect
     }
@@ -114,7 +115,7 @@ impl<'a> Context<'a> {
         self.dialect.has_detailed_events().then(|| self.db.kind(key)).flatten()
     }
 
-    /// Emits the events for the replacement of a value of type `before`, if there was one.
+    /// Emits the events for replacing a value of type `before`. Emits nothing if `before` is `None`.
     #[inline]
     pub(crate) fn notify_overwrite(&mut self, key: &[u8], before: Option<Kind>) {
         if before.is_some() {
@@ -127,7 +128,7 @@ impl<'a> Context<'a> {
 }
 
 /// Runs a command found by [`resolve`](crate::resolve) and writes its reply or its error. The result says
-/// whether it was executed.
+/// whether the command succeeded.
 pub fn run(spec: &Spec, context: &mut Context<'_>) -> Result<(), Error> {
     let Some(execute) = spec.execute else {
         let error = Error::Other("ERR this command isn't answered by a shard");
@@ -139,7 +140,8 @@ pub fn run(spec: &Spec, context: &mut Context<'_>) -> Result<(), Error> {
     result.inspect_err(|error| {
         context.reply.truncate(start);
         match error {
-            // The reply for a caller that can't block. One that can block checks the returned error.
+            // Write the reply for a caller that can't block. A caller that can block checks the returned
+            // error.
             Error::WouldBlock(NilReply::Null) => context.reply.null(),
             Error::WouldBlock(NilReply::NullArray) => context.reply.null_array(),
             error => context.reply.error(error),
@@ -147,8 +149,8 @@ pub fn run(spec: &Spec, context: &mut Context<'_>) -> Result<(), Error> {
     })
 }
 
-/// Calls a handler that has an allowance. Its work is released when it ends, so each command of a pipeline
-/// has the whole allowance.
+/// Calls a handler that has a memory allowance. The handler's working memory is released when it ends, so
+/// each command of a pipeline has the whole allowance.
 fn run_metered(spec: &Spec, execute: Execute, context: &mut Context<'_>) -> Result<(), Error> {
     let (meter, work_bytes) = (context.meter, context.meter.work_bytes());
     let result = if spec.is_write() {

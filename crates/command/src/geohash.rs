@@ -216,9 +216,9 @@ impl Area {
 /// A grid cell, after the map was halved `steps` times in both directions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Cell {
-    /// Counted from the west.
+    /// The cell's column, counted from the west.
     x: u64,
-    /// Counted from the south.
+    /// The cell's row, counted from the south.
     y: u64,
     steps: u32,
 }

@@ -206,7 +206,7 @@ fn document(spec: &Spec, reply: &mut Writer<'_>) {
     if !arguments.is_empty() {
         reply.text("arguments");
         reply.array(arguments.len());
-        // Further keys belong to the last spec.
+        // Any key arguments beyond the number of key specs belong to the last key spec.
         let key_specs = &mut (0..).map_while(|nth: usize| Some(nth.min(spec.keys.len().checked_sub(1)?)));
         arguments.iter().for_each(|argument| argument.write(key_specs, reply));
     }

@@ -1,6 +1,10 @@
-//! The command table and the command handlers.
+//! The command table and the command handlers: which commands exist, and what each does to the data. The
+//! crate knows nothing of connections, logs or the cluster. A handler reaches the data only through the
+//! `Database` trait, so the same handler runs on a shard, in a script's workspace and in an available
+//! database.
 //!
-//! In the order in which a request meets them:
+//! The entry points are `resolve`, which finds a request's command, and `run`, which executes the command. A
+//! request meets the modules in this order:
 //!
 //! - [`table`] resolves a request's arguments to a [`spec`], which gives the command's arity, flags, key
 //!   positions and scope (where it runs).
@@ -9,8 +13,15 @@
 //! - [`scatter`] has the per-shard and merge steps of commands that span the whole database.
 //! - [`introspect`] describes the table to clients (COMMAND, HELP).
 //!
-//! Commands are logged and re-executed on every replica, so a handler must be a deterministic function of its
-//! [`Context`]: no clock, no randomness beyond the seed, no unstable iteration order.
+//! Invariants:
+//!
+//! - Commands are logged and re-executed on every replica, so a handler must be a deterministic function of
+//!   its [`Context`]: no clock, no randomness beyond the seed, no unstable iteration order.
+//! - A logged command has the same effect in every later release. Command ids never change, and a change of
+//!   behaviour needs a new `Dialect`.
+//! - A handler either writes exactly one reply, or fails without changing the data. The exception is an
+//!   XREADGROUP that would block, which has already recorded its consumer.
+//! - Under a memory cap, a handler charges its meter before any allocation that its arguments don't limit.
 #![forbid(unsafe_code)]
 
 /// Parsers for numbers and options among a command's arguments.
@@ -19,7 +30,7 @@ pub mod args;
 pub mod blocking;
 /// ACL command categories.
 pub mod categories;
-/// The charges for values and elements.
+/// Which commands are metered, and how much memory is charged for values and elements.
 mod charges;
 /// Generates the table of differences in `docs/compatibility.md`.
 pub mod compatibility;

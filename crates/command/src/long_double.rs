@@ -160,7 +160,7 @@ impl LongDouble {
         Self { negative: !self.negative, ..self }
     }
 
-    /// Whether it is less than `other`.
+    /// Whether this number is less than `other`.
     pub fn is_below(self, other: Self) -> bool {
         let is_zero = |it: Self| matches!(it.magnitude, Magnitude::Finite { mantissa: 0, .. });
         self.plus(other.negated()).is_some_and(|difference| difference.negative && !is_zero(difference))
@@ -231,7 +231,7 @@ fn take_digits(text: &[u8]) -> (&[u8], &[u8]) {
     text.split_at(text.iter().take_while(|byte| byte.is_ascii_digit()).count())
 }
 
-/// Parses an exponent. A huge one saturates at a value that is still out of range.
+/// Parses an exponent. A huge exponent saturates at a value that is still out of range.
 fn parse_power(text: &[u8]) -> Option<i64> {
     let (negative, digits) = match text {
         [b'-', rest @ ..] => (true, rest),
@@ -304,7 +304,7 @@ impl BigUint {
         self.limbs.splice(0..0, std::iter::repeat_n(0, bits as usize / 32));
     }
 
-    /// Subtracts `other` unless it is greater. Returns true if it did.
+    /// Subtracts `other`, unless `other` is greater than this number. Returns whether it has subtracted.
     fn subtract_if_not_less(&mut self, other: &Self) -> bool {
         let order = (self.limbs.len().cmp(&other.limbs.len()))
             .then_with(|| self.limbs.iter().rev().cmp(other.limbs.iter().rev()));

@@ -84,10 +84,10 @@ pub const DROPPED_BITS: u32 = 25;
 const HASH_BITS: u32 = u64::BITS - DROPPED_BITS;
 
 /// A SCAN cursor: a slot and the top 39 bits of a hash, in one number. The first [`CURSOR_STEP`] numbers of a
-/// slot all stand for its start, so that one of them is a multiple of that step.
+/// slot all stand for the slot's start, so that the start can be written as a multiple of that step.
 ///
-/// A page ends at such a position. 0 means the start in a request and the end in a reply; no page ends at the
-/// start.
+/// A page always ends at a position that a cursor can represent. 0 means the start of the scan in a request,
+/// and its end in a reply. That is unambiguous, because no page ends at the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cursor(pub u64);
 
@@ -106,14 +106,14 @@ impl Cursor {
         Self((position.slot.number() as u64) << HASH_BITS | position.hash >> DROPPED_BITS)
     }
 
-    /// The cursor for a client that resumes at `position`: a multiple of [`CURSOR_STEP`], unless a page of an
-    /// older dialect has ended between two.
+    /// The cursor for a client that resumes at `position`. The cursor is a multiple of [`CURSOR_STEP`],
+    /// unless a page in an older dialect has ended between two multiples.
     pub fn for_client(position: ScanPosition) -> Self {
         let exact = Self::of(position);
         if exact.rounded().position() == exact.position() { exact.rounded() } else { exact }
     }
 
-    /// The last multiple of [`CURSOR_STEP`] whose position isn't after this one's.
+    /// The last multiple of [`CURSOR_STEP`] whose position isn't after this cursor's position.
     fn rounded(self) -> Self {
         let start = self.0 >> HASH_BITS << HASH_BITS;
         Self((self.0 / CURSOR_STEP * CURSOR_STEP).max(start.next_multiple_of(CURSOR_STEP)))
@@ -199,8 +199,8 @@ pub fn scan_page(db: &dyn Database, from: ScanPosition, scan: &Scan<'_>, dialect
     let next = loop {
         let Some(next) = db.scan(at, limit, &mut visit) else { break None };
         base::invariant!("a scan goes forward", next > at);
-        // Rounding down to the bucket's start may repeat a key, which SCAN allows, but never skips one. If it
-        // would make no progress, extend the page until it does.
+        // Rounding down to the bucket's start may repeat a key, which SCAN allows, but never skips a key. If
+        // the rounded cursor would make no progress, extend the page until it does.
         let cursor = Cursor::of(next);
         let rounded = (if dialect >= Dialect::Redis8Types { cursor.rounded() } else { cursor }).position();
         if rounded > from {

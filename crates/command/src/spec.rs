@@ -26,7 +26,7 @@ pub enum Scope {
     Cluster,
     /// At the gateway, on its node and cluster state.
     Node,
-    /// At the gateway, as a script on values fetched from the shards of its keys.
+    /// As a script in a workspace, usually at the leader of its first key, on values fetched from the shards.
     Script,
 }
 
@@ -136,7 +136,7 @@ bits! {
     Flags {
         /// May change data: logged and replicated.
         WRITE = 0 "write",
-        /// Only reads data: served by the shard's leader.
+        /// Only reads data: served without a log entry.
         READONLY = 1 "readonly",
         /// Rejected while memory is full.
         DENYOOM = 2 "denyoom",
@@ -170,7 +170,7 @@ bits! {
         NO_ASYNC_LOADING = 15 "no_async_loading",
         /// Not allowed inside MULTI.
         NO_MULTI = 16 "no_multi",
-        /// Its key positions depend on the arguments.
+        /// The key positions depend on the arguments.
         MOVABLEKEYS = 17 "movablekeys",
         /// Allowed while a long-running script is busy.
         ALLOW_BUSY = 18 "allow_busy",
@@ -202,11 +202,11 @@ bits! {
     KeyFlags {
         /// Reads the key.
         RO = 0 "RO",
-        /// Reads and writes it.
+        /// Reads and writes the key.
         RW = 1 "RW",
-        /// Overwrites it without reading.
+        /// Overwrites the key without reading it.
         OW = 2 "OW",
-        /// Removes it.
+        /// Removes the key.
         RM = 3 "RM",
         /// The value reaches the client or another key.
         ACCESS = 4 "access",
@@ -278,47 +278,47 @@ pub struct KeySpec {
 /// A key in a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyRef {
-    /// Its argument index.
+    /// The key's argument index.
     pub index: usize,
-    /// How it is accessed.
+    /// How the key is accessed.
     pub flags: KeyFlags,
 }
 
-/// A request's keys. Those of most commands fit on the stack.
+/// A request's keys. The keys of most commands fit on the stack.
 pub type Keys<'a> = SmallVec<&'a [u8], 4>;
 
 /// The metadata and handler of a command or subcommand.
 #[derive(Clone, Copy, Debug)]
 pub struct Spec {
-    /// Its id in the log.
+    /// The command's id in the log.
     pub id: CommandId,
-    /// Its lower-case name; `container|name` for a subcommand.
+    /// The command's lower-case name; `container|name` for a subcommand.
     pub name: &'static str,
     /// The number of arguments, including the name. If negative, the minimum number.
     pub arity: i32,
-    /// Its flags, as in COMMAND INFO.
+    /// The command's flags, as in COMMAND INFO.
     pub flags: Flags,
-    /// Its key specs.
+    /// The key specs, which say which arguments are keys.
     pub keys: &'static [KeySpec],
-    /// ACL categories beyond those of its flags and group.
+    /// The ACL categories that don't follow from the command's flags and group.
     pub categories: Categories,
-    /// Its command group.
+    /// The command's group.
     pub group: Group,
-    /// The Redis version that introduced it.
+    /// The Redis version that introduced the command.
     pub since: &'static str,
-    /// The first dialect that has it.
+    /// The first dialect that has the command.
     pub dialect: Dialect,
-    /// Its time complexity.
+    /// The command's time complexity.
     pub complexity: &'static str,
     /// A one-sentence description.
     pub summary: &'static str,
     /// Redis's command tips, for proxies and clients.
     pub tips: &'static [&'static str],
-    /// Where it is executed.
+    /// Where the command is executed.
     pub scope: Scope,
-    /// Its handler, if a shard executes it.
+    /// The command's handler, if a shard executes the command.
     pub execute: Option<Execute>,
-    /// Its subcommands, if it has any.
+    /// The command's subcommands, if it has any.
     pub subcommands: &'static [Spec],
 }
 
@@ -401,12 +401,12 @@ impl Spec {
         self
     }
 
-    /// The name without its container's.
+    /// The name of a subcommand without its container's name, such as `list` for `client|list`.
     pub fn short_name(&self) -> &'static str {
         self.name.split_once('|').map_or(self.name, |(_, name)| name)
     }
 
-    /// The id of its container if it is a subcommand, and otherwise its own.
+    /// The id of the top-level command: a subcommand's container, and otherwise the command itself.
     #[inline]
     pub fn container(&self) -> CommandId {
         crate::table::container_of(self.id)
@@ -424,13 +424,13 @@ impl Spec {
         matches!(self.id, id::RESTORE | id::RESTORE_ASKING)
     }
 
-    /// Whether it may change data, and so is logged and replicated.
+    /// Whether the command may change data, and so is logged and replicated.
     #[inline]
     pub const fn is_write(&self) -> bool {
         self.flags.has(Flags::WRITE)
     }
 
-    /// Whether it reads data and changes none.
+    /// Whether the command reads data and changes nothing.
     #[inline]
     pub const fn is_readonly(&self) -> bool {
         self.flags.has(Flags::READONLY)
@@ -458,7 +458,7 @@ impl Spec {
             )
     }
 
-    /// Checks that a request in this dialect may use it.
+    /// Checks that a request in `dialect` may use this command.
     #[inline]
     pub fn check_dialect(&self, dialect: Dialect) -> Result<(), Error> {
         if self.dialect <= dialect { Ok(()) } else { Err(Error::NeedsUpgrade(self.name)) }
@@ -561,7 +561,7 @@ impl Spec {
     }
 
     /// The option by which this request reads keys that it doesn't name. Only a user who may read all keys
-    /// may use it.
+    /// may use such an option.
     pub fn external_key_option(&self, args: &[&[u8]]) -> Option<&'static str> {
         if matches!(self.id, id::SORT | id::SORT_RO) {
             return crate::families::sort::external_key_option(args);

@@ -1,5 +1,5 @@
 //! The syntax of each command's arguments, for COMMAND DOCS. `syntax.txt` has a line for every command that
-//! takes any: its name, and then
+//! takes arguments. The line has the command's name, and then this notation:
 //!
 //! | notation | means |
 //! |---|---|
@@ -18,15 +18,15 @@ const TABLE: &str = include_str!("syntax.txt");
 /// A node of a command's syntax, in the terms of COMMAND DOCS.
 #[derive(Debug, Default)]
 pub struct Argument {
-    /// Its name.
+    /// The argument's name.
     pub name: &'static str,
     /// The type of a value, or `pure-token`, `block` or `oneof`.
     pub kind: &'static str,
-    /// The keyword before it.
+    /// The keyword before the argument.
     pub token: Option<&'static str>,
-    /// Whether it may be left out.
+    /// Whether the argument may be left out.
     pub is_optional: bool,
-    /// Whether it may be repeated.
+    /// Whether the argument may be repeated.
     pub is_multiple: bool,
     /// Whether each repetition has the keyword.
     pub repeats_token: bool,
@@ -103,7 +103,7 @@ impl Argument {
         Self { name, kind, ..Self::default() }
     }
 
-    /// A group of several parts, or the only one.
+    /// Combines several parts into one argument of this kind. A single part is returned unchanged.
     fn of(kind: &'static str, parts: Vec<Self>) -> Self {
         match <[Self; 1]>::try_from(parts) {
             Ok([only]) => only,
@@ -111,7 +111,7 @@ impl Argument {
         }
     }
 
-    /// Writes it for COMMAND DOCS. `key_specs` yields the index of each key's spec.
+    /// Writes the argument for COMMAND DOCS. `key_specs` yields the index of each key's spec.
     pub(crate) fn write(&self, key_specs: &mut dyn Iterator<Item = usize>, reply: &mut Writer<'_>) {
         let name = self.name.to_ascii_lowercase();
         let display = self.parts.is_empty().then_some(("display_text", name.as_str()));

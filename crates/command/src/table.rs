@@ -85,14 +85,14 @@ const fn hash(name: &[u8]) -> usize {
         hash = (hash ^ (name[at] | 0x20) as u32).wrapping_mul(0x0100_0193);
         at += 1;
     }
-    // The low bits alone are the weakest.
+    // Mix in the high bits, because the low bits of FNV are its weakest.
     ((hash >> 16) ^ hash) as usize % BUCKETS
 }
 
 /// Finds a top-level command by name, ignoring case.
 #[inline]
 pub fn lookup(name: &[u8]) -> Option<&'static Spec> {
-    // Also bounds the work spent on a bogus name.
+    // No command has a longer name. The check also bounds the work spent on a bogus name.
     if name.len() > 32 {
         return None;
     }

@@ -1,5 +1,5 @@
 //! `sin`, `cos` and `asin` from basic arithmetic only. The standard library calls the system's libm, whose
-//! last bit differs between machines, and all replicas must store and decide the same.
+//! last bit differs between machines, but all replicas must compute identical results.
 //!
 //! The functions use Taylor series, truncated where further terms fall below double precision.
 
@@ -84,7 +84,7 @@ fn cos_near_zero(x: f64) -> f64 {
     one_less_half + ((1.0 - one_less_half - half) + square * square * polynomial(&COEFFICIENTS, square))
 }
 
-/// For arguments up to 0.5.
+/// The arcsine of an argument up to 0.5.
 fn asin_near_zero(x: f64) -> f64 {
     const TERMS: usize = 27;
     const COEFFICIENTS: [f64; TERMS] = {

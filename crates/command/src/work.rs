@@ -1,4 +1,4 @@
-//! Estimates how much data a command walks over, so that a long one can be kept off the engine's thread.
+//! Estimates how much data a command walks over, so that a long command can be kept off the engine's thread.
 //!
 //! The unit is a byte of the values' memory. Commands that take time in proportion to their arguments, or
 //! that skip through a value, count as zero.
@@ -12,15 +12,15 @@ use base::database::Database;
 /// How a command's work follows from the sizes of the values that it reads.
 #[derive(Clone, Copy)]
 enum Walk {
-    /// It visits them all.
+    /// The command visits all of its values completely.
     Sum,
-    /// It looks up the smallest one's members in the others.
+    /// The command looks up the smallest value's members in the other values.
     Smallest,
-    /// It compares every part of one with every part of the other.
+    /// The command compares every part of one value with every part of the other value.
     Product,
-    /// It visits the range of ranks that follows its key.
+    /// The command visits the range of ranks that its arguments give.
     Ranks,
-    /// It visits what its paths select in documents.
+    /// The command visits the parts of documents that its paths select.
     Paths,
 }
 
@@ -76,8 +76,8 @@ pub fn walked_bytes(spec: &Spec, args: &[&[u8]], db: &dyn Database) -> u64 {
     }
 }
 
-/// The number of elements in the range that LRANGE or ZRANGE selects by rank, and in their collection. `None`
-/// if that range is empty, or isn't one of ranks.
+/// The number of elements that LRANGE or ZRANGE selects by rank, and the length of their collection. `None`
+/// if the range is empty, or is by score or lexicographic.
 fn ranks(args: &[&[u8]], db: &dyn Database) -> Option<(u64, u64)> {
     let [_, key, start, stop, options @ ..] = args else { return None };
     if options.iter().any(|option| is(option, "byscore") || is(option, "bylex")) {

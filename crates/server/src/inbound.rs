@@ -225,8 +225,8 @@ impl PeerAcceptor {
             own.record_read();
             loop {
                 match frames.next_frame() {
-                    // An empty first frame offers fragments. Other dialers would close the link at the
-                    // answer.
+                    // Answer only a dialer that offers fragments, which it does with an empty first frame.
+                    // Any other dialer would close the link on receiving this byte.
                     Ok(Some(bytes)) if is_first && bytes.is_empty() => {
                         if let Err(error) = write.write_u8(frame::FRAGMENTS_ACCEPTED).await {
                             return error.to_string();

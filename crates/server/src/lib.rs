@@ -18,12 +18,12 @@
 //!
 //! Invariants:
 //!
-//! - An engine never waits for a disk, a long script or a slow client. Such work goes to another thread or
-//!   into a queue.
+//! - An engine never waits for the log's disk, a long script or a slow client. Such work goes to another
+//!   thread or into a queue.
 //! - An input's timestamp is taken after the input has arrived, never before.
 //! - A disk request is reported as complete only after the store has completed it.
 //! - No message of a peer reaches the node before the peer has passed the handshake.
-//! - A panic stops the process, unless it happens on the HTTP thread.
+//! - Once `logging::stop_on_panic` has run, a panic stops the process, unless it happens on the HTTP thread.
 
 /// CPU affinity on two-core machines.
 #[cfg(target_os = "linux")]

@@ -359,7 +359,7 @@ impl Link {
             socket2::SockRef::from(stream.socket()).set_tcp_notsent_lowat(send_queue::FRAGMENT_BYTES as u32);
         let Stream { read, write } = stream;
         let mut queue = SendQueue::default();
-        // An empty first frame offers the peer to send large messages in fragments.
+        // An empty first frame offers to send large messages in fragments.
         queue.push_keepalive();
         self.full.set(true);
         self.broken.set(false);

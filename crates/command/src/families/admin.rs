@@ -1,5 +1,5 @@
 //! Specs of Redis's administration commands: persistence, shutdown, replication and modules. The gateway
-//! handles those that have a meaning here, and rejects the rest with a hint at the alternative.
+//! handles the commands that have a meaning in Sihai, and rejects the rest with a hint at the alternative.
 
 use crate::spec::{Categories, Flags as F, Group, Scope, Spec};
 

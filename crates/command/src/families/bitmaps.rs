@@ -183,7 +183,7 @@ fn bitpos(c: &mut Context<'_>) -> Result<(), Error> {
             None => -1,
             Some((first, last)) => match find_bit(value, first, last, on) {
                 Some(at) => at as i64,
-                // So do the bits past the string's end, unless an end was given.
+                // The bits past the string's end count as zeros, unless the request gave an end.
                 None if !on && args.len() < 2 => value.len() as i64 * 8,
                 None => -1,
             },
@@ -219,13 +219,13 @@ enum BitOp {
     Or,
     Xor,
     Not,
-    /// In the first and in none of the others.
+    /// The bits that are set in the first source and in no other source.
     Diff,
-    /// In one of the others and not in the first.
+    /// The bits that are set in some other source, but not in the first source.
     Diff1,
-    /// In the first and in one of the others.
+    /// The bits that are set in the first source and in some other source.
     AndOr,
-    /// In exactly one.
+    /// The bits that are set in exactly one source.
     One,
 }
 

@@ -30,7 +30,7 @@ struct Options<'a> {
     is_float: bool,
     lower: Option<&'a [u8]>,
     upper: Option<&'a [u8]>,
-    /// SATURATE: a result beyond a bound becomes that bound. Otherwise it is refused.
+    /// SATURATE: a result beyond a bound becomes that bound. Without this option, the increment is refused.
     saturates: bool,
     ttl: TtlOption<'a>,
     /// ENX: an existing TTL stays.
@@ -45,7 +45,7 @@ struct Outcome {
 }
 
 impl<'a> Options<'a> {
-    /// No option may be repeated.
+    /// Parses the options of INCREX. No option may be repeated.
     fn parse(args: &[&'a [u8]]) -> Result<Self, Error> {
         let (mut options, mut at) = (Self::default(), 2);
         while let Some(&arg) = args.get(at) {

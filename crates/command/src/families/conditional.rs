@@ -75,7 +75,7 @@ pub(crate) struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    /// Parses one at the start of `args`.
+    /// Parses a comparison at the start of `args`.
     pub(super) fn parse(args: &[&'a [u8]]) -> Option<Self> {
         let [name, operand, ..] = *args else { return None };
         let kind = ["ifeq", "ifne", "ifdeq", "ifdne"].iter().position(|kind| is(name, kind))?;
@@ -86,12 +86,12 @@ impl<'a> Comparison<'a> {
         Self::parse(&[arg, b""]).is_some()
     }
 
-    /// Whether both have the same name.
+    /// Whether both comparisons use the same option, whatever their operands are.
     pub(super) fn is_like(self, other: Self) -> bool {
         (self.by_digest, self.wants_equal) == (other.by_digest, other.wants_equal)
     }
 
-    /// A missing value equals nothing.
+    /// Whether the comparison is true for a key's value. A missing value equals no operand.
     pub(super) fn holds(self, value: Option<StringRef<'_>>, meter: Meter<'_>) -> Result<bool, Error> {
         let is_equal = match value {
             None => false,

@@ -173,12 +173,12 @@ fn expected(what: &str) -> Error {
     Error::Formatted(format!("WRONGTYPE wrong type of path value - expected {what}").into())
 }
 
-/// The path in argument `index`; the legacy root if the arguments end before.
+/// Parses the path in argument `index`. Without that argument, the path is the legacy root `.`.
 fn path_at(c: &Context<'_>, index: usize) -> Result<Path, Error> {
     parse_path(c, c.args.get(index).copied().unwrap_or(b"."))
 }
 
-/// Parses a path as the command's dialect asks.
+/// Parses a path. The command's dialect decides whether regular expressions in the path know Unicode.
 fn parse_path(c: &Context<'_>, text: &[u8]) -> Result<Path, Error> {
     let alphabet = if c.has(Dialect::UnicodePatterns) { Alphabet::Unicode } else { Alphabet::Ascii };
     Ok(Path::parse(text, alphabet)?)
@@ -201,7 +201,7 @@ fn paths_of<'a>(spec: &Spec, args: &'a [&'a [u8]], index: usize) -> &'a [&'a [u8
 
 /// About how many bytes of documents and arguments a request would visit.
 pub(crate) fn walked_bytes(spec: &Spec, args: &[&[u8]], db: &dyn Database) -> u64 {
-    /// For a smaller document, parsing its paths twice would cost more than a good estimate saves.
+    /// A document up to this size isn't estimated, because parsing its paths twice would cost too much.
     const SMALL_BYTES_MAX: u64 = 16 << 10;
     let visits_matches = matches!(
         spec.id,

@@ -139,7 +139,7 @@ impl Conditions {
         Ok(all)
     }
 
-    /// True if the expiry may change from `before` to `after`. No TTL counts as an infinite one.
+    /// True if the expiry may change from `before` to `after`. A missing TTL counts as an infinite TTL.
     fn allow(self, before: Option<UnixMillis>, after: i128) -> bool {
         let ends = before.map(|at| i128::from(at.0));
         !(self.nx && ends.is_some()

@@ -143,7 +143,7 @@ impl Condition {
         (condition, &args[1..])
     }
 
-    /// True if the expiry may change from `before` to `after`. No TTL counts as an infinite one.
+    /// True if the expiry may change from `before` to `after`. A missing TTL counts as an infinite TTL.
     fn allows(self, before: Option<UnixMillis>, after: UnixMillis) -> bool {
         match self {
             Condition::Always => true,
@@ -251,7 +251,7 @@ fn hgetdel(c: &mut Context<'_>) -> Result<(), Error> {
     c.reply.array(fields.len());
     let mut removed = Vec::new();
     for field in fields {
-        // Remove one by one, so that a repeated field returns its value only once.
+        // Remove the fields one by one, so that a repeated field returns its value only once.
         c.reply.bulk_or_null(c.db.hash(key)?.and_then(|hash| hash.get(field, now)));
         if c.db.hash_remove(key, &[field])? > 0 {
             removed.push(*field);

@@ -68,7 +68,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .handler(load_chunk),
 ];
 
-/// The filter that an addition creates. These are Redis's defaults.
+/// The options of a filter that is created by adding an item. These are Redis's defaults.
 const DEFAULTS: FilterOptions =
     FilterOptions { error_rate: 0.01, capacity: 100, expansion: 2, is_scaling: true };
 /// A higher error rate is lowered to this, as in Redis.
@@ -143,7 +143,7 @@ fn write_bool(reply: &mut Writer<'_>, value: bool) {
     }
 }
 
-/// Makes sure that there is a filter. Without options, none is created.
+/// Creates the filter with `options` if the key is missing. Without options, a missing key is an error.
 fn open(db: &mut dyn Database, key: &[u8], options: Option<FilterOptions>) -> Result<(), Error> {
     if db.filter(key)?.is_none() {
         db.filter_edit(key, FilterEdit::Create(options.ok_or(FilterError::Missing)?))??;
@@ -151,7 +151,7 @@ fn open(db: &mut dyn Database, key: &[u8], options: Option<FilterOptions>) -> Re
     Ok(())
 }
 
-/// Adds an item to an existing filter. Returns whether it is new.
+/// Adds an item to an existing filter. Returns whether the item is new.
 fn add_item(db: &mut dyn Database, key: &[u8], item: &[u8]) -> Result<bool, Error> {
     match db.filter_edit(key, FilterEdit::Add(item))? {
         Err(FilterError::Exists) => Ok(false),
@@ -159,8 +159,8 @@ fn add_item(db: &mut dyn Database, key: &[u8], item: &[u8]) -> Result<bool, Erro
     }
 }
 
-/// Charges the layers that the command's filter gains if it takes this many new items. A missing filter would
-/// be created with `options`.
+/// Charges the meter for the layers that the command's filter would gain from this many new items. A missing
+/// filter would be created with `options`.
 fn charge_layers(c: &Context<'_>, options: Option<FilterOptions>, items: usize) -> Result<(), Error> {
     if !c.meter.is_on() {
         return Ok(());
@@ -197,7 +197,7 @@ fn add_many(c: &mut Context<'_>) -> Result<(), Error> {
     add_items(c, Some(DEFAULTS), &c.args[2..])
 }
 
-/// Adds items until one doesn't fit. That one's error is the last element of the reply.
+/// Adds items until an item doesn't fit. That item's error is the last element of the reply.
 fn add_items(c: &mut Context<'_>, options: Option<FilterOptions>, items: &[&[u8]]) -> Result<(), Error> {
     charge_layers(c, options, items.len())?;
     open(c.db, c.args[1], options)?;
@@ -302,7 +302,7 @@ fn debug(c: &mut Context<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Parses the cursor of a chunk. A negative one is beyond every filter.
+/// Parses the cursor of a chunk. A negative cursor points beyond the end of every filter.
 fn chunk_cursor(arg: &[u8]) -> Result<u64, Error> {
     integer(arg).map(i64::cast_unsigned).map_err(|_| Error::Other("ERR Second argument must be numeric"))
 }

@@ -172,7 +172,7 @@ fn renamenx(c: &mut Context<'_>) -> Result<(), Error> {
 }
 
 fn rename_and_notify(c: &mut Context<'_>, from: &[u8], to: &[u8]) -> Result<(), Error> {
-    // A full node doesn't refuse RENAME, so only this charge limits what longer names add.
+    // RENAME is allowed when memory is full, so only this charge limits the growth from longer names.
     c.meter.charge_growth(to.len().saturating_sub(from.len()))?;
     charge_rewrite(c, from)?;
     let before = c.overwritten_kind(to);
@@ -185,7 +185,7 @@ fn rename_and_notify(c: &mut Context<'_>, from: &[u8], to: &[u8]) -> Result<(), 
 
 /// The options of COPY.
 pub(crate) struct CopyOptions {
-    /// DB.
+    /// DB: the destination database.
     pub(crate) database: Option<DatabaseIndex>,
     replace: bool,
 }
@@ -223,7 +223,7 @@ fn copy(c: &mut Context<'_>) -> Result<(), Error> {
     };
     let (into, before) =
         (other_db.unwrap_or(c.database), other_db.map_or_else(|| c.overwritten_kind(to), |_| None));
-    // The copy shares its memory with the source only until one of them is changed or loaded again.
+    // Charge the whole value: the copy shares the source's memory only until either is changed or reloaded.
     if options.replace || !taken {
         charge_value(c, from)?;
     }
@@ -393,7 +393,8 @@ fn object_idletime(c: &mut Context<'_>) -> Result<(), Error> {
     }
 }
 
-/// Access statistics are local to each replica, but a logged command must reply identically on all of them.
+/// The error for reading access statistics in a logged command. The statistics are local to each replica, but
+/// a logged command must reply identically on all replicas.
 const USAGE_UNAVAILABLE: Error = Error::Other(
     "ERR access statistics are kept per replica: run this command outside of a write transaction",
 );

@@ -288,7 +288,8 @@ impl Request {
             return Err(Error::Other("ERR the ANY argument requires COUNT argument"));
         }
         // The request was routed by the keys that its key specs find. With a repeated option, or a key named
-        // like an option, they find a different key. Reject that rather than write on the wrong shard.
+        // like an option, the specs find a different key. Reject such a request, or it would write on the
+        // wrong shard.
         let found = |index| {
             let spec = table::lookup(args[0]);
             spec.is_some_and(|spec| spec.key_refs(args).iter().any(|key| key.index == index))
@@ -305,7 +306,8 @@ struct Match {
     distance_m: f64,
 }
 
-/// Finds the members in these score ranges that have a distance, sorted and limited as requested.
+/// Finds the members in `ranges` that are inside the area, sorted and limited as requested. `distance_m`
+/// returns `None` for a point outside the area.
 fn find(
     set: &dyn SortedSet,
     ranges: &[Range<f64>],

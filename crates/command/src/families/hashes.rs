@@ -1,4 +1,4 @@
-//! Hash commands. Those for field TTLs are in `field_expiry`.
+//! Hash commands. The commands for field TTLs are in `field_expiry`.
 
 use crate::args::integer;
 use crate::error::Error;

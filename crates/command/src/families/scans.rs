@@ -61,7 +61,7 @@ impl<'a> ElementScan<'a> {
         }
     }
 
-    /// Whether an element passes MATCH, and `meter` allows a copy of it and of its value.
+    /// Whether an element passes MATCH, and `meter` allows a copy of the element and of its value.
     pub(crate) fn takes(&self, element: &[u8], value: &[u8], meter: Meter<'_>) -> bool {
         self.pattern.is_none_or(|pattern| glob::matches(pattern, element))
             && meter.charge_copy(element.len() + value.len()).is_ok()

@@ -1,5 +1,5 @@
-//! Specs of the script and function commands. Scripts run at the gateway, on values fetched from the shards
-//! of the keys that they touch. Libraries are stored in the meta group.
+//! Specs of the script and function commands. A script runs in a workspace, usually at the leader of its
+//! first key, on values fetched from the shards. Libraries are stored in the meta group.
 
 use crate::spec::{Flags as F, Group, KeyFlags as K, KeySpec, Scope, Spec, counted};
 

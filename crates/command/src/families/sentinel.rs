@@ -1,6 +1,7 @@
 //! Specs of SENTINEL: the subcommands with which clients find a node. The gateway handles them.
 //!
-//! Unlike Redis Sentinel's, they aren't in `@admin`: they only describe, and applications' users need them.
+//! Unlike in Redis Sentinel, these subcommands aren't in the ACL category `@admin`. They change nothing, and
+//! the users of applications need them.
 
 use crate::spec::{Categories, Flags as F, Group, Scope, Spec};
 

@@ -423,7 +423,8 @@ pub fn check_waitaof(own: &[u8], replicas: &[u8]) -> Result<(), &'static str> {
     }
 }
 
-/// Writes the reply to WAITAOF. One of the disks that hold all acknowledged writes counts as the local one.
+/// Writes the reply to WAITAOF. `disks` hold all acknowledged writes, and one of them counts as the local
+/// disk.
 pub fn write_waitaof_reply(disks: u64, reply: &mut resp::Writer<'_>) {
     reply.array(2);
     reply.count(disks.min(1));

@@ -1,8 +1,8 @@
 //! Set commands.
 //!
 //! The picks of SPOP and SRANDMEMBER depend only on the seed and the set's internal order, so all replicas
-//! pick the same members. A pick is made when the command is applied, after all earlier ones, so no two SPOPs
-//! return the same member.
+//! pick the same members. A pick is made when the command is applied, after all earlier commands, so no two
+//! SPOPs return the same member.
 
 use crate::args::{at_least, is};
 use crate::charges::charge_stored;
@@ -21,7 +21,8 @@ use resp::number::parse_integer;
 /// Sets of at most this many integers are returned in numeric order.
 const INTSET_ENTRIES_MAX: usize = 512;
 
-/// A database may combine sets itself if they have this many members in all. Fewer are cheaper to copy.
+/// From this many members in all sources together, the database may combine the sets itself (`set_store`).
+/// Fewer members are cheaper to copy.
 const COMBINED_IN_PLACE_MIN: usize = 256;
 
 const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
@@ -309,7 +310,8 @@ fn union<'a>(sets: &[Option<&'a dyn Set>], meter: Meter<'_>) -> Members<'a> {
     for (index, set) in sets.iter().enumerate() {
         meter.within(|| meter.charge_elements(distinct.len() + set.map_or(0, Set::len)))?;
         distinct.extend(set.map(Set::members).unwrap_or_default());
-        // Not only at the end, so that memory follows the result even if a key is given many times.
+        // Remove duplicates along the way, so that a key that is given many times doesn't multiply the
+        // memory.
         if distinct.len() > compact_at || index + 1 == sets.len() {
             distinct.sort();
             distinct.dedup();

@@ -2,7 +2,7 @@
 //!
 //! BY and GET name external keys by patterns, in which `*` stands for an element. These keys aren't known
 //! before the command runs, and the handler reads only the database in its context. So the gateway sends the
-//! command to a single shard only if all keys that the patterns can name lie there.
+//! command to a single shard only if that shard has all keys that the patterns can name.
 
 use crate::families::strings::write_string;
 use base::meter::Meter;
@@ -305,7 +305,7 @@ fn run(c: &mut Context<'_>, may_store: bool) -> Result<(), Error> {
     match options.store {
         None => {
             let start = c.reply.position();
-            // Without STORE, this write changes nothing, so its reply is charged as that of a read.
+            // Without STORE, SORT changes nothing, so its reply is charged like the reply of a read.
             let outer = c.reply.meter();
             c.reply.set_meter(c.meter);
             c.reply.array(elements.len() * get.len());

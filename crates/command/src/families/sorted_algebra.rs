@@ -270,7 +270,7 @@ fn union<'a>(
     aggregate: Aggregate,
     meter: Meter<'_>,
 ) -> Result<Scored<'a>, Overdraft> {
-    // Sorting brings the scores of a member together. Hashes spare most comparisons of bytes.
+    // Sorting brings a member's scores together. Comparing hashes first avoids most comparisons of bytes.
     let mut all: Vec<((u64, &[u8]), f64)> = Vec::new();
     let mut compact_at = 0;
     for (index, source) in sources.iter().enumerate() {
@@ -278,9 +278,9 @@ fn union<'a>(
         all.extend(source.members.all().into_iter().map(|(member, score)| {
             ((XxHash3_64::oneshot(member), member), normalize_score(aggregate.term(source.weight, score)))
         }));
-        // Not only at the end, so that memory follows the result even if a key is given many times.
+        // Merge duplicates along the way, so that a key that is given many times doesn't multiply the memory.
         if all.len() > compact_at || index + 1 == sources.len() {
-            // Stable, so that scores are aggregated in the order of their sources.
+            // The sort is stable, so that scores are aggregated in the order of their sources.
             all.sort_by_key(|(member, _)| *member);
             all.dedup_by(|(later, score), (member, sum)| {
                 let is_same = later == member;

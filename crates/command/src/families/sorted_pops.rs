@@ -199,7 +199,7 @@ fn bzmpop(c: &mut Context<'_>) -> Result<(), Error> {
     if pop_counted(c, 2)? { Ok(()) } else { Err(Error::WouldBlock(NilReply::NullArray)) }
 }
 
-/// Pops and replies with the key and its members. Returns false, without a reply, if there are none.
+/// Pops and replies with the key and its members. Returns false, without a reply, if all keys are empty.
 fn pop_counted(c: &mut Context<'_>, from: usize) -> Result<bool, Error> {
     let request = MultiPop::parse(&c.args[from..])?;
     let Some(key) = first_nonempty(c, request.keys)? else { return Ok(false) };

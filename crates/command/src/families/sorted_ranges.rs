@@ -89,13 +89,13 @@ enum Bounds<'a> {
 /// A bound of a lexicographic range.
 #[derive(Clone, Copy)]
 enum LexBound<'a> {
-    /// `-`
+    /// `-`: before the first member.
     First,
-    /// `+`
+    /// `+`: after the last member.
     Last,
-    /// `[member`
+    /// `[member`: the range includes the member.
     Including(&'a [u8]),
-    /// `(member`
+    /// `(member`: the range excludes the member.
     Excluding(&'a [u8]),
 }
 

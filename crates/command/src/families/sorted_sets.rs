@@ -19,7 +19,7 @@ pub(crate) const fn sorted_set(id: u16, name: &'static str, arity: i32) -> Spec 
 /// Members with their scores.
 pub(crate) type Scored = Vec<(Vec<u8>, f64)>;
 
-/// From this many members on, ZADD writes them all at once. Small in tests, so that they often do.
+/// From this many members on, ZADD writes them all at once. Tests use a small number, to exercise that path.
 const ADDED_AT_ONCE_MIN: usize = if cfg!(test) { 2 } else { 64 };
 
 /// A fast read of one sorted set.
@@ -247,7 +247,7 @@ fn add_at_once(c: &mut Context<'_>, options: AddOptions, members: &[(&[u8], f64)
     }
     let (key, set) = (c.args[1], c.db.sorted_set(c.args[1])?);
     let before = |member| set.and_then(|set| set.score(member));
-    // A negative zero, which RESTORE can store, equals zero and so stays.
+    // RESTORE can store a negative zero. A new score of zero equals that score, and must leave it unchanged.
     let keeps_sign = |&(member, score): &(_, f64)| {
         score == 0.0 && before(member).map(f64::to_bits) == Some((-0.0f64).to_bits())
     };

@@ -224,7 +224,8 @@ impl<'a> TtlOption<'a> {
         Ok(Some(at + 2))
     }
 
-    /// Sets the option. Repeating one is allowed and the last wins; mixing two kinds is a syntax error.
+    /// Sets the option. An option may be repeated, and its last value wins. Mixing two kinds is a syntax
+    /// error.
     fn replace(&mut self, by: Self) -> Result<(), Error> {
         let same = match (&*self, &by) {
             (TtlOption::Unspecified, _) => true,
@@ -459,7 +460,7 @@ fn getrange(c: &mut Context<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// The offsets `start..=end` in a string of this length. Negative ones count from the end.
+/// The offsets `start..=end` in a string of this length. Negative offsets count from the end.
 fn range(length: usize, start: i64, end: i64) -> Range<usize> {
     if start < 0 && end < 0 && start > end {
         return 0..0;

@@ -23,8 +23,8 @@ impl Polygon {
         Self { vertices, center: Point { longitude: degrees(longitude), latitude: degrees(latitude) } }
     }
 
-    /// The point's distance from the center, or `None` if it is outside. A point is inside if a ray from it
-    /// to the east crosses an odd number of edges.
+    /// The point's distance from the center, or `None` if the point is outside the polygon. A point is inside
+    /// if a ray from the point to the east crosses an odd number of edges.
     pub(crate) fn distance_m(&self, point: Point) -> Option<f64> {
         let edges = self.vertices.iter().cycle().skip(1).zip(&self.vertices);
         let crossed = edges.filter(|(from, to)| {
@@ -35,7 +35,7 @@ impl Polygon {
         (crossed.count() % 2 == 1).then(|| self.center.distance_m(point))
     }
 
-    /// Score ranges that cover its bounding box.
+    /// Score ranges that cover the polygon's bounding box.
     pub(crate) fn score_ranges(&self) -> SmallVec<Range<f64>, 9> {
         let extent = |of: fn(&Point) -> f64| {
             let all = || self.vertices.iter().map(of);

@@ -16,11 +16,11 @@ const LIMIT: usize = 16;
 pub enum SlotStats {
     /// SLOTSRANGE.
     Range(RangeInclusive<Slot>),
-    /// ORDERBY: those with the most keys, or the fewest.
+    /// ORDERBY: the slots with the most keys, or with the fewest.
     Top {
-        /// How many.
+        /// LIMIT: the number of slots.
         limit: usize,
-        /// ASC.
+        /// ASC: the slots with the fewest keys come first.
         is_ascending: bool,
     },
 }
@@ -72,7 +72,8 @@ impl SlotStats {
         }
     }
 
-    /// Writes the selected ones of these slots, which are given in order with their numbers of keys.
+    /// Writes the slots that the request selects. `slots` lists the slots in order, each with its number of
+    /// keys.
     pub fn reply(&self, mut slots: Vec<(Slot, u64)>, reply: &mut Writer<'_>) {
         match *self {
             Self::Range(ref range) => slots.retain(|(slot, _)| range.contains(slot)),

@@ -8,10 +8,11 @@ use base::Slot;
 use base::database::Kind;
 use std::ops::RangeInclusive;
 
-/// The error for SLOTS where a shard would have to execute it.
+/// The error for SLOTS in a transaction or a script, where the gateway can't turn it into plain SCANs.
 pub const SLOTS_NOT_ATOMIC: &str = "ERR SCAN can't take SLOTS in a transaction or a script";
 
-/// The first field of a CLUSTERSCAN cursor. Valkey uses it to detect a changed scan order; here none changes.
+/// The first field of a CLUSTERSCAN cursor. Valkey uses it to detect a new scan order, which never happens
+/// here.
 const FINGERPRINT: &str = "0";
 
 /// A scan as the gateway runs it.
@@ -63,8 +64,8 @@ pub fn has_slots_option(args: &[&[u8]]) -> bool {
     position_of(args, "slots").is_some()
 }
 
-/// The text of a CLUSTERSCAN cursor. Cluster clients route it like a key, by its hash tag: the first number
-/// whose slot is accepted.
+/// The text of a CLUSTERSCAN cursor. Cluster clients route the cursor like a key, by its hash tag. The tag is
+/// the first number whose slot satisfies `is_accepted`.
 pub fn cluster_cursor(cursor: Cursor, is_accepted: impl Fn(Slot) -> bool) -> String {
     let tag =
         (0..1 << 20).map(|tag: u32| tag.to_string()).find(|tag| is_accepted(base::slot_of(tag.as_bytes())));
@@ -77,7 +78,7 @@ fn plain_cursor(cursor: &[u8]) -> Option<&[u8]> {
     Cursor::parse(number.as_bytes()).is_ok().then_some(number.as_bytes())
 }
 
-/// The index of an option. All before it have one value.
+/// The argument index of an option. Every option before it is assumed to have one value.
 fn position_of(args: &[&[u8]], option: &str) -> Option<usize> {
     (2..args.len()).step_by(2).find(|at| is(args[*at], option))
 }

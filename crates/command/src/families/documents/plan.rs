@@ -1,5 +1,5 @@
-//! A write first plans all its edits on the unchanged document, so that it fails without any effect, and then
-//! applies them.
+//! Plans and applies the edits of a write to a document. The write first plans all its edits on the unchanged
+//! document, so that a failure has no effect, and only then applies them.
 
 use super::{existing, no_path_or};
 use crate::error::Error;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 /// The edits of one command in one document.
 pub(super) struct Plan<'m> {
-    /// An upper bound on the document's size after them.
+    /// An upper bound on the document's size after the edits.
     size: u64,
     edits: Vec<Edit>,
     meter: Meter<'m>,
@@ -25,8 +25,8 @@ impl<'m> Plan<'m> {
         Self { size: root.size(), edits: Vec::new(), meter }
     }
 
-    /// Adds a change of `target`, if the document stays within its limits. A value may be replaced only once,
-    /// and then nothing in it may be changed.
+    /// Adds a change of `target`, if the document stays within its limits. The caller may replace a value
+    /// only once, and must then change nothing inside that value.
     pub(super) fn push(&mut self, target: &Match<'_>, change: Change) -> Result<(), Error> {
         let (added, removed) = match &change {
             Change::Put(value) => (value.size(), target.node.size()),
@@ -52,7 +52,7 @@ impl<'m> Plan<'m> {
         Ok(())
     }
 
-    /// The edits, in an order in which none moves the target of a later one.
+    /// The edits, ordered so that no edit moves the target of a later edit.
     pub(super) fn finish(self) -> Vec<Edit> {
         in_safe_order(self.edits)
     }
@@ -65,14 +65,14 @@ pub(super) fn in_safe_order(mut edits: Vec<Edit>) -> Vec<Edit> {
     edits
 }
 
-/// The distinct matches that aren't inside another one.
+/// The distinct matches that aren't inside another match.
 pub(super) fn outermost(mut matches: Vec<Match<'_>>) -> Vec<Match<'_>> {
     matches.sort_by(|one, other| one.at.cmp(&other.at));
     matches.dedup_by(|later, kept| later.at.starts_with(&kept.at));
     matches
 }
 
-/// Applies planned edits, and emits the event if there are any.
+/// Applies planned edits, and emits the keyspace event if there is any edit.
 pub(super) fn apply(
     c: &mut Context<'_>,
     key: &[u8],
@@ -119,7 +119,8 @@ pub(super) fn update<T: Clone>(
     Ok(results)
 }
 
-/// Writes the results of [`update`]; for a legacy path the last, or an error that ends with `otherwise`.
+/// Writes the results of [`update`]. For a legacy path, writes only the last result, or an error that ends
+/// with `otherwise` if there is no result.
 pub(super) fn reply<T>(
     c: &mut Context<'_>,
     path: &Path,

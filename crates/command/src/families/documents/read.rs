@@ -123,10 +123,10 @@ pub(super) fn mget(c: &mut Context<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Writes a result for each match. `write` returns `None`, and writes nothing, for one of another type.
+/// Writes a result for each match. `write` returns `None`, and writes nothing, for a match of another type.
 ///
-/// For a legacy path only the first match counts. If there is none, the result is `if_none`, where `Ok` is
-/// null. If it has another type, the result is `if_other`.
+/// For a legacy path only the first match counts. If there is no match, the result is `if_none`, where `Ok`
+/// means null. If the match has another type, the result is `if_other`.
 pub(super) fn write_each(
     reply: &mut Writer<'_>,
     path: &Path,

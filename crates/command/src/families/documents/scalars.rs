@@ -16,7 +16,7 @@ pub(super) fn multiply(c: &mut Context<'_>) -> Result<(), Error> {
 }
 
 pub(super) fn power(c: &mut Context<'_>) -> Result<(), Error> {
-    // The platform's function may differ between replicas.
+    // The platform's `pow` may differ between replicas, so the `libm` crate is used.
     calculate(c, "json.numpowby", |base, exponent| base.checked_pow(exponent.try_into().ok()?), libm::pow)
 }
 
@@ -32,7 +32,8 @@ fn narrow(number: i128) -> Option<Number> {
     number.try_into().map(Number::Integer).or_else(|_| number.try_into().map(Number::Large)).ok()
 }
 
-/// Combines each number with the argument: as integers if both are, and otherwise as doubles.
+/// Combines each matched number with the argument: as integers if both are integers, and otherwise as
+/// doubles.
 fn calculate(
     c: &mut Context<'_>,
     event: &'static str,

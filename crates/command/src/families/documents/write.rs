@@ -17,9 +17,9 @@ use std::collections::btree_map::Entry;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
     ReplaceOrAdd,
-    /// NX.
+    /// NX: only add a value that doesn't exist.
     Add,
-    /// XX.
+    /// XX: only replace a value that exists.
     Replace,
 }
 
@@ -115,7 +115,7 @@ pub(super) fn mset(c: &mut Context<'_>) -> Result<(), Error> {
     let (triples, []) = c.args[1..].as_chunks::<3>() else { return Err(Error::Arity("json.mset")) };
     let mut repeats: BTreeMap<&[u8], usize> = BTreeMap::new();
     triples.iter().for_each(|[key, ..]| *repeats.entry(key).or_default() += 1);
-    // A later triple of a key sees the earlier ones in a draft.
+    // If a key is repeated, its later triples are planned on a draft that has the earlier edits.
     let mut drafts: BTreeMap<&[u8], Box<dyn Document>> = BTreeMap::new();
     let mut planned = Vec::new();
     for [key, path, value] in triples {
@@ -137,7 +137,7 @@ pub(super) fn mset(c: &mut Context<'_>) -> Result<(), Error> {
         }
         planned.push((key, edits));
     }
-    // While they share the documents, every edit would copy its path.
+    // Drop the drafts first. While they share the documents, every edit would copy its path.
     drop(drafts);
     planned.iter().try_for_each(|(key, edits)| plan::apply(c, key, edits, "json.mset"))?;
     c.reply.ok();
@@ -198,7 +198,7 @@ pub(super) fn delete(c: &mut Context<'_>) -> Result<(), Error> {
     let matches =
         outermost(document.map(|root| path.select_metered(root, c.meter)).transpose()?.unwrap_or_default());
     let count = matches.len();
-    // As in Redis, a root that loses its last child goes with it.
+    // As in Redis, deleting the root's last child deletes the key.
     let children = matches.iter().filter(|found| found.at.len() == 1).count();
     if count > 0 && (path.is_root() || document.is_some_and(|root| root.count() == children)) {
         c.db.remove(key);

@@ -49,7 +49,7 @@ const ZEROS_MAX: usize = REGISTERS;
 const VALUES_MAX: usize = 4;
 const VALUE_MAX: u8 = 32;
 
-/// The number of runs that `merge_runs` examines, starting with the one before the change.
+/// The number of runs that `merge_runs` examines, starting with the run before the change.
 const MERGE_WINDOW_RUNS: usize = 5;
 
 /// The value of each register.
@@ -70,7 +70,7 @@ pub(super) fn register_and_value(element: &[u8]) -> (usize, u8) {
 /// Consecutive registers with the same value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Run {
-    /// 0 in a run of zeros.
+    /// The registers' value, which is 0 in a run of zeros.
     value: u8,
     length: usize,
 }
@@ -264,7 +264,8 @@ impl Sketch {
         if end > self.0.len() {
             return Err(CORRUPT);
         }
-        // Split it into up to three runs: before the register, the register itself, and after it.
+        // Split the run into up to three runs: before the register, the register itself, and after the
+        // register.
         let mut runs = Vec::with_capacity(5);
         Run { length: register - first, ..run }.write(&mut runs);
         Run { value, length: 1 }.write(&mut runs);

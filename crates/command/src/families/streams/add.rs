@@ -10,10 +10,10 @@ use crate::execute::Context;
 use base::database::streams::{DeduplicationEdit, Fields};
 use base::database::{Direction, EventClass, Stream, StreamId};
 
-/// Approximate trimming removes whole blocks of up to this many entries, counted from the first entry ever
-/// added, or else all entries.
+/// Approximate trimming removes either all entries, or whole blocks of up to this many entries. The blocks
+/// are counted from the first entry ever added.
 const APPROXIMATE_STEP: u64 = 100;
-/// A block is no longer than MAXLEN, but need not be shorter than this.
+/// A small MAXLEN shortens the blocks to its own length, but not below this many entries.
 const APPROXIMATE_STEP_MIN: u64 = 10;
 /// A block has about this many bytes at most, like a node in Redis.
 const APPROXIMATE_STEP_BYTES: usize = 4096;
@@ -33,7 +33,7 @@ enum Keep {
 #[derive(Default)]
 struct Options<'a> {
     keep: Option<Keep>,
-    /// `~`
+    /// `~`: the trimming is approximate.
     approximate: bool,
     limit: Option<u64>,
     /// NOMKSTREAM.
@@ -76,7 +76,7 @@ impl<'a> Options<'a> {
                 }
                 at += length - 1;
             } else if adds {
-                // This must be the id. It is validated before the combination of options.
+                // This argument must be the id. The id is validated before the combination of options is.
                 NewId::parse(arg)?;
                 break;
             } else {
@@ -141,14 +141,15 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// The length of a block, with the oldest entry as a sample of their sizes.
+    /// The number of entries in a block of approximate trimming. The oldest entry is the sample for their
+    /// sizes.
     fn step(&self, stream: &dyn Stream) -> u64 {
         let mut step = match self.keep {
             Some(Keep::Newest(length)) => length.clamp(APPROXIMATE_STEP_MIN, APPROXIMATE_STEP),
             _ => APPROXIMATE_STEP,
         };
         stream.walk(StreamId::MIN, Direction::Forward, &mut |_, fields| {
-            // Redis stores the names of the fields once for each node.
+            // Only the values count, because Redis stores the names of the fields once for each node.
             let bytes: usize = fields.items().skip(1).step_by(2).map(<[u8]>::len).sum();
             step = step.min(APPROXIMATE_STEP_BYTES.div_ceil(bytes.max(1)) as u64);
             false
@@ -174,7 +175,7 @@ impl<'a> Options<'a> {
     }
 }
 
-/// Charges the list of ids that trimming needs if it concerns the consumer groups.
+/// Charges the meter for the list of ids that trimming with DELREF or ACKED needs.
 fn charge_trim(c: &Context<'_>, key: &[u8], options: &Options<'_>) -> Result<(), Error> {
     if !c.meter.is_on() || matches!(options.references, None | Some(References::Keep)) {
         return Ok(());

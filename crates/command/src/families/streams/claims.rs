@@ -21,7 +21,7 @@ pub(super) fn count_delivery(deliveries: u64, dialect: Dialect) -> u64 {
     deliveries.saturating_add(1).min(max)
 }
 
-/// Milliseconds since the entry was last delivered; the most possible if it was released.
+/// Milliseconds since the entry was last delivered. An entry that XNACK has released gets the maximum.
 fn idle_ms(now: UnixMillis, pending: &PendingEntry) -> i64 {
     if pending.consumer.is_none() {
         return i64::MAX;
@@ -45,8 +45,8 @@ pub(super) fn expect_group<'a>(
         .ok_or_else(|| groups::no_key_or_group(key, group))
 }
 
-/// Up to `count` entries that have been pending since `since` or longer, the longest first: the time of each
-/// one's last delivery, its id, and the number of its deliveries.
+/// Up to `count` pending entries that were last delivered at `since` or earlier, the oldest delivery first.
+/// Each result is the time of the entry's last delivery, its id, and its number of deliveries.
 pub(super) fn longest_idle(
     stream: &dyn Stream,
     group: &[u8],

@@ -1,8 +1,8 @@
 //! A consumer group's `entries-read` counter and lag.
 //!
 //! A stream counts the entries ever added, but an entry doesn't store its ordinal. So a group counts its
-//! reads, which stays valid as long as no entry ahead of it was deleted. If the count is lost, an id's
-//! ordinal can still be derived at the ends of a stream without gaps. Everywhere else it is unknown.
+//! reads, and that count stays valid as long as no unread entry is deleted. If the count is lost, an id's
+//! ordinal can still be derived at the ends of a stream without gaps. Everywhere else the ordinal is unknown.
 
 use super::ids;
 use crate::Dialect;
@@ -15,7 +15,8 @@ pub(super) struct Counters {
     /// The oldest entry; zero if there is none.
     first: StreamId,
     len: u64,
-    /// Redis 7 misses that trimming has removed unread entries, and overstates the lag.
+    /// False in the dialect of Redis 7, which misses that trimming has removed unread entries and overstates
+    /// the lag.
     notices_trimming: bool,
 }
 

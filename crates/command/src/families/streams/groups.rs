@@ -150,7 +150,8 @@ pub(super) fn delete_consumer(c: &mut Context<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Charges a consumer if it is new. A full node doesn't refuse the commands that create one implicitly.
+/// Charges the meter for a consumer if it is new. Commands that create a consumer implicitly are allowed when
+/// memory is full, so only this charge limits them.
 pub(super) fn charge_consumer(
     stream: &dyn Stream,
     group: &[u8],

@@ -1,7 +1,7 @@
 //! Idempotent XADD, XCFGSET and XIDMPRECORD. A stream remembers each producer's latest messages for a while,
 //! so a producer that doesn't know the outcome of an XADD can send it again.
 //!
-//! An expired message counts as absent. It is removed when a later one is recorded.
+//! An expired message counts as absent, and is removed when a later message is recorded.
 
 use super::ids;
 use crate::args::{integer, is};
@@ -12,7 +12,7 @@ use base::database::streams::{DeduplicationEdit, Fields, MessageKey, PRODUCER_BY
 use base::database::{Database, Stream, StreamId};
 use std::collections::BTreeSet;
 
-/// How many expired messages each new one removes.
+/// The most expired messages that are removed when a new message is recorded.
 const REMOVED_AT_ONCE_MAX: usize = 16;
 /// The parameters of XCFGSET: name, greatest value and unit.
 const PARAMETERS: [(&str, i64, &str); 2] =
@@ -27,7 +27,7 @@ pub(super) struct Producer<'a> {
 }
 
 impl<'a> Producer<'a> {
-    /// Parses the option with which `args` begin, if they do. Also returns the number of its arguments.
+    /// Parses IDMP or IDMPAUTO at the start of `args`. Also returns the number of arguments consumed.
     pub(super) fn parse(args: &[&'a [u8]]) -> Option<(Self, usize)> {
         match *args {
             [option, name, ..] if is(option, "idmpauto") => Some((Self { name, message: None }, 2)),
@@ -38,8 +38,8 @@ impl<'a> Producer<'a> {
         }
     }
 
-    /// The key of the message with these fields and values. `digest` is the room for an id that is derived
-    /// from them, whatever their order.
+    /// The key of the message with these fields and values. For IDMPAUTO, the message's id is a hash of the
+    /// pairs, whatever their order, and is stored in `digest`.
     pub(super) fn key(self, fields: &[&[u8]], digest: &'a mut [u8; 16]) -> Result<MessageKey<'a>, Error> {
         let message = self.message.unwrap_or_else(|| {
             let mut pairs = fields.as_chunks::<2>().0.to_vec();
@@ -74,7 +74,7 @@ pub(super) fn find(stream: &dyn Stream, message: MessageKey<'_>, now: UnixMillis
     stream.recorded(message).filter(|id| !is_expired(stream, *id, now))
 }
 
-/// Records a message. Forgets some that have expired, and the producer's oldest if it has too many.
+/// Records a message. Also forgets some expired messages, and the producer's oldest if it has too many.
 pub(super) fn record(
     db: &mut dyn Database,
     key: &[u8],
@@ -144,7 +144,8 @@ pub(super) fn xidmprecord(c: &mut Context<'_>) -> Result<(), Error> {
     if !ids::exists(stream, id) {
         return Err(Error::Other("ERR No such message in stream"));
     }
-    // An import replays the command at another time, when the id of a message may have been used again.
+    // An import replays this command at another time. Checking no earlier than the entry's own time lets an
+    // earlier use of the same message id expire, as it did originally.
     match find(stream, message, c.db.now().max(UnixMillis(id.ms))) {
         None => record(c.db, c.args[1], message, id)?,
         Some(recorded) if recorded == id => {}

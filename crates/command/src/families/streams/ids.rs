@@ -114,7 +114,7 @@ pub(super) fn write_entry(reply: &mut Writer<'_>, id: StreamId, fields: Fields<'
     write_entry_with(reply, id, fields, &[]);
 }
 
-/// Writes an entry with further numbers.
+/// Writes an entry followed by `numbers`, such as the idle time and delivery count for XREADGROUP with CLAIM.
 pub(super) fn write_entry_with(reply: &mut Writer<'_>, id: StreamId, fields: Fields<'_>, numbers: &[u64]) {
     reply.array(2 + numbers.len());
     write(reply, id);

@@ -37,7 +37,8 @@ pub(super) fn stream(c: &mut Context<'_>) -> Result<(), Error> {
     reply.map(of_producers.len() + if full.is_some() { 9 } else { 10 });
     reply.text("length");
     reply.count(stream.len() as u64);
-    // Older clients require these two fields. There is no radix tree here: report the size of Redis's.
+    // Older clients require these two fields. Sihai has no radix tree, so report the size that Redis's would
+    // have.
     let nodes = stream.len().div_ceil(NODE_ENTRIES);
     reply.text("radix-tree-keys");
     reply.count(nodes as u64);

@@ -349,7 +349,7 @@ pub(super) fn xreadgroup(c: &mut Context<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Delivers new entries to a consumer, after the idle ones that it claims. Returns true if there were any.
+/// Delivers to a consumer the idle entries that it claims, and then new entries. Returns true if it got any.
 fn deliver_new(
     db: &mut dyn Database,
     out: &mut Writer<'_>,
@@ -408,7 +408,7 @@ fn deliver_new(
 }
 
 /// Redelivers a consumer's pending entries and increments their delivery counts. A deleted entry is returned
-/// without fields. Always writes a reply for the stream, even an empty one.
+/// without fields. Always writes a reply for the stream, even if there is no entry.
 fn redeliver_pending(
     db: &mut dyn Database,
     out: &mut Writer<'_>,
@@ -459,8 +459,8 @@ fn charge_reads(
         let (mut left, mut first_new) =
             (options.count, stream.group(group).and_then(|it| it.last_delivered.next()));
         match (read, options.claim) {
-            // The first read of a stream changes what a second one gets, so that one is charged for all
-            // entries.
+            // If a stream is named twice, its first read changes what the second read gets. So the second
+            // read is charged for all entries.
             _ if !seen.insert(key) => {
                 (left, first_new) = (usize::MAX, Some(StreamId::MIN));
                 meter.charge_elements(stream.pending_len(group))?;

@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::execute::Context;
 use base::database::{Database, Direction, EventClass, Stream, StreamId};
 
-/// The replies for one id.
+/// The possible results of XDELEX and XACKDEL for one id.
 const ABSENT: i64 = -1;
 const DELETED: i64 = 1;
 const STILL_REFERENCED: i64 = 2;
@@ -14,9 +14,9 @@ const STILL_REFERENCED: i64 = 2;
 /// The deletion policy for entries that consumer groups refer to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum References {
-    /// KEEPREF: they stay in the pending lists.
+    /// KEEPREF: the entry is deleted, but its id stays in the groups' pending lists.
     Keep,
-    /// DELREF: they are deleted too.
+    /// DELREF: the entry is deleted, and its id is removed from the groups' pending lists.
     Delete,
     /// ACKED: the entry stays until every group has read and acknowledged it.
     Await,
@@ -32,7 +32,7 @@ impl References {
 /// The groups of a stream.
 struct Groups {
     names: Vec<Vec<u8>>,
-    /// The last entry that all have read.
+    /// The last entry that all groups have read.
     read_by_all: StreamId,
 }
 
@@ -80,7 +80,7 @@ pub(super) fn trim(
         db.stream_trim(key, chosen.len())?;
     } else {
         db.stream_remove(key, &chosen)?;
-        // Trimming doesn't count as a deletion.
+        // Restore the metadata, because trimming doesn't count as a deletion.
         db.stream_set_info(key, info)?;
     }
     Ok(chosen.len())
@@ -113,7 +113,8 @@ pub(super) fn xackdel(c: &mut Context<'_>) -> Result<(), Error> {
     delete(c, Some(c.args[2]), &c.args[3..])
 }
 
-/// With a `group`, only its pending entries are deleted, and it acknowledges them first.
+/// Runs XDELEX, or XACKDEL if there is a `group`. XACKDEL deletes only the group's pending entries, and
+/// acknowledges them first.
 fn delete(c: &mut Context<'_>, group: Option<&[u8]>, options: &[&[u8]]) -> Result<(), Error> {
     let key = c.args[1];
     let stream = c.db.stream(key)?.filter(|stream| group.is_none_or(|group| stream.group(group).is_some()));

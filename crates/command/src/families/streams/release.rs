@@ -1,4 +1,5 @@
-//! XNACK: releases pending entries. A released entry has no owner, and counts as idle for any time.
+//! XNACK releases pending entries. A released entry has no consumer, and counts as idle for an unlimited
+//! time.
 
 use super::claims::{DELIVERIES_MAX, expect_group};
 use super::ids;
@@ -11,11 +12,11 @@ use base::database::streams::PendingEntry;
 
 struct Options {
     ids: Vec<StreamId>,
-    /// The new delivery count, from the old one.
+    /// Computes the new delivery count from the old count.
     mode: fn(u64) -> u64,
     /// RETRYCOUNT, which overrides the mode.
     deliveries: Option<u64>,
-    /// FORCE: an entry that isn't pending becomes so.
+    /// FORCE: an entry that isn't pending is added to the pending list.
     force: bool,
 }
 

@@ -67,6 +67,15 @@ def monitored_binary_writes(trial: Trial) -> None:
         trial.send(*[small] * 5000, in_multi=True)
 
 
+def large_value_fits(trial: Trial) -> None:
+    """Nodes with a cap of 1 GiB take and return a value of 64 MiB, also through one that has no replica."""
+    trial.start(4, cap_bytes=1024 * MIB)
+    value = b"v" * 64 * MIB
+    for node in (0, 3):
+        require(trial.send(Request(["SET", "key", value], OK), node=node), "the value was refused")
+        require(trial.send(Request(["GET", "key"], value), node=node), "the value wasn't returned")
+
+
 CASES: dict[str, Case] = {
     "thousands-of-writers": partial(thousands_of_writers, [], 0),
     # An I/O thread reads on for a moment after the engine has paused a client, so some requests may get OOM.
@@ -75,5 +84,6 @@ CASES: dict[str, Case] = {
     "multi-of-command-docs": partial(transaction_of_node_commands, ["COMMAND", "DOCS"], 1500),
     "multi-of-client-info": partial(transaction_of_node_commands, ["CLIENT", "INFO"], 120_000),
     "monitored-binary-writes": monitored_binary_writes,
+    "large-value-fits": large_value_fits,
     "many-multis-of-info": many_transactions_of_node_commands,
 }

@@ -10,7 +10,6 @@ use crate::local::{local_store, propose_crdt_op};
 use crate::replicator::Replicator;
 use crate::retirement::RetirementPhase;
 use base::{Duration, NodeId, Origin, Time};
-use catalog::Feature;
 use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::state_machine::crdt::CrdtOp;
@@ -94,9 +93,8 @@ impl Replicator {
     }
 }
 
-/// Whether the cluster version allows it, and some member is on another host, so wouldn't be restored
-/// together with this node.
+/// Whether some member is on another host, so that it wouldn't be restored together with this node.
 fn can_number_incarnation(env: &Env, raft: &MultiRaft) -> bool {
     let is_elsewhere = |node: &NodeId| raft.host_of(*node) != raft.host_of(env.me());
-    env.supports(Feature::Retirement) && raft.view().gossip_members.iter().any(is_elsewhere)
+    raft.view().gossip_members.iter().any(is_elsewhere)
 }

@@ -13,7 +13,6 @@ use crate::initial_sync::InitialSync;
 use crate::local::{local_machine, local_store, try_propose_crdt_op};
 use crate::retirement::RetirementPhase;
 use base::{Duration, NodeId, Outbox, Term, Time};
-use catalog::Feature;
 use crdt::{MergeError, Rule};
 use env::api::Level;
 use env::environment::should_warn;
@@ -321,23 +320,25 @@ impl Replicator {
         self.gossip.progress().map_or(0, |progress| progress.done)
     }
 
-    /// Enables each storage rule of the CRDT store as soon as the cluster version excludes a rollback to a
-    /// release without it.
+    /// Enables the storage rules of the CRDT store. A store begins without them, and each is enabled by a log
+    /// entry, so that the log of an earlier release replays as it did.
     fn tick_store_rules(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         let now = io.env.now();
         let Some(store) = local_store(raft).filter(|_| !raft.view().gossip_members.is_empty()) else {
             return;
         };
         let rules = [
-            (Feature::Annotations, Rule::Annotations),
-            (Feature::StagedRepair, Rule::StageRanges),
-            (Feature::StagedRepair, Rule::Standalone(raft.view().gossip_members == [io.env.me()])),
-            (Feature::DeferredFlushes, Rule::DeferFlushes),
-            (Feature::Generations, Rule::Generations),
-            (Feature::FieldTtls, Rule::FieldTtls),
+            Rule::Annotations,
+            Rule::StageRanges,
+            Rule::Standalone(raft.view().gossip_members == [io.env.me()]),
+            Rule::DeferFlushes,
+            Rule::Generations,
+            Rule::FieldTtls,
         ];
-        let due = rules
-            .map(|(feature, rule)| (io.env.supports(feature) && !store.is_enabled(rule)).then_some(rule));
+        let is_skipped = |rule| {
+            matches!(rule, Rule::StageRanges) && base::bug!(io.env.config().bugs.merges_ranges_on_arrival)
+        };
+        let due = rules.map(|rule| (!store.is_enabled(rule) && !is_skipped(rule)).then_some(rule));
         if self.rule_retry_at <= now && due.iter().any(Option::is_some) {
             self.rule_retry_at = now + RULE_RETRY_INTERVAL;
             due.into_iter().flatten().for_each(|rule| try_propose_crdt_op(io, raft, &CrdtOp::Enable(rule)));

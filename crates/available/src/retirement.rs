@@ -10,7 +10,6 @@
 use crate::local::{local_machine, local_store, try_propose_crdt_op};
 use crate::replicator::Replicator;
 use base::{Duration, NodeId, Origin, Range, Time};
-use catalog::Feature;
 use env::api::Config;
 use env::{Env, Io};
 use multiraft::MultiRaft;
@@ -132,7 +131,7 @@ impl Replicator {
     /// The operation that retires one node's incarnations, if every member has exactly the same dots of them
     /// as this node. Every member then also knows their numbers, and can tell the node's next incarnation.
     fn retirement_op(&self, env: &Env, raft: &MultiRaft) -> Option<CrdtOp> {
-        let store = local_store(raft).filter(|_| env.supports(Feature::Retirement))?;
+        let store = local_store(raft).filter(|_| !base::bug!(env.config().bugs.skips_retirement))?;
         let retirement = store.retirable()?;
         let context = store.context().restricted_to(retirement);
         let is_in_sync = |node: &NodeId| {

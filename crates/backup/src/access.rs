@@ -8,7 +8,6 @@
 use crate::context::{Archived, Context};
 use crate::format::plan_name;
 use base::{Duration, NodeId, Time};
-use catalog::Feature;
 use catalog::backup::{BackupPlan, Location};
 use env::api::{ArchiveAction, ArchiveError, Object};
 use std::collections::BTreeMap;
@@ -217,9 +216,9 @@ impl Access {
             Step::FindProbe(writer) => ArchiveAction::Expect(probe(writer)),
             Step::Mark => ArchiveAction::Create(self.plan_object.clone()),
         };
-        let (me, can_relay) = (cx.io.env.me(), cx.io.env.supports(Feature::BackupRelay));
+        let me = cx.io.env.me();
         let mut nodes = only.map_or_else(|| hosts(cx), |node| vec![node]);
-        nodes.retain(|node| *node == me || can_relay && cx.reaches(*node));
+        nodes.retain(|node| *node == me || cx.reaches(*node));
         let awaited =
             nodes.into_iter().map(|node| (cx.request_via(node, &self.location, action.clone()), node));
         let awaited = awaited.collect();

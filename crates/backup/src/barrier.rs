@@ -11,7 +11,6 @@
 use crate::context::Context;
 use crate::format::{Mark, Owner};
 use base::{GroupId, Index, NodeId, Time, UnixMillis};
-use catalog::Feature;
 use catalog::state::databases::Mode;
 use env::wire::backup::{BackupMessage, HeldGroup, ReleasedGroup};
 use std::collections::{BTreeMap, BTreeSet};
@@ -210,7 +209,5 @@ fn settled_catalog<'a>(cx: &'a Context, index: Index) -> Result<&'a catalog::sta
     if catalog.swaps().open().is_some_and(|swap| swap.is_partly_committed()) {
         return Err("a transaction is swapping databases".into());
     }
-    // A leader of release 0.3.0 would take part in the middle of its split.
-    let open = catalog.open_split().filter(|_| !catalog.supports(Feature::MarksDuringSplits));
-    open.map_or(Ok(catalog), |open| Err(format!("{} is being split", open.parent)))
+    Ok(catalog)
 }

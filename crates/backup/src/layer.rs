@@ -90,7 +90,9 @@ impl Backups {
     }
 
     fn advance(&mut self, io: &mut Io, raft: &mut MultiRaft) {
-        self.follow_catalog(io.env.now(), raft);
+        if !io.env.awaits_upgrade() {
+            self.follow_catalog(io.env.now(), raft);
+        }
         let Self { mailbox, participant, relay, checks, downloads, shipper, .. } = self;
         let cx = &mut Context { io, raft, mailbox, has_available: self.has_available };
         loop {

@@ -18,9 +18,8 @@ use crate::tail::Tail;
 use base::codec::Encode;
 use base::{Duration, GroupId, Index, NodeId, Term, Time, UnixMillis};
 use bytes::Bytes;
-use catalog::Feature;
 use catalog::backup::{
-    AvailableSource, BackupChange, BackupPlan, BackupProgress, ContinuousBackup, Findings, SeriesProgress,
+    AvailableSource, BackupChange, BackupPlan, BackupProgress, ContinuousBackup, SeriesProgress,
 };
 use catalog::command::CatalogCommand;
 use catalog::state::databases::Mode;
@@ -275,8 +274,7 @@ impl Shipper {
     /// Whether there are available databases, and no full backup that their log continues.
     fn lacks_available(&self, cx: &Context) -> bool {
         let mut databases = cx.raft.catalog().into_iter().flat_map(|catalog| catalog.databases().values());
-        cx.io.env.supports(Feature::AvailableLog)
-            && cx.has_available
+        cx.has_available
             && self.progress.coverage.source.is_none_or(|source| !source.has_base)
             && databases.any(|database| database.mode == Mode::Available)
     }
@@ -287,7 +285,7 @@ impl Shipper {
         let (Some(tail), Some(node), now) = (&mut self.tail, cut.source, cx.io.env.now()) else { return };
         let applied = cut.held[&Owner::Node(node)].1.applied;
         let is_continued = tail.available.as_ref().is_some_and(|log| log.leads_to(node, applied));
-        if is_full && !is_continued && cx.io.env.supports(Feature::AvailableLog) {
+        if is_full && !is_continued {
             let source =
                 AvailableSource { node, term: applied.term, shipped: applied.index, has_base: false };
             (tail.available, self.progress.coverage.source) =
@@ -475,19 +473,12 @@ impl Shipper {
             restorable_at = time.max(series.mark_at);
         }
         self.progress.restorable_at = Some(restorable_at);
-        if cx.io.env.supports(Feature::AvailableLog) {
-            self.record_coverage(&full);
-        }
+        self.record_coverage(&full);
         // A store that can't keep up mustn't cause one full backup after the other.
         self.full_at = now + now.since(began);
         (self.full_failures, self.fulls_given_up, self.errors.full) = (0, 0, None);
         let omitted = full.manifest().omitted.iter();
         self.errors.omissions = omitted.map(|it| format!("its newest full backup leaves out {it}")).collect();
-        if !cx.io.env.supports(Feature::BackupRelay) {
-            for omission in &self.errors.omissions {
-                cx.io.env.log(Level::Warn, format!("the continuous backup: {omission}"));
-            }
-        }
         self.maintenance.handle_full_stored();
     }
 
@@ -527,10 +518,6 @@ impl Shipper {
 
     fn update_findings(&mut self, cx: &mut Context) {
         let findings = &mut self.progress.findings;
-        if !cx.io.env.supports(Feature::BackupRelay) {
-            *findings = Findings::default();
-            return;
-        }
         let audits = self.maintenance.problem();
         let problems = self.errors.full.iter().chain(&audits).chain(self.access.problems());
         let problems = problems.chain(&self.errors.omissions);

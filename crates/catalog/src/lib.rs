@@ -46,5 +46,5 @@ pub mod settings;
 pub mod state;
 pub mod view;
 
-pub use crate::features::{CLUSTER_VERSION, Feature};
+pub use crate::features::{CLUSTER_VERSION, Feature, OLDEST_SERVED_VERSION};
 pub use crate::state::Catalog;

@@ -54,8 +54,8 @@ const DIFFERENCES: &[(&str, &str)] = &[
     (
         "debug",
         "Supports `ERROR`, `SLEEP` (which blocks only its client), `SET-ACTIVE-EXPIRE` and \
-         `STRINGMATCH-LEN`, and adds [`JOURNEY`, `ISOLATE` and `DROP`](commands.md#debug-journey). Other \
-         subcommands are rejected.",
+         `STRINGMATCH-LEN`, and adds [`JOURNEY`, `ISOLATE`, `DROP` and `DELAY`](commands.md#debug-journey). \
+         Other subcommands are rejected.",
     ),
     ("eval", "Runs atomically, on keys of any shards: see [scripts](#scripts)."),
     (

@@ -1,8 +1,6 @@
 //! The revisions of the commands' semantics. A log entry names its dialect, so that it has the same effect in
 //! every later release: `SET … IFEQ` that was logged as a syntax error stays one when it is replayed.
 
-use crate::{Spec, id};
-
 /// The commands and options that a request may use, and what they do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Dialect {
@@ -33,12 +31,5 @@ impl Dialect {
     #[inline]
     pub(crate) fn has_detailed_events(self) -> bool {
         matches!(self, Self::DetailedEvents | Self::UnicodePatternsAndEvents)
-    }
-
-    /// The dialect for one command, where XINFO STREAM is to keep its older fields if `is_legacy`.
-    #[inline]
-    #[must_use]
-    pub fn with_legacy_xinfo(self, spec: &Spec, is_legacy: impl FnOnce() -> bool) -> Self {
-        if spec.id == id::XINFO_STREAM && is_legacy() { self.min(Self::Redis8Types) } else { self }
     }
 }

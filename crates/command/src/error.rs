@@ -75,8 +75,6 @@ pub enum Error {
     UnsupportedOption(Box<str>),
     /// Wrong number of arguments. Carries the command's full name.
     Arity(&'static str),
-    /// Some node of the cluster may not know the command. Carries the command's name.
-    NeedsUpgrade(&'static str),
     /// Any other error, formatted at run time: the full message, starting with its code.
     Formatted(Box<str>),
     /// Any other error with a fixed message, starting with its code.
@@ -133,11 +131,6 @@ impl Error {
             }
             Error::Arity(name) => {
                 return Cow::Owned(format!("ERR wrong number of arguments for '{name}' command"));
-            }
-            Error::NeedsUpgrade(name) => {
-                return Cow::Owned(format!(
-                    "ERR unknown command '{name}' until the cluster's upgrade is finished"
-                ));
             }
             Error::Formatted(text) => text,
             Error::Other(text) => text,

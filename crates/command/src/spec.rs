@@ -1,7 +1,6 @@
 //! Command metadata. A `Spec` has the name, arity, flags and key specs as Redis defines them, plus the
 //! `Scope` in which Sihai runs the command. Its methods extract the keys of a request.
 
-use crate::Dialect;
 use crate::args;
 use crate::error::Error;
 use crate::execute::Execute;
@@ -306,8 +305,7 @@ pub struct Spec {
     pub group: Group,
     /// The Redis version that introduced the command.
     pub since: &'static str,
-    /// The first dialect that has the command.
-    pub dialect: Dialect,
+
     /// The command's time complexity.
     pub complexity: &'static str,
     /// A one-sentence description.
@@ -334,7 +332,6 @@ impl Spec {
             categories: Categories::NONE,
             group,
             since: "1.0.0",
-            dialect: Dialect::Redis7,
             complexity: "O(1)",
             summary: "",
             tips: &[],
@@ -347,11 +344,6 @@ impl Spec {
     /// Sets the scope to `Scope::Node`.
     pub(crate) const fn at_node(mut self) -> Self {
         self.scope = Scope::Node;
-        self
-    }
-
-    pub(crate) const fn dialect(mut self, dialect: Dialect) -> Self {
-        self.dialect = dialect;
         self
     }
 
@@ -456,12 +448,6 @@ impl Spec {
                     | id::WATCH
                     | id::TOUCH
             )
-    }
-
-    /// Checks that a request in `dialect` may use this command.
-    #[inline]
-    pub fn check_dialect(&self, dialect: Dialect) -> Result<(), Error> {
-        if self.dialect <= dialect { Ok(()) } else { Err(Error::NeedsUpgrade(self.name)) }
     }
 
     /// True if `argc` arguments, including the name, satisfy the arity.

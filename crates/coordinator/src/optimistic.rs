@@ -28,7 +28,6 @@ use crate::coordinator::Coordinator;
 use base::{DatabaseId, GroupId, Revision, Time};
 use batch::BatchQueues;
 use bytes::Bytes;
-use catalog::Feature;
 use catalog::acl::permissions::Access;
 use catalog::state::databases::is_available;
 use env::api::ClientId;
@@ -243,7 +242,7 @@ impl Coordinator {
             slots: raft.view().slots_of(database),
             encodings: raft.encodings(),
             event_classes: raft.event_classes(),
-            write_bytes_max: env.write_bytes_max(),
+            write_bytes_max: env.config().write_bytes_max,
             round_trip_bytes: env.config().round_trip_bytes,
             small_bytes_max: env.config().round_trip_bytes,
             peeked_bytes_max: None,
@@ -252,11 +251,10 @@ impl Coordinator {
             allowance: raft.fit_to_resident(env, raft.least_allowance(env)),
             reads_ahead: true,
             predicts_sequences: raft.has_value_caches(),
-            can_ask: env.supports(Feature::Receipts),
-            checks_absence: env.supports(Feature::AbsenceChecks),
-            records_bits: is_available(database) && env.supports(Feature::Generations),
+            can_ask: true,
+            records_bits: is_available(database),
             locked_hashes: Default::default(),
-            field_checks: match env.supports(Feature::FieldDeadlines) && !is_available(database) {
+            field_checks: match !is_available(database) {
                 true => FieldChecks::All,
                 false => FieldChecks::None,
             },

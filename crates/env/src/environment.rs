@@ -38,6 +38,8 @@ pub struct Env {
     pub(crate) me: NodeId,
     /// The cluster version according to the local catalog. All members support it.
     pub(crate) cluster_version: u32,
+    /// Whether this incarnation has seen a cluster version at which it may serve.
+    is_upgraded: bool,
     /// Whether `notify-keyspace-events` has classes that need `Dialect::DetailedEvents`.
     pub(crate) has_detailed_events: bool,
     /// This incarnation of this node.
@@ -103,6 +105,7 @@ impl Env {
         Self {
             me: session.node,
             cluster_version: 0,
+            is_upgraded: false,
             has_detailed_events: false,
             session,
             now,

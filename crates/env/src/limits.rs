@@ -2,7 +2,6 @@
 
 use crate::environment::Env;
 use base::meter::Allowance;
-use catalog::Feature;
 
 /// An operation is split if it is larger than this many pieces. A smaller one isn't worth the extra round,
 /// and a value of exactly 1 MiB is common.
@@ -169,15 +168,9 @@ impl Env {
         2 * self.available_write_parts()
     }
 
-    /// `write-bytes-max`: the most that one command, one transaction or a script's writes to one shard take.
+    /// The size above which an operation is split into pieces.
     #[inline]
-    pub fn write_bytes_max(&self) -> usize {
-        shard::limits::write_bytes_max(self.cluster_version)
-    }
-
-    /// The size above which an operation is split into pieces. `None` while some member can't apply them.
-    #[inline]
-    pub fn unsplit_bytes_max(&self) -> Option<usize> {
-        (self.supports(Feature::Uploads)).then_some(self.config.piece_bytes * UNSPLIT_PIECES_MAX)
+    pub fn unsplit_bytes_max(&self) -> usize {
+        self.config.piece_bytes * UNSPLIT_PIECES_MAX
     }
 }

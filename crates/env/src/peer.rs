@@ -11,7 +11,6 @@ use base::codec::{Encode, Encoder};
 use base::meter::Allowance;
 use base::{Duration, GroupId, NodeId, Time};
 use bytes::Bytes;
-use catalog::Feature;
 use catalog::memory::KEY_OVERHEAD_BYTES;
 use std::collections::{BTreeSet, VecDeque};
 
@@ -251,9 +250,9 @@ impl Peer {
     }
 
     /// Records how far its clock seemed ahead in a heartbeat. Returns whether that was the first sample, or
-    /// has shown that its clock was set back by far. A link that isn't pinged counts as having no delay.
-    pub fn record_clock_sample(&mut self, ahead_ms: i64, is_pinged: bool) -> bool {
-        self.samples_since_pong = if is_pinged { self.samples_since_pong.map(|it| it + 1) } else { Some(0) };
+    /// has shown that its clock was set back by far.
+    pub fn record_clock_sample(&mut self, ahead_ms: i64) -> bool {
+        self.samples_since_pong = self.samples_since_pong.map(|it| it + 1);
         if self.clock_samples.len() == CLOCK_SAMPLES {
             self.clock_samples.pop_front();
         }
@@ -443,13 +442,9 @@ impl Env {
 
     /// Like `send`, for a Raft message. Consecutive heartbeats are batched.
     pub fn send_raft(&mut self, group: GroupId, message: raft::Message) {
-        // A member that runs too old a release learns that from the meta group's log.
-        let version = self.peers.get(&message.to.node).map_or(0, Peer::version);
-        if matches!(message.body, raft::Body::Committed { .. }) && !Feature::CommitNotices.is_in(version) {
-            return;
-        }
-        if !message.body.is_heartbeat() || !Feature::HeartbeatBatches.is_in(version.min(self.cluster_version))
-        {
+        // A member whose release is too old learns that from the meta group's log, so it must be able to read
+        // the heartbeats.
+        if !message.body.is_heartbeat() || self.awaits_upgrade() {
             return self.send(message.to.node, &PeerMessage::Raft { group, message });
         }
         let Some(peer) = self.peers.get_mut(&message.to.node).filter(|peer| peer.up && !self.isolated) else {

@@ -15,7 +15,6 @@ use catalog::member::{Addresses, PeerAddress};
 use gather::GatherRequest;
 use page::{PageId, PageRequest, PageResult};
 use run::{RunReply, RunRequest};
-use shard::wait::WaitRequest;
 use snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
 use wait::WaitMessage;
 
@@ -97,17 +96,6 @@ pub enum PeerMessage {
         session: SessionId,
         /// The message.
         message: WaitMessage,
-    },
-    /// Registers a blocked command without `Feature::CountedWakeups`. The gateway repeats it periodically.
-    Wait {
-        /// The group.
-        group: GroupId,
-        /// The gateway's session.
-        session: SessionId,
-        /// The command's id within the session.
-        id: u64,
-        /// The keys and conditions that it waits for.
-        waiting: WaitRequest,
     },
     /// Unregisters a blocked command.
     CancelWait {
@@ -225,8 +213,6 @@ pub enum PeerMessage {
         id: u64,
     },
     /// The sender's memory use.
-    Usage(usage::Usage),
-    /// The same from cluster version 26.
     Memory(Box<usage::MemoryReport>),
     /// Asks for a replica's search indexes.
     IndexProbe(indexes::IndexProbe),

@@ -35,7 +35,6 @@ use shard::workspace::OwnedInvocation;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use waiting::Waiting;
 
-mod legacy;
 mod registration;
 mod requeue;
 mod tick;
@@ -276,7 +275,6 @@ impl Frontend<'_> {
     fn is_likely_to_queue(&self, invocation: &Invocation<'_>) -> bool {
         let is_awaited = |key: &[u8]| self.state.blocked.waiting.has_key(invocation.database, key);
         invocation.spec.is_write()
-            && !legacy::is_needed(self.env)
             && awaited_keys(invocation.spec, &invocation.args).into_iter().any(is_awaited)
     }
 

@@ -150,15 +150,13 @@ impl Frontend<'_> {
         let reply = match outcome {
             Ok(Ok((CatalogOutcome::Rejected(reason), as_of))) => Bytes::from(match reason {
                 Rejection::IndexExists => format!("-{}\r\n", reason.text()),
+                // To a drop, libraries expect Redis's error, although the index may well exist.
                 Rejection::IndexChanged
-                    if let Some(error) = request.and_then(|(_, spec, _)| self.short_drop_error(spec)) =>
+                    if request.is_some_and(|(_, spec, _)| spec.id == id::FT_DROPINDEX) =>
                 {
-                    format!("-{error}\r\n")
+                    format!("-{}\r\n", crate::search::UNKNOWN_INDEX_TO_DROP)
                 }
-                // The index may well exist. To a drop, though, libraries expect Redis's error.
-                Rejection::IndexChanged
-                    if request.is_some_and(|(_, spec, _)| spec.id != id::FT_DROPINDEX) =>
-                {
+                Rejection::IndexChanged if request.is_some() => {
                     return self.state.catalog_changes.overtaken.push((ticket, as_of));
                 }
                 _ => format!("-ERR {}\r\n", reason.text()),
@@ -169,7 +167,7 @@ impl Frontend<'_> {
                 }
                 return;
             }
-            // The database is being swapped, or the cluster version has just risen.
+            // The database is being swapped.
             Ok(Ok((CatalogOutcome::SwapConflict, _))) => RequestError::Interrupted.to_resp(),
             Ok(Ok((CatalogOutcome::JobStopping(job), as_of))) => {
                 return self.await_job_stop(ticket, job, as_of);

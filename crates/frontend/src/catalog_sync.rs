@@ -11,8 +11,8 @@ use crate::frontend::Frontend;
 use crate::scripts::map_reduce::is_map_reduce;
 use base::{DatabaseIndex, GroupId, Index, Revision, Time};
 use bytes::Bytes;
+use catalog::Catalog;
 use catalog::state::databases::is_consistent;
-use catalog::{Catalog, Feature};
 use command::spec::Group;
 use command::{Scope, Spec, id};
 use env::api::ClientId;
@@ -186,7 +186,7 @@ impl Frontend<'_> {
                 }
                 Scope::Node => spec.group == Group::Search || spec.id == id::JOB_START,
                 // It must know all indexes, to drop them.
-                _ => matches!(spec.id, id::FLUSHDB | id::FLUSHALL) && self.env.supports(Feature::Search),
+                _ => matches!(spec.id, id::FLUSHDB | id::FLUSHALL),
             };
             let named = self.index_selected_by_name(spec, args).and_then(|index| self.raft.database(index));
             let takes_number = matches!(spec.id, id::DATABASE_DROP | id::DATABASE_MODE | id::DATABASE_SET)

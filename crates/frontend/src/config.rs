@@ -9,7 +9,6 @@ use crate::multi::{COMMANDS_MAX, WATCHED_MAX};
 use base::Duration;
 use base::database::EventClasses;
 use bytes::Bytes;
-use catalog::Feature;
 use catalog::acl::password::PasswordDigest;
 use catalog::command::Setting;
 use catalog::settings::ignored::HIDDEN;
@@ -24,7 +23,6 @@ use env::api::{Config, OutputLimit, PipelineOrder};
 use env::wire::REPLY_BYTES_MAX;
 use resp::Writer;
 use resp::request::BULK_BYTES_MAX;
-use shard::limits::write_bytes_max;
 use shard::workspace::read_set::WORKSPACE_BYTES_MAX;
 use status::format::split_address;
 
@@ -374,7 +372,7 @@ const PARAMETERS: [Parameter; 55] = [
     ),
     fixed("transaction-commands-max", |_, _| COMMANDS_MAX.to_string()),
     fixed("watched-keys-max", |_, _| WATCHED_MAX.to_string()),
-    fixed("write-bytes-max", |_, catalog| write_bytes_max(catalog.version()).to_string()),
+    fixed("write-bytes-max", |config, _| config.write_bytes_max.to_string()),
 ];
 
 /// A class of clients, as `client-output-buffer-limit` names it.
@@ -491,7 +489,7 @@ fn parse_set(arguments: &[&[u8]], config: &Config, catalog: &Catalog) -> Result<
             continue;
         }
         if let Some((key, read)) = parse_cluster_setting(name, text) {
-            match read.and_then(|value| upgrade::check(catalog, key, value)) {
+            match read {
                 _ if seen.contains(&key) => return Err(failed(key, "duplicate parameter")),
                 Ok(value) => changes.push(ConfigChange::Cluster { key, value }),
                 Err(why) => return Err(failed(key, &why)),
@@ -518,21 +516,12 @@ fn parse_set(arguments: &[&[u8]], config: &Config, catalog: &Catalog) -> Result<
                         config.clients_os_max
                     ));
                 }
-                Ok(ConfigChange::Events(classes))
-                    if classes.has_any(EventClasses::OF_REDIS_8)
-                        && !catalog.supports(Feature::Redis8Info) =>
-                {
-                    return failed(&format!(
-                        "the classes 'ocaSTIV' need cluster version {}: upgrade all nodes first",
-                        Feature::Redis8Info.version()
-                    ));
-                }
                 Ok(change) => changes.push(change),
                 Err(why) => return failed(&why),
             },
             None if parameter.name == setting::ELECTION_TIMEOUT => {
                 match election_timeout::parse(value, config, catalog) {
-                    Ok(change) => changes.extend(change),
+                    Ok(change) => changes.push(change),
                     Err(why) => return failed(&why),
                 }
             }
@@ -592,7 +581,7 @@ pub(crate) fn get<A: AsRef<[u8]>>(
     let encodings = settings::show(&encodings::PARAMETERS, catalog);
     let memory = settings::show(&catalog::settings::memory::PARAMETERS, catalog);
     let durability = settings::show(&durability::PARAMETERS, catalog);
-    let upgrade = upgrade::show(catalog);
+    let upgrade = settings::show(&upgrade::PARAMETERS, catalog);
     let mut failover = settings::show(&failover::PARAMETERS, catalog);
     failover.extend(settings::show(&settings::replication::PARAMETERS, catalog));
     failover.extend(settings::show(&settings::balance::PARAMETERS, catalog));

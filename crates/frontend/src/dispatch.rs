@@ -461,12 +461,7 @@ impl Frontend<'_> {
     ) -> Option<Invocation<'a>> {
         let client = self.connections.get(connection)?;
         let (index, protocol) = (client.database(), client.protocol());
-        let needs_old_fields = spec.id == id::XINFO_STREAM && client.rejects_new_stream_fields();
         match self.invocation_in(index, protocol, spec, args) {
-            Ok(invocation) if needs_old_fields => Some(Invocation {
-                dialect: invocation.dialect.min(command::Dialect::Redis8Types),
-                ..invocation
-            }),
             Ok(invocation) => Some(invocation),
             Err(error) => {
                 self.reply_error(connection, error);
@@ -504,7 +499,7 @@ impl Frontend<'_> {
         }
         if spec.is_write() {
             let bytes: usize = args.iter().map(|arg| arg.len()).sum();
-            let bytes_max = self.env.write_bytes_max();
+            let bytes_max = self.env.config().write_bytes_max;
             if bytes > bytes_max {
                 let name = spec.name;
                 return Err(Cow::Owned(format!(
@@ -512,9 +507,7 @@ impl Frontend<'_> {
                 )));
             }
         }
-        let is_legacy = || self.raft.catalog().is_some_and(catalog::settings::upgrade::has_legacy_xinfo);
-        let dialect = self.env.dialect().with_legacy_xinfo(spec, is_legacy);
-        spec.check_dialect(dialect).map_err(error_text)?;
+        let dialect = self.env.dialect();
         let epoch = self.raft.mapping_epoch(database);
         Ok(Invocation { spec, database, target, epoch, protocol, dialect, args: Args::from(args) })
     }

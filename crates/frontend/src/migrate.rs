@@ -366,7 +366,7 @@ impl Frontend<'_> {
             let watched = vec![Watched { database, key: &key, version }];
             let op = Op::Transaction(Transaction {
                 watched,
-                commands: vec![invocation_of(spec, (database, self.env.any_epoch()), &args)],
+                commands: vec![invocation_of(spec, (database, base::MappingEpoch::ANY), &args)],
                 ..Transaction::default()
             });
             let waiter = self.migration_waiter(migration_id, at);

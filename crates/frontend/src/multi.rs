@@ -295,7 +295,7 @@ impl Frontend<'_> {
         let oversized = self.check_request_size(connection, held_bytes + bytes, held_args + args.len());
         let Some(client) = self.connections.get(connection) else { return };
         let Some(queued) = &mut client.transaction.commands else { return };
-        let bytes_max = self.env.write_bytes_max();
+        let bytes_max = self.env.config().write_bytes_max;
         let error = if full {
             Some(OUT_OF_MEMORY.to_string())
         } else if spec.flags.has(command::Flags::NO_MULTI) {

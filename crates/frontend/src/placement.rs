@@ -5,7 +5,6 @@ use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
 use base::codec::Encode;
 use base::{GroupId, Index, NodeId};
-use catalog::Feature;
 use catalog::command::{CatalogCommand, CatalogOutcome};
 use catalog::settings::replication;
 use env::request::{ConnectionId, ReplyTicket, Waiter};
@@ -73,7 +72,9 @@ impl Frontend<'_> {
         change: &CatalogCommand,
         overcommits: bool,
     ) -> Result<CatalogCommand, Cow<'static, str>> {
-        let Some(catalog) = self.raft.catalog().filter(|_| self.raft.outage().is_none()) else {
+        // A node that is cut off, or whose peers don't serve yet, can't tell which members are down or full.
+        let can_judge = self.raft.outage().is_none() && !self.env.awaits_upgrade();
+        let Some(catalog) = self.raft.catalog().filter(|_| can_judge) else {
             return Ok(change.clone());
         };
         let mut changed = catalog.clone();
@@ -90,8 +91,8 @@ impl Frontend<'_> {
         // These hosts get no new replica, and are the first to give one up.
         let mut hosts = Vec::from_iter(catalog.hosts().engines.into_keys().filter(is_down));
         hosts.retain(|host| Some(*host) != leaving && !matches!(change, CatalogCommand::MoveReplica(_)));
-        let marks = !hosts.is_empty() && self.env.supports(Feature::ReplicationFactor);
-        let mut first = Vec::from_iter(marks.then_some(CatalogCommand::MarkDead { hosts }));
+
+        let mut first = Vec::from_iter((!hosts.is_empty()).then_some(CatalogCommand::MarkDead { hosts }));
         let shortage = |first: &[CatalogCommand]| {
             self.raft.shortage_after(self.env, &[first, std::slice::from_ref(change)].concat())
         };
@@ -115,7 +116,7 @@ impl Frontend<'_> {
             )
             .into());
         }
-        if must_fit && self.env.supports(Feature::ConditionalPlacement) {
+        if must_fit {
             first.push(change.clone());
             return Ok(CatalogCommand::AtEpoch { epoch: catalog.epoch(), commands: first });
         }

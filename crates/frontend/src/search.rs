@@ -10,7 +10,6 @@ use crate::frontend::Frontend;
 use base::{DatabaseId, DatabaseIndex, GroupId, MappingEpoch};
 use bytes::Bytes;
 use catalog::Feature;
-use catalog::settings::upgrade::has_short_drop_error;
 use catalog::state::indexes::{IndexTable, unknown_index};
 use command::spec::Group;
 use command::{Dialect, Flags, Scope, Spec, id};
@@ -21,6 +20,9 @@ use shard::op::{Invocation, args_of};
 use shard::state_machine::indexes::pin_args;
 use std::borrow::Cow;
 use std::sync::Arc;
+
+/// The error of FT.DROPINDEX for a missing index. redis-om for Node.js compares the whole text.
+pub(crate) const UNKNOWN_INDEX_TO_DROP: &str = "Unknown index name";
 
 mod cursors;
 mod definitions;
@@ -126,8 +128,9 @@ impl Frontend<'_> {
         let (database, written) =
             (self.searchable_database(index, spec, args)?, index_name(spec, args).unwrap_or_default());
         let found = self.index_table()?.find(database, written);
-        let (name, record) = found.ok_or_else(|| {
-            self.short_drop_error(spec).map_or_else(|| unknown_index(&shown(written)), String::from)
+        let (name, record) = found.ok_or_else(|| match spec.id {
+            id::FT_DROPINDEX => UNKNOWN_INDEX_TO_DROP.into(),
+            _ => unknown_index(&shown(written)),
         })?;
         let definition = self.raft.index_definition(record.id).cloned();
         let (name, definition) = (
@@ -140,18 +143,9 @@ impl Frontend<'_> {
         let request =
             (spec.scope == Scope::Cluster).then(|| Request::parse(&definition.schema, args, edition));
         let request = request.transpose().map_err(|error| error.to_string())?.map(Arc::new);
-        if request.as_deref().is_some_and(Request::is_extended) {
-            self.env.require(Feature::ExtendedSearch, "WITHCURSOR, HIGHLIGHT and FT.TAGVALS need")?;
-        }
         let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         let epoch = self.client_epoch(connection, database);
         Ok(Prepared { spec, args, index, epoch, name, definition, request, token: self.env.rng().next_u64() })
-    }
-
-    /// The error for a missing index, if this command must have only its first words.
-    pub(crate) fn short_drop_error(&self, spec: &Spec) -> Option<&'static str> {
-        (spec.id == id::FT_DROPINDEX && self.raft.catalog().is_some_and(has_short_drop_error))
-            .then_some("Unknown index name")
     }
 
     /// Whether the local catalog can answer a command. It can't know that its list of indexes is complete.

@@ -4,6 +4,9 @@
 //! the catalog is current, since its stored users and passwords may have been replaced. Nor is one served
 //! before a new or changed password file is applied.
 //!
+//! Data of a release before the previous one is served only after the cluster version has risen. Until then,
+//! the node also serves the few commands by which an operator removes the obstacles to that rise.
+//!
 //! Invariant: no such command is refused on a connection that stays open. Libraries ignore that error, and
 //! would go on in the wrong database, or outside their transaction.
 
@@ -11,6 +14,7 @@ use crate::connection::Client;
 use crate::frontend::{Frontend, FrontendState};
 use base::{Duration, GroupId, Time};
 use catalog::acl::password::PasswordDigest;
+use catalog::settings::upgrade::VERSION_HOLD;
 use command::spec::Group;
 use command::{Spec, id};
 use env::Io;
@@ -28,6 +32,10 @@ pub(crate) const LOADING: &str = "LOADING Sihai is starting: its shards don't se
 const AWAITS_CATALOG: &str =
     "LOADING this node's catalog is damaged on its disk: start the other nodes, which rebuild it";
 
+/// The error of a node whose cluster version is too old to serve.
+const AWAITS_UPGRADE: &str =
+    "LOADING the upgrade from a release before 0.4.0 isn't complete: 'sihai status' names the obstacle";
+
 /// Why a node with a new or changed password file doesn't serve yet.
 pub(crate) const AWAITS_PASSWORD: &str =
     "--requirepass-file is new or has changed: this node serves once the cluster has stored that password";
@@ -40,6 +48,8 @@ const SETUP_COMMANDS: &str = "auth client hello info monitor multi psubscribe pu
 #[derive(Debug)]
 pub(crate) struct Startup {
     started: Time,
+    /// When the shards could begin their elections: at the start, or when the cluster version had risen.
+    elections_began: Time,
     loading: bool,
     knows_users: bool,
     awaits_password: bool,
@@ -52,6 +62,7 @@ impl Startup {
     pub(crate) fn new(now: Time) -> Self {
         Self {
             started: now,
+            elections_began: now,
             loading: true,
             knows_users: false,
             awaits_password: false,
@@ -82,6 +93,11 @@ impl Startup {
 }
 
 impl FrontendState {
+    /// Whether the catalog has caught up since the start, or the wait for that has timed out.
+    pub fn is_catalog_current(&self) -> bool {
+        self.startup.knows_users
+    }
+
     /// Whether a client with this password, or without one, could log in as the default user and administer
     /// the cluster. `None` until the users are known.
     pub fn is_administrator(&self, password: Option<PasswordDigest>) -> Option<bool> {
@@ -98,7 +114,9 @@ impl Frontend<'_> {
         // The commands of a transaction need shards.
         let is_setup = |spec: &Spec| is_setup(spec) && spec.group != Group::Transactions;
         let is_served = self.state.startup.knows_users
-            && (is_diagnostic(args) || command::resolve(args).is_ok_and(is_setup));
+            && (is_diagnostic(args)
+                || command::resolve(args).is_ok_and(is_setup)
+                || self.env.awaits_upgrade() && completes_upgrade(args));
         if let Some(client) = self.connections.get(connection).filter(|_| is_served) {
             self.state.startup.held.remove(&client.id());
         }
@@ -122,8 +140,14 @@ impl Frontend<'_> {
             // After an error, some clients ask no other sentinel.
             self.reply(connection, |reply| reply.null_array());
         } else {
-            let is_damaged = self.raft.is_damaged(GroupId::META);
-            self.reply_error(connection, if is_damaged { AWAITS_CATALOG } else { LOADING });
+            let error = if self.raft.is_damaged(GroupId::META) {
+                AWAITS_CATALOG
+            } else if self.raft.view().known && self.env.awaits_upgrade() {
+                AWAITS_UPGRADE
+            } else {
+                LOADING
+            };
+            self.reply_error(connection, error);
             self.connections.get(connection).into_iter().for_each(Client::record_loading);
         }
         self.skip_command_stats(connection);
@@ -149,7 +173,12 @@ impl Frontend<'_> {
         }
         // A voter's embargo lasts one election timeout; it may then wait up to two more and lose one
         // election.
-        let waited = self.env.now().since(self.state.startup.started()) > self.env.silence_timeout() * 2;
+        let (startup, awaits_upgrade) = (&mut self.state.startup, self.env.awaits_upgrade());
+        if awaits_upgrade {
+            startup.elections_began = now;
+        }
+        let since = if awaits_upgrade { startup.started } else { startup.elections_began };
+        let waited = now.since(since) > self.env.silence_timeout() * 2;
         let is_ready = |group: GroupId| {
             let replica = &self.raft.replica_states()[group.0 as usize];
             let led = self.raft.leader_of(self.env, group).is_some();
@@ -169,7 +198,7 @@ impl Frontend<'_> {
         if !std::mem::replace(&mut self.state.startup.knows_users, true) {
             self.reject_early_remote_clients();
         }
-        if is_done {
+        if is_done && !awaits_upgrade {
             self.state.startup.loading = false;
             self.state.startup.held.clear();
             self.raft.set_loaded(self.env);
@@ -204,5 +233,14 @@ fn is_setup(spec: &Spec) -> bool {
 fn is_diagnostic(args: &[&[u8]]) -> bool {
     command::resolve(args).is_ok_and(|spec| {
         spec.id == id::SIHAI_GATHER || (spec.id == id::DEBUG && args[1].eq_ignore_ascii_case(b"drop"))
+    })
+}
+
+/// Whether an operator needs this command to see or remove an obstacle to the rise of the cluster version.
+/// Every release applies the changes that these commands make to the catalog alike.
+fn completes_upgrade(args: &[&[u8]]) -> bool {
+    command::resolve(args).is_ok_and(|spec| match spec.id {
+        id::CONFIG_SET => args.len() == 4 && args[2].eq_ignore_ascii_case(VERSION_HOLD.as_bytes()),
+        id => matches!(id, id::CONFIG_GET | id::SIHAI_STATUS | id::SIHAI_REMOVE),
     })
 }

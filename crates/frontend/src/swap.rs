@@ -12,7 +12,6 @@ use crate::frontend::Frontend;
 use base::codec::Encode;
 use base::{DatabaseId, DatabaseIndex, Duration, GroupId, Index, MappingEpoch, Time};
 use bytes::Bytes;
-use catalog::Feature;
 use catalog::command::{CatalogCommand, CatalogOutcome, outcome_of};
 use catalog::state::databases::{is_consistent, is_local};
 use catalog::state::swaps::{Pair, SwapStep};
@@ -121,10 +120,6 @@ impl Frontend<'_> {
     /// Runs a SWAPDB that no transaction has prepared.
     pub(crate) fn swap_databases(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let Some(pair) = self.parse_swap(args)? else { return self.reply_ok(connection) };
-        if !self.env.supports(Feature::FencedSwaps) {
-            self.change_catalog(connection, args, &CatalogCommand::SwapDatabases { a: pair.0, b: pair.1 });
-            return Ok(());
-        }
         let Some(ticket) = self.await_catalog_change(connection, args) else { return Ok(()) };
         if self.has_swap(ticket.client()) {
             // Its database has appeared during its transaction, whose own swap is still open.

@@ -556,10 +556,7 @@ impl Forwarder {
             Outcome::Rejected(_) | Outcome::Unknown if self.target != Some(from) => {
                 base::mark!("old_leader_rejection_ignored");
             }
-            // A 0.1.0 leader sends this reply without logging it, so it counts as a rejection like those
-            // above.
-            Outcome::Done(reply)
-                if self.target != Some(from) && self.pending[pos].persistent && reply == NIL_REPLY => {}
+
             // Resent until the group's log has the outcome.
             Outcome::Unknown if self.pending[pos].persistent => {}
             Outcome::Rejected(RequestError::Locked) => self.handle_locked(cx, id),

@@ -45,7 +45,6 @@ impl MultiRaft {
             PeerMessage::Allowance(allowance) => {
                 io.env.peers_mut().entry(from).and_modify(|peer| peer.record_allowance(allowance));
             }
-            PeerMessage::Usage(usage) => self.handle_usage(io.env, from, usage.into()),
             PeerMessage::Memory(report) => self.handle_usage(io.env, from, *report),
             PeerMessage::IndexProbe(probe) if let Some(replica) = self.replica(probe.group) => {
                 replica.handle_index_probe(io.env, from, &probe)
@@ -90,9 +89,6 @@ impl MultiRaft {
                 if replica.node == from && self.excludes(group, replica) =>
             {
                 io.env.send(from, &PeerMessage::Removed { group, replica });
-            }
-            PeerMessage::Wait { group, session, id, waiting } if session.node == from => {
-                self.register_wait(io, io.env.me(), group, WaitToken { session, id }, waiting, None)
             }
             PeerMessage::Waits { group, session, message } if session.node == from => {
                 self.handle_wait_message(io, group, session, message)

@@ -11,7 +11,6 @@ use crate::replica::Replica;
 use crate::replica::read::shows_time;
 use base::{GroupId, UnixMillis};
 use bytes::Bytes;
-use catalog::Feature;
 use env::request::{Confirmation, Outcome, Request, Waiter};
 use env::{Env, Io};
 use shard::op::{Invocation, Op, encode_op};
@@ -60,7 +59,7 @@ impl MultiRaft {
                 let error = io.env.disk().refusal();
                 self.shared.context(io).complete(group, waiter, Outcome::Rejected(error));
             } else if let Op::Command(invocation) = op
-                && let Some(reply) = replica.queueing_reply(io.env, invocation)
+                && let Some(reply) = replica.queueing_reply(invocation)
             {
                 self.shared.context(io).complete(group, waiter, Outcome::Done(Bytes::from_static(reply)));
             } else if self.shared.needs_admission(io.env)
@@ -127,9 +126,7 @@ impl MultiRaft {
             );
         } else {
             self.forward(io.env, group, waiter, Request::Read(query));
-            if let Waiter::Client(ticket) = waiter
-                && io.env.supports(Feature::IndependentReads)
-            {
+            if let Waiter::Client(ticket) = waiter {
                 self.forwarders[group.0 as usize].check_independence(ticket, ordered);
             }
         }

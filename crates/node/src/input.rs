@@ -141,7 +141,6 @@ impl Node {
             | PeerMessage::NotServing
             | PeerMessage::MemberRemoved
             | PeerMessage::SentinelPort(_)
-            | PeerMessage::Usage(_)
             | PeerMessage::Memory(_)
             | PeerMessage::IndexProbe(_)
             | PeerMessage::BuiltIndexes(_)
@@ -157,7 +156,6 @@ impl Node {
             | PeerMessage::ChunkRequest(_)
             | PeerMessage::Removed { .. }
             | PeerMessage::CheckMembership { .. }
-            | PeerMessage::Wait { .. }
             | PeerMessage::Waits { .. }
             | PeerMessage::CancelWait { .. }
             | PeerMessage::WaitRetried { .. }

@@ -49,6 +49,8 @@ pub(crate) struct Election {
     pinned_until: Time,
     /// The longest round trip to another replica.
     round_trip: Duration,
+    /// Whether this replica must not campaign; see [`Raft::set_abstaining`].
+    is_abstaining: bool,
 }
 
 /// A leadership transfer in progress.
@@ -76,6 +78,7 @@ impl Election {
             is_lease_revoked: false,
             pinned_until: Time::ZERO,
             round_trip: Duration::ZERO,
+            is_abstaining: false,
         };
         election.randomize_timeout(config, config.election_timeout);
         election
@@ -214,6 +217,12 @@ impl Raft {
         self.election.hinted_deadline.get_or_insert(lease_end + interval / 10 + interval * rank);
     }
 
+    /// Keeps this replica from campaigning, or allows that again. An abstaining replica still follows a
+    /// leader, and votes for other candidates.
+    pub fn set_abstaining(&mut self, is_abstaining: bool) {
+        self.election.is_abstaining = is_abstaining;
+    }
+
     fn start_campaign(&mut self, now: Time, by_transfer: bool) {
         let is_bound = self.config.lease_reads && self.is_lease_bound(now) && !by_transfer;
         if self.is_leader() || is_bound || !self.may_campaign(now) {
@@ -230,6 +239,7 @@ impl Raft {
     /// committed membership changes.
     fn may_campaign(&self, now: Time) -> bool {
         self.membership.is_voter(self.config.id)
+            && !self.election.is_abstaining
             && !self.is_contradicted
             && !self.snapshots.is_restoring()
             && !self.disk.is_hung(now, self.disk_timeout())

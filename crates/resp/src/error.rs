@@ -78,10 +78,6 @@ const WORDINGS: &[(&str, &str, ErrorKind)] = &[
     ("ERR Alias already exists", "", IndexExists),
     ("ERR node", " keeps running: ", NodeNeeded),
     ("ERR unknown command", "", Unsupported),
-    ("ERR syntax error: JOB START has no option 'LIBRARY'.", "", Unsupported),
-    ("ERR syntax error: JOB START has no option 'LOAD'.", "", Unsupported),
-    ("ERR LIBRARY needs cluster version", "", Unsupported),
-    ("ERR LOAD needs cluster version", "", Unsupported),
     ("ERR", " in an available database", NeedsConsistency),
 ];
 

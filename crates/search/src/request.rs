@@ -124,12 +124,6 @@ impl Request {
         self.cursor
     }
 
-    /// Whether the request uses a feature that nodes of cluster version 25 lack.
-    pub fn is_extended(&self) -> bool {
-        self.cursor.is_some()
-            || matches!(self.output, Output::Tags(_) | Output::Page(Page { highlight: Some(_), .. }))
-    }
-
     fn tags(schema: &Arc<Schema>, name: &[u8], common: Options<'_>) -> Result<Self> {
         let field =
             schema.field(name).ok_or_else(|| rejected(format_args!("No such field: `{}`", shown(name))))?;

@@ -118,15 +118,6 @@ impl Schema {
         &self.prefixes
     }
 
-    /// Whether the definition has an option that cluster version 25 lacks.
-    pub fn is_extended(&self) -> bool {
-        let is_new = |field: &Field| match field.kind {
-            FieldKind::Vector(options) => options.element != Element::Float32,
-            kind => matches!(kind, FieldKind::Shape { .. }),
-        };
-        self.names_tokenizer || self.filter.is_some() || self.fields.iter().any(is_new)
-    }
-
     /// The arguments to put before a new index's own arguments, which select the current rules. The parser's
     /// defaults can't change, because older indexes rely on them.
     pub fn new_defaults(&self, edition: Edition) -> Vec<&'static [u8]> {

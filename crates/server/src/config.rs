@@ -22,7 +22,7 @@ use catalog::acl::password::PasswordDigest;
 use catalog::seeds::Seeds;
 use catalog::state::topology::check_zone;
 use client::files;
-use node::api::{Addresses, PipelineOrder};
+use node::api::Addresses;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -355,7 +355,6 @@ fn node_config(
         lease_reads = tuning.lease_reads.map(|choice| choice.0);
         clock_drift_permille = tuning.clock_drift_permille;
         clock_skew_max = tuning.clock_skew_max.map(|time| time.0);
-        pipeline_order = tuning.pipeline_order_strict.filter(|choice| choice.0).map(|_| PipelineOrder::Strict);
         pipeline_order = tuning.pipeline_order;
         clients_max = tuning.clients_max;
         idle_timeout = tuning.client_idle_timeout.map(|time| time.0);

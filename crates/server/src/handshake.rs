@@ -20,9 +20,11 @@
 //! cluster's hello as the expected member, only to see the dialer's proof, and ends with `3:u8`, a message as
 //! in a rejection, and its own proof. The dialer then sends its peer address, encoded like that message.
 //!
-//! A member's nonce begins with `"SIHAIPID"` and a random id of its process, unless it is of release 0.2.0 or
-//! before. If the acceptor still hears another process of that member, it ends with `4:u8`, a message and its
-//! proof.
+//! A member's nonce begins with `"SIHAIPID"` and a random id of its process. If the acceptor still hears
+//! another process of that member, it ends with `4:u8`, a message and its proof.
+//!
+//! A joining node's nonce begins with `"SIHAIVER"` and the newest cluster version of its release, as a `u32`.
+//! Release 0.4.0 sends no version, and ignores one.
 //!
 //! A proof is HMAC-SHA256, under the cluster secret, of the prover's role and the transcript so far,
 //! including both nonces: it can't be replayed, reflected or moved to another handshake. The dialer proves
@@ -51,6 +53,7 @@ const HELLO_BYTES: usize = PREFACE_BYTES + 1 + 16 + 4 + 4 + NONCE_BYTES;
 const RESPONSE_BYTES: usize = 16 + 4 + NONCE_BYTES;
 const NONCE_BYTES: usize = 32;
 const PROCESS_MARK: &[u8; 8] = b"SIHAIPID";
+const VERSION_MARK: &[u8; 8] = b"SIHAIVER";
 const PROOF_BYTES: usize = 32;
 const TEXT_BYTES_MAX: usize = 512;
 
@@ -78,17 +81,11 @@ impl Secret {
         Self { keys: vec![bytes.into()], dialing: Arc::default() }
     }
 
-    /// Adds an alternative key. Release 0.1.0 treats a byte order mark or CRLF in the file as part of the
-    /// secret, and its nodes must stay connected to this one during an upgrade.
-    pub fn with_alternative(mut self, bytes: impl Into<Bytes>) -> Self {
-        self.keys.push(bytes.into());
+    /// Adds the key of the secret that this one replaces.
+    pub fn with_previous(mut self, previous: Self) -> Self {
+        self.keys.extend(previous.keys);
         self.keys.dedup();
         self
-    }
-
-    /// Adds the keys of the secret that this one replaces.
-    pub fn with_previous(self, previous: Self) -> Self {
-        previous.keys.into_iter().fold(self, Self::with_alternative)
     }
 
     /// The secret for a handshake on `stream`. Under TLS its keys are valid on that connection only, so the
@@ -148,7 +145,7 @@ pub struct Claim {
     pub from: NodeId,
     /// The member that had this address.
     pub wanted: NodeId,
-    /// The dialer's peer address; release 0.1.0 doesn't send it.
+    /// The dialer's peer address, if it has arrived.
     pub address: Option<String>,
 }
 
@@ -159,8 +156,8 @@ pub enum InboundPeer {
     Member(NodeId),
     /// A member that receives nothing on this node's outbound link to it.
     SilentLink(NodeId),
-    /// A node that knows the secret and wants to join.
-    Joiner,
+    /// A node that knows the secret and wants to join, with the newest cluster version that it supports.
+    Joiner(Option<u32>),
     /// A member of another cluster. The connection carries nothing further.
     Claimant(Claim),
 }
@@ -422,7 +419,7 @@ pub async fn accept(
         };
         let (code, message, result) = match peer {
             InboundPeer::Member(node) | InboundPeer::SilentLink(node) => {
-                match judge(node, process_of(&hello)).await {
+                match judge(node, marked_value(&hello, PROCESS_MARK).map(u64::from_le_bytes)).await {
                     Verdict::Accepted => (ACCEPTED, Vec::new(), Ok(peer)),
                     Verdict::Removed => (REMOVED, Vec::new(), Err(HandshakeError::Removed)),
                     Verdict::Duplicate(address) => {
@@ -454,9 +451,15 @@ pub fn nonce_of_process(process: u64, mut nonce: [u8; NONCE_BYTES]) -> [u8; NONC
     nonce
 }
 
-fn process_of(hello: &[u8; HELLO_BYTES]) -> Option<u64> {
-    let id = hello[HELLO_BYTES - NONCE_BYTES..].strip_prefix(PROCESS_MARK)?.first_chunk()?;
-    Some(u64::from_le_bytes(*id))
+/// Puts the newest cluster version of a joining node's release into a random nonce.
+pub fn nonce_of_joiner(version: u32, mut nonce: [u8; NONCE_BYTES]) -> [u8; NONCE_BYTES] {
+    nonce[..12].copy_from_slice(&[&VERSION_MARK[..], &version.to_le_bytes()].concat());
+    nonce
+}
+
+/// The bytes that follow `mark` in the dialer's nonce, if the nonce begins with that mark.
+fn marked_value<const N: usize>(hello: &[u8; HELLO_BYTES], mark: &[u8]) -> Option<[u8; N]> {
+    hello[HELLO_BYTES - NONCE_BYTES..].strip_prefix(mark)?.first_chunk().copied()
 }
 
 /// A rejection in place of the response.
@@ -550,7 +553,7 @@ fn decode_hello(hello: &[u8; HELLO_BYTES]) -> Result<(u8, u128, NodeId, NodeId),
 fn check_hello(hello: &[u8; HELLO_BYTES], me: &Identity) -> Result<InboundPeer, HandshakeError> {
     let (kind, cluster, from, to) = decode_hello(hello)?;
     match kind {
-        JOINER => Ok(InboundPeer::Joiner),
+        JOINER => Ok(InboundPeer::Joiner(marked_value(hello, VERSION_MARK).map(u32::from_le_bytes))),
         MEMBER | SILENT_LINK => {
             check_cluster(cluster, me.cluster)?;
             // Checked before the target: two nodes with one id are worse than a wrong address.

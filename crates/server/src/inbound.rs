@@ -123,8 +123,8 @@ impl PeerAcceptor {
                     self.serve_member(stream, &[first], node, incoming).await;
                 }
             }
-            Ok(InboundPeer::Joiner) => {
-                if let Err(error) = self.serve_joiner(&mut stream).await {
+            Ok(InboundPeer::Joiner(version)) => {
+                if let Err(error) = self.serve_joiner(&mut stream, version).await {
                     self.log.warn(format_args!("the request of {address} to join was not answered: {error}"));
                 }
             }
@@ -258,8 +258,9 @@ impl PeerAcceptor {
         self.links.acknowledge_long_frame(node, now);
     }
 
-    /// Serves one join request, or an initial member's query.
-    async fn serve_joiner(&self, stream: &mut Stream) -> Result<(), String> {
+    /// Serves one join request, or an initial member's query. `version` is the newest cluster version that
+    /// the dialer supports.
+    async fn serve_joiner(&self, stream: &mut Stream, version: Option<u32>) -> Result<(), String> {
         let request = timeout(HANDSHAKE_TIMEOUT, read_frame(stream))
             .await
             .map_err(|_| "it sent no request".to_string())?;
@@ -275,13 +276,17 @@ impl PeerAcceptor {
         let request = JoinRequest::from(
             join::Request::from_bytes(request).map_err(|error| format!("it can't be read: {error}"))?,
         );
-        if !self.links.secret().is_some() && !self.check_credential(stream).await? {
-            let rejection = join::Reply(JoinReply::Rejected(credential::REJECTION.into()));
-            let address = &request.addresses.peer;
-            self.log.warn(format_args!(
-                "the node at {address} may not join: it lacks an administrator's password"
-            ));
-            return write_frame(stream, &rejection.to_bytes()).await;
+        let refusal = if version.is_none_or(|version| version < self.sink.status().cluster_version) {
+            // As a member, the node would exit at once, and still hold back the next rise of the version.
+            Some((join::TOO_OLD, "its release is too old"))
+        } else if !self.links.secret().is_some() && !self.check_credential(stream).await? {
+            Some((credential::REJECTION, "it lacks an administrator's password"))
+        } else {
+            None
+        };
+        if let Some((rejection, cause)) = refusal {
+            self.log.warn(format_args!("the node at {} may not join: {cause}", request.addresses.peer));
+            return write_frame(stream, &join::Reply(JoinReply::Rejected(rejection.into())).to_bytes()).await;
         }
         let Stream { read, write } = stream;
         let (ticket, receiver) = self.pending_joins.register();

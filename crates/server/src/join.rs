@@ -38,6 +38,9 @@ const PORT_HINT: &str =
     "is that a peer port (by default the client port + 10000), and not the one for clients?";
 /// The diagnosis of a target that is empty too.
 const NO_CLUSTER: &str = "it has no cluster either. For a new cluster, start one node without --join, or all with --initial-members";
+/// The rejection of a node whose release is older than the cluster's, or doesn't tell its cluster version.
+pub(crate) const TOO_OLD: &str =
+    "its release is too old. Start it with the release that the upgraded members run; nothing was joined";
 /// The file that stores the nonce.
 const NONCE_FILE: &str = "joining";
 
@@ -152,12 +155,11 @@ pub(crate) async fn try_member(
     }
     let local = stream.local_addr().map_err(|error| error.to_string())?.ip().to_canonical();
     let request = Request(request(local));
-    let hint = if request.0.zone.is_some() { " Release 0.1.0 admits no node with --zone" } else { "" };
     let mut reply = exchange(&mut stream, &request.to_bytes()).await;
     if reply.as_deref() == Ok(credential::CHALLENGE) {
         reply = exchange(&mut stream, &credential::encode(&request.0, settings.node.seeds.password)).await;
     }
-    let reply = reply.map_err(|error| format!("{error} (does the cluster have a majority?{hint})"))?;
+    let reply = reply.map_err(|error| format!("{error} (does the cluster have a majority?)"))?;
     let Reply(reply) =
         Reply::from_bytes(reply).map_err(|error| format!("its answer can't be read: {error}"))?;
     Ok((reply, request.0.addresses))
@@ -171,7 +173,8 @@ pub(crate) async fn dial(
 ) -> Result<(Stream, Identity), AttemptError> {
     let mut stream = peers::connect(target, secret, tls).await.map_err(|error| error.to_string())?;
     let secret = &secret.bound_to(&stream);
-    match handshake::dial(&mut stream, &DialRequest::Joiner, secret, random::bytes()).await {
+    let nonce = handshake::nonce_of_joiner(catalog::CLUSTER_VERSION, random::bytes());
+    match handshake::dial(&mut stream, &DialRequest::Joiner, secret, nonce).await {
         Ok(found) => Ok((stream, found)),
         Err(error @ HandshakeError::ProofRejected(_)) => Err(AttemptError::ProofRejected(error.to_string())),
         Err(error @ (HandshakeError::NotSihai | HandshakeError::Timeout)) => {

@@ -80,6 +80,10 @@ pub struct Bugs {
     pub settle_ignores_receipts: bool,
     /// A script that only reads replies from a local replica without validation.
     pub peeks_skip_validation: bool,
+    /// The ended incarnations of a node stay in the version vectors of available databases.
+    pub skips_retirement: bool,
+    /// A repair of an available database merges each range on arrival, without waiting for whole batches.
+    pub merges_ranges_on_arrival: bool,
     /// A restarted follower counts as caught up at the commit index of a heartbeat.
     pub readiness_trusts_heartbeats: bool,
     /// The results of KEYS, SCAN and DBSIZE in a script aren't validated.

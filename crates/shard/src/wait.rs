@@ -51,9 +51,6 @@ pub struct Demand {
 }
 
 impl Demand {
-    /// The demand of a consumer that may take every element.
-    pub const ALL: Self = Self { count: u32::MAX, destination: None, cross_shard: false };
-
     /// The demand of a blocking command on one shard.
     pub fn of(spec: &Spec, database: DatabaseId, args: &[&[u8]]) -> Self {
         let limit = |arg: &&[u8]| u32::try_from(integer(arg).ok()?).ok().filter(|count| *count > 0);

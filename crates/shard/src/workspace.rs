@@ -147,10 +147,9 @@ pub struct Layout {
     /// Whether the workspace also fetches ahead in a sequence of numbered keys. A wrong guess may wait for a
     /// lock or for a shard's leader, so this pays only where values may be cold.
     pub predicts_sequences: bool,
-    /// Whether the cluster version lets shards and nodes answer questions.
+    /// Whether the workspace may put questions to shards and nodes. A shard's own evaluation of a command may
+    /// not.
     pub can_ask: bool,
-    /// Whether the cluster version lets shards check that keys were absent at an earlier time.
-    pub checks_absence: bool,
     /// Whether the database merges single bits, so that the write set must say which bits were set.
     pub records_bits: bool,
     /// The hash fields that must not expire before the commit.
@@ -575,9 +574,7 @@ impl Workspace {
         for (group, listing) in self.execution.listings.values() {
             parts.entry(*group).or_default().listings.push(listing.clone());
         }
-        if self.layout.checks_absence {
-            parts.values_mut().for_each(SubTransaction::check_absence_at_counts);
-        }
+        parts.values_mut().for_each(SubTransaction::check_absence_at_counts);
         for (group, command) in &self.execution.deferred {
             parts.entry(*group).or_default().commands.push(command.clone());
         }

@@ -1,7 +1,6 @@
 //! `sihai job`: loads, starts and follows a job, and sends the other JOB commands.
 
 pub mod arguments;
-mod library;
 mod render;
 
 use crate::Exit;
@@ -56,7 +55,8 @@ fn start(run: &Run) -> Result<Exit, String> {
     session.database = Some(run.db.clone());
     session.connection = None;
     let known = session.status(&name).ok();
-    let is_complete = library::start_with(&mut session, run, &library)?;
+    let command = run.start_command(&library);
+    session.retry(&Vec::from_iter(command.iter().map(String::as_bytes)))?;
     // Other gateways may lack a local database.
     session.database = None;
     match known {
@@ -68,8 +68,7 @@ fn start(run: &Run) -> Result<Exit, String> {
         None if run.detach => eprintln!("Job '{name}' has started."),
         None => eprintln!("Job '{name}' has started. Ctrl-C detaches from it; `sihai job cancel` ends it."),
     }
-    let exit = if run.detach { Exit::Success } else { session.follow(&name)? };
-    Ok(if is_complete { exit } else { Exit::WithExceptions })
+    if run.detach { Ok(Exit::Success) } else { session.follow(&name) }
 }
 
 /// Reads a library as editors save it: with a byte order mark, in UTF-16, or with CRLF.

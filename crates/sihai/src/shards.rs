@@ -4,7 +4,6 @@ use crate::cli::NodeArgs;
 use crate::endpoint::Endpoint;
 use crate::members::Wait;
 use crate::query::{fetch_leaders_view, gather_peer_reports, leaders_view};
-use catalog::Feature;
 use catalog::state::splits::SHARDS_MAX;
 use clap::Subcommand;
 use client::connection::Credentials;
@@ -78,12 +77,6 @@ fn grow(count: usize, wait: &Wait, credentials: &Credentials) -> Result<(), Stri
             "the cluster has {shards} shards, and shards can't be merged. For fewer, restore a backup into a new cluster"
         ));
     }
-    if count > shards && !Feature::Splits.is_in(report.cluster_version) {
-        return Err(format!(
-            "splitting needs cluster version {}: finish the upgrade of all nodes",
-            Feature::Splits.version()
-        ));
-    }
     let mut refusal = None;
     let others = report.nodes.iter().filter(|node| !node.me);
     let mut endpoints = vec![Endpoint::named(&wait.asked.addr, &report)];
@@ -127,7 +120,7 @@ fn grow(count: usize, wait: &Wait, credentials: &Credentials) -> Result<(), Stri
     for node in report.nodes.iter().filter(|node| !node.me && !node.linked) {
         eprintln!("node {} is down: the shards are spread further when it returns", node.id);
     }
-    if !report.auto_balance && Feature::Balancer.is_in(report.cluster_version) {
+    if !report.auto_balance {
         eprintln!("auto-balance is off, so new shards stay on the nodes of those that they were split from");
     }
     Ok(())

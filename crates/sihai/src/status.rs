@@ -86,7 +86,7 @@ fn render(mut report: Report, peers: &PeerReports) -> String {
         text,
         "Cluster {} · sihai {} · seen from node {}, up {}",
         printable(&report.cluster),
-        printable(report.release()),
+        printable(&report.version),
         report.node,
         duration(Duration::from_millis(report.uptime_ms))
     );
@@ -189,7 +189,7 @@ pub(crate) fn nodes(report: &Report, peers: &PeerReports) -> String {
             copies,
             lag,
             clock,
-            own_report.map_or("?", Report::release).to_string(),
+            own_report.map_or("?", |report| report.version.as_str()).to_string(),
             node.data_bytes
                 .zip(node.capacity_bytes)
                 .map_or("?".into(), |(used, all)| format!("{} of {}", bytes(used), bytes(all))),

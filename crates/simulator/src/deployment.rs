@@ -11,9 +11,6 @@ use node::api::{AdmissionLimits, Config, PipelineOrder, ValueCache};
 /// Most users have one node or three.
 const HOSTS: [usize; 16] = [1, 1, 1, 2, 3, 3, 3, 3, 3, 3, 4, 4, 5, 5, 6, 7];
 
-/// The cluster versions of the releases 0.1.0 to 0.4.0.
-const RELEASES: [u32; 4] = [8, 16, 25, 26];
-
 /// The settings of a seed.
 pub fn draw(seed: u64) -> Settings {
     let (mut settings, rng) = (settings(seed), &mut Rng::new(seed ^ 0x0de9_107e));
@@ -39,9 +36,9 @@ pub fn draw(seed: u64) -> Settings {
         0 => Past::Restored,
         1 => Past::RestoredBesideLiveData,
         2 => Past::Recovered,
-        // Earlier releases don't withstand these faults.
+        // The previous release doesn't withstand these faults.
         3 | 4 if !matches!(settings.style, Style::GreyFailures | Style::AllClocks) => {
-            Past::Release(pick(rng, &RELEASES))
+            Past::Release(catalog::OLDEST_SERVED_VERSION)
         }
         5 => Past::Split,
         _ => Past::None,

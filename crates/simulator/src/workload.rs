@@ -137,8 +137,8 @@ impl Workload {
             violations: Vec::new(),
         };
         (0..FAMILIES).for_each(|_| workload.add_family());
-        for (kind, version_min) in set.workloads(hosts) {
-            let pool = Pool::new(kind, version_min, workload.clients(), hosts, &mut rng);
+        for kind in set.workloads(hosts) {
+            let pool = Pool::new(kind, workload.clients(), hosts, &mut rng);
             workload.pools.push(pool);
         }
         workload

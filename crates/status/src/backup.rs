@@ -3,7 +3,6 @@
 use crate::info::one_line;
 use base::UnixMillis;
 use catalog::Catalog;
-use catalog::Feature;
 use catalog::backup::{BackupPlan, BackupProgress, ContinuousBackup, LAG_MS_MAX, StoppedBackup};
 use catalog::state::databases::Mode;
 use serde::{Deserialize, Serialize};
@@ -23,17 +22,13 @@ pub struct BackupStatus {
     pub behind: bool,
     /// The last failure, until something succeeds.
     pub error: Option<String>,
-    /// Its settings. Release 0.2.0 doesn't report them, nor the following.
-    #[serde(default)]
-    pub settings: Option<BackupSettings>,
-    /// The faults that don't make it fall behind, as sentences.
-    #[serde(default)]
+    /// The backup's settings.
+    pub settings: BackupSettings,
+    /// The faults that don't make the backup fall behind, as sentences.
     pub problems: Vec<String>,
     /// The last time that stored objects were found missing.
-    #[serde(default)]
     pub loss: Option<Loss>,
     /// The copies of the databases that aren't consistent.
-    #[serde(default)]
     pub databases: Vec<DatabaseCopy>,
 }
 
@@ -121,10 +116,7 @@ impl BackupStatus {
         // A new database has no copy for a moment, which `databases` shows.
         let is_old =
             |copy: &&DatabaseCopy| copy.node.is_none() && copy.age_ms.is_some_and(|age| age > LAG_MS_MAX);
-        let stale = databases
-            .iter()
-            .find(is_old)
-            .filter(|_| lag_ms <= LAG_MS_MAX && catalog.supports(Feature::AvailableLog));
+        let stale = databases.iter().find(is_old).filter(|_| lag_ms <= LAG_MS_MAX);
         let stale = stale.map(|_| {
             "its copy of the available databases is behind, until a new full backup is complete".into()
         });
@@ -138,7 +130,7 @@ impl BackupStatus {
             behind: lag_ms > LAG_MS_MAX
                 || progress.restorable_at.is_none() && (progress.error.is_some() || findings.loss.is_some()),
             error: progress.error.clone(),
-            settings: Some(BackupSettings::of(&backup.plan)),
+            settings: BackupSettings::of(&backup.plan),
             problems: retention.chain(findings.problems.iter().cloned()).chain(stale).collect(),
             databases,
             loss: findings.loss.clone().map(|(at, cause)| Loss { at_ms: at.0, cause }),
@@ -165,14 +157,13 @@ impl BackupStatus {
 fn copies_of(backup: &ContinuousBackup, catalog: &Catalog, now: UnixMillis) -> Vec<DatabaseCopy> {
     let BackupProgress { coverage, series, restorable_at, .. } = &backup.progress;
     let full_at = series.as_ref().and_then(|series| series.full_at);
-    // Earlier versions don't record what a full backup has.
-    let is_recorded = catalog.supports(Feature::AvailableLog);
+
     let mut copies = Vec::new();
     for record in catalog.databases().values() {
         let copy = |node, at: Option<UnixMillis>| DatabaseCopy {
             name: record.name.clone().unwrap_or_default(),
             node,
-            age_ms: restorable_at.and(if is_recorded { at } else { full_at }).map(|at| at.until(now)),
+            age_ms: restorable_at.and(at).map(|at| at.until(now)),
         };
         copies.extend((record.mode == Mode::Available).then(|| copy(None, coverage.available_at)));
         let homes = record.homes().filter(|home| catalog.active_member(*home).is_some());

@@ -2,31 +2,21 @@
 
 use crate::model::{GroupStatus, NodeStatus, Status};
 use base::{Index, NodeId};
-use catalog::Feature;
 use catalog::settings::failover::ClusterEmulation;
 use env::faults::Fault;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The Redis version that is reported. Clients choose their commands by it, so it rises only when the cluster
-/// version allows those.
-pub fn redis_version(cluster_version: u32) -> &'static str {
-    if Feature::Redis8Types.is_in(cluster_version) { "8.8.0" } else { "7.2.0" }
-}
+/// The Redis version that is reported. Clients choose their commands by it.
+pub const REDIS_VERSION: &str = "8.8.0";
 
 /// The names and versions of the Redis modules whose types are built in. Tools look for them before they use
 /// those types.
-pub fn modules(cluster_version: u32) -> &'static [(&'static str, u64)] {
-    match Feature::Search.is_in(cluster_version) {
-        true => &[("ReJSON", 80800), ("bf", 80800), ("search", 80800)],
-        false if Feature::Redis8Types.is_in(cluster_version) => &[("ReJSON", 80800), ("bf", 80800)],
-        false => &[],
-    }
-}
+pub const MODULES: [(&str, u64); 3] = [("ReJSON", 80800), ("bf", 80800), ("search", 80800)];
 
 /// Writes the reply of MODULE LIST, which is also part of HELLO's.
-pub fn write_modules(cluster_version: u32, reply: &mut resp::Writer<'_>) {
-    reply.array(modules(cluster_version).len());
-    for (name, version) in modules(cluster_version) {
+pub fn write_modules(reply: &mut resp::Writer<'_>) {
+    reply.array(MODULES.len());
+    for (name, version) in &MODULES {
         reply.map(4);
         ["name", name, "ver"].into_iter().for_each(|text| reply.text(text));
         reply.count(*version);

@@ -158,7 +158,7 @@ fn run_id(status: &Status) -> String {
 }
 
 fn process(fields: &mut Fields, status: &Status, mode: &str, port: Option<u16>) {
-    fields.field("redis_version", format::redis_version(status.cluster_version));
+    fields.field("redis_version", format::REDIS_VERSION);
     // As in a Redis built outside a git repository.
     fields.field("redis_git_sha1", "00000000");
     fields.field("redis_git_dirty", 0);
@@ -373,8 +373,8 @@ fn cpu(fields: &mut Fields, status: &Status, _: &Config) {
     fields.field("commands_per_flush", format_args!("{:.2}", commands as f64 / flushes.max(1) as f64));
 }
 
-fn modules(fields: &mut Fields, status: &Status, _: &Config) {
-    for (name, version) in format::modules(status.cluster_version) {
+fn modules(fields: &mut Fields, _: &Status, _: &Config) {
+    for (name, version) in format::MODULES {
         fields.field(
             "module",
             format_args!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]"),
@@ -446,7 +446,7 @@ fn sihai(fields: &mut Fields, status: &Status, config: &Config) {
     if let Some(backup) = &status.backup {
         fields.field("backup_lag_ms", backup.lag_ms);
         fields.flag("backup_behind", backup.behind);
-        fields.flag("backup_encrypted", backup.settings.is_some_and(|settings| settings.encrypted));
+        fields.flag("backup_encrypted", backup.settings.encrypted);
     }
     fields.field("nodes", status.nodes.len());
     fields.field("nodes_linked", status.nodes.iter().filter(|node| node.connected).count());

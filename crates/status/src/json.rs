@@ -1,9 +1,9 @@
 //! One node's view of the cluster as JSON, for `SIHAI STATUS` and HTTP. A node serializes a [`Report`], and
 //! `sihai status` deserializes it.
 //!
-//! Names are stable: fields are added, never renamed. A field that release 0.1.0 lacks needs
-//! `#[serde(default)]`, so that the reports of older nodes can still be read. 128-bit ids are hex strings,
-//! because JavaScript numbers can't hold them. Unknown values are `null`.
+//! The names that the manual shows are stable. A field that the previous release lacks needs
+//! `#[serde(default)]`, so that the reports of its nodes can be read during a rolling upgrade. 128-bit ids are
+//! hex strings, because JavaScript numbers can't hold them. Unknown values are `null`.
 
 use crate::backup::{BackupStatus, StoppedBackupStatus};
 use crate::comparison::ComparisonStatus;
@@ -40,49 +40,38 @@ pub struct Report {
     /// The reasons why it isn't ready.
     pub not_ready: Vec<String>,
     /// The elections and moves of replicas in progress that leave the node ready.
-    #[serde(default)]
     pub changes: Vec<String>,
     /// Whether the node is about to exit.
-    #[serde(default)]
     pub draining: bool,
     /// The node that Sentinel clients are sent to.
-    #[serde(default)]
     pub primary: Option<u32>,
     /// The members' zones.
-    #[serde(default)]
     pub zones: Vec<Zone>,
     /// The full disks and reached memory limits of all members.
-    #[serde(default)]
     pub warnings: Vec<String>,
     /// The continuous backup, if there is one.
-    #[serde(default)]
     pub backup: Option<BackupStatus>,
     /// The last one, while there is none.
-    #[serde(default)]
     pub stopped_backup: Option<StoppedBackupStatus>,
     /// The running or the last comparison of replicas.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub comparison: Option<ComparisonStatus>,
     /// The reporting node's value cache, if it has one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub value_cache: Option<ValueCacheStatus>,
     /// The shares of the reporting node's memory cap, if it has one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub memory_shares: Vec<MemoryShare>,
     /// The cluster version.
-    #[serde(default)]
     pub cluster_version: u32,
     /// Whether `cluster-version-hold` keeps it from rising.
-    #[serde(default)]
     pub cluster_version_hold: bool,
     /// The settings of placement that aren't met. They are no fault.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     /// The setting `auto-balance`.
-    #[serde(default)]
     pub auto_balance: bool,
     /// Whether the reporting node runs the balancer, and that may yet move something.
-    #[serde(default)]
     pub balancing: bool,
     /// Whether the node is still starting.
     pub loading: bool,
@@ -138,37 +127,28 @@ pub struct Node {
     /// How far its wall clock is ahead of the reporting node's.
     pub clock_ahead_ms: Option<i64>,
     /// Whether its disk is full.
-    #[serde(default)]
     pub disk_full: bool,
     /// Whether it has reached the limit that follows from its memory cap.
-    #[serde(default)]
     pub memory_full: bool,
     /// Whether writes that add data to it get `OOM`, for that limit, for `maxmemory`, or for a database's.
-    #[serde(default)]
     pub refusing_writes: bool,
     /// The databases that are at their own limit there, unless it is at `maxmemory` anyway.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub full_databases: Vec<String>,
     /// The size of its data, if it has reported that.
-    #[serde(default)]
     pub data_bytes: Option<u64>,
     /// The same once the moves in progress have ended.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub planned_bytes: Option<u64>,
     /// The data that it may hold: by `maxmemory`, its memory cap, or half of its machine's memory.
-    #[serde(default)]
     pub capacity_bytes: Option<u64>,
     /// The smoothed round-trip time from the reporting node, if it is known and the link is up.
-    #[serde(default)]
     pub rtt_us: Option<u64>,
     /// Its zone.
-    #[serde(default)]
     pub zone: Option<String>,
     /// Whether clients should use it.
-    #[serde(default)]
     pub serving: Option<bool>,
     /// The faults that it reports.
-    #[serde(default)]
     pub faults: Vec<Fault>,
 }
 
@@ -180,10 +160,10 @@ pub struct Fault {
     /// What it means, and what to do.
     pub text: String,
     /// The other end of a broken link.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub peer: Option<u32>,
     /// The shard that it has stopped on this node.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub stopped_shard: Option<u32>,
 }
 
@@ -229,10 +209,9 @@ pub struct Group {
     /// The reporting node's replica.
     pub own: Option<LocalReplica>,
     /// Whether the reporting node leads it, and its replicas are those that the catalog wants.
-    #[serde(default)]
     pub settled: bool,
     /// The shard that is being split off it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub splits_into: Option<u32>,
     /// The nodes that are to get a voting replica, if the reporting node has one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -275,7 +254,6 @@ pub struct LocalReplica {
     /// The size of the log since the last snapshot.
     pub log_bytes: u64,
     /// The requests that it has served or proposed as leader.
-    #[serde(default)]
     pub requests: u64,
 }
 
@@ -296,17 +274,13 @@ pub struct Database {
     pub keys: u64,
     /// Those of them that have a TTL.
     pub volatile: u64,
-    /// All members that have a local database. Release 0.2.0 doesn't report them, nor the following.
-    #[serde(default)]
+    /// All members that have a local database.
     pub nodes: Vec<u32>,
     /// The memory that it takes.
-    #[serde(default)]
     pub memory_bytes: u64,
     /// Its own limit for that; 0 if it has none.
-    #[serde(default)]
     pub maxmemory: u64,
     /// The eviction policy in force for it.
-    #[serde(default)]
     pub maxmemory_policy: String,
 }
 
@@ -335,9 +309,8 @@ pub struct Available {
     pub to_fetch: Option<u64>,
     /// During a large repair: the number of source nodes.
     pub sources: Option<u64>,
-    /// Whether this node was removed, and a member has all its writes. Absent before release 0.4.0.
-    #[serde(default)]
-    pub handed_over: Option<bool>,
+    /// Whether this node was removed, and a member has all its writes.
+    pub handed_over: bool,
 }
 
 /// How far a peer is behind in the available databases.
@@ -374,7 +347,6 @@ pub struct Machine {
     /// Total memory of the machine.
     pub memory_total_bytes: u64,
     /// The limit for data under the process's memory cap, if that applies.
-    #[serde(default)]
     pub memory_limit_bytes: Option<u64>,
     /// Memory of the data.
     pub keyspace_bytes: u64,
@@ -427,13 +399,10 @@ pub struct Counters {
     /// Reads that needed a quorum round (ReadIndex).
     pub round_reads: u64,
     /// Linearizable reads served by a follower.
-    #[serde(default)]
     pub follower_reads: u64,
     /// Reads that a follower had to leave to the leader.
-    #[serde(default)]
     pub follower_read_fallbacks: u64,
     /// Reads served with bounded staleness.
-    #[serde(default)]
     pub stale_reads: u64,
     /// Elections won.
     pub elections_won: u64,
@@ -446,21 +415,14 @@ pub struct Counters {
     /// Clients connected now.
     pub clients: u64,
     /// Clients whose next command waits for admission.
-    #[serde(default)]
     pub admission_waiting: u64,
     /// How long the first of them has waited.
-    #[serde(default)]
     pub admission_wait_ms: u64,
     /// Error replies, by error code.
     pub errors: BTreeMap<String, u64>,
 }
 
 impl Report {
-    /// The node's version, for people. Release 0.2.0 calls itself 0.1.0, which reported no cluster version.
-    pub fn release(&self) -> &str {
-        if self.version == "0.1.0" && self.cluster_version > 0 { "0.2.0" } else { &self.version }
-    }
-
     /// Why the node isn't ready, and the changes in progress. There are none in a settled cluster.
     pub fn unsettled(&self) -> impl Iterator<Item = &String> {
         self.not_ready.iter().chain(&self.changes)
@@ -648,7 +610,7 @@ impl Available {
             fetched: available.fetching.map(|(done, ..)| done),
             to_fetch: available.fetching.map(|(_, all, _)| all),
             sources: available.fetching.map(|(.., sources)| sources),
-            handed_over: Some(available.is_handed_over),
+            handed_over: available.is_handed_over,
         }
     }
 }

@@ -162,7 +162,7 @@ fn reply_for(status: &Status, client: &str, command: &[&str], protocol: Protocol
 #[test]
 fn info_output_is_stable() {
     let expected = "\
-        # Server|redis_version:7.2.0|redis_git_sha1:00000000|redis_git_dirty:0|redis_mode:standalone|os:|arch_bits:64|process_id:4711|\
+        # Server|redis_version:8.8.0|redis_git_sha1:00000000|redis_git_dirty:0|redis_mode:standalone|os:|arch_bits:64|process_id:4711|\
         run_id:0000000000000abc000000010000000000000009|tcp_port:6379|\
         server_time_usec:1700000000000000|uptime_in_seconds:90061|uptime_in_days:1||\
         # Clients|connected_clients:1|maxclients:10000|blocked_clients:0|tracking_clients:0|pubsub_clients:0|total_blocking_keys:0|total_blocking_keys_on_nokey:0|\
@@ -183,7 +183,10 @@ fn info_output_is_stable() {
         # Replication|role:master|connected_slaves:0|master_replid:0000000000000abc000000010000000000000009|\
         master_replid2:0000000000000000000000000000000000000000|master_repl_offset:16||\
         # CPU|used_cpu_sys:0.250001|used_cpu_user:1.500000|used_cpu_engine:0.000000|engine_flushes:0|commands_per_flush:70.00||\
-        # Modules||\
+        # Modules|\
+        module:name=ReJSON,ver=80800,api=1,filters=0,usedby=[],using=[],options=[]|\
+        module:name=bf,ver=80800,api=1,filters=0,usedby=[],using=[],options=[]|\
+        module:name=search,ver=80800,api=1,filters=0,usedby=[],using=[],options=[]||\
         # Errorstats|errorstat_ERR:count=2|errorstat_NOQUORUM:count=1||\
         # Cluster|cluster_enabled:0||\
         # Keyspace|db0:keys=4,expires=1,avg_ttl=0||\
@@ -418,34 +421,6 @@ fn status_json_is_stable() {
         \"elections_won\":0,\"snapshots_taken\":0,\"snapshots_installed\":0,\
         \"errors_total\":3,\"clients\":1,\"admission_waiting\":0,\"admission_wait_ms\":0,\"errors\":{\"ERR\":2,\"NOQUORUM\":1}}}";
     assert_eq!(status_json(&status), expected);
-}
-
-#[test]
-fn the_report_of_release_0_1_0_is_read() {
-    let json = "{\"version\":\"0.1.0\",\"cluster\":\"00000000000000000000000000000abc\",\"node\":1,\"epoch\":3,\
-        \"wall_ms\":1700000000000,\"uptime_ms\":90061500,\"ready\":false,\
-        \"not_ready\":[\"node 3 can't be \\\"reached\\\"\"],\"loading\":false,\"shards\":2,\"copies_wanted\":3,\
-        \"copies_held\":1,\"copies_voting\":1,\"acknowledged_on_disks\":1,\
-        \"nodes\":[{\"id\":1,\"host\":1,\"me\":true,\"client\":\"10.0.0.1:6379\",\"peer\":\"10.0.0.1:16379\",\
-        \"http\":\"10.0.0.1:8379\",\"linked\":true,\"silent_ms\":0,\"leads\":1,\"copies\":3,\"clock_ahead_ms\":null}],\
-        \"groups\":[{\"group\":0,\"name\":\"meta\",\"slots\":[],\"leader\":2,\"term\":2,\"copies\":[\
-        {\"node\":1,\"generation\":4,\"voter\":true,\"durable\":null,\"lag\":null},\
-        {\"node\":2,\"generation\":4,\"voter\":true,\"durable\":null,\"lag\":null},\
-        {\"node\":3,\"generation\":4,\"voter\":true,\"durable\":null,\"lag\":null}],\"own\":null},\
-        {\"group\":1,\"name\":\"shard 1\",\"slots\":[[0,8191]],\"leader\":1,\"term\":2,\"copies\":[\
-        {\"node\":1,\"generation\":4,\"voter\":true,\"durable\":9,\"lag\":0}],\"own\":{\"leads\":true,\"last\":9,\
-        \"committed\":9,\"applied\":8,\"keys\":2,\"memory_bytes\":1000,\"log_bytes\":300}}],\
-        \"databases\":[{\"index\":0,\"name\":\"\",\"mode\":\"consistent\",\"state\":\"open\",\"node\":null,\"keys\":4,\"volatile\":1}],\"available\":null,\
-        \"disk\":{\"log_bytes\":4096,\"free_bytes\":77,\"degraded\":[\"second\"]},\
-        \"machine\":{\"memory_bytes\":3500000,\"memory_total_bytes\":8589934592,\"keyspace_bytes\":1000,\
-        \"cpu_user_us\":1500000,\"cpu_system_us\":250001},\
-        \"counters\":{\"connections\":5,\"connections_refused\":0,\"commands\":70,\"forwarded\":0,\"bytes_in\":0,\
-        \"bytes_out\":0,\"keyspace_hits\":6,\"keyspace_misses\":0,\"expired\":0,\"evicted\":0,\"proposals\":0,\"disk_writes\":0,\
-        \"lease_reads\":0,\"round_reads\":0,\"follower_reads\":0,\"follower_read_fallbacks\":0,\"stale_reads\":0,\
-        \"elections_won\":0,\"snapshots_taken\":0,\"snapshots_installed\":0,\
-        \"errors_total\":3,\"clients\":1,\"errors\":{\"ERR\":2,\"NOQUORUM\":1}}}";
-    let report: Report = serde_json::from_str(json).expect("a report");
-    assert_eq!((report.node, report.warnings.len(), report.nodes[0].disk_full), (1, 0, false));
 }
 
 #[test]

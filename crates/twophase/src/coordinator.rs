@@ -107,8 +107,6 @@ pub enum Input {
         /// Whether the read may take longer than a lock window lasts. Such a read takes its locks through the
         /// log after one failed attempt, since a retry would fail at the same cost.
         is_costly: bool,
-        /// Whether all nodes know [`ReplyBody::Deferred`].
-        can_defer: bool,
         /// Whether all nodes know [`RequestBody::Validate`].
         can_validate: bool,
         /// The latest time at which the client gets a reply, unless deferred queries are making progress.
@@ -334,10 +332,10 @@ impl Core for Coordinator {
             Input::Cancel { ticket } => self.cancel(now, ticket, out),
             Input::Renew { ticket, is_long } => self.renew(ticket, is_long, out),
             Input::Unfreeze { ticket } => self.unfreeze(now, ticket, &mut BTreeMap::new(), out),
-            Input::Read { ticket, parts, is_costly, can_defer, can_validate, deadline } => {
+            Input::Read { ticket, parts, is_costly, can_validate, deadline } => {
                 self.counters.reads += 1;
                 let tries = if is_costly { 1 } else { self.config.read_tries };
-                self.begin_read(now, ticket, parts, (tries, can_defer, can_validate), deadline, out);
+                self.begin_read(now, ticket, parts, (tries, can_validate), deadline, out);
             }
             Input::Reply(Reply { from, body }) => match body {
                 ReplyBody::Status { id, round, status } => {

@@ -77,8 +77,6 @@ impl EventClasses {
     );
     /// `a`: Redis's arrays, which don't exist here.
     const ARRAY: Self = Self(1 << 18);
-    /// The letters that a node before cluster version 23 can't parse.
-    pub const OF_REDIS_8: Self = Self(Self::DETAILED.0 | Self::SUBKEYS.0 | Self::ARRAY.0);
     /// `A`: the classes of the types, generic commands, expiry and eviction.
     pub const ALL: Self = Self(
         EventClass::Generic as u32

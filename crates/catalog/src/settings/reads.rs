@@ -2,7 +2,6 @@
 
 use super::ClusterParameter;
 use super::parse::{boolean, integer, names, yes_no};
-use crate::Feature;
 use crate::state::{Catalog, setting};
 use base::Duration;
 use base::database::EventClass;
@@ -70,8 +69,7 @@ pub static PARAMETERS: [ClusterParameter<Reads>; 3] = [
 pub fn from_catalog(catalog: &Catalog) -> Reads {
     let mut reads = super::from_catalog(&PARAMETERS, catalog);
     reads.uses_leases = catalog.setting(setting::CHANGED_LEASE_READS) == Some("yes");
-    reads.at_followers &= catalog.supports(Feature::FollowerReads)
-        && !catalog.events().has(EventClass::KeyMiss)
+    reads.at_followers &= !catalog.events().has(EventClass::KeyMiss)
         && catalog.comparison().is_none_or(|comparison| comparison.differences.is_empty());
     reads
 }

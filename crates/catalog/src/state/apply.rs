@@ -103,12 +103,9 @@ impl Catalog {
         outcome.unwrap_or_else(|why| CatalogOutcome::Rejected(why.into()))
     }
 
-    /// Makes a command fail if the placement changes before it, where the cluster version allows.
+    /// Makes a command fail if the placement changes before it.
     pub fn at_this_epoch(&self, command: CatalogCommand) -> CatalogCommand {
-        match self.supports(Feature::ConditionalPlacement) {
-            true => CatalogCommand::AtEpoch { epoch: self.epoch, commands: vec![command] },
-            false => command,
-        }
+        CatalogCommand::AtEpoch { epoch: self.epoch, commands: vec![command] }
     }
 
     fn apply_at(&mut self, epoch: u64, commands: Vec<CatalogCommand>) -> CatalogOutcome {

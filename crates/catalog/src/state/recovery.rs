@@ -9,7 +9,6 @@ use crate::acl::password::PasswordDigest;
 use crate::acl::{DEFAULT, User};
 use crate::backup::StoppedBackup;
 use crate::password_file::record_key;
-use crate::settings::upgrade::setting_to_keep;
 use base::{DatabaseId, DatabaseIndex, NodeId};
 use std::collections::BTreeSet;
 
@@ -77,7 +76,6 @@ impl Catalog {
         // The new logs don't continue the stored ones, and the new nodes may not reach the location.
         if let Some(backup) = self.backup.take() {
             self.stopped_backup = Some(Box::new(StoppedBackup { plan: backup.plan, is_by_recovery: true }));
-            self.settings.extend(setting_to_keep(self, Feature::BackupRelay.version()));
             self.version = self.version.max(Feature::BackupRelay.version());
         }
         (self.cluster, self.version) = (cluster, self.version.max(Feature::Backups.version()));

@@ -2,7 +2,6 @@
 
 use super::swaps::{Pair, SwapStep};
 use super::{Catalog, InitialCluster, MemberState, Timing, setting};
-use crate::Feature;
 use crate::acl::password::PasswordDigest;
 use crate::acl::{DEFAULT, NAME_BYTES_MAX, USER_BYTES_MAX, USERS_MAX, User, rules};
 use crate::command::{CatalogCommand, CatalogOutcome, Setting};
@@ -611,7 +610,7 @@ fn oldest_loaded_scripts_are_evicted() {
 fn split_encodings_are_stable() {
     let hex = |bytes: Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let mut catalog = bootstrapped(1);
-    catalog.version = Feature::Splits.version();
+    catalog.version = 20;
     let begin = CatalogCommand::BeginSplit { parent: GroupId(1), at: base::Slot::new(258) };
     let finish = CatalogCommand::FinishSplit { child: GroupId(3), origin: base::Index(9) };
     assert!(hex(begin.to_bytes()).ends_with("2001000000010201"));

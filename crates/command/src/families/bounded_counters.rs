@@ -2,7 +2,6 @@
 
 use super::expiry::set_and_notify;
 use super::strings::TtlOption;
-use crate::Dialect;
 use crate::args::number_text;
 use crate::args::{integer, is};
 use crate::error::Error;
@@ -15,7 +14,6 @@ use resp::Protocol;
 
 /// This family's entries in the command table.
 pub(crate) const SPECS: &[Spec] = &[Spec::new(37, "increx", -2, Group::String, Scope::Keys)
-    .dialect(Dialect::Redis8)
     .flags(&[F::WRITE, F::DENYOOM, F::FAST])
     .keys_at(spec::KEY_READ_AND_CHANGED)
     .docs("8.8.0", "O(1)", "Adds to a number within bounds, and sets its time to live.")

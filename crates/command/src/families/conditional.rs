@@ -36,7 +36,6 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs("8.4.0", "O(N) for N bytes", "Returns the XXH3 digest of a string, as DELEX takes it.")
         .handler(digest),
     string(20, "delifeq", 3)
-        .dialect(Dialect::Redis8)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(&[spec::at(1, 0, 1, &[K::RM, K::DELETE])])
         .docs("9.0.0", "O(N) for N bytes compared", "Deletes a key if it holds this string.")

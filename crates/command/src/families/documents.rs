@@ -29,9 +29,7 @@ const GROWS: &[F] = &[F::WRITE, F::DENYOOM];
 
 const fn document(id: u16, name: &'static str, arity: i32, summary: &'static str) -> Spec {
     let complexity = "O(N) for the N values that the path visits, or that are added, removed or returned";
-    Spec::new(id, name, arity, Group::Json, Scope::Keys)
-        .dialect(Dialect::Redis8Types)
-        .docs("8.0.0", complexity, summary)
+    Spec::new(id, name, arity, Group::Json, Scope::Keys).docs("8.0.0", complexity, summary)
 }
 
 pub(crate) const SPECS: &[Spec] = &[

@@ -1,6 +1,5 @@
 //! Bloom filters: the `BF.*` commands of Redis 8.
 
-use crate::Dialect;
 use crate::args::{float, integer, is};
 use crate::error::Error;
 use crate::execute::Context;
@@ -16,9 +15,7 @@ const WRITES: &[F] = &[F::WRITE, F::DENYOOM];
 
 const fn filter(id: u16, name: &'static str, arity: i32, summary: &'static str) -> Spec {
     let complexity = "O(K) for each item, with K hash functions in all layers";
-    Spec::new(id, name, arity, Group::Bloom, Scope::Keys)
-        .dialect(Dialect::Redis8Types)
-        .docs("8.0.0", complexity, summary)
+    Spec::new(id, name, arity, Group::Bloom, Scope::Keys).docs("8.0.0", complexity, summary)
 }
 
 pub(crate) const SPECS: &[Spec] = &[

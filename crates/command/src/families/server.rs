@@ -1,7 +1,6 @@
 //! Specs of the node and cluster commands. The gateway handles them, except MEMORY USAGE, which runs at its
 //! key's shard.
 
-use crate::Dialect;
 use crate::args::{integer, is};
 use crate::error::Error;
 use crate::execute::Context;
@@ -359,7 +358,6 @@ const CLUSTER: &[Spec] = &[
         .docs("3.0.0", "O(N) for N keys returned", "Returns keys of a slot.")
         .tips(VARYING),
     cluster(811, "cluster|slot-stats", -4)
-        .dialect(Dialect::Redis8Types)
         .docs("8.2.0", "O(N) for N slots", "Counts the keys of a range of slots, or finds the fullest slots.")
         .tips(VARYING),
     cluster(522, "cluster|myshardid", 2)

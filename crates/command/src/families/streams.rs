@@ -5,7 +5,6 @@
 //! keep their original meaning on a retry, so `blocking_args` replaces them with concrete ids when the wait
 //! begins.
 
-use crate::Dialect;
 use crate::error::Error;
 use crate::spec::{self, Begin, Find, Flags as F, Group, KeyFlags as K, KeySpec, Scope, Spec};
 
@@ -148,19 +147,16 @@ pub(crate) const SPECS: &[Spec] = &[
         .tips(VARYING)
         .handler(claims::xpending),
     stream(698, "xdelex", -5)
-        .dialect(Dialect::Redis8)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(KEY_TRIMMED)
         .docs("8.2.0", "O(log(N)) for each id and group", "Deletes entries, with regard to the groups.")
         .handler(references::xdelex),
     stream(699, "xackdel", -6)
-        .dialect(Dialect::Redis8)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(&[spec::at(1, 0, 1, &[K::RW, K::UPDATE, K::DELETE])])
         .docs("8.2.0", "O(log(N)) for each id and group", "Acknowledges entries, and deletes them.")
         .handler(references::xackdel),
     stream(700, "xnack", -7)
-        .dialect(Dialect::Redis8Types)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(spec::KEY_UPDATED)
         .docs(
@@ -170,7 +166,6 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .handler(release::xnack),
     stream(701, "xcfgset", -2)
-        .dialect(Dialect::Redis8Types)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(spec::KEY_UPDATED)
         .docs(
@@ -180,7 +175,6 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .handler(idempotence::xcfgset),
     stream(702, "xidmprecord", 5)
-        .dialect(Dialect::Redis8Types)
         .flags(&[F::WRITE, F::DENYOOM, F::FAST])
         .keys_at(spec::KEY_UPDATED)
         .docs("8.6.2", "O(log(N))", "Records an existing entry as a message of idempotent XADD.")

@@ -1,11 +1,10 @@
 //! Specs of COMMANDLOG and HOTKEYS, which find the commands and keys that load a node. The gateway handles
 //! them.
 
-use crate::Dialect;
 use crate::spec::{Flags as F, Group, Scope, Spec};
 
 const fn container(id: u16, name: &'static str, arity: i32) -> Spec {
-    Spec::new(id, name, arity, Group::Server, Scope::Node).dialect(Dialect::Redis8Types)
+    Spec::new(id, name, arity, Group::Server, Scope::Node)
 }
 
 const fn admin(id: u16, name: &'static str, arity: i32) -> Spec {

@@ -60,7 +60,7 @@ fn row(viewer: &Viewer, cluster: &Cluster, member: &Member) -> Markup {
                 td.number { (format::bytes(report.machine.memory_bytes)) }
                 td.number { (format::bytes(report.disk.free_bytes)) }
                 td.number { (format::duration(language, report.uptime_ms)) }
-                td { (report.release()) }
+                td { (report.version) }
                 td.age { @if latest.age_ms == 0 { (language.pick("now", "刚刚")) } @else { (tr!(language, "{age} ago", "{age}前")) } }
             } @else {
                 @for _ in 0..5 { td.number { "–" } }

@@ -56,10 +56,8 @@ pub(super) fn list(cluster: &Cluster) -> Vec<Database> {
     let replicas = ShardReplicas::of(cluster);
     let describe = |index: u32| {
         let known = listed.get(&index);
-        let mut homes = known.map(|database| database.nodes.clone()).unwrap_or_default();
-        if homes.is_empty() {
-            homes.extend(known.and_then(|database| database.node));
-        }
+        let homes = known.map(|database| database.nodes.clone()).unwrap_or_default();
+
         let copies = cluster.fresh().flat_map(|report| &report.databases).filter(|it| it.index == index);
         let limit = known.filter(|database| database.maxmemory > 0).map(|database| Limit {
             bytes: database.maxmemory,

@@ -9,7 +9,6 @@ use super::{CommitKind, CommitOwner, CommitResult, collect_replies};
 use crate::coordinator::Coordinator;
 use base::{GroupId, NodeId, Time};
 use bytes::Bytes;
-use catalog::Feature;
 use env::request::Waiter;
 use env::trace::TraceKey;
 use env::trace::record::Kind;
@@ -142,11 +141,8 @@ impl Coordinator {
 
     fn coordinate_read(&mut self, env: &Env, ticket: u64, Read { parts, is_costly, deadline, .. }: Read) {
         let can_validate = multiraft::can_validate_windows(env);
-        let can_defer = can_validate || env.supports(Feature::ColdValues);
-        self.step_coordinator(
-            env,
-            Input::Read { ticket, parts, is_costly, can_defer, can_validate, deadline },
-        );
+
+        self.step_coordinator(env, Input::Read { ticket, parts, is_costly, can_validate, deadline });
     }
 }
 
@@ -155,7 +151,7 @@ fn choose_delegate(env: &Env, raft: &MultiRaft, parts: &BTreeMap<GroupId, Part>)
         parts.keys().map(|group| raft.leader_of(env, *group)).collect::<Option<_>>()?;
     let node = raft.distances().clearly_nearer(env.me(), &leaders)?;
     let group = *parts.keys().find(|group| raft.leader_of(env, **group) == Some(node))?;
-    env.supports(Feature::FollowerReads).then_some(Delegate { node, group, since: env.now() })
+    Some(Delegate { node, group, since: env.now() })
 }
 
 /// After anything but a success the gateway reads by itself, and so has its own timeout and errors.

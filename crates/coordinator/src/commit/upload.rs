@@ -32,9 +32,10 @@ impl Coordinator {
         parts: &mut BTreeMap<GroupId, Part>,
     ) -> bool {
         let config = &self.commits.config;
-        let Some(bytes_max) = io.env.unsplit_bytes_max().filter(|_| kind != CommitKind::Read) else {
+        if kind == CommitKind::Read {
             return false;
-        };
+        }
+        let bytes_max = io.env.unsplit_bytes_max();
         // The protocol rejects these, and couldn't count the locks of uploaded parts.
         let locks: usize = parts.values().map(|part| part.locks.len() + part.checks.len()).sum();
         if locks > config.locks_max || parts.len() > config.participants_max {

@@ -66,7 +66,7 @@ impl Coordinator {
             return self.finish_occ(io, raft, id, results, remainder);
         }
         plant_bugs(&io.env.config().bugs, &mut parts);
-        let bytes_max = io.env.write_bytes_max();
+        let bytes_max = io.env.config().write_bytes_max;
         if let Some(bytes) = parts.values().map(SubTransaction::write_bytes).find(|bytes| *bytes > bytes_max)
         {
             return self.fail_occ(io, raft, id, RequestError::Other(write_set_too_large(bytes, bytes_max)));
@@ -77,8 +77,7 @@ impl Coordinator {
             return self.fail_occ(io, raft, id, RequestError::UnknownTime);
         }
         add_receipts(txn, &results, &remainder, &mut parts);
-        txn.attempt.is_large =
-            io.env.unsplit_bytes_max().is_some_and(|max| parts.values().any(|part| logged_bytes(part) > max));
+        txn.attempt.is_large = parts.values().any(|part| logged_bytes(part) > io.env.unsplit_bytes_max());
         if txn.attempt.has_read_pending && (txn.attempt.is_large || parts.len() > 1) {
             return self.handle_occ_conflict(io, raft, id);
         }

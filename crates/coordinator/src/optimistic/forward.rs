@@ -13,7 +13,6 @@ use crate::coordinator::Coordinator;
 use base::codec::{Decode, Encoder};
 use base::{Duration, GroupId, NodeId, Time};
 use bytes::Bytes;
-use catalog::Feature;
 use env::request::Waiter;
 use env::trace::TraceKey;
 use env::trace::propagation::SpanId;
@@ -76,7 +75,7 @@ impl Forwards {
 impl Coordinator {
     /// The other node that should execute the requests whose first key is on shard `home`, if there is one.
     pub(super) fn executor_of(env: &Env, raft: &MultiRaft, home: GroupId) -> Option<NodeId> {
-        raft.leader_of(env, home).filter(|leader| *leader != env.me() && env.supports(Feature::Receipts))
+        raft.leader_of(env, home).filter(|leader| *leader != env.me())
     }
 
     /// Sends a run to a shard's leader.

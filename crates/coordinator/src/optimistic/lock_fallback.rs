@@ -11,7 +11,6 @@ use super::txn::{OccTxn, Remainder, Run, Stage, TxnKind};
 use crate::commit::CommitOwner;
 use crate::coordinator::Coordinator;
 use base::{Duration, GroupId, Time};
-use catalog::Feature;
 use catalog::state::databases::is_consistent;
 use env::{Env, Io};
 use multiraft::MultiRaft;
@@ -55,10 +54,7 @@ impl OccTxn {
     /// them would abort it for ever.
     pub(super) fn holds_back_batches(&self, env: &Env) -> bool {
         let is_slow = self.attempt.since.is_some_and(|since| env.now().since(since) >= UNLOCKED_WAIT_MAX);
-        !(self.runs_unlocked()
-            && is_slow
-            && env.supports(Feature::RenewedLocks)
-            && is_consistent(self.database()))
+        !(self.runs_unlocked() && is_slow && is_consistent(self.database()))
     }
 
     /// The renewal of its locks, unless it has none, or may have become endless.
@@ -137,7 +133,7 @@ impl Coordinator {
 
     /// Renews the locks of requests.
     pub(super) fn renew_occ_locks(&mut self, env: &Env) {
-        if !env.supports(Feature::RenewedLocks) || base::bug!(env.config().bugs.locks_are_not_renewed) {
+        if base::bug!(env.config().bugs.locks_are_not_renewed) {
             return;
         }
         let alive = self.occ.txns.iter().filter(|(id, _)| !self.scripts.is_killed(**id));
@@ -218,7 +214,7 @@ impl Coordinator {
         }
         base::mark!("occ_locks_keys");
         let mode = if txn.steps.iter().any(Step::may_write) { Mode::Exclusive } else { Mode::Shared };
-        for locks in locks.values_mut().filter(|_| env.supports(Feature::RenewedLocks)) {
+        for locks in locks.values_mut() {
             locks.extend(Vec::from_iter(locks.iter().map(|lock| lock.for_update(mode))));
         }
         let timeout = match txn.kind {

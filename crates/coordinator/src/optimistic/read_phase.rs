@@ -14,7 +14,6 @@ use crate::coordinator::Coordinator;
 use crate::event::Event;
 use base::{DatabaseId, Duration, GroupId};
 use bytes::Bytes;
-use catalog::Feature;
 use env::request::Waiter;
 use env::trace::TraceKey;
 use env::trace::record::Kind;
@@ -423,10 +422,10 @@ fn queries_for(
             FetchLevel::LockedValue
         } else if is_local {
             raft.subscribe_to_commits(env);
-            // The former counts as a use of the key, by which the leader evicts.
-            if env.supports(Feature::Receipts) { FetchLevel::SmallValue(0) } else { FetchLevel::Metadata }
-        } else if raft.is_serving(group) || !env.supports(Feature::Receipts) {
-            // A local leader shares any value for free, and an older release can't evaluate commands.
+            // Unlike a fetch of the metadata, this counts as a use of the key, by which the leader evicts.
+            FetchLevel::SmallValue(0)
+        } else if raft.is_serving(group) {
+            // A local leader shares any value for free.
             whole(level)
         } else {
             level

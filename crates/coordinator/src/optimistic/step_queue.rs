@@ -15,7 +15,6 @@ use super::{OccOwner, OccTable};
 use crate::coordinator::Coordinator;
 use crate::event::Event;
 use base::{Duration, GroupId, Time};
-use catalog::Feature;
 use env::trace::TraceKey;
 use env::trace::propagation::SpanId;
 use env::{Env, Io};
@@ -290,12 +289,11 @@ impl Coordinator {
             return self.start_alone(io, raft, run, owner, conditions);
         }
         let home = home_of(raft, &run.steps);
-        let can_forward =
-            io.env.supports(Feature::ContinuedSteps) || !run.steps.iter().any(|step| step.continues);
+
         // A run that times out on its way gets UNKNOWN.
         let has_time = now.since(queue.since) < io.env.config().request_timeout * 4 / 5;
         let leader = home
-            .filter(|_| can_forward && has_time && queue.forwards < FORWARDS_MAX)
+            .filter(|_| has_time && queue.forwards < FORWARDS_MAX)
             .and_then(|home| Some((home, Self::executor_of(io.env, raft, home)?)));
         match leader {
             Some((home, leader)) => {

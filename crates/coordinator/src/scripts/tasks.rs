@@ -185,7 +185,6 @@ impl Scripts {
             acked_replicas: raft.guaranteed_replicas(database),
             acked_disks: raft.acked_disks(env, database),
             lacks_replicas: raft.lacks_replicas(),
-            has_legacy_xinfo: raft.catalog().is_some_and(catalog::settings::upgrade::has_legacy_xinfo),
             observers: CallObservers { monitors: self.is_monitored, is_tracking: false },
         }
     }

@@ -88,6 +88,8 @@ pub struct Config {
     pub append_bytes_max: usize,
     /// The size of the pieces into which a large operation is split. At least 1.
     pub piece_bytes: usize,
+    /// The most that one command, one transaction or a script's writes to one shard may take.
+    pub write_bytes_max: usize,
     /// The approximate size of a snapshot chunk.
     pub snapshot_chunk_bytes: usize,
     /// Scripts and cross-shard commands read values of at least this size from the local replica instead of
@@ -307,6 +309,7 @@ impl Default for Config {
             backup_key_file: None,
             append_bytes_max: 1 << 20,
             piece_bytes: 256 << 10,
+            write_bytes_max: shard::limits::SPLIT_WRITE_BYTES_MAX,
             snapshot_chunk_bytes: 256 << 10,
             local_read_bytes_min: 2 << 10,
             reserved_value_bytes_max: u64::MAX,

@@ -9,7 +9,7 @@ use crate::trace::Tracer;
 use crate::wal::sync_policy::SyncPolicy;
 use crate::wal::{DiskQueue, DiskRead};
 use base::{NodeId, Rng, SessionId, Time};
-use catalog::Feature;
+use catalog::{Feature, OLDEST_SERVED_VERSION};
 use shard::state_machine::WallClock;
 use std::collections::{BTreeMap, BTreeSet};
 use storage::Token;
@@ -45,36 +45,21 @@ impl Env {
         feature.is_in(self.cluster_version)
     }
 
-    /// Fails with an error for a client unless the cluster version has this feature. `subject` begins the
-    /// sentence, as in "jobs need".
-    pub fn require(&self, feature: Feature, subject: &str) -> Result<(), String> {
-        if self.supports(feature) {
-            return Ok(());
-        }
-        let (needed, current) = (feature.version(), self.cluster_version);
-        Err(format!(
-            "ERR {subject} cluster version {needed}, and the cluster is at {current}: upgrade all nodes, and lift \
-             cluster-version-hold"
-        ))
-    }
-
-    /// The epoch for an operation that means its database under whichever index.
-    pub fn any_epoch(&self) -> base::MappingEpoch {
-        if self.supports(Feature::FencedSwaps) { base::MappingEpoch::ANY } else { base::MappingEpoch::FIRST }
+    /// Whether the cluster hasn't reached [`OLDEST_SERVED_VERSION`], or this node doesn't know that yet.
+    /// Until then, members may run releases that can't read this node's log entries.
+    #[inline]
+    pub fn awaits_upgrade(&self) -> bool {
+        !self.is_upgraded
     }
 
     /// The newest dialect of commands that all nodes understand.
     #[inline]
     pub fn dialect(&self) -> command::Dialect {
-        let has_unicode = self.supports(Feature::UnicodePatterns);
-        match self.supports(Feature::Redis8Info) {
-            true if has_unicode && self.has_detailed_events => command::Dialect::UnicodePatternsAndEvents,
-            true if has_unicode => command::Dialect::UnicodePatterns,
-            true if self.has_detailed_events => command::Dialect::DetailedEvents,
-            true => command::Dialect::Redis8Info,
-            false if self.supports(Feature::Redis8Types) => command::Dialect::Redis8Types,
-            false if self.supports(Feature::Redis8) => command::Dialect::Redis8,
-            false => command::Dialect::Redis7,
+        match (self.supports(Feature::UnicodePatterns), self.has_detailed_events) {
+            (true, true) => command::Dialect::UnicodePatternsAndEvents,
+            (true, false) => command::Dialect::UnicodePatterns,
+            (false, true) => command::Dialect::DetailedEvents,
+            (false, false) => command::Dialect::Redis8Info,
         }
     }
 
@@ -86,6 +71,8 @@ impl Env {
     /// Sets [`Self::cluster_version`].
     pub fn set_cluster_version(&mut self, value: u32) {
         self.cluster_version = value;
+        // A catalog that is rebuilt passes through the earlier versions again.
+        self.is_upgraded |= value >= OLDEST_SERVED_VERSION;
     }
 
     /// This incarnation of this node.

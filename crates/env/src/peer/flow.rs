@@ -45,7 +45,6 @@ impl Flow {
             | PeerMessage::MemberRemoved
             | PeerMessage::SentinelPort(_)
             | PeerMessage::Faults(_)
-            | PeerMessage::Usage(_)
             | PeerMessage::Memory(_)
             | PeerMessage::IndexProbe(_)
             | PeerMessage::BuiltIndexes(_)
@@ -56,7 +55,6 @@ impl Flow {
             PeerMessage::Reply(reply) => Flow::Requests(reply.group),
             PeerMessage::Txn(TxnMessage::Request { to: group, .. })
             | PeerMessage::ReadStarted { group, .. }
-            | PeerMessage::Wait { group, .. }
             | PeerMessage::Waits { group, .. }
             | PeerMessage::CancelWait { group, .. }
             | PeerMessage::WaitRetried { group, .. }

@@ -7,7 +7,6 @@ use crate::trace::record::{Kind, TraceEvent};
 use crate::wire::{PeerMessage, TxnMessage};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{Duration, GroupId, NodeId, SessionId};
-use catalog::Feature;
 use twophase::{Progress, ReadId, ReplyBody, RequestBody, Requester, TxId, TxnStatus};
 
 /// Identifies a gateway's request to a group's leader on both nodes.
@@ -81,9 +80,7 @@ impl Env {
         self.tracer.alias(key, TraceKey::Span(group, span));
         if leader != self.me {
             self.tracer.record(self.now, key, group, Kind::Asked, leader.0.into());
-            if !matches!(span, SpanId::Run { .. }) || self.supports(Feature::ScriptTraces) {
-                self.send(leader, &PeerMessage::TraceStart { group, span });
-            }
+            self.send(leader, &PeerMessage::TraceStart { group, span });
         }
     }
 

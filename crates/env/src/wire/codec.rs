@@ -7,8 +7,7 @@ use super::gather::GatherRequest;
 use super::page::{PageId, PageRequest, PageResult};
 use super::run::{RunReply, RunRequest};
 use super::snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
-use super::usage::Usage;
-use super::wait::{self, WaitMessage};
+use super::wait::WaitMessage;
 use super::{
     ChunkId, ForwardOp, ForwardReply, ForwardRequest, ForwardResult, Heartbeat, Leadership, PeerMessage,
     TxnMessage,
@@ -58,13 +57,6 @@ impl Encode for PeerMessage {
                 to.u8(8);
                 to.u32(group.0);
                 replica.encode(to);
-            }
-            PeerMessage::Wait { group, session, id, waiting } => {
-                to.u8(9);
-                to.u32(group.0);
-                encode_session(*session, to);
-                to.u64(*id);
-                wait::encode_request(waiting, to);
             }
             PeerMessage::Waits { group, session, message } => {
                 to.u8(36);
@@ -182,10 +174,6 @@ impl PeerMessage {
                 to.u32(group.0);
                 encode_session(*session, to);
                 to.u64(*id);
-            }
-            PeerMessage::Usage(usage) => {
-                to.u8(38);
-                usage.encode(to);
             }
             PeerMessage::Memory(report) => {
                 to.u8(50);
@@ -305,12 +293,6 @@ impl Decode for PeerMessage {
                 group: GroupId(from.u32()?),
                 replica: ReplicaId::decode(from)?,
             },
-            9 => PeerMessage::Wait {
-                group: GroupId(from.u32()?),
-                session: decode_session(from)?,
-                id: from.u64()?,
-                waiting: wait::decode_request(from)?,
-            },
             36 => PeerMessage::Waits {
                 group: GroupId(from.u32()?),
                 session: decode_session(from)?,
@@ -369,7 +351,6 @@ impl Decode for PeerMessage {
                 session: decode_session(from)?,
                 id: from.u64()?,
             },
-            38 => PeerMessage::Usage(Usage::decode(from)?),
             39 => PeerMessage::Backup(Box::new(BackupMessage::decode(from)?)),
             40 => PeerMessage::ClientCommand { request: GatherRequest::decode(from)?, args: from.list()? },
             21 => PeerMessage::Gossip(gossip::Message::decode(from)?),

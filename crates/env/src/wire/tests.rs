@@ -17,15 +17,12 @@ use crate::wire::gather::{GatherRequest, Topic};
 use crate::wire::indexes::{BuiltIndexes, IndexProbe, PinAnswer, PinQuestion};
 use crate::wire::page::{PageId, PageRequest, PageResult};
 use crate::wire::snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
-use crate::wire::usage::{DataUsage, MemoryReport, ReplicaUsage, Usage};
+use crate::wire::usage::{DataUsage, MemoryReport, ReplicaUsage};
 use base::codec::{Decode, Encode};
-use base::database::StreamId;
 use base::{DatabaseId, GroupId, Index, NodeId, ReplicaId, Revision, SessionId, Term, Time, UnixMillis};
 use bytes::Bytes;
 use catalog::backup::{BackupPlan, Location};
 use catalog::member::{Addresses, PeerAddress};
-use command::blocking::WaitCondition;
-use shard::wait::WaitRequest;
 use storage::SnapshotId;
 
 fn hex(bytes: &[u8]) -> String {
@@ -168,40 +165,6 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
         (
             PeerMessage::CheckMembership { group: GroupId(2), replica: ReplicaId::new(1, 7) },
             "08 02000000 01000000 07000000",
-        ),
-        (
-            PeerMessage::Wait {
-                group: GroupId(2),
-                session,
-                id: 8,
-                waiting: WaitRequest {
-                    keys: vec![((DatabaseId(1), Bytes::from_static(b"k")), WaitCondition::KeyExists)],
-                    since: UnixMillis(7),
-                    exclusive: true,
-                },
-            },
-            "09 02000000 03000000 0500000000000000 0800000000000000 0700000000000000 01 01000000 0100000000000000 01000000 6b 00",
-        ),
-        (
-            PeerMessage::Wait {
-                group: GroupId(2),
-                session,
-                id: 8,
-                waiting: WaitRequest {
-                    keys: vec![
-                        (
-                            (DatabaseId(1), Bytes::new()),
-                            WaitCondition::EntryAfter(StreamId { ms: 3, sequence: 4 }),
-                        ),
-                        ((DatabaseId(2), Bytes::new()), WaitCondition::Undelivered(b"g".to_vec())),
-                    ],
-                    since: UnixMillis(7),
-                    exclusive: false,
-                },
-            },
-            "09 02000000 03000000 0500000000000000 0800000000000000 0700000000000000 00 02000000 \
-             0100000000000000 00000000 01 0300000000000000 0400000000000000 \
-             0200000000000000 00000000 02 01000000 67",
         ),
         (
             PeerMessage::CancelWait { group: GroupId(2), session, id: 8 },
@@ -431,10 +394,6 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
                 id: 4,
             },
             "2a 01000000 02000000 0300000000000000 0400000000000000",
-        ),
-        (
-            PeerMessage::Usage(Usage { free_bytes: 7, shard_bytes: [(GroupId(2), 9)].into() }),
-            "26 0700000000000000 01000000 02000000 0900000000000000",
         ),
         (PeerMessage::Pong(Time::from_nanos(7)), "1f 0700000000000000"),
         (PeerMessage::Gather(gather(Topic::Status)), leak(format!("20 {of_gather} 01"))),

@@ -3,15 +3,6 @@
 use base::{DatabaseId, GroupId, Term};
 use std::collections::BTreeMap;
 
-/// A node's memory use, below cluster version 26.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Usage {
-    /// The bytes of data that it could take in addition; 0 if its disk is full.
-    pub free_bytes: u64,
-    /// The size of each of its shard replicas.
-    pub shard_bytes: BTreeMap<GroupId, u64>,
-}
-
 /// A node's capacity, and what it holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemoryReport {
@@ -69,22 +60,7 @@ impl MemoryReport {
     }
 }
 
-impl From<Usage> for MemoryReport {
-    fn from(Usage { free_bytes, shard_bytes }: Usage) -> Self {
-        let replica = |bytes| ReplicaUsage {
-            total: DataUsage { bytes, ..DataUsage::default() },
-            ..ReplicaUsage::default()
-        };
-        Self {
-            capacity_bytes: shard_bytes.values().copied().fold(free_bytes, u64::saturating_add),
-            replicas: shard_bytes.into_iter().map(|(group, bytes)| (group, replica(bytes))).collect(),
-            ..Self::default()
-        }
-    }
-}
-
 base::codec!(
-    Usage { free_bytes, shard_bytes },
     MemoryReport { capacity_bytes, is_capped, disk_free_bytes, replicas, cache },
     CacheUsage { fixed_bytes, room_bytes, loaded_bytes_max },
     ReplicaUsage { leads_in, last_child, total, databases },

@@ -138,7 +138,21 @@ mod tests {
             demand: Demand { count, destination, cross_shard: count > 1 },
         };
         let request = "01 0800000000000000 0700000000000000 01 01000000 0100000000000000 01000000 6b 00";
+        let conditions = [
+            WaitCondition::EntryAfter(StreamId { ms: 3, sequence: 4 }),
+            WaitCondition::Undelivered(b"g".to_vec()),
+        ];
+        let keys = conditions.map(|condition| (key(""), condition)).into();
+        let reader = WaitMessage::Register {
+            id: 8,
+            request: WaitRequest { keys, since: UnixMillis(7), exclusive: false },
+            demand: Demand { count: 1, destination: None, cross_shard: false },
+        };
+        let reader_bytes = "01 0800000000000000 0700000000000000 00 02000000 \
+                            0100000000000000 00000000 01 0300000000000000 0400000000000000 \
+                            0100000000000000 00000000 02 01000000 67 01000000 00 00";
         for (message, body) in [
+            (reader, reader_bytes.into()),
             (register(5, None), format!("{request} 05000000 01 00")),
             (register(1, Some(key("l"))), format!("{request} 01000000 00 01 0100000000000000 01000000 6c")),
             (WaitMessage::Renew(WaitDigest(9)), "02 0900000000000000".into()),

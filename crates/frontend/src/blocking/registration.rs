@@ -3,7 +3,7 @@
 //! A command is registered once, and again with each new leader. After that it costs nothing: one digest per
 //! group renews all registrations, and shows the leader if a message was lost.
 
-use super::{BlockedCommand, legacy};
+use super::BlockedCommand;
 use crate::frontend::Frontend;
 use base::{Duration, GroupId, NodeId, Time};
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use shard::wait::{Demand, WaitDigest, WaitRequest, WaitToken, awaited_keys, wait
 use std::collections::BTreeSet;
 
 /// How often the registrations with a group are renewed.
-pub(super) const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The first renewal with a new leader comes this early, since it drops what arrives before it serves.
 const FIRST_RENEWAL_AFTER: Duration = Duration::from_millis(100);
@@ -23,8 +23,7 @@ const FIRST_RENEWAL_AFTER: Duration = Duration::from_millis(100);
 pub(super) struct GroupWaits {
     /// The leader that they were sent to.
     leader: Option<NodeId>,
-    /// Whether they were sent in the way of older clusters.
-    is_legacy: bool,
+
     ids: BTreeSet<u64>,
     digest: WaitDigest,
     renew_at: Time,
@@ -51,11 +50,6 @@ impl Frontend<'_> {
     /// wakes it if there is data.
     pub(super) fn replace_registration(&mut self, id: u64) {
         let Some(command) = self.state.blocked.commands.get(&id).filter(|it| it.registered) else { return };
-        if legacy::is_needed(self.env) {
-            // Such a leader would take it for a repetition.
-            self.deregister_blocked(id);
-            return self.register_blocked(id);
-        }
         command.groups.clone().into_iter().for_each(|group| self.send_registration(id, group));
     }
 
@@ -131,16 +125,15 @@ impl Frontend<'_> {
             if waits.renew_at > now {
                 continue;
             }
-            let GroupWaits { leader, is_legacy, digest, .. } = *waits;
-            waits.renew_at =
-                now + if is_legacy { legacy::renewal_interval(waits.ids.len()) } else { RENEWAL_INTERVAL };
+            let GroupWaits { leader, digest, .. } = *waits;
+            waits.renew_at = now + RENEWAL_INTERVAL;
             // The digest of an empty set is still sent, once: a cancellation may have been lost.
             if waits.ids.is_empty() {
                 self.state.blocked.groups.remove(&group);
             }
             let Some(leader) = leader else { continue };
             let io = &mut Io::new(self.env, self.connections);
-            if is_legacy || !self.raft.renew_waits(io, leader, group, digest) {
+            if !self.raft.renew_waits(io, leader, group, digest) {
                 self.repeat_registrations(group);
             }
         }
@@ -153,12 +146,12 @@ impl Frontend<'_> {
         }
     }
 
-    /// Registers a group's commands again if its leader or the protocol has changed.
+    /// Registers a group's commands again if its leader has changed.
     fn follow_leader(&mut self, group: GroupId) {
-        let current = (self.raft.leader_of(self.env, group), legacy::is_needed(self.env));
+        let leader = self.raft.leader_of(self.env, group);
         let waits = self.state.blocked.groups.entry(group).or_default();
-        if (waits.leader, waits.is_legacy) != current {
-            (waits.leader, waits.is_legacy) = current;
+        if waits.leader != leader {
+            waits.leader = leader;
             waits.renew_at = self.env.now() + FIRST_RENEWAL_AFTER;
             self.repeat_registrations(group);
         }
@@ -173,19 +166,17 @@ impl Frontend<'_> {
 
     fn send_registration(&mut self, id: u64, group: GroupId) {
         let blocked = &self.state.blocked;
-        let (Some(command), Some(&GroupWaits { leader: Some(leader), is_legacy, .. })) =
+        let (Some(command), Some(&GroupWaits { leader: Some(leader), .. })) =
             (blocked.commands.get(&id), blocked.groups.get(&group))
         else {
             return;
         };
         let is_of_group = |key: &[u8]| self.raft.view().group_of(command.database, key) == group;
-        let (mut request, demand) = command.registration(is_of_group);
-        if is_legacy {
-            legacy::add_destination(&mut request, &demand);
-        }
+        let (request, demand) = command.registration(is_of_group);
+
         let token = WaitToken { session: self.env.session(), id };
         let io = &mut Io::new(self.env, self.connections);
-        self.raft.register_wait(io, leader, group, token, request, (!is_legacy).then_some(demand));
+        self.raft.register_wait(io, leader, group, token, request, demand);
     }
 }
 

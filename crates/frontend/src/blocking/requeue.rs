@@ -12,7 +12,6 @@ use crate::frontend::Frontend;
 use base::{DatabaseId, GroupId, UnixMillis};
 use bytes::Bytes;
 use coordinator::split::next_reply;
-use env::Env;
 use env::api::Level;
 use env::request::Waiter;
 use resp::{Frame, Protocol};
@@ -61,12 +60,12 @@ impl Requeue {
     }
 }
 
-fn invocation<'a>(env: &Env, database: DatabaseId, args: Args<'a>) -> Option<Invocation<'a>> {
+fn invocation<'a>(database: DatabaseId, args: Args<'a>) -> Option<Invocation<'a>> {
     Some(Invocation {
         spec: command::resolve(&args).ok()?,
         database,
         target: None,
-        epoch: env.any_epoch(),
+        epoch: base::MappingEpoch::ANY,
         protocol: Protocol::Resp2,
         dialect: command::Dialect::Redis7,
         args,
@@ -78,8 +77,7 @@ impl Frontend<'_> {
     /// log, it sees the same state as the pop, and its reply is equally recoverable after a partition.
     pub(super) fn look_up_expiries(&mut self, id: u64, group: GroupId, pop: &Invocation<'_>) {
         let keys = pop.spec.keys(&pop.args);
-        let lookup =
-            |key: &_| invocation(self.env, pop.database, Args::from_iter([&b"pexpiretime"[..], *key]));
+        let lookup = |key: &_| invocation(pop.database, Args::from_iter([&b"pexpiretime"[..], *key]));
         let commands = keys.iter().filter_map(lookup).collect();
         self.write_recoverably(
             group,
@@ -136,9 +134,9 @@ impl Frontend<'_> {
             self.write_recoverably(
                 group,
                 waiter,
-                &Op::Transaction(Transaction { epoch: self.env.any_epoch(), ..write_set.transaction() }),
+                &Op::Transaction(Transaction { epoch: base::MappingEpoch::ANY, ..write_set.transaction() }),
             );
-        } else if let Some(invocation) = invocation(self.env, requeue.database, args_of(&requeue.args)) {
+        } else if let Some(invocation) = invocation(requeue.database, args_of(&requeue.args)) {
             requeue.expires_at = None;
             let token = WaitToken { session: self.env.session(), id };
             self.write_recoverably(group, waiter, &Op::Wakeup { token, invocation });
@@ -153,10 +151,7 @@ impl Frontend<'_> {
         let Requeue { database, ref key, .. } = *requeue;
         let at = requeue.expires_at?.0.to_string();
         let expire = Args::from_iter([&b"pexpireat"[..], key, at.as_bytes()]);
-        let commands = [
-            invocation(self.env, database, args_of(&requeue.args))?,
-            invocation(self.env, database, expire)?,
-        ];
+        let commands = [invocation(database, args_of(&requeue.args))?, invocation(database, expire)?];
         let layout = self.coordinator.workspace_layout(self.env, self.raft, database)?;
         Workspace::create_key(layout, (database, key.clone()), &commands)
     }

@@ -26,23 +26,6 @@ const LOG_COUNT_DEFAULT: i64 = 10;
 const NO_ACL_FILE: &str = "ERR This Redis instance is not configured to use an ACL file: users live in the cluster, where ACL SETUSER \
     changes them durably and on every node, so there is nothing to load";
 
-/// Refuses a rule about commands that some node may not know: it couldn't apply the rule.
-fn check_dialect(rule: &[u8], dialect: command::Dialect) -> CommandResult {
-    let words = rule.split(|byte| b" ()".contains(byte));
-    for target in words.filter_map(|word| word.strip_prefix(b"+").or(word.strip_prefix(b"-"))) {
-        let spec = match target.strip_prefix(b"@") {
-            Some(name) => {
-                let members =
-                    COMMANDS.iter().filter(|spec| Category::parse(name).is_some_and(|of| of.has(spec)));
-                members.min_by_key(|spec| spec.dialect)
-            }
-            None => command::table::lookup_full(target),
-        };
-        spec.map_or(Ok(()), |spec| spec.check_dialect(dialect)).map_err(|error| error.text().into_owned())?;
-    }
-    Ok(())
-}
-
 impl Frontend<'_> {
     pub(super) fn acl_command(
         &mut self,
@@ -154,7 +137,6 @@ impl Frontend<'_> {
         if name.iter().any(spaces) {
             return Err("ERR Usernames can't contain spaces or null characters".into());
         }
-        rules.iter().try_for_each(|rule| check_dialect(rule, self.env.dialect()))?;
         let rules = rules::parse_all(rules).map_err(|error| format!("ERR {error}"))?;
         let command = CatalogCommand::SetUser { name: Bytes::copy_from_slice(name), rules };
         self.change_catalog(connection, args, &command);

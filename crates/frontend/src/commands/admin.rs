@@ -5,7 +5,6 @@ use crate::frontend::Frontend;
 use base::{NodeId, ReplicaId};
 use bytes::Bytes;
 use catalog::Catalog;
-use catalog::Feature;
 use catalog::command::CatalogCommand;
 use command::Spec;
 use env::request::ConnectionId;
@@ -62,8 +61,7 @@ impl Frontend<'_> {
             }
             ("shutdown", _) => self.shutdown_command(connection, args),
             ("module|list", _) => {
-                let cluster_version = self.env.cluster_version();
-                self.reply(connection, |reply| status::format::write_modules(cluster_version, reply));
+                self.reply(connection, status::format::write_modules);
                 Ok(())
             }
             ("module|help", _) => self.reply_help(connection, "module"),
@@ -108,7 +106,7 @@ impl Frontend<'_> {
             let down: Vec<NodeId> =
                 catalog.active().map(|(node, _)| node).filter(|node| !is_up(*node)).collect();
             // A node whose fault sends its clients away may still vote, but may never apply the answer.
-            let asks_catalog = self.env.supports(Feature::Drains) && self.raft.serves_clients(self.env, me);
+            let asks_catalog = self.raft.serves_clients(self.env, me);
             self.check_majorities(catalog, &down, asks_catalog)?;
             if asks_catalog {
                 let drain = CatalogCommand::BeginDrain { asker: self.env.session(), down };

@@ -5,7 +5,6 @@ use crate::frontend::Frontend;
 use base::GroupId;
 use base::codec::Decode;
 use bytes::Bytes;
-use catalog::Feature;
 use catalog::backup::{BackupChange, BackupPlan, Location, option};
 use catalog::command::CatalogCommand;
 use catalog::forecast::Addition;
@@ -23,9 +22,6 @@ const ADDED_BYTES_MAX: u64 = 1 << 56;
 
 impl Frontend<'_> {
     pub(super) fn backup_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
-        self.env
-            .require(Feature::Backups, "backups and restores need")
-            .map_err(|why| why + ", or use 'sihai export'")?;
         let Some(client) = self.connections.at(connection).map(|client| client.id()) else { return Ok(()) };
         let failed = |why| format!("ERR the backup can't be taken: {why}");
         match &args[2..] {
@@ -72,7 +68,6 @@ impl Frontend<'_> {
     }
 
     pub(super) fn restore_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
-        self.env.require(Feature::Backups, "backups and restores need")?;
         match &args[2..] {
             [step] if is(step, "note") => {
                 let note = self.raft.catalog().and_then(|catalog| catalog.restore_note()).map(str::to_owned);
@@ -108,9 +103,7 @@ impl Frontend<'_> {
                 let change = BackupChange::from_bytes(Bytes::copy_from_slice(change)).ok();
                 let change =
                     change.filter(BackupChange::is_of_restore).ok_or("ERR that is no step of a restore")?;
-                if matches!(change, BackupChange::FailJobs(_)) {
-                    self.env.require(Feature::BackupRelay, "that step needs")?;
-                }
+
                 // The slow log mustn't show the digests of passwords.
                 self.change_catalog(connection, &args[..3], &CatalogCommand::Backup(change));
             }

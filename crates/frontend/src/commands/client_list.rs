@@ -8,7 +8,6 @@ use crate::diagnostics::gather::Merge;
 use crate::frontend::Frontend;
 use base::NodeId;
 use bytes::Bytes;
-use catalog::Feature;
 use env::api::ClientId;
 use env::request::ConnectionId;
 use env::wire::PeerMessage;
@@ -70,7 +69,7 @@ impl Frontend<'_> {
 
     /// Replies with this node's report and, if the cluster is one server, with those of its peers.
     fn reply_with_peers(&mut self, connection: ConnectionId, args: &[&[u8]], report: Bytes, merge: Merge) {
-        if self.is_one_server() && self.env.supports(Feature::Redis8Types) {
+        if self.is_one_server() {
             self.gather_client_command(connection, args, report, merge);
         } else {
             self.reply(connection, |reply: &mut Writer<'_>| merge(&[report], reply));

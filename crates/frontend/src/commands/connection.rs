@@ -10,7 +10,7 @@ use command::{Error, Spec};
 use env::request::ConnectionId;
 use resp::Protocol;
 use resp::number::parse_integer;
-use status::format::{redis_mode, redis_version, write_modules};
+use status::format::{REDIS_VERSION, redis_mode, write_modules};
 use std::borrow::Cow;
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
@@ -184,7 +184,7 @@ impl Frontend<'_> {
             if is_sentinel { "sentinel" } else { redis_mode(self.raft.view().failover.emulation) };
         // Redis clients don't expect this field, so it appears only for databases that aren't consistent.
         let index = client.database();
-        let (id, cluster_version) = (self.public_id(id), self.env.cluster_version());
+        let id = self.public_id(id);
         let mode = self.raft.database(index).map(mode_name).filter(|mode| *mode != "consistent");
         let zone = self
             .env
@@ -194,7 +194,7 @@ impl Frontend<'_> {
             .or_else(|| self.raft.catalog()?.zone_of(self.env.me()).map(String::from));
         self.reply(connection, |reply| {
             reply.map(7 + usize::from(mode.is_some()) + usize::from(zone.is_some()));
-            for (field, value) in [("server", "redis"), ("version", redis_version(cluster_version))] {
+            for (field, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
                 reply.text(field);
                 reply.text(value);
             }
@@ -209,7 +209,7 @@ impl Frontend<'_> {
                 reply.text(value);
             }
             reply.text("modules");
-            write_modules(cluster_version, reply);
+            write_modules(reply);
             if let Some(mode) = mode {
                 reply.text("database_mode");
                 reply.text(mode);

@@ -9,7 +9,6 @@ use crate::frontend::Frontend;
 use base::database::Database;
 use base::{DatabaseId, DatabaseIndex};
 use catalog::Catalog;
-use catalog::Feature;
 use catalog::command::CatalogCommand;
 use catalog::memory::EvictionPolicy;
 use catalog::settings::durability::appendfsync;
@@ -49,7 +48,6 @@ impl Frontend<'_> {
                 self.change_databases(connection, args, replaced, CatalogCommand::ChangeMode { id, mode })
             }
             ("set", [name, options @ ..]) => {
-                self.env.require(Feature::DatabaseOptions, "that needs")?;
                 let (_, id) = self.find_database(name)?;
                 let changes = options.chunks(2).map(parse_option).collect::<Result<_, _>>()?;
                 self.change_catalog(connection, args, &CatalogCommand::SetDatabaseOptions { id, changes });
@@ -98,9 +96,7 @@ impl Frontend<'_> {
             (record.name.is_none() && record.mode != mode).then_some((index, record.id))
         });
         let change = match mode {
-            Mode::Local(node) if self.env.supports(Feature::DatabaseOptions) => {
-                CatalogCommand::AddLocalDatabase { name, node, index }
-            }
+            Mode::Local(node) => CatalogCommand::AddLocalDatabase { name, node, index },
             mode => CatalogCommand::CreateDatabase { name, mode, index },
         };
         self.change_databases(connection, args, replaced, change)

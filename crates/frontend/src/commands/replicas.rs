@@ -5,7 +5,6 @@ use super::{CommandResult, lossy};
 use crate::frontend::Frontend;
 use base::GroupId;
 use bytes::Bytes;
-use catalog::Feature;
 use catalog::command::CatalogCommand;
 use catalog::state::moves::Move;
 use env::request::{ConnectionId, ReplyTicket};
@@ -15,7 +14,6 @@ use std::borrow::Cow;
 impl Frontend<'_> {
     /// SIHAI SPLIT shard, perhaps with AT slot.
     pub(super) fn split_shard(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
-        self.env.require(Feature::Splits, "that needs")?;
         let at = match &args[3..] {
             [] => None,
             [option, slot] if option.eq_ignore_ascii_case(b"at") => {
@@ -35,7 +33,6 @@ impl Frontend<'_> {
 
     /// SIHAI MOVE shard from to, perhaps with OVERCOMMIT.
     pub(super) fn move_replica(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
-        self.env.require(Feature::Balancer, "that needs")?;
         let (shard, from, to) =
             (self.parse_group(args[2])?, parse_node_id(args[3])?, parse_node_id(args[4])?);
         let overcommits = match args[5..] {
@@ -59,7 +56,6 @@ impl Frontend<'_> {
 
     /// SIHAI LEADER shard node.
     pub(super) fn prefer_leader(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
-        self.env.require(Feature::Comparison, "that needs")?;
         let (group, node) = (self.parse_group(args[2])?, parse_node_id(args[3])?);
         let is_member = self.raft.catalog().is_some_and(|catalog| catalog.active_member(node).is_some());
         if is_member && node != self.env.me() && self.raft.outage().is_none() && !self.env.is_in_contact(node)

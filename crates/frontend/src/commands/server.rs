@@ -8,7 +8,7 @@ use command::families::server::{check_waitaof, write_waitaof_reply};
 use command::{Error, Spec};
 use env::request::ConnectionId;
 use resp::number::parse_integer;
-use status::format::redis_version;
+use status::format::REDIS_VERSION;
 use std::borrow::Cow;
 
 /// Converts a timeout argument in milliseconds to a deadline. 0 means no deadline.
@@ -41,12 +41,8 @@ impl Frontend<'_> {
                 Ok(())
             }
             ("lolwut", _) => {
-                let drawing = command::lolwut::draw(
-                    args,
-                    redis_version(self.env.cluster_version()),
-                    env!("CARGO_PKG_VERSION"),
-                )
-                .map_err(|error| error.text().into_owned())?;
+                let drawing = command::lolwut::draw(args, REDIS_VERSION, env!("CARGO_PKG_VERSION"))
+                    .map_err(|error| error.text().into_owned())?;
                 self.reply(connection, |reply| reply.verbatim(*b"txt", drawing.as_bytes()));
                 Ok(())
             }

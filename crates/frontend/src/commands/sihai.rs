@@ -5,7 +5,6 @@ use super::{CommandResult, is, lossy, syntax};
 use crate::auth::log::Context;
 use crate::frontend::Frontend;
 use base::NodeId;
-use catalog::Feature;
 use catalog::command::CatalogCommand;
 use catalog::state::setting;
 use command::Spec;
@@ -46,7 +45,6 @@ impl Frontend<'_> {
     }
 
     fn request_comparison(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
-        self.env.require(Feature::Comparison, "that needs")?;
         let last = self.raft.catalog().map_or(0, |catalog| catalog.comparison_request());
         // The clock keeps the number above those that this node's catalog hasn't applied yet.
         let request = (last + 1).max(self.env.agreed_wall().0);

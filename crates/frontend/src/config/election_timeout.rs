@@ -2,22 +2,16 @@
 
 use super::ConfigChange;
 use base::Duration;
+use catalog::Catalog;
 use catalog::settings::parse::integer;
 use catalog::state::setting;
-use catalog::{Catalog, Feature};
 use env::api::{Config, HEARTBEATS_PER_TIMEOUT_MIN};
 
-/// Returns no change for the present value, in a cluster that can't change it yet.
-pub(super) fn parse(value: &str, config: &Config, catalog: &Catalog) -> Result<Option<ConfigChange>, String> {
+/// Parses a new election timeout. The present value is always accepted, whatever this node's other timeouts.
+pub(super) fn parse(value: &str, config: &Config, catalog: &Catalog) -> Result<ConfigChange, String> {
     let millis = integer(value, 0, u32::MAX.into())?;
     let is_new = Duration::from_millis(millis) != catalog.election_timeout();
     let (least, most) = (config.heartbeat_interval * HEARTBEATS_PER_TIMEOUT_MIN, config.request_timeout);
-    if is_new && !catalog.supports(Feature::Distances) {
-        let version = Feature::Distances.version();
-        return Err(format!(
-            "can't set immutable config before cluster version {version}: upgrade all nodes first"
-        ));
-    }
     if is_new && !(least..=most).contains(&Duration::from_millis(millis)) {
         return Err(format!(
             "argument must be between {} (three times heartbeat-interval) and {} (request-timeout) milliseconds",
@@ -25,6 +19,5 @@ pub(super) fn parse(value: &str, config: &Config, catalog: &Catalog) -> Result<O
             most.as_millis()
         ));
     }
-    let change = ConfigChange::Cluster { key: setting::CHANGED_ELECTION_TIMEOUT, value: millis.to_string() };
-    Ok(catalog.supports(Feature::Distances).then_some(change))
+    Ok(ConfigChange::Cluster { key: setting::CHANGED_ELECTION_TIMEOUT, value: millis.to_string() })
 }

@@ -1,30 +1,20 @@
 //! Checks a change of the settings for replicas and the balancer.
 
 use crate::frontend::Frontend;
-use catalog::Feature;
 use catalog::command::{CatalogCommand, Setting};
-use catalog::settings::balance;
 use catalog::settings::replication::{self, FACTOR, LEADER_ZONE};
 use std::borrow::Cow;
 
 impl Frontend<'_> {
     /// Refuses settings that can't work. Returns whether they concern the placement.
     pub(crate) fn check_replication(&self, settings: &[Setting]) -> Result<bool, Cow<'static, str>> {
-        if settings.iter().any(|setting| setting.key == balance::LEADER_PLACEMENT) {
-            self.env.require(Feature::LeaderPlacement, "that needs")?;
-        }
-        if settings.iter().any(|setting| balance::PARAMETERS.iter().any(|known| known.key == setting.key)) {
-            self.env.require(Feature::Balancer, "that needs")?;
-        }
         let is_concerned = settings.iter().any(|setting| [FACTOR, LEADER_ZONE].contains(&&*setting.key));
         let Some(catalog) = self.raft.catalog().filter(|_| is_concerned) else { return Ok(false) };
-        self.env.require(Feature::ReplicationFactor, "that needs")?;
+
         let (mut changed, change) = (catalog.clone(), CatalogCommand::SetAll { settings: settings.to_vec() });
         changed.apply(change);
         let (old, new) = (replication::from_catalog(catalog), replication::from_catalog(&changed));
-        if new.leader_zones.len() > 1 {
-            self.env.require(Feature::Distances, "a list of zones needs")?;
-        }
+
         let mut added = new.leader_zones.iter().filter(|zone| !old.leader_zones.contains(zone));
         if let Some(zone) =
             added.find(|zone| catalog.active().all(|(node, _)| catalog.zone_of(node) != Some(zone)))

@@ -51,7 +51,7 @@ fn config_get_gives_every_parameter_that_matches_once() {
     assert_eq!(names(&["nothing*"]), Vec::<&str>::new());
     let all = names(&["*"]);
     assert!(all.is_sorted(), "{all:?}");
-    assert_eq!(all.len(), 161);
+    assert_eq!(all.len(), 159);
     for (name, value) in [
         ("appendonly", "yes"),
         ("appendfsync", "always"),

@@ -5,7 +5,6 @@ use super::Client;
 const NODE_REDIS: &[u8] = b"node-redis";
 /// Followed by the language.
 const GLIDE: &[u8] = b"Glide";
-const GO_REDIS: &[u8] = b"go-redis";
 const LETTUCE: &[u8] = b"Lettuce";
 const STACKEXCHANGE: &[u8] = b"SE.Redis";
 
@@ -37,13 +36,6 @@ impl Client {
     /// Records that it has sent INFO.
     pub(crate) fn record_info(&mut self) {
         self.has_sent_info = true;
-    }
-
-    /// Whether it fails on the fields that Redis 8.6 has added to XINFO STREAM, as go-redis does before 9.18.
-    pub(crate) fn rejects_new_stream_fields(&self) -> bool {
-        let version = String::from_utf8_lossy(&self.library.1);
-        let numbers: Vec<u32> = version.split('.').map_while(|number| number.parse().ok()).collect();
-        self.is_one_of([GO_REDIS]) && numbers[..] < [9, 18][..]
     }
 
     fn is_one_of<const N: usize>(&self, libraries: [&[u8]; N]) -> bool {

@@ -223,8 +223,7 @@ impl Frontend<'_> {
         spec: &'static Spec,
         args: &[&[u8]],
     ) -> CommandResult {
-        let request = spec.check_dialect(self.env.dialect()).and_then(|()| SlotStats::parse(args));
-        let request = request.map_err(|error| error.text().into_owned())?;
+        let request = SlotStats::parse(args).map_err(|error| error.text().into_owned())?;
         if !self.connections.at(connection).is_some_and(|client| self.needs_quorum(client)) {
             return Err("ERR only a consistent database keeps its keys by slot".into());
         }
@@ -295,7 +294,7 @@ impl Frontend<'_> {
         let (waiting, parts, failed) = (0, BTreeMap::new(), None);
         // These two don't depend on the databases' indexes.
         let epoch = match spec.id == id::FLUSHALL || matches!(stage, Stage::CheckingEmpty(..)) {
-            true => self.env.any_epoch(),
+            true => base::MappingEpoch::ANY,
             false => self.client_epoch(ticket.connection(), database),
         };
         let scatter =

@@ -10,7 +10,6 @@ use crate::frontend::Frontend;
 use base::{Duration, NodeId, Time};
 use bytes::Bytes;
 use catalog::Catalog;
-use catalog::Feature;
 use env::request::{ConnectionId, ReplyTicket};
 use env::wire::PeerMessage;
 use env::wire::gather::{GatherRequest, Topic};
@@ -103,10 +102,10 @@ impl Frontend<'_> {
     ) -> Gather {
         let (incarnation, id) = (self.env.session().incarnation, self.state.next_operation_id());
         let request = GatherRequest { incarnation, id, sent_at: self.env.now(), topic };
-        let can_ask = self.env.supports(Feature::Gather);
+
         let members = self.raft.catalog().into_iter().flat_map(Catalog::active).map(|(node, _)| node);
         let awaited: BTreeSet<NodeId> =
-            members.filter(|node| can_ask && is_asked(*node) && self.env.is_in_contact(*node)).collect();
+            members.filter(|node| is_asked(*node) && self.env.is_in_contact(*node)).collect();
         for node in &awaited {
             self.env.send(*node, &message(request));
         }

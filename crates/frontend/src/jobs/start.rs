@@ -5,7 +5,6 @@ use crate::frontend::Frontend;
 use crate::scripts::Purpose;
 use base::database::Kind;
 use bytes::Bytes;
-use catalog::Feature;
 use catalog::command::CatalogCommand;
 use catalog::jobs::{ARGUMENTS_BYTES_MAX, JobChange, JobSpec, NAME_BYTES_MAX, looks_like_option};
 use catalog::state::databases::is_available;
@@ -25,15 +24,9 @@ enum Library {
 
 impl Frontend<'_> {
     pub(super) fn start_job(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
-        self.env.require(Feature::Jobs, "jobs need")?;
         let (name, (mut spec, library)) = (name(args[2])?, parse(args[3], &args[4..])?);
-        match library {
-            Some(Library::Own(_)) => self.env.require(Feature::JobLibrary, "LIBRARY needs")?,
-            Some(Library::Loaded(_)) => {
-                self.env.require(Feature::JobLoad, "LOAD needs")?;
-                self.check_library_memory()?;
-            }
-            None => {}
+        if matches!(library, Some(Library::Loaded(_))) {
+            self.check_library_memory()?;
         }
         let Some(client) = self.connections.get(connection) else { return Ok(()) };
         // A job shows its function the names of all keys, and runs it: that is what the first two allow.

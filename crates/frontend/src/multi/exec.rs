@@ -7,7 +7,6 @@ use crate::connection::oversized::NO_ROOM;
 use crate::frontend::Frontend;
 use base::{DatabaseIndex, GroupId};
 use bytes::Bytes;
-use catalog::Feature;
 use command::{Scope, Spec, id};
 use coordinator::commit::flush_marks::add_flush_marks;
 use coordinator::commit::has_writes;
@@ -30,9 +29,8 @@ impl Frontend<'_> {
     /// True if a client's EXEC must wait until the databases that it swaps are fenced, so that nobody comes
     /// between its other commands and the swap. It is then parsed again. An error is its reply.
     pub(crate) fn must_prepare_exec(&mut self, connection: ConnectionId) -> Result<bool, RequestError> {
-        let has_fences = self.env.supports(Feature::FencedSwaps);
         let Some(client) = self.connections.get(connection) else { return Ok(false) };
-        let swaps = has_fences && client.transaction.contains(|spec| spec.id == id::SWAPDB);
+        let swaps = client.transaction.contains(|spec| spec.id == id::SWAPDB);
         let is_on_keys = |spec: &Spec| !matches!(spec.scope, Scope::Connection | Scope::Node);
         let has_keys = swaps && (client.transaction.watched() > 0 || client.transaction.contains(is_on_keys));
         let Some(queued) = client.transaction.commands.take_if(|queued| swaps && !queued.aborted) else {

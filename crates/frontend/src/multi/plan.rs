@@ -8,7 +8,6 @@ use crate::frontend::Frontend;
 use crate::scripts::map_reduce::{NOT_IN_MULTI, is_map_reduce};
 use crate::search::Prepared;
 use base::{DatabaseIndex, GroupId};
-use catalog::Feature;
 use catalog::acl::permissions::Denied;
 use catalog::modes::CROSS_MODE;
 use catalog::state::databases::have_same_mode;
@@ -93,10 +92,8 @@ impl Frontend<'_> {
             routes.push(route_of(spec, &args_of(owned), denied).map_err(|error: String| exec_abort(&error))?);
         }
         if let Some(computes) = routes.iter().position(|route| matches!(route, ExecRoute::Optimistic)) {
-            let can_list = self.env.supports(Feature::Receipts);
-            let runs_in_workspace = |spec: &Spec| match spec.id {
-                id::DBSIZE | id::KEYS | id::SCAN => can_list,
-                id => matches!(id, id::FLUSHDB | id::FLUSHALL),
+            let runs_in_workspace = |spec: &Spec| {
+                matches!(spec.id, id::DBSIZE | id::KEYS | id::SCAN | id::FLUSHDB | id::FLUSHALL)
             };
             let over_all =
                 queued.commands.iter().zip(denied).filter(|((spec, _), _)| !runs_in_workspace(spec));

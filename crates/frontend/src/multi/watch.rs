@@ -5,7 +5,6 @@ use super::{WATCHED_MAX, WatchedKey};
 use crate::frontend::Frontend;
 use base::{GroupId, Revision};
 use bytes::Bytes;
-use catalog::Feature;
 use command::{Spec, id};
 use env::request::{ConnectionId, ReplyTicket, Waiter};
 use shard::errors::RequestError;
@@ -62,8 +61,7 @@ impl Frontend<'_> {
         group: GroupId,
         versions: Result<Bytes, RequestError>,
     ) {
-        let logs_watches = self.env.supports(Feature::LoggedWatches);
-        let logs_watches = logs_watches && !base::bug!(self.env.config().bugs.watch_skips_missing_keys);
+        let logs_watches = !base::bug!(self.env.config().bugs.watch_skips_missing_keys);
         let Some(client) = self.connections.of(ticket) else { return };
         let watched = &mut client.transaction.watched;
         let versions = match versions {

@@ -4,7 +4,6 @@ use super::{Event, PubSub};
 use crate::connection::Client;
 use base::NodeId;
 use bytes::Bytes;
-use command::families::sentinel::is_sentinel_channel;
 use env::api::ClientId;
 use env::wire::PeerMessage;
 use env::wire::broadcast::{BroadcastRequest, BroadcastResponse, BroadcastSerial};
@@ -61,10 +60,6 @@ impl PubSub<'_> {
             }
             return BroadcastResponse::default();
         };
-        // A node of an older release doesn't refuse these.
-        if !sharded && is_sentinel_channel(channel) {
-            return BroadcastResponse { names: Vec::new(), counts: vec![0] };
-        }
         self.events.push(Event::Delivered {
             sharded: *sharded,
             channel: channel.clone(),

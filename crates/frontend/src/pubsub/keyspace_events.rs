@@ -2,7 +2,6 @@
 
 use super::PubSub;
 use base::database::EventClasses;
-use catalog::Feature;
 use catalog::settings::failover::EventsScope;
 use catalog::state::databases::is_available;
 use env::wire::broadcast::BroadcastRequest;
@@ -13,13 +12,11 @@ impl PubSub<'_> {
     pub(super) fn publish_keyspace_event(&mut self, classes: EventClasses, event: &keyspace::Event) {
         let found = self.view.databases.iter().position(|database| *database == Some(event.database));
         let Some(index) = found else { return };
-        let is_removal = matches!(&*event.event, "expired" | "evicted")
-            || event.event == "hexpired" && self.env.supports(Feature::FieldTtls);
+        let is_removal = matches!(&*event.event, "expired" | "evicted" | "hexpired");
         // Every node sees these in an available database. Nodes that disagree on who is reachable would
         // disagree on which of them reports it, so each tells its own subscribers.
         let is_seen_by_all = is_removal
             && is_available(event.database)
-            && self.has_relay()
             && self.view.failover.events_scope == EventsScope::Cluster;
         if is_removal && !is_seen_by_all && !reports_removal(self.env, event.database, &event.key) {
             return;
@@ -31,9 +28,7 @@ impl PubSub<'_> {
     }
 
     pub(super) fn report_lost_events(&mut self) {
-        if self.has_relay() {
-            self.publish_event(BroadcastRequest::EventsLost);
-        }
+        self.publish_event(BroadcastRequest::EventsLost);
     }
 
     fn publish_event(&mut self, message: BroadcastRequest) {

@@ -10,7 +10,6 @@ use super::PubSub;
 use super::stream::{Missed, Stream, latest_time};
 use base::codec::Decode;
 use base::{Duration, NodeId, Time};
-use catalog::Feature;
 use env::api::ClientId;
 use env::wire::PeerMessage;
 use env::wire::broadcast::{BroadcastRequest, BroadcastSerial};
@@ -100,11 +99,6 @@ impl Origin {
 }
 
 impl PubSub<'_> {
-    /// Whether all nodes number their messages without holes, and answer fetches.
-    pub(super) fn has_relay(&self) -> bool {
-        self.env.supports(Feature::PubSubRelay)
-    }
-
     fn kept_bytes_max(&self) -> usize {
         let bytes = self
             .env
@@ -116,7 +110,7 @@ impl PubSub<'_> {
 
     /// Whether the others would take this node's exit for a gap.
     pub(crate) fn must_announce_end(&mut self) -> bool {
-        self.has_relay() && !self.own_stream().has_ended()
+        !self.own_stream().has_ended()
     }
 
     fn own_stream(&mut self) -> &mut Stream {
@@ -144,15 +138,9 @@ impl PubSub<'_> {
         serial: BroadcastSerial,
         message: &BroadcastRequest,
     ) -> bool {
-        let (now, bytes_max, has_relay) = (self.env.now(), self.kept_bytes_max(), self.has_relay());
+        let (now, bytes_max) = (self.env.now(), self.kept_bytes_max());
         let origin = self.streams.origin(from, now);
-        // A sender that has told no position may be of a release that neither resends nor numbers without
-        // holes.
-        let may_skip = !has_relay && origin.stream.as_ref().is_none_or(|stream| stream.incarnation == 0);
-        if may_skip && origin.stream.as_ref().is_none_or(|stream| stream.id != serial.incarnation) {
-            origin.stream = Some(Stream::new(serial.incarnation, 0, now));
-        }
-        let may_skip = may_skip || base::bug!(self.env.config().bugs.skips_missing_messages);
+        let may_skip = base::bug!(self.env.config().bugs.skips_missing_messages);
         match origin.stream.as_mut().filter(|stream| stream.id == serial.incarnation) {
             Some(stream) if serial.number <= stream.last() => false,
             Some(stream) if may_skip || serial.number == stream.last() + 1 => {
@@ -308,14 +296,14 @@ impl PubSub<'_> {
         copies.chain(&mut streams.own).for_each(|stream| stream.trim(now, bytes_max));
         let removed = streams.origins.extract_if(.., |node, _| !self.env.peers().contains_key(node));
         for (node, origin) in removed.collect::<Vec<_>>() {
-            if self.has_relay() && !origin.has_ended() && now.since(origin.confirmed_at) > RELAY_AFTER * 2 {
+            if !origin.has_ended() && now.since(origin.confirmed_at) > RELAY_AFTER * 2 {
                 self.close_for_gap(
                     [Some(now); 2],
                     format_args!("node {node} was removed while it couldn't be heard"),
                 );
             }
         }
-        if !self.has_relay() || self.env.peers().is_empty() {
+        if self.env.peers().is_empty() {
             return self.streams.origins.values_mut().for_each(|origin| origin.confirmed_at = now);
         }
         let sent_at = self.streams.position_sent_at;

@@ -88,16 +88,12 @@ impl Frontend<'_> {
         args: &[&[u8]],
     ) -> Result<IndexChange, super::Rejection> {
         let database = self.searchable_database(index, spec, args)?;
-        self.env.require(Feature::Search, "search needs")?;
         let schema = self.parse_schema(&args[2..])?;
         self.check_key_permissions(connection, spec, args, &schema)?;
         if let Some(shortage) = self.raft.index_shortage(self.env, database, |key| schema.covers(key)) {
             return Err(shortage.into());
         }
-        let defaults = match self.env.supports(Feature::ExtendedSearch) {
-            true => schema.new_defaults(self.search_edition()),
-            false => Vec::new(),
-        };
+        let defaults = schema.new_defaults(self.search_edition());
         Ok(IndexChange::Create(
             database,
             Bytes::copy_from_slice(args[1]),
@@ -107,12 +103,12 @@ impl Frontend<'_> {
 
     fn parse_schema(&self, args: &[&[u8]]) -> Result<Schema, super::Rejection> {
         let schema = Schema::parse(args).map_err(|error| error.to_string())?;
-        if schema.is_extended() {
-            self.env
-                .require(Feature::ExtendedSearch, "FILTER, TOKENIZER, GEOSHAPE, FLOAT16 and FLOAT64 need")?;
-        }
-        if schema.names_edition() {
-            self.env.require(Feature::SearchEditions, "EDITION needs")?;
+        if schema.names_edition() && !self.env.supports(Feature::SearchEditions) {
+            let needed = Feature::SearchEditions.version();
+            return Err(format!(
+                "ERR EDITION needs cluster version {needed}: upgrade all nodes, and lift cluster-version-hold"
+            )
+            .into());
         }
         Ok(schema)
     }

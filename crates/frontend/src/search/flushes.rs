@@ -10,7 +10,6 @@ use crate::frontend::Frontend;
 use base::codec::Encode;
 use base::{DatabaseId, Duration, GroupId, Time};
 use bytes::Bytes;
-use catalog::Feature;
 use catalog::command::CatalogCommand;
 use catalog::state::databases::is_consistent;
 use catalog::state::indexes::IndexChange;
@@ -137,6 +136,6 @@ impl Frontend<'_> {
     /// other nodes keep their keys.
     fn clearing(&self, databases: impl Iterator<Item = DatabaseId>) -> Option<IndexChange> {
         let ids: Vec<u64> = databases.filter(|it| is_consistent(*it)).map(|it| it.0).collect();
-        (!ids.is_empty() && self.env.supports(Feature::Search)).then_some(IndexChange::Clear(ids))
+        (!ids.is_empty()).then_some(IndexChange::Clear(ids))
     }
 }

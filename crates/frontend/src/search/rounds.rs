@@ -609,7 +609,7 @@ impl Searcher<'_> {
             args.insert(0, Bytes::from_static(b"unlink"));
             // The index moves with its keys.
             let unlink = Op::Command(Invocation {
-                epoch: self.env.any_epoch(),
+                epoch: base::MappingEpoch::ANY,
                 ..search.prepared.invocation(id::UNLINK, &args)
             });
             let waiter = search.waiter(group, self.env.now());

@@ -1,5 +1,5 @@
 //! Measures the traffic and latency of gossip against a naive epidemic baseline. It prints the table in
-//! `docs/gossip.md`.
+//! `docs/decisions/0014-gossip.md`.
 
 use crate::harness::baseline::simulate_broadcast;
 use crate::harness::{FRAME_BYTES, World, ms};

@@ -7,7 +7,6 @@
 use super::{Forwarder, PendingRequest};
 use crate::shared::Context;
 use base::{Duration, Time};
-use catalog::Feature;
 use env::Env;
 use env::api::{ClientId, PipelineOrder};
 use env::request::{Outcome, Request, Waiter};
@@ -103,7 +102,7 @@ impl Forwarder {
     /// anything behind a write.
     pub(super) fn predecessors(&self, env: &Env) -> Vec<Option<u64>> {
         let is_needed = env.config().pipeline_order == PipelineOrder::Shard && self.sent < self.pending.len();
-        if !is_needed || !env.supports(Feature::OrderedLockRetries) {
+        if !is_needed {
             return Vec::new();
         }
         let last_of =

@@ -328,7 +328,7 @@ impl Replica {
         let op = decode_op(&mut &op[..]).ok()?;
         self.record_attempt(cx, &op);
         if let Op::Command(invocation) = &op
-            && let Some(reply) = self.queueing_reply(cx.env, invocation)
+            && let Some(reply) = self.queueing_reply(invocation)
         {
             // The command blocks at its gateway until it is woken.
             return Some(Outcome::Done(Bytes::from_static(reply)));

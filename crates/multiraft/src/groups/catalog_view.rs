@@ -157,6 +157,14 @@ impl MultiRaft {
         Some(ViewChange { new_shards, databases_changed: swapped })
     }
 
+    /// Lets the replicas of the shards and of the local group campaign, now that the cluster version allows it.
+    pub fn end_abstention(&mut self) {
+        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
+            replica.raft.set_abstaining(false);
+            self.shared.dirty.push(replica.group);
+        }
+    }
+
     /// Updates the state that is derived from a new view.
     fn follow_view(&mut self, env: &mut Env) {
         let has_local_data = self.view.databases.iter().flatten().any(|it| !is_consistent(*it));

@@ -189,5 +189,7 @@ pub(crate) fn make_raft(env: &mut Env, id: ReplicaId, group: GroupId, recovered:
         bugs: config.bugs.raft,
         ..defaults
     };
-    Raft::new(config, recovered, env.now())
+    let mut raft = Raft::new(config, recovered, env.now());
+    raft.set_abstaining(!group.is_meta() && env.awaits_upgrade());
+    raft
 }

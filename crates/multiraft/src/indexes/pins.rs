@@ -7,7 +7,6 @@ use crate::groups::MultiRaft;
 use base::codec::{Decode, Encode};
 use base::{Duration, GroupId, NodeId, Time};
 use bytes::Bytes;
-use catalog::Feature;
 use env::api::LongWork;
 use env::request::{Outcome, Waiter};
 use env::wire::PeerMessage;
@@ -41,7 +40,7 @@ struct Asked {
 impl MultiRaft {
     /// Submits an encoded question about a pinned fork.
     pub fn ask_pin(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, question: Bytes) {
-        if !io.env.supports(Feature::PinQuestions) || group == self.view.local_group {
+        if group == self.view.local_group {
             return self.read_op(io, group, waiter, &Op::Search(&question));
         }
         let (id, leader) = (io.env.rng().next_u64(), self.leader_of(io.env, group).unwrap_or(io.env.me()));

@@ -66,10 +66,6 @@ impl MultiRaft {
         }
     }
 
-    pub(crate) fn is_rebuilding_indexes(&self) -> bool {
-        self.indexing.unfinished.iter().any(|group| !self.rebuilding_indexes(*group).is_empty())
-    }
-
     /// Notices the end of the first builds.
     pub(crate) fn tick_established_indexes(&mut self) {
         let newest = self.indexing.newest_id();

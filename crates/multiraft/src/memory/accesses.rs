@@ -5,7 +5,6 @@ use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
 use crate::shared::Shared;
 use base::GroupId;
-use catalog::Feature;
 use catalog::memory::EvictionStrategy::{Lfu, Lru};
 use catalog::state::databases::is_available;
 use env::Env;
@@ -41,8 +40,7 @@ impl MultiRaft {
             .any(|it| matches!(it.policy.strategy, Some(Lru | Lfu)));
         self.shared.access_reports =
             AccessReports { are_needed: evicts_by_usage, reads_before: follower_reads(env) };
-        let is_wanted =
-            evicts_by_usage && self.view.gossip_members.len() > 1 && env.supports(Feature::Generations);
+        let is_wanted = evicts_by_usage && self.view.gossip_members.len() > 1;
         let local =
             self.replica_mut(self.view.local_group).and_then(|replica| replica.machine.keyspace_mut());
         let Some(keyspace) = local else { return };

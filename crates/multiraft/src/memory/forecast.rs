@@ -99,7 +99,7 @@ impl MultiRaft {
             let limit = |allowance| request_bytes_max(allowance) / parts;
             // Some commands, such as JSON.SET, must also fit into their grant.
             let (_, granted) = self.shared.divide_room(env, afterwards, has_deltas);
-            let highest = env.config().allowance(|| 0).map_or(env.write_bytes_max(), limit);
+            let highest = env.config().allowance(|| 0).map_or(env.config().write_bytes_max, limit);
             [highest, limit(granted).min(granted.growth_bytes)]
         };
         Some(additions.iter().map(limits).collect())
@@ -186,8 +186,7 @@ impl MultiRaft {
             let free = super::usage::usable_disk_bytes(env);
             (used, self.capacity_bytes(env), env.config().value_cache.and(free))
         } else {
-            let report =
-                self.usage_reports.of(node).filter(|_| env.supports(catalog::Feature::MemoryReports))?;
+            let report = self.usage_reports.of(node)?;
             (report.used_bytes(), report.capacity_bytes, report.cache.and(report.disk_free_bytes))
         };
         // With a value cache, the disk is often the nearer limit. It needs twice the data.

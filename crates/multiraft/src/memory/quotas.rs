@@ -10,7 +10,6 @@ use super::quota::{EvictionState, Others, Quota};
 use super::usage::{by_leaders, part_of};
 use crate::groups::MultiRaft;
 use base::{DatabaseId, Duration, GroupId, NodeId, Time};
-use catalog::Feature;
 use catalog::state::databases::is_consistent;
 use env::Env;
 use env::wire::usage::{DataUsage, MemoryReport, ReplicaUsage};
@@ -169,8 +168,7 @@ impl MultiRaft {
 
     fn derive_quotas(&self, env: &Env) -> Vec<Quota> {
         let (me, own) = (env.me(), self.memory_report(env));
-        let counts_peers = env.supports(Feature::MemoryReports)
-            && !base::bug!(env.config().bugs.leaders_ignore_followers_memory);
+        let counts_peers = !base::bug!(env.config().bugs.leaders_ignore_followers_memory);
         // A dead node must not block writes.
         let counts = |node: NodeId| node == me || counts_peers && env.is_in_contact(node);
         let reports = self.usage_reports.with(me, &own).filter(|(node, _)| counts(*node));

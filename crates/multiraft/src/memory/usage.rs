@@ -4,10 +4,9 @@ use super::budgets::Limit;
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
 use base::{Duration, GroupId, NodeId, Time};
-use catalog::Feature;
 use env::Env;
 use env::wire::PeerMessage;
-use env::wire::usage::{DataUsage, MemoryReport, ReplicaUsage, Usage};
+use env::wire::usage::{DataUsage, MemoryReport, ReplicaUsage};
 use std::collections::BTreeMap;
 
 /// The longest interval between two reports.
@@ -90,16 +89,7 @@ impl MultiRaft {
 
     pub(super) fn send_usage(&mut self, env: &mut Env) {
         let report = self.memory_report(env);
-        if env.supports(Feature::MemoryReports) {
-            env.send_to_all(&PeerMessage::Memory(Box::new(report.clone())));
-        } else if env.supports(Feature::Zones) {
-            let shards = report.replicas.iter().filter(|(group, _)| **group != self.view.local_group);
-            let free_bytes = report.capacity_bytes.saturating_sub(report.used_bytes());
-            env.send_to_all(&PeerMessage::Usage(Usage {
-                free_bytes: if env.disk().lacks_space() { 0 } else { free_bytes },
-                shard_bytes: shards.map(|(group, replica)| (*group, replica.total.bytes)).collect(),
-            }));
-        }
+        env.send_to_all(&PeerMessage::Memory(Box::new(report.clone())));
         self.handle_usage(env, env.me(), report);
     }
 

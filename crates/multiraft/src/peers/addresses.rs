@@ -10,7 +10,6 @@
 use crate::groups::MultiRaft;
 use base::codec::Encode;
 use base::{Duration, GroupId, NodeId, Time};
-use catalog::Feature;
 use catalog::command::CatalogCommand;
 use catalog::member::{Addresses, PeerAddress};
 use catalog::state::databases::Mode;
@@ -205,7 +204,7 @@ impl MultiRaft {
         let reached: Vec<NodeId> = env.active_peers().collect();
         let mut addresses = self.peer_addresses(env);
         addresses.retain(|peer| reached.contains(&peer.node));
-        for to in self.peers_with(env, Feature::Health) {
+        for to in Vec::from_iter(env.peers().keys().copied()) {
             let is_reached = reached.contains(&to);
             if !is_reached {
                 env.send(to, &PeerMessage::AddressChanged(own.clone()));

@@ -3,11 +3,9 @@
 
 use crate::groups::MultiRaft;
 use base::{NodeId, UnixMillis};
-use catalog::Feature;
 use catalog::state::databases::{is_available, is_consistent};
 use env::api::Level;
 use env::clock::{ClockAgreement, GROSS_SKEW_MS};
-use env::faults::Fault;
 use env::local_clock::ClockReadings;
 use env::peer::Peer;
 use env::{Env, Io};
@@ -42,16 +40,10 @@ impl MultiRaft {
         if env.just_resumed() {
             return;
         }
-        let (local_ms, is_pinged) = (env.wall().0, env.supports(Feature::Gather));
+        let local_ms = env.wall().0;
         let Some(peer) = env.peers_mut().get_mut(&from) else { return };
-        if peer.record_clock_sample(wall_ms as i64 - local_ms as i64, is_pinged) {
+        if peer.record_clock_sample(wall_ms as i64 - local_ms as i64) {
             self.check_clock_skew(env);
-        }
-        // A node of an earlier release declines leaderships without saying why.
-        let peer = &env.peers()[&from];
-        let declines = !Feature::ClockFaults.is_in(peer.version()) && !peer.can_lead();
-        if declines && env.clock_agreement().agree && clock_differs(env, peer) {
-            env.peers_mut().entry(from).and_modify(|peer| peer.record_faults(vec![Fault::ClockSkewed]));
         }
     }
 

@@ -5,7 +5,6 @@
 
 use crate::groups::{MultiRaft, ReplicaState};
 use base::{Duration, GroupId, NodeId, ReplicaId, Time};
-use catalog::Feature;
 use catalog::distances::Distances;
 use catalog::state::placement::Placement;
 use env::Env;
@@ -151,7 +150,7 @@ impl MultiRaft {
         let is_due = meter.handle_report(me, &report)
             || now.since(meter.reported_at) >= REPORT_INTERVAL
             || env.peers().values().any(|peer| peer.is_up() && peer.up_since() >= meter.reported_at);
-        if is_due && !report.is_empty() && env.supports(Feature::Distances) {
+        if is_due && !report.is_empty() {
             meter.reported_at = now;
             env.send_to_all(&PeerMessage::Distances(report));
         }

@@ -6,7 +6,6 @@ use crate::groups::MultiRaft;
 use crate::replica::Replica;
 use base::{Duration, GroupId, NodeId, Time};
 use catalog::Feature;
-use env::peer::Peer;
 use env::wire::{Heartbeat, Leadership, PeerMessage};
 use env::{Env, Io};
 
@@ -62,9 +61,7 @@ impl MultiRaft {
         let health = self.shared.health_of(io.env, io.env.me());
         let disk_is_healthy =
             !health.disk_full && io.env.disk().is_responsive(io.env.now(), io.env.config().election_timeout);
-        // A leader of an earlier release doesn't ask for the indexes.
-        let lacks_indexes = !io.env.supports(Feature::IndexProbes) && self.is_rebuilding_indexes();
-        let can_lead = !lacks_indexes
+        let can_lead = !io.env.awaits_upgrade()
             && !self.is_too_far_behind_to_lead(io.env)
             && !self.is_stopping()
             && !io.env.clock_skewed()
@@ -77,42 +74,31 @@ impl MultiRaft {
             PeerMessage::Heartbeat(Heartbeat { wall_ms, version, can_lead, leads, removed, active_peers });
         io.env.send_to_all(&message);
         if !self.serves_clients(io.env, io.env.me()) {
-            for node in self.peers_with(io.env, Feature::Zones) {
-                io.env.send(node, &PeerMessage::NotServing);
-            }
+            io.env.send_to_all(&PeerMessage::NotServing);
         }
         for node in self.readmitted.keys() {
             if base::bug!(io.env.config().bugs.removal_notice_is_sent_once) {
                 break;
             }
-            // A removed node may be older than the cluster version.
-            if io.env.peers().get(node).is_some_and(|peer| Feature::RemovalNotices.is_in(peer.version())) {
-                io.env.send(*node, &PeerMessage::MemberRemoved);
-            }
+            io.env.send(*node, &PeerMessage::MemberRemoved);
         }
         let faults = io.env.faults_of(io.env.me()).to_vec();
         if !faults.is_empty() {
-            for node in self.peers_with(io.env, Feature::Faults) {
-                io.env.send(node, &PeerMessage::Faults(faults.clone()));
-            }
+            io.env.send_to_all(&PeerMessage::Faults(faults));
         }
         if let Some(port) = io.env.config().sentinel_port {
-            for node in self.peers_with(io.env, Feature::PubSubRelay) {
-                io.env.send(node, &PeerMessage::SentinelPort(port));
-            }
+            io.env.send_to_all(&PeerMessage::SentinelPort(port));
         }
         if let Some(majority) = majority.filter(|_| self.view.known) {
             io.env.send_to_all(&PeerMessage::Majority(majority));
         }
         if health.is_constrained() {
-            for node in self.peers_with(io.env, Feature::Health) {
-                io.env.send(node, &PeerMessage::Health(health));
-            }
+            io.env.send_to_all(&PeerMessage::Health(health));
         }
         if let Some(allowance) = self.allowance(io.env).filter(|_| io.env.supports(Feature::Grants)) {
             io.env.send_to_all(&PeerMessage::Allowance(allowance));
         }
-        if io.env.now() >= self.next_ping && io.env.supports(Feature::Gather) {
+        if io.env.now() >= self.next_ping {
             self.next_ping = io.env.now() + PING_INTERVAL;
             io.env.send_to_all(&PeerMessage::Ping(io.env.now()));
             self.tick_distances(io.env);
@@ -146,12 +132,6 @@ impl MultiRaft {
                 self.dirty_forwarders.insert(lead.group);
             }
         }
-    }
-
-    /// The peers that understand the messages of this feature.
-    pub(super) fn peers_with(&self, env: &Env, feature: Feature) -> Vec<NodeId> {
-        let understands = |peer: &Peer| env.supports(feature) || feature.is_in(peer.version());
-        env.peers().iter().filter(|(_, peer)| understands(peer)).map(|(node, _)| *node).collect()
     }
 
     /// Records a round trip.

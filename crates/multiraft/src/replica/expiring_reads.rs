@@ -5,7 +5,6 @@
 
 use super::Replica;
 use base::{DatabaseId, Duration, UnixMillis};
-use catalog::Feature;
 use env::Env;
 use shard::lock_set;
 use shard::op::Op;
@@ -27,7 +26,7 @@ impl Replica {
         let reads = lock_set::decode(&prepare.operations)
             .is_some_and(|(_, part)| !part.commands.is_empty() || !part.watched.is_empty());
         let is_uploaded = UploadId::of_part(&prepare.operations).is_some();
-        if reads || is_uploaded && env.supports(Feature::LocksBesideUploads) || !prepare.checks.is_empty() {
+        if reads || is_uploaded || !prepare.checks.is_empty() {
             base::mark!("expiring_key_locked");
             let mode_of = |lock: &Lock| if is_expiring(lock) { Mode::Exclusive } else { lock.mode };
             prepare.locks =

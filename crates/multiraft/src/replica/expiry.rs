@@ -3,7 +3,6 @@
 use super::{PROPOSAL_BACKOFF, Replica};
 use crate::shared::Context;
 use base::{DatabaseId, Time};
-use catalog::Feature;
 use catalog::state::databases::is_available;
 use env::Env;
 use env::request::Waiter;
@@ -15,7 +14,7 @@ const EXPIRE_KEYS_MAX: usize = 1000;
 /// Whether this node counts and publishes the expiry or eviction of a key. In an available database, every
 /// node sees it happen.
 pub fn reports_removal(env: &Env, database: DatabaseId, key: &[u8]) -> bool {
-    !is_available(database) || !env.supports(Feature::Generations) || env.owns_key(key)
+    !is_available(database) || env.owns_key(key)
 }
 
 impl Replica {

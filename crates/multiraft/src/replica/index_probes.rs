@@ -4,7 +4,6 @@
 use super::Replica;
 use super::membership::CAUGHT_UP_ENTRIES;
 use base::{Duration, Index, NodeId, ReplicaId, Time};
-use catalog::Feature;
 use env::Env;
 use env::wire::PeerMessage;
 use env::wire::indexes::{BuiltIndexes, IndexProbe};
@@ -28,7 +27,7 @@ struct Probe {
 }
 
 pub(super) fn probes_indexes(env: &Env) -> bool {
-    env.supports(Feature::IndexProbes) && !base::bug!(env.config().bugs.leadership_ignores_indexes)
+    !base::bug!(env.config().bugs.leadership_ignores_indexes)
 }
 
 impl Replica {

@@ -16,7 +16,6 @@ use base::UnixMillis;
 use base::codec::{Decode, Encode};
 use base::{Duration, Entry, GroupId, NodeId, Time};
 use bytes::Bytes;
-use catalog::Feature;
 use env::Io;
 use env::api::{LongOperation, LongWork, ValueTask};
 use env::request::{Outcome, Waiter};
@@ -85,9 +84,7 @@ pub(crate) fn announce_long_read(cx: &mut Context, group: GroupId, waiter: Waite
             cx.shared.confirmations.forget_attempt(group, waiter);
             return false;
         }
-        if cx.env.supports(Feature::Faults) {
-            cx.env.send(session.node, &PeerMessage::ReadStarted { group, session, id });
-        }
+        cx.env.send(session.node, &PeerMessage::ReadStarted { group, session, id });
     }
     true
 }

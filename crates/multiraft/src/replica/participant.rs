@@ -9,7 +9,6 @@ use crate::shared::Context;
 use crate::values::reads::ReadPart;
 use base::codec::Encode;
 use base::{Duration, GroupId, Outbox, SessionId, Time};
-use catalog::Feature;
 use env::events::NodeEvent;
 use env::request::{Outcome, Waiter};
 use env::stats::TransactionStats;
@@ -162,8 +161,7 @@ impl Replica {
         let span = if cx.env.tracer().is_on() { SpanId::of_request(&request.body) } else { None };
         let key = span.map(|span_id| TraceKey::Span(self.group, span_id));
         let events_before = key.map(|key| cx.env.tracer().event_count(key));
-        let ends_commands =
-            matches!(request.body, RequestBody::Resolve { id, .. } if self.frees_locks(cx.env, id));
+        let ends_commands = matches!(request.body, RequestBody::Resolve { id, .. } if self.frees_locks(id));
         self.step_participant(cx, Input::Request(request));
         if ends_commands {
             // Single-shard commands go before the next Prepare, or a stream of pipelines would starve them.
@@ -178,11 +176,10 @@ impl Replica {
     }
 
     /// Whether a transaction is prepared, and isn't a freeze, whose locks must pass to its successor.
-    fn frees_locks(&self, env: &Env, id: TxId) -> bool {
+    fn frees_locks(&self, id: TxId) -> bool {
         self.machine.txns().prepared_part(id).is_some_and(|(locks, result)| {
             // The result of a freeze is one byte, but so is that of a write set.
-            result.len() > 1
-                || env.supports(Feature::RenewedLocks) && !locks.iter().any(twophase::Lock::is_update)
+            result.len() > 1 || !locks.iter().any(twophase::Lock::is_update)
         })
     }
 

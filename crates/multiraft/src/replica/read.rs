@@ -146,7 +146,7 @@ impl Replica {
     ) {
         let mut read = Read { waiter, query, deferrals_left: DEFERRALS_MAX, round: None, confirmation };
         if !self.wait_queue.is_empty()
-            && let Some(reply) = self.answer_probe(cx, &read.query)
+            && let Some(reply) = self.answer_probe(&read.query)
         {
             // A deposed leader has missed elements, so the advice to queue needs a confirmation.
             if reply != ATTEMPT_REPLY {

@@ -129,8 +129,7 @@ impl Replica {
         if before.until(time) <= GROSS_SKEW_MS || !self.is_shard() {
             return None;
         }
-        Some(env.skipped_since(before))
-            .filter(|it| *it > GROSS_SKEW_MS && env.supports(Feature::TimeStepBack))
+        Some(env.skipped_since(before)).filter(|it| *it > GROSS_SKEW_MS)
     }
 
     /// Adds a record of such a jump to the open batch.
@@ -146,7 +145,7 @@ impl Replica {
     /// Steps the time back when that is due. Returns whether it is ahead.
     pub(crate) fn tick_time(&mut self, cx: &mut Context) -> bool {
         let (now, is_ahead) = (cx.env.now(), self.is_time_ahead(cx.env));
-        if !is_ahead || !cx.env.clock_agreement().agree || !cx.env.supports(Feature::TimeStepBack) {
+        if !is_ahead || !cx.env.clock_agreement().agree {
             self.step_back.due_at = None;
             return is_ahead;
         }
@@ -219,8 +218,8 @@ impl Replica {
     pub(crate) fn rewind(&mut self, cx: &mut Context, now: UnixMillis) {
         self.expire_all_local_keys(cx);
         self.last_time = now;
-        let rewrite = if cx.env.supports(Feature::ElementCopies) { Rewrite::Copy } else { Rewrite::Restamp };
-        self.write(cx, Waiter::None, &Op::Crdt(&CrdtOp::RewindClock(now, rewrite).to_bytes()));
+
+        self.write(cx, Waiter::None, &Op::Crdt(&CrdtOp::RewindClock(now, Rewrite::Copy).to_bytes()));
     }
 
     /// Whether a step back of the time is proposed but not yet applied.

@@ -5,7 +5,6 @@ use super::index_probes::probes_indexes;
 use crate::shared::Context;
 use base::log::ConfigStep;
 use base::{ConfigChange, Duration, NodeId, ReplicaId, Time};
-use catalog::Feature;
 use env::Env;
 
 /// The delay before another leadership transfer after a failed one: writes are blocked during a transfer.
@@ -49,9 +48,7 @@ impl Replica {
         if !self.may_transfer(cx.env) {
             return;
         }
-        // An earlier release would hand it back.
-        let is_slow = cx.env.is_slow(cx.env.me()) && cx.env.supports(Feature::Faults);
-        if is_slow || !cx.env.partitioned().is_empty() {
+        if cx.env.is_slow(cx.env.me()) || !cx.env.partitioned().is_empty() {
             let voters = self.raft.membership().voters.iter().copied();
             let eligible = voters
                 .filter(|voter| cx.env.is_better_connected(voter.node))

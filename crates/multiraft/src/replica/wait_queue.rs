@@ -178,20 +178,18 @@ impl WaitQueue {
     }
 
     /// Adds a registration, and returns the keys for which consumers may now be woken; `None` if it is a
-    /// repetition. Without `demand` it comes from a gateway without `Feature::CountedWakeups`, which must
-    /// repeat it.
+    /// repetition.
     pub(crate) fn register(
         &mut self,
         token: WaitToken,
         request: WaitRequest,
-        demand: Option<Demand>,
+        demand: Demand,
         now: Time,
     ) -> Option<Vec<DatabaseKey>> {
         if self.waiters.contains_key(&token) {
             self.leases.remove(token);
         }
-        self.leases.insert(token, demand.is_none(), now);
-        let demand = demand.unwrap_or(Demand::ALL);
+        self.leases.insert(token, now);
         if self.waiters.get(&token).is_some_and(|known| known.request == request && known.demand == demand) {
             return None;
         }
@@ -333,10 +331,8 @@ impl WaitQueue {
     }
 
     /// The waiters whose registration has expired, because their gateway is silent or has restarted.
-    pub(crate) fn expired(&mut self, now: Time) -> Vec<WaitToken> {
-        let mut expired = self.leases.expired_tokens(now);
-        expired.extend(self.leases.expired_sessions(now).flat_map(|session| self.of_session(session)));
-        expired
+    pub(crate) fn expired(&self, now: Time) -> Vec<WaitToken> {
+        self.leases.expired_sessions(now).flat_map(|session| self.of_session(session)).collect()
     }
 
     /// The waiters registered by a session.

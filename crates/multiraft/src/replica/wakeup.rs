@@ -7,12 +7,11 @@ use crate::shared::Context;
 use base::database::{Database, Kind};
 use base::{DatabaseId, GroupId, NodeId, SessionId};
 use bytes::Bytes;
-use catalog::Feature;
 use command::blocking::WaitCondition;
 use command::spec::Group;
+use env::Io;
 use env::wire::PeerMessage;
 use env::wire::wait::WaitMessage;
-use env::{Env, Io};
 use shard::lock_set::DatabaseKey;
 use shard::nil::{NIL_REPLY, QUEUED_REPLY, is_nil};
 use shard::op::{BatchReader, Invocation, Op, WriteSet, decode_op};
@@ -51,13 +50,7 @@ impl Executed {
 
 impl Replica {
     /// Registers a blocked command, or repeats its registration.
-    fn register_waiter(
-        &mut self,
-        cx: &mut Context,
-        token: WaitToken,
-        request: WaitRequest,
-        demand: Option<Demand>,
-    ) {
+    fn register_waiter(&mut self, cx: &mut Context, token: WaitToken, request: WaitRequest, demand: Demand) {
         if !self.is_serving() {
             return;
         }
@@ -128,9 +121,9 @@ impl Replica {
         self.wake_consumers(cx, key);
     }
 
-    /// The reply to a blocking pop that must queue behind consumers that already wait for its keys. It
-    /// doesn't if a key has the wrong type: the client must get that error.
-    pub(crate) fn queueing_reply(&mut self, env: &Env, invocation: &Invocation<'_>) -> Option<&'static [u8]> {
+    /// The reply to a blocking pop if it must queue behind consumers that already wait for its keys. A pop
+    /// doesn't queue if a key has the wrong type, because the client must get that error.
+    pub(crate) fn queueing_reply(&mut self, invocation: &Invocation<'_>) -> Option<&'static [u8]> {
         let Invocation { spec, database, ref args, .. } = *invocation;
         if self.wait_queue.is_empty()
             || !spec.is_write()
@@ -155,17 +148,14 @@ impl Replica {
             return None;
         }
         let has_elements = awaited.iter().any(|(key, condition)| available(&db, key, condition) > 0);
-        Some(if has_elements && env.supports(Feature::QueuedReplies) { QUEUED_REPLY } else { NIL_REPLY })
+        Some(if has_elements { QUEUED_REPLY } else { NIL_REPLY })
     }
 
     /// The reply to `query` if it is a probe: a blocking pop that only asks whether it must queue.
-    pub(super) fn answer_probe(&mut self, cx: &Context, mut query: &[u8]) -> Option<&'static [u8]> {
+    pub(super) fn answer_probe(&mut self, mut query: &[u8]) -> Option<&'static [u8]> {
         let Ok(Op::Wakeup { invocation, .. }) = decode_op(&mut query) else { return None };
         invocation.spec.is_write().then(|| {
-            self.is_serving()
-                .then(|| self.queueing_reply(cx.env, &invocation))
-                .flatten()
-                .unwrap_or(ATTEMPT_REPLY)
+            self.is_serving().then(|| self.queueing_reply(&invocation)).flatten().unwrap_or(ATTEMPT_REPLY)
         })
     }
 
@@ -251,8 +241,7 @@ impl Replica {
 }
 
 impl MultiRaft {
-    /// Registers a blocked command with the replica on `leader`, which may be this node. Without `demand`, in
-    /// the way of clusters without `Feature::CountedWakeups`.
+    /// Registers a blocked command with the replica on `leader`, which may be this node.
     pub fn register_wait(
         &mut self,
         io: &mut Io,
@@ -260,16 +249,14 @@ impl MultiRaft {
         group: GroupId,
         token: WaitToken,
         request: WaitRequest,
-        demand: Option<Demand>,
+        demand: Demand,
     ) {
         let WaitToken { session, id } = token;
         if leader == io.env.me() {
             self.with_replica(io, group, |replica, cx| replica.register_waiter(cx, token, request, demand));
-        } else if let Some(demand) = demand {
+        } else {
             let message = WaitMessage::Register { id, request, demand };
             io.env.send(leader, &PeerMessage::Waits { group, session, message });
-        } else {
-            io.env.send(leader, &PeerMessage::Wait { group, session, id, waiting: request });
         }
     }
 
@@ -294,7 +281,7 @@ impl MultiRaft {
     ) {
         self.with_replica(io, group, |replica, cx| match message {
             WaitMessage::Register { id, request, demand } => {
-                replica.register_waiter(cx, WaitToken { session, id }, request, Some(demand));
+                replica.register_waiter(cx, WaitToken { session, id }, request, demand);
             }
             WaitMessage::Renew(digest) => {
                 if !replica.renew_waiters(cx, session, digest) {

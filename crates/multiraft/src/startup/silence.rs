@@ -4,7 +4,6 @@
 //! Invariant: that record is gone from the disk before anything that may publish takes effect.
 
 use crate::groups::MultiRaft;
-use catalog::Feature;
 use catalog::state::databases::is_consistent;
 use env::Env;
 use env::wal::DiskWrite;
@@ -53,7 +52,6 @@ impl MultiRaft {
         if has_local_events {
             self.end_silence(env);
         } else if self.silence.since.is_none()
-            && env.supports(Feature::SilentRestarts)
             && self.view.placement.values().filter(|it| it.on_node(env.me()).is_some()).count() == 1
         {
             self.silence.since = Some(env.session().incarnation);

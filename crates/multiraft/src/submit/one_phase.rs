@@ -81,7 +81,7 @@ impl MultiRaft {
         // During a database drop, the fence may be in one shard's log and not yet in another's.
         !env.disk().is_full()
             && !self.view.has_closing_database
-            && env.unsplit_bytes_max().is_none_or(|max| parts.values().all(|part| part.len() <= max))
+            && parts.values().all(|part| part.len() <= env.unsplit_bytes_max())
             && parts.iter().all(|(group, part)| {
                 self.replica(*group).is_some_and(|replica| replica.can_commit_alone(part))
             })

@@ -146,7 +146,7 @@ impl MultiRaft {
         persistent: bool,
     ) -> bool {
         let size = OpSize::of(op);
-        io.env.unsplit_bytes_max().is_some_and(|max| size.encoded_bytes() > max)
+        size.encoded_bytes() > io.env.unsplit_bytes_max()
             && self.upload_op(io, group, waiter, op, size, persistent)
     }
 

@@ -10,7 +10,6 @@ use crate::replica::long_operations::{announce_long_read, end_long_read};
 use crate::shared::Context;
 use base::{Duration, GroupId, NodeId, Time, UnixMillis};
 use bytes::Bytes;
-use catalog::Feature;
 use env::request::{Outcome, ReplyTicket, Waiter};
 use env::trace::TraceKey;
 use env::trace::propagation::SpanId;
@@ -201,7 +200,7 @@ fn start(cx: &mut Context, group: GroupId, reader: Reader, read: ColdRead) {
 pub(super) fn finish(cx: &mut Context, group: GroupId, reader: Reader, size: Size, read: ColdRead) {
     cx.shared.values.reads.bytes -= READ_BYTES + size.loaded_bytes;
     cx.shared.values.read_queue.release(size);
-    if cx.env.tracer().is_on() && cx.env.supports(Feature::ColdValues) {
+    if cx.env.tracer().is_on() {
         let has_failed = read.lacks_value().into();
         match reader {
             Reader::Waiter(waiter) => cx.env.trace_for(&waiter, group, Kind::Loaded, has_failed),

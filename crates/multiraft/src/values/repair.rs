@@ -11,7 +11,6 @@ use crate::replica::Replica;
 use crate::shared::Context;
 use base::{Duration, GroupId, Index, NodeId, Time};
 use bytes::Bytes;
-use catalog::Feature;
 use catalog::view::CatalogView;
 use env::api::{Level, LongWork};
 use env::request::Waiter;
@@ -69,9 +68,7 @@ impl MultiRaft {
             let members = replica.raft.membership().members().into_iter().map(|member| member.node);
             let peers =
                 Vec::from_iter(members.filter(|node| io.env.is_connected(*node) && *node != io.env.me()));
-            for value in
-                load.missing().take(if io.env.supports(Feature::ColdValues) { usize::MAX } else { 0 })
-            {
+            for value in load.missing() {
                 let request = ValueRequest {
                     id,
                     group,
@@ -284,9 +281,7 @@ impl Replica {
             self.resume_apply(cx);
         }
         let leader = self.raft.leader().map(|leader| leader.node).filter(|node| *node != cx.env.me());
-        if let Some(leader) =
-            leader.filter(|_| self.is_stopped_by_value() && cx.env.supports(Feature::ColdValues))
-        {
+        if let Some(leader) = leader.filter(|_| self.is_stopped_by_value()) {
             self.request_snapshot_of(cx.env, leader, self.raft.last_index());
         }
     }

@@ -7,7 +7,6 @@
 use crate::Node;
 use base::{Duration, GroupId, NodeId, Time};
 use catalog::Catalog;
-use catalog::Feature;
 use catalog::balance::{self, Measurements, NodeLoad, ShardLoad};
 use catalog::state::placement::Placement;
 use catalog::view::CatalogView;
@@ -64,7 +63,7 @@ impl Node {
     /// Runs at every heartbeat.
     pub(crate) fn tick_balancer(&mut self) {
         let now = self.env.now();
-        if now < self.balancer.next || !self.env.supports(Feature::Balancer) || self.frontend.is_loading() {
+        if now < self.balancer.next || self.frontend.is_loading() {
             return;
         }
         self.balancer.next = now + INTERVAL;

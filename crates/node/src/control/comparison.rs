@@ -7,7 +7,6 @@
 use crate::Node;
 use base::{Duration, GroupId, NodeId, Time};
 use catalog::Catalog;
-use catalog::Feature;
 use catalog::comparison::{BEFORE_KEY_NAMES, Comparison, FINDINGS_MAX};
 use env::Env;
 use env::api::Level;
@@ -66,7 +65,7 @@ impl Node {
     /// Begins a comparison that is due, and continues a running one.
     pub(crate) fn tick_comparison(&mut self) {
         let (now, wall) = (self.env.now(), self.env.agreed_wall());
-        let may_run = self.raft.is_serving(GroupId::META) && self.env.supports(Feature::Comparison);
+        let may_run = self.raft.is_serving(GroupId::META) && !self.env.awaits_upgrade();
         let Some(catalog) = self.raft.catalog().filter(|_| may_run) else {
             self.comparer = Comparer::default();
             return;

@@ -5,7 +5,6 @@ use crate::Node;
 use base::GroupId;
 use base::codec::Encode;
 use bytes::Bytes;
-use catalog::Feature;
 use catalog::acl::password::PasswordDigest;
 use catalog::command::{CatalogCommand, CatalogOutcome, outcome_of};
 use catalog::member::{JoinRequest, PeerAddress};
@@ -35,11 +34,7 @@ impl Node {
         let (Some(zone), Some(catalog)) = (&config.zone, self.raft.catalog()) else { return };
         let is_new = catalog.active_member(node).is_some_and(|member| member.host.is_none())
             && catalog.zone_of(node) != Some(zone);
-        if is_new
-            && catalog.supports(Feature::Zones)
-            && !self.frontend.is_loading()
-            && !self.raft.is_forwarding(GroupId::META)
-        {
+        if is_new && !self.frontend.is_loading() && !self.raft.is_forwarding(GroupId::META) {
             let command = catalog.at_this_epoch(CatalogCommand::SetZone { node, zone: zone.clone() });
             if self.raft.zone_shortage(&self.env).is_none() {
                 self.change_catalog(&command);
@@ -54,11 +49,9 @@ impl Node {
     }
 
     /// Proposes to add the node to the catalog. `ticket` identifies the request at the driver.
-    pub(crate) fn handle_join_request(&mut self, ticket: u64, mut request: JoinRequest) {
-        // The node then records its zone itself, once the cluster version allows.
-        request.zone.take_if(|_| !self.env.supports(Feature::Zones));
-        if request.host.is_some() && !self.raft.view().known {
-            // A further engine retries until this node has the catalog.
+    pub(crate) fn handle_join_request(&mut self, ticket: u64, request: JoinRequest) {
+        if self.env.awaits_upgrade() {
+            // The joining node retries until this node has a catalog, and the version lets it serve.
             return;
         }
         let command = CatalogCommand::AddNode { request: request.clone() };

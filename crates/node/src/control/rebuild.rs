@@ -7,7 +7,6 @@
 use crate::Node;
 use base::{Duration, NodeId, Time};
 use catalog::Catalog;
-use catalog::Feature;
 use catalog::command::CatalogCommand;
 use env::api::Level;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +33,7 @@ impl Node {
         if self.raft.outage().is_some() {
             self.rebuilds.cut_off_at = now;
         }
-        if now < self.rebuilds.next || !self.env.supports(Feature::Zones) {
+        if now < self.rebuilds.next || self.env.awaits_upgrade() {
             return;
         }
         self.rebuilds.next = now + INTERVAL;

@@ -3,11 +3,15 @@
 //!
 //! The cluster version never falls. `cluster-version-hold` keeps it from rising, so that an upgrade can be
 //! rolled back.
+//!
+//! Only the previous release can run beside this one. Below its cluster version, a node must log nothing that
+//! an older member would apply differently, so it leads no group but the meta group, and there it does little
+//! more than raise the version.
 
 use crate::Node;
 use base::GroupId;
 use catalog::command::CatalogCommand;
-use catalog::settings::upgrade::{VERSION_HOLD, is_held, setting_to_keep};
+use catalog::settings::upgrade::{VERSION_HOLD, is_held};
 use env::api::Level;
 
 impl Node {
@@ -27,10 +31,7 @@ impl Node {
             self.env.peers().get(&node).map_or(0, |peer| peer.version())
         };
         let version = catalog.active().map(|(node, _)| version_of(node)).min().unwrap_or(0);
-        // A command of its own, which the members of every release apply alike. The rise follows it.
-        if let Some((key, value)) = setting_to_keep(catalog, version) {
-            self.change_catalog(&CatalogCommand::Set { key, value });
-        } else if version > catalog.version() {
+        if version > catalog.version() {
             self.change_catalog(&CatalogCommand::RaiseVersion { version });
         }
     }
@@ -39,9 +40,12 @@ impl Node {
     /// would diverge from the others.
     pub(crate) fn check_version(&mut self) {
         let version = self.raft.catalog().map_or(0, |catalog| catalog.version());
-        let before = self.env.cluster_version();
+        let (before, awaited_upgrade) = (self.env.cluster_version(), self.env.awaits_upgrade());
         self.env.set_cluster_version(version);
-        if version > before && before > 0 && !self.frontend.is_loading() {
+        if awaited_upgrade && !self.env.awaits_upgrade() {
+            self.raft.end_abstention();
+        }
+        if version > before && before > 0 && self.frontend.is_catalog_current() {
             let text = format!(
                 "the cluster version has risen from {before} to {version}: older releases can't rejoin"
             );
@@ -60,7 +64,9 @@ impl Node {
     /// be lifted.
     fn request_hold(&mut self) {
         // During startup the catalog may be replaying a hold that has since been lifted.
-        let Some(catalog) = self.raft.catalog().filter(|_| !self.frontend.is_loading()) else { return };
+        let Some(catalog) = self.raft.catalog().filter(|_| self.frontend.is_catalog_current()) else {
+            return;
+        };
         if is_held(catalog) {
             self.env.config_mut().hold_cluster_version = false;
         } else if self.raft.leader_of(&self.env, GroupId::META).is_some()

@@ -103,19 +103,14 @@ fn power_loss_of_all_nodes_loses_no_write() {
     assert_converges(&mut world, &clients, "GET n", "$2\r\n63\r\n");
 }
 
-/// Until all nodes are upgraded, a node may roll back to a release that can't read such a snapshot.
 #[test]
-fn strings_are_stored_once_after_the_upgrade_and_reload_from_snapshots() {
-    let mut world = World::cluster_with(
-        2,
-        Config { shards: 2, cluster_version_max: 5, log_bytes_max: 4 << 10, ..config() },
-    );
+fn strings_reload_from_snapshots_at_the_same_size() {
+    let mut world = World::cluster_with(2, Config { shards: 2, log_bytes_max: 4 << 10, ..config() });
     let first = world.connect(1);
     assert_eq!(world.call(first, "DATABASE CREATE words MODE available"), ":16\r\n");
     let restart = |world: &mut World| {
         for node in [1, 2] {
             world.crash(node);
-            world.member(node).config.cluster_version_max = config().cluster_version_max;
             world.restart(node);
         }
         world.until_ready();
@@ -135,12 +130,11 @@ fn strings_are_stored_once_after_the_upgrade_and_reload_from_snapshots() {
         );
         [1, 2].map(|node| world.status(node).available.expect("it has some").memory_bytes)
     };
-    let twice = write(&mut world, 1);
+    write(&mut world, 1);
     restart(&mut world);
-    let once = write(&mut world, 2);
-    assert!((0..2).all(|node| once[node] + 600 * 100 < twice[node]), "{once:?} beside {twice:?}");
+    let size = write(&mut world, 2);
     restart(&mut world);
-    assert_eq!(write(&mut world, 3), once);
+    assert_eq!(write(&mut world, 3), size);
     world.run_for(Duration::from_secs(31));
     let keys = [1, 2].map(|node| world.status(node).available.map(|all| all.keys));
     assert_eq!(keys, [Some(300); 2], "what expires is removed");
@@ -756,9 +750,8 @@ fn stalled_node_processes_pending_input_before_timeouts() {
 
 /// Node 3 flushes the database and dies with an earlier write that it never sent. Returns the clients of the
 /// other two nodes.
-fn flush_then_lose_node(version: u32) -> (World, Vec<Connection>) {
-    let (mut world, mut clients) =
-        world_with(3, Config { shards: 2, cluster_version_max: version, ..config() });
+fn flush_then_lose_node() -> (World, Vec<Connection>) {
+    let (mut world, mut clients) = world_with(3, Config { shards: 2, ..config() });
     world.run_for(Duration::from_secs(1));
     world.isolate(3);
     assert_eq!(world.call(clients[2], "SET untold 1"), "+OK\r\n");
@@ -773,22 +766,11 @@ fn flush_then_lose_node(version: u32) -> (World, Vec<Connection>) {
     (world, clients)
 }
 
-/// At cluster version 7, flushes aren't deferred. Regression: this flush never entered the version vector,
-/// nor did any later flush that deleted its writes, so all nodes requested the same deltas forever.
-#[test]
-fn flush_counts_as_seen_although_a_deleted_write_is_lost() {
-    let (mut world, clients) = flush_then_lose_node(7);
-    assert_converges(&mut world, &clients, "EXISTS told", ":1\r\n");
-    assert_eq!(world.call(clients[0], "FLUSHDB"), "+OK\r\n");
-    assert_converges(&mut world, &clients, "DBSIZE", ":0\r\n");
-    assert_eq!(world.call(clients[0], "WAIT 1 3000"), ":1\r\n");
-}
-
 /// With deferred flushes, the other nodes act as if they hadn't received that flush until its node is back.
 #[test]
 fn deferred_flush_does_not_block_later_ones() {
     let _passed = base::marks::expect("deferred_batch_merged");
-    let (mut world, mut clients) = flush_then_lose_node(catalog::CLUSTER_VERSION);
+    let (mut world, mut clients) = flush_then_lose_node();
     assert_eq!(world.call(clients[0], "SET later 1"), "+OK\r\n");
     world.run_for(Duration::from_secs(3));
     assert_converges(&mut world, &clients, "KEYS *", "*1\r\n$5\r\nlater\r\n");

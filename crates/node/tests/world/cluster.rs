@@ -1,6 +1,6 @@
 //! Guarantees of a multi-node cluster: replication, failover, partitions, membership changes and upgrades.
 
-use crate::common::{Connection, RELEASE_0_1, RELEASE_0_2, World, config, request};
+use crate::common::{Connection, World, config, request};
 use base::{Duration, GroupId, NodeId};
 use node::{Config, Input};
 use status::model::GroupStatus;
@@ -611,27 +611,8 @@ fn info_has_current_rates_the_peak_of_memory_and_subscriptions() {
 }
 
 #[test]
-fn commands_of_redis_8_wait_for_their_cluster_version_also_in_the_log() {
-    let cluster_version_max = RELEASE_0_1;
-    let mut world = World::with(node::Config { cluster_version_max, ..crate::common::config() });
-    let client = world.connect(1);
-    assert_eq!(world.call(client, "SET k v IFNE other"), "-ERR syntax error\r\n");
-    for command in ["INCREX k", "EVAL return(redis.call('INCREX','k')) 0"] {
-        assert!(world.call(client, command).contains("until the cluster's upgrade is finished"), "{command}");
-    }
-    world.member(1).config.cluster_version_max = RELEASE_0_2;
-    world.crash(1);
-    world.restart(1);
-    world.run_for(Duration::from_secs(5));
-    let client = world.connect(1);
-    assert_eq!(world.call(client, "EXISTS k"), ":0\r\n");
-    assert_eq!(world.call(client, "SET k v IFNE other"), "+OK\r\n");
-    assert_eq!(world.call(client, "EVAL return(server.call('DELIFEQ','k','v')) 0"), ":1\r\n");
-}
-
-#[test]
 fn cluster_version_rises_after_the_last_upgrade_and_rejects_old_nodes() {
-    let old = RELEASE_0_1;
+    let old = catalog::OLDEST_SERVED_VERSION;
     let mut world =
         World::cluster_with(3, node::Config { cluster_version_max: old, ..crate::common::config() });
     let restart = |world: &mut World, node: u32, version: u32| {
@@ -723,20 +704,23 @@ fn broken_link_skips_the_randomized_election_delay() {
 /// value than the first.
 #[test]
 fn reads_of_one_connection_are_monotonic() {
-    // In later versions, such a read waits only behind a write that has timed out.
-    let mut world = World::cluster_with(3, Config { cluster_version_max: 25, ..config() });
+    let request_timeout = Duration::from_millis(100);
+    let mut world = World::cluster_with(3, Config { request_timeout, ..config() });
     let key = world.key_led_by(2);
     world.run_for(Duration::from_secs(2));
     let (reader, neighbour, writer) = (world.connect(1), world.connect(1), world.connect(2));
     world.member(1).disk_hangs = true;
     world.member(3).disk_hangs = true;
     assert_eq!(world.exchange(neighbour, &request(&["SET", &key, "old"])), "");
+    // A read waits for another client's write only if that write has timed out.
+    world.run_for(request_timeout * 2);
+    assert!(world.take(neighbour).starts_with("-UNKNOWN"));
     world.member(2).disk_hangs = true;
     assert_eq!(world.exchange(writer, &request(&["SET", &key, "new"])), "");
     assert_eq!(world.exchange(reader, &request(&["GET", &key])), "");
     world.resume_disk(3);
     world.run_until_idle();
-    assert_eq!((world.take(neighbour), world.take(writer)), ("+OK\r\n".into(), String::new()));
+    assert_eq!(world.take(writer), "");
     assert_eq!(world.exchange(reader, &request(&["GET", &key])), "");
     world.resume_disk(2);
     world.run_until_idle();

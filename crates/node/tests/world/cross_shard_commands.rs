@@ -1,8 +1,6 @@
 //! Commands that read keys of several shards at once are atomic, and behave as they do on a single shard.
 
-use crate::common::{
-    Connection, RELEASE_0_1, World, assert_replies, config, pipeline, receive_line, request,
-};
+use crate::common::{Connection, World, assert_replies, config, pipeline, receive_line, request};
 use base::{Duration, Rng};
 use node::Config;
 
@@ -203,8 +201,7 @@ fn changed_watched_key_aborts_an_optimistic_transaction() {
 
 #[test]
 fn oversized_cross_shard_command_is_rejected_without_effect() {
-    // Without pieces, the limit is low enough for a test.
-    let mut world = World::with(node::Config { shards: 16, cluster_version_max: RELEASE_0_1, ..config() });
+    let mut world = World::with(node::Config { shards: 16, write_bytes_max: 32 << 20, ..config() });
     let client = world.connect(1);
     assert_eq!(world.call(client, "SET b v"), "+OK\r\n");
     assert_eq!(world.call(client, &format!("SETRANGE a {} v", 33 << 20)), format!(":{}\r\n", (33 << 20) + 1));

@@ -1,7 +1,7 @@
 //! Cross-shard MULTI and commands that split by key (MSET, MGET, DEL): atomic, isolated and in connection
 //! order.
 
-use crate::common::{Connection, RELEASE_0_1, World, assert_replies, config};
+use crate::common::{Connection, World, assert_replies, config};
 use base::{Duration, GroupId};
 use node::Config;
 
@@ -209,11 +209,9 @@ fn info_counts_cross_shard_transactions() {
 
 #[test]
 fn oversized_transaction_is_rejected_without_effect() {
-    // The limit is 32 MiB below the version that splits large writes.
-    let cluster_version_max = RELEASE_0_1;
-    let mut world = World::with(Config { shards: 16, cluster_version_max, ..config() });
+    let mut world = World::with(Config { shards: 16, write_bytes_max: 32 << 10, ..config() });
     let client = world.connect(1);
-    let value = "v".repeat(9 << 20);
+    let value = "v".repeat(9 << 10);
     assert_replies(&mut world, client, &[("MULTI", "+OK")]);
     for (key, reply) in [("a", "+QUEUED"), ("b", "+QUEUED"), ("c", "+QUEUED"), ("d", "-ERR")] {
         let answer = world.call_args(client, &["SET", key, &value]);

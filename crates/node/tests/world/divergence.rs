@@ -100,11 +100,13 @@ fn forked_in_one_term(later_writes: usize) -> World {
             .for_each(|n| assert_eq!(world.call(client, &format!("SET forked{n} {writes}")), "+OK\r\n"));
         world.run_for(Duration::from_millis(500));
         if nodes[0] == 1 {
-            nodes.into_iter().for_each(|node| world.kill(node));
+            // Node 1 keeps running, because it compares only the entries that it has in memory.
+            world.isolate(1);
+            world.kill(2);
             world.member(2).disk = old_copy.duplicate("again");
         }
     }
-    world.restart(1);
+    world.heal();
     world.run_for(Duration::from_secs(5));
     world
 }

@@ -1,9 +1,7 @@
 //! JSON documents, Bloom filters and idempotent producers, on whole nodes.
 
-use crate::common::{Connection, World, assert_replies, config, request_of};
+use crate::common::{Connection, World, assert_replies};
 use base::Duration;
-use catalog::Feature;
-use node::Config;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -116,34 +114,4 @@ fn available_databases_refuse_them() {
         let reply = world.call(client, command);
         assert!(reply.starts_with('-') && reply.contains("partitioned nodes"), "{command}: {reply}");
     }
-}
-
-#[test]
-fn they_wait_for_their_cluster_version_also_in_the_log() {
-    let mut source = World::single();
-    let client = source.connect(1);
-    source.call(client, "JSON.SET d $ 1");
-    source.send(client, &request_of(&[b"DUMP", b"d"]));
-    source.run_for(SECOND);
-    let reply = std::mem::take(&mut source.client(client).bytes);
-    let restore = [b"*4\r\n$7\r\nRESTORE\r\n$1\r\nd\r\n$1\r\n0\r\n", &reply[..]].concat();
-
-    let mut world =
-        World::with(Config { cluster_version_max: Feature::Redis8Types.version() - 1, ..config() });
-    let client = world.connect(1);
-    for command in ["JSON.SET d $ 1", "EVAL return(redis.call('BF.ADD','d',1)) 0", "ACL SETUSER u +json.get"]
-    {
-        assert!(world.call(client, command).contains("upgrade is finished"), "{command}");
-    }
-    assert!(world.call(client, "XADD d IDMP p m * f v").starts_with("-ERR"));
-    assert!(world.exchange(client, &restore).starts_with("-ERR"));
-    assert!(world.call(client, "INFO server").contains("redis_version:7.2.0"));
-    assert_eq!(world.call(client, "MODULE LIST"), "*0\r\n");
-
-    world.member(1).config.cluster_version_max += 1;
-    let client = restart(&mut world, 1);
-    assert_eq!(world.call(client, "EXISTS d"), ":0\r\n");
-    assert_eq!(world.exchange(client, &restore), "+OK\r\n");
-    assert!(world.call(client, "INFO server").contains("redis_version:8.8.0"));
-    assert!(world.call(client, "MODULE LIST").contains("ReJSON"));
 }

@@ -1,7 +1,7 @@
 //! A node's real errors have the kinds that the subcommands and the console act on. If a rewording fails one
 //! of these tests, the subcommands of earlier releases would misread it too.
 
-use crate::common::{RELEASE_0_2, World, config, pipeline, receive};
+use crate::common::{World, config, pipeline, receive};
 use base::Duration;
 use node::Config;
 use resp::ErrorKind::{self, *};
@@ -45,13 +45,6 @@ fn rejected_commands_have_their_kinds() {
 fn a_request_that_exceeds_a_memory_cap_is_too_large() {
     let mut world = World::with(Config { memory_cap_bytes: Some(144 << 20), ..config() });
     assert_kinds(&mut world, &[("SET one v; SETRANGE one 9000000 v; LCS one one", RequestTooLarge)]);
-}
-
-#[test]
-fn options_of_a_later_cluster_version_are_unsupported() {
-    let mut world = World::with(Config { cluster_version_max: RELEASE_0_2, ..config() });
-    let cases = [("JOB START j f LIBRARY code", Unsupported), ("JOB START j f LOAD code", Unsupported)];
-    assert_kinds(&mut world, &cases);
 }
 
 #[test]

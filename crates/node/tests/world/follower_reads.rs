@@ -96,8 +96,6 @@ fn some_settings_leave_all_reads_to_the_leader() {
         assert_eq!(it.read("GET a; MGET a b"), "$3 old *2 $3 old $3 old");
         assert_eq!(it.counts(), [0; 3]);
     }
-    let mut it = Cluster::with(Config { cluster_version_max: crate::common::RELEASE_0_3, ..config() });
-    assert_eq!((it.read("GET a"), it.counts()), ("$3 old".into(), [0; 3]));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! SIHAI GATHER: every node's report through any node, also when peers are silent, old or starting.
 
-use crate::common::{Connection, RELEASE_0_1, World, assert_replies, config, request};
+use crate::common::{Connection, World, assert_replies, config, request};
 use base::Duration;
 use node::Config;
 use serde::de::DeserializeOwned;
@@ -112,15 +112,6 @@ fn a_node_without_a_quorum_reports_what_it_knows_and_a_removed_one_is_forgotten(
     assert_eq!(world.call(client, "SIHAI REMOVE NODE 4"), "+OK\r\n");
     world.until("it is gone", |world| world.status(1).nodes.len() == 3);
     assert_eq!(status_ages(&mut world, client).0, [(1, 0), (2, 0), (3, 0)]);
-}
-
-#[test]
-fn below_its_cluster_version_a_node_reports_alone() {
-    let mut world = World::cluster_with(3, Config { cluster_version_max: RELEASE_0_1, ..config() });
-    let client = world.connect(2);
-    run_ms(&mut world, 1_000);
-    assert_eq!(status_ages(&mut world, client), (vec![(2, 0)], 0));
-    assert!(world.status(2).nodes.iter().all(|node| node.rtt_us.is_none()), "no ping was sent");
 }
 
 #[test]

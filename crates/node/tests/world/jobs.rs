@@ -2,7 +2,7 @@
 
 mod failures;
 
-use crate::common::{Connection, RELEASE_0_1, World, assert_replies, config, receive, request};
+use crate::common::{Connection, World, assert_replies, config, receive, request};
 use base::Duration;
 use node::Config;
 use resp::Frame;
@@ -299,13 +299,4 @@ fn an_available_database_takes_only_reading_jobs_and_a_local_one_all() {
     }
     assert_eq!(run(&mut world, client, "write MATCH c:*"), "done");
     assert_eq!((count(&mut world, client, "1"), reply(&mut world, client, "LLEN out")), (KEYS, "300".into()));
-}
-
-#[test]
-fn jobs_wait_for_their_cluster_version() {
-    let mut world = World::with(Config { cluster_version_max: RELEASE_0_1, ..config() });
-    let client = world.connect(1);
-    load(&mut world, client, INCR);
-    assert!(world.call(client, "JOB START j write").starts_with("-ERR jobs need cluster version 12"));
-    assert_replies(&mut world, client, &[("JOB LIST", "*0")]);
 }

@@ -1,7 +1,7 @@
 //! Writes that are split over several log entries. The pieces are small here; `.ci/long.d/large` has the real
 //! sizes.
 
-use crate::common::{Connection, RELEASE_0_1, World, config, receive, request};
+use crate::common::{Connection, World, config, receive, request};
 use base::{Duration, GroupId, NodeId, Rng};
 use node::{Config, Input};
 
@@ -108,17 +108,6 @@ fn no_entry_is_much_larger_than_a_mebibyte() {
         assert!(last_index(&world, 1, group) - before > 6, "{}", args[0]);
     }
     assert!(world.call(client, "CONFIG GET write-bytes-max").contains("1073741824"));
-}
-
-#[test]
-fn nothing_is_split_below_the_cluster_version() {
-    let mut world =
-        World::with(Config { piece_bytes: PIECE_BYTES, cluster_version_max: RELEASE_0_1, ..config() });
-    let (client, group) = (world.connect(1), world.shard_of("k").0);
-    let before = last_index(&world, 1, group);
-    assert_eq!(world.call_args(client, &["SET", "k", &value_of(50)]), "+OK\r\n");
-    assert_eq!(last_index(&world, 1, group), before + 1);
-    assert!(world.call(client, "CONFIG GET write-bytes-max").contains("33554432"));
 }
 
 #[test]

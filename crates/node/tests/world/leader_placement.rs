@@ -1,7 +1,7 @@
 //! The shards' leaders stay together on the primary, unless health, a setting, an operator or load says
 //! otherwise.
 
-use crate::common::{Connection, RELEASE_0_2, World, assert_replies, config};
+use crate::common::{Connection, World, assert_replies, config};
 use base::Duration;
 use node::api::SystemStats;
 use node::{Config, Input};
@@ -58,13 +58,6 @@ fn the_default_depends_on_the_nodes_and_the_clients() {
     assert!(world.call(client, "CONFIG SET leader-placement together").contains("auto, primary, spread"));
     world.join_ready();
     assert_eq!(leaders(&mut world, 2), [1, 2, 3, 4]);
-}
-
-#[test]
-fn earlier_releases_keep_their_leaders() {
-    let (mut world, client) = cluster_with(Config { cluster_version_max: RELEASE_0_2, ..config() });
-    assert_eq!(leaders(&mut world, 2), [1, 2, 3]);
-    assert!(world.call(client, "CONFIG SET leader-placement primary").contains("cluster version 24"));
 }
 
 #[test]

@@ -1,10 +1,7 @@
 //! Compatibility with StackExchange.Redis, Lettuce, Jedis, go-redis and Redisson, by their own commands.
 
-use crate::common::{
-    Connection, RELEASE_0_1, RELEASE_0_2, RELEASE_0_3, World, assert_replies, config, receive,
-};
+use crate::common::{Connection, World, assert_replies, config, receive};
 use base::Duration;
-use catalog::CLUSTER_VERSION;
 use node::Config;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -163,90 +160,6 @@ fn scripts_may_call_blocking_reads_and_waitaof() {
         );
     }
     assert!(world.call(client, "XINFO STREAM s").contains("idmp-duration\r\n:100"));
-}
-
-#[test]
-fn an_older_go_redis_gets_no_stream_field_that_it_would_fail_on() {
-    let mut world = World::single();
-    let client = world.connect(1);
-    assert_replies(
-        &mut world,
-        client,
-        &[("XADD s 1-1 f v", "$3\r\n1-1"), ("CLIENT SETINFO lib-name go-redis(,go1.24)", "+OK")],
-    );
-    for (version, has_fields) in [("9.7.3", false), ("9.17.2", false), ("9.18.0", true)] {
-        world.call(client, &format!("CLIENT SETINFO lib-ver {version}"));
-        assert_eq!(world.call(client, "XINFO STREAM s").contains("idmp"), has_fields, "{version}");
-    }
-}
-
-/// Checks `legacy-xinfo-stream` and its effect on every node and path.
-fn assert_legacy_xinfo(world: &mut World, is_on: bool) {
-    const SCRIPT: &str = "EVAL \"return redis.call('XINFO','STREAM','s')\"";
-    world.run_for(SECOND);
-    for node in 1..=3 {
-        let client = world.connect(node);
-        assert_eq!(world.call(client, "CONFIG GET legacy-xinfo-stream").contains("yes"), is_on);
-        world.call(client, "XADD s * f v");
-        for commands in [
-            "XINFO STREAM s",
-            "XINFO STREAM s FULL",
-            "SET a 1;XINFO STREAM s;SET b 1",
-            "MULTI;XINFO STREAM s;EXEC",
-            "MULTI;SET a 1;XINFO STREAM s;SET b 1;EXEC",
-            "MULTI;RENAME a b;XINFO STREAM s;EXEC",
-            &format!("{SCRIPT} 1 s"),
-            &format!("MULTI;{SCRIPT} 0;EXEC"),
-        ] {
-            world.send(client, format!("{commands};").replace(';', "\r\n").as_bytes());
-            world.run_for(SECOND / 50);
-            let replies = world.take(client);
-            assert!(replies.contains("entries-added"), "{commands}: {replies}");
-            assert_eq!(replies.contains("idmp"), !is_on, "{commands} at node {node}");
-        }
-    }
-}
-
-fn upgrade(world: &mut World, version: u32) {
-    for node in 1..=3 {
-        world.crash(node);
-        world.member(node).config.cluster_version_max = version;
-        world.restart(node);
-        world.until_ready();
-    }
-    world.until("the version has risen", |world| world.status(1).cluster_version == version);
-}
-
-#[test]
-fn xinfo_stream_keeps_its_old_fields_after_an_upgrade_from_0_2_0_or_earlier() {
-    for (from, to) in [(RELEASE_0_1, CLUSTER_VERSION), (RELEASE_0_2, RELEASE_0_3)] {
-        let mut world = World::cluster_with(3, Config { shards: 2, cluster_version_max: from, ..config() });
-        let client = world.connect(2);
-        assert!(world.call(client, "CONFIG SET legacy-xinfo-stream no").contains("finish the upgrade"));
-        assert_legacy_xinfo(&mut world, true);
-        upgrade(&mut world, to);
-        assert_legacy_xinfo(&mut world, true);
-        let client = world.connect(2);
-        assert_replies(&mut world, client, &[("CONFIG SET legacy-xinfo-stream no", "+OK")]);
-        upgrade(&mut world, CLUSTER_VERSION);
-        assert_legacy_xinfo(&mut world, false);
-    }
-}
-
-#[test]
-fn xinfo_stream_keeps_its_new_fields_after_an_upgrade_from_0_3_0_until_the_old_are_asked_for() {
-    let mut world =
-        World::cluster_with(3, Config { shards: 2, cluster_version_max: RELEASE_0_3, ..config() });
-    upgrade(&mut world, CLUSTER_VERSION);
-    assert_legacy_xinfo(&mut world, false);
-    let client = world.connect(2);
-    // These events need a dialect that has the new fields.
-    assert_replies(
-        &mut world,
-        client,
-        &[("CONFIG SET legacy-xinfo-stream yes notify-keyspace-events Eo", "+OK")],
-    );
-    assert_legacy_xinfo(&mut world, true);
 }
 
 #[test]

@@ -358,7 +358,7 @@ fn requests_of_all_kinds_get_the_replies_that_they_get_one_by_one() {
          MULTI; PUBLISH news m; INCR f; SPUBLISH news m; MGET f b; PUBLISH other m; EXEC; MULTI; PUBLISH news m; EXEC; \
          GET e; MULTI; EXEC; PING"
     );
-    for (nodes, cluster_version_max) in [(1, 26), (3, 26), (3, 25)] {
+    for (nodes, cluster_version_max) in [(1, 26), (3, 26), (3, catalog::CLUSTER_VERSION)] {
         let [together, one_by_one] =
             [PipelineOrder::Connection, PipelineOrder::Strict].map(|pipeline_order| {
                 let mut world =

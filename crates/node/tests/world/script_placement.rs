@@ -1,7 +1,7 @@
 //! Where scripts run and what they cost: at their first key's leader, on the engine's thread, without copying
 //! values, and never once for each missing key.
 
-use crate::common::{Connection, RELEASE_0_1, World, config, receive, request};
+use crate::common::{Connection, World, config, receive, request};
 use base::Duration;
 use node::Config;
 
@@ -237,22 +237,6 @@ fn remote_copy_of_a_large_value_can_move_to_another_shard() {
     let script = "redis.call('COPY', ARGV[1], ARGV[2]) return redis.call('RENAME', ARGV[2], ARGV[3])";
     assert_eq!(eval(&mut world, client, script, &["0", &source, &copy, &target]), "+OK\r\n");
     assert_eq!(world.call(client, &format!("GETRANGE {target} 70000 -1")), "$1\r\nx\r\n");
-}
-
-#[test]
-fn older_cluster_runs_scripts_at_their_gateway() {
-    let mut world = five_nodes(Config { cluster_version_max: RELEASE_0_1, round_trip_bytes: 1, ..config() });
-    for node in 1..=5 {
-        let client = world.connect(node);
-        let script =
-            "redis.call('PUBLISH', 'news', 1) return redis.call('RPUSH', KEYS[1], redis.call('INCR', 'b'))";
-        assert_eq!(eval(&mut world, client, script, &["1", "a"]), format!(":{node}\r\n"));
-        assert_eq!(world.status(node).counters.transactions.begun, 1, "its gateway has committed it");
-        assert!(
-            eval(&mut world, client, "return redis.call('DBSIZE')", &["0"])
-                .starts_with("-ERR 'dbsize' concerns all keys")
-        );
-    }
 }
 
 const UPDATE_HOT: &str = "redis.call('SET', 'hot', (redis.call('GET', 'hot') or 0) + 1) return 1";

@@ -436,33 +436,6 @@ fn patterns_and_searches_change_their_rules_with_the_cluster_version() {
 }
 
 #[test]
-fn an_upgraded_cluster_keeps_its_tokenizers_and_its_long_error() {
-    let (mut world, client) = indexed(3, Config { cluster_version_max: 25, ..config() }, 1);
-    let long = ("FT.DROPINDEX none", "(no such index)");
-    assert_errors(
-        &mut world,
-        client,
-        &[long, ("FT.CREATE new SCHEMA s GEOSHAPE", "26"), ("FT.SEARCH docs * HIGHLIGHT", "26")],
-    );
-    let client = upgrade(&mut world);
-    assert_errors(&mut world, client, &[long]);
-    assert_replies(
-        &mut world,
-        client,
-        &[
-            ("HSET doc:greek body ΟΔΟΣ", ":1"),
-            ("FT.CREATE new SCHEMA body TEXT", "+OK"),
-            ("FT.SEARCH docs οδος LIMIT 0 0", "*1\r\n:0"),
-            ("FT.SEARCH new οδος LIMIT 0 0", "*1\r\n:1"),
-            ("CONFIG SET short-dropindex-error yes", "+OK"),
-            ("FT.DROPINDEX none", "-Unknown index name"),
-        ],
-    );
-    assert_eq!(world.call_args(client, &["FT.DROPINDEX", "new", ""]), "+OK\r\n");
-    assert_count(&mut world, client, 1);
-}
-
-#[test]
 fn a_cursor_outlasts_a_new_field_and_a_moved_alias_but_not_its_index() {
     let (mut world, client) = indexed(1, config(), 4);
     assert_replies(&mut world, client, &[("FT.ALIASADD alias docs", "+OK")]);

@@ -82,11 +82,6 @@ fn a_rolling_restart_delays_no_search() {
     restart_in_turn(Cluster::new(3));
 }
 
-#[test]
-fn a_rolling_restart_delays_no_search_before_the_cluster_version_is_raised() {
-    restart_in_turn(Cluster::with(3, Config { cluster_version_max: 25, ..config() }));
-}
-
 fn restart_in_turn(mut cluster: Cluster) {
     let primary = cluster.world.leader_of("k");
     for node in 1..=3 {

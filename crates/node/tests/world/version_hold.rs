@@ -1,8 +1,8 @@
 //! `cluster-version-hold`: an upgrade can be rolled back until the hold is lifted.
 
-use crate::common::{RELEASE_0_1, RELEASE_0_2, RELEASE_0_3, World, config};
+use crate::common::{World, config};
 use base::Duration;
-use catalog::CLUSTER_VERSION;
+use catalog::{CLUSTER_VERSION, OLDEST_SERVED_VERSION};
 use node::Config;
 
 fn restart_as(world: &mut World, node: u32, version: u32) {
@@ -15,25 +15,25 @@ fn restart_as(world: &mut World, node: u32, version: u32) {
 
 #[test]
 fn a_held_version_stays_through_an_upgrade_and_a_rollback_and_rises_when_the_hold_is_lifted() {
-    for old in [RELEASE_0_2, RELEASE_0_3] {
-        let mut world = World::cluster_with(3, Config { cluster_version_max: old, ..config() });
-        restart_as(&mut world, 1, CLUSTER_VERSION);
-        let client = world.connect(1);
-        assert_eq!(world.call(client, "CONFIG SET cluster-version-hold yes"), "+OK\r\n");
-        for version in [CLUSTER_VERSION, old, CLUSTER_VERSION] {
-            (1..=3).for_each(|node| restart_as(&mut world, node, version));
-            assert_eq!(world.status(1).cluster_version, old);
-        }
-        let client = world.connect(2);
-        assert!(world.call(client, "CONFIG GET cluster-version-hold").ends_with("yes\r\n"));
-        assert_eq!(world.call(client, "CONFIG SET cluster-version-hold no"), "+OK\r\n");
-        world.until("the version rises", |world| world.status(3).cluster_version == CLUSTER_VERSION);
+    let old = OLDEST_SERVED_VERSION;
+    let mut world = World::cluster_with(3, Config { cluster_version_max: old, ..config() });
+    restart_as(&mut world, 1, CLUSTER_VERSION);
+    let client = world.connect(1);
+    assert_eq!(world.call(client, "CONFIG SET cluster-version-hold yes"), "+OK\r\n");
+    for version in [CLUSTER_VERSION, old, CLUSTER_VERSION] {
+        (1..=3).for_each(|node| restart_as(&mut world, node, version));
+        assert_eq!(world.status(1).cluster_version, old);
     }
+    let client = world.connect(2);
+    assert!(world.call(client, "CONFIG GET cluster-version-hold").ends_with("yes\r\n"));
+    assert_eq!(world.call(client, "CONFIG SET cluster-version-hold no"), "+OK\r\n");
+    world.until("the version rises", |world| world.status(3).cluster_version == CLUSTER_VERSION);
 }
 
 #[test]
 fn last_upgraded_node_can_set_the_hold_from_its_config() {
-    for (nodes, old) in [(1, RELEASE_0_3), (3, RELEASE_0_1), (3, RELEASE_0_2), (3, RELEASE_0_3)] {
+    let old = OLDEST_SERVED_VERSION;
+    for nodes in [1u32, 3] {
         let mut world = World::cluster_with(nodes.into(), Config { cluster_version_max: old, ..config() });
         world.member(nodes).config.hold_cluster_version = true;
         (1..=nodes).for_each(|node| restart_as(&mut world, node, CLUSTER_VERSION));
@@ -43,4 +43,28 @@ fn last_upgraded_node_can_set_the_hold_from_its_config() {
         assert_eq!(world.call(client, "CONFIG SET cluster-version-hold no"), "+OK\r\n");
         world.until("the version rises", |world| world.status(1).cluster_version == CLUSTER_VERSION);
     }
+}
+
+#[test]
+fn no_shard_is_led_or_served_below_the_version_of_the_previous_release() {
+    let old = OLDEST_SERVED_VERSION - 1;
+    let mut world = World::new(Config { cluster_version_max: old, ..config() });
+    world.run_for(Duration::from_secs(1));
+    world.crash(1);
+    world.member(1).config = Config { hold_cluster_version: true, ..config() };
+    world.restart(1);
+    world.run_for(Duration::from_secs(30));
+    let (status, client) = (world.status(1), world.connect(1));
+    assert_eq!((status.cluster_version, status.ready), (old, false));
+    assert!(status.groups[1..].iter().all(|shard| shard.leader.is_none()));
+    assert!(world.call(client, "SIHAI STATUS").contains("run CONFIG SET cluster-version-hold no"));
+    for command in
+        ["GET k", "SET k v", "CONFIG SET maxmemory 1gb", "CONFIG SET cluster-version-hold no maxmemory 1gb"]
+    {
+        assert!(world.call(client, command).starts_with("-LOADING the upgrade"), "{command}");
+    }
+    assert_eq!(world.call(client, "CONFIG SET cluster-version-hold no"), "+OK\r\n");
+    world.until_ready();
+    assert_eq!(world.status(1).cluster_version, CLUSTER_VERSION);
+    assert_eq!(world.call(client, "SET k v"), "+OK\r\n");
 }

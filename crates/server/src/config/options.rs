@@ -152,9 +152,6 @@ pub struct Tuning {
     /// The order in which pipelined commands take effect [default: connection].
     #[arg(long, value_name = "connection|shard|strict", env = "SIHAI_PIPELINE_ORDER")]
     pub pipeline_order: Option<PipelineOrder>,
-    /// With yes, the same as --pipeline-order strict, unless that is given [default: no].
-    #[arg(long, value_name = "yes|no", env = "SIHAI_PIPELINE_ORDER_STRICT")]
-    pub pipeline_order_strict: Option<YesNo>,
     /// How many clients may be connected [default: 10000].
     #[arg(long, value_name = "N", env = "SIHAI_CLIENTS_MAX", value_parser = number::<usize>)]
     pub clients_max: Option<usize>,
@@ -225,7 +222,6 @@ pub struct Tls {
 pub enum LogFormat {
     /// Plain text.
     #[default]
-    #[value(alias = "text")]
     Human,
     /// One JSON object per line.
     Json,
@@ -282,7 +278,6 @@ impl Options {
                 clock_drift_permille: first!(tuning.clock_drift_permille),
                 clock_skew_max: first!(tuning.clock_skew_max),
                 pipeline_order: first!(tuning.pipeline_order),
-                pipeline_order_strict: first!(tuning.pipeline_order_strict),
                 clients_max: first!(tuning.clients_max),
                 client_idle_timeout: first!(tuning.client_idle_timeout),
                 client_output_bytes_max: first!(tuning.client_output_bytes_max),

@@ -24,7 +24,7 @@ pub(super) fn read_secret(path: &Path) -> Result<Secret, String> {
     if secret.is_empty() {
         return Err(format!("the cluster secret {shown} holds only white space"));
     }
-    Ok(Secret::new(secret.to_vec()).with_alternative(as_written.to_vec()))
+    Ok(Secret::new(secret.to_vec()))
 }
 
 /// Reads a password that is to be set. A comment or a second line would silently become a part of it, and

@@ -277,12 +277,8 @@ async fn a_secret_is_the_same_however_its_file_was_saved() {
     for content in as_saved(text) {
         let (plain, saved) = (read(text.as_bytes()), read(&content));
         assert!(links(&saved, &plain).await && links(&plain, &saved).await, "{content:?}");
-        // Release 0.1.0 takes the bytes as they are.
-        let old = Secret::new(content.trim_ascii().to_vec());
-        assert!(links(&saved, &old).await && links(&old, &saved).await, "{content:?}");
         assert!(!links(&saved, &read(&binary)).await);
     }
-    assert_eq!(read(&binary).key_count(), 1);
 }
 
 #[test]

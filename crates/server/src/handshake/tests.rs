@@ -1,6 +1,6 @@
 use super::{
     Claim, DialRequest, HandshakeError, Identity, InboundPeer, OtherClusters, Secret, VERSION, Verdict,
-    accept, accept_any, dial, send_address,
+    accept, accept_any, dial, nonce_of_joiner, send_address,
 };
 use base::NodeId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
@@ -49,7 +49,20 @@ async fn a_removed_node_learns_of_its_removal() {
 async fn a_joiner_with_the_secret_is_accepted_and_learns_the_cluster() {
     let (dialed, accepted) = handshake(DialRequest::Joiner, "open sesame").await;
     assert_eq!(dialed.expect("it is welcome").cluster, 7);
-    assert_eq!(accepted.expect("it is welcome"), InboundPeer::Joiner);
+    assert_eq!(accepted.expect("it is welcome"), InboundPeer::Joiner(None));
+}
+
+#[tokio::test]
+async fn a_joiner_tells_its_cluster_version_in_its_nonce() {
+    let nonce = nonce_of_joiner(27, [1; 32]);
+    assert_eq!(nonce[..13], *b"SIHAIVER\x1b\0\0\0\x01");
+    let ((mut dialer, mut acceptor), secret, us) = (duplex(64), Secret::none(), node(7, 2));
+    let others = OtherClusters::default();
+    let (_, accepted) = tokio::join!(
+        dial(&mut dialer, &DialRequest::Joiner, &secret, nonce),
+        accept(&mut acceptor, &us, &secret, [2; 32], &others, accept_any)
+    );
+    assert_eq!(accepted.expect("it is welcome"), InboundPeer::Joiner(Some(27)));
 }
 
 #[tokio::test]

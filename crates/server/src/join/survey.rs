@@ -4,7 +4,6 @@
 use super::{AttemptError, dial, exchange};
 use crate::config::Settings;
 use crate::handshake::{get_u128, put_u128};
-use base::NodeId;
 use base::codec::{DecodeError, Decoder, Encoder};
 use bytes::Bytes;
 use node::formation::{Answer, Query};
@@ -17,14 +16,10 @@ const OTHER_LIST: u8 = 5;
 
 /// Sends a query to one address.
 pub(crate) async fn ask(target: &str, settings: &Settings, query: &Query) -> Result<Answer, AttemptError> {
-    let (mut stream, found) = dial(target, &settings.secret, settings.tls.as_deref()).await?;
+    let (mut stream, _) = dial(target, &settings.secret, settings.tls.as_deref()).await?;
     match exchange(&mut stream, &encode_query(query)).await {
         Ok(answer) => {
             decode_answer(answer).map_err(|error| format!("its answer can't be read: {error}").into())
-        }
-        // Release 0.1.0 knows no queries, but admits nodes.
-        Err(_) if found.node != NodeId::NONE => {
-            Ok(Answer::Member { cluster: found.cluster, is_cut_off: false })
         }
         Err(error) => Err(format!("{error} (was it started with --initial-members?)").into()),
     }

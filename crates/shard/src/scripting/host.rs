@@ -70,8 +70,7 @@ pub struct ScriptContext {
     pub acked_disks: u64,
     /// Whether there are fewer replicas than `min-replicas-to-write` requires.
     pub lacks_replicas: bool,
-    /// Whether `legacy-xinfo-stream` is on.
-    pub has_legacy_xinfo: bool,
+
     /// The features that need a record of the calls.
     pub observers: CallObservers,
 }
@@ -294,7 +293,6 @@ impl ScriptHost {
         args: &[&'a [u8]],
         protocol: Protocol,
     ) -> Result<Invocation<'a>, String> {
-        spec.check_dialect(self.dialect).map_err(|error| error.text().into_owned())?;
         let target = spec.target(args).map_err(|error| error.text().into_owned())?;
         let target = target.map(|index| self.context.database(index)).transpose()?;
         let target = target.filter(|target| *target != self.database);
@@ -304,7 +302,7 @@ impl ScriptHost {
             target,
             epoch: self.epoch,
             protocol,
-            dialect: self.dialect.with_legacy_xinfo(spec, || self.context.has_legacy_xinfo),
+            dialect: self.dialect,
             args: Args::from(args),
         })
     }

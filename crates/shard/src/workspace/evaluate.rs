@@ -111,7 +111,6 @@ impl StateMachine {
             reads_ahead: true,
             predicts_sequences: false,
             can_ask: false,
-            checks_absence: false,
             records_bits: false,
             locked_hashes: Default::default(),
             field_checks: if evaluation.wants_deadline { FieldChecks::Named } else { FieldChecks::None },

@@ -78,7 +78,6 @@ impl Shards {
             reads_ahead: true,
             predicts_sequences: false,
             can_ask: true,
-            checks_absence: true,
             records_bits: false,
             locked_hashes: Default::default(),
             field_checks: super::FieldChecks::All,
@@ -658,12 +657,10 @@ fn pending_values_are_those_that_apply_produces() {
 
 #[test]
 fn a_count_fails_its_validation_if_it_has_a_key_that_was_read_as_expired() {
-    for (checks_absence, elapsed_ms, count, is_valid) in
-        [(true, 5, 1, 1), (true, 20, 2, 0), (false, 20, 2, 1)]
-    {
+    for (elapsed_ms, count, is_valid) in [(5, 1, 1), (20, 2, 0)] {
         let mut shards = Shards::new(1);
         shards.run(&[request("SET key 0 PX 10", Protocol::Resp2)], 1, false);
-        let mut workspace = Workspace::new(Layout { checks_absence, ..shards.layout() }, 1);
+        let mut workspace = Workspace::new(shards.layout(), 1);
         let (dbsize, set) = (request("DBSIZE", Protocol::Resp2), request("SET key 1", Protocol::Resp2));
         for (request, pause_ms) in [(&dbsize, 0), (&set, elapsed_ms)] {
             shards.now = shards.now.plus(pause_ms);

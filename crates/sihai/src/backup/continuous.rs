@@ -47,7 +47,7 @@ pub(super) fn start(arguments: &Start) -> Result<(), String> {
         ));
     }
     let report = query::fetch_report(&node.addr, &credentials)?;
-    let reported = report.backup.as_ref().and_then(|backup| backup.settings);
+    let reported = report.backup.as_ref().map(|backup| backup.settings);
     let is_encrypted = reported.map_or(location.is_encrypted(), |settings| settings.encrypted);
     match &before.backup {
         Some(_) => println!("The continuous backup to {} is running already.", location.url),
@@ -117,9 +117,8 @@ pub(super) fn status(node: &NodeArgs) -> Result<Exit, String> {
     if let Some(at) = backup.full_ms {
         println!("Its newest full backup is of {}.", moment::format(UnixMillis(at)));
     }
-    if let Some(BackupSettings { encrypted, full_every_ms, keep_ms }) = backup.settings {
-        println!("{}", settings_line(encrypted, Span(full_every_ms), Keep(keep_ms.map(Span))));
-    }
+    let BackupSettings { encrypted, full_every_ms, keep_ms } = backup.settings;
+    println!("{}", settings_line(encrypted, Span(full_every_ms), Keep(keep_ms.map(Span))));
     let warnings = backup.warnings();
     warnings.iter().for_each(|warning| println!("  - {}", printable(warning)));
     Ok(Exit::complete_if(warnings.is_empty() && backup.restorable_ms.is_some()))
@@ -135,8 +134,7 @@ pub(crate) fn describe(backup: &BackupStatus) -> String {
         None if backup.behind => "NOTHING can be restored".into(),
         None => "nothing is restorable yet".into(),
     };
-    let key =
-        backup.settings.map_or(String::new(), |settings| format!(", {}", encryption(settings.encrypted)));
+    let key = format!(", {}", encryption(backup.settings.encrypted));
     let error = backup.error.as_ref().map_or(String::new(), |error| format!("; {error}"));
     let loss = backup.loss.iter().map(|loss| {
         let at = moment::format(UnixMillis(loss.at_ms));
@@ -179,14 +177,10 @@ pub(crate) fn start_command(BackupPlan { location, full_every_ms, keep_ms, .. }:
 /// their place would delete what an operator meant to keep.
 fn intervals(arguments: &Start, location: &Location, report: &Report) -> Result<(Span, Keep), String> {
     let running = report.backup.as_ref().map(|backup| (&backup.url, backup.settings));
-    let last =
-        running.or(report.stopped_backup.as_ref().map(|stopped| (&stopped.url, Some(stopped.settings))));
+    let last = running.or(report.stopped_backup.as_ref().map(|stopped| (&stopped.url, stopped.settings)));
     let (full_every_ms, keep_ms) = match last.filter(|(url, _)| **url == location.url) {
-        Some((_, Some(settings))) => (settings.full_every_ms, settings.keep_ms),
-        Some((_, None)) if arguments.full_every.is_none() || arguments.keep.is_none() => {
-            return Err("the node's release doesn't report the running backup's intervals: give both --full-every and --keep".into());
-        }
-        _ => (FULL_EVERY_MS, Some(KEEP_MS)),
+        Some((_, settings)) => (settings.full_every_ms, settings.keep_ms),
+        None => (FULL_EVERY_MS, Some(KEEP_MS)),
     };
     Ok((
         arguments.full_every.unwrap_or(Span(full_every_ms)),

@@ -125,8 +125,8 @@ impl Run {
         self.name.clone().unwrap_or_else(|| format!("{}{suffix}", self.function))
     }
 
-    /// The JOB START command. `library` is the option LIBRARY or LOAD, with the source.
-    pub(super) fn start_command(&self, library: Option<[&str; 2]>) -> Vec<String> {
+    /// The JOB START command. A dry run keeps the library to itself; any other job also loads it.
+    pub(super) fn start_command(&self, library: &str) -> Vec<String> {
         let options = [
             ("MATCH", self.pattern.clone()),
             ("TYPE", self.kind.clone()),
@@ -139,7 +139,7 @@ impl Run {
         args.extend(
             options.into_iter().filter_map(|(option, value)| Some([option.into(), value?])).flatten(),
         );
-        args.extend(library.into_iter().flatten().map(String::from));
+        args.extend([if self.is_dry_run() { "LIBRARY" } else { "LOAD" }, library].map(String::from));
         args.extend(self.dry_run.then(|| "DRYRUN".into()));
         let is_literal = self.literal_args && self.arguments().any(|word| looks_like_option(word));
         args.extend(is_literal.then(|| "LITERAL".into()));

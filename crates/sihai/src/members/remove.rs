@@ -42,8 +42,8 @@ pub(super) fn run(
     let has_available = before.databases.iter().any(|database| database.mode == Mode::Available.name());
     let endpoint = |node: &Node| Endpoint::member(asked, &before, node);
     let own = member(&before, id).ok().filter(|node| has_available && node.linked).map(endpoint);
-    // The inner `None` is from a node before release 0.4.0.
-    let handed_over = |own: &Endpoint| own.report(credentials).ok().map(|it| it.available?.handed_over);
+    // The inner `None` is from a node that hasn't loaded its available databases.
+    let handed_over = |own: &Endpoint| own.report(credentials).ok().map(|it| Some(it.available?.handed_over));
     let first_report = own.as_ref().and_then(handed_over);
     let (own, mut has_handed_over) = (own.filter(|_| first_report.is_some()), first_report.flatten());
     let unrelated = unrelated_outages(&before, &leaving, |node| endpoint(node).report(credentials).ok());
@@ -62,7 +62,7 @@ pub(super) fn run(
         let own_report = own.as_ref().and_then(handed_over);
         has_handed_over = own_report.flatten().or(has_handed_over);
         let Some(report) = observers.iter().find_map(|observer| observe(observer, credentials)) else {
-            return Some("none of the remaining nodes answers".into());
+            return Some("none of the remaining nodes serves: see `sihai status`".into());
         };
         if report.epoch < before.epoch || member(&report, id).is_ok() {
             return Some(format!("node {} hasn't learned of the removal yet", report.node));
@@ -124,8 +124,7 @@ fn unrelated_outages(report: &Report, leaving: &[&Node], ask: impl Fn(&Node) -> 
 fn local_keys(report: &Report, leaving: &[&Node]) -> Vec<String> {
     let mut copies = Vec::new();
     for Node { id, .. } in leaving {
-        // Release 0.2.0 reports only `node`.
-        for database in report.databases.iter().filter(|it| it.nodes.contains(id) || it.node == Some(*id)) {
+        for database in report.databases.iter().filter(|it| it.nodes.contains(id)) {
             let name = printable(&database.name);
             copies.push(format!("the keys that node {id} has in the local database '{name}'"));
         }

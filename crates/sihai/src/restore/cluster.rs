@@ -69,10 +69,6 @@ impl Cluster {
         self.report.cluster == format!("{id:032x}")
     }
 
-    pub(super) fn version(&self) -> u32 {
-        self.report.cluster_version
-    }
-
     /// The time by which its keys expire, whatever this machine's clock says.
     pub(super) fn now(&self) -> UnixMillis {
         UnixMillis(self.report.wall_ms).plus(self.reported_at.elapsed().as_millis() as u64)

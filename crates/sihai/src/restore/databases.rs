@@ -8,7 +8,6 @@ use crate::backup::moment;
 use crate::gateways::Gateways;
 use base::{DatabaseId, NodeId, UnixMillis};
 use catalog::Catalog;
-use catalog::Feature;
 use catalog::backup::RESTORE_KEY;
 use catalog::state::databases::{DATABASES, DatabaseRecord, Mode};
 use client::human;
@@ -182,8 +181,7 @@ pub(super) fn restore_limits(
             continue;
         };
         let has_limits = options.maxmemory > 0 || options.policy.is_some();
-        if has_limits && (destination.is_new || !is_own) && Feature::DatabaseOptions.is_in(cluster.version())
-        {
+        if has_limits && (destination.is_new || !is_own) {
             let (number, bytes) = (destination.number().to_string(), options.maxmemory.to_string());
             let policy = options.policy.map_or("default", |policy| policy.name);
             cluster.call(

@@ -35,15 +35,8 @@ pub(super) fn restore(
             println!("The {what} would be restored.");
             continue;
         }
-        let mut call =
-            |command: &[&[u8]]| cluster.call_in(&destination.gateways, destination.number(), &[command]);
-        // A cluster before version 26 refuses the option, and has only that tokenizer.
-        let result = match with_basic_tokenizer(&command).map(|it| call(&it)) {
-            Some(Err(why)) if why.message.contains("TOKENIZER") => call(&command),
-            Some(result) => result,
-            None => call(&command),
-        };
-        match result {
+        let command = with_basic_tokenizer(&command).unwrap_or(command);
+        match cluster.call_in(&destination.gateways, destination.number(), &[&command]) {
             Ok(_) => println!("The {what} is restored."),
             // An application may have created it at its start, or changed it for a reason.
             Err(why) if why.is(ErrorKind::IndexExists) => println!("The {what} exists, and stays as it is."),

@@ -10,7 +10,6 @@ use crate::query::field;
 use base::DatabaseIndex;
 use bytes::Bytes;
 use catalog::Catalog;
-use catalog::Feature;
 use catalog::acl::permissions::Access;
 use catalog::acl::{DEFAULT, User};
 use catalog::backup::BackupChange;
@@ -61,7 +60,7 @@ pub(super) fn fail_jobs(destinations: &[Destination], cluster: &mut Cluster) -> 
         }
         for name in names {
             // `FailJobs` ends those on all copies of a local database.
-            match Feature::BackupRelay.is_in(cluster.version()) && !spares_some {
+            match !spares_some {
                 true => cluster.change(&BackupChange::FailJobs(DatabaseIndex(destination.number())))?,
                 false => _ = cluster.call(&[b"JOB", b"CANCEL", name])?,
             }

@@ -87,8 +87,7 @@ Cluster 00000000000000000000000000000abc · sihai 0.1.0 · seen from node 1, up 
 #[test]
 fn each_node_is_shown_with_its_own_version() {
     let upgraded = Status { version: "0.3.0-dev+1a2b3c4d", cluster_version: 16, ..seen_by(1) };
-    // Release 0.2.0 calls itself 0.1.0.
-    let second = Status { cluster_version: 16, ..seen_by(2) };
+    let second = Status { version: "0.2.0", ..seen_by(2) };
     let versions = |peers| -> Vec<String> {
         let table = super::nodes(&report(&upgraded), &peers);
         table

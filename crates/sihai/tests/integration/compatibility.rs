@@ -1,11 +1,9 @@
-//! Compatibility with the releases: programs written against them keep working, their data opens without
-//! loss, and their nodes run beside newer ones. The directories with their numbers hold recordings from their
-//! binaries, and are never rewritten.
+//! Compatibility with the releases. The data of every release opens without loss. Programs that follow the
+//! manual of 0.4.0 keep working, and the nodes of 0.4.0 run beside newer ones. The directories with the
+//! releases' numbers hold recordings from their binaries, whose data is never rewritten.
 //!
-//! `SIHAI` names another binary to test. A test of something that 0.1.0 lacks has its release in its name,
-//! as in `0_2_0`, so that an older release can be given the other tests. The ignored tests need a release's
-//! own binary: `.ci/long upgrade` runs those of `rolling` and `replay`, and those of `recording` made the
-//! recordings.
+//! `SIHAI` names another binary to test. The ignored tests need a release's own binary: `.ci/long upgrade`
+//! runs those of `rolling`, `replay` and `restart`, and those of `recording` made the recordings.
 
 /// The recorded backups.
 mod backups;
@@ -27,6 +25,8 @@ mod recording;
 mod replay;
 /// Random writes.
 mod requests;
+/// Upgrades from the releases before the previous one, which restart all nodes together.
+mod restart;
 /// Rolling upgrades and rollbacks under load.
 mod rolling;
 
@@ -203,15 +203,4 @@ fn field<'a>(reply: &'a Frame, name: &str) -> &'a Frame {
 fn info_field(client: &mut Client, name: &str) -> Option<String> {
     let info = text(&call(client, "INFO"));
     info.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.to_string()))
-}
-
-/// A reply of XINFO STREAM has as many fields as in the release, since some libraries fail on further ones.
-#[track_caller]
-fn assert_stream_fields(reply: &Frame, release: Release) {
-    assert_eq!(
-        elements(reply).len() / 2,
-        if release >= Release::V0_3_0 { 16 } else { 10 },
-        "{}",
-        render(reply)
-    );
 }

@@ -64,8 +64,7 @@ struct Worker {
 impl Commands {
     /// In local databases, or in limited ones, if `set` says so.
     pub fn new(set: WorkloadSet) -> Self {
-        // An upgraded cluster keeps a reply that the model lacks.
-        Self { set, preparations: ["CONFIG SET legacy-xinfo-stream no".into()].into(), ..Self::default() }
+        Self { set, ..Self::default() }
     }
 
     fn declare_databases(&mut self, rng: &mut base::Rng) {

@@ -88,6 +88,10 @@ impl Flushes {
 }
 
 impl PoolWorkload for Flushes {
+    fn needs_this_release(&self) -> bool {
+        true
+    }
+
     fn workers(&self) -> usize {
         1
     }

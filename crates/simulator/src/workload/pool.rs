@@ -12,6 +12,11 @@ use std::fmt;
 
 /// The commands of a pool and the meaning of their replies. The workload assigns each command an id.
 pub trait PoolWorkload: fmt::Debug {
+    /// Whether the workload waits for the end of a rolling upgrade, because the previous release fails it.
+    fn needs_this_release(&self) -> bool {
+        false
+    }
+
     /// The number of clients that it needs.
     fn workers(&self) -> usize;
     /// True if a checker bounds the time in which its blocked workers are served.
@@ -123,8 +128,6 @@ pub struct Context<'a> {
 #[derive(Debug)]
 pub struct Pool {
     workload: Box<dyn PoolWorkload>,
-    /// At an earlier cluster version than this, it waits for the upgrade.
-    version_min: u32,
     /// The number of its first client.
     first: usize,
     hosts: usize,
@@ -150,13 +153,7 @@ enum Phase {
 
 impl Pool {
     /// A pool whose clients are numbered from `first`.
-    pub fn new(
-        workload: Box<dyn PoolWorkload>,
-        version_min: u32,
-        first: usize,
-        hosts: usize,
-        rng: &mut Rng,
-    ) -> Self {
+    pub fn new(workload: Box<dyn PoolWorkload>, first: usize, hosts: usize, rng: &mut Rng) -> Self {
         let hosts = if workload.needs_first_host() { 1 } else { hosts };
         let worker = |nth| Worker {
             client: Client::new(rng.fork(), nth % hosts),
@@ -165,7 +162,7 @@ impl Pool {
             think_time: 0,
         };
         let workers = (0..workload.workers()).map(worker).collect();
-        Self { workload, version_min, first, hosts, workers, phase: Phase::Load }
+        Self { workload, first, hosts, workers, phase: Phase::Load }
     }
 
     /// The number of clients.
@@ -380,7 +377,7 @@ impl Pool {
             disconnect: None,
         };
         match self.phase {
-            _ if cx.history.old_version.is_some_and(|it| it < self.version_min) => {}
+            _ if cx.history.old_version.is_some() && self.workload.needs_this_release() => {}
             Phase::Load => self.workload.next(worker, cx.now, cx.history, &mut out),
             _ => self.workload.next_final(worker, cx.now, cx.history, &mut out),
         }

@@ -110,32 +110,32 @@ impl WorkloadSet {
     }
 
     /// The enabled workloads, each with the cluster version that its commands and guarantees need.
-    pub(super) fn workloads(self, hosts: usize) -> impl Iterator<Item = (Box<dyn PoolWorkload>, u32)> {
-        let kinds: [(bool, Box<dyn PoolWorkload>, u32); 23] = [
-            (self.queues, Box::new(queues::Queues { cross_shard: self.cross_shard_queues }), 8),
-            (self.accounts, Box::new(accounts::Accounts::default()), 8),
-            (self.cross_shard_accounts, Box::new(accounts::Accounts::cross_shard()), 8),
-            (self.list_append, Box::new(list_append::ListAppend::default()), 16),
-            (self.available, Box::new(available::Available::default()), 8),
-            (self.locks, Box::new(locks::Locks::default()), 16),
-            (self.leases, Box::new(leases::Leases::default()), 8),
-            (self.subscribers, Box::new(subscribers::Subscribers::default()), 25),
-            (self.available && self.batches, Box::new(batches::Batches::default()), 8),
-            (self.jobs, Box::new(jobs::Jobs { hosts }), 8),
-            (self.gathers, Box::new(gathers::Gathers::default()), 16),
-            (self.pipelines, Box::new(pipelines::Pipelines::default()), 8),
-            (self.keyspace_jobs, Box::new(keyspace_jobs::KeyspaceJobs::default()), 16),
-            (self.backups, Box::new(backups::Backups::default()), 25),
-            (self.available && self.patterns, Box::new(patterns::Patterns::default()), 26),
-            (self.searches, Box::new(searches::Searches::default()), 25),
-            (self.swaps, Box::new(swaps::Swaps::default()), 26),
-            (self.flushes && !self.attached, Box::new(flushes::Flushes::default()), 27),
-            (self.commands, Box::new(commands::Commands::new(self)), 26),
-            (self.users, Box::new(users::Users::default()), 8),
-            (self.long_scripts, Box::new(long_scripts::LongScripts), 26),
-            (self.stale_reads, Box::new(stale_reads::StaleReads::default()), 26),
-            (self.short_ttls, Box::new(short_ttls::ShortTtls::default()), 26),
+    pub(super) fn workloads(self, hosts: usize) -> impl Iterator<Item = Box<dyn PoolWorkload>> {
+        let kinds: [(bool, Box<dyn PoolWorkload>); 23] = [
+            (self.queues, Box::new(queues::Queues { cross_shard: self.cross_shard_queues })),
+            (self.accounts, Box::new(accounts::Accounts::default())),
+            (self.cross_shard_accounts, Box::new(accounts::Accounts::cross_shard())),
+            (self.list_append, Box::new(list_append::ListAppend::default())),
+            (self.available, Box::new(available::Available::default())),
+            (self.locks, Box::new(locks::Locks::default())),
+            (self.leases, Box::new(leases::Leases::default())),
+            (self.subscribers, Box::new(subscribers::Subscribers::default())),
+            (self.available && self.batches, Box::new(batches::Batches::default())),
+            (self.jobs, Box::new(jobs::Jobs { hosts })),
+            (self.gathers, Box::new(gathers::Gathers::default())),
+            (self.pipelines, Box::new(pipelines::Pipelines::default())),
+            (self.keyspace_jobs, Box::new(keyspace_jobs::KeyspaceJobs::default())),
+            (self.backups, Box::new(backups::Backups::default())),
+            (self.available && self.patterns, Box::new(patterns::Patterns::default())),
+            (self.searches, Box::new(searches::Searches::default())),
+            (self.swaps, Box::new(swaps::Swaps::default())),
+            (self.flushes && !self.attached, Box::new(flushes::Flushes::default())),
+            (self.commands, Box::new(commands::Commands::new(self))),
+            (self.users, Box::new(users::Users::default())),
+            (self.long_scripts, Box::new(long_scripts::LongScripts)),
+            (self.stale_reads, Box::new(stale_reads::StaleReads::default())),
+            (self.short_ttls, Box::new(short_ttls::ShortTtls::default())),
         ];
-        kinds.into_iter().filter_map(|(enabled, kind, version)| enabled.then_some((kind, version)))
+        kinds.into_iter().filter_map(|(enabled, kind)| enabled.then_some(kind))
     }
 }

@@ -439,10 +439,10 @@ fn new_leaders_plan_makes_progress() {
 
 /// Runs two minutes of successive node failures and partitions. Returns the number of incarnations, and the
 /// largest version vector of any replica.
-fn version_vector_growth(version: u32) -> (u64, u64) {
+fn version_vector_growth(has_bug: bool) -> (u64, u64) {
     let workloads = WorkloadSet { available: true, ..WorkloadSet::default() };
     let mut settings = Settings { workloads, clients: 1, engines: [].into(), ..world(5) };
-    settings.config.cluster_version_max = version;
+    settings.config.bugs.skips_retirement = has_bug;
     let plan = (0..40).flat_map(|nth: u64| {
         let (at, host) = (5_000 + 3_000 * nth, nth as usize % 5);
         let failure =
@@ -472,13 +472,10 @@ fn version_vector_growth(version: u32) -> (u64, u64) {
 #[test]
 #[ignore = "second tier"]
 fn crdt_metadata_stays_bounded_over_a_long_run() {
-    let (incarnations, most) = version_vector_growth(catalog::CLUSTER_VERSION);
+    let (incarnations, most) = version_vector_growth(false);
     assert!(incarnations >= 45 && most <= 4 * 5, "{most} of {incarnations} starts");
-    let (incarnations, most) = version_vector_growth(4);
-    assert!(
-        most > 4 * 5 + 10,
-        "before version 5 none was retired, which this test must detect: {most} of {incarnations}"
-    );
+    let (incarnations, most) = version_vector_growth(true);
+    assert!(most > 4 * 5 + 10, "this test must detect that none is retired: {most} of {incarnations}");
 }
 
 fn three_available_nodes() -> Settings {
@@ -523,10 +520,10 @@ fn nothing_returns_after_most_clocks_were_ahead() {
 /// In each round one node is partitioned while the others write and then restart, so that no deltas are
 /// retained and it needs range repair. It returns over slow links and is soon partitioned again. The first
 /// two nodes are also killed once in the middle of a repair. Returns the violations.
-fn range_repair_violations(seed: u64, version: u32) -> Vec<Violation> {
+fn range_repair_violations(seed: u64, has_bug: bool) -> Vec<Violation> {
     let workloads = WorkloadSet { available: true, batches: true, ..WorkloadSet::default() };
     let mut settings = Settings { workloads, clients: 1, engines: [].into(), ..world(seed) };
-    settings.config.cluster_version_max = version;
+    settings.config.bugs.merges_ranges_on_arrival = has_bug;
     let mut plan = repeated(|round| {
         let host = round % 5;
         let cut = || Fault::Partition { side: vec![host], both: true, breaks: true };
@@ -548,12 +545,12 @@ fn range_repair_violations(seed: u64, version: u32) -> Vec<Violation> {
 fn range_repair_keeps_batches_atomic() {
     let _passed = base::marks::expect("repair_would_split_batch");
     for seed in 1..=12 {
-        assert_eq!(range_repair_violations(seed, catalog::CLUSTER_VERSION), [], "seed {seed}");
+        assert_eq!(range_repair_violations(seed, false), [], "seed {seed}");
     }
-    let mut before = (1..=3).flat_map(|seed| range_repair_violations(seed, 6));
+    let mut before = (1..=3).flat_map(|seed| range_repair_violations(seed, true));
     assert!(
         before.any(|violation| violation.to_string().contains("a batch is partly visible")),
-        "before version 7 ranges were applied on arrival, which this test must detect"
+        "this test must detect that ranges are merged on arrival"
     );
 }
 

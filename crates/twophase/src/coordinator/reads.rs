@@ -58,7 +58,6 @@ pub(super) struct PendingRead {
     fallback_at: Time,
     /// The send time of the current attempt.
     sent: Time,
-    can_defer: bool,
     can_validate: bool,
     replies: BTreeMap<GroupId, Window>,
     /// Whether all shards have replied, and their windows are released.
@@ -99,7 +98,7 @@ impl Coordinator {
         now: Time,
         ticket: u64,
         parts: BTreeMap<GroupId, Part>,
-        (tries, can_defer, can_validate): (u32, bool, bool),
+        (tries, can_validate): (u32, bool),
         deadline: Time,
         out: &mut Outbox<Effect>,
     ) {
@@ -121,7 +120,6 @@ impl Coordinator {
             tries_left: tries,
             fallback_at,
             sent: now,
-            can_defer,
             can_validate,
             replies,
             is_released: false,
@@ -150,7 +148,7 @@ impl Coordinator {
         pending.next = (now + self.config.resend_every).min(pending.end());
         self.timers.insert((pending.next, Timer::Read(ticket)));
         let pending = &self.reads[&ticket];
-        let shards = pending.can_defer.then_some(pending.parts.len() as u32);
+        let shards = Some(pending.parts.len() as u32);
         for (group, part) in pending.parts.iter().filter(|(group, _)| !pending.replies.contains_key(group)) {
             let (read, locks, query) = (pending.read, part.locks.clone(), part.operations.clone());
             self.send(*group, RequestBody::Read { read, locks, query, shards }, out);
@@ -356,7 +354,7 @@ impl Coordinator {
         self.refused_reads.remove(&ticket);
         let read = pending.read;
         for group in pending.parts.keys() {
-            if pending.can_defer && pending.replies.get(group).is_none_or(|window| window.result.is_none()) {
+            if pending.replies.get(group).is_none_or(|window| window.result.is_none()) {
                 self.send(*group, RequestBody::Abandon { read }, out);
             } else if !pending.is_released {
                 self.send(*group, RequestBody::Release { read }, out);

@@ -9,9 +9,10 @@ use super::Inspector;
 use crate::frontend::Frontend;
 use crate::startup::AWAITS_PASSWORD;
 use base::{GroupId, Index, ReplicaId};
-use catalog::Catalog;
 use catalog::settings::replication;
+use catalog::settings::upgrade::{VERSION_HOLD, is_held};
 use catalog::state::placement::Placement;
+use catalog::{Catalog, OLDEST_SERVED_VERSION};
 use env::faults::Fault;
 use env::peer::disk_warning;
 use multiraft::replica::Replica;
@@ -69,7 +70,9 @@ impl Inspector<'_> {
 
     fn assess_replicas(&self, meta: &Catalog) -> (Vec<String>, Vec<String>) {
         let (mut reasons, mut changes) = (self.node_reasons(meta), Vec::new());
-        for (&group, wanted) in meta.placement() {
+        // The shards elect no leaders before the upgrade is complete, and `node_reasons` says so.
+        let is_active = |group: &GroupId| group.is_meta() || !self.env.awaits_upgrade();
+        for (&group, wanted) in meta.placement().iter().filter(|(group, _)| is_active(group)) {
             let findings = [
                 self.check_leader(group),
                 self.check_replica(meta, group, wanted),
@@ -113,6 +116,7 @@ impl Inspector<'_> {
                 "this node was removed from its cluster, so its view is out of date: ask a member".into(),
             );
         }
+        reasons.extend(self.upgrade_obstacles(meta));
         reasons.extend(self.state.startup.awaits_password().then(|| AWAITS_PASSWORD.into()));
         if let Some(awaited) = meta.awaited_members() {
             let joined = meta.hosts().engines.len();
@@ -134,10 +138,33 @@ impl Inspector<'_> {
                 "this node was isolated from its peers by DEBUG ISOLATE 1; DEBUG ISOLATE 0 ends that".into(),
             );
         }
-        if !self.env.faults_of(self.env.me()).contains(&Fault::LocalGroupDamaged) {
+        if !self.env.faults_of(self.env.me()).contains(&Fault::LocalGroupDamaged)
+            && !self.env.awaits_upgrade()
+        {
             reasons.extend(self.available_reasons().map(String::from));
         }
         reasons
+    }
+
+    /// Describes what keeps the cluster version below the oldest one at which this node serves data.
+    fn upgrade_obstacles(&self, meta: &Catalog) -> Vec<String> {
+        if !self.env.awaits_upgrade() {
+            return Vec::new();
+        }
+        let hold = is_held(meta).then(|| format!("the hold is on: run CONFIG SET {VERSION_HOLD} no"));
+        let members = meta.active().map(|(node, _)| node).filter(|node| *node != self.env.me());
+        let members = members.filter_map(|node| match self.env.peers().get(&node) {
+            Some(peer) if self.env.is_in_contact(node) => (peer.version() < OLDEST_SERVED_VERSION)
+                .then(|| format!("node {node} runs a release before 0.4.0: restart it with this release")),
+            _ => Some(format!(
+                "node {node} is down: start it with this release, or run SIHAI REMOVE NODE {node}"
+            )),
+        });
+        let explain = |obstacle| {
+            let version = meta.version();
+            format!("no data is served before the cluster version has risen from {version}, and {obstacle}")
+        };
+        hold.into_iter().chain(members).map(explain).collect()
     }
 
     /// Describes the faults with which this node isn't ready.

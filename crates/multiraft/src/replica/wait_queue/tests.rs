@@ -26,8 +26,8 @@ fn request(since: u64, keys: &[&'static str]) -> WaitRequest {
     }
 }
 
-fn takes(count: u32) -> Option<Demand> {
-    Some(Demand { count, ..Demand::ALL })
+fn takes(count: u32) -> Demand {
+    Demand { count, destination: None, cross_shard: false }
 }
 
 /// Consumers of one element each, with ids from 1.
@@ -89,7 +89,7 @@ fn with_few_elements_a_gateway_waits_for_the_attempts_of_another() {
         let mut queue = WaitQueue::default();
         for token in tokens {
             let demand = Demand { count: 1, destination: None, cross_shard };
-            queue.register(token, request(token.id, &["k"]), Some(demand), NOW);
+            queue.register(token, request(token.id, &["k"]), demand, NOW);
         }
         queue
     };
@@ -117,7 +117,7 @@ fn destination_is_written_but_not_awaited() {
     queue.register(
         token(1),
         request(1, &["k"]),
-        Some(Demand { count: 1, destination: Some(key("l")), cross_shard: false }),
+        Demand { count: 1, destination: Some(key("l")), cross_shard: false },
         NOW,
     );
     assert_eq!((change(&mut queue, "l", 1), change(&mut queue, "k", 1)), (vec![], vec![1]));
@@ -229,15 +229,4 @@ fn one_digest_renews_all_registrations_of_a_session() {
     assert_eq!((queue.expired(after(4)), queue.expired(after(6))), (vec![], vec![token(1), token(2)]));
     queue.of_node(SESSION.node).into_iter().for_each(|token| _ = queue.release(token));
     assert!(!queue.renew(SESSION, digest, NOW) && queue.renew(SESSION, WaitDigest::default(), NOW));
-}
-
-#[test]
-fn registrations_of_an_older_gateway_wake_one_at_a_time_and_expire_singly() {
-    let mut queue = WaitQueue::default();
-    let after = |seconds| NOW + Duration::from_secs(seconds);
-    for (id, now) in [(1, NOW), (2, NOW), (2, after(2))] {
-        queue.register(token(id), request(id, &["k"]), None, now);
-    }
-    assert_eq!(change(&mut queue, "k", 5), [1]);
-    assert_eq!((queue.expired(after(2)), queue.expired(after(4))), (vec![], vec![token(1)]));
 }

@@ -2,11 +2,10 @@
 //! idle workers cost nothing.
 
 use super::{POPPED, blocked_client};
-use crate::common::{Connection, RELEASE_0_1, World, config, receive_soon};
+use crate::common::{Connection, World, receive_soon};
 use base::{Duration, NodeId};
-use catalog::CLUSTER_VERSION;
-use node::wire::{ForwardOp, PeerMessage};
-use node::{Config, Input};
+use node::Input;
+use node::wire::PeerMessage;
 use std::collections::BTreeSet;
 
 /// A cluster whose leaders no longer move.
@@ -54,7 +53,7 @@ fn count(messages: &[PeerMessage], is_counted: fn(&PeerMessage) -> bool) -> usiz
 }
 
 fn is_registration(message: &PeerMessage) -> bool {
-    matches!(message, PeerMessage::Wait { .. } | PeerMessage::Waits { .. })
+    matches!(message, PeerMessage::Waits { .. })
 }
 
 fn is_wakeup(message: &PeerMessage) -> bool {
@@ -240,40 +239,4 @@ fn registrations_that_a_leader_has_lost_are_repeated() {
     let producer = world.connect(leader);
     assert_eq!(world.call(producer, "RPUSH l x"), ":1\r\n");
     assert_eq!((receive_soon(&mut world, first), world.take(second)), (POPPED.into(), String::new()));
-}
-
-#[test]
-fn workers_keep_their_order_while_the_cluster_version_rises() {
-    let old = Config { cluster_version_max: RELEASE_0_1, hold_cluster_version: true, ..config() };
-    let mut world = World::cluster_with(3, old);
-    for node in 1..=3 {
-        world.crash(node);
-        world.member(node).config.cluster_version_max = CLUSTER_VERSION;
-        world.restart(node);
-        world.until_ready();
-    }
-    world.run_for(Duration::from_secs(10));
-    assert_eq!(world.status(1).cluster_version, RELEASE_0_1);
-    let producer = world.connect(1);
-    let serve = |world: &mut World, workers: &[Connection]| {
-        world.run_for(Duration::from_secs(4));
-        world.call(producer, &format!("RPUSH l{}", repeat(" job#", workers.len())));
-        world.run_for(Duration::from_millis(100));
-        assert!(workers.iter().all(|worker| take_jobs(world, *worker).len() == 1));
-    };
-    let mut workers = Vec::new();
-    let messages = messages_during(&mut world, |world| {
-        workers = block_workers(world, 12, &[1, 2, 3], "BLPOP l 0");
-        serve(world, &workers[..4]);
-    });
-    let is_new = |message: &PeerMessage| match message {
-        PeerMessage::Request(request) => matches!(request.body, ForwardOp::Read { .. }),
-        message => matches!(message, PeerMessage::Waits { .. }),
-    };
-    assert_eq!(count(&messages, is_new), 0, "release 0.1.0 knows neither probes nor digests");
-    assert_eq!(world.call(producer, "CONFIG SET cluster-version-hold no"), "+OK\r\n");
-    world.until("the version rises", |world| world.status(3).cluster_version == CLUSTER_VERSION);
-    serve(&mut world, &workers[4..8]);
-    let messages = messages_during(&mut world, |world| serve(world, &workers[8..]));
-    assert_eq!(count(&messages, |message| matches!(message, PeerMessage::Wait { .. })), 0);
 }

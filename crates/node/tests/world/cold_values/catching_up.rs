@@ -2,6 +2,7 @@
 
 use super::{Cluster, SECOND, config};
 use crate::common::World;
+use std::collections::BTreeSet;
 
 fn cluster(nodes: u64) -> Cluster {
     let mut it = Cluster::new(nodes, config(1));
@@ -43,7 +44,8 @@ fn a_start_lasts_until_the_end_of_the_log_is_applied() {
 
 #[test]
 fn readiness_after_a_full_restart_needs_the_leader_and_the_own_replica() {
-    for releases_leader in [false, true] {
+    let mut outcomes = BTreeSet::new();
+    for first in 1..=3 {
         let mut it = cluster(3);
         it.ask("APPEND a x");
         (1..=3).for_each(|node| it.world.kill(node));
@@ -51,16 +53,17 @@ fn readiness_after_a_full_restart_needs_the_leader_and_the_own_replica() {
         it.world.until("all load", |world| {
             world.members.values().flat_map(|member| &member.held_operations).all(|held| !held.is_empty())
         });
-        let leader = (1..=3).find_map(|node| it.world.status(node).groups[1].leader).unwrap().0;
-        let first = if releases_leader { leader } else { leader % 3 + 1 };
         it.release_at(first);
         // Later, the other disks would count as stalled.
         it.world.run_for(SECOND);
         let ready = Vec::from_iter((1..=3).filter(|node| it.world.status(*node).ready));
-        assert_eq!(ready, Vec::from_iter(releases_leader.then_some(leader)));
+        let leads = it.world.status(first).groups[1].leader.is_some_and(|leader| leader.0 == first);
+        assert_eq!(ready, Vec::from_iter(leads.then_some(first)));
+        outcomes.insert(leads);
         (1..=3).filter(|node| *node != first).for_each(|node| it.release_at(node));
         it.world.until_ready();
     }
+    assert_eq!(outcomes.len(), 2, "both a leader and a follower were the first to catch up");
 }
 
 #[test]
@@ -145,8 +148,8 @@ fn a_leader_that_cannot_serve_yet_is_reported_as_an_outage() {
 
 #[test]
 fn a_ready_follower_has_what_it_has_missed_without_a_cache_too() {
-    let is_caught_up_when_ready = |missed_bytes: usize, cluster_version_max, has_bug| {
-        let mut config = node::Config { value_cache: None, cluster_version_max, ..config(1) };
+    let is_caught_up_when_ready = |missed_bytes: usize, has_bug| {
+        let mut config = node::Config { value_cache: None, ..config(1) };
         config.bugs.readiness_trusts_heartbeats = has_bug;
         let mut it = Cluster::new(3, config);
         let leader = it.world.leader_of("a");
@@ -162,8 +165,8 @@ fn a_ready_follower_has_what_it_has_missed_without_a_cache_too() {
         it.world.until("it is ready", |world| world.status(follower).ready);
         applied(&it.world, follower) >= missed
     };
-    for (missed_bytes, version) in [(10_000, 26), (400_000, 26), (10_000, 25), (400_000, 25)] {
-        assert!(is_caught_up_when_ready(missed_bytes, version, false), "{missed_bytes} at {version}");
+    for missed_bytes in [10_000, 400_000] {
+        assert!(is_caught_up_when_ready(missed_bytes, false), "{missed_bytes}");
     }
-    assert!(!is_caught_up_when_ready(400_000, 25, true));
+    assert!(!is_caught_up_when_ready(400_000, true));
 }

@@ -14,10 +14,6 @@ use storage::{DiskRequest, Options, Store};
 
 /// The wall-clock time at the start, in Unix milliseconds.
 pub const WALL: u64 = 1_700_000_000_000;
-/// The cluster versions of the releases, from which users upgrade.
-pub const RELEASE_0_1: u32 = 8;
-pub const RELEASE_0_2: u32 = 16;
-pub const RELEASE_0_3: u32 = 25;
 /// A cluster that isn't idle after this many rounds is considered livelocked.
 const ROUNDS_MAX: usize = 100_000;
 /// A node's keys are checked this often, and when it ends. Its other invariants are after every input.

@@ -13,9 +13,9 @@ fn a_running_cluster_moves_to_tls_and_a_new_secret_node_by_node() {
 }
 
 #[test]
-#[ignore = "needs 0.1.0: run .ci/long upgrade"]
-fn a_cluster_of_the_first_release_moves_to_tls_with_its_upgrade() {
-    move_to_tls(Path::new(&std::env::var_os("OLD_SIHAI").expect("OLD_SIHAI is set")));
+#[ignore = "needs 0.4.0: run .ci/long upgrade"]
+fn a_cluster_of_the_previous_release_moves_to_tls_with_its_upgrade() {
+    move_to_tls(Path::new(&std::env::var_os("OLD_SIHAI_0_4_0").expect("OLD_SIHAI_0_4_0 is set")));
 }
 
 /// The two rounds of `docs/tls.md`, from a plain cluster of `binary`.

@@ -1,7 +1,7 @@
 //! A data directory that a release wrote opens without loss. `recording` describes its contents.
 
 use super::contents::{assert_same_lines, contents};
-use super::{Binary, Release, assert_stream_fields, call, field, info_field, succeed, text, texts};
+use super::{Binary, Release, addr_with_password, call, field, info_field, succeed, text, texts};
 use crate::common::{Client, Dir, Node, Ports, bulk, copy_directory, error_code, ok, wait_for};
 use crate::trouble::wait_backed_up;
 use resp::Frame;
@@ -85,6 +85,25 @@ fn a_data_directory_of_0_4_0_is_recovered_without_loss() {
     check_recovery(Release::V0_4_0);
 }
 
+#[test]
+fn a_held_data_directory_of_0_3_0_is_served_once_the_hold_is_lifted() {
+    let (binary, dir) = (Binary::current(), Dir::new("old-held"));
+    let data = dir.at("data");
+    copy_directory(&Release::V0_3_0.recorded("data"), Path::new(&data));
+    let flags = ["--dir", &data, "--segment-bytes", "1mb", "--cluster-version-hold"];
+    let mut node = binary.start_in(&dir, Ports::for_engines(ENGINES), &flags);
+    let address = addr_with_password(&node);
+    wait_for("the obstacle", || {
+        binary.run(&["status", &address]).out.contains("the hold is on").then_some(())
+    });
+    let mut client = node.client();
+    succeed(&mut client, &format!("AUTH {PASSWORD}"));
+    assert_eq!(error_code(&call(&mut client, "GET key")).as_deref(), Some("LOADING"));
+    succeed(&mut client, "CONFIG SET cluster-version-hold no");
+    node.wait_ready();
+    assert_contents(&node, Release::V0_3_0);
+}
+
 fn check_opening(release: Release) {
     let (binary, dir) = (Binary::current(), Dir::new("old-data"));
     let data = dir.at("data");
@@ -165,7 +184,6 @@ fn assert_contents(node: &Node, release: Release) {
     assert_same_lines(&contents(node, release), &release.recorded_text("contents.txt"));
     assert_settings_and_users(node);
     let mut client = authenticated(node.ports.client);
-    assert_stream_fields(&succeed(&mut client, "XINFO STREAM {d}log:stream"), release);
     succeed(&mut client, &format!("SELECT {TRANSACTIONS_DATABASE}"));
     for (keys, value) in [(PREPARED_AT_BOTH, "new"), (PREPARED_ONCE, "old")] {
         assert_eq!(texts(&client.call(&["MGET", keys[0], keys[1]])), [value, value], "{keys:?}");

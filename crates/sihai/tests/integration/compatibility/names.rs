@@ -1,5 +1,5 @@
-//! The names that a running release showed still exist. Its `names.txt` has one a line, after its kind; new
-//! names pass.
+//! The names that the manual of 0.4.0 shows still exist. `0.4.0/names.txt` has one name a line, after its
+//! kind. A name leaves that file only together with an upgrade step in the changelog.
 
 use super::data_directory::VALUE_CACHE;
 use super::{Binary, Release, addr, call, elements, field, render, succeed, text, texts};
@@ -31,8 +31,8 @@ const ROUTES: [&str; 12] = [
 ];
 
 /// The recorded names of these kinds.
-pub fn pinned(release: Release, kinds: &[&str]) -> Names {
-    let all = release.recorded_text("names.txt");
+pub fn pinned(kinds: &[&str]) -> Names {
+    let all = Release::V0_4_0.recorded_text("names.txt");
     let mut names = Names::new();
     for kind in kinds {
         let before = names.len();
@@ -43,18 +43,13 @@ pub fn pinned(release: Release, kinds: &[&str]) -> Names {
 }
 
 /// Reported only by a node that isn't ready, has lost its peers, and has a write that they lack.
-fn when_partitioned(release: Release) -> Vec<&'static str> {
-    let mut names = vec!["info sihai not_ready_N", "info sihai available_copy_N age_ms"];
-    if release >= Release::V0_2_0 {
-        names.push("gather history .reports[].report.events[].peer");
-        names.extend([
-            "info replication master_host",
-            "info replication master_port",
-            "info replication master_link_status",
-        ]);
-    }
-    names
-}
+const WHEN_PARTITIONED: [&str; 5] = [
+    "info sihai not_ready_N",
+    "info sihai available_copy_N age_ms",
+    "info replication master_host",
+    "info replication master_port",
+    "info replication master_link_status",
+];
 
 pub fn assert_all_exist(pinned: &Names, found: &Names) {
     let gone: Vec<&str> = pinned.difference(found).map(String::as_str).collect();
@@ -62,70 +57,23 @@ pub fn assert_all_exist(pinned: &Names, found: &Names) {
 }
 
 #[test]
-fn commands_subcommands_and_settings_of_0_1_0_still_exist() {
-    check_commands_and_settings(Release::V0_1_0);
-}
-
-#[test]
-fn commands_subcommands_and_settings_of_0_2_0_still_exist() {
-    check_commands_and_settings(Release::V0_2_0);
-}
-
-#[test]
-fn commands_subcommands_and_settings_of_0_3_0_still_exist() {
-    check_commands_and_settings(Release::V0_3_0);
-}
-
-#[test]
 fn commands_subcommands_and_settings_of_0_4_0_still_exist() {
-    check_commands_and_settings(Release::V0_4_0);
-}
-
-#[test]
-fn routes_json_keys_info_fields_and_metrics_of_0_1_0_still_exist() {
-    check_reports(Release::V0_1_0, &["route", "json", "log", "info", "metric"]);
-}
-
-#[test]
-fn routes_json_keys_info_fields_and_metrics_of_0_2_0_still_exist() {
-    check_reports(Release::V0_2_0, &["route", "json", "log", "info", "metric", "gather", "reply"]);
-}
-
-#[test]
-fn routes_json_keys_info_fields_and_metrics_of_0_3_0_still_exist() {
-    check_reports(Release::V0_3_0, &["route", "json", "log", "info", "metric", "gather", "reply"]);
+    let dir = Dir::new("commands");
+    let node = Binary::current().single(&dir);
+    assert_all_exist(&pinned(&["command", "setting"]), &commands_and_settings(&mut node.client()));
 }
 
 #[test]
 fn routes_json_keys_info_fields_and_metrics_of_0_4_0_still_exist() {
-    check_reports(Release::V0_4_0, &["route", "json", "log", "info", "metric", "gather", "reply"]);
-}
-
-#[test]
-fn python_exports_of_0_2_0_still_exist() {
-    assert_all_exist(&pinned(Release::V0_2_0, &["python"]), &python_exports());
-}
-
-#[test]
-fn python_exports_of_0_3_0_still_exist() {
-    assert_all_exist(&pinned(Release::V0_3_0, &["python"]), &python_exports());
+    let pinned = pinned(&["route", "json", "log", "info", "metric", "reply"]);
+    let is_complete =
+        |found: &Names| pinned.difference(found).all(|name| WHEN_PARTITIONED.contains(&name.as_str()));
+    assert_all_exist(&pinned, &reported_names(&Binary::current(), is_complete));
 }
 
 #[test]
 fn python_exports_of_0_4_0_still_exist() {
-    assert_all_exist(&pinned(Release::V0_4_0, &["python"]), &python_exports());
-}
-
-fn check_commands_and_settings(release: Release) {
-    let dir = Dir::new("commands");
-    let node = Binary::current().single(&dir);
-    assert_all_exist(&pinned(release, &["command", "setting"]), &commands_and_settings(&mut node.client()));
-}
-
-fn check_reports(release: Release, kinds: &[&str]) {
-    let (pinned, later) = (pinned(release, kinds), when_partitioned(release));
-    let is_complete = |found: &Names| pinned.difference(found).all(|name| later.contains(&name.as_str()));
-    assert_all_exist(&pinned, &reported_names(&Binary::current(), release, is_complete));
+    assert_all_exist(&pinned(&["python"]), &python_exports());
 }
 
 /// The names in the `__all__` of each public module of this checkout's Python package, and Spark's options.
@@ -163,18 +111,13 @@ pub fn commands_and_settings(client: &mut Client) -> Names {
     names
 }
 
-/// The names in the reports of a cluster that uses every reported feature of a release. Some appear only once
+/// The names in the reports of a cluster that uses every reported feature. Some appear only once
 /// nodes have exchanged messages, so they are collected until `is_complete`.
-pub fn reported_names(binary: &Binary, release: Release, is_complete: impl Fn(&Names) -> bool) -> Names {
+pub fn reported_names(binary: &Binary, is_complete: impl Fn(&Names) -> bool) -> Names {
     let dir = Dir::new("reports");
-    let mut flags = [&["--log-format", "json", "--shards", "2"][..], &Timing::SlowElections.flags()].concat();
-    if release >= Release::V0_2_0 {
-        // The console is served only under known host names.
-        flags.extend(["--zone", "north", "--http-host", "sihai"]);
-    }
-    if release >= Release::V0_4_0 {
-        flags.extend(VALUE_CACHE);
-    }
+    // The console is served only under known host names.
+    let flags = ["--log-format", "json", "--shards", "2", "--zone", "north", "--http-host", "sihai"];
+    let flags = [&flags[..], &Timing::SlowElections.flags(), &VALUE_CACHE].concat();
     let nodes = binary.cluster(&dir, 3, &flags);
     let mut client = nodes[0].client();
     succeed(&mut client, "SET key value");
@@ -183,12 +126,9 @@ pub fn reported_names(binary: &Binary, release: Release, is_complete: impl Fn(&N
     wait_for("the initial sync", || (call(&mut client, "SET key value") == ok()).then_some(()));
     assert!(call(&mut client, "NOSUCHCOMMAND").error().is_some());
     let mut names = Names::new();
-    if release >= Release::V0_2_0 {
-        binary.succeed(&["backup", "start", &dir.at("backup"), &addr(&nodes[0])]);
-        reply_fields(&mut nodes[0].client(), release, &mut names);
-    }
-    // Earlier releases refuse this setting, and don't need it.
-    call(&mut client, "CONFIG SET attached-replica-databases 17");
+    binary.succeed(&["backup", "start", &dir.at("backup"), &addr(&nodes[0])]);
+    reply_fields(&mut nodes[0].client(), &mut names);
+    succeed(&mut client, "CONFIG SET attached-replica-databases 17");
     let mut replica = nodes[0].client();
     succeed(&mut replica, "REPLCONF listening-port 6380 capa eof capa psync2");
     replica.send(&request(&["PSYNC", "?", "-1"])).expect("it is open");
@@ -207,13 +147,13 @@ pub fn reported_names(binary: &Binary, release: Release, is_complete: impl Fn(&N
 
     succeed(&mut client, "DEBUG ISOLATE 1");
     succeed(&mut client, "SET key unheard");
-    let awaited = when_partitioned(release);
-    collect_until(&nodes[0], &mut names, |names| awaited.iter().all(|name| names.contains(*name)));
+
+    collect_until(&nodes[0], &mut names, |names| WHEN_PARTITIONED.iter().all(|name| names.contains(*name)));
     names
 }
 
 /// The fields in the replies of Sihai's own commands.
-fn reply_fields(client: &mut Client, release: Release, names: &mut Names) {
+fn reply_fields(client: &mut Client, names: &mut Names) {
     let library = "#!lua name=failing\nredis.register_function('fail', function() error('no') end)";
     assert_eq!(client.call(&["FUNCTION", "LOAD", library]).error(), None);
     let setup =
@@ -228,13 +168,11 @@ fn reply_fields(client: &mut Client, release: Release, names: &mut Names) {
     add("job|status shards", &elements(field(&status, "shards"))[0]);
     add("job|list", &elements(&succeed(client, "JOB LIST"))[0]);
     add("job|errors", &elements(&succeed(client, "JOB ERRORS job"))[0]);
-    if release >= Release::V0_3_0 {
-        succeed(client, "DATABASE SET cache MAXMEMORY 1gb MAXMEMORY-POLICY allkeys-lru");
-        succeed(client, "FT.CREATE books SCHEMA title TEXT");
-        let index = succeed(client, "FT.INFO books");
-        add("ft.info", &index);
-        add("ft.info index_definition", field(&index, "index_definition"));
-    }
+    succeed(client, "DATABASE SET cache MAXMEMORY 1gb MAXMEMORY-POLICY allkeys-lru");
+    succeed(client, "FT.CREATE books SCHEMA title TEXT");
+    let index = succeed(client, "FT.INFO books");
+    add("ft.info", &index);
+    add("ft.info index_definition", field(&index, "index_definition"));
     for database in ["0", "carts", "cache"] {
         add("database|info", &succeed(client, &format!("DATABASE INFO {database}")));
     }
@@ -261,11 +199,6 @@ fn collect(node: &Node, names: &mut Names) {
     }
     let mut client = node.client();
     info_fields(&mut client, names);
-    for topic in ["history", "transactions", "slowlog", "clients"] {
-        // 0.1.0 replies with an error.
-        let Frame::Bulk(report) = call(&mut client, &format!("SIHAI GATHER {topic}")) else { continue };
-        json_keys(&format!("gather {topic} "), &serde_json::from_slice(&report).expect("it is JSON"), names);
-    }
     for line in node.log().lines() {
         let line = serde_json::from_str(line).unwrap_or_else(|error| panic!("{line}: {error}"));
         json_keys("log ", &line, names);

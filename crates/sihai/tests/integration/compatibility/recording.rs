@@ -82,7 +82,7 @@ fn record_names() {
     names.extend(commands_and_settings(&mut binary.single(&dir).client()));
     names.extend(python_exports());
     let started = Instant::now();
-    names.extend(reported_names(&binary, RELEASE, |_| started.elapsed() > Duration::from_secs(20)));
+    names.extend(reported_names(&binary, |_| started.elapsed() > Duration::from_secs(20)));
     write_new("names.txt", names.into_iter().map(|name| name + "\n").collect::<String>());
 }
 

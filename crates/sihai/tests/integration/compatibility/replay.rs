@@ -1,5 +1,5 @@
-//! A release and the binary under test apply one log alike. If they didn't, the replicas of a cluster would
-//! diverge during its upgrade, and no client would notice until a leader changed.
+//! A release and the binary under test apply one log alike. If they didn't, an upgrade would change
+//! acknowledged data, or make replicas diverge. With the previous release, both binaries write the log.
 
 use super::contents::database_contents;
 use super::requests::{SINCE_0_1_0, SINCE_0_2_0, SINCE_0_3_0, SINCE_0_4_0, fill, prepare_0_2_0};
@@ -15,19 +15,19 @@ const FLAGS: [&str; 2] = ["--shards", "4"];
 
 #[test]
 #[ignore = "needs 0.1.0: run .ci/long upgrade"]
-fn the_logs_of_a_cluster_mixed_with_0_1_0_give_both_binaries_the_same_data() {
+fn the_logs_of_0_1_0_give_both_binaries_the_same_data() {
     check_replay(Release::V0_1_0);
 }
 
 #[test]
 #[ignore = "needs 0.2.0: run .ci/long upgrade"]
-fn the_logs_of_a_cluster_mixed_with_0_2_0_give_both_binaries_the_same_data() {
+fn the_logs_of_0_2_0_give_both_binaries_the_same_data() {
     check_replay(Release::V0_2_0);
 }
 
 #[test]
 #[ignore = "needs 0.3.0: run .ci/long upgrade"]
-fn the_logs_of_a_cluster_mixed_with_0_3_0_give_both_binaries_the_same_data() {
+fn the_logs_of_0_3_0_give_both_binaries_the_same_data() {
     check_replay(Release::V0_3_0);
 }
 
@@ -42,7 +42,9 @@ fn check_replay(release: Release) {
     let dir = Dir::new("replay");
     let mut nodes = release.binary().cluster(&dir, 3, &FLAGS);
     nodes.iter().for_each(|node| wait_voters(node, 3));
-    restart(&dir, &mut nodes, &[Binary::current(), release.binary(), Binary::current()]);
+    if release.cluster_version() >= catalog::OLDEST_SERVED_VERSION {
+        restart(&dir, &mut nodes, &[Binary::current(), release.binary(), Binary::current()]);
+    }
     let mut templates = SINCE_0_1_0.to_vec();
     if release >= Release::V0_2_0 {
         templates.extend(SINCE_0_2_0);

@@ -1,10 +1,8 @@
-//! A cluster of three nodes of a release is upgraded, and rolled back, node by node under load, and loses no
+//! A cluster of three nodes of 0.4.0 is upgraded, and rolled back, node by node under load, and loses no
 //! acknowledged write. `common::load` checks single keys of a consistent database; the writers here add
 //! cross-shard transactions and an available database.
 
-use super::{
-    Binary, Release, assert_stream_fields, call, elements, info_field, render, succeed, text, texts,
-};
+use super::{Binary, Release, call, elements, info_field, render, succeed, text, texts};
 use crate::common::load::Load;
 use crate::common::timing::Timing;
 use crate::common::{
@@ -18,100 +16,33 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+/// The only release that can run beside this one.
+const PREVIOUS: Release = Release::V0_4_0;
+
 /// Logs so short that a node that was away is sent snapshots, so that each release reads the other's.
 const FLAGS: [&str; 8] =
     ["--shards", "4", "--log-bytes-max", "16kb", "--log-cache-bytes", "4kb", "--segment-bytes", "1mb"];
 
 #[test]
-#[ignore = "needs 0.1.0: run .ci/long upgrade"]
-fn an_upgrade_from_0_1_0_loses_nothing_and_ends_at_the_newest_cluster_version() {
-    check_upgrade(Release::V0_1_0);
-}
-
-#[test]
-#[ignore = "needs 0.2.0: run .ci/long upgrade"]
-fn an_upgrade_from_0_2_0_loses_nothing_and_ends_at_the_newest_cluster_version() {
-    check_upgrade(Release::V0_2_0);
-}
-
-#[test]
-#[ignore = "needs 0.3.0: run .ci/long upgrade"]
-fn an_upgrade_from_0_3_0_loses_nothing_and_ends_at_the_newest_cluster_version() {
-    check_upgrade(Release::V0_3_0);
-}
-
-#[test]
 #[ignore = "needs 0.4.0: run .ci/long upgrade"]
 fn an_upgrade_from_0_4_0_loses_nothing_and_ends_at_the_newest_cluster_version() {
-    check_upgrade(Release::V0_4_0);
-}
-
-#[test]
-#[ignore = "needs 0.1.0: run .ci/long upgrade"]
-fn an_upgrade_from_0_1_0_can_be_rolled_back_until_the_cluster_version_rises() {
-    check_rollback(Release::V0_1_0);
-}
-
-#[test]
-#[ignore = "needs 0.2.0: run .ci/long upgrade"]
-fn an_upgrade_from_0_2_0_can_be_rolled_back_until_the_cluster_version_rises() {
-    check_rollback(Release::V0_2_0);
-}
-
-#[test]
-#[ignore = "needs 0.3.0: run .ci/long upgrade"]
-fn an_upgrade_from_0_3_0_can_be_rolled_back_until_the_cluster_version_rises() {
-    check_rollback(Release::V0_3_0);
+    let _exclusive = exclusive();
+    let mut cluster = Cluster::start("upgrade");
+    cluster.replace(0, Build::New, Stop::Terminate);
+    cluster.replace(1, Build::New, Stop::Kill);
+    assert_eq!(cluster.version(0), PREVIOUS.cluster_version(), "one node is still old");
+    check_blocking_pops(&cluster.nodes);
+    cluster.split(1);
+    cluster.replace(2, Build::New, Stop::Terminate);
+    cluster.wait_new_version();
+    cluster.finish();
 }
 
 #[test]
 #[ignore = "needs 0.4.0: run .ci/long upgrade"]
 fn an_upgrade_from_0_4_0_can_be_rolled_back_until_the_cluster_version_rises() {
-    check_rollback(Release::V0_4_0);
-}
-
-#[test]
-#[ignore = "needs 0.1.0: run .ci/long upgrade"]
-fn a_single_node_of_0_1_0_that_was_upgraded_with_the_hold_can_be_rolled_back() {
-    check_single_rollback(Release::V0_1_0);
-}
-
-#[test]
-#[ignore = "needs 0.2.0: run .ci/long upgrade"]
-fn a_single_node_of_0_2_0_that_was_upgraded_with_the_hold_can_be_rolled_back() {
-    check_single_rollback(Release::V0_2_0);
-}
-
-#[test]
-#[ignore = "needs 0.3.0: run .ci/long upgrade"]
-fn a_single_node_of_0_3_0_that_was_upgraded_with_the_hold_can_be_rolled_back() {
-    check_single_rollback(Release::V0_3_0);
-}
-
-#[test]
-#[ignore = "needs 0.4.0: run .ci/long upgrade"]
-fn a_single_node_of_0_4_0_that_was_upgraded_with_the_hold_can_be_rolled_back() {
-    check_single_rollback(Release::V0_4_0);
-}
-
-fn check_upgrade(release: Release) {
     let _exclusive = exclusive();
-    let mut cluster = Cluster::start(release, "upgrade");
-    cluster.replace(0, Build::New, Stop::Terminate);
-    cluster.replace(1, Build::New, Stop::Kill);
-    assert_eq!(cluster.version(0), release.cluster_version(), "one node is still old");
-    check_blocking_pops(&cluster.nodes);
-    check_stream_fields(&cluster.nodes, release);
-    cluster.split(1);
-    cluster.replace(2, Build::New, Stop::Terminate);
-    cluster.wait_new_version();
-    check_stream_fields(&cluster.nodes, release);
-    cluster.finish();
-}
-
-fn check_rollback(release: Release) {
-    let _exclusive = exclusive();
-    let mut cluster = Cluster::start(release, "rollback");
+    let mut cluster = Cluster::start("rollback");
     cluster.replace(2, Build::New, Stop::Terminate);
     cluster.set_hold(2, "yes");
     cluster.replace(1, Build::New, Stop::Terminate);
@@ -123,35 +54,31 @@ fn check_rollback(release: Release) {
     cluster.replace(0, Build::Old, Stop::Kill);
     cluster.replace(2, Build::Old, Stop::Terminate);
 
-    // The setting was kept, by 0.1.0 without knowing it.
+    // The previous release has kept the setting.
     (0..3).for_each(|number| cluster.replace(number, Build::New, Stop::Terminate));
     cluster.assert_held();
     cluster.set_hold(0, "no");
     cluster.wait_new_version();
 
     cluster.stop(1, Stop::Terminate);
-    if release.cluster_version() < CLUSTER_VERSION {
-        let mut old = cluster.launch(1, Build::Old);
-        assert_eq!(old.wait_exit().code(), Some(1), "{} refuses to start", release.name());
-        old.wait_log("too old");
-        println!("{} says: {}", release.name(), old.log().lines().last().unwrap_or_default());
-    } else {
-        // There was no newer version to rise to, so the way back is still open.
-        cluster.restart(1, Build::Old);
-        cluster.stop(1, Stop::Terminate);
-    }
+    let mut old = cluster.launch(1, Build::Old);
+    assert_eq!(old.wait_exit().code(), Some(1), "{} refuses to start", PREVIOUS.name());
+    old.wait_log("too old");
+    println!("{} says: {}", PREVIOUS.name(), old.log().lines().last().unwrap_or_default());
     // The attempt has done no harm.
     cluster.restart(1, Build::New);
     cluster.finish();
 }
 
-fn check_single_rollback(release: Release) {
+#[test]
+#[ignore = "needs 0.4.0: run .ci/long upgrade"]
+fn a_single_node_of_0_4_0_that_was_upgraded_with_the_hold_can_be_rolled_back() {
     let (dir, ports) = (Dir::new("single"), Ports::free());
     let data = dir.at("data");
     let starts = [
-        (release.binary(), None),
+        (PREVIOUS.binary(), None),
         (Binary::current(), Some("--cluster-version-hold")),
-        (release.binary(), None),
+        (PREVIOUS.binary(), None),
     ];
     for (count, (binary, hold)) in (1..).zip(starts) {
         let flags = [&["--dir", &data][..], &Timing::SlowElections.flags(), hold.as_slice()].concat();
@@ -181,8 +108,6 @@ enum Stop {
 }
 
 struct Cluster {
-    /// The release of the old binary.
-    release: Release,
     nodes: Vec<Node>,
     load: Load,
     writers: Vec<Writer>,
@@ -190,9 +115,9 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn start(release: Release, name: &str) -> Self {
+    fn start(name: &str) -> Self {
         let dir = Dir::new(name);
-        let nodes = release.binary().cluster(&dir, 3, &FLAGS);
+        let nodes = PREVIOUS.binary().cluster(&dir, 3, &FLAGS);
         nodes.iter().for_each(|node| wait_voters(node, 3));
         let mut client = nodes[0].client();
         wait_for("the available database", || {
@@ -204,7 +129,7 @@ impl Cluster {
             [Kind::Transaction, Kind::Available].map(|kind| Writer::start(kind, node.ports.client))
         };
         let writers = nodes.iter().flat_map(of_node).collect();
-        let cluster = Self { release, nodes, load, writers, dir };
+        let cluster = Self { nodes, load, writers, dir };
         cluster.work();
         cluster
     }
@@ -232,7 +157,7 @@ impl Cluster {
 
     fn launch(&self, number: usize, build: Build) -> Node {
         let binary = match build {
-            Build::Old => self.release.binary(),
+            Build::Old => PREVIOUS.binary(),
             Build::New => Binary::current(),
         };
         let data = self.dir.at(&number.to_string());
@@ -245,13 +170,11 @@ impl Cluster {
         self.work();
     }
 
-    /// Makes the fifth shard, if the release can.
+    /// Makes the fifth shard.
     fn split(&self, parent: u32) {
-        if self.release >= Release::V0_3_0 {
-            read(&mut self.nodes[0].client(), &format!("SIHAI SPLIT {parent}"));
-            wait_for("the split", || (self.nodes[0].status()?["shards"] == 5).then_some(()));
-            self.work();
-        }
+        read(&mut self.nodes[0].client(), &format!("SIHAI SPLIT {parent}"));
+        wait_for("the split", || (self.nodes[0].status()?["shards"] == 5).then_some(()));
+        self.work();
     }
 
     fn set_hold(&self, number: usize, value: &str) {
@@ -270,7 +193,7 @@ impl Cluster {
     }
 
     fn assert_held(&self) {
-        let held = self.release.cluster_version();
+        let held = PREVIOUS.cluster_version();
         // Without the hold the version rises with the next heartbeat; these rounds take hundreds of them.
         (0..5).for_each(|_| self.work());
         for (number, node) in self.nodes.iter().enumerate() {
@@ -436,13 +359,6 @@ fn check_blocking_pops(nodes: &[Node]) {
             assert_eq!(text(&blocked.join().expect("the worker gets a reply")), "job");
             assert_eq!(text(&read(&mut client, &format!("LPOP {destination}"))), "job");
         }
-    }
-}
-
-fn check_stream_fields(nodes: &[Node], release: Release) {
-    for mut client in nodes.iter().map(Node::client) {
-        read(&mut client, "XADD stream * field value");
-        assert_stream_fields(&read(&mut client, "XINFO STREAM stream"), release);
     }
 }
 

@@ -25,7 +25,7 @@ fn find_text(dir: &str, prefix: &str, text: &str) -> Option<(PathBuf, usize)> {
 }
 
 /// Flips one bit of `text` in a stopped node's file.
-fn corrupt(dir: &str, prefix: &str, text: &str) {
+pub(super) fn corrupt(dir: &str, prefix: &str, text: &str) {
     let (path, at) = find_text(dir, prefix, text).expect("the text is stored");
     let mut content = fs::read(&path).expect("it can be read");
     content[at] ^= 1;

@@ -213,19 +213,7 @@ impl Machines {
 
     /// Flips one bit of `text` in the log of the node on `a`, which must be stopped.
     fn corrupt_log(&self, text: &str) {
-        for file in fs::read_dir(self.home("a").join("data")).expect("it exists") {
-            let file = file.expect("it exists");
-            if !file.file_name().to_string_lossy().starts_with("log-") {
-                continue;
-            }
-            let mut content = fs::read(file.path()).expect("it can be read");
-            if let Some(at) = content.windows(text.len()).position(|window| window == text.as_bytes()) {
-                content[at] ^= 1;
-                fs::write(file.path(), content).expect("it can be written");
-                return;
-            }
-        }
-        panic!("the log lacks {text}");
+        super::damage::corrupt(&self.dir.at("a/data"), "log-", text);
     }
 }
 

@@ -85,7 +85,7 @@ impl World {
         let deadline = self.now + ms(5_000);
         self.step_coordinator(
             NodeId(coordinator),
-            Input::Read { ticket, parts, is_costly, can_defer: true, can_validate: true, deadline },
+            Input::Read { ticket, parts, is_costly, can_validate: true, deadline },
         );
         ticket
     }

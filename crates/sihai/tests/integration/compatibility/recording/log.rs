@@ -5,7 +5,7 @@ use super::{RELEASE, write_directory, write_new};
 use crate::common::{Client, Dir, Ports};
 use crate::compatibility::contents::{database_contents, filter_chunks};
 use crate::compatibility::log::{SHARDS, StoredGroup, digests};
-use crate::compatibility::names::{Names, pinned};
+use crate::compatibility::names::Names;
 use crate::compatibility::requests::{SINCE_0_2_0, fill, prepare_0_2_0};
 use crate::compatibility::{Release, call, elements, render, succeed, texts};
 use base::{Payload, Rng};
@@ -78,12 +78,13 @@ fn succeed_with(client: &mut Client, command: &str, last: &[u8]) {
 
 /// The commands with keys that the node calls writes, and that 0.1.0 lacks.
 fn new_write_commands(client: &mut Client) -> Names {
-    let old = pinned(Release::V0_1_0, &["command"]);
+    let dir = Dir::new("first-release");
+    let old = texts(&succeed(&mut Release::V0_1_0.binary().single(&dir).client(), "COMMAND LIST"));
     let mut names = texts(&succeed(client, "COMMAND LIST FILTERBY ACLCAT write"));
     names.retain(|name| {
         let info = succeed(client, &format!("COMMAND INFO {name}"));
         let first_key = render(&elements(&elements(&info)[0])[3]);
-        first_key != "0" && !old.contains(&format!("command {name}"))
+        first_key != "0" && !old.contains(name)
     });
     names.into_iter().collect()
 }

@@ -53,7 +53,7 @@ pub(crate) struct Commits {
     pending: BTreeMap<u64, Commit>,
     /// The pending commits that have uploaded parts.
     large: BTreeMap<u64, upload::LargeCommit>,
-    /// Those that are read at followers, or by another node.
+    /// The pending reads that run at local followers, or that are delegated to another node.
     reads: BTreeMap<u64, reads::Read>,
     apply_waits: Vec<ApplyWait>,
     last_id: u64,
@@ -64,7 +64,8 @@ pub(crate) struct Commits {
 #[derive(Debug)]
 struct Commit {
     owner: CommitOwner,
-    /// The number of parts submitted as ordinary operations, without 2PC. `outcomes` collects their results.
+    /// The number of parts submitted as ordinary operations, without two-phase commit (2PC). `outcomes`
+    /// collects their results.
     direct_parts: usize,
     outcomes: Vec<(GroupId, Bytes)>,
     /// Whether the result is held back until the local replicas have applied it.
@@ -96,30 +97,30 @@ pub enum CommitOwner {
     KeyLocks(u64),
     /// A command that reads all shards.
     Scatter {
-        /// The scatter.
+        /// The scatter's id.
         id: u64,
-        /// Whether it walks over all keys.
+        /// Whether the command walks over all keys.
         is_costly: bool,
     },
     /// A read that another node has delegated.
     Peer {
-        /// That node.
+        /// The delegating node.
         node: base::NodeId,
-        /// Its request.
+        /// The id of the delegating node's request.
         id: env::wire::reads::RequestId,
-        /// Whether it walks over all keys.
+        /// Whether the read walks over all keys.
         is_costly: bool,
     },
-    /// The cut of a search.
+    /// A search, which needs a cut: one consistent moment of all shards.
     Search {
-        /// The search.
+        /// The search's id.
         id: u64,
     },
     /// An export, which needs all shards frozen at one point in time.
     Export {
         /// The export's id.
         export_id: u64,
-        /// The client that requested it.
+        /// The client that requested the export.
         client: ClientId,
     },
     /// A client's command.
@@ -237,8 +238,8 @@ impl Coordinator {
         id
     }
 
-    /// A client can't read back what a blocking command popped, so such a commit is awaited until its outcome
-    /// is known.
+    /// Whether a commit belongs to a blocking command. A client can't read back what such a command popped,
+    /// so the commit is awaited until its outcome is known.
     fn is_blocking_commit(&self, owner: &CommitOwner) -> bool {
         matches!(owner, CommitOwner::Occ(txn, _) if self.occ.is_persistent(*txn))
     }
@@ -284,7 +285,8 @@ impl Coordinator {
         self.begin_two_phase(io, raft, owner, since, kind, write_parts(condition, parts));
     }
 
-    /// Returns the commit's id. The commit may already have finished.
+    /// Begins a two-phase commit or a cross-shard read, and returns its id. The commit may already have
+    /// finished.
     fn begin_two_phase(
         &mut self,
         io: &mut Io,
@@ -294,8 +296,8 @@ impl Coordinator {
         kind: CommitKind,
         mut parts: BTreeMap<GroupId, Part>,
     ) -> u64 {
-        // A flush also waits for the local apply. Otherwise a client that enables tracking right after
-        // FLUSHALL would have its fresh cache invalidated.
+        // FLUSHALL and FLUSHDB also wait until the local replicas have applied them. Otherwise a client that
+        // enables tracking right after FLUSHALL would have its fresh cache invalidated.
         let is_flush =
             matches!(owner, CommitOwner::Command { spec, .. } if spec.scope == command::Scope::Cluster);
         let read_only = matches!(kind, CommitKind::Read | CommitKind::TakeOver { writes: false, .. });
@@ -313,7 +315,7 @@ impl Coordinator {
             return ticket;
         }
         let deadline = since + io.env.config().request_timeout;
-        // Not even an abort could be logged, so the outcome would stay unknown.
+        // A single node with a full disk can't even log an abort, so the outcome would stay unknown.
         let cannot_log = kind != CommitKind::Read && io.env.peers().is_empty() && io.env.disk().is_full();
         let rejection = cannot_log.then(|| io.env.disk().refusal());
         match (rejection.or_else(|| self.commit_rejection(io.env, raft, parts.keys().copied(), since)), kind)
@@ -331,7 +333,7 @@ impl Coordinator {
         ticket
     }
 
-    /// The error, if the request has already timed out or one of the shards has no quorum.
+    /// The error for a commit that must not begin: the request has timed out, or a shard has no quorum.
     fn commit_rejection(
         &self,
         env: &Env,
@@ -466,7 +468,7 @@ impl Coordinator {
         }
     }
 
-    /// The two-phase commits that this node coordinates, and whose outcome it doesn't know yet.
+    /// The two-phase commits that this node coordinates, and whose outcomes aren't known yet.
     pub fn pending_transactions(&self) -> impl Iterator<Item = PendingTxn<'_>> {
         self.commits.coordinator.pending_transactions()
     }

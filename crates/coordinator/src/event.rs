@@ -1,5 +1,5 @@
-//! The coordinator's results. It calls no layer above it: it queues an [`Event`], which the front end handles
-//! before the flush ends.
+//! The coordinator's results. The coordinator never calls a layer above it. It queues an [`Event`], which the
+//! front end handles before the flush ends.
 
 use crate::commit::batch::BatchedTxn;
 use crate::commit::pipeline::Pipeline;
@@ -23,21 +23,21 @@ pub enum Event {
     Committed(Committed),
     /// An atomic read of all shards has ended.
     ShardsRead {
-        /// The scatter.
+        /// The scatter's id.
         scatter_id: u64,
         /// Each shard's length-prefixed replies, or an error.
         result: Result<BTreeMap<GroupId, Bytes>, RequestError>,
     },
     /// The cut of a search has ended.
     SearchCut {
-        /// The search.
+        /// The search's id.
         search_id: u64,
         /// Each shard's length-prefixed reply to its pin, or an error.
         result: Result<BTreeMap<GroupId, Bytes>, RequestError>,
     },
     /// The request to freeze all shards has ended.
     Frozen {
-        /// The export.
+        /// The export's id.
         export_id: u64,
         /// The id of the freeze, or an error.
         result: Result<u64, RequestError>,
@@ -46,27 +46,28 @@ pub enum Event {
     Executed {
         /// The recipient of the result.
         owner: OccOwner,
-        /// Its command, unless it is an EXEC.
+        /// The transaction's command, or `None` for an EXEC.
         request: Option<OwnedInvocation>,
-        /// When it began.
+        /// The time from which the request's timeout counts.
         since: Time,
         /// The commands' results, or none if a watched key had changed; or an error.
         result: Result<Vec<StepResult>, RequestError>,
     },
     /// These requests of a pipeline have committed optimistically, with a result for each of their parts.
     PipelineExecuted(Box<Pipeline>, Vec<StepResult>),
-    /// The scripts of a client that caches keys have accessed these. Their transaction validates them next.
+    /// The scripts of a client that uses CLIENT TRACKING have accessed keys. Their transaction validates the
+    /// keys next.
     ScriptAccesses {
         /// The client.
         client: ClientId,
-        /// The keys that they have read.
+        /// The keys that the scripts have read.
         read: BTreeSet<Bytes>,
-        /// The keys that they have written.
+        /// The keys that the scripts have written.
         written: BTreeSet<Bytes>,
     },
     /// A script needs the reply to INFO or PUBSUB, or the number of receivers for a PUBLISH.
     Question {
-        /// Identifies it for `Coordinator::handle_occ_reply`.
+        /// Identifies the question for `Coordinator::handle_occ_reply`.
         id: QuestionId,
         /// The command. PUBLISH lacks its message.
         args: Vec<Bytes>,
@@ -99,7 +100,8 @@ impl Committed {
         Self { owners: Owners::Batch(members), result }
     }
 
-    /// Visits each owner in order, with its own replies: `None` if a watched key had changed.
+    /// Visits each owner in order, with the owner's replies. The replies are `None` if a watched key had
+    /// changed.
     pub fn for_each(self, mut visit: impl FnMut(CommitOwner, Result<Option<Replies<'_>>, &RequestError>)) {
         let mut replies = replies_of(&self.result);
         match self.owners {

@@ -1,13 +1,13 @@
 //! Runs jobs on the shards that this node leads (`docs/decisions/0037-jobs.md`).
 //!
-//! No node coordinates a job. Each poll compares the catalog, which says what is wanted, with the local
-//! leaders' state machines, which say how far it has come, and takes the next step. Nothing here must survive
-//! a crash or an election, and a step taken on stale state is rejected when it is applied.
+//! No node coordinates a job. The catalog says which jobs should run, and the local leaders' state machines
+//! say how far each job has come. Each poll compares the two, and takes the next step. No state here needs to
+//! survive a crash or an election, and a step taken on stale state is rejected when it is applied.
 //!
 //! | module | role |
 //! |---|---|
 //! | `task` | starts and ends the pages of one job on one shard |
-//! | `pace` | sizes those pages, and spaces them |
+//! | `pace` | chooses the size of the pages, and the pauses between them |
 //! | `report` | tells the catalog of progress and of logged fences |
 //! | `result` | folds accumulators, and computes the result |
 
@@ -35,9 +35,9 @@ mod task;
 /// A proposal that has had no effect for this long is made again.
 const RESEND_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The most pages that a node has in flight. Only one of them executes at a time, so that jobs take at most
-/// one of the workers that clients' scripts need; one more may wait for it, and the others for their
-/// commits.
+/// The most pages that a node has in flight. Only one page executes at a time, so that jobs take at most one
+/// of the workers that clients' scripts need. A second page may wait for the worker, and the other pages wait
+/// for their commits.
 const PAGES_MAX: usize = 4;
 
 /// A job on one shard.
@@ -50,13 +50,13 @@ pub(crate) struct JobRunner {
     tasks: BTreeMap<TaskId, ShardTask>,
     /// The task that has started the latest page. Tasks take turns.
     last_started: TaskId,
-    /// When a job that yields to clients last started one.
+    /// When a job that yields to clients last started a page.
     last_yielding_page: Time,
     /// The pages in flight, by transaction id.
     pages: BTreeMap<u64, Page>,
-    /// Those of them that have ended since the last poll.
+    /// The pages that have ended since the last poll, by transaction id, with their results.
     ended: Vec<(u64, Result<(), RequestError>)>,
-    /// The fold that is running.
+    /// The running call of COMBINE that folds a shard's accumulator.
     fold: Option<Fold>,
     /// The result that is being computed.
     finisher: Option<Finisher>,
@@ -66,7 +66,7 @@ pub(crate) struct JobRunner {
     load: Load,
     /// When the progress was last reported.
     reported_at: Time,
-    /// Whether the next flush polls.
+    /// Whether the next flush polls the jobs.
     is_awake: bool,
     /// When a task can next start a page, if that is before the next tick.
     deadline: Option<Time>,
@@ -78,7 +78,7 @@ impl JobRunner {
         self.is_awake
     }
 
-    /// When there will be.
+    /// When a task can next start a page, if that is before the next tick.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.deadline
     }
@@ -89,7 +89,7 @@ impl JobRunner {
         self.is_awake = true;
     }
 
-    /// Notes that a transaction has left its worker. If it is a page, the next can execute.
+    /// Notes that a transaction has left its worker. If the transaction is a page, the next page can execute.
     pub(crate) fn handle_execution_end(&mut self, txn: u64) {
         self.is_awake |= self.pages.contains_key(&txn);
     }
@@ -100,7 +100,7 @@ impl JobRunner {
 }
 
 impl Coordinator {
-    /// Has the next flush look at the jobs, because something that they wait for may have happened.
+    /// Makes the next flush poll the jobs, because an event that they wait for may have happened.
     pub fn wake_jobs(&mut self) {
         self.jobs.is_awake = true;
     }
@@ -172,12 +172,13 @@ fn runs_in(job: &Job, group: GroupId, env: &Env, raft: &MultiRaft) -> bool {
     job.node == (group == raft.view().local_group).then(|| env.me())
 }
 
-/// A job as the catalog has it, and its progress as the local replica of a shard has it.
+/// A job's record in the catalog, and the job's progress at the local replica of a shard.
 fn state_of(raft: &MultiRaft, (job, group): TaskId) -> Option<(&Job, &ShardJob)> {
     Some((raft.catalog()?.jobs().get(job)?, raft.replica(group)?.machine().jobs().get(job)?))
 }
 
-/// Proposes a change of the catalog. Its sender sees the outcome there, or sends it again.
+/// Proposes a change of the catalog. There is no reply: the caller watches the catalog for the outcome, and
+/// proposes the change again if necessary.
 fn propose(io: &mut Io, raft: &mut MultiRaft, change: JobChange) {
     raft.write(io, GroupId::META, Waiter::None, &Op::Catalog(&CatalogCommand::Job(change).to_bytes()));
 }

@@ -27,12 +27,12 @@ use std::collections::BTreeMap;
 
 mod pages;
 
-/// The limit on the total size of a call's page results. They are collected on the coordinator and passed to
-/// the merge function at once.
+/// The limit on the total size of a call's page results. The results are collected on the coordinator and
+/// passed to the merge function at once.
 pub const RESULTS_BYTES_MAX: usize = 64 << 20;
 
-/// Fails if a node's memory cap leaves no room for partial results of this total size. They meet in one
-/// request: the call of a merge function, or the entry that logs a job's result.
+/// Fails if a node's memory cap leaves no room for `needed_bytes` of partial results. All partial results
+/// must fit into one request: the call of a merge function, or the entry that logs a job's result.
 pub(crate) fn check_room_for_results(
     env: &Env,
     raft: &MultiRaft,
@@ -70,7 +70,7 @@ pub struct MapReduceCall {
     pub function: String,
     /// The name of the merge function.
     pub merge: String,
-    /// The arguments for both.
+    /// The arguments for both functions.
     pub arguments: Vec<Bytes>,
 }
 
@@ -88,7 +88,7 @@ struct Call {
 /// The scan state of one range. A split may spread it over several shards.
 #[derive(Debug)]
 struct ShardProgress {
-    /// Its last slot.
+    /// The range's last slot.
     last: Slot,
     /// The start of the current page.
     from: ScanPosition,
@@ -116,7 +116,7 @@ impl MapReduce {
 }
 
 impl Coordinator {
-    /// Starts a call. Its reply goes to its client directly.
+    /// Starts an ALLSHARDS call. The reply goes directly to the client, not through an `Event`.
     pub fn start_map_reduce(&mut self, io: &mut Io, raft: &mut MultiRaft, request: MapReduceCall) {
         let since = io.env.now();
         let begin = |(range, group): (routing::SlotRange, GroupId)| {
@@ -136,7 +136,7 @@ impl Coordinator {
         }
     }
 
-    /// Requests the current page of each shard, unless its leader is already working on it.
+    /// Requests the current page of each shard, unless the shard's leader is already working on that page.
     fn request_pages(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
         let (now, timeout) = (io.env.now(), io.env.config().request_timeout);
         let Some(call) = self.map_reduce.calls.get(&id) else { return };
@@ -154,7 +154,7 @@ impl Coordinator {
                 (None, _) if raft.lacks_majority(io.env, group) => {
                     return self.finish_map_reduce(io, id, &RequestError::NoQuorum(group).to_resp());
                 }
-                // A leader enforces the request timeout itself, so by now its result is lost or will never
+                // A leader enforces the request timeout itself, so after twice the timeout no result will
                 // come.
                 _ if waited > timeout * 2 => {
                     return self.finish_map_reduce(io, id, &RequestError::TimedOut.to_resp());
@@ -201,7 +201,7 @@ impl Coordinator {
             return;
         };
         match outcome {
-            // Another node leads, or will: the next tick finds it.
+            // The leader has changed or is busy. The next tick requests the page again.
             PageResult::Retry => shard.requested = None,
             PageResult::Failed(error) => self.finish_map_reduce(io, name.id, &error),
             PageResult::Done { value, next } => {
@@ -267,8 +267,8 @@ impl Coordinator {
         }
     }
 
-    /// Kills the functions that run on this node for a call that has ended. Those on other nodes stop at
-    /// their own limits.
+    /// Kills the functions that run on this node for a call that has ended. The call's functions on other
+    /// nodes stop at their own limits.
     fn kill_map_reduce_tasks(&self, env: &Env, id: u64) {
         let merging = self.map_reduce.merging.iter().filter(|(_, (call, _))| *call == id);
         let pages = self.map_reduce.pages.values().filter_map(|page| page.task_for(env.session(), id));

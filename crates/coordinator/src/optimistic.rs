@@ -1,27 +1,54 @@
-//! Optimistic (OCC) transactions, for scripts and for cross-shard commands that can't be split by key:
-//! RENAME, SUNIONSTORE, SORT … BY, and a MULTI that contains one
-//! (`docs/decisions/0011-computing-over-shards.md`, `docs/decisions/0031-scripts-at-the-leader.md`).
+//! Optimistic transactions (OCC, for optimistic concurrency control). They run scripts, and the cross-shard
+//! commands that can't be split by key: RENAME, SUNIONSTORE, SORT … BY, and a MULTI that contains such a
+//! command (`docs/decisions/0011-computing-over-shards.md`, `docs/decisions/0031-scripts-at-the-leader.md`).
 //!
-//! An attempt executes the commands on a `Workspace`, and commits the write set as one transaction that
+//! An *attempt* executes the commands on a `Workspace`, and commits the write set as one transaction that
 //! validates the versions of all keys read. If the commands wrote nothing, that transaction is read-only. On
-//! a conflict the attempt is repeated. Everything else here only makes conflicts and round trips rare.
+//! a conflict the attempt is repeated. The rest of this module mostly makes conflicts and round trips rare.
+//!
+//! A *step* is one script or command. A *run* is consecutive steps of one connection, which travel together.
+//! A *batch* is a transaction that executes the runs of several connections. A request that can't share a
+//! batch *runs alone*, in a transaction of its own.
+//!
+//! # The path of a script
+//!
+//! 1. The gateway checks the command, and syncs the catalog if the script is unknown
+//!    (`frontend/src/dispatch.rs`, `frontend/src/catalog_sync.rs`).
+//! 2. The script is queued with the requests that its connection has sent together with it (`pipeline`,
+//!    `step_queue`).
+//! 3. The gateway forwards the script to the leader of its first key's shard, unless the gateway is that
+//!    leader (`forward`, `receive`).
+//! 4. The leader combines the scripts that arrive together into one transaction (`batch`).
+//! 5. The scripts execute in a workspace, on the engine's thread. A long script goes back to its gateway, and
+//!    runs alone on a worker (`execute`, `shard/src/scripting/execute.rs`).
+//! 6. The keys that the local replicas lack are fetched, and the scripts execute again (`read_phase`).
+//! 7. If a write to the scripts' keys is in flight, the scripts execute again on the result of that write
+//!    (`pending`, `shard/src/state_machine/pending.rs`, `docs/decisions/0056-pending-state.md`).
+//! 8. One commit validates the versions that were read and applies the write set. The commit also stores a
+//!    receipt for each forwarded run that has written (`commit_phase`, `crate::commit`).
+//! 9. On a conflict the transaction is repeated, with a backoff from the third retry on. After two conflicts,
+//!    or after one conflict of a long script, the transaction locks its keys first (`retry`,
+//!    `lock_fallback`).
+//! 10. The results return to the gateway, which replies (`txn`, `frontend/src/cross_shard/events.rs`).
+//!
+//! # Modules
 //!
 //! | module | role |
 //! |---|---|
 //! | `step_queue` | keeps a connection's requests in order, and chooses where they run |
 //! | `pipeline` | makes steps of the requests that a connection has sent together |
-//! | `forward`, `receive` | send them to the leader of their first key's shard, exactly once |
+//! | `forward`, `receive` | send a run to the leader of its first key's shard, exactly once |
 //! | `batch`, `footprint` | combine the short requests that meet at a node into one transaction |
-//! | `cold_runs` | keeps those that need cold values in batches of their own |
+//! | `cold_runs`, `cold_needs` | batch the runs that need cold values separately, and load the values |
 //! | `key_queue` | orders the transactions that run alone |
 //! | `txn` | begins and ends a transaction |
-//! | `pending` | runs a batch again on its leader's writes in flight |
-//! | `read_phase`, `local_read` | fetch what the local replicas can't supply |
-//! | `copies`, `memory_queue` | count and bound the values that they hold together |
+//! | `pending` | executes a batch again on the results of its leader's writes in flight |
+//! | `read_phase`, `local_read`, `rounds` | fetch the keys that the local replicas can't supply |
+//! | `copies`, `memory_queue` | count and bound the memory of the values that transactions hold |
 //! | `execute` | runs the commands, on the engine's thread or on a worker |
 //! | `commit_phase` | validates and writes |
 //! | `retry`, `lock_fallback`, `swaps` | handle conflicts and timeouts |
-//! | `page` | runs a page of a job as such a transaction |
+//! | `page` | runs a page of a job as an optimistic transaction |
 //! | `blocking` | withdraws attempts of blocking commands |
 
 use crate::coordinator::Coordinator;
@@ -80,23 +107,23 @@ pub enum OccOwner {
     Blocked {
         /// The blocked command's id.
         id: u64,
-        /// Its client.
+        /// The blocked command's client.
         client: ClientId,
         /// Whether the command has already blocked.
         waited: bool,
     },
 }
 
-/// The description of a request.
+/// A request for an optimistic transaction, as the front end passes it to `Coordinator::start_occ`.
 #[derive(Debug)]
 pub struct Plan {
     /// The recipient of the result.
     pub owner: OccOwner,
-    /// When its timeout has begun.
+    /// The time from which the request's timeout counts.
     pub since: Time,
     /// The commands, in order.
     pub requests: Vec<OwnedInvocation>,
-    /// WATCHed keys and their versions. Nothing is executed if one differs.
+    /// WATCHed keys and their versions. Nothing is executed if a key has another version.
     pub watched: Vec<(DatabaseId, Bytes, Revision)>,
     /// The ACL that restricts scripts, unless the user is unrestricted.
     pub user: Option<Arc<Access>>,
@@ -104,19 +131,20 @@ pub struct Plan {
     pub is_tracking: bool,
     /// Whether this is a single command that may share a transaction with others, on any node.
     pub can_batch: bool,
-    /// The guards of its scripts, by their position in `requests`. They stay on this node, so it can't be
-    /// batched.
+    /// The guards of the request's scripts, by the scripts' positions in `requests`. Guards stay on this
+    /// node, so a request with guards can't be batched.
     pub guards: BTreeMap<usize, Arc<dyn CallGuard>>,
-    /// A receipt that a shard records if it commits, even without writes. It can't be batched either.
+    /// A receipt that the given shard records if the request commits, even without writes. A request with a
+    /// receipt can't be batched.
     pub receipt: Option<(GroupId, RequestId)>,
 }
 
-/// Identifies a question of a transaction's execution, for its answer.
+/// Identifies a query that a transaction has sent, so that the answer can be matched to the query.
 #[derive(Clone, Copy, Debug)]
 pub struct QuestionId {
-    /// The transaction.
+    /// The transaction's id.
     pub txn: u64,
-    /// Its round.
+    /// The transaction's round of queries.
     pub round: u32,
     /// The question's number in that round.
     pub part: u32,
@@ -131,7 +159,7 @@ pub(crate) struct OccTable {
     received: BTreeMap<base::NodeId, (u64, u64)>,
     batch_queues: BatchQueues,
     txns: BTreeMap<u64, OccTxn>,
-    /// Those that are pages of jobs.
+    /// The ids of the transactions that are pages of jobs.
     pages: BTreeSet<u64>,
     last_id: u64,
     key_queues: KeyQueues,
@@ -141,10 +169,10 @@ pub(crate) struct OccTable {
     runnable: VecDeque<u64>,
     /// When this flush began, and the instructions that the engine had spent on scripts by then.
     flush_began: (Time, u64),
-    /// TIME has returned only earlier microseconds to scripts.
+    /// The next free microsecond for TIME in scripts. Scripts have only been given earlier values.
     next_script_micros: u64,
     backoffs: BTreeSet<(Time, u64)>,
-    /// Until then, short pipelines with scripts are divided from the start.
+    /// Until this time, short pipelines with scripts are divided without first being tried as a whole.
     divides_until: Time,
 }
 
@@ -167,7 +195,7 @@ impl OccOwner {
         matches!(self, OccOwner::Blocked { .. })
     }
 
-    /// Whether its client has disconnected. A blocking command sees to that itself.
+    /// Whether the owner's client has disconnected. False for a blocking command, which checks that itself.
     fn is_gone(self, io: &Io) -> bool {
         match self {
             OccOwner::Client(ticket) | OccOwner::Exec(ticket) => !io.replies.is_connected(ticket),
@@ -198,7 +226,8 @@ impl OccTable {
 }
 
 impl Coordinator {
-    /// Starts a request. Returns an id for withdrawing it; `Event::Executed` follows.
+    /// Starts an optimistic request, and returns an id for withdrawing the request. `Event::Executed`
+    /// follows.
     pub fn start_occ(&mut self, io: &mut Io, raft: &mut MultiRaft, plan: Plan) -> Option<u64> {
         let Plan { owner, since, requests, watched, user, is_tracking, can_batch, guards, receipt } = plan;
         let steps = requests.into_iter().map(|request| self.step_of(io.env, raft, request, owner, &user));
@@ -235,7 +264,7 @@ impl Coordinator {
     }
 
     /// The parameters of a new workspace, if this node has the catalog. All databases of a transaction have
-    /// the same mode, so any of them will do.
+    /// the same mode, so `database` may be any of them.
     pub fn workspace_layout(&self, env: &Env, raft: &MultiRaft, database: DatabaseId) -> Option<Layout> {
         Some(Layout {
             hash_key: raft.catalog()?.hash_key(),

@@ -48,8 +48,8 @@ pub enum Merge {
 pub struct Replies<'a>(SmallVec<(GroupId, &'a [u8]), 16>);
 
 impl<'a> Split<'a> {
-    /// Splits a command. Returns `None` if it isn't splittable or is malformed; a shard rejects a malformed
-    /// one.
+    /// Splits a command. Returns `None` if the command isn't splittable or is malformed. A shard rejects a
+    /// malformed command.
     pub fn of(spec: &Spec, args: &[&'a [u8]], slots: &SlotMap) -> Option<Self> {
         let (positions, step) = match spec.id {
             id::MSET | id::MSETNX if args.len() % 2 == 1 => (1..args.len(), 2),

@@ -1,7 +1,7 @@
-//! Group commit for cross-shard transactions. Those that arrive while a batch is in flight are combined into
-//! one transaction, in which each shard executes their commands in arrival order. They share one round trip,
-//! one log entry and one set of locks, so transactions on the same key don't wait for each other
-//! (`docs/decisions/0020-batches-of-transactions.md`).
+//! Group commit for cross-shard transactions. The transactions that arrive while a batch is in flight are
+//! combined into one transaction, in which each shard executes their commands in arrival order. They share
+//! one round trip, one log entry and one set of locks, so transactions on the same key don't wait for each
+//! other (`docs/decisions/0020-batches-of-transactions.md`).
 //!
 //! Invariant: no transaction fails because of another. Only unconditional transactions that depend on the
 //! same quorums are batched, and a batch that is rejected or stalls is split once it is certain not to have
@@ -36,12 +36,12 @@ mod schedule;
 pub(super) use deferred::Deferred;
 pub(super) use schedule::Batches;
 
-/// A batch is full at this many command bytes, and a larger transaction is never batched: others would wait
-/// for its locks.
+/// A batch is full at this many command bytes. A larger transaction is never batched, because the other
+/// members would wait for its locks.
 const BYTES_MAX: usize = 128 << 10;
 
-/// Pipelines that need more quorums than this share batches whichever they need. In a large cluster, hardly
-/// two would need the same.
+/// Pipelines that need more quorums than this share batches even if their quorums differ. In a large cluster,
+/// two such pipelines would rarely need the same quorums.
 const PIPELINE_QUORUMS_MAX: usize = 2;
 
 /// A member of a batch.
@@ -49,9 +49,9 @@ const PIPELINE_QUORUMS_MAX: usize = 2;
 pub struct BatchedTxn {
     owner: CommitOwner,
     since: Time,
-    /// In shard order. Empty if the owner is a pipeline, which holds its commands itself.
+    /// The member's commands, in shard order. Empty if the owner is a pipeline, which holds its own commands.
     commands: Commands,
-    /// Whether it has left a stalled batch for another.
+    /// Whether the member has already moved from a stalled batch to a new batch.
     is_regrouped: bool,
 }
 
@@ -68,7 +68,7 @@ struct ShardPart {
     group: GroupId,
     /// The number of commands.
     count: usize,
-    /// Their range in `Commands::bytes`.
+    /// The range of the commands in `Commands::bytes`.
     bytes: Range<usize>,
 }
 
@@ -86,7 +86,7 @@ impl Coordinator {
         let is_plain = |part: &Transaction<'_>| {
             part.watched.is_empty() && part.write_set.is_none() && part.receipts.is_empty()
         };
-        // All members of a batch would get the same revision.
+        // OBJECT REVISION is never batched, because all members of a batch would get the same revision.
         let can_batch = parts.values().all(is_plain)
             && commands()
                 .all(|it| it.spec.scope == Scope::Keys && it.spec.id != command::id::OBJECT_REVISION)
@@ -127,7 +127,7 @@ impl Coordinator {
     }
 
     /// Commits a connection's consecutive requests as one transaction, in a batch if they write to several
-    /// shards. Their timeout has begun at `since`, and `user` restricts their scripts.
+    /// shards. The requests' timeout counts from `since`, and the ACL `user` restricts their scripts.
     pub fn commit_pipeline(
         &mut self,
         io: &mut Io,
@@ -184,8 +184,8 @@ impl Coordinator {
         );
     }
 
-    /// The quorums of `groups`, or `None` if a transaction on them with `bytes` of arguments must not be
-    /// batched.
+    /// The quorums that a transaction on `groups` needs. Returns `None` if the transaction, which has `bytes`
+    /// of arguments, must not be batched.
     fn quorums_for_batch(
         &self,
         env: &Env,
@@ -220,8 +220,8 @@ impl Coordinator {
         }
     }
 
-    /// Commits `members` as one transaction, and returns the commit's id. `queued` follow one by one after
-    /// it.
+    /// Commits `members` as one transaction, and returns the commit's id. The transactions in `queued` are
+    /// committed one by one afterwards.
     fn begin_batch_commit(
         &mut self,
         io: &mut Io,
@@ -231,7 +231,8 @@ impl Coordinator {
     ) -> u64 {
         let since = members.iter().map(|member| member.since).min().unwrap_or(io.env.now());
         let since = io.env.final_step_start(since);
-        // A pipeline that may stop halfway needs no undo log. Later pieces would overtake the rest of it.
+        // A pipeline that may stop halfway needs no undo log. It may stop only if nothing is queued behind
+        // it, because the queued pieces would overtake its remaining commands.
         let is_pipeline = queued.is_empty()
             && raft.may_grant(io.env)
             && matches!(&members[..], [member] if member.pipeline().is_some_and(Pipeline::is_divisible_anywhere));
@@ -262,7 +263,8 @@ impl Coordinator {
         self.begin_two_phase(io, raft, CommitOwner::Batch { members, queued }, since, kind, parts)
     }
 
-    /// Forces stalled batches to an outcome: most of their members may be unaffected by the cause.
+    /// Cancels stalled batches, because the cause of a stall may not affect most members. Also retries the
+    /// members that wait for a long script.
     pub(crate) fn tick_txn_batches(&mut self, env: &Env, raft: &MultiRaft) {
         self.commits.contended.expire(env.now());
         self.retry_deferred(env);
@@ -309,8 +311,8 @@ impl Coordinator {
         self.commit_next(io, raft, queued, since);
     }
 
-    /// Commits the first of one connection's transactions, which the others follow. As for any pipelined
-    /// command, the timeout counts from the connection's last progress, at `since`.
+    /// Commits the first of a connection's `queued` transactions; the rest follow one by one. As for any
+    /// pipelined command, the timeout counts from the connection's last progress, at `since`.
     pub(crate) fn commit_next(
         &mut self,
         io: &mut Io,
@@ -332,7 +334,8 @@ impl Coordinator {
                 self.events.push_back(Event::Committed(done));
                 continue;
             }
-            // Checked here, or thousands of immediate rejections would each recurse into this function.
+            // Reject in this loop. Otherwise thousands of immediate rejections would each recurse into this
+            // function.
             match self.commit_rejection(io.env, raft, next.groups(), next.since) {
                 Some(error) => self.fail_member(raft, next, error, &mut queued),
                 None => {
@@ -369,8 +372,9 @@ impl Coordinator {
         }
     }
 
-    /// Retries each member alone. If the batch `has_stalled`, those with common keys get one more batch
-    /// first, since they would only wait for each other. No two members are of the same connection.
+    /// Retries each member of an aborted batch alone. If the batch `has_stalled`, the members that share keys
+    /// first get one more batch, since alone they would only wait for each other. Order doesn't matter,
+    /// because no two members belong to the same connection.
     fn split_txn_batch(
         &mut self,
         io: &mut Io,
@@ -413,7 +417,7 @@ impl BatchedTxn {
         }
     }
 
-    /// Splits into the owner, and the number of replies that each shard has for it.
+    /// Returns the member's owner, and the number of replies that each shard has for the member.
     pub(crate) fn into_owner(self) -> (CommitOwner, impl Iterator<Item = (GroupId, usize)>) {
         let of_pipeline = self.pipeline().map(|pipeline| pipeline.shards.clone()).unwrap_or_default();
         let own = self.commands.parts.into_iter().map(|part| (part.group, part.count));
@@ -432,7 +436,7 @@ impl BatchedTxn {
         self.pipeline().map_or(&self.commands, |pipeline| &pipeline.commands)
     }
 
-    /// Its shards, each once.
+    /// The member's shards, each listed once.
     fn groups(&self) -> impl Iterator<Item = GroupId> {
         let of_pipeline = self.pipeline().into_iter().flat_map(|pipeline| &pipeline.shards);
         self.commands.parts.iter().map(|part| part.group).chain(of_pipeline.map(|(group, _)| *group))
@@ -460,7 +464,7 @@ impl Commands {
         self.parts.push(ShardPart { group, count: 1, bytes: start..self.bytes.len() });
     }
 
-    /// The commands for some shards.
+    /// Decodes the commands for the shards that `is_wanted` accepts.
     pub(super) fn decode(&self, is_wanted: impl Fn(GroupId) -> bool) -> impl Iterator<Item = Invocation<'_>> {
         self.parts().filter(move |(group, _)| is_wanted(*group)).flat_map(|(_, part)| decode_commands(part))
     }
@@ -486,8 +490,8 @@ fn submit_part(io: &mut Io, raft: &mut MultiRaft, group: GroupId, waiter: Waiter
     }
 }
 
-/// The error of a read that has exceeded an allowance which it shared with other reads. It may fit alone, so
-/// the batch counts as refused, and is divided.
+/// The error, if several reads in a batch have together exceeded their shared memory allowance. Each read may
+/// fit alone, so the batch counts as refused and is divided.
 fn shared_overdraft(members: &[BatchedTxn], result: &CommitResult) -> Option<RequestError> {
     let count_reads = |it: &BatchedTxn| it.pipeline().filter(|it| it.is_read_only()).map(Pipeline::len);
     members.iter().map(count_reads).sum::<Option<usize>>().filter(|reads| *reads > 1)?;

@@ -1,7 +1,7 @@
-//! The keys whose locks this node's batches have had to wait for. A two-phase commit holds a lock for two
-//! round trips, in which no other can use it; an operation on one shard holds none. So a pipeline sends its
-//! commands on such keys by themselves, and all transactions on them share one batch at a time. Only speed
-//! depends on this.
+//! Tracks contended keys: the keys whose locks this node's batches have had to wait for. A two-phase commit
+//! holds a key's lock for two round trips, whereas an operation on one shard holds no lock. So a pipeline
+//! sends its commands on contended keys separately, and all transactions on contended keys share one batch at
+//! a time. This module affects only speed, not correctness.
 
 use super::CommitOwner;
 use super::batch::{BatchedTxn, Commands};
@@ -14,28 +14,30 @@ use shard::op::Invocation;
 use std::collections::BTreeMap;
 use twophase::{Rejection, Reply, ReplyBody, TxnStatus};
 
-/// A key counts as contended for this long after a wait, or after it has passed from one client to another.
+/// A key counts as contended for this long after a batch has waited for its lock, or after its client
+/// changed.
 const CONTENDED_FOR: Duration = Duration::from_secs(10);
 
-/// Bounds on what is remembered. Keys are told apart by their last bytes.
+/// At most this many keys are remembered, each by its last `KEY_BYTES_MAX` bytes.
 const KEYS_MAX: usize = 256;
 const KEY_BYTES_MAX: usize = 128;
 
-/// Under contention, a transaction takes about this many rounds. A pipeline of fewer pieces is faster if it
-/// is divided.
+/// Under contention, a transaction takes about this many rounds. So dividing a pipeline pays only if that
+/// yields fewer pieces than this.
 pub(crate) const CONTENDED_ROUNDS: usize = 8;
 
-/// A batch that is merely queueing for locks gets its turn within this time, plus these round trips.
+/// A batch that merely queues for locks should get them within this time plus `LOCK_WAIT_ROUND_TRIPS`.
 const LOCK_WAIT: Duration = Duration::from_secs(1);
 const LOCK_WAIT_ROUND_TRIPS: u32 = 40;
 
-/// How long a batch may take under contention before it is split. Its members would each queue as long again.
+/// How long a batch may take under contention before it is split. Splitting is costly, because each member
+/// would queue for as long again.
 pub(crate) fn lock_wait_max(env: &Env, raft: &MultiRaft) -> Duration {
     let farthest = env.round_trips().max().filter(|_| raft.leaderless_shards().next().is_none());
     LOCK_WAIT + (farthest.unwrap_or_default() * LOCK_WAIT_ROUND_TRIPS).min(env.config().request_timeout / 3)
 }
 
-/// For each key, when it stops counting, and its last client.
+/// The contended keys, each with the time at which it stops counting as contended, and its last client.
 #[derive(Debug, Default)]
 pub(super) struct ContendedKeys(BTreeMap<Vec<u8>, (Time, Option<ClientId>)>);
 
@@ -44,7 +46,8 @@ impl ContendedKeys {
         self.0.retain(|_, (until, _)| now < *until);
     }
 
-    /// For each of a client's commands, whether it has such a key; `None` if none has.
+    /// For each of a client's commands, whether the command has a contended key. `None` if no command has
+    /// one.
     pub(super) fn find_in(
         &mut self,
         now: Time,
@@ -68,7 +71,8 @@ impl ContendedKeys {
 }
 
 impl Coordinator {
-    /// If a reply says that a batch has met a lock, remembers its keys on that shard.
+    /// If `reply` says that a batch has met a lock, marks the batch's keys on the replying shard as
+    /// contended.
     pub(super) fn record_contention(&mut self, now: Time, reply: &Reply) {
         let (ReplyBody::Status { id, status: TxnStatus::Waiting, .. }
         | ReplyBody::Rejected { id, rejection: Rejection::Older(_) }) = reply.body
@@ -84,7 +88,7 @@ impl Coordinator {
         for member in members {
             let entry = (now + CONTENDED_FOR, self.client_of_owner(member.owner()));
             let keys = &mut self.commits.contended.0;
-            // A key that is really contended soon returns.
+            // Forgetting all keys is harmless: a key that is really contended is soon recorded again.
             if keys.len() >= KEYS_MAX {
                 keys.clear();
             }
@@ -94,7 +98,7 @@ impl Coordinator {
     }
 }
 
-/// Divides the members of a batch into those that have a key in common with another, and the rest.
+/// Divides the members of a batch into the members that share a key with another member, and the rest.
 pub(super) fn by_common_keys(members: Vec<BatchedTxn>) -> (Vec<BatchedTxn>, Vec<BatchedTxn>) {
     let (mut first_users, mut shares) = (BTreeMap::new(), vec![false; members.len()]);
     for (nth, member) in members.iter().enumerate() {

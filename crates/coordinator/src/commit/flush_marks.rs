@@ -10,7 +10,7 @@ use shard::op::Transaction;
 use shard::state_machine::flush_marks::{FlushMark, shard_of_marks};
 use std::collections::BTreeMap;
 
-/// Adds a mark for each consistent database that has indexes, and that the parts flush.
+/// Adds a flush mark for each consistent database that has search indexes and that `parts` flush.
 pub fn add_flush_marks(env: &Env, raft: &MultiRaft, parts: &mut BTreeMap<GroupId, Transaction<'_>>) {
     let Some(part) = parts.get_mut(&shard_of_marks(&raft.view().slots)) else { return };
     for flush in part.commands.iter().filter(|it| it.is_flush() && check_flush(&it.args).is_ok()) {

@@ -78,7 +78,7 @@ impl Coordinator {
         self.commits.coordinator.step(now, Input::WallClock(wall), &mut self.commits.effects);
     }
 
-    /// Schedules the handshake with shards that are new to this node.
+    /// Schedules the handshake, a request for the low watermark, with shards that are new to this node.
     pub fn register_shards(&mut self, shards: &[GroupId]) {
         self.commits.awaiting_handshake.extend(shards);
     }
@@ -126,8 +126,8 @@ impl Coordinator {
         }
     }
 
-    /// Delivers a 2PC message locally or sends it to its node. Without a known leader it is dropped, and the
-    /// protocol resends it.
+    /// Delivers a 2PC message locally or sends it to its node. If the target shard's leader is unknown, the
+    /// message is dropped, and the protocol resends it.
     fn route_txn_message(&mut self, io: &mut Io, raft: &mut MultiRaft, message: TxnMessage) {
         let to = match &message {
             TxnMessage::Request { to, .. } | TxnMessage::Reply { to: Requester::Shard(to), .. } => {
@@ -164,7 +164,7 @@ impl Coordinator {
                 }
                 self.commits.coordinator.step(now, Input::Reply(reply), &mut self.commits.effects);
             }
-            // A watermark holds for every incarnation.
+            // A watermark is valid even if the reply was meant for an earlier incarnation of this node.
             TxnMessage::Reply { reply: reply @ Reply { body: ReplyBody::Watermark { .. }, .. }, .. } => {
                 self.commits.coordinator.step(now, Input::Reply(reply), &mut self.commits.effects);
             }

@@ -1,6 +1,7 @@
-//! Requests that one connection has sent together, committed as one transaction so that they take effect in
-//! order at the cost of one round (`docs/decisions/0033-pipeline-order.md`). That transaction is optimistic
-//! if one of them must be. `divide` cuts it into pieces, and `results` builds its replies.
+//! Pipelines: requests that one connection has sent together. They are committed as one transaction, so that
+//! they take effect in order at the cost of one round (`docs/decisions/0033-pipeline-order.md`). The
+//! transaction is optimistic if any request must be. `divide` cuts a pipeline into pieces, and `results`
+//! builds the replies.
 
 use super::batch::{Commands, decode_commands};
 use crate::split::{Merge, Split};
@@ -27,25 +28,26 @@ pub use results::RequestResult;
 /// The placeholder group for the commands of an optimistic transaction. No shard has this id.
 pub const OPTIMISTIC: GroupId = GroupId::META;
 
-/// A pipeline is full at this many bytes, and a larger request joins none.
+/// A pipeline is full at this many bytes. A larger request never joins a pipeline.
 pub const BYTES_MAX: usize = 1 << 20;
 
-/// A pipeline is full at this many commands, and a longer EXEC joins none: a shard executes its part without
-/// a pause.
+/// A pipeline is full at this many commands, because a shard executes its part without a pause. A longer EXEC
+/// never joins a pipeline.
 pub const COMMANDS_MAX: usize = 4096;
 
-/// A pipeline is full beyond this many shards. Each participant of a transaction logs the list of all, and
-/// later asks each of them whether it may forget the outcome.
+/// A pipeline is full beyond this many shards. Each participant of a transaction logs the list of all
+/// participants, and later asks each of them whether the outcome may be forgotten.
 pub(super) const SHARDS_MAX: usize = 128;
 
 /// A pipeline is full at this many commands that may return data, such as reads and pops. Every replica
 /// computes their replies, and they travel in one message.
 const RETURNING_MAX: usize = 512;
 
-/// Or once its reads are expected to return this many bytes.
+/// A pipeline is full once its reads are expected to return this many bytes.
 const REPLY_BYTES_MAX: u64 = 2 << 20;
 
-/// Or, on a single shard, at this many values of unknown size. That shard can't have it divided.
+/// A pipeline on a single shard is full once it reads this many values of unknown size, because a single
+/// shard can't have the pipeline divided.
 const GUESSED_VALUES_MAX: u64 = 32;
 
 /// A connection's consecutive requests.
@@ -56,32 +58,33 @@ pub struct Pipeline {
     pub(super) commands: Commands,
     /// The number of parts on each shard, in shard order.
     pub(super) shards: SmallVec<(GroupId, usize), 16>,
-    /// The number of commands, with those of each EXEC.
+    /// The number of commands, including the commands inside each EXEC.
     command_count: usize,
-    /// The number of ordinary commands on one shard.
+    /// The number of requests that are single, non-optimistic commands with all keys on one shard.
     plain_count: usize,
     /// The number of commands that may return data.
     returning: usize,
     expected_reply_bytes: u64,
     guessed_values: u64,
     has_push: bool,
-    /// Whether writes wait for it instead of joining it, so that its reads stay out of the log.
+    /// Whether later writes wait for this pipeline instead of joining it, so that its reads stay out of the
+    /// log.
     pub takes_only_reads: bool,
     /// The total size of the messages to publish.
     message_bytes: usize,
-    /// The ACL that restricts its scripts, unless the user is unrestricted.
+    /// The ACL that restricts the pipeline's scripts, unless the user is unrestricted.
     pub(crate) user: Option<Arc<Access>>,
-    /// When the requests before it had ended.
+    /// The start of the pipeline's timeout: the time when the connection's earlier requests had ended.
     pub(crate) since: Time,
 }
 
-/// A command, or an EXEC. It takes effect whole or not at all.
+/// A command or an EXEC in a pipeline. A request takes effect entirely or not at all.
 #[derive(Debug)]
 struct Request {
     ticket: ReplyTicket,
-    /// The number of its parts in `Pipeline::commands`.
+    /// The number of the request's parts in `Pipeline::commands`.
     parts: usize,
-    /// Whether it needs an optimistic transaction.
+    /// Whether the request needs an optimistic transaction.
     is_optimistic: bool,
     kind: Kind,
 }
@@ -114,20 +117,20 @@ pub struct Merged {
     pub spec: &'static Spec,
     /// The client's protocol.
     pub protocol: Protocol,
-    /// The number of its parts.
+    /// The number of the command's parts.
     pub parts: usize,
-    /// How their replies are combined.
+    /// How the parts' replies are combined.
     pub merge: Merge,
 }
 
 impl Pipeline {
-    /// Whether it has no request.
+    /// Whether the pipeline has no request.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.requests.is_empty()
     }
 
-    /// Whether it takes no more requests.
+    /// Whether the pipeline has reached one of its limits, and takes no more requests.
     #[inline]
     pub fn is_full(&self) -> bool {
         self.command_count >= COMMANDS_MAX
@@ -138,13 +141,13 @@ impl Pipeline {
             || self.commands.bytes.len() + self.message_bytes >= BYTES_MAX
     }
 
-    /// Its shard, if it has exactly one.
+    /// The pipeline's shard, if all its commands are on one shard.
     #[inline]
     pub fn only_shard(&self) -> Option<GroupId> {
         if let [(group, _)] = self.shards[..] { Some(group) } else { None }
     }
 
-    /// The ticket, shard and log encoding of its request, if that is a single write on one shard.
+    /// If the pipeline is a single write on one shard, returns the write's ticket, shard and log encoding.
     pub fn only_write(&self) -> Option<(ReplyTicket, GroupId, &[u8])> {
         let [Request { ticket, kind: Kind::Whole(spec), is_optimistic: false, .. }] = self.requests[..]
         else {
@@ -158,8 +161,8 @@ impl Pipeline {
         self.plain_count == self.requests.len()
     }
 
-    /// Whether each request is one command on one shard, so that any beginning of the pipeline may take
-    /// effect without the rest.
+    /// Whether each request is one command and all are on one shard, so that any prefix of the pipeline may
+    /// take effect without the rest.
     pub(super) fn is_divisible_anywhere(&self) -> bool {
         self.only_shard().is_some()
             && self.requests.iter().all(|it| matches!(it.kind, Kind::Whole(_)) && !it.is_optimistic)
@@ -174,12 +177,12 @@ impl Pipeline {
         parts.flat_map(|((_, part), _)| decode_commands(part)).any(|it| it.spec.keys(&it.args).contains(&key))
     }
 
-    /// Whether a command may add something that clients can block for.
+    /// Whether a command may add an element to a list, sorted set or stream, which clients can block on.
     pub fn has_push(&self) -> bool {
         self.has_push
     }
 
-    /// Whether such a command names one of these keys.
+    /// Whether a command may add an element to a list, sorted set or stream whose key `is_wanted` accepts.
     pub fn pushes_to(&self, is_wanted: impl Fn(&[u8]) -> bool) -> bool {
         self.invocations()
             .any(|(it, _)| may_push(it.spec) && it.spec.keys(&it.args).into_iter().any(&is_wanted))
@@ -190,17 +193,17 @@ impl Pipeline {
         self.optimistic_flags().any(|is_optimistic| is_optimistic)
     }
 
-    /// Whether a request on keys needs none.
+    /// Whether some request on keys needs no optimistic transaction.
     pub(crate) fn has_ordinary(&self) -> bool {
         self.optimistic_flags().any(|is_optimistic| !is_optimistic)
     }
 
-    /// For each request on keys, whether it needs one.
+    /// For each request on keys, whether the request needs an optimistic transaction.
     pub(crate) fn optimistic_flags(&self) -> impl Iterator<Item = bool> {
         self.requests.iter().filter(|request| request.parts > 0).map(|request| request.is_optimistic)
     }
 
-    /// Whether all its commands only read.
+    /// Whether no request is optimistic, and no command writes.
     pub(super) fn is_read_only(&self) -> bool {
         self.requests.iter().all(|it| !it.is_optimistic && !it.specs().any(Spec::is_write))
     }
@@ -210,7 +213,7 @@ impl Pipeline {
         self.requests.first().map(|request| request.ticket)
     }
 
-    /// When the requests before it had ended.
+    /// The start of the pipeline's timeout: the time when the connection's earlier requests had ended.
     pub fn since(&self) -> Time {
         self.since
     }
@@ -275,12 +278,12 @@ impl Pipeline {
         self.requests.len()
     }
 
-    /// The number of their parts.
+    /// The total number of the requests' parts.
     pub(crate) fn part_count(&self) -> usize {
         self.shards.iter().map(|(_, count)| count).sum()
     }
 
-    /// Each part, and whether its request continues with the next.
+    /// Each part, and whether the next part belongs to the same request.
     pub(crate) fn invocations(&self) -> impl Iterator<Item = (Invocation<'_>, bool)> {
         let continues = self.requests.iter().flat_map(|it| (1..=it.parts).map(|nth| nth < it.parts));
         self.commands.decode(|_| true).zip(continues)
@@ -319,7 +322,7 @@ impl Pipeline {
 }
 
 impl Request {
-    /// Its commands on keys.
+    /// The request's commands on keys, which excludes published messages.
     fn specs(&self) -> impl Iterator<Item = &'static Spec> {
         let (single, queued) = match &self.kind {
             Kind::Whole(spec) => (Some(*spec), &[][..]),
@@ -341,11 +344,11 @@ pub fn stops_pipeline(reply: &[u8]) -> bool {
         && [&b"-TRYAGAIN "[..], b"-NOQUORUM ", b"-UNKNOWN "].iter().any(|code| reply.starts_with(code))
 }
 
-/// The error for the commands behind one whose reply stopped the pipeline. A client that changes nodes after
-/// NOQUORUM should do so for them too.
+/// The error for the commands that follow a command whose `reply` stopped the pipeline. NOQUORUM is passed
+/// on, so that a client that switches nodes after NOQUORUM does so for these commands too.
 pub fn error_behind(reply: &[u8]) -> RequestError {
     if let Some(error) = RequestError::of_repeated(reply) {
-        // They are dispatched again with it.
+        // The later commands are dispatched again, together with the command that stopped the pipeline.
         return error;
     }
     RequestError::Other(Bytes::from_static(if reply.starts_with(b"-NOQUORUM ") {
@@ -355,7 +358,7 @@ pub fn error_behind(reply: &[u8]) -> RequestError {
     }))
 }
 
-/// Whether a command's reply may be much larger than the command. It is an estimate.
+/// Estimates whether a command's reply may be much larger than the command.
 fn may_return_data(spec: &Spec) -> bool {
     if spec.flags.has(Flags::DENYOOM) {
         matches!(spec.id, id::GETSET | id::LMOVE | id::RPOPLPUSH | id::SORT)
@@ -368,8 +371,8 @@ fn may_push(spec: &Spec) -> bool {
     matches!(spec.group, Group::List | Group::SortedSet | Group::Stream) && spec.flags.has(Flags::DENYOOM)
 }
 
-/// Whether a command may remove an element that was just added. Trimming isn't meant to, and a producer that
-/// trims after each push must not take a round for each.
+/// Whether a command may remove an element that was just added. LTRIM doesn't count: it isn't meant to remove
+/// new elements, and a producer that trims after each push must not pay a round for each push.
 pub fn takes_elements(spec: &Spec) -> bool {
     match spec.group {
         Group::List | Group::SortedSet if spec.flags.has(Flags::DENYOOM) => {

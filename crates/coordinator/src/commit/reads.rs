@@ -1,9 +1,9 @@
 //! Chooses where a cross-shard read runs. Each way falls back to the next:
 //!
 //! 1. At this node's followers, under one grant and without locks.
-//! 2. Coordinated by a node near the leaders, if this one is far. The locks last for the coordinator's round
-//!    trip, and writes wait for them.
-//! 3. Coordinated here.
+//! 2. Coordinated by a *delegate*, a node near the leaders, if this node is far from them. The read's locks
+//!    last for the coordinator's round trip, and writes wait for the locks.
+//! 3. Coordinated by this node.
 
 use super::{CommitKind, CommitOwner, CommitResult, collect_replies};
 use crate::coordinator::Coordinator;
@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use twophase::Part;
 use twophase::coordinator::Input;
 
-/// A read that may still have to be coordinated here.
+/// A read that runs at local followers or at a delegate. If that fails, this node coordinates the read.
 #[derive(Debug)]
 pub(super) struct Read {
     parts: BTreeMap<GroupId, Part>,
@@ -33,7 +33,7 @@ pub(super) struct Read {
 #[derive(Clone, Copy, Debug)]
 struct Delegate {
     node: NodeId,
-    /// A shard that it leads, for the trace.
+    /// A shard that the delegate leads, for the trace.
     group: GroupId,
     since: Time,
 }
@@ -75,7 +75,7 @@ impl Coordinator {
         self.finish_commit(io, raft, id, Ok(collect_replies(result.outcomes)));
     }
 
-    /// Coordinates a far gateway's read.
+    /// Coordinates a read that a distant gateway has delegated to this node.
     pub fn handle_delegation(&mut self, io: &mut Io, raft: &mut MultiRaft, node: NodeId, read: Delegation) {
         let Delegation { id, is_costly, parts } = read;
         let decode = |(group, operations): &(GroupId, Bytes)| {
@@ -154,7 +154,8 @@ fn choose_delegate(env: &Env, raft: &MultiRaft, parts: &BTreeMap<GroupId, Part>)
     Some(Delegate { node, group, since: env.now() })
 }
 
-/// After anything but a success the gateway reads by itself, and so has its own timeout and errors.
+/// Sends a delegated read's result to its gateway. Errors aren't passed on: after a failure the gateway
+/// repeats the read itself, with its own timeout and errors.
 pub(super) fn reply_to_delegation(env: &mut Env, node: NodeId, id: RequestId, result: CommitResult) {
     let replies =
         result.ok().flatten().filter(|it| it.values().map(Bytes::len).sum::<usize>() <= REPLY_BYTES_MAX);

@@ -1,7 +1,7 @@
 //! Under a memory cap, the parts of a cross-shard read share one allowance at their gateway
-//! (`docs/decisions/0060-memory.md`). Leaders divide it by what they know, and followers meter only their own
-//! parts. So the gateway adds the results up before it builds a reply of them. A read has no effect, so the
-//! gateway may refuse it at any point.
+//! (`docs/decisions/0060-memory.md`). Leaders divide the allowance by what they know, and followers meter
+//! only their own parts. So the gateway adds up the sizes of the results before it builds a reply. A read has
+//! no effect, so the gateway may refuse a read at any point.
 //!
 //! The parts of a write can't be refused once they are prepared. Their leaders divide the allowance instead.
 
@@ -13,8 +13,8 @@ use multiraft::MultiRaft;
 use twophase::{Progress, Reply, ReplyBody};
 
 impl Coordinator {
-    /// Turns a shard's result into a failure of its read, if the result doesn't fit beside those of the
-    /// other shards. The gateway then never holds the results of the remaining shards.
+    /// Turns a shard's result into a failure of the whole read, if the result doesn't fit beside the other
+    /// shards' results. The gateway then never holds the results of the remaining shards.
     pub(super) fn limit_part(&self, env: &Env, raft: &MultiRaft, reply: &mut Reply) {
         let (ReplyBody::Served { read, hold, result }
         | ReplyBody::Deferred { read, hold, progress: Progress::Done(result), .. }) = &reply.body
@@ -36,7 +36,7 @@ fn token_of(reply: &Reply) -> u64 {
     if let ReplyBody::Deferred { token, .. } = reply.body { token } else { 0 }
 }
 
-/// Refuses the result of a read whose parts don't fit together.
+/// Refuses a read's result if its parts together exceed the limit on a reply's size.
 pub(super) fn limit_whole(env: &Env, raft: &MultiRaft, result: CommitResult) -> CommitResult {
     if let Ok(Some(parts)) = &result {
         raft.check_reply_size(env, parts.values().map(Bytes::len).sum())?;

@@ -1,5 +1,6 @@
-//! Transactions with large parts. Those are uploaded to their shards first, without locks and for as long as
-//! that makes progress. Two-phase commit then runs with small Prepares that refer to the uploads.
+//! Commits transactions with large parts. The large parts are first uploaded to their shards, without locks,
+//! and without a timeout as long as the uploads make progress. Two-phase commit then runs with small Prepares
+//! that refer to the uploads.
 
 use super::CommitKind;
 use crate::coordinator::Coordinator;
@@ -22,7 +23,8 @@ pub(super) struct LargeCommit {
 }
 
 impl Coordinator {
-    /// Takes the parts of commit `id` if some must be uploaded, and returns whether it did.
+    /// If some parts of commit `id` must be uploaded, starts the uploads, takes all `parts`, and returns
+    /// true.
     pub(super) fn upload_large_parts(
         &mut self,
         io: &mut Io,
@@ -36,12 +38,13 @@ impl Coordinator {
             return false;
         }
         let bytes_max = io.env.unsplit_bytes_max();
-        // The protocol rejects these, and couldn't count the locks of uploaded parts.
+        // The protocol rejects too many locks or shards. It must see the parts for that, because it can't
+        // count the locks of uploaded parts.
         let locks: usize = parts.values().map(|part| part.locks.len() + part.checks.len()).sum();
         if locks > config.locks_max || parts.len() > config.participants_max {
             return false;
         }
-        // What isn't uploaded must stay within the protocol's limit, however many shards there are.
+        // The parts that aren't uploaded must together stay within the protocol's size limit.
         let bytes_max = bytes_max.min(config.operations_bytes_max / parts.len().max(1));
         let waiter = Waiter::Commit { id, client: None, since: io.env.now() };
         let holds_locks = matches!(kind, CommitKind::TakeOver { .. });
@@ -54,7 +57,7 @@ impl Coordinator {
         true
     }
 
-    /// Begins two-phase commit if commit `id` has waited for its uploads, and returns whether it has.
+    /// Begins two-phase commit if commit `id` was waiting for its uploads. Returns whether it was waiting.
     pub(super) fn prepare_uploaded_parts(&mut self, io: &mut Io, id: u64) -> bool {
         let Some(commit) = self.commits.large.get_mut(&id) else { return false };
         let deadline = io.env.now() + io.env.config().request_timeout + commit.uploads.execution_time;

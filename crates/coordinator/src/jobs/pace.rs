@@ -1,13 +1,13 @@
-//! The size and timing of one job's pages on one shard. Only speed depends on it.
+//! The size and timing of one job's pages on one shard. This module affects only speed, not correctness.
 //!
-//! Pages start with one key and grow. One that conflicts is halved, and after repeated conflicts its keys are
-//! locked. One that fails is bisected until a single key is left. A job without a rate yields to clients:
-//! while there are any, its pages are small and far apart.
+//! Pages start with one key and grow. A page that conflicts is halved, and after repeated conflicts its keys
+//! are locked. A page that fails is bisected until a single key is left. A job without a rate limit yields to
+//! clients: while there are clients, the job's pages are small and far apart.
 
 use base::{Duration, Time};
 use catalog::jobs::Job;
 
-/// The most keys in a page. Clients wait while the shard lists, validates and applies one.
+/// The most keys in a page. Clients wait while the shard lists, validates and applies a page.
 const PAGE_KEYS_MAX: usize = 1000;
 
 /// A page that takes longer than this is halved, so that pausing and reporting stay prompt.
@@ -16,20 +16,22 @@ const PAGE_TIME_MAX: Duration = Duration::from_millis(250);
 /// After this many consecutive conflicts, a page locks its keys.
 const CONFLICTS_MAX: u32 = 2;
 
-/// Under a rate limit, a page has the keys of this much time, and a task may catch up on as much.
+/// Under a rate limit, a page has at most the keys that the rate allows in this time. A task that is behind
+/// may catch up by at most this time.
 const BURST: Duration = Duration::from_millis(50);
 
-/// The most keys in a page of a job that yields.
+/// The most keys in a page of a job that yields to clients.
 pub(super) const YIELDING_PAGE_KEYS_MAX: usize = 50;
 
-/// The least time from one such page to the next on a node.
+/// The shortest interval between two pages of jobs that yield to clients, on one node.
 pub(super) const YIELDING_INTERVAL: Duration = Duration::from_millis(2);
 
-/// A node has clients if it gets more commands than this in `LOAD_WINDOW`. Those that watch a job send fewer.
+/// A node counts as having clients if it gets more commands than this in `LOAD_WINDOW`. Clients that only
+/// watch a job's progress send fewer.
 const IDLE_COMMANDS_MAX: u64 = 20;
 const LOAD_WINDOW: Duration = Duration::from_millis(100);
 
-/// Whether this node has clients, or serves those of another node.
+/// Measures whether this node is serving clients, directly or through forwarded requests.
 #[derive(Debug, Default)]
 pub(super) struct Load {
     /// The start of the current window, and the node's count of commands then.
@@ -49,7 +51,7 @@ impl Load {
         self.has_clients
     }
 
-    /// Whether a job must yield to clients, here or on another node.
+    /// Whether a job must yield to clients, on this node or on another.
     pub(super) fn holds_back(&self, job: &Job) -> bool {
         job.rate == 0 && (self.has_clients || job.reports.values().any(|report| report.has_clients))
     }
@@ -59,11 +61,11 @@ impl Load {
 #[derive(Debug)]
 pub(super) struct Pace {
     keys: usize,
-    /// Until the first setback, pages grow fast.
+    /// Whether pages still grow fast, as they do until the first conflict or failure.
     is_slow_start: bool,
     /// The number of consecutive conflicts.
     conflicts: u32,
-    /// The number of keys ahead among which one is known to fail.
+    /// During a bisection, the number of upcoming keys among which one key is known to fail.
     suspects: usize,
     /// When the last page was due, and the number of keys that it has committed.
     last_page: (Time, usize),
@@ -79,7 +81,7 @@ impl Pace {
         self.last_page.0 + interval * self.last_page.1 as u32
     }
 
-    /// Starts a page that is due. Returns its size, and whether it locks its keys.
+    /// Starts a page that is due. Returns the page's number of keys, and whether the page locks them.
     pub(super) fn start(&mut self, now: Time, interval: Duration) -> (usize, bool) {
         let due = self.due_at(interval);
         self.last_page = (due + now.since(due).saturating_sub(BURST), 0);

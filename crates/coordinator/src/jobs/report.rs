@@ -1,4 +1,4 @@
-//! Reports the led shards' progress to the catalog, in one entry for all of them.
+//! Reports the jobs' progress on the shards that this node leads to the catalog, in one entry for all shards.
 //!
 //! A report is read from applied state, so it is true even if its sender has been deposed.
 
@@ -14,7 +14,7 @@ use shard::state_machine::jobs::ShardJob;
 /// How often progress is reported. The end of a shard's keys and a fence are reported at once.
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Measures a task's rate, since it began or the job's limit was last changed.
+/// Measures a task's rate since the task began, or since the job's rate limit last changed.
 #[derive(Debug)]
 pub(super) struct Meter {
     limit: u64,
@@ -87,8 +87,7 @@ impl Coordinator {
     }
 }
 
-/// Estimates the keys that a shard has yet to scan, if a split may have outdated the total that it has
-/// logged.
+/// Estimates how many keys a shard has yet to scan, if a split may have outdated the shard's logged total.
 fn keys_left_after_split(replica: &Replica, job: &Job, progress: &ShardJob) -> Option<u64> {
     let (slots, cursor) = (replica.machine().ownership()?.slots, progress.cursor?);
     let keys = replica.machine().keyspace()?.len(job.definition.spec.database);

@@ -1,8 +1,8 @@
-//! From partial results to a job's result.
+//! Combines a job's partial results into its final result.
 //!
-//! A shard's accumulator is a list to which each page appends. COMBINE *folds* it whenever it has doubled, so
-//! the work is linear however large the fold is. Once all shards are done, the meta group's leader fetches
-//! their accumulators, runs COMBINE and MERGE, and logs the result.
+//! A shard's accumulator is a list to which each page appends. COMBINE *folds* the list whenever its size has
+//! doubled, so the work is linear however large the folded value is. Once all shards are done, the meta
+//! group's leader fetches their accumulators, runs COMBINE and MERGE, and logs the result.
 
 use super::task::text_of;
 use super::{JobRunner, RESEND_INTERVAL, TaskId, propose, state_of};
@@ -26,7 +26,7 @@ use shard::state_machine::jobs::{Checkpoint, ShardJob, decode_accumulator};
 use shard::workspace::Halt;
 use std::collections::BTreeMap;
 
-/// A smaller accumulator isn't worth a fold.
+/// An accumulator smaller than this isn't worth folding.
 const FOLD_BYTES_MIN: usize = 1 << 10;
 
 /// The limit on the accumulators of all jobs on one shard, which a snapshot writes as one chunk.
@@ -37,7 +37,7 @@ const SHARD_BYTES_MAX: usize = 4 * ACCUMULATOR_BYTES_MAX;
 pub(super) struct Fold {
     task_id: u64,
     task: TaskId,
-    /// The checkpoint that will have its result.
+    /// The checkpoint that will carry the fold's result.
     checkpoint: Checkpoint,
 }
 
@@ -52,14 +52,14 @@ pub(super) struct Finisher {
 
 #[derive(Debug)]
 enum Stage {
-    /// The accumulators so far, and the shards that remain. Those are asked one by one, since all their
+    /// The accumulators fetched so far, and the remaining shards. The shards are asked one by one, since all
     /// accumulators at once may not fit into memory.
     Fetching(BTreeMap<GroupId, Vec<Bytes>>, Vec<GroupId>),
-    /// COMBINE runs, under this id.
+    /// COMBINE is running, as the script task with this id.
     Combining(u64),
-    /// MERGE runs.
+    /// MERGE is running, as the script task with this id.
     Merging(u64),
-    /// The computation has ended. If the job hasn't by this time, it is repeated.
+    /// The computation has ended. If the job hasn't ended by this time, the computation is repeated.
     Waiting(Time),
 }
 
@@ -83,7 +83,8 @@ impl JobRunner {
 }
 
 impl Coordinator {
-    /// Starts a fold if one is due, and returns whether it did. `None` if the task can't continue.
+    /// Starts a fold if one is due, and returns whether a fold started. Returns `None` if the task can't
+    /// continue.
     pub(super) fn start_fold(&mut self, env: &mut Env, raft: &MultiRaft, id: TaskId) -> Option<bool> {
         let (job, progress) = state_of(raft, id)?;
         let (partials, bytes) = (progress.accumulator(), progress.accumulator_bytes());
@@ -134,7 +135,7 @@ impl Coordinator {
         self.submit_function_task(env, raft, call, None)
     }
 
-    /// Handles the end of COMBINE or MERGE. One that was killed is run again.
+    /// Handles the end of COMBINE or MERGE. A function that was killed has no `execution`, and is run again.
     pub(crate) fn handle_job_function(
         &mut self,
         io: &mut Io,
@@ -186,7 +187,8 @@ impl Coordinator {
         raft.write(io, fold.task.1, Waiter::Jobs, &Op::Transaction(transaction));
     }
 
-    /// Begins to compute the result of a job whose shards are all done, if that is this node's task.
+    /// Begins to compute the result of a job whose shards are all done, if this node is responsible for the
+    /// job.
     pub(super) fn poll_finisher(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         let Some(catalog) = raft.catalog() else { return };
         let is_own = |job: &Job| job.node.map_or(raft.is_serving(GroupId::META), |node| node == io.env.me());
@@ -199,7 +201,7 @@ impl Coordinator {
                 || catalog.jobs().get(finisher.job).is_none_or(|job| job.epoch != finisher.epoch))
         };
         let last = self.jobs.finisher.take_if(is_over).map(|finisher| finisher.job);
-        // Jobs take turns, so that one whose shard is unreachable holds up no other.
+        // Jobs take turns, so that a job with an unreachable shard holds up no other job.
         let next = catalog.jobs().active().filter(is_complete).min_by_key(|job| Some(job.id) <= last);
         let Some(job) = next.filter(|_| self.jobs.finisher.is_none()) else { return };
         let (id, mut groups) = (self.occ.next_id(), raft.view().groups_of(job.definition.spec.database));
@@ -256,7 +258,8 @@ impl Coordinator {
         }
     }
 
-    /// Runs MERGE. Without one, the result is COMBINE's, or else the list of partial results.
+    /// Runs MERGE. If the job has no MERGE, its result is COMBINE's result, or else the list of partial
+    /// results.
     fn merge(&mut self, io: &mut Io, raft: &mut MultiRaft, mut finisher: Finisher, partials: Vec<Bytes>) {
         let Some(job) = raft.catalog().and_then(|catalog| catalog.jobs().get(finisher.job)) else { return };
         if let Some(merge) = &job.definition.spec.merge {
@@ -300,8 +303,8 @@ impl Coordinator {
     }
 }
 
-/// The pause of a job that has partial results, if those of all jobs in this node's shards have no room under
-/// a memory cap.
+/// The verdict that pauses job `id`, if the accumulators of all jobs in this node's shards have no room under
+/// a memory cap. A job with almost no partial results of its own isn't paused.
 fn shortage_of(env: &Env, raft: &MultiRaft, id: JobId) -> Option<Verdict> {
     raft.least_allowance(env)?;
     let shards = raft.replicas().map(|replica| replica.machine().jobs());

@@ -19,16 +19,17 @@ use shard::scripting::step::{Script, ScriptCode};
 use shard::state_machine::jobs::{Checkpoint, ShardJob};
 use std::sync::Arc;
 
-/// The pause after a page that a passing cause has stopped.
+/// The pause after a page has failed for a transient reason.
 const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 
-/// A job pauses only if memory is full for this long. Its own writes in flight can fill it for a moment.
+/// A job pauses only if memory is full for this long, because the job's own writes in flight can fill memory
+/// for a moment.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// How soon a task looks again whether its shard has logged the outcome of a two-phase commit.
+/// How often a task checks whether its shard has logged the outcome of a two-phase commit.
 const OUTCOME_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// A delay that ends as soon as the current flush has.
+/// A delay that ends with the current flush.
 const NEXT_FLUSH: Duration = Duration::from_nanos(1);
 
 #[derive(Debug)]
@@ -39,11 +40,12 @@ pub(super) struct ShardTask {
     pub(super) meter: Meter,
     /// The conflicts that no checkpoint has counted yet.
     conflicts: u64,
-    /// Since when its pages have been refused for a lack of memory.
+    /// Since when the task's pages have been refused for lack of memory.
     lacks_memory_since: Option<Time>,
-    /// The task waits until its shard has more than this many pages, or else until this time.
+    /// The task waits until its shard has committed more than this many pages, or at most until this time.
     awaited: Option<(u64, Time)>,
-    /// The finding that stops it until the catalog has acted on it, and when that was last proposed.
+    /// The verdict that stops the task until the catalog has acted on it, and when the verdict was last
+    /// proposed.
     verdict: Option<(Verdict, Option<Time>)>,
 }
 
@@ -53,10 +55,10 @@ pub(super) struct Page {
     task: TaskId,
     epoch: u64,
     since: Time,
-    /// The number of pages before it.
+    /// The number of pages that the job had committed on the shard before this page.
     after: u64,
     keys: usize,
-    /// Its key, if it can't be halved.
+    /// The page's first key, if all its keys have one scan position, so that the page can't be halved.
     only_key: Option<(ScanPosition, Bytes)>,
 }
 
@@ -78,12 +80,12 @@ impl ShardTask {
         self.epoch
     }
 
-    /// Stops the task until the catalog has acted on a finding.
+    /// Stops the task until the catalog has acted on `verdict`.
     pub(super) fn stop(&mut self, verdict: Verdict) {
         self.verdict = Some((verdict, None));
     }
 
-    /// Has the task wait until its shard has applied the checkpoint after `pages`.
+    /// Makes the task wait until its shard has applied the checkpoint after `pages`.
     pub(super) fn await_checkpoint(&mut self, pages: u64, now: Time) {
         self.awaited = Some((pages, now + RESEND_INTERVAL));
     }
@@ -116,7 +118,8 @@ impl Coordinator {
     /// Starts a page or a fold of the next task that is ready, unless enough are in flight.
     pub(super) fn start_next_page(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         if self.occ.dispatch_waiting_page() {
-            // The worker gets it at the end of this flush, so the next page is read in another.
+            // The worker gets the waiting page at the end of this flush, so read the next page in a later
+            // flush.
             return self.jobs.wake_at(io.env.now() + NEXT_FLUSH);
         }
         if self.occ.has_waiting_page()
@@ -137,7 +140,7 @@ impl Coordinator {
         }
     }
 
-    /// Whether a task may start a page now. If it soon may, arranges for a poll then.
+    /// Whether a task may start a page now. If the task may start one soon, schedules a poll for that time.
     fn is_ready(&mut self, env: &Env, raft: &MultiRaft, id: TaskId) -> bool {
         let (Some((job, progress)), Some(task)) = (state_of(raft, id), self.jobs.tasks.get(&id)) else {
             return false;
@@ -168,7 +171,8 @@ impl Coordinator {
         due <= now && !progress.has_undecided_page()
     }
 
-    /// `None` if nothing was started.
+    /// Starts a task's fold if one is due, and otherwise its next page. Returns `None` if nothing was
+    /// started.
     fn start_page_or_fold(&mut self, io: &mut Io, raft: &mut MultiRaft, id: TaskId) -> Option<()> {
         if self.start_fold(io.env, raft, id)? {
             return Some(());
@@ -238,7 +242,8 @@ impl Coordinator {
                 task.conflicts += 1;
                 task.pace.record_conflict(page.keys);
             }
-            // Even if the page has committed: the shard's checkpoint will tell.
+            // Retrying is safe even if the page has committed, because the next page starts at the shard's
+            // checkpoint.
             Err(error) if error.is_transient() || raft.lacks_replicas() => {
                 task.awaited = Some((page.after, now + RETRY_INTERVAL));
             }
@@ -274,7 +279,8 @@ impl Coordinator {
         }
     }
 
-    /// Proposes the tasks' findings, and lets those continue that may skip their key.
+    /// Proposes the tasks' verdicts. A task whose failed key the catalog has marked as skipped continues
+    /// instead.
     pub(super) fn send_verdicts(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         let now = io.env.now();
         for (id, task) in &mut self.jobs.tasks {
@@ -296,7 +302,7 @@ impl Coordinator {
     }
 }
 
-/// The time per key on one shard: those that aren't done share the job's rate.
+/// The time per key on one shard. The shards that aren't done yet share the job's rate limit.
 fn key_interval(raft: &MultiRaft, job: &Job) -> Duration {
     let groups = raft.catalog().map_or(1, |catalog| catalog.group_count_of(job));
     let busy = groups.saturating_sub(job.reports.values().filter(|report| report.is_done).count()).max(1);

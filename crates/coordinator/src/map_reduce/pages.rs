@@ -31,19 +31,19 @@ const PAGES_MAX: usize = 1000;
 pub(super) struct PageTask {
     request: PageRequest,
     since: Time,
-    /// The size of its keys and values, or the usual size until they are read.
+    /// The size of the page's keys and values, or the usual page size until they are read.
     bytes: u64,
     /// The script task's id, and the start of the next page.
     running: Option<(u64, Option<ScanPosition>)>,
 }
 
 impl PageTask {
-    /// Whether this script task runs its function.
+    /// Whether the script task `task` runs this page's function.
     pub(super) fn has_task(&self, task: u64) -> bool {
         self.running.is_some_and(|(of, _)| of == task)
     }
 
-    /// The script task's id, if it has started and belongs to call `id` of `session`.
+    /// The id of the page's script task, if that has started and the page belongs to call `id` of `session`.
     pub(super) fn task_for(&self, session: SessionId, id: u64) -> Option<u64> {
         let (task, _) = self.running?;
         (self.request.page.session == session && self.request.page.id == id).then_some(task)
@@ -51,8 +51,8 @@ impl PageTask {
 }
 
 impl MapReduce {
-    /// Whether a page of this size fits into the node's budget beside the pages other than `id`. A page that
-    /// is alone always fits.
+    /// Whether page `id` fits into the node's memory budget beside the other pages, if it takes `bytes`. A
+    /// page always fits if there is no other.
     fn has_room_for_page(&self, env: &Env, id: u64, bytes: u64) -> bool {
         env.config().budget_bytes().is_none_or(|budget| {
             let others = self.pages.iter().filter(|(other, _)| **other != id);

@@ -1,12 +1,12 @@
-//! Group commit for short requests. Those that meet at a node execute in sequence on one workspace, and their
-//! writes commit as one transaction (`docs/decisions/0020-batches-of-transactions.md`).
+//! Group commit for short optimistic requests. The requests that meet at a node execute in sequence on one
+//! workspace, and their writes commit as one transaction (`docs/decisions/0020-batches-of-transactions.md`).
 //!
-//! Requests that probably share keys use the same *batch queue*, whose batches follow each other, so that
-//! they don't abort each other. A batch that must be repeated, or a small one that waits for distant nodes,
-//! holds back only the requests on its own keys.
+//! Requests that probably share keys use the same *batch queue*. The batches of a queue follow each other, so
+//! that they don't abort each other. A batch that must be repeated, or a small batch that waits for distant
+//! nodes, is *overlapped*: it holds back only the requests on its own keys.
 //!
-//! Invariant: no request fails because of another. One that can't finish in a batch ends it, and runs alone.
-//! If a batch fails before it has taken effect, each of its requests runs alone.
+//! Invariant: no request fails because of another request. A request that can't finish in a batch ends the
+//! batch, and runs alone. If a batch fails before it has taken effect, each of its requests runs alone.
 
 use super::cold_runs::{batch_cold_bytes_max, cold_bytes};
 use super::footprint::Footprint;
@@ -21,34 +21,36 @@ use shard::scripting::step::{Step, StepKind};
 use shard::wait::awaited_keys;
 use std::collections::{BTreeMap, VecDeque};
 
-/// A batch takes no further run, and a run no further request, once it has this many steps.
+/// A batch or a run is full once it has this many steps.
 pub(super) const STEPS_MAX: usize = 1024;
 
-/// The next batch waits only this long while some shard has no leader. At other times a slow batch is likely
-/// to commit, and the next would only conflict with it.
+/// While some shard has no leader, a batch waits only this long for the previous batch. At other times the
+/// wait is longer, because a slow batch is likely to commit, and the next batch would only conflict with it.
 const OUTAGE_WAIT_MAX: Duration = Duration::from_millis(200);
 
-/// The next batch may overlap one of up to this many steps. Larger ones mean that the processor is the limit.
+/// A batch may be overlapped only if it has at most this many steps. Larger batches mean that the CPU is the
+/// bottleneck.
 const OVERLAP_STEPS_MAX: usize = 128;
 
-/// Up to this many batches of a batch queue begin within a round trip, but none this soon after the last.
+/// Up to this many batches of a batch queue begin within a round trip, at least `OVERLAP_AFTER_MIN` apart.
 const OVERLAPS_MAX: u32 = 4;
 const OVERLAP_AFTER_MIN: Duration = Duration::from_micros(500);
 
-/// Contention is remembered for this long, so also while the clients' replies are on their way.
+/// How long a batch queue remembers contention. This covers the time in which replies travel to the clients.
 const CONTENDED_FOR: Duration = Duration::from_secs(3);
 
 /// Identifies a batch queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct BatchKey {
     database: DatabaseId,
-    /// The shard of the first keys, if they share one.
+    /// The shard of the requests' first keys, if these keys share a shard.
     home: Option<GroupId>,
-    /// Whether it is for attempts of blocking commands, whose commits have no timeout.
+    /// Whether the queue is for attempts of blocking commands, whose commits have no timeout.
     pub(super) is_blocking: bool,
-    /// The slot of those attempts' queue. A batch for several busy queues would hardly ever pass validation.
+    /// For attempts of blocking commands, the slot of the key that they wait for. A batch for several busy
+    /// keys would hardly ever pass validation.
     queue: Option<Slot>,
-    /// Whether its requests wait for the disk.
+    /// Whether the queue's requests need cold values, and so wait for the disk.
     has_cold_values: bool,
 }
 
@@ -56,30 +58,30 @@ pub(super) struct BatchKey {
 #[derive(Debug, Default)]
 pub(super) struct BatchQueues {
     all: BTreeMap<BatchKey, BatchQueue>,
-    /// Whether one of them may be able to start a batch.
+    /// Whether some batch queue may be able to start a batch.
     is_due: bool,
 }
 
 #[derive(Debug, Default)]
 struct BatchQueue {
     waiting: VecDeque<Run>,
-    /// The batch that all others wait for, and when it began.
+    /// The id and start time of the batch that all waiting runs wait for.
     in_flight: Option<(u64, Time)>,
-    /// When the next may overlap it.
+    /// When the next batch may overlap the batch in flight.
     overlap_at: Option<Time>,
     overlapped: Vec<OverlappedBatch>,
-    /// The keys of the last batch, if it had to queue for their locks, and until when the next will too.
+    /// If the last batch had to queue for locks: its keys, and until when they count as contended.
     contended: Option<(Footprint, Time)>,
 }
 
-/// A batch that only the requests on its own keys wait for.
+/// A batch in flight that holds back only the requests on its own keys.
 #[derive(Debug)]
 struct OverlappedBatch {
     id: u64,
     since: Time,
-    /// The runs that wait for it, oldest first.
+    /// The runs that wait for this batch, oldest first.
     held: Vec<Run>,
-    /// Includes the held runs, so that none is overtaken on its own keys.
+    /// The keys of the batch and of the held runs, so that no held run is overtaken on its own keys.
     footprint: Footprint,
 }
 
@@ -106,7 +108,8 @@ impl BatchQueue {
         runs
     }
 
-    /// Stops waiting for some batches, chosen by their id and start. Returns whether there were any.
+    /// Stops waiting for the batches that `is_over` accepts, given their id and start time. Returns whether
+    /// there was such a batch.
     fn release(&mut self, is_over: impl Fn(u64, Time) -> bool) -> bool {
         let mut has_released = self.in_flight.take_if(|(id, since)| is_over(*id, *since)).is_some();
         for batch in self.overlapped.extract_if(.., |it| is_over(it.id, it.since)) {
@@ -131,14 +134,15 @@ impl BatchKey {
         if cold_bytes(raft, run) > 0 { key.with_cold_values() } else { key }
     }
 
-    /// Its counterpart for runs that need cold values. Attempts of blocking commands keep their order.
+    /// The corresponding batch queue for runs that need cold values. Attempts of blocking commands stay in
+    /// their queue, to keep their order.
     pub(super) fn with_cold_values(self) -> Self {
         Self { has_cold_values: !self.is_blocking, ..self }
     }
 }
 
-/// The key at which a blocking command's attempt meets others: the least that it waits for, since workers
-/// name the same queues in different orders.
+/// The key by which a blocking command's attempt is batched: the smallest key that the command waits for. The
+/// first key wouldn't do, because consumers name the same keys in different orders.
 pub(super) fn queue_of(step: &Step) -> Option<&[u8]> {
     let StepKind::Attempt { .. } = step.kind else { return None };
     awaited_keys(step.request.spec, &args_of(&step.request.args)).into_iter().min()
@@ -167,7 +171,8 @@ impl BatchQueues {
         }
     }
 
-    /// Records that a batch of `steps` steps has begun to commit, so that all its keys are known.
+    /// Records that a batch of `steps` steps has begun to commit. All its keys are known now, so the next
+    /// batch may overlap it.
     pub(super) fn record_commit(&mut self, env: &Env, key: BatchKey, id: u64, steps: usize) {
         if let Some(queue) =
             self.all.get_mut(&key).filter(|_| key.home.is_some() && steps <= OVERLAP_STEPS_MAX)
@@ -178,14 +183,15 @@ impl BatchQueues {
         }
     }
 
-    /// Records that a batch has got its locks, and its footprint if it has queued for them.
+    /// Records that a batch has got its locks. `contended` is the batch's footprint if it had to queue for
+    /// them.
     pub(super) fn record_locks(&mut self, now: Time, key: BatchKey, contended: Option<Footprint>) {
         self.all
             .entry(key)
             .and_modify(|queue| queue.contended = contended.map(|it| (it, now + CONTENDED_FOR)));
     }
 
-    /// Whether these steps would probably lose an attempt without locks.
+    /// Whether an attempt of these steps without locks would probably end in a conflict.
     pub(super) fn expects_conflict(&self, key: BatchKey, steps: &[Step]) -> bool {
         self.all
             .get(&key)
@@ -201,7 +207,7 @@ impl BatchQueues {
         self.is_due = true;
     }
 
-    /// Frees the batch queues whose batch is slow.
+    /// Stops waiting for slow batches, and forgets old contention.
     pub(super) fn tick(&mut self, now: Time, raft: &MultiRaft, split_after: Duration) {
         let is_outage = !self.all.is_empty() && raft.leaderless_shards().next().is_some();
         let wait_max = if is_outage { OUTAGE_WAIT_MAX } else { split_after };
@@ -222,7 +228,7 @@ impl BatchQueues {
 }
 
 impl Coordinator {
-    /// Lets waiting runs pass the batches whose commit takes a while.
+    /// Overlaps the batches whose commit takes a while, so that waiting runs on other keys can pass them.
     pub(super) fn overlap_batches(&mut self, now: Time) {
         let next =
             self.occ.batch_queues.all.iter().filter_map(|(key, queue)| Some((*key, queue.next_overlap()?)));
@@ -233,7 +239,8 @@ impl Coordinator {
         }
     }
 
-    /// Adds those of the runs behind a batch whose keys it has locked. They would only queue as long again.
+    /// Adds waiting runs to batch `id` if the batch has locked all their keys. In a later batch, these runs
+    /// would have to queue for the same locks again.
     pub(super) fn share_locks(&mut self, env: &mut Env, key: BatchKey, id: u64) {
         let queue = self.occ.batch_queues.all.get_mut(&key);
         let batch = queue.and_then(|queue| queue.overlapped.iter_mut().find(|it| it.id == id));
@@ -253,7 +260,7 @@ impl Coordinator {
         self.occ.txns.entry(id).and_modify(|txn| txn.add_runs(runs));
     }
 
-    /// Starts a batch in every batch queue that has requests and none in flight.
+    /// Starts a batch in every batch queue that has requests and no batch in flight.
     pub(super) fn start_batches(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         if !std::mem::take(&mut self.occ.batch_queues.is_due) {
             return;

@@ -16,8 +16,8 @@ impl Coordinator {
         }
     }
 
-    /// If an attempt's commit may be in flight, lets it continue without blocking the transactions queued
-    /// behind it. Returns whether it may.
+    /// If an attempt's commit may be in flight, lets the commit continue without blocking the transactions
+    /// queued behind it. Returns whether the commit may be in flight.
     pub fn detach_occ_commit(&mut self, io: &mut Io, raft: &mut MultiRaft, attempt: u64) -> bool {
         let Some(id) = self.txn_of_attempt(attempt, |stage| matches!(stage, Stage::Committing(..))) else {
             return self.occ.forwards.has(attempt);
@@ -27,7 +27,7 @@ impl Coordinator {
         true
     }
 
-    /// The transaction that executes an attempt, if it is in such a stage.
+    /// The transaction that executes an attempt, if `is_wanted` accepts the transaction's stage.
     fn txn_of_attempt(&self, attempt: u64, is_wanted: impl Fn(&Stage) -> bool) -> Option<u64> {
         let id = self.occ.step_queues.txn_of(attempt)?;
         self.occ.txns.get(&id).filter(|txn| is_wanted(&txn.stage)).map(|_| id)

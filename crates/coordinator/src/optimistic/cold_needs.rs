@@ -1,4 +1,5 @@
-//! Speeds up a script's loads: its declared values are loaded together, and later ones at local followers.
+//! Speeds up a script's loads of cold values. The values of the script's declared keys are loaded together,
+//! and values that the script needs later are loaded at local followers.
 
 use super::txn::OccTxn;
 use base::GroupId;
@@ -13,15 +14,15 @@ pub(super) fn has_cold_value(raft: &MultiRaft, needs: &Needs) -> bool {
     needs.values().any(|(database, key)| raft.cold_bytes(*database, key).is_some())
 }
 
-/// The part of `loaded-bytes-max` for values that a transaction could do without: those of further requests,
-/// or that a script only declares.
+/// The part of `loaded-bytes-max` for values that a transaction could do without: the values of further
+/// requests in its batch, and the values of keys that a script only declares.
 pub(super) fn optional_bytes_max(raft: &MultiRaft) -> u64 {
     raft.loaded_bytes_max() / 4
 }
 
 impl OccTxn {
-    /// Adds its other declared cold values to the first that it lacks. A script that fails on a guess would
-    /// find them one by one.
+    /// When an attempt first lacks a cold value, adds the transaction's other declared cold values to
+    /// `needs`. Otherwise a script that fails on a guessed value would discover them one by one.
     pub(super) fn add_cold_keys(&self, env: &Env, raft: &MultiRaft, needs: &mut Needs) {
         if self.attempt.queries > 0 || !has_cold_value(raft, needs) {
             return;
@@ -37,9 +38,9 @@ impl OccTxn {
         needs.merge(cold);
     }
 
-    /// Takes the keys out of `needs` that local followers should load. The first round goes to the leaders,
-    /// which may need neither their disks nor a validation. So do the watched keys, which are compared there,
-    /// and those of earlier attempts, even if they are left to a later round.
+    /// Takes the keys out of `needs` that local followers should load. The first round always goes to the
+    /// leaders, which may need neither their disks nor a validation. Watched keys also go to the leaders,
+    /// where they are compared. The keys of earlier attempts go to the leaders too, even in a later round.
     pub(super) fn take_cold_peeks(
         &mut self,
         env: &Env,

@@ -1,5 +1,5 @@
-//! Keeps requests that need cold values out of the other requests' batches, which would wait for the disk
-//! with them. They have batch queues of their own, and so still share their loads and commits.
+//! Keeps requests that need cold values out of ordinary batches, because the whole batch would wait for the
+//! disk. Such requests have batch queues of their own, and so still share their loads and commits.
 
 use super::batch::STEPS_MAX;
 use super::cold_needs::{has_cold_value, optional_bytes_max};
@@ -11,7 +11,7 @@ use shard::scripting::execute::Execution;
 use shard::scripting::step::Step;
 use shard::workspace::Halt;
 
-/// All runs of a batch wait for its loads.
+/// The upper bound of `batch_cold_bytes_max`. It is small because all runs of a batch wait for all its loads.
 const BATCH_COLD_BYTES_MAX: u64 = 4 << 20;
 
 /// A batch takes no further run once its declared keys exceed this many cold bytes.
@@ -19,7 +19,7 @@ pub(super) fn batch_cold_bytes_max(raft: &MultiRaft) -> u64 {
     optional_bytes_max(raft).min(BATCH_COLD_BYTES_MAX)
 }
 
-/// The size of the values that a run names, and that are cold at this node.
+/// The total size of the values that a run names and that are cold at this node.
 pub(super) fn cold_bytes(raft: &MultiRaft, run: &Run) -> u64 {
     if raft.has_value_caches() { run.steps.iter().map(|step| step_cold_bytes(raft, step)).sum() } else { 0 }
 }
@@ -28,8 +28,8 @@ fn step_cold_bytes(raft: &MultiRaft, step: &Step) -> u64 {
     step.keys().iter().filter_map(|key| raft.cold_bytes(step.request.database, key)).sum()
 }
 
-/// The most steps of a connection that make one run. One with too many cold values would be refused, and
-/// tried again for each of its steps.
+/// How many of a connection's `steps` may form one run. A run with too many cold values would be refused, and
+/// then tried again for each of its steps.
 pub(super) fn run_steps_max(raft: &MultiRaft, steps: &[Step]) -> usize {
     if !raft.has_value_caches() {
         return STEPS_MAX;
@@ -43,8 +43,9 @@ pub(super) fn run_steps_max(raft: &MultiRaft, steps: &[Step]) -> usize {
 }
 
 impl OccTxn {
-    /// If a batch keeps lacking cold values at a script, which probably follows a chain of keys, notes the
-    /// runs that begin with the same script. Otherwise each would hold up another batch for its first loads.
+    /// If a batch keeps missing cold values in one script, marks the runs that begin with that script as
+    /// unbatchable. The script probably follows a chain of keys, so each such run would hold up another
+    /// batch.
     pub(super) fn record_unbatchable_runs(&mut self, execution: &Execution) {
         if !(self.is_batch()
             && self.attempt.has_cold_values
@@ -61,7 +62,8 @@ impl OccTxn {
 }
 
 impl Coordinator {
-    /// If a batch has met cold values after all, ends it and queues its runs again. Returns whether it has.
+    /// If an ordinary batch turns out to need cold values, ends the batch and queues its runs again, with the
+    /// cold runs in their own batch queue. Returns whether the batch has ended.
     pub(super) fn separate_cold_runs(
         &mut self,
         io: &mut Io,
@@ -70,7 +72,8 @@ impl Coordinator {
         execution: &Execution,
     ) -> bool {
         let Some(Halt::Missing(needs)) = &execution.halt else { return false };
-        // One that is repeated would lose its count of conflicts, and never take locks.
+        // A batch that is being retried stays together. Otherwise it would lose its count of conflicts, and
+        // never take locks.
         let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.retries == 0) else { return false };
         let TxnKind::Batch(batch_key) = txn.kind else { return false };
         let cold_key = batch_key.with_cold_values();

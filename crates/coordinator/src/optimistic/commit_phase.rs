@@ -28,7 +28,7 @@ impl Coordinator {
         results: Vec<StepResult>,
         remainder: Remainder,
     ) {
-        // It keeps its workspace until the commit has ended.
+        // The transaction keeps its workspace until the commit has ended.
         let copied = self.occ.txns.get(&id).map_or(0, |txn| txn.attempt.copies.bytes());
         if !self.reserve_memory(io.env, raft, id, copied, 0) {
             return;
@@ -89,7 +89,7 @@ impl Coordinator {
         self.submit_occ_parts(io, raft, id, (condition, has_writes), &parts);
     }
 
-    /// Commits a transaction's parts by the cheapest protocol that is right for them.
+    /// Commits a transaction's parts by the cheapest protocol that is correct for them.
     fn submit_occ_parts(
         &mut self,
         io: &mut Io,
@@ -106,7 +106,8 @@ impl Coordinator {
         let Some(workspace) = &txn.attempt.workspace else { return };
         shard::op::expect_ranges(&mut parts, workspace.slots());
         add_flush_marks(io.env, raft, &mut parts);
-        // Even without writes it goes through the log: no reply may leave before what it has read commits.
+        // A transaction that has read pending state goes through the log even without writes: no reply may
+        // leave before the values that were read have committed.
         if txn.attempt.has_read_pending
             && let Some((group, part)) = parts.pop_first()
         {
@@ -157,14 +158,14 @@ impl Coordinator {
     }
 }
 
-/// About the size of a part in its shard's log.
+/// The approximate size of a part in its shard's log.
 fn logged_bytes(part: &SubTransaction) -> usize {
     let versions = part.watched.iter().map(|(_, key, version)| key.len() + size_of_val(version));
     let receipts = part.receipts.iter().map(|(id, results)| size_of_val(id) + results.len());
     part.write_bytes() + versions.chain(receipts).sum::<usize>()
 }
 
-/// Adds a receipt for each forwarded run that has written. Executing any other again does no harm.
+/// Adds a receipt for each forwarded run that has written. A run without writes can safely execute again.
 fn add_receipts(
     txn: &OccTxn,
     mut results: &[StepResult],

@@ -1,4 +1,4 @@
-//! The size of what an attempt has copied, and of what it is about to.
+//! Counts the memory of the values that an attempt has copied, and estimates the values that it still needs.
 
 use env::Env;
 use env::api::Effect;
@@ -14,30 +14,32 @@ use std::collections::BTreeMap;
 /// The memory that a transaction needs for each key, besides its name and value.
 const KEY_OVERHEAD_BYTES: u64 = 320;
 
-/// A transaction with this part of the cap in copies and replies is followed by a purge.
+/// After a transaction whose copies and replies reach this fraction of the memory cap, free memory is purged.
 const PURGES_PER_CAP: u64 = 16;
 
-/// The most that one transaction may copy under a memory cap. It may use the room of the other engines too.
+/// The most bytes that one transaction may copy under a memory cap. A transaction may also use the room of
+/// the process's other engines.
 pub(super) fn room_bytes(env: &Env, raft: &MultiRaft) -> Option<u64> {
     raft.copy_room_bytes(env).map(|room| room.saturating_mul(env.config().memory_cap_shares))
 }
 
-/// A number of keys that exceeds that room even without values.
+/// The number of keys at which a transaction exceeds `room_bytes` even without their values.
 pub(super) fn keys_max(env: &Env, raft: &MultiRaft) -> usize {
     room_bytes(env, raft).map_or(usize::MAX, |room| (room / KEY_OVERHEAD_BYTES) as usize + 1)
 }
 
-/// The bounds allow for two copies of a value. What is held only once counts half.
+/// The memory that an attempt holds. The limits allow for two copies of each value, so data that is held only
+/// once counts half.
 #[derive(Debug, Default)]
 pub(super) struct Copies {
     keys: u64,
-    /// The size of those keys and their values.
+    /// The size of the copied keys and their values.
     key_bytes: u64,
-    /// The replies of the commands that other nodes have evaluated.
+    /// The size of the replies to commands that other nodes have evaluated.
     answer_bytes: u64,
     /// The size that the write set may reach.
     write_bytes: u64,
-    /// The memory of the values that their shards have withheld.
+    /// The sizes of the values that their shards have withheld, by key.
     withheld: BTreeMap<DatabaseKey, u64>,
 }
 
@@ -47,7 +49,7 @@ impl Copies {
         env.config().memory_cap_bytes.map_or(0, |_| self.write_bytes.saturating_mul(env::WRITE_COPIES / 2))
     }
 
-    /// Call after each execution.
+    /// Updates the expected size of the write set. Call this after each execution.
     pub(super) fn count_writes(&mut self, workspace: &Workspace) {
         self.write_bytes = workspace.expected_write_bytes();
     }
@@ -57,7 +59,7 @@ impl Copies {
         self.record_withheld(fetched);
     }
 
-    /// Notes the size of a value that hasn't come.
+    /// Records the size of a fetched key's value, if the shard has withheld the value.
     pub(super) fn record_withheld(&mut self, fetched: &FetchedKey) {
         if let Some(bytes) = fetched.content.as_ref().and_then(|content| content.withheld_bytes) {
             self.withheld.insert((fetched.database, fetched.key.clone()), bytes);
@@ -72,7 +74,7 @@ impl Copies {
         self.answer_bytes += KEY_OVERHEAD_BYTES + answer.len() as u64;
     }
 
-    /// Call after an execution that has taken keys from the local replicas itself.
+    /// Recounts the workspace's keys. Call this after an execution that has read the local replicas directly.
     pub(super) fn count_keys(&mut self, workspace: &Workspace) {
         (self.keys, self.key_bytes) = (workspace.key_count() as u64, workspace.bytes());
     }
@@ -81,8 +83,9 @@ impl Copies {
         self.keys * KEY_OVERHEAD_BYTES + self.key_bytes + self.answer_bytes / 2
     }
 
-    /// Under a cap, has the driver release the memory that a large transaction leaves free. That is several
-    /// times its copies and replies, and the next may begin before the allocator would release it.
+    /// Under a memory cap, tells the driver to release the memory that a large transaction has freed. The
+    /// freed memory is several times the transaction's copies and replies, and the next transaction may begin
+    /// before the allocator would release it.
     pub(super) fn purge_if_large(&self, env: &mut Env, results: &[StepResult]) {
         let bytes = || self.bytes() + results.iter().map(|it| it.reply.len() as u64).sum::<u64>();
         if env.config().memory_cap_bytes.is_some_and(|cap| bytes() >= cap / PURGES_PER_CAP) {
@@ -90,8 +93,8 @@ impl Copies {
         }
     }
 
-    /// Its size with `needs`, as far as that is known. The others count when they arrive, since they may wait
-    /// for a disk.
+    /// The attempt's size once it has fetched `needs`, as far as their sizes are known. Values of unknown
+    /// size count only when they arrive, since they may wait for a disk.
     pub(super) fn expected_bytes(&self, raft: &MultiRaft, needs: &Needs) -> u64 {
         let sizes = needs.keys.iter().filter_map(|(name @ (database, key), level)| {
             let Some(value) = raft.copied_bytes(*database, key) else {

@@ -1,9 +1,9 @@
-//! The execution phase of an optimistic transaction. Its steps run on the engine's thread, directly on the
-//! local replicas' values. One that needs too long there runs alone, on a worker.
+//! The execution phase of an optimistic transaction. The steps run on the engine's thread, directly on the
+//! local replicas' values. A step that takes too long there runs alone, on a worker.
 //!
-//! An execution that lacks keys goes on as if they were absent, to find more of them, and is repeated once
-//! they are fetched. If that doesn't converge quickly, the next execution pauses for each instead. So the
-//! total work is a small multiple of one execution.
+//! An execution that lacks keys goes on as if they were absent, to discover more missing keys, and is
+//! repeated once the keys are fetched. If the repetitions don't converge quickly, the next execution pauses
+//! for each missing key instead. So the total work is a small multiple of one execution.
 
 use super::OccOwner;
 use super::txn::{Attempt, Remainder, Stage, Thread, TxnKind, release};
@@ -24,24 +24,27 @@ use shard::workspace::Halt;
 use shard::workspace::needs::{Needs, Supplies};
 use std::sync::Arc;
 
-/// After this many executions, an attempt runs again only if the last has doubled the number of its keys.
+/// After this many executions, an attempt executes again only if the last execution doubled its number of
+/// keys.
 const EXECUTIONS_MAX: u32 = 3;
 
-/// The maximum number of transactions that may pause, without a limit or with one. Each has a
-/// stack and a Lua state.
+/// The maximum number of transactions that may pause for missing keys, whether or not their number of pauses
+/// is limited. Each such transaction has a stack and a Lua state.
 const COROUTINES_MAX: usize = 64;
 
-/// How often a transaction that needs one of them looks for room.
+/// How often a transaction that needs a coroutine checks whether one is free.
 const COROUTINE_BACKOFF: Duration = Duration::from_millis(50);
 
-/// A long script pauses for this many missing keys or answers, which is cheaper than another run.
+/// A long script pauses for up to this many missing keys or answers, which is cheaper than executing it
+/// again.
 const FIRST_PAUSES: u32 = 8;
 
 /// TIME in scripts runs at most this many microseconds ahead of the clock, to stay unique.
 const TIME_LEAD_MICROS_MAX: u64 = 1_000_000;
 
 impl Coordinator {
-    /// Whether scripts may take more of this flush. Other clients' commands wait for it.
+    /// Whether scripts may use more of the engine's time in this flush. Other clients' commands wait
+    /// meanwhile.
     pub(super) fn has_engine_budget(&self) -> bool {
         self.scripts.runner.spent() - self.occ.flush_began.1 < BATCH_INSTRUCTIONS_MAX
     }
@@ -50,8 +53,9 @@ impl Coordinator {
         self.occ.txns.values().filter(|txn| txn.thread == Thread::Coroutine).count() < COROUTINES_MAX
     }
 
-    /// A script that doesn't read ahead must not guess either, so it needs a coroutine. Returns false if it
-    /// backs off for one.
+    /// Reserves a coroutine for a script that doesn't read ahead, because such a script must pause for
+    /// missing keys instead of guessing. Returns false if no coroutine is free; the transaction then backs
+    /// off.
     pub(super) fn reserve_coroutine(&mut self, env: &Env, id: u64) -> bool {
         if self.occ.txns.get(&id).is_none_or(|txn| txn.reads_ahead || txn.thread == Thread::Coroutine) {
             return true;
@@ -126,7 +130,8 @@ impl Coordinator {
         let attempt = &mut txn.attempt;
         attempt.executions += 1;
         attempt.knows_time = wall.is_some() && !env.would_shorten_ttl(database);
-        // A later run keeps the time if it can, so that its questions are those that were answered.
+        // A later execution keeps the time if it can, so that it asks the questions that were already
+        // answered.
         if attempt.executions == 1 {
             attempt.time = attempt.time.max(wall.unwrap_or_default());
         }
@@ -214,7 +219,7 @@ impl Coordinator {
         if let TxnKind::Alone(OccOwner::Client(ticket) | OccOwner::Exec(ticket)) = txn.kind
             && txn.conditions.is_tracking
         {
-            // The keys are tracked before they are validated, so no change can fall between.
+            // The keys are tracked before they are validated, so that no change can slip in between.
             let calls = || results.iter().map(|result| &result.effects.calls);
             let read = calls().flat_map(|calls| calls.read.iter().cloned()).collect();
             let written = calls().flat_map(|calls| calls.written.iter().cloned()).collect();
@@ -223,7 +228,7 @@ impl Coordinator {
         self.commit_occ(io, raft, id, results, Remainder::Again);
     }
 
-    /// Handles an execution that has ended at the step after those with `results`.
+    /// Handles an execution that has halted early. `results` belong to the steps before the halting step.
     pub(super) fn handle_occ_halt(
         &mut self,
         io: &mut Io,
@@ -239,7 +244,8 @@ impl Coordinator {
         };
         let (thread, needs) = match halt {
             Halt::Conflict => return self.handle_occ_conflict(io, raft, id),
-            // Evaluations take a round trip each, which the others in a batch shouldn't wait for.
+            // An evaluation at another shard takes a round trip, which the rest of a batch shouldn't wait
+            // for.
             Halt::Missing(needs) if converges(&needs) && !(txn.is_batch() && needs.has_evaluations()) => {
                 (txn.thread, needs)
             }
@@ -281,7 +287,7 @@ impl Coordinator {
         self.fetch_in_time(io, raft, id, needs);
     }
 
-    /// Fetches what an execution has lacked, unless the transaction has timed out.
+    /// Fetches the keys and answers that an execution has lacked, unless the transaction has timed out.
     fn fetch_in_time(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, needs: Needs) {
         let Some(txn) = self.occ.txns.get(&id) else { return };
         if io.env.now().since(txn.since) >= io.env.config().request_timeout {

@@ -1,5 +1,5 @@
-//! Estimates which requests would conflict with a batch in flight. It goes by slots, so that a hash tag
-//! covers the keys that a script derives from its declared ones. Only speed depends on it.
+//! Estimates which requests would conflict with a batch in flight. The estimate uses slots, so that a hash
+//! tag covers the keys that a script derives from its declared keys. This module affects only speed.
 
 use super::txn::OccTxn;
 use base::{Slot, slot_of};
@@ -10,21 +10,22 @@ use std::collections::BTreeSet;
 #[derive(Debug, Default)]
 pub(super) struct Footprint {
     slots: BTreeSet<Slot>,
-    /// Whether a script has gone beyond the declared slots. Then other scripts probably do so too.
+    /// Whether a script has used a slot that it didn't declare. If so, other scripts probably do the same.
     has_undeclared: bool,
-    /// Whether a script has listed a database, which any new key changes.
+    /// Whether a script has listed a database's keys. Any new key then conflicts with the script.
     has_listed: bool,
 }
 
 impl Footprint {
-    /// That of a transaction.
+    /// The footprint of a transaction: the keys that it has declared or accessed.
     pub(super) fn of(txn: &OccTxn) -> Self {
         let Some(workspace) = &txn.attempt.workspace else {
             return Self { has_listed: true, ..Self::default() };
         };
         let mut footprint =
             Self { has_listed: workspace.listed_databases().next().is_some(), ..Self::of_steps(&txn.steps) };
-        // This attempt may have ended before it reached the keys of earlier ones.
+        // The read plan counts too: this attempt may have ended before it reached the keys of earlier
+        // attempts.
         for (_, key) in
             workspace.accessed_keys().map(|(key, _)| key).chain(txn.read_plan.keys.keys().cloned())
         {
@@ -33,7 +34,7 @@ impl Footprint {
         footprint
     }
 
-    /// That of the keys that steps name.
+    /// The footprint of the keys that `steps` name.
     pub(super) fn of_steps(steps: &[Step]) -> Self {
         let mut footprint = Self::default();
         footprint.add(steps);
@@ -45,7 +46,7 @@ impl Footprint {
         self.slots.extend(steps.iter().flat_map(Step::keys).map(slot_of));
     }
 
-    /// Whether steps may use one of its keys.
+    /// Whether `steps` may use a key in this footprint.
     pub(super) fn overlaps(&self, steps: &[Step]) -> bool {
         let overlaps = |step: &Step| {
             let keys = step.keys();

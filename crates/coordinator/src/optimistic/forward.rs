@@ -1,8 +1,9 @@
-//! The gateway's side of forwarding: sends a run of short requests to the leader of their first key's shard,
-//! so that all requests on one queue meet at one node (`docs/decisions/0031-scripts-at-the-leader.md`).
+//! The gateway's side of forwarding. The gateway sends a run of short requests to the leader of their first
+//! key's shard, so that all requests on one key, such as a work queue, meet at one node
+//! (`docs/decisions/0031-scripts-at-the-leader.md`).
 //!
-//! A run is sent once. If no reply comes, it is *settled* in the shard's log, which returns its results or
-//! makes sure that it never commits.
+//! A run is sent once. If no reply comes, the run is *settled*: an operation in the shard's log either
+//! returns the run's results, or makes sure that the run never commits.
 //!
 //! Invariant: a run that may write is executed again only after the leader or the log has said that it wasn't
 //! executed.
@@ -27,7 +28,7 @@ use shard::scripting::step::Step;
 use shard::state_machine::receipts::Settlement;
 use std::collections::BTreeMap;
 
-/// A leader that has been replaced gets this long to finish.
+/// A leader that has been replaced gets this long to finish a run before the run is settled.
 const HANDOVER_WAIT: Duration = Duration::from_millis(50);
 
 /// A run that times out soon after it was sent gets this long to be settled, so that its outcome is known.
@@ -52,7 +53,7 @@ struct Forward {
     sent_at: Time,
     has_sources: bool,
     is_persistent: bool,
-    /// Whether an `Op::Settle` for it is in flight.
+    /// Whether an `Op::Settle` for the run is in flight.
     is_settling: bool,
 }
 
@@ -126,8 +127,8 @@ impl Coordinator {
         forwards.all.insert((group, forwards.last_sequence), forward);
     }
 
-    /// Keeps the reply to a forwarded run until the flush. A client whose disconnection is among the same
-    /// inputs then counts as gone, and what was popped for it is requeued.
+    /// Keeps the reply to a forwarded run until the flush. If the client's disconnection is in the same batch
+    /// of inputs, the client then counts as gone, and an element that was popped for it is requeued.
     pub fn queue_run_reply(&mut self, reply: RunReply) {
         self.occ.forwards.replies.push(reply);
     }
@@ -170,7 +171,8 @@ impl Coordinator {
         }
     }
 
-    /// Returns a run to its step queue, with its encoded results unless it wasn't executed.
+    /// Returns a run to its step queue. `results` are the run's encoded results, or `None` if it wasn't
+    /// executed.
     fn finish_forward(&mut self, io: &mut Io, key: (GroupId, u64), results: Option<Bytes>) {
         let Some(Forward { run, is_persistent, .. }) = self.occ.forwards.all.remove(&key) else { return };
         let is_late = !is_persistent && io.env.now().since(run.since) >= io.env.config().request_timeout;
@@ -219,7 +221,7 @@ impl Coordinator {
         }
     }
 
-    /// Settles the runs whose leader is lost or silent, and gives up on those that have timed out.
+    /// Settles the runs whose leader is lost or silent, and gives up on the runs that have timed out.
     pub(super) fn tick_forwards(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         let (now, timeout) = (io.env.now(), io.env.config().request_timeout);
         let settle_after = lock_wait_max(io.env, raft).clamp(timeout / 3, timeout * 3 / 5);

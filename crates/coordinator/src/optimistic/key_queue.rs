@@ -18,7 +18,8 @@ impl KeyQueues {
         }
     }
 
-    /// Removes a transaction from these queues, and returns those that head them now.
+    /// Removes a transaction from the queues of `keys`, and returns the later transactions that now head
+    /// them.
     pub(super) fn leave(&mut self, id: u64, keys: &[DatabaseKey]) -> BTreeSet<u64> {
         for key in keys {
             if self.0.get_mut(key).is_some_and(|queue| queue.remove(&id) && queue.is_empty()) {
@@ -33,14 +34,14 @@ impl KeyQueues {
         keys.iter().any(|key| self.0.get(key).and_then(BTreeSet::first).is_some_and(|first| *first < id))
     }
 
-    /// The transactions up to `newest` that head the queues of the keys which the steps may write.
+    /// The transactions that head the queues of the keys which `steps` may write, up to the id `newest`.
     pub(super) fn heads(&self, steps: &[Step], newest: u64) -> impl Iterator<Item = u64> {
         let keys = if self.0.is_empty() { Vec::new() } else { written_keys(steps) };
         keys.into_iter().filter_map(|key| self.0.get(&key)?.first().copied()).filter(move |id| *id <= newest)
     }
 }
 
-/// The keys that steps name, unless none of them can write.
+/// The keys that `steps` name, or no keys if no step can write.
 pub(super) fn written_keys(steps: &[Step]) -> Vec<DatabaseKey> {
     let steps = if steps.iter().any(Step::may_write) { steps } else { &[] };
     let keys = steps.iter().flat_map(|step| {

@@ -1,6 +1,7 @@
 //! The pessimistic fallback. An optimistic transaction whose keys keep changing would starve; one client that
-//! writes continuously is enough. After conflicts it therefore takes update locks on its keys before reading
-//! them, and renews those while it runs. Its commit then takes them over, ahead of all waiting transactions.
+//! writes continuously is enough. After conflicts, a transaction therefore takes update locks on its keys
+//! before reading them, and renews the locks while it runs. Its commit then takes the locks over, ahead of
+//! all waiting transactions.
 //!
 //! Only liveness depends on the locks. Versions are validated as usual, so locks that time out because the
 //! transaction or its node was slow do no harm. A hash whose fields keep expiring is locked against readers
@@ -24,54 +25,59 @@ use twophase::{Lock, Locks, Mode};
 /// A transaction locks its keys after this many conflicts, or after one if an attempt is costly.
 pub(super) const CONFLICTS_MAX: u32 = 2;
 
-/// An attempt that spends longer on workers is long: no forwarding session or batch waits for its locks.
+/// An attempt counts as long if it spends more than this time on workers. No forwarding session or batch
+/// waits for the locks of a long attempt.
 const LONG_AFTER: Duration = Duration::from_millis(50);
 
-/// Locks are renewed for twice the longest attempt so far, plus this.
+/// A transaction's locks are renewed for twice the duration of its longest attempt so far, plus this margin.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(1);
 
-/// With more keys than this, a request on a worker locks their databases: its locks are one log operation.
+/// A request on a worker that has more keys than this locks whole databases instead, because its locks must
+/// fit into one log operation.
 const KEY_LOCKS_MAX: usize = 20_000;
 
 /// How long a page waits for its locks.
 const PAGE_LOCK_TIMEOUT: Duration = Duration::from_millis(600);
 
-/// Short requests of its node wait this long for an attempt without locks, which may spare it a second.
+/// A node's short requests wait this long for a long attempt without locks, which may spare the long request
+/// a second attempt.
 const UNLOCKED_WAIT_MAX: Duration = Duration::from_millis(200);
 
-/// Whether a wait for locks has lasted longer than one holder explains.
+/// Whether a wait for locks has lasted longer than a single holder would keep them.
 fn is_long_queue(env: &Env, since: Time) -> bool {
     env.now().since(since) > LONG_AFTER + env.round_trips().max().unwrap_or_default() * 3
 }
 
 impl OccTxn {
-    /// Whether it is a long request that has taken no locks.
+    /// Whether the transaction is a request on a worker that has taken no locks.
     pub(super) fn runs_unlocked(&self) -> bool {
         self.is_request_on_worker() && self.lock_id.is_none()
     }
 
-    /// Whether its node's short requests on the same keys wait for it. Without locks that last, a stream of
-    /// them would abort it for ever.
+    /// Whether this node's short requests on the same keys must wait for this transaction. Unless the
+    /// transaction has locks that last, a stream of short requests would abort it forever.
     pub(super) fn holds_back_batches(&self, env: &Env) -> bool {
         let is_slow = self.attempt.since.is_some_and(|since| env.now().since(since) >= UNLOCKED_WAIT_MAX);
         !(self.runs_unlocked() && is_slow && is_consistent(self.database()))
     }
 
-    /// The renewal of its locks, unless it has none, or may have become endless.
+    /// The input that renews the transaction's locks. `None` if the transaction has no locks, or if its
+    /// attempt has run for so long that it may be endless.
     fn renewal(&self, env: &Env) -> Option<Input> {
         let ticket = self.lock_id.filter(|_| !self.is_page())?;
         let is_in_time = |since| env.now().since(since) < self.longest_attempt * 2 + RENEWAL_MARGIN;
         let computes_long = self.worker_time > LONG_AFTER * self.retries;
-        // A session that waited for the locks of a large commit would hold up that commit's own pieces.
+        // A large commit counts as long, because a forwarding session that waited for its locks would hold up
+        // the commit's own upload.
         let is_long = computes_long || self.attempt.is_large;
         self.attempt.since.is_none_or(is_in_time).then_some(Input::Renew { ticket, is_long })
     }
 
-    /// Decides what the next attempt locks.
+    /// Counts a conflict, and decides what the next attempt locks.
     fn record_conflict(&mut self, env: &Env) {
         (self.conflicts, self.retry_cause) = (self.conflicts + 1, RequestError::Contention);
         let workspace = self.attempt.workspace.as_deref();
-        // The leader's clock may be ahead of this one.
+        // The leader's clock may be ahead of this node's clock.
         let latest = env.agreed_wall().plus(env.config().clock_skew_max.as_millis() as u64);
         let has_passed = |at| at <= env.agreed_wall() || at <= latest && self.conflicts > CONFLICTS_MAX;
         let deadlines = workspace.into_iter().flat_map(|it| it.field_deadlines());
@@ -82,7 +88,8 @@ impl OccTxn {
         if has_listed || is_slow || self.attempt.is_large || self.is_request_on_worker() {
             self.conflicts = self.conflicts.max(CONFLICTS_MAX);
         }
-        // Its keys differ from one attempt to the next, so only a lock on their database covers them.
+        // The transaction's keys differ from one attempt to the next, so only a lock on the database covers
+        // them.
         if let (TxnKind::Alone(_), Some(_), Some(workspace)) = (self.kind, self.lock_id, workspace) {
             let unlocked =
                 workspace.accessed_keys().filter(|(key, _)| !self.read_plan.keys.contains_key(key));
@@ -108,8 +115,9 @@ impl Coordinator {
         }
     }
 
-    /// Has the batches whose commit is in a long queue take locks instead. Those ahead will change the keys,
-    /// so the commit would only fail at its turn, and queue once more.
+    /// Cancels the commits of batches that have queued long for a lock, so that the batches lock their keys
+    /// first. The transactions ahead will change the keys, so such a commit would only fail at its turn and
+    /// queue again.
     pub(super) fn cancel_queued_commits(&mut self, env: &Env) {
         let tickets = Vec::from_iter(self.occ.txns.values_mut().filter_map(|txn| {
             let (ticket, _) = txn.attempt.queued_commit.take_if(|(_, since)| is_long_queue(env, *since))?;
@@ -119,8 +127,8 @@ impl Coordinator {
         tickets.into_iter().for_each(|ticket| self.step_coordinator(env, Input::Cancel { ticket }));
     }
 
-    /// Releases the locks of short requests that wait to read further keys. The holder of those may be
-    /// waiting for these locks, and only its timeout would end that deadlock.
+    /// Releases the locks of short requests that have waited long to read further keys. The holder of the
+    /// further keys may be waiting for these locks, and otherwise only a timeout would end the deadlock.
     pub(super) fn release_blocked_locks(&mut self, env: &Env) {
         let blocked = self.occ.txns.iter().filter(|(_, txn)| {
             matches!(txn.stage, Stage::Fetching(_))
@@ -131,7 +139,7 @@ impl Coordinator {
         Vec::from_iter(blocked.map(|(id, _)| *id)).into_iter().for_each(|id| self.unlock_occ_keys(env, id));
     }
 
-    /// Renews the locks of requests.
+    /// Renews the locks of the transactions that haven't been killed.
     pub(super) fn renew_occ_locks(&mut self, env: &Env) {
         if base::bug!(env.config().bugs.locks_are_not_renewed) {
             return;
@@ -142,7 +150,8 @@ impl Coordinator {
         }
     }
 
-    /// Takes the runs out of a batch that would make it wait for a long script. Returns whether none is left.
+    /// Takes the runs that need a long script's keys out of a batch, so that the batch needn't wait for the
+    /// script. Returns whether the batch is now empty.
     pub(super) fn return_locked_runs(&mut self, io: &mut Io, raft: &MultiRaft, id: u64) -> bool {
         let Some(txn) = self.occ.txns.get_mut(&id) else { return false };
         let TxnKind::Batch(batch_key) = txn.kind else { return false };
@@ -164,7 +173,7 @@ impl Coordinator {
         is_empty
     }
 
-    /// Has a new batch lock its declared keys at once, if its predecessor had to queue for them.
+    /// Makes a new batch lock its declared keys at once, if the previous batch had to queue for these keys.
     fn anticipate_conflict(&mut self, env: &Env, id: u64) {
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         let TxnKind::Batch(key) = txn.kind else { return };
@@ -177,7 +186,7 @@ impl Coordinator {
     }
 
     /// Requests locks on the read plan's keys if the transaction has conflicted often enough. Returns whether
-    /// it did.
+    /// locks were requested.
     pub(super) fn lock_occ_keys(&mut self, env: &mut Env, raft: &MultiRaft, id: u64) -> bool {
         self.anticipate_conflict(env, id);
         let Some(txn) = self.occ.txns.get(&id).filter(|txn| {
@@ -218,7 +227,7 @@ impl Coordinator {
             locks.extend(Vec::from_iter(locks.iter().map(|lock| lock.for_update(mode))));
         }
         let timeout = match txn.kind {
-            // A batch leaves the queue when it is split.
+            // A batch needs no shorter timeout, because it leaves the lock queue when it is split.
             TxnKind::Alone(_) | TxnKind::Batch(_) => env.config().request_timeout,
             TxnKind::Page { .. } => PAGE_LOCK_TIMEOUT,
         };
@@ -235,7 +244,7 @@ impl Coordinator {
         true
     }
 
-    /// The locks are held, or couldn't be acquired. The attempt continues either way.
+    /// Handles the end of a request for locks. The attempt continues whether or not the locks were acquired.
     pub(crate) fn handle_occ_locked(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, ticket: u64) {
         let Some(txn) = self.occ.txns.get(&id).filter(|txn| txn.lock_id == Some(ticket)) else { return };
         if let (TxnKind::Batch(key), &Stage::Locking(since)) = (txn.kind, &txn.stage) {

@@ -1,10 +1,11 @@
-//! Bounds the values that a node's transactions hold together: their copies of resident ones, the cold ones
-//! that they load, and under a memory cap their write sets. A transaction that would exceed the bound ends
-//! its attempt, and begins the next when others have ended. Each class has its own bound and queue, so a
-//! small transaction doesn't wait for large ones, and one without cold values doesn't wait for the disk. Jobs
-//! bound their own pages.
+//! Bounds the memory that a node's transactions hold together: their copies of resident values, the cold
+//! values that they load, and under a memory cap their write sets. A transaction that would exceed the bound
+//! ends its attempt, and begins the next attempt when other transactions have ended. Each `Class` has its own
+//! bound and queue. So a small transaction doesn't wait for large transactions, and a transaction without
+//! cold values doesn't wait for the disk. Jobs bound their own pages.
 //!
-//! Invariant: one that waits holds neither values nor locks, so those that it waits for can end.
+//! Invariant: a waiting transaction holds neither values nor locks, so the transactions that it waits for can
+//! end.
 
 use super::copies::room_bytes;
 use super::txn::{Attempt, OccTxn, Stage, TxnKind};
@@ -19,19 +20,21 @@ use shard::workspace::needs::Needs;
 use shard::workspace::read_set::{self, LoadedValues, WORKSPACE_BYTES_MAX};
 use std::collections::VecDeque;
 
-/// A value that is cold at a follower may be resident at its leader. Up to this much is fetched to find out.
+/// A value that is cold at a follower may be resident at its leader. An attempt fetches up to this many bytes
+/// of such values before it counts as waiting for the disk.
 const UNCERTAIN_BYTES_MAX: u64 = 256 << 10;
 
-/// A transaction is small up to this fraction of the limit for large ones.
+/// A transaction counts as small up to this fraction of the limit for large transactions.
 const SMALL_PER_LARGE: u64 = 64;
 
-/// An attempt only moves down this list.
+/// The memory class of an attempt. An attempt only moves down this list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Class {
     #[default]
     Small,
     Large,
-    /// Its resident values count too, since it keeps them while it waits for the disk.
+    /// The attempt loads cold values. Its resident values count too, since it keeps them while it waits for
+    /// the disk.
     Cold,
 }
 
@@ -59,9 +62,9 @@ struct Waiting {
     id: u64,
     round: u32,
     bytes: u64,
-    /// It fits once the others have at most this much.
+    /// The transaction fits once the other transactions of its class have reserved at most this many bytes.
     others_bytes_max: u64,
-    /// Its wait since then counts against its timeout, unless the queue makes progress.
+    /// The wait since this time counts against the transaction's timeout, unless the queue makes progress.
     since: Time,
 }
 
@@ -91,19 +94,20 @@ impl MemoryQueues {
     }
 }
 
-/// A transaction with this many bytes of copies doesn't run beside another like it.
+/// The limit for the class `Large`. Two transactions with this many bytes of copies never run at the same
+/// time.
 fn large_bytes_max(env: &Env, raft: &MultiRaft) -> u64 {
     let of_cap = raft.copy_room_bytes(env).map_or(u64::MAX, |room| room / 4);
     of_cap.min(WORKSPACE_BYTES_MAX).min(env.config().reserved_copy_bytes_max)
 }
 
-/// The most that an execution copies on the engine's thread, which it does before it has reserved any.
+/// The most bytes that an execution copies on the engine's thread, where it copies before it reserves memory.
 pub(super) fn inline_bytes_max(env: &Env, raft: &MultiRaft) -> u64 {
     large_bytes_max(env, raft) / 2
 }
 
 impl Attempt {
-    /// The values that it will have at least, once it has got its `needs`.
+    /// A lower bound on the loaded values that the attempt will hold once it has got its `needs`.
     fn expected_values(&self, raft: &MultiRaft, needs: &Needs) -> LoadedValues {
         let mut values = self.loaded;
         values.extend(needs.keys.iter().filter_map(|((database, key), level)| {
@@ -115,7 +119,8 @@ impl Attempt {
         values
     }
 
-    /// The size of the cold values among its `needs`. Notes whether it will probably wait for the disk.
+    /// Returns the size of the cold values among `needs`, and records whether the attempt will probably wait
+    /// for the disk.
     fn count_cold_needs(&mut self, env: &Env, raft: &MultiRaft, needs: &Needs) -> u64 {
         let (mut bytes, uncertain_max) = (0, UNCERTAIN_BYTES_MAX.min(cold_bytes_max(env, raft) / 16));
         for (database, key) in needs.values() {
@@ -133,7 +138,8 @@ fn cold_bytes_max(env: &Env, raft: &MultiRaft) -> u64 {
 }
 
 impl OccTxn {
-    /// The limit on its resident values that may be cold, if they count.
+    /// The limit on the values that the transaction takes from local replicas and that could be cold. `None`
+    /// if such values aren't counted for this transaction.
     pub(super) fn peeked_bytes_max(&self, raft: &MultiRaft) -> Option<u64> {
         let counts = raft.has_value_caches()
             && raft.view().local_group_of(self.database()).is_none()
@@ -141,7 +147,8 @@ impl OccTxn {
         counts.then(|| raft.loaded_bytes_max())
     }
 
-    /// Rejects it if it would exceed `loaded-bytes-max`, or if its copies wouldn't fit even alone.
+    /// Rejects the transaction if it would exceed `loaded-bytes-max`, or if its copies wouldn't fit even
+    /// alone.
     fn check_size(
         &self,
         env: &Env,
@@ -150,7 +157,7 @@ impl OccTxn {
         copied: u64,
     ) -> Result<(), RequestError> {
         if raft.has_value_caches() {
-            // Each shard checks only its own part, and all would load theirs at once.
+            // Each shard checks only its own part, but all shards would load their parts at the same time.
             raft.check_loaded_values(self.attempt.expected_values(raft, needs))?;
         }
         match room_bytes(env, raft) {
@@ -163,8 +170,8 @@ impl OccTxn {
 }
 
 impl Coordinator {
-    /// Reserves memory for the values that an attempt has, and for its `needs`. Returns false if it has ended
-    /// the attempt instead, to wait or because they exceed a limit.
+    /// Reserves memory for the values that an attempt holds, and for its `needs`. Returns false if the
+    /// attempt was ended instead, because it must wait for memory or exceeds a limit.
     pub(super) fn reserve_values(
         &mut self,
         io: &mut Io,
@@ -191,8 +198,8 @@ impl Coordinator {
         self.reserve_memory(io.env, raft, id, copied, cold)
     }
 
-    /// Reserves memory for an attempt with `copied` bytes of copies, which is about to load `cold` more,
-    /// and for its writes. Returns false if it has ended the attempt instead, to wait.
+    /// Reserves memory for an attempt's writes, its `copied` bytes of copies, and the `cold` bytes that it is
+    /// about to load. Returns false if the attempt was ended instead, to wait for memory.
     pub(super) fn reserve_memory(
         &mut self,
         env: &Env,
@@ -227,7 +234,8 @@ impl Coordinator {
             base::mark!("occ_waits_for_memory");
         }
         txn.retry_cause = RequestError::QueueTimedOut;
-        // One that finds its keys one by one would otherwise start again for each.
+        // Double the reservation. Otherwise a transaction that finds its keys one by one would restart for
+        // each key.
         let bytes = bytes.max(2 * held.bytes).min(limit);
         let others_bytes_max = total_max - bytes;
         self.end_occ_attempt(env, raft, id);
@@ -242,8 +250,8 @@ impl Coordinator {
         false
     }
 
-    /// To wait for the memory of one that is on a worker is like waiting for that worker: only
-    /// `script-timeout` ends it.
+    /// Extends the timeouts of transactions that wait for memory which a transaction on a worker holds. Such
+    /// a wait is like a wait for the worker itself, so only `script-timeout` ends it.
     pub(super) fn tick_memory_queues(&mut self, env: &Env) {
         for class in CLASSES {
             let is_on_worker =
@@ -256,7 +264,8 @@ impl Coordinator {
         }
     }
 
-    /// Extends the timeouts of a queue's transactions by their time in it. Their earlier waits still count.
+    /// Extends the timeouts of a queue's transactions by the time that they have spent in the queue. Their
+    /// earlier waits still count.
     fn extend_timeouts(&mut self, env: &Env, class: Class) {
         for Waiting { id, since, .. } in &mut self.occ.memory_queues.of(class).waiting {
             let waited = env.now().since(std::mem::replace(since, env.now()));
@@ -281,7 +290,7 @@ impl Coordinator {
             if !self.occ.memory_queues.of(class).is_due() {
                 continue;
             }
-            // The wait in a queue that moves doesn't count.
+            // Time in a queue that makes progress doesn't count against the timeouts.
             self.extend_timeouts(io.env, class);
             while self.occ.memory_queues.of(class).is_due()
                 && let Some(Waiting { id, round, bytes, .. }) =

@@ -1,6 +1,6 @@
-//! A page of a job as an optimistic transaction. It differs from a script in three ways: it always runs on a
-//! worker, and never beside another page; only the instruction limit ends its execution; and a conflict goes
-//! back to the job, which halves the page.
+//! Runs a page of a job as an optimistic transaction. A page differs from a script in three ways. A page
+//! always runs on a worker, and never beside another page. Only the instruction limit ends its execution. A
+//! conflict goes back to the job, which halves the page.
 
 use super::OccTable;
 use super::txn::{OccTxn, Origin, Remainder, Run, Stage, Thread, TxnKind};
@@ -17,7 +17,7 @@ use shard::scripting::step::{Step, StepKind, StepResult};
 use shard::workspace::OwnedInvocation;
 
 impl OccTable {
-    /// Whether a transaction is a page that can't execute yet, because another has the worker.
+    /// Whether a transaction is a page that can't execute yet, because another page is running on a worker.
     pub(super) fn must_wait_for_worker(&self, id: u64) -> bool {
         self.txns.get(&id).is_some_and(OccTxn::is_page)
             && self.pages().any(|(_, stage)| matches!(stage, Stage::Running))
@@ -28,7 +28,7 @@ impl OccTable {
         self.pages().any(|(_, stage)| matches!(stage, Stage::Runnable))
     }
 
-    /// Has a waiting page execute, if the worker is free. Returns whether there was one.
+    /// Dispatches a waiting page, if no other page is running. Returns whether a page was dispatched.
     pub(crate) fn dispatch_waiting_page(&mut self) -> bool {
         let waiting = self.pages().find(|(_, stage)| matches!(stage, Stage::Runnable)).map(|(id, _)| id);
         let next = waiting.filter(|id| !self.must_wait_for_worker(*id));
@@ -42,7 +42,8 @@ impl OccTable {
 }
 
 impl Coordinator {
-    /// Starts the transaction of a page, and returns its id. If it `locks` its keys, it retries by itself.
+    /// Starts the transaction of a page, and returns its id. If `locks` is set, the transaction locks its
+    /// keys and retries conflicts itself.
     pub(crate) fn start_page(&mut self, io: &mut Io, raft: &mut MultiRaft, page: Page, locks: bool) -> u64 {
         let (id, database) = (self.occ.next_id(), page.definition.spec.database);
         let keys =

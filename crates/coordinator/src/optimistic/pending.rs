@@ -1,5 +1,6 @@
-//! A batch that has read a key with a write in flight would lose its validation a round later. At its shard's
-//! leader it runs again at once instead, on the pending state (`docs/decisions/0056-pending-state.md`).
+//! Executes a batch again on the *pending state*: the values that keys will have once the leader's entries in
+//! flight are applied (`docs/decisions/0056-pending-state.md`). Otherwise a batch that has read a key with a
+//! write in flight would fail its validation a round later. Only the shard's leader can do this.
 
 use super::txn::{TxnKind, release};
 use crate::coordinator::Coordinator;
@@ -10,11 +11,13 @@ use shard::scripting::host::ScriptContext;
 use shard::workspace::needs::Supplies;
 use std::sync::Arc;
 
-/// Other values may lead a script to other keys, so a batch runs again up to this many times.
+/// The most times that a batch executes again. Once may not suffice: new values can lead a script to new
+/// keys.
 const RERUNS_MAX: usize = 2;
 
 impl Coordinator {
-    /// Replaces a complete execution and its workspace with ones on the pending state, if that differs.
+    /// Executes a batch again if the pending state of its keys differs, and replaces `execution` and the
+    /// workspace with the results. Does nothing unless `execution` is complete.
     pub(super) fn rerun_on_pending_state(
         &mut self,
         io: &mut Io,

@@ -1,8 +1,9 @@
-//! A pipeline with a script or another optimistic request. Its ordinary commands become steps too, so that
-//! all take one round.
+//! Runs a pipeline that contains a script or another optimistic request. The pipeline's ordinary commands
+//! become steps too, so that the whole pipeline takes one round.
 //!
-//! Invariant: an ordinary request is optimistic only in a batch. Where a step would run alone or wait, the
-//! pipeline is divided, and such requests go to their shards. So they never fail for a conflict.
+//! Invariant: an ordinary request runs optimistically only in a batch. If a step would have to run alone or
+//! wait, the pipeline is divided, and its ordinary requests go to their shards. So an ordinary request never
+//! fails because of a conflict.
 
 use super::OccOwner;
 use super::step_queue::Requests;
@@ -23,21 +24,21 @@ use shard::scripting::step::{Step, StepResult};
 use shard::workspace::OwnedInvocation;
 use std::collections::VecDeque;
 
-/// After a pipeline had to be divided, its gateway divides such short ones from the start for this long.
+/// After a gateway had to divide a pipeline, it divides short mixed pipelines from the start for this long.
 pub(super) const DIVIDE_FOR: Duration = Duration::from_secs(1);
 
 /// The requests of a pipeline that have no result yet.
 #[derive(Debug)]
 pub(super) struct PendingPipeline {
-    /// Those whose parts are the steps of its step queue.
+    /// The requests whose parts are the steps in the pipeline's step queue.
     requests: Pipeline,
-    /// The pieces that follow them.
+    /// The pieces of the pipeline that are committed after `requests`.
     later: VecDeque<BatchedTxn>,
 }
 
 impl PendingPipeline {
-    /// If there are ordinary requests, keeps only the optimistic ones before them, and returns the number of
-    /// their steps.
+    /// Moves the first ordinary request and all later requests to `later`. Returns the number of steps that
+    /// are left, or `None` if there is no ordinary request.
     pub(super) fn defer_ordinary(&mut self) -> Option<usize> {
         if !self.requests.has_ordinary() {
             return None;
@@ -67,7 +68,8 @@ impl PendingPipeline {
                 events.push_back(failure(self.requests.take_parts(unanswered), error));
                 self.abandon(&error_behind(&error.to_resp()), events);
             }
-            // Only a request that runs alone gets another error. The messages behind it are due.
+            // Only a request that runs alone gets any other error. The messages behind that request are
+            // published now.
             Remainder::Failed(error) => {
                 events.push_back(failure(self.requests.take_front(1), error));
                 self.succeed(Vec::new(), events);
@@ -86,7 +88,7 @@ impl PendingPipeline {
         )));
     }
 
-    /// The pieces that follow its steps.
+    /// The pieces that must be committed after the pipeline's steps.
     pub(super) fn into_later(self) -> VecDeque<BatchedTxn> {
         self.later
     }
@@ -110,16 +112,17 @@ fn is_short_and_mixed(run: &Run) -> bool {
     has_few_pieces(kinds)
 }
 
-/// Given for each request whether it is optimistic, whether they form several pieces, but few.
+/// Whether requests form at least two pieces, but fewer than `CONTENDED_ROUNDS`. `kinds` says for each
+/// request whether it is optimistic.
 fn has_few_pieces(kinds: impl Iterator<Item = bool>) -> bool {
     let mut last = None;
     (2..CONTENDED_ROUNDS).contains(&kinds.filter(|kind| last.replace(*kind) != Some(*kind)).count())
 }
 
 impl Coordinator {
-    /// Whether a pipeline's ordinary commands should share the workspace of its scripts. Write sets merge
-    /// differently in available databases, and only a shard refuses single commands for memory, or reports
-    /// missing keys.
+    /// Whether a pipeline's ordinary commands should share the workspace of its scripts. They can't in
+    /// available databases, where write sets merge differently. They also can't while memory is full or key
+    /// misses are notified, because only a shard refuses single commands for memory, or reports missing keys.
     pub(crate) fn can_mix(&self, env: &Env, raft: &MultiRaft, pipeline: &Pipeline) -> bool {
         pipeline.only_shard() != Some(raft.view().local_group)
             && !raft.is_out_of_memory()
@@ -127,7 +130,8 @@ impl Coordinator {
             && (env.now() >= self.occ.divides_until || !has_few_pieces(pipeline.optimistic_flags()))
     }
 
-    /// After a batch's conflict, returns the runs that are faster divided. Returns whether no step is left.
+    /// After a batch's conflict, hands back the runs that are faster if they are divided. Returns whether the
+    /// batch is now empty.
     pub(super) fn return_short_pipelines(&mut self, io: &mut Io, id: u64) -> bool {
         let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.is_batch()) else { return false };
         let (short, is_empty) = (txn.take_runs_if(is_short_and_mixed), txn.members.is_empty());

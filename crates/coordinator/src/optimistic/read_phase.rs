@@ -1,8 +1,8 @@
 //! The read phase of an optimistic transaction: gets the keys and answers that its workspace can't load from
 //! the local replicas.
 //!
-//! A first attempt asks leaders only for that. A later one asks them for all keys, because a local replica
-//! may be the reason for the conflict.
+//! A first attempt asks the leaders only for data that the local replicas can't supply. A later attempt asks
+//! the leaders for all keys, because a stale local replica may have caused the conflict.
 
 use super::QuestionId;
 use super::copies::keys_max;
@@ -32,17 +32,18 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A query with more key bytes than this is split, to bound the message size.
 const QUERY_BYTES_MAX: usize = 1 << 20;
 
-/// In a first attempt, the timeout starts again after a reply of this size, as it does with each piece of an
-/// upload. `scratch-bytes-max` bounds how often.
+/// In a first attempt, a reply of at least this size restarts the timeout, as each piece of an upload does.
+/// `scratch-bytes-max` bounds how often that can happen.
 const LARGE_REPLY_BYTES: usize = 1 << 20;
 
-/// The most steps whose round trips are weighed against fetching a value.
+/// The more steps a transaction has, the larger the values that it fetches instead of paying a round trip in
+/// each step. At most this many steps are counted for that.
 const FETCH_SHARES_MAX: usize = 64;
 
 /// The queries of one round, and their results so far.
 #[derive(Debug, Default)]
 pub(super) struct PendingReads {
-    /// `None` once a query is answered.
+    /// The round's queries. An element becomes `None` once its query is answered.
     queries: Vec<Option<Query>>,
     outstanding: usize,
     supplies: Supplies,
@@ -73,7 +74,7 @@ impl PendingReads {
 }
 
 impl OccTxn {
-    /// Those of the keys that its steps name which are wanted.
+    /// The keys that the transaction's steps name and that `is_wanted` accepts.
     pub(super) fn declared_keys(
         &self,
         small_bytes_max: u32,
@@ -124,7 +125,7 @@ impl Coordinator {
         for (database, key, _) in &txn.conditions.watched {
             needs.add_key((*database, key.clone()), FetchLevel::Version);
         }
-        // A watched key is fetched in any case, and must come with what the commands need of it.
+        // A watched key is fetched in any case, and must come with as much of its value as the commands need.
         let asks_leaders = !needs.is_empty();
         // Checks the shards or the steps' keys, whichever are fewer.
         let shards = &raft.view().shards;
@@ -139,7 +140,7 @@ impl Coordinator {
         self.start_round(io, raft, id, needs, Supplies::default());
     }
 
-    /// Gets what an execution has lacked.
+    /// Fetches the keys and answers that an execution has lacked.
     pub(super) fn fetch_needs(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, mut needs: Needs) {
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         if raft.has_value_caches() && txn.has_script() {
@@ -161,7 +162,7 @@ impl Coordinator {
             raft.lend_replicas(io.env, |replicas| {
                 needs.keys.retain(|(database, key), level| {
                     let wanted = FetchKey { database: *database, key, level: whole(*level) };
-                    // Beyond the limit, the round refuses the transaction.
+                    // Stop peeking beyond the limit: `start_round` then refuses the transaction.
                     let group = groups.next().filter(|_| bytes_max.is_none_or(|max| loaded.bytes <= max));
                     let found = group.and_then(|group| replicas.peek(group, wanted, time));
                     loaded.extend(bytes_max.and_then(|_| found.as_ref()?.loaded_bytes()));
@@ -200,12 +201,12 @@ impl Coordinator {
             io.env.trace(TraceKey::Optimistic(id), None, Kind::Fetches, needs.keys.len() as u64);
         }
         let mut queries = queries_for(io.env, raft, needs, txn.misses < MISSES_MAX, &txn.expiring_hashes);
-        // They go first, while the replicas are as they were checked.
+        // The peeks go first, while the replicas are still in the state that `take_cold_peeks` checked.
         queries.splice(..0, peeks.into_iter().map(|(group, keys)| Query::Peek(group, keys)));
         txn.attempt.queries += queries.len();
         let (round, since) = (txn.round, txn.since);
-        // The commit validates all keys if there are several queries. But a stale version of a watched key
-        // would end the transaction before that.
+        // If there are several queries, the commit validates all keys. Watched keys can't rely on that,
+        // because a stale version of a watched key would end the transaction before its commit.
         let validates_keys = txn.attempt.queries > 1 && txn.conditions.watched.is_empty();
         for (part, query) in (0..).zip(&queries) {
             let is_validated = validates_keys && matches!(query, Query::Keys(..));
@@ -324,7 +325,8 @@ impl Coordinator {
             if violates_watch(&watched, &fetched) {
                 return self.finish_occ(io, raft, id, Vec::new(), Remainder::Again);
             }
-            // Its own reads hold if a key is missing again.
+            // Drop the watch from the version, so that the transaction's own read of a missing key stays
+            // valid if the key is missing again at the commit.
             fetched.version = fetched.version.without_watch();
             if is_local && fetched.content.is_some() {
                 let Some(local) = local_read::value_of(raft, group, &fetched, result.time) else {
@@ -345,14 +347,14 @@ impl Coordinator {
             }
         }
         reads.outstanding -= 1;
-        // Without a local replica, their sizes weren't known before.
+        // Reserve again: without a local replica, the values' sizes weren't known before.
         if self.reserve_values(io, raft, id, &Needs::default()) {
             self.finish_round(io, raft, id);
         }
     }
 
-    /// Fails a transaction for what it couldn't fetch. If that may be cold values which its script doesn't
-    /// use, the script runs again first, and pauses for each key.
+    /// Fails a transaction whose fetch has failed. If the cause may be cold values that were only read ahead,
+    /// the script first runs again without reading ahead, and pauses for each key.
     pub(super) fn fail_fetch(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, error: RequestError) {
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         let may_be_of_values =
@@ -377,7 +379,7 @@ impl Coordinator {
             return;
         };
         let (supplies, later) = (std::mem::take(supplies), std::mem::take(later).needs);
-        // A script may need many loads in a row. `script-timeout` bounds them.
+        // A script may need many loads in a row, so they extend its timeout. `script-timeout` bounds them.
         let is_loading_script = (txn.attempt.has_cold_values || !txn.reads_ahead)
             && matches!(txn.kind, TxnKind::Alone(_))
             && txn.has_script();
@@ -446,7 +448,7 @@ fn queries_for(
     keys.chain(needs.questions.into_iter().map(Query::Question)).collect()
 }
 
-/// The level that doesn't withhold a large value.
+/// Raises `level` so that a large value isn't withheld.
 fn whole(level: FetchLevel) -> FetchLevel {
     if matches!(level, FetchLevel::SmallValue(_)) { FetchLevel::Value } else { level }
 }

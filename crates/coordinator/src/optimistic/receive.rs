@@ -1,7 +1,7 @@
 //! The leader's side of forwarding: takes another node's run into a batch, and returns its results.
 //!
-//! Whatever is unusual goes back to the gateway unexecuted: a long script, an error, a denied command. There
-//! SCRIPT KILL, the logs and the client's timeout reach it.
+//! A run goes back to its gateway unexecuted in every unusual case: a long script, an error, a denied
+//! command. At the gateway, SCRIPT KILL, the logs and the client's timeout apply to the run.
 
 use super::batch::BatchKey;
 use super::txn::{Origin, Remainder, Run};
@@ -19,7 +19,8 @@ use shard::scripting::step::{Step, StepResult};
 use std::sync::Arc;
 
 impl Coordinator {
-    /// Handles a run that a gateway has forwarded. `user` is the one that it names, if this node knows it.
+    /// Handles a run that a gateway has forwarded. `user` is the ACL user that the request names, if this
+    /// node knows that user.
     pub fn handle_run_request(
         &mut self,
         env: &mut Env,
@@ -28,13 +29,15 @@ impl Coordinator {
         user: Option<Arc<Access>>,
     ) {
         let RunRequest { group, id, .. } = request;
-        // Saying "not executed" of a duplicate would be wrong. A request that was overtaken is settled.
+        // Drop duplicates silently, since a reply of "not executed" could be wrong. An overtaken request is
+        // dropped too, and its gateway settles it.
         let newest = self.occ.received.entry(id.session.node).or_default();
         if (id.session.incarnation, id.sequence) <= *newest {
             return;
         }
         *newest = (id.session.incarnation, id.sequence);
-        // An older catalog could have laxer permissions, or other databases.
+        // Hand the run back if this node's catalog is older than the gateway's: it could have laxer
+        // permissions, or other databases.
         if !raft.is_serving(group)
             || request.catalog_index > raft.view_as_of()
             || request.user.is_some() != user.is_some()
@@ -71,7 +74,7 @@ impl Coordinator {
         Ok(Some(steps))
     }
 
-    /// Whether this node executes requests for others, which a graceful shutdown waits for.
+    /// Whether this node is executing runs for other gateways. A graceful shutdown waits for such runs.
     pub fn has_received_runs(&self) -> bool {
         self.occ
             .txns

@@ -18,8 +18,8 @@ const IMMEDIATE_RETRIES: u32 = 3;
 /// A batch is split after this many retries: the smaller a read set, the rarer its conflicts.
 const BATCH_RETRIES_MAX: u32 = 4;
 
-/// A request on a worker gets this many attempts, however long they run: one without locks, one with locks on
-/// its keys, and one with a lock on its database.
+/// A request on a worker gets this many attempts, however long they run: the first without locks, the second
+/// with locks on its keys, and the third with a lock on its database.
 const LONG_ATTEMPTS: u32 = 3;
 
 /// The maximum backoff, in milliseconds.
@@ -34,7 +34,8 @@ impl Coordinator {
         id: u64,
         error: &RequestError,
     ) {
-        // Only the steps' gateways know which indexes their clients have selected.
+        // Fail after SWAPDB, because only the steps' gateways know which database numbers their clients
+        // selected.
         if *error == RequestError::Swapped {
             self.occ.txns.get(&id).into_iter().for_each(|txn| self.occ.swap_aborts.record(io.env.now(), txn));
             return self.fail_occ(io, raft, id, RequestError::Swapped);
@@ -64,7 +65,7 @@ impl Coordinator {
             workspace.accessed_keys().for_each(|(key, level)| txn.read_plan.add_key(key, level));
             txn.whole_databases.extend(workspace.listed_databases());
         }
-        // The attempt may have ended before it reached them.
+        // Add the declared keys too: the attempt may have ended before it reached them.
         if txn.is_request_on_worker() || txn.read_plan.is_empty() {
             txn.read_plan.merge(txn.declared_keys(io.env.config().round_trip_bytes, |_, _| true));
         }
@@ -99,7 +100,7 @@ impl Coordinator {
         self.occ.backoffs.insert((now + backoff, id));
     }
 
-    /// Renews the engine's budget for scripts, and resumes what has waited for a reply or a backoff.
+    /// Renews the engine's budget for scripts, and resumes the work that has waited for a reply or a backoff.
     pub fn begin_occ_flush(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         self.occ.flush_began = (io.env.now(), self.scripts.runner.spent());
         self.handle_run_replies(io, raft);

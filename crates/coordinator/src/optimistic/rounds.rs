@@ -1,8 +1,8 @@
-//! Under a memory cap, values come from other nodes in rounds of bounded size, since their leader holds each
-//! reply several times. Values of unknown size share a round equally. A larger one returns only its size, and
-//! follows in a later round.
+//! Under a memory cap, a transaction fetches values from other nodes in rounds of bounded size, because a
+//! leader holds several copies of each reply. Values of unknown size get equal shares of a round. For a value
+//! that exceeds its share, the leader returns only the size, and the value follows in a later round.
 //!
-//! Those rounds, and the loads of cold values, may together take longer than `request-timeout`.
+//! The rounds, and the loads of cold values, may together take longer than `request-timeout`.
 
 use super::copies::Copies;
 use base::{Duration, Time};
@@ -16,10 +16,12 @@ use std::collections::BTreeMap;
 
 const ROUNDS_PER_WINDOW: u64 = 2;
 
-/// If so few rounds of small values are slow, they wait for a leader or a lock.
+/// Up to this many rounds of small values count against the timeout. If so few rounds are slow, they must be
+/// waiting for a leader or a lock.
 const FEW_ROUNDS: u32 = 4;
 
-/// The time of a transaction's rounds. Many or large ones don't count against `request-timeout`.
+/// The time that a transaction's rounds have taken. If the rounds are many or large, their time doesn't count
+/// against `request-timeout`.
 #[derive(Debug, Default)]
 pub(super) struct RoundTime {
     began: Time,
@@ -39,16 +41,16 @@ impl RoundTime {
     }
 }
 
-/// The keys that a round leaves to later ones.
+/// The keys that the current round leaves to later rounds.
 #[derive(Debug, Default)]
 pub(super) struct LaterRounds {
     pub(super) needs: Needs,
-    /// The keys of which it asks for less than is needed, and their real levels.
+    /// The keys for which the current round asks at a lower level than needed, with the needed levels.
     lowered: BTreeMap<DatabaseKey, FetchLevel>,
 }
 
 impl LaterRounds {
-    /// Reduces `needs` to one round.
+    /// Reduces `needs` to the keys of one round, and returns the rest.
     pub(super) fn split_off(env: &Env, raft: &MultiRaft, copies: &Copies, needs: &mut Needs) -> Self {
         let mut later = Self::default();
         let Some(window) = env.reply_window_bytes() else { return later };
@@ -81,7 +83,8 @@ impl LaterRounds {
         later
     }
 
-    /// If a key lacks its value only for the size of the round, adds it to the later ones, and returns true.
+    /// If a key's value was withheld only because of the round's size, adds the key to the later rounds, and
+    /// returns true.
     pub(super) fn defer(&mut self, fetched: &FetchedKey) -> bool {
         let Some(bytes) = fetched.content.as_ref().and_then(|it| it.withheld_bytes) else { return false };
         let lowered = self.lowered.remove_entry(&(fetched.database, fetched.key.clone()));

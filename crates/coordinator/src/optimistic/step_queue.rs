@@ -1,5 +1,5 @@
-//! The requests of this node's clients, until they have their results. A step queue holds one request, or
-//! those of a pipeline.
+//! Step queues keep the optimistic requests of this node's clients until they have their results. A step
+//! queue holds one request, or the requests of a pipeline.
 //!
 //! A step queue hands out one *run* of steps at a time: to the leader of their shard, to a local batch, or to
 //! a transaction of their own. The run comes back with the results of its first steps.
@@ -27,44 +27,46 @@ use std::collections::BTreeMap;
 /// After a run was forwarded this often without a result, it is executed here.
 const FORWARDS_MAX: u32 = 2;
 
-/// A request that has left a batch tries this many more, if its keys are busy anyway. Otherwise all that
-/// have met the same lock would take a round each.
+/// A request that has left a batch joins up to this many further batches, if its keys are busy anyway.
+/// Otherwise all requests that have met the same lock would take a round each.
 const REJOINS_MAX: u32 = 3;
 
-/// A socket can take its output without an input to the node, so a waiting step queue looks this often.
+/// How often a step queue that waits for its client to read replies checks again. It must poll, because a
+/// socket can drain without an input to the node.
 const OUTPUT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// All step queues.
 #[derive(Debug, Default)]
 pub(super) struct StepQueues {
     all: BTreeMap<u64, StepQueue>,
-    /// Those that can hand out a run.
+    /// The step queues that can hand out a run.
     ready: Vec<u64>,
-    /// Those that wait for a transaction that runs alone, each with the newest id when it began to wait.
+    /// The step queues that wait for a transaction that runs alone. Each has the newest transaction id at the
+    /// time when it began to wait.
     held: Vec<(u64, u64)>,
     /// Under a memory cap, the pipelines that wait until their clients have read large replies.
     behind_output: Vec<u64>,
-    /// When their clients were last looked at.
+    /// When the clients of `behind_output` were last checked.
     output_polled_at: Time,
 }
 
 #[derive(Debug)]
 struct StepQueue {
-    /// For a pipeline, that of its first request.
+    /// The recipient of the result. For a pipeline, this is the owner of the first request.
     owner: OccOwner,
     requests: Requests,
     /// The steps that aren't handed out.
     steps: Vec<Step>,
-    /// When its first step began to wait. The timeout counts from the connection's last progress.
+    /// When the first of `steps` began to wait. The timeout counts from the connection's last progress.
     since: Time,
-    /// Whether its next step has failed in a batch.
+    /// Whether the next step has failed in a batch, and so must run alone.
     is_next_alone: bool,
     forwards: u32,
     rejoins: u32,
-    /// Whether its next run has had its wait for transactions that run alone.
+    /// Whether the next run has already had its one wait for transactions that run alone.
     has_waited: bool,
     is_handed_out: bool,
-    /// The last transaction that has taken a run of it.
+    /// The last transaction that has taken a run of this queue.
     txn: Option<u64>,
 }
 
@@ -79,21 +81,22 @@ pub(super) enum Requests {
 }
 
 impl StepQueue {
-    /// The first `count` steps, and the rest of the last one's request.
+    /// The first `count` steps, extended to the end of the last step's request.
     fn first_steps(&self, count: usize) -> &[Step] {
         let last = (count - 1..self.steps.len()).find(|nth| !self.steps[*nth].continues);
         last.map_or(&self.steps, |last| &self.steps[..=last])
     }
 
-    /// Whether its next request must stay out of batches. A batch has the deadline of its oldest member, and
-    /// waits for the shards of all.
+    /// Whether the queue's next request must stay out of batches. A batch has the deadline of its oldest
+    /// member, and waits for the shards of all members.
     fn runs_alone(&self, env: &Env, raft: &MultiRaft, leaderless: &[GroupId]) -> bool {
         let needs_leaderless = |step: &Step| {
             step.keys()
                 .iter()
                 .any(|key| leaderless.contains(&raft.view().group_of(step.request.database, key)))
         };
-        // Those that have waited for one transaction or leader are many, and about equally old.
+        // Requests that have waited for the same transaction or leader are many and about equally old, so
+        // they may still share a batch.
         let is_one_of_many = self.has_waited || self.rejoins + self.forwards > 0;
         let age_max = env.config().request_timeout / if is_one_of_many { 1 } else { 2 };
         matches!(self.requests, Requests::Alone(_))
@@ -133,7 +136,7 @@ impl StepQueues {
         !self.ready.is_empty()
     }
 
-    /// When the pipelines that wait for their clients must be looked at again.
+    /// When the pipelines that wait for their clients must be checked again.
     pub(super) fn deadline(&self) -> Option<Time> {
         (!self.behind_output.is_empty()).then(|| self.output_polled_at + OUTPUT_POLL_INTERVAL)
     }
@@ -245,7 +248,7 @@ impl Coordinator {
         };
         let owner = queue.owner;
         if owner.is_blocked() && queue.has_waited {
-            // The command's own timeout covers the wait for other transactions.
+            // The blocking command's own timeout covers the wait for other transactions.
             queue.since = now;
         }
         let is_behind = |steps: &[Step], counts: &dyn Fn(&OccTxn) -> bool| {
@@ -264,7 +267,7 @@ impl Coordinator {
             {
                 queue.steps.truncate(count);
                 self.occ.divides_until = now + DIVIDE_FOR;
-                // Its ordinary requests may be why it has left its batch.
+                // The pipeline's ordinary requests may be the reason why it has left its batch.
                 queue.is_next_alone = false;
                 is_alone = needs_locks || queue.runs_alone(io.env, raft, leaderless);
             }
@@ -290,7 +293,7 @@ impl Coordinator {
         }
         let home = home_of(raft, &run.steps);
 
-        // A run that times out on its way gets UNKNOWN.
+        // Don't forward a run that is near its timeout: a run that times out on its way gets UNKNOWN.
         let has_time = now.since(queue.since) < io.env.config().request_timeout * 4 / 5;
         let leader = home
             .filter(|_| has_time && queue.forwards < FORWARDS_MAX)
@@ -304,7 +307,7 @@ impl Coordinator {
         }
     }
 
-    /// Ends the step queue of a pipeline that has no step left.
+    /// Ends the step queue of a pipeline that has no step left, and commits the pipeline's later pieces.
     fn commit_later_pieces(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
         if let Some(StepQueue { requests: Requests::Pipeline(pipeline), since, .. }) =
             self.occ.step_queues.all.remove(&id)
@@ -313,7 +316,7 @@ impl Coordinator {
         }
     }
 
-    /// Takes back a run: reports its results, and goes on with the remainder.
+    /// Takes back a run: reports its results, and handles its other steps as `remainder` says.
     pub(super) fn return_to_step_queue(
         &mut self,
         io: &mut Io,
@@ -333,7 +336,7 @@ impl Coordinator {
             if steps.drain(..steps.len() - left).count() > 0 {
                 (queue.since, queue.forwards, queue.rejoins) = (io.env.now(), 0, 0);
             }
-            // Later requests may rely on one whose outcome its client will never learn.
+            // The client is gone. Its later requests may rely on a request whose outcome it will never learn.
             if owner.is_gone(io) {
                 pipeline.abandon(&RequestError::Interrupted, &mut self.events);
                 steps.clear();
@@ -366,8 +369,9 @@ impl Coordinator {
     }
 }
 
-/// The shard of the first key, if that of most steps is there too. Steps on unrelated keys gain nothing from
-/// meeting others. For a blocking command's attempt, it is the shard of its queue.
+/// A run's home shard: the shard of its first key, if at least half of the steps have their first key there.
+/// Steps on unrelated keys gain nothing from meeting other runs. For a blocking command's attempt, the home
+/// is the shard of the key that `queue_of` returns.
 fn home_of(raft: &MultiRaft, steps: &[Step]) -> Option<GroupId> {
     if let Some(queue) = steps.first().and_then(queue_of) {
         return Some(raft.view().group_of(steps[0].request.database, queue));

@@ -1,5 +1,6 @@
-//! A swap of its database aborts an optimistic request, and its gateway starts it anew. So that continual
-//! swaps can't starve it, it then locks its keys from the start: a swap's fence waits for locks.
+//! Keeps SWAPDB from starving optimistic requests. A swap of a request's database aborts the request, and the
+//! gateway starts it anew. After such aborts, the request locks its keys from the start, because a swap's
+//! fence waits for locks.
 
 use super::lock_fallback::CONFLICTS_MAX;
 use super::txn::{OccTxn, TxnKind};
@@ -9,11 +10,12 @@ use env::Env;
 use env::api::ClientId;
 use std::collections::BTreeMap;
 
-/// A short request takes locks after this many swaps, and a long one after the first.
+/// A short request takes locks after swaps have aborted it this often. A long request takes them after one
+/// abort.
 const SHORT_ABORTS_MAX: u32 = 3;
 
-/// A long request gets a new timeout this often: for an attempt with locks on its keys, and one with a lock
-/// on its database.
+/// A long request gets a new timeout up to this many times: for an attempt with locks on its keys, and for an
+/// attempt with a lock on its database.
 const LONG_ABORTS_MAX: u32 = 2;
 
 /// The requests that swaps have aborted, by client.
@@ -22,10 +24,12 @@ pub(super) struct SwapAborts(BTreeMap<ClientId, Aborted>);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Aborted {
-    /// When that last happened. A request that begins later is another one.
+    /// When the request was last aborted. A request of the same client that begins later is a different
+    /// request.
     at: Time,
     count: u32,
-    /// The number of those attempts that had run on a worker, and the longest.
+    /// The number of aborted attempts that had run on a worker. `longest_attempt` is the longest of their
+    /// times.
     long_count: u32,
     longest_attempt: Duration,
     timeout_start: Time,
@@ -49,7 +53,7 @@ impl SwapAborts {
         self.find(client, since).is_some_and(|it| it.long_count > 0 || it.count >= SHORT_ABORTS_MAX)
     }
 
-    /// Has a new transaction of this client take those locks.
+    /// Makes a client's new transaction lock its keys from the start, if `needs_locks` says so.
     pub(super) fn plan_locks(&self, env: &Env, client: ClientId, txn: &mut OccTxn) {
         let Some(aborted) = self.0.get(&client).filter(|_| self.needs_locks(client, txn.since)) else {
             return;

@@ -1,4 +1,5 @@
-//! One optimistic transaction: a batch of runs, or one request alone. It begins and ends here.
+//! The state of one optimistic transaction, which is a batch of runs, one request alone, or a job's page.
+//! This module begins and ends such transactions.
 
 use super::batch::BatchKey;
 use super::copies::Copies;
@@ -30,7 +31,7 @@ use std::ops::Range;
 #[derive(Debug)]
 pub(super) struct Run {
     pub(super) origin: Origin,
-    /// Its timeout counts from here.
+    /// The time from which the run's timeout counts.
     pub(super) since: Time,
     pub(super) steps: Vec<Step>,
 }
@@ -49,11 +50,11 @@ pub(super) enum Origin {
 /// What happens to the steps of a run that have no result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Remainder {
-    /// They are dispatched again.
+    /// The steps are dispatched again.
     Again,
-    /// The first of them runs alone.
+    /// The first of the steps runs alone, outside a batch.
     Alone,
-    /// They fail.
+    /// The steps fail with this error.
     Failed(RequestError),
 }
 
@@ -73,7 +74,7 @@ pub(super) struct Conditions {
 pub(super) struct Member {
     pub(super) origin: Origin,
     pub(super) since: Time,
-    /// The number of its steps.
+    /// The number of the run's steps.
     pub(super) count: usize,
 }
 
@@ -81,43 +82,46 @@ pub(super) struct Member {
 pub(super) struct OccTxn {
     pub(super) kind: TxnKind,
     pub(super) members: Vec<Member>,
-    /// Those that run alone if the batch ends before them.
+    /// The runs that must run alone if the batch ends before it reaches them.
     pub(super) unbatchable_runs: Vec<Origin>,
     /// The steps of all members, in order.
     pub(super) steps: Vec<Step>,
     pub(super) conditions: Conditions,
-    /// When its oldest member began to wait, plus the time that doesn't count against its timeout.
+    /// When the oldest member began to wait, plus the time that doesn't count against the timeout.
     pub(super) since: Time,
-    /// When it was created.
+    /// When the transaction was created.
     pub(super) began: Time,
     /// The seed of the commands' random choices, the same in every attempt.
     pub(super) seed: u64,
     pub(super) retries: u32,
-    /// The cause of the last retry, as its client would be told.
+    /// The cause of the last retry, as the error that the client would get.
     pub(super) retry_cause: RequestError,
-    /// The hashes in which a field has expired under an attempt. Its locks on them also stop readers.
+    /// The hashes in which a field has expired during an attempt. The locks on these hashes also stop
+    /// readers.
     pub(super) expiring_hashes: BTreeSet<DatabaseKey>,
     /// The number of attempts in which a local follower lacked the leader's version.
     pub(super) misses: u32,
     pub(super) conflicts: u32,
     pub(super) longest_attempt: Duration,
-    /// The time that all its attempts have spent on workers.
+    /// The total time that the attempts have spent on workers.
     pub(super) worker_time: Duration,
     pub(super) round_time: RoundTime,
-    /// The id of the commit that holds, or is acquiring, locks on its keys.
+    /// The id of the commit that holds, or is acquiring, locks on the transaction's keys.
     pub(super) lock_id: Option<u64>,
-    /// The keys that earlier attempts have accessed. The next one gets them from their leaders.
+    /// The keys that earlier attempts have accessed. The next attempt gets these keys from their leaders.
     pub(super) read_plan: Needs,
-    /// The databases in which any key may matter to it.
+    /// The databases in which any key may matter to the transaction, so that it locks them as a whole.
     pub(super) whole_databases: BTreeSet<DatabaseId>,
     pub(super) thread: Thread,
-    /// Whether it fetches the values that its scripts will probably use, before they do.
+    /// Whether the values that the scripts will probably use are fetched before the scripts ask for them.
     pub(super) reads_ahead: bool,
-    /// Whether local followers may load its cold values. One that fails ends that.
+    /// Whether local followers may load the transaction's cold values. A failed load at a follower clears
+    /// this.
     pub(super) loads_at_followers: bool,
-    /// Results of earlier rounds are ignored.
+    /// The number of the current round of queries, execution or commit. Results of earlier rounds are
+    /// ignored.
     pub(super) round: u32,
-    /// The keys in whose queues it waits, if it runs alone.
+    /// The keys in whose `KeyQueues` the transaction waits, if it runs alone.
     pub(super) queue_keys: Vec<DatabaseKey>,
     pub(super) attempt: Attempt,
     pub(super) stage: Stage,
@@ -133,50 +137,50 @@ pub(super) enum TxnKind {
     },
 }
 
-/// Where a transaction executes. It only moves down this list.
+/// Where a transaction executes. A transaction only moves down this list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Thread {
     Engine,
     Worker,
-    /// On a worker, pausing for all that it lacks.
+    /// On a worker, pausing for every missing key or answer.
     Coroutine,
 }
 
 /// The state of one attempt.
 #[derive(Debug, Default)]
 pub(super) struct Attempt {
-    /// When it began to read.
+    /// When the attempt began to read.
     pub(super) since: Option<Time>,
-    /// When it last went to a worker.
+    /// When the attempt last went to a worker.
     pub(super) worker_since: Time,
-    /// `None` while a worker or `paused` has it.
+    /// The attempt's workspace. `None` while a worker or `paused` holds the workspace.
     pub(super) workspace: Option<Box<Workspace>>,
     pub(super) paused: Option<PausedExecution>,
-    /// The number of times that its steps have started.
+    /// The number of times that the attempt has started to execute the steps.
     pub(super) executions: u32,
-    /// The latest time of any shard that it has read, and then the time of its last execution.
+    /// The latest time of any shard that the attempt has read, and then the time of its last execution.
     pub(super) time: UnixMillis,
-    /// Whether it executed with a trusted wall clock, and so may set a TTL.
+    /// Whether the attempt executed with a trusted wall clock, and so may set a TTL.
     pub(super) knows_time: bool,
     /// The time reported to scripts, fixed at the first execution. Otherwise keys named after the time would
     /// differ in every execution.
     pub(super) script_micros: Option<u64>,
-    /// The number of queries sent to leaders, and of the keys in them.
+    /// The number of queries sent to leaders. `queried_keys` is the number of keys in these queries.
     pub(super) queries: usize,
     pub(super) queried_keys: usize,
-    /// Whether its commit is about large enough to be uploaded, which takes several rounds.
+    /// Whether the commit is probably large enough to be uploaded, which takes several rounds.
     pub(super) is_large: bool,
-    /// Whether it has read values that its leader has only proposed.
+    /// Whether the attempt has read values that the local leader has proposed but not yet applied.
     pub(super) has_read_pending: bool,
-    /// The id of its commit if that waits for a lock, and since when.
+    /// If the attempt's commit waits for a lock: the commit's id, and since when it waits.
     pub(super) queued_commit: Option<(u64, Time)>,
-    /// The values that it has, and that may have been cold.
+    /// The attempt's values that may have been cold.
     pub(super) loaded: LoadedValues,
-    /// Whether one of them probably was.
+    /// Whether the attempt probably needs a cold value, and so waits for the disk.
     pub(super) has_cold_values: bool,
     pub(super) copies: Copies,
     pub(super) reservation: Reservation,
-    /// When its last round of queries began, if that asks for keys which its locks don't cover.
+    /// When the last round of queries began, if that round asks for keys which the locks don't cover.
     pub(super) reads_unlocked_since: Option<Time>,
 }
 
@@ -184,7 +188,7 @@ pub(super) struct Attempt {
 pub(super) enum Stage {
     /// Queued behind another transaction, or backing off.
     Waiting,
-    /// Waiting for locks on its keys, since then.
+    /// Waiting for locks on the keys, since the given time.
     Locking(Time),
     /// Waiting for keys or answers.
     Fetching(PendingReads),
@@ -238,7 +242,7 @@ impl OccTxn {
         matches!(self.kind, TxnKind::Batch(_))
     }
 
-    /// Keeps a span that has just ended from counting against its timeout.
+    /// Extends the timeout, so that a span of length `by` that has just ended doesn't count against it.
     pub(super) fn extend_timeout(&mut self, by: Duration, now: Time) {
         self.since = (self.since + by).min(now);
     }
@@ -262,13 +266,13 @@ impl OccTxn {
             && self.retries == 0
     }
 
-    /// Whether it is a client's request that is too long for the engine's thread.
+    /// Whether the transaction is a client's request that is too long for the engine's thread.
     pub(super) fn is_request_on_worker(&self) -> bool {
         self.thread != Thread::Engine && matches!(self.kind, TxnKind::Alone(_))
     }
 
-    /// The error that ends a script which isn't committing yet, if its call has taken too long. A node that
-    /// stops doesn't wait longer for it than for any other request.
+    /// The error that ends a script whose call has taken too long, unless the script is already committing. A
+    /// stopping node waits no longer for a script than for any other request.
     pub(super) fn script_error(&self, env: &Env, is_stopping: bool) -> Option<RequestError> {
         let (took, config) = (env.now().since(self.members.first()?.since), env.config());
         let is_late = took >= config.script_timeout;
@@ -281,7 +285,7 @@ impl OccTxn {
         })
     }
 
-    /// The error for retries that have used up its time.
+    /// The error for a transaction that has run out of time or retries.
     pub(super) fn retries_error(&self) -> RequestError {
         match (self.kind, &self.stage) {
             (TxnKind::Page { .. }, _) => RequestError::Contention,
@@ -297,19 +301,19 @@ impl OccTxn {
         self.steps.iter().any(|step| step.as_script().is_some())
     }
 
-    /// The database of its first step, or of its watched keys.
+    /// The database of the transaction's first step, or else of its watched keys.
     pub(super) fn database(&self) -> DatabaseId {
         let watched = self.conditions.watched.iter().map(|(database, ..)| *database);
         self.steps.iter().map(|step| step.request.database).chain(watched).next().unwrap_or_default()
     }
 
-    /// The epoch by which its oldest step was routed.
+    /// The oldest mapping epoch by which a step was routed.
     pub(super) fn epoch(&self) -> MappingEpoch {
         self.steps.iter().map(|step| step.request.epoch).min().unwrap_or_default()
     }
 
-    /// Returns forwarded runs to their gateways unexecuted, chosen by their shard, id and time of arrival.
-    /// Returns whether no step is left.
+    /// Returns forwarded runs to their gateways unexecuted, if `must_return` accepts their shard, id and time
+    /// of arrival. The result says whether the transaction is now empty.
     fn return_forwarded(
         &mut self,
         env: &mut Env,
@@ -327,7 +331,7 @@ impl OccTxn {
         self.members.is_empty()
     }
 
-    /// Takes some runs out.
+    /// Removes and returns the runs that `is_chosen` accepts.
     pub(super) fn take_runs_if(&mut self, is_chosen: impl Fn(&Run) -> bool) -> Vec<Run> {
         let (chosen, others): (Vec<Run>, _) = self.take_runs().partition(is_chosen);
         self.add_runs(others);
@@ -341,7 +345,7 @@ impl OccTxn {
         }
     }
 
-    /// Takes all runs out.
+    /// Removes and returns all runs.
     pub(super) fn take_runs(&mut self) -> impl Iterator<Item = Run> + use<> {
         let mut steps = std::mem::take(&mut self.steps).into_iter();
         std::mem::take(&mut self.members).into_iter().map(move |Member { origin, since, count }| Run {
@@ -416,7 +420,7 @@ impl Coordinator {
         self.trace_runs(env, id, runs);
     }
 
-    /// Has the traces of these runs follow their transaction.
+    /// Makes the traces of these runs follow their transaction.
     pub(super) fn trace_runs(&self, env: &mut Env, id: u64, runs: &[Run]) {
         if env.tracer().is_on() {
             for key in runs.iter().filter_map(|run| self.occ.step_queues.trace_key_of(run.origin)) {
@@ -425,7 +429,7 @@ impl Coordinator {
         }
     }
 
-    /// Begins an attempt, if the transaction is first in all its queues.
+    /// Begins an attempt, if the transaction is first in all its key queues.
     pub(super) fn begin_occ_attempt(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
         let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| matches!(txn.stage, Stage::Waiting)) else {
             return;
@@ -438,7 +442,7 @@ impl Coordinator {
             txn.since = io.env.now();
         }
         if io.env.now().since(txn.since) >= io.env.config().request_timeout {
-            // The next tick times it out.
+            // The next tick times the transaction out.
             return;
         }
         if txn.retries > 0 && self.return_settled_runs(io, raft, id) || self.return_locked_runs(io, raft, id)
@@ -450,12 +454,12 @@ impl Coordinator {
         }
     }
 
-    /// Returns the forwarded runs that can't commit here any more, or that a new leader should execute.
-    /// Returns whether no step is left.
+    /// Hands back the forwarded runs that can't commit here any more, or that a new leader should execute.
+    /// Returns whether the batch is now empty.
     pub(super) fn return_settled_runs(&mut self, io: &mut Io, raft: &MultiRaft, id: u64) -> bool {
         let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.is_batch()) else { return false };
-        // A prepared receipt is that of its own aborted attempt. If it left for that, it would come back
-        // without its conflicts, and never take locks.
+        // A receipt that is only prepared belongs to the run's own aborted attempt, so the run stays. If the
+        // run left, it would come back without its count of conflicts, and never take locks.
         txn.return_forwarded(io.env, |_, group, request, _| {
             !raft
                 .replica(group)
@@ -463,8 +467,8 @@ impl Coordinator {
         })
     }
 
-    /// Returns the attempts of blocking commands whose gateway may have crashed since it sent them: what they
-    /// popped would be lost. Returns whether no step is left.
+    /// Hands back the attempts of blocking commands whose gateway may have crashed since it sent them,
+    /// because the popped elements would be lost. Returns whether the batch is now empty.
     pub(super) fn return_orphaned_attempts(&mut self, io: &mut Io, id: u64) -> bool {
         let Some(txn) = self.occ.txns.get_mut(&id) else { return false };
         let (TxnKind::Batch(BatchKey { is_blocking: true, .. }), Stage::Runnable) = (txn.kind, &txn.stage)
@@ -486,7 +490,7 @@ impl Coordinator {
     }
 
     /// Ends a transaction without results. If a batch is known not to have taken effect, its requests run
-    /// alone instead, since the cause may concern only one of them.
+    /// alone instead of failing, since the cause may concern only one request.
     pub(super) fn fail_occ(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, error: RequestError) {
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         let remainder = if txn.is_batch() && !error.is_unknown() {
@@ -501,8 +505,9 @@ impl Coordinator {
         self.finish_occ(io, raft, id, Vec::new(), remainder);
     }
 
-    /// Ends a transaction whose first steps have these results, and starts its successors. `remainder`
-    /// concerns the run of the next step; later runs go back to their batch queue, or run alone.
+    /// Ends a transaction whose first steps have `results`, and starts the transactions that wait for it.
+    /// `remainder` applies to the run of the first step without a result. Later runs go back to their batch
+    /// queue, or run alone.
     pub(super) fn finish_occ(
         &mut self,
         io: &mut Io,
@@ -539,7 +544,7 @@ impl Coordinator {
         self.leave_queues(io, raft, id, &txn.queue_keys);
     }
 
-    /// Lets those continue that wait for transaction `id` on these keys.
+    /// Removes transaction `id` from the queues of `keys`, and resumes the requests that waited for it.
     pub(super) fn leave_queues(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, keys: &[DatabaseKey]) {
         if keys.is_empty() {
             return;
@@ -562,7 +567,7 @@ impl Coordinator {
         }
     }
 
-    /// Gives a run back to where it came from.
+    /// Gives a run back to its origin: a step queue, a gateway or a job.
     pub(super) fn return_run(
         &mut self,
         io: &mut Io,

@@ -34,21 +34,22 @@ pub(super) struct SourceCache {
     scripts: BTreeMap<Sha, Bytes>,
     order: VecDeque<Sha>,
     bytes: usize,
-    /// The script that EVAL has sent last. Comparing a text with it is much faster than hashing it.
+    /// The script that EVAL has sent last. Comparing a text with this script is much faster than hashing the
+    /// text.
     last: Option<Source>,
     /// The catalog's SCRIPT FLUSH count when these scripts were cached.
     flushes: u64,
 }
 
 impl SourceCache {
-    /// Clears the cache if there has been a SCRIPT FLUSH since.
+    /// Clears the cache if the catalog's count of SCRIPT FLUSH commands, `flushes`, has changed.
     fn sync_flushes(&mut self, flushes: u64) {
         if self.flushes != flushes {
             *self = Self { flushes, ..Self::default() };
         }
     }
 
-    /// Caches a script.
+    /// Caches a script, and returns its text with its hash.
     fn source_of(&mut self, text: &Bytes) -> Source {
         if let Some(last) = self.last.as_ref().filter(|last| last.text() == text) {
             return last.clone();
@@ -88,7 +89,7 @@ impl SourceCache {
 }
 
 impl Scripts {
-    /// The source of a forwarded script, which comes with its text if this node has asked for that.
+    /// The source of a forwarded script. The gateway sends the `text` only after this node has asked for it.
     pub(crate) fn forwarded_source(&mut self, sha: Sha, text: Option<Bytes>) -> Option<Source> {
         if let Some(text) = &text {
             self.forwarded.insert(sha, text);
@@ -98,7 +99,7 @@ impl Scripts {
 
     /// The source of a function's library, whose text the catalog has.
     fn library_source(&mut self, function: &str, text: &Bytes) -> Source {
-        // The cached text keeps its address from being reused.
+        // Comparing addresses is safe: the cached text is kept alive, so its address can't be reused.
         if let Some(known) =
             self.libraries.get(function).filter(|known| std::ptr::eq(&known.text()[..], &text[..]))
         {

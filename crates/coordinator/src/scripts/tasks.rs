@@ -25,13 +25,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 #[derive(Debug)]
 pub struct RunningScript {
     killed: Arc<AtomicBool>,
-    /// The command line of the first script, as FUNCTION STATS shows it. Empty if it has only other commands.
+    /// The command line of the first script, as FUNCTION STATS shows it. Empty if the execution has no
+    /// script.
     pub args: Vec<Bytes>,
-    /// Whether it runs a function rather than a script.
+    /// Whether the execution runs a function rather than a script.
     pub is_function: bool,
-    /// When it was submitted.
+    /// When the execution was submitted.
     pub since: Time,
-    /// Whether it has been logged as slow.
+    /// Whether the execution has been logged as slow.
     logged: bool,
 }
 
@@ -52,13 +53,13 @@ pub(crate) struct FunctionCall {
     pub(crate) function: String,
     /// The selected database.
     pub(crate) database: DatabaseId,
-    /// The protocol of its reply.
+    /// The protocol of the function's reply.
     pub(crate) protocol: Protocol,
-    /// Its keys.
+    /// The function's keys.
     pub(crate) keys: Vec<Bytes>,
-    /// Its other arguments.
+    /// The function's other arguments.
     pub(crate) arguments: Vec<Bytes>,
-    /// Whether it maps or merges.
+    /// Whether the function maps, combines or merges.
     pub(crate) mode: CallMode,
 }
 
@@ -113,7 +114,7 @@ impl Coordinator {
         Some(id)
     }
 
-    /// Handles a finished task of a transaction, or of a function outside any.
+    /// Handles a finished script task, which belongs to a transaction, an ALLSHARDS call or a job.
     pub fn handle_execution_task(&mut self, io: &mut Io, raft: &mut MultiRaft, task: ExecutionTask) {
         let is_map_reduce = self.map_reduce.has_task(task.id);
         if !is_map_reduce && !self.jobs.has_function(task.id) {
@@ -207,8 +208,8 @@ impl Scripts {
         env.emit(Effect::ScriptTask(Box::new(ScriptTask { work: Work::Execute(Box::new(task)), killed })));
     }
 
-    /// Forgets an execution whose attempt executes no more. One that `is_at_driver` is killed, and forgotten
-    /// when it comes back.
+    /// Forgets the execution of an attempt that has stopped executing. An execution that `is_at_driver` is
+    /// killed now, and forgotten when it comes back.
     pub(crate) fn abandon(&mut self, id: u64, is_at_driver: bool) {
         if is_at_driver { self.cancel(id) } else { drop(self.running.remove(&id)) }
     }

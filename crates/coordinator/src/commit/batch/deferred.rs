@@ -1,5 +1,6 @@
-//! The members of a batch that need the keys of a long script. They try again together, since one by one
-//! they would take a round each after its end. The other members go on without them.
+//! Defers the members of a batch that need keys which a long script has locked. The deferred members retry
+//! together, because one by one they would each take a round after the script ends. The batch's other members
+//! go on without them.
 
 use super::BatchedTxn;
 use super::schedule::{Class, Contention, Quorums};
@@ -27,7 +28,8 @@ pub(in crate::commit) struct Deferred {
 }
 
 impl Coordinator {
-    /// Aborts a batch of transactions or scripts if a reply says that it has met a long script's locks.
+    /// Aborts a batch of transactions or scripts if `reply` says that the batch has met a long script's
+    /// locks.
     pub(in crate::commit) fn cancel_if_frozen(&mut self, env: &Env, reply: &Reply) {
         let ReplyBody::Rejected { id, rejection: Rejection::Frozen(locks) } = &reply.body else { return };
         let Some(ticket) = self.commits.coordinator.ticket_of(*id) else { return };
@@ -42,7 +44,8 @@ impl Coordinator {
         self.step_coordinator(env, Input::Cancel { ticket });
     }
 
-    /// Takes all members of a batch that has ended, if it `is_aborted` for that reason.
+    /// Drains `members` if batch `id` was aborted because some members need a long script's keys. The members
+    /// that need the keys wait for the script, and the others join a new batch.
     pub(super) fn defer_frozen(
         &mut self,
         now: Time,

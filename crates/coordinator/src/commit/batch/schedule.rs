@@ -8,23 +8,23 @@ use env::linger::Linger;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The longest time that an open batch waits for earlier ones.
+/// The longest time that an open batch waits for earlier batches.
 const LINGER_MAX: Duration = Duration::from_millis(10);
 
 /// A batch in flight for this long is cancelled and split, unless it turns out to have committed.
 const SPLIT_AFTER: Duration = Duration::from_millis(100);
 
-/// Where commits are slow, a batch gets this many times their usual latency instead, up to `SPLIT_AFTER_MAX`.
-/// Under load, splitting would only multiply the work.
+/// Where commits are slow, a batch is split only after this many times the usual commit latency, up to
+/// `SPLIT_AFTER_MAX`. Under load, splitting would only multiply the work.
 const SPLIT_LATENCIES: u32 = 5;
 const SPLIT_AFTER_MAX: Duration = Duration::from_secs(1);
 
-/// In a cluster of more than `SHARDS_MAX` shards, a batch is full at this many. Its members would hardly
-/// share any.
+/// In a cluster of more than `SHARDS_MAX` shards, a batch is full once it touches this many shards. Further
+/// members would hardly share a shard with the batch.
 const SPARSE_SHARDS_MAX: usize = 16;
 
-/// The quorums that a transaction needs, sorted. Each is identified by the first group with that set of voter
-/// nodes.
+/// The quorums that a transaction needs, sorted. A quorum is a set of voter nodes, and is identified by the
+/// first group that has these voters.
 pub(super) type Quorums = SmallVec<GroupId, 2>;
 
 /// The properties that the members of a batch share.
@@ -38,7 +38,8 @@ pub(super) struct Class {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Contention {
     None,
-    /// Those of other batches. It stays open until the last such batch has ended, since it would only wait.
+    /// The locks of other batches. Such a batch stays open until the previous contended batch has ended,
+    /// since it would only wait for the locks.
     Batches,
     LongScript,
 }
@@ -50,7 +51,7 @@ pub(in crate::commit) struct Batches {
     open: Vec<OpenBatch>,
     /// When each in-flight batch was sent, and its class, by commit id.
     in_flight: BTreeMap<u64, (Time, Class)>,
-    /// Holds the next batch open for the clients that the last one answered.
+    /// Holds the next batch open for the clients that the previous batch answered.
     linger: Linger,
     /// Batching is off until this time after a split: the cause would probably stall the next batch too.
     disabled_until: Time,
@@ -67,13 +68,13 @@ struct OpenBatch {
     class: Class,
     since: Time,
     bytes: usize,
-    /// Kept only in a cluster with many.
+    /// The batch's shards. They are recorded only in a cluster of more than `SHARDS_MAX` shards.
     shards: BTreeSet<GroupId>,
     members: Vec<BatchedTxn>,
 }
 
 impl Class {
-    /// Transactions on contended keys share a batch whichever quorums they need.
+    /// The class of a transaction. Transactions on contended keys share a batch even if their quorums differ.
     pub(super) fn of(quorums: Quorums, is_contended: bool) -> Self {
         match is_contended {
             true => Self { quorums: Quorums::new(), contention: Contention::Batches },
@@ -95,15 +96,15 @@ impl OpenBatch {
 }
 
 impl Batches {
-    /// Follows the cluster's size and distances.
+    /// Updates the limits that depend on the cluster's size and round-trip times.
     pub(super) fn adapt(&mut self, env: &Env, shards: usize, lock_wait_max: Duration) {
         self.lock_wait_max = lock_wait_max;
         self.round_trip = env.round_trips().max().unwrap_or_default();
         self.has_many_shards = shards > SHARDS_MAX && !env.peers().is_empty();
     }
 
-    /// Whether a transaction that has arrived at `since` may be batched. A batch has the deadline of its
-    /// oldest member.
+    /// Whether a transaction that arrived at `since` may be batched. An old transaction may not, because a
+    /// batch has the deadline of its oldest member.
     pub(super) fn accepts(&self, now: Time, since: Time) -> bool {
         now >= self.disabled_until && now.since(since) <= self.split_after()
     }
@@ -191,7 +192,7 @@ impl Batches {
     }
 
     fn split_after(&self) -> Duration {
-        // A commit takes two round trips, and may wait for two others.
+        // A commit takes two round trips, and may wait for two other commits.
         (self.latency.max(self.round_trip * 6) * SPLIT_LATENCIES).clamp(SPLIT_AFTER, SPLIT_AFTER_MAX)
     }
 

@@ -18,14 +18,15 @@ impl Pipeline {
     ) -> (Option<Self>, Vec<Self>) {
         // As in Redis, the commands that add no data are executed when memory is full.
         if error.is_out_of_memory() && !error.is_overdraft() && self.requests.iter().any(grows) {
-            // So are those for shards and databases that have room, if this node knows which are full.
+            // The commands for shards and databases that have room are executed too, if this node knows which
+            // are full.
             let refused = self.refused_requests(raft);
             let is_known = refused.contains(&true);
             let mut pieces =
                 self.partition(|at, request| usize::from(!grows(request) || is_known && !refused[at]));
             return (Some(pieces.remove(0)), pieces);
         }
-        // The parts on several shards need their memory at the same time, so they may never get it together.
+        // The parts on several shards need their memory at the same moment, which may never come.
         let needs_less = *error == RequestError::MemoryBusy && self.only_shard().is_none();
         if self.len() == 1 || !(needs_less || concerns_some_commands(error)) {
             return (Some(self), Vec::new());
@@ -34,7 +35,7 @@ impl Pipeline {
         (None, vec![self.take_front(self.len() / 2), self])
     }
 
-    /// For each request, whether it adds data where memory is full.
+    /// For each request, whether the request adds data to a shard or database whose memory is full.
     fn refused_requests(&self, raft: &MultiRaft) -> Vec<bool> {
         let mut parts = self
             .commands
@@ -47,7 +48,8 @@ impl Pipeline {
         self.requests.iter().map(is_refused).collect()
     }
 
-    /// Divides it into pieces of ordinary requests, and pieces of optimistic ones on one database.
+    /// Divides the pipeline into pieces of ordinary requests, and pieces of optimistic requests on one
+    /// database.
     pub(crate) fn divide_by_kind(self) -> Vec<Self> {
         let databases: Vec<_> = self.invocations().map(|(part, _)| part.database).collect();
         let (mut part, mut piece, mut last_kind) = (0, 0, None);
@@ -61,8 +63,8 @@ impl Pipeline {
         })
     }
 
-    /// Divides it so that its `contended` parts are in pieces that log no lock. It stays whole if a request
-    /// rules that out, or the pieces would be too many.
+    /// Divides the pipeline so that its `contended` parts are in pieces that log no lock. The pipeline stays
+    /// whole if a request fits into no such piece, or if there would be too many pieces.
     pub(in crate::commit) fn divide_at(self, contended: &[bool]) -> Vec<Self> {
         #[derive(Clone, Copy, PartialEq)]
         enum Piece {

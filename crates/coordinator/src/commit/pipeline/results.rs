@@ -18,25 +18,25 @@ pub enum RequestResult<'a> {
         reply: &'a [u8],
         /// The command in log encoding, unless it was split or is an EXEC.
         command: Option<&'a [u8]>,
-        /// The number of its parts.
+        /// The number of the request's parts.
         parts: usize,
     },
     /// A command of an EXEC has ended. The EXEC's own result follows.
     Queued {
         /// The command.
         spec: &'static Spec,
-        /// Its reply, which is empty for a message.
+        /// The command's reply, which is empty for a published message.
         reply: &'a [u8],
         /// The command in log encoding, if it has one part.
         command: Option<&'a [u8]>,
     },
-    /// The request's messages are due. It has no script.
+    /// A request without scripts has ended, and its messages must now be published.
     Publish {
         /// The client's reply, without the numbers of receivers.
         reply: &'a [u8],
-        /// Each message, and where its number belongs in the reply.
+        /// Each message, with the offset in `reply` at which its number of receivers belongs.
         messages: Vec<(usize, BroadcastRequest)>,
-        /// The number of its parts.
+        /// The number of the request's parts.
         parts: usize,
     },
 }
@@ -47,7 +47,7 @@ impl Pipeline {
         self.requests.iter().map(|request| (request.ticket, matches!(request.kind, Kind::Exec(_))))
     }
 
-    /// Visits the results in order. `next_reply` gives the reply to the next part, which is on this shard.
+    /// Visits the requests' results in order. `next_reply` must return the given shard's next reply.
     pub fn for_each_result<'a>(
         self,
         mut next_reply: impl FnMut(GroupId) -> &'a [u8],

@@ -1,11 +1,12 @@
 //! Commits an anti-entropy repair atomically. Fetched ranges are staged in the local group's CRDT store; when
 //! gossip has no more to fetch, one log entry merges them all.
 //!
-//! That takes about a second per million keys, so it proceeds one range per flush. The node's other groups
-//! keep running, and requests to the local group wait as they would for a slow disk (decision 27 in
+//! The merge takes about a second per million keys, so it proceeds one range per flush. The node's other
+//! groups keep running, and requests to the local group wait as they would for a slow disk (decision 27 in
 //! `docs/decisions`).
 //!
-//! Under a memory cap, a node takes no repair that wouldn't fit. It keeps its own data, and tries again.
+//! Under a memory cap, a node drops a repair that wouldn't fit. The node keeps its own data, and tries again
+//! after a pause.
 
 use crate::local::{local_machine, local_store};
 use crate::replicator::Replicator;
@@ -22,15 +23,15 @@ const COMMIT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of deferred repair messages. A peer whose message is dropped asks again.
 const DEFERRED_MAX: usize = 1024;
 
-/// After a repair has had no room, the next one waits for this long. The pause doubles with each further
-/// failure, because every attempt writes its ranges to the disk.
+/// The shortest and the longest pause after a repair that didn't fit under the memory cap. The pause doubles
+/// with each further failure, because every attempt writes its ranges to the disk.
 const REST_MIN: Duration = Duration::from_secs(1);
 const REST_MAX: Duration = Duration::from_secs(120);
 
-/// The pause ends early once this node's data or its peers' elements have shrunk by this fraction.
+/// A pause ends early once this node's data or its peers' elements have shrunk by one part in this many.
 const SHRINK_PARTS: u64 = 64;
 
-/// The pause between two repairs that have no room.
+/// The pause after a repair that didn't fit under the memory cap.
 #[derive(Clone, Copy, Debug)]
 struct Rest {
     until: Time,
@@ -50,11 +51,12 @@ pub(crate) struct RepairCommit {
     /// The size of the fetched ranges, and the estimated growth of the data by their merge.
     staged_bytes: u64,
     growth_bytes: i64,
-    /// Whether a fetched range had no room, so that the later ones would be useless.
+    /// Whether a fetched range didn't fit under the memory cap, which makes the repair's later ranges
+    /// useless.
     lacks_room: bool,
-    /// The writes that the peers had when a repair last had no room, until this node has them too.
+    /// The peers' writes at the time when a repair last didn't fit. Cleared once this node has these writes.
     awaited: Option<Context>,
-    /// The running pause, and the length of the last one.
+    /// The current pause between repairs, and the length of the latest pause.
     rest: Option<Rest>,
     last_rest: Duration,
 }
@@ -65,7 +67,7 @@ impl RepairCommit {
         self.has_ranges = true;
     }
 
-    /// Whether this node lacks writes because their repair has had no room.
+    /// Whether this node lacks writes because the repair that brought them didn't fit under the memory cap.
     pub(crate) fn is_paused(&self) -> bool {
         self.awaited.is_some()
     }
@@ -106,15 +108,15 @@ impl Replicator {
         !self.repair.lacks_room
     }
 
-    /// The writes that these peers have last reported.
+    /// The union of the causal contexts that `peers` have last reported.
     fn writes_of(&self, peers: impl Iterator<Item = NodeId>) -> Context {
         let mut writes = Context::default();
         peers.filter_map(|node| self.peer_state(node)).for_each(|it| writes.merge(&it.context));
         writes
     }
 
-    /// Reports a paused merge until this node has the writes of the repair that had no room, or all writes of
-    /// its reachable peers. Without a reachable peer, the last reports of the others count.
+    /// Reports the merge as paused until this node has the writes of the repair that didn't fit, or all
+    /// writes of its reachable peers. If no peer is reachable, the last reports of all peers count.
     pub(crate) fn tick_paused_merge(&mut self, env: &Env, raft: &mut MultiRaft) {
         if let Some((awaited, own)) = self.repair.awaited.as_ref().zip(local_store(raft).map(Store::context))
         {
@@ -130,7 +132,7 @@ impl Replicator {
         self.tick_rest(env, raft);
     }
 
-    /// Holds repairs back, because one has just had no room.
+    /// Pauses repairs, because a repair has just failed to fit under the memory cap.
     fn begin_rest(&mut self, env: &Env, raft: &MultiRaft) {
         base::mark!("repair_rests");
         self.repair.last_rest = (self.repair.last_rest * 2).clamp(REST_MIN, REST_MAX);
@@ -139,7 +141,8 @@ impl Replicator {
         self.gossip.hold_repairs(true);
     }
 
-    /// Lets repairs start again once their pause has ended, or there may be room.
+    /// Lets repairs start again once the pause has ended, or once the data has shrunk so that a repair may
+    /// fit.
     fn tick_rest(&mut self, env: &Env, raft: &MultiRaft) {
         if !self.repair.is_paused() {
             self.repair.last_rest = Duration::ZERO;
@@ -159,12 +162,12 @@ impl Replicator {
         [raft.memory().used_bytes(), states.map(|state| state.digest.entries).sum()]
     }
 
-    /// Whether the ranges that are staged now would show a part of a batch.
+    /// Whether committing the ranges that are staged now would expose only a part of a batch of writes.
     pub fn has_partial_repair(&self, raft: &MultiRaft) -> bool {
         local_store(raft).is_some_and(|store| !store.is_committing_repair() && !store.is_repair_complete())
     }
 
-    /// Merges the next range, and handles the deferred messages after the last.
+    /// Merges the next staged range. After the last range, handles the deferred repair messages.
     pub fn advance_repair_commit(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         raft.resume_local_apply(io);
         if !self.repair.deferred.is_empty() && !self.is_committing_repair(raft) {

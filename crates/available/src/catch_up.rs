@@ -1,7 +1,7 @@
-//! Holds back the probes of a returning node while a peer is known to have more. It would serve what has been
-//! deleted meanwhile, such as a session after its logout.
+//! Fails the readiness probes of a returning node while a peer is known to have writes that the node lacks.
+//! Otherwise the node would serve data that was deleted meanwhile, such as a session after its logout.
 //!
-//! Only the probes wait, and only for a while: these databases must stay available.
+//! Only the probes wait, and only for a limited time: available databases must stay available.
 
 use crate::local::local_store;
 use crate::replicator::Replicator;
@@ -11,7 +11,7 @@ use env::{Env, Io};
 use multiraft::MultiRaft;
 use std::collections::BTreeSet;
 
-/// The longest time that the probes wait.
+/// The longest time for which a node that is catching up fails its probes.
 const CATCH_UP_MAX: Duration = Duration::from_secs(30);
 /// The interval at which peers that haven't reported are asked.
 const QUERY_INTERVAL: Duration = Duration::from_millis(50);
@@ -19,14 +19,14 @@ const QUERY_INTERVAL: Duration = Duration::from_millis(50);
 /// How far this node is from its peers' state.
 #[derive(Debug, Default)]
 pub(crate) enum CatchUp {
-    /// It has just started.
+    /// The node has just started.
     #[default]
     Away,
-    /// It is in contact with no more than these peers, and has all that they have reported.
+    /// The node reaches only these peers, which are no majority, and has all writes that they have reported.
     Cut(BTreeSet<NodeId>),
-    /// It lacks some of what its peers have first reported, or some haven't yet.
+    /// The node lacks some writes of its peers' first reports, or some peers haven't reported yet.
     Behind { since: Time, query_at: Time, reported: BTreeSet<NodeId>, target: Context },
-    /// It has been in contact with most members ever since it caught up.
+    /// The node has been in contact with a majority of the members ever since it caught up.
     Done,
 }
 

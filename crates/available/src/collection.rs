@@ -1,12 +1,12 @@
 //! Garbage collection of expired keys and fields, of TTLs without data, and of the changes of bitmaps.
 //!
-//! A *round* finds out what is causally stable. It notes this replica's context and the time, and waits until
-//! the members report that context, and then until this replica has all that they have reported. After that,
-//! no member can extend an earlier deadline, or write without knowing the TTLs. See
-//! docs/decisions/0048-generations.md.
+//! A *round* determines which writes are causally stable. The round records this replica's causal context and
+//! the time, and waits until the members report a context that covers the recorded context. It then waits
+//! until this replica has all writes that the members have reported. After that, no member can extend an
+//! earlier deadline, or write without knowing the TTLs. See docs/decisions/0048-generations.md.
 //!
-//! A member that doesn't answer is *absent*. The generations that it may know are kept for it, so the garbage
-//! is at most the data that existed when it left.
+//! A member that doesn't answer is *absent*. The generations of keys that an absent member may know are kept,
+//! so the garbage is at most the data that existed when the member left.
 
 use crate::local::{local_store, try_propose_crdt_op};
 use crate::replicator::Replicator;
@@ -24,26 +24,26 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 const QUERY_INTERVAL: Duration = Duration::from_millis(200);
 /// A step of a round is given up after this long.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
-/// The most work of one round, and of one operation.
+/// The most keys that one round collects, and the most that one logged operation collects.
 const ROUND_KEYS_MAX: usize = 32_768;
 const OP_KEYS_MAX: usize = 4096;
-/// While members are absent, each round looks again at the deadlines of this many milliseconds.
+/// While members are absent, each round rescans the deadlines up to this long before `scanned_until`.
 const OVERLAP_MS: u64 = 10_000;
 
 /// The state of the garbage collection.
 #[derive(Debug, Default)]
 pub(crate) struct Collection {
     step: Step,
-    /// When the step began, and when the next may.
+    /// When the current step began, and when the next round or query is due.
     since: Time,
     next_at: Time,
     /// The absent members, each with the time at which it first missed a round.
     absent: BTreeMap<NodeId, Time>,
     /// The last time at which an absent member may have received updates.
     reached_at: UnixMillis,
-    /// When this node last checked that.
+    /// When `watch_absent_members` last ran.
     watched_at: Time,
-    /// The keys with earlier deadlines are collected, or kept for the absent members.
+    /// Keys with deadlines before this time have been collected, or are kept for the absent members.
     scanned_until: UnixMillis,
     has_given_up: bool,
 }
@@ -54,27 +54,28 @@ enum Step {
     Idle,
     /// Waits for the members in contact to report `Stable::seen`.
     Confirming(Stable),
-    /// Waits until this replica has what they have reported.
+    /// Waits until this replica covers the given context, which is the union of the members' reports.
     CatchingUp(Stable, Context),
-    /// Logs the work, one operation at a time.
+    /// Logs the garbage that the round has found, one operation at a time.
     Collecting { stable: Stable, work: VecDeque<Garbage>, is_applying: bool, is_partial: bool },
 }
 
 impl Collection {
-    /// Records that the last operation was applied.
+    /// Records that the last `CrdtOp::Collect` was applied.
     pub(crate) fn handle_collected(&mut self) {
         if let Step::Collecting { is_applying, .. } = &mut self.step {
             *is_applying = false;
         }
     }
 
-    /// The time from which on the absent members know no generation.
+    /// The time after which no new generation has reached the absent members. `None` if no member is absent,
+    /// or if this node has given up waiting for them.
     fn absent_since(&self) -> Option<UnixMillis> {
         (!self.absent.is_empty() && !self.has_given_up).then_some(self.reached_at)
     }
 
-    /// Notes the time, unless the absent members are certainly out of reach. Only an unbroken contact with
-    /// all other members shows that, since any of those could pass updates on.
+    /// Advances `reached_at`, unless the absent members are certainly out of reach. That is certain only
+    /// during unbroken contact with all other members, because any member could pass updates on.
     fn watch_absent_members(&mut self, env: &Env, members: &[NodeId]) {
         let was_stalled =
             env.now().since(std::mem::replace(&mut self.watched_at, env.now())) > env.silence_timeout();
@@ -182,7 +183,8 @@ impl Replicator {
         }
         absent.retain(|node, _| missing.contains(node));
         missing.iter().for_each(|node| _ = absent.entry(*node).or_insert(now));
-        // A minority must not: its deletions would undo the extensions of the majority.
+        // A minority must not give up on absent members: its deletions would undo the majority's TTL
+        // extensions.
         let is_majority = 2 * absent.len() < raft.view().gossip_members.len();
         let is_long = |since: &Time| now.since(*since) > env.config().absence_max;
         let is_needed =
@@ -202,8 +204,8 @@ impl Replicator {
 
     fn find_work(&mut self, env: &Env, raft: &MultiRaft, stable: Stable) -> Step {
         let Some(store) = local_store(raft) else { return Step::Idle };
-        // Nodes that reach different members don't agree on who does what. One that can't lead, for its
-        // clock or its disk, may not do its share.
+        // The nodes divide the keys among them only if all reach the same number of members, and all can
+        // lead. A node that can't lead, because of its clock or its disk, might not collect its share.
         let reach = env.active_peers().count();
         let mut peers = env.active_peers().map(|node| &env.peers()[&node]);
         let is_shared = stable.absent_since.is_none()

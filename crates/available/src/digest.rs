@@ -28,13 +28,13 @@ pub struct MaterializedValue {
     pub kind: Kind,
     /// The key's expiry.
     pub expires_at: Option<UnixMillis>,
-    /// Its value, fields or members as text, sorted.
+    /// The key's value, fields or members as text, sorted.
     pub elements: Vec<String>,
 }
 
 impl Replicator {
-    /// The digest of the local replica, unless it isn't serving or is committing a repair. Reads all its
-    /// data.
+    /// The digest of the local replica, which reads all data. `None` if the replica isn't serving, or is
+    /// committing a repair.
     pub fn available_digest(&mut self, raft: &mut MultiRaft) -> Option<AvailableDigest> {
         let replica = raft.replica(raft.view().local_group);
         let replica =

@@ -1,10 +1,10 @@
-//! Incarnation numbers. Each incarnation of a node takes a number greater than all earlier ones, so that it
-//! can be retired after it ends: replicas then keep one entry for all of a node's retired incarnations
-//! instead of one each (decision 25 in `docs/decisions`).
+//! Incarnation numbers. Each incarnation of a node takes a number greater than all earlier numbers, so that
+//! the incarnation can be retired after it ends. Replicas then keep a single entry for all of a node's
+//! retired incarnations (decision 25 in `docs/decisions`).
 //!
-//! A node can't know by itself which numbers it has used, because it may have been restored from a backup, so
-//! it asks every member. If it must write before all have answered, the incarnation stays unnumbered and
-//! replicas remember it permanently.
+//! A node may have been restored from a backup, so it can't know by itself which numbers it has used, and
+//! asks every member. If the node must write before all have answered, the incarnation stays unnumbered, and
+//! replicas remember the incarnation permanently.
 
 use crate::local::{local_store, propose_crdt_op};
 use crate::replicator::Replicator;
@@ -17,7 +17,7 @@ use shard::state_machine::crdt::CrdtOp;
 /// How long available databases wait for the members' answers after a start.
 const WAIT_MAX: Duration = Duration::from_millis(200);
 
-/// The interval at which the members are queried meanwhile.
+/// The interval at which the members are queried while the incarnation waits for its number.
 const QUERY_INTERVAL: Duration = Duration::from_millis(40);
 
 /// An incarnation that has no number, but may still get one.
@@ -51,7 +51,7 @@ impl Replicator {
         self.incarnation.is_some_and(|it| it.is_blocking(env.now()))
     }
 
-    /// Takes a number once every member has reported the last one that it knows.
+    /// Numbers this incarnation once every member has reported the last number that it knows for this node.
     pub(crate) fn tick_incarnation(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         let Some(pending) = self.incarnation.filter(|_| can_number_incarnation(io.env, raft)) else {
             return;

@@ -1,9 +1,9 @@
-//! Initial sync of available databases. A new node replies LOADING until its version vector covers the one
-//! each peer first reported. Otherwise a DECR on a counter of 100 that hasn't arrived yet would yield -1, and
-//! be lost when the real value arrives.
+//! Initial sync of available databases. A new node replies LOADING until its version vector covers the first
+//! vector that each peer has reported. Otherwise a DECR on a counter of 100 that hasn't arrived yet would
+//! yield -1, and be lost when the real value arrives.
 //!
-//! The sync happens once in a node's life, and blocks clients only while it makes progress: these databases
-//! must stay available.
+//! The sync happens once in a node's life. It blocks clients only while it makes progress, because available
+//! databases must stay available.
 
 use crate::local::{local_crdt, try_propose_crdt_op};
 use crate::replicator::Replicator;
@@ -38,12 +38,12 @@ pub(crate) enum InitialSync {
     /// The local group's contents or the set of peers isn't known yet.
     #[default]
     Unknown,
-    /// There is no available database, or no peer. `offline_until`: until when the node counts as having been
-    /// offline, if it has been since it caught up.
+    /// There is no available database, or no peer. If the node has lacked a meta group leader since its
+    /// catalog caught up, the node counts as having been offline until `offline_until`.
     Alone { offline_until: Option<Time> },
     /// The node may lack data that peers have.
     Syncing(SyncProgress),
-    /// The sync has completed, and that is logged permanently.
+    /// The sync has completed, and the local group has logged its completion.
     Done,
 }
 
@@ -161,7 +161,8 @@ impl Replicator {
         let Some(available) = local_crdt(raft) else { return };
         let missing =
             available.store().context().missing(&sync.target).into_iter().map(Dots::count).sum::<u64>();
-        // A new node whose memory cap leaves no room for the data would serve empty databases.
+        // A paused repair counts as progress. Otherwise a new node whose memory cap leaves no room for the
+        // data would serve empty databases.
         if sync.advance(missing, self.fetched()) || self.is_committing_repair(raft) || self.repair.is_paused()
         {
             sync.since = now;
@@ -187,7 +188,7 @@ impl Replicator {
         }
     }
 
-    /// The error for a command on `database`, if that can't be used yet.
+    /// The error for a command on `database`, if it is an available database that can't be served yet.
     pub fn initial_sync_error(&self, env: &Env, database: DatabaseId) -> Option<&'static str> {
         (!self.can_serve_available(env) && is_available(database)).then(|| {
             if env.faults_of(env.me()).contains(&Fault::LocalGroupDamaged) {

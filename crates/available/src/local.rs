@@ -13,18 +13,18 @@ pub(crate) fn local_machine(raft: &MultiRaft) -> Option<&StateMachine> {
     Some(raft.replica(raft.view().local_group)?.machine())
 }
 
-/// Its CRDT store.
+/// The CRDT store of the local group.
 pub(crate) fn local_store(raft: &MultiRaft) -> Option<&Store> {
     Some(local_machine(raft)?.crdt_parts()?.0)
 }
 
-/// Its CRDT state.
+/// The CRDT state of the local group.
 pub(crate) fn local_crdt(raft: &MultiRaft) -> Option<&CrdtState> {
     local_machine(raft)?.available()
 }
 
-/// Proposes a CRDT operation to the local group, unless the disk is full. It must bypass the forwarder:
-/// the operation has no place in a session, so every later forwarded write would be out of order.
+/// Proposes a CRDT operation to the local group, unless the disk is full. The operation must bypass the
+/// forwarder: it has no place in a session, so every later forwarded write would be out of order.
 pub(crate) fn try_propose_crdt_op(io: &mut Io, raft: &mut MultiRaft, op: &CrdtOp) {
     if !io.env.disk().is_full() {
         propose_crdt_op(io, raft, op);

@@ -3,7 +3,7 @@
 //! and a local change is sent only after the log has committed it.
 //!
 //! `flush` drives everything, and `handle_gossip` takes peers' messages. `source` shows the local data to
-//! gossip, `progress` reports how far local writes have spread, and `in_flight` bounds those on their way.
+//! gossip, `progress` reports how far local writes have spread, and `in_flight` limits the deltas in flight.
 
 use crate::anti_entropy::RepairCommit;
 use crate::catch_up::CatchUp;
@@ -29,14 +29,14 @@ mod in_flight;
 mod progress;
 mod source;
 
-/// The local group's time is set back if it is further ahead of most clocks than this. Otherwise it waits for
-/// them.
+/// The local group's time is set back if it is further than this ahead of the majority's clocks. With a
+/// smaller lead, the group's time waits for the clocks to catch up.
 const TIME_AHEAD_MS_MAX: u64 = 60_000;
 
-/// After a rejected merge, incoming data is validated before it is logged for this long.
+/// For this long after a rejected merge, incoming data is validated before it is logged.
 const STRICT_PERIOD: Duration = Duration::from_secs(60);
 
-/// The most bytes of deltas that wait for the time to be set back.
+/// The most bytes of deltas that are held until the local group's time has been set back.
 const HELD_BYTES_MAX: usize = 16 << 20;
 
 /// If a store rule isn't in force this long after it was proposed, the operation may have been lost.
@@ -57,12 +57,12 @@ pub struct Replicator {
     pub(crate) catch_up: CatchUp,
     /// The garbage collection.
     pub(crate) collection: Collection,
-    /// The removed nodes that may still hand over their data, each until this time; 0 once it has passed.
+    /// The time until which each removed node may still hand over its data; 0 once the handover has ended.
     pub(crate) handovers: BTreeMap<NodeId, Time>,
     pub(crate) gossip: Gossip,
     effects: Outbox<Effect>,
-    /// The deltas that wait for the time to be set back. Gossip would ask for dropped ones only after
-    /// seconds, and later deltas would overtake them.
+    /// The deltas that are held until the local group's time has been set back. If they were dropped, gossip
+    /// would ask for them again only after seconds, and later deltas would overtake them.
     held: Vec<Delta>,
     held_bytes: usize,
     members: Vec<NodeId>,
@@ -78,7 +78,7 @@ pub struct Replicator {
     warned_at: Option<Time>,
     /// The dots that a peer must have before this node may exit after its removal.
     handoff_target: Option<base::Context>,
-    /// Whether a peer had them at the last check.
+    /// Whether a peer had all dots of `handoff_target` at the last check.
     is_handed_over: bool,
     /// Until this time incoming data is validated before it is logged, because a merge was rejected.
     strict_until: Option<Time>,
@@ -320,8 +320,8 @@ impl Replicator {
         self.gossip.progress().map_or(0, |progress| progress.done)
     }
 
-    /// Enables the storage rules of the CRDT store. A store begins without them, and each is enabled by a log
-    /// entry, so that the log of an earlier release replays as it did.
+    /// Enables the storage rules of the CRDT store. A store begins without rules, and a log entry enables
+    /// each rule, so that the log of an earlier release replays with its original results.
     fn tick_store_rules(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         let now = io.env.now();
         let Some(store) = local_store(raft).filter(|_| !raft.view().gossip_members.is_empty()) else {
@@ -345,8 +345,8 @@ impl Replicator {
         }
     }
 
-    /// After a recent rejection, checks whether remote data can be merged. Data that can't is fetched again
-    /// and again, and must not fill the log each time.
+    /// Returns the error that merging `op` would meet, if a merge was rejected recently. Data that can't be
+    /// merged is fetched again and again, and must not fill the log each time.
     fn validate_crdt_op(&self, env: &Env, raft: &MultiRaft, op: &CrdtOp) -> Option<MergeError> {
         let is_strict = self.strict_until.is_some_and(|until| env.now() < until);
         let store = local_store(raft).filter(|_| is_strict)?;
@@ -371,8 +371,8 @@ impl Replicator {
     }
 }
 
-/// Whether the local group's time may be far ahead, and be set back once the others' clocks are known. By
-/// that time, their TTLs would seem to have ended before this node's writes.
+/// Whether the local group's time may be far ahead, and may be set back once the peers' clocks are known.
+/// Merged at such a time, the peers' TTLs would seem to have ended before this node's writes.
 fn awaits_rewind(env: &Env, raft: &MultiRaft) -> bool {
     let latest = env.local_wall().plus(crdt::Store::AHEAD_MS_MAX);
     env.peers().values().any(|peer| peer.is_up() && peer.is_clock_offset_outdated())

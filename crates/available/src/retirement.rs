@@ -1,11 +1,11 @@
 //! Garbage collection of counter state in available databases. Each incarnation of a node is a CRDT actor,
-//! and only that actor may compact its contributions after others have deleted them. When it ends, a
-//! successor takes over: the node's next incarnation, or the first member if the node was removed. Otherwise
-//! every restart would leave state in every counter, permanently and on all nodes.
+//! and only that actor may compact its contributions after others have deleted them. When an incarnation
+//! ends, a successor takes over: the node's next incarnation, or the first member if the node was removed.
+//! Otherwise every restart would leave state in every counter, permanently and on all nodes.
 //!
-//! A successor must have every delta that the incarnation ever sent (see `crdt`). It therefore waits until
-//! none can be in flight, and then until every member reports having none that is missing here. Once all
-//! members have the same dots of the incarnation, the successor retires it.
+//! A successor must have every delta that the incarnation ever sent (see `crdt`). The successor therefore
+//! waits until no such delta can be in flight, and then until no member reports a delta that is missing here.
+//! Once all members have the same dots of the incarnation, the successor retires the incarnation.
 
 use crate::local::{local_machine, local_store, try_propose_crdt_op};
 use crate::replicator::Replicator;
@@ -37,7 +37,7 @@ pub(crate) enum RetirementPhase {
 }
 
 impl RetirementPhase {
-    /// Restarts the process after an incarnation has ended or the membership has changed.
+    /// The phase in which retirement starts over, after an incarnation has ended or the members have changed.
     pub(crate) fn waiting(now: Time, config: &Config) -> Self {
         let drained_at = now + config.delta_lifetime_max;
         Self::Waiting { drained_at, check_at: drained_at }
@@ -84,10 +84,10 @@ impl Replicator {
         }
     }
 
-    /// Gives each removed node time to hand over its writes, which a retirement would take for deleted.
-    /// Returns whether that of one has just ended.
+    /// Gives each removed node time to hand over its writes, which would count as deleted after a retirement.
+    /// Returns whether the time of some node has just run out.
     fn track_handovers(&mut self, env: &Env, raft: &MultiRaft) -> bool {
-        // One that knows of its removal accepts no more.
+        // A node that knows of its removal accepts no more writes.
         let informed =
             env.peers().iter().filter(|(node, peer)| peer.is_removed() && env.is_in_contact(**node));
         for (node, _) in informed {
@@ -108,8 +108,8 @@ impl Replicator {
         has_ended
     }
 
-    /// The ended incarnations that this node succeeds, in order. `None` until every member has reported,
-    /// after `drained_at`, no dots of them that are missing here.
+    /// The ended incarnations that this node succeeds, in order. `None` until every member has sent a report
+    /// after `drained_at`, and no report has dots of these incarnations that are missing here.
     fn ended_incarnations(&self, env: &Env, raft: &MultiRaft, drained_at: Time) -> Option<Vec<Origin>> {
         let (store, catalog, members) = (local_store(raft)?, raft.catalog()?, &raft.view().gossip_members);
         let me = env.me();
@@ -128,8 +128,9 @@ impl Replicator {
         is_known.then(|| store.context().origins().filter(is_finished).collect())
     }
 
-    /// The operation that retires one node's incarnations, if every member has exactly the same dots of them
-    /// as this node. Every member then also knows their numbers, and can tell the node's next incarnation.
+    /// The operation that retires one node's incarnations, if every member has exactly the same dots of these
+    /// incarnations as this node. Every member then also knows their numbers, and can report the last number
+    /// to the node's next incarnation.
     fn retirement_op(&self, env: &Env, raft: &MultiRaft) -> Option<CrdtOp> {
         let store = local_store(raft).filter(|_| !base::bug!(env.config().bugs.skips_retirement))?;
         let retirement = store.retirable()?;
@@ -147,8 +148,8 @@ impl Replicator {
         })
     }
 
-    /// Returns the operation that logs the takeover of `origins`. If it is already logged, starts folding
-    /// instead.
+    /// Returns the operation that logs the takeover of `origins`. If the takeover is already logged, starts
+    /// folding instead.
     fn take_over_incarnations(&mut self, raft: &MultiRaft, origins: Vec<Origin>) -> Option<CrdtOp> {
         let (store, keyspace) = local_machine(raft)?.crdt_parts()?;
         if !store.inherits(&origins) {

@@ -11,13 +11,13 @@ use gossip::Input;
 use multiraft::MultiRaft;
 use std::collections::VecDeque;
 
-/// A delta stops counting after this time, even if a peer lacks it.
+/// A delta stops counting as in flight after this time, even if a peer still lacks the delta.
 const COUNTED_FOR: Duration = Duration::from_secs(2);
 
-/// The interval at which the peers are asked what they have, while half of the limit is in flight.
+/// The interval at which the peers' version vectors are queried while half of the limit is in flight.
 const QUERY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// This much may be in flight under any cap.
+/// The lowest limit of the bytes in flight, however small the memory cap is.
 const BYTES_MIN: u64 = 1 << 20;
 
 /// This node's deltas that some connected peer isn't known to have.
@@ -26,13 +26,13 @@ pub(super) struct InFlight {
     /// The time, the dots and the size of each delta, oldest first.
     deltas: VecDeque<(Time, Dots, u64)>,
     bytes: u64,
-    /// The next time to ask the peers, while that is needed.
+    /// When to query the peers' version vectors next. `None` while few deltas are in flight.
     pub(super) query_at: Option<Time>,
 }
 
 impl InFlight {
-    /// The limit of the deltas in flight, if this node or a peer has a memory cap. Each node gets deltas from
-    /// all its peers, so they divide half of a budget.
+    /// The limit of the bytes in flight, if this node or a peer has a memory cap. Each node receives deltas
+    /// from all its peers, so the peers divide half of a memory budget among them.
     #[inline]
     pub(super) fn bytes_max(env: &Env) -> Option<u64> {
         Some((env.budget_bytes()? / 2).checked_div(env.peers().len() as u64)?.max(BYTES_MIN))
@@ -51,7 +51,7 @@ impl Replicator {
         InFlight::bytes_max(env).map_or(u64::MAX, |limit| limit.saturating_sub(self.in_flight.bytes))
     }
 
-    /// Forgets the deltas that have arrived, and asks the peers about the others if they are many.
+    /// Forgets the deltas that all live peers have, and queries the peers if many bytes remain in flight.
     pub(super) fn confirm_deltas(&mut self, env: &Env, raft: &MultiRaft) {
         let (now, in_flight) = (env.now(), &mut self.in_flight);
         let has_arrived = |dots: Dots| {

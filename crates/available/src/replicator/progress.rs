@@ -42,7 +42,8 @@ impl Replicator {
         }
         let Some(store) = local_store(raft) else { return false };
         let (own, context) = (store.origin(), store.context());
-        // Peers' later writes aren't added: they keep arriving, and their authors have them.
+        // The peers' later writes aren't added to the target: they keep arriving, and their authors have
+        // them.
         let mut target = self.handoff_target.clone().unwrap_or_else(|| context.clone());
         if let last @ 1.. = context.newest(own) {
             target.insert_all(Dots { origin: own, first: 1, last });
@@ -113,7 +114,7 @@ impl Replicator {
         self.write_times.iter().find(|(_, last)| *last >= sequence).map(|(at, _)| *at)
     }
 
-    /// The error of a removed node. It accepts no more writes, and exits once a peer has its data.
+    /// The error with which a removed node rejects writes. Such a node exits once a peer has its data.
     pub fn removed_node_error(&self, env: &Env, raft: &MultiRaft) -> Cow<'static, str> {
         let members =
             || raft.catalog().into_iter().flat_map(Catalog::active).filter(|(node, _)| *node != env.me());

@@ -1,9 +1,9 @@
-//! The shipper's way to the store. All members regularly look for the plan's object, which shows that they
-//! have the right location and key. Requests go through one that has found it, preferably this node.
+//! The shipper's access to the backup store. All members regularly look for the plan's object. A member that
+//! finds the object has the right location and key. Requests go through such a member, preferably this node.
 //!
-//! If a majority answers that the object has gone, the location was emptied or replaced. It is marked again,
-//! but only once a majority sees a probe that one of them has stored: an unmounted share leaves each node
-//! with a directory of its own.
+//! If a majority answers that the plan's object has gone, the location was emptied or replaced. The object is
+//! then stored again, but only once a majority sees a probe object that one member has stored: an unmounted
+//! share leaves each node with a directory of its own.
 
 use crate::context::{Archived, Context};
 use crate::format::plan_name;
@@ -12,13 +12,14 @@ use catalog::backup::{BackupPlan, Location};
 use env::api::{ArchiveAction, ArchiveError, Object};
 use std::collections::BTreeMap;
 
-/// The time between two checks while all is well, while some node fails, and while all do.
+/// The time between two checks of the location: while all nodes reach it, while some fail, and while all
+/// fail.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const FAULT_INTERVAL: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a node may take for a small request.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(8);
-/// The slowest rate at which a relayed object is awaited.
+/// The lowest transfer rate that the timeout of a relayed write allows for.
 const RELAY_BYTES_PER_MS: usize = 64;
 /// A node is reported, and avoided for writes, after this many failures in a row.
 const FAILURES_MAX: u32 = 2;
@@ -34,9 +35,9 @@ pub(crate) struct Access {
     via: Option<NodeId>,
     round: Option<Round>,
     round_at: Time,
-    /// Counts the attempts to mark the location again, which the nodes make in turn.
+    /// Counts the attempts to store the plan's object again, which the nodes make in turn.
     repairs: usize,
-    /// The writes in flight, each with its node, and a deadline if that is another.
+    /// The writes in flight by request id, each with its node, and with a deadline if the write is relayed.
     writes: BTreeMap<u64, (NodeId, Option<Time>)>,
     read_faults: BTreeMap<NodeId, Fault>,
     write_faults: BTreeMap<NodeId, Fault>,
@@ -56,13 +57,13 @@ struct Round {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// All look for the plan's object.
+    /// All nodes look for the plan's object.
     Check,
-    /// This node stores a probe.
+    /// The given node stores a probe object.
     StoreProbe(NodeId),
-    /// All look for its probe.
+    /// All nodes look for the given node's probe object.
     FindProbe(NodeId),
-    /// It stores the plan's object.
+    /// The node that wrote the probe stores the plan's object.
     Mark,
 }
 
@@ -74,7 +75,7 @@ struct Fault {
 }
 
 impl Access {
-    /// `error` is the last leader's, which stands until something is stored.
+    /// `error` is the error that the previous leader reported. It stays until an object is stored.
     pub(crate) fn new(plan: &BackupPlan, error: Option<String>) -> Self {
         Self {
             location: plan.location.clone(),
@@ -97,22 +98,23 @@ impl Access {
         self.via.is_some()
     }
 
-    /// Whether a majority has found the location empty, and nobody has found otherwise.
+    /// Whether a majority has found the plan's object missing, and no node has found it since.
     pub(crate) fn is_gone(&self) -> bool {
         self.is_gone
     }
 
-    /// The last failure, until something is stored.
+    /// The last failure. It is cleared when an object is stored.
     pub(crate) fn error(&self) -> Option<&String> {
         self.error.as_ref()
     }
 
-    /// The nodes that fail although another works, as sentences.
+    /// One sentence for each node that can't use the location although another node can.
     pub(crate) fn problems(&self) -> &[String] {
         &self.problems
     }
 
-    /// Stores an object, unless `after` has gone; by default that is the plan's. A result always follows.
+    /// Stores an object, unless the object `after` has gone; `after` defaults to the plan's object. Returns
+    /// the request's id, for which a result always follows.
     pub(crate) fn append(
         &mut self,
         cx: &mut Context,
@@ -126,7 +128,7 @@ impl Access {
         Some(id)
     }
 
-    /// Sends another request. Its result may be lost.
+    /// Sends a request other than an append to the store, and returns its id. The result may be lost.
     pub(crate) fn request(&self, cx: &mut Context, action: ArchiveAction) -> Option<u64> {
         Some(cx.request_via(self.via?, &self.location, action))
     }
@@ -159,7 +161,7 @@ impl Access {
             self.round.as_ref().filter(|round| round.step == Step::Check && self.via.is_none())
             && (round.awaited.is_empty() || now.since(round.began) >= RETRY_INTERVAL)
         {
-            // All that have found the location have failed to write to it. They take turns.
+            // All nodes that have found the location have failed to write to it. They take turns.
             let found = round.results.iter().filter(|(node, result)| result.is_ok() && cx.reaches(**node));
             let failed_at = |node: &NodeId| self.write_faults.get(node).map(|fault| fault.at);
             self.via = found.map(|(node, _)| *node).min_by_key(failed_at);
@@ -174,7 +176,7 @@ impl Access {
     fn handle_written(&mut self, cx: &Context, node: NodeId, result: &Archived) {
         let now = cx.io.env.now();
         let Err(error) = result else {
-            // If this node had failed too, the fault was the store's.
+            // If a node succeeds after it had failed, the store was at fault, and not the nodes.
             if self.write_faults.contains_key(&node) {
                 self.write_faults.clear();
             }
@@ -203,11 +205,11 @@ impl Access {
         };
         record(&mut self.read_faults, node, error, now);
         self.via.take_if(|via| *via == node);
-        // A share that hangs on one node would never answer them.
+        // Fail the node's writes in flight: if its share hangs, they would never be answered.
         self.writes.iter().filter(|(_, (via, _))| *via == node).for_each(|(id, _)| fail(cx, *id));
     }
 
-    /// Sends a step's request to one node, or to all.
+    /// Sends a step's request to the node `only`, or else to one reachable member of each host.
     fn begin_round(&mut self, cx: &mut Context, step: Step, only: Option<NodeId>) {
         let probe = |writer: NodeId| format!("{}-{writer}", self.plan_object);
         let action = match step {
@@ -278,13 +280,13 @@ fn record(faults: &mut BTreeMap<NodeId, Fault>, node: NodeId, error: &ArchiveErr
     faults.insert(node, Fault { cause: error.to_string(), count, at });
 }
 
-/// Gives a request that got no answer its result.
+/// Queues an error as the result of a request that got no answer.
 fn fail(cx: &mut Context, id: u64) {
     let error = ArchiveError::Failed("the location didn't answer in time".into());
     cx.mailbox.archived.push_back((id, Err(error)));
 }
 
-/// One member of each host, with this node for its own.
+/// One member of each host. This node represents its own host.
 fn hosts(cx: &Context) -> Vec<NodeId> {
     let me = cx.io.env.me();
     let others = cx.raft.catalog().into_iter().flat_map(|catalog| {

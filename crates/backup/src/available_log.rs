@@ -1,8 +1,8 @@
 //! Collects the log of one node's local group, the *source*, so that a restore has the available databases as
 //! that node had them at each mark.
 //!
-//! No other node has that log. If it can't be continued, the marks go on without it, and the next full backup
-//! takes another source.
+//! No other node has the source's log. If the log can't be continued, the marks go on without the available
+//! databases, and the next full backup chooses another source.
 
 use crate::context::Context;
 use crate::format::AvailableRange;
@@ -32,7 +32,7 @@ pub(crate) struct AvailableLog {
 }
 
 impl AvailableLog {
-    /// Continues after the stored entries.
+    /// Begins to collect after the source's entries that are already stored.
     pub(crate) fn new(source: AvailableSource, now: Time) -> Self {
         let log = Log::after(source.shipped);
         Self { source, log, marks: BTreeMap::new(), fetch_at: now, reached_at: now, is_broken: false }
@@ -42,7 +42,7 @@ impl AvailableLog {
         self.source.node
     }
 
-    /// Whether the source's log still goes on from the collected entries, with this one.
+    /// Whether the collected log is unbroken, and `applied` belongs to the source's node and term.
     pub(crate) fn leads_to(&self, node: NodeId, applied: SnapshotId) -> bool {
         !self.is_broken && (node, applied.term) == (self.source.node, self.source.term)
     }
@@ -55,13 +55,13 @@ impl AvailableLog {
         self.log.bytes()
     }
 
-    /// Records where the source was at a mark.
+    /// Records the source's last applied entry at a mark.
     pub(crate) fn push_mark(&mut self, time: UnixMillis, applied: SnapshotId, now: Time) {
         self.is_broken |= applied.term != self.source.term;
         self.marks.insert(time, (applied.index, now + MARK_TIMEOUT));
     }
 
-    /// Handles a node's entries, if they are of the source.
+    /// Appends the fetched ranges that belong to the source's local group.
     pub(crate) fn handle_ranges(&mut self, cx: &Context, from: NodeId, ranges: &[EntryRange]) {
         let wanted = (self.source.node, cx.raft.view().local_group);
         for range in ranges.iter().filter(|range| (from, range.group) == wanted) {
@@ -105,7 +105,7 @@ impl AvailableLog {
             .is_some_and(|(index, until)| !self.is_broken && self.log.last() < *index && now < *until)
     }
 
-    /// The source's last entry at a mark, if that has been collected.
+    /// The index of the source's last entry at a mark, if that entry has been collected.
     pub(crate) fn index_at(&self, time: UnixMillis) -> Option<Index> {
         self.marks
             .get(&time)
@@ -113,12 +113,12 @@ impl AvailableLog {
             .filter(|index| !self.is_broken && *index <= self.log.last())
     }
 
-    /// Whether the last stored mark has all that was collected.
+    /// Whether the last stored mark covers all collected entries.
     pub(crate) fn is_idle(&self) -> bool {
         self.log.is_idle()
     }
 
-    /// Forgets the marks up to this one.
+    /// Forgets the marks up to and including `time`.
     pub(crate) fn pop_mark(&mut self, time: UnixMillis) {
         self.marks.retain(|other, _| *other > time);
     }
@@ -130,7 +130,7 @@ impl AvailableLog {
         AvailableRange { node: self.source.node, term: self.source.term, marked, entries: self.log.take() }
     }
 
-    /// The source, once the taken entries are stored.
+    /// The source's position for the catalog, which is valid once the taken entries are stored.
     pub(crate) fn source(&self) -> AvailableSource {
         AvailableSource { shipped: self.log.last(), ..self.source }
     }

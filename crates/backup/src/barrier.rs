@@ -1,12 +1,13 @@
-//! Takes a mark. Every leader pauses its shards and reports their positions; once all have, there has been an
-//! instant at which all were paused, and they are released. That costs writers one round trip.
+//! Takes a mark. Every leader pauses its shards and reports their positions. Once all leaders have reported,
+//! there has been an instant at which all shards were paused, and the shards are released. The barrier costs
+//! writers one round trip.
 //!
 //! The mark is void unless every leader then confirms that its state hadn't changed, and that it still led.
-//! The meta group isn't paused, since its followers would show changes that its leader holds back: any change
-//! of the catalog voids the mark instead, except for the progress of jobs.
+//! The meta group isn't paused, because its followers would show changes that its leader holds back. Instead,
+//! any change of the catalog voids the mark, except for the progress of jobs.
 //!
-//! A split that waits doesn't matter. From its proposal until the catalog has the child, the parent's leader
-//! takes no part, so a mark's shards cover every slot once.
+//! A split that hasn't been proposed yet doesn't affect a mark. From the split's proposal until the catalog
+//! has the child, the parent's leader takes no part in barriers, so a mark's shards cover every slot once.
 
 use crate::context::Context;
 use crate::format::{Mark, Owner};
@@ -23,11 +24,12 @@ pub(crate) const NO_SNAPSHOT: &str = "can't take a snapshot now: its last one is
 /// The snapshots that a barrier begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Snapshots {
-    /// None.
+    /// No snapshots: the barrier only takes a mark.
     None,
-    /// Those of all groups, and of the local groups of all nodes that answer.
+    /// Snapshots of all groups, and of the local groups of all nodes that answer.
     All,
-    /// The same, but a local group that refuses is left out.
+    /// Snapshots of all groups, and of the local groups that can take one. A local group that refuses is left
+    /// out.
     Possible,
 }
 
@@ -38,7 +40,7 @@ pub(crate) struct Barrier {
     snapshots: Snapshots,
     is_released: bool,
     deadline: Time,
-    /// The nodes that were asked, and whether for their local groups.
+    /// The nodes that were asked to pause, each with whether its local group takes part.
     nodes: BTreeMap<NodeId, bool>,
     awaited: BTreeSet<NodeId>,
     held: BTreeMap<Owner, (NodeId, HeldGroup)>,
@@ -52,15 +54,16 @@ pub(crate) struct Barrier {
 #[derive(Debug)]
 pub(crate) struct Cut {
     pub(crate) mark: Mark,
-    /// Each group's state, and the node that has it.
+    /// Each group's state at the mark, and the node that reported the state.
     pub(crate) held: BTreeMap<Owner, (NodeId, HeldGroup)>,
     /// The node that was asked for the available databases, if it has answered.
     pub(crate) source: Option<NodeId>,
 }
 
 impl Barrier {
-    /// Asks the leaders to pause, unless a group has none: that would delay the others in vain. The available
-    /// databases come from `source`; snapshots are otherwise taken of this node's.
+    /// Asks the leaders to pause their shards. Fails if a group has no leader, because the pause would delay
+    /// the other groups in vain. The available databases come from `source`. Without a reachable source, a
+    /// barrier with snapshots takes this node's replica of the available databases.
     pub(crate) fn begin(
         cx: &mut Context,
         snapshots: Snapshots,
@@ -131,7 +134,7 @@ impl Barrier {
         }
     }
 
-    /// Takes the next step, and returns the result once there is one.
+    /// Takes the barrier's next step, and returns the result once the barrier has ended.
     pub(crate) fn poll(&mut self, cx: &mut Context) -> Option<Result<Cut, String>> {
         let result = match self.awaited.first() {
             Some(_) if cx.io.env.now() < self.deadline => return None,
@@ -202,7 +205,7 @@ impl Barrier {
     }
 }
 
-/// This node's catalog, if it has reached `index`.
+/// This node's catalog, if it has reached `index` and no swap of databases is partly committed.
 fn settled_catalog<'a>(cx: &'a Context, index: Index) -> Result<&'a catalog::state::Catalog, String> {
     let meta = cx.raft.replica(GroupId::META).filter(|meta| meta.applied() >= index);
     let catalog = meta.and_then(|meta| meta.machine().catalog()).ok_or("this node's catalog is behind")?;

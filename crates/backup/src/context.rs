@@ -1,4 +1,5 @@
-//! The layers below, and the ways out of this one: messages to nodes, and requests to the store.
+//! The context of a call into the backup layer: the layers below, messages to nodes, and requests to the
+//! store.
 
 use base::NodeId;
 use catalog::backup::{Location, option};
@@ -9,7 +10,7 @@ use env::wire::backup::BackupMessage;
 use multiraft::MultiRaft;
 use std::collections::VecDeque;
 
-/// A block of a full backup, or a segment, holds about this many snapshot chunks' worth of bytes.
+/// The approximate size of a full backup's block or of a segment, in snapshot chunks.
 const OBJECT_CHUNKS: usize = 16;
 
 /// The result of a request to the store.
@@ -61,7 +62,8 @@ impl Context<'_, '_> {
         id
     }
 
-    /// The same through any node. Another's reply may be lost.
+    /// Sends a request to the store through `node`, and returns its id. The result of a relayed request may
+    /// be lost.
     pub(crate) fn request_via(&mut self, node: NodeId, location: &Location, action: ArchiveAction) -> u64 {
         if node == self.io.env.me() {
             return self.request(location, action);
@@ -76,7 +78,7 @@ impl Context<'_, '_> {
         self.raft.catalog().map_or(0, |catalog| catalog.cluster())
     }
 
-    /// The size from which an object is full.
+    /// The size at which a block or a segment is full.
     pub(crate) fn object_bytes(&self) -> usize {
         self.io.env.config().snapshot_chunk_bytes * OBJECT_CHUNKS
     }

@@ -14,23 +14,23 @@ use env::wire::backup::BackupMessage;
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// After this long, local databases are left out if their nodes take no snapshots.
 const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// After this long without a barrier, the backup fails.
+/// The backup fails if no barrier has succeeded after this long.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
 /// The client may take this long to store an object.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// The largest reply.
+/// The most bytes in one reply to the client.
 const PIECE_BYTES: usize = 8 << 20;
 
 /// The next bytes of a full backup.
 #[derive(Debug)]
 pub struct Piece {
-    /// The object that they belong to. The manifest comes last.
+    /// The name of the object that the bytes belong to. The manifest is the last object.
     pub name: String,
     /// The bytes.
     pub bytes: Vec<u8>,
-    /// Whether they end the object.
+    /// Whether these bytes are the last of their object.
     pub is_last: bool,
-    /// The bytes of the backup that have been read, and an estimate of all.
+    /// The number of the backup's bytes that have been read, and the estimated total.
     pub progress: (u64, u64),
 }
 

@@ -1,5 +1,5 @@
-//! The keys that a piece of a shard's log reads or writes. A restore replays the log on those alone, and
-//! streams all others straight from the snapshot.
+//! The keys that a piece of a shard's log reads or writes. A restore replays the log on these keys alone, and
+//! streams all other keys straight from the snapshot.
 
 use base::codec::Decode;
 use base::{DatabaseId, Entry, Payload};
@@ -11,10 +11,10 @@ use shard::op::{BadBatch, BatchReader, Op, WriteSet};
 use std::collections::BTreeSet;
 use twophase::Operation;
 
-/// A superset of those keys.
+/// A superset of the keys that a piece of a shard's log reads or writes.
 #[derive(Debug, Default)]
 pub(crate) struct Footprint {
-    /// By hash: a collision only loads one key more.
+    /// The hashes of the keys. A collision only loads one key more.
     keys: BTreeSet<u64>,
     databases: BTreeSet<DatabaseId>,
     is_everything: bool,
@@ -69,7 +69,7 @@ impl Footprint {
                 let mutations = transaction.write_set.iter().flat_map(WriteSet::mutations);
                 mutations.for_each(|mutation| self.add(mutation.database, Some(mutation.key)));
             }
-            // Its keys are known only once its pieces are put together.
+            // An upload's keys are known only once its pieces are put together.
             Op::Upload(UploadOp::Execute(_)) => self.is_everything = true,
             Op::Txn(operation) => {
                 let Operation::Prepare(prepare) = Operation::from_bytes(Bytes::copy_from_slice(operation))?

@@ -14,8 +14,8 @@ mod tests;
 pub const PLANS: &str = "plans/";
 /// The last object of a full backup, within its folder.
 pub const MANIFEST: &str = "manifest";
-/// Precedes the number of blocks in the name of an empty object. An encrypted full backup has one, so that
-/// retention can tell without the key whether it is whole.
+/// The prefix of an empty object's name, which the number of blocks follows. An encrypted full backup has
+/// such an object, so that retention can tell without the key whether the backup is whole.
 pub(crate) const BLOCK_COUNT: &str = "blocks-";
 
 /// The most blocks of one snapshot: several terabytes.
@@ -27,12 +27,12 @@ pub(crate) const ONCE: &str = "once";
 /// One moment of the whole cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mark {
-    /// Its time.
+    /// The wall-clock time of the mark.
     pub time: UnixMillis,
     /// The last entry of each group, by group; 0 for an id that no shard has.
     pub indexes: Vec<Index>,
-    /// The transactions that are committed, although some shard has only prepared them. All other prepared
-    /// ones are to be rolled back.
+    /// The transactions that are committed, although some shard has only prepared them. A restore rolls back
+    /// all other prepared transactions.
     pub committed: Vec<TxId>,
     /// The highest revision that a shard has issued.
     pub revision: Revision,
@@ -43,11 +43,11 @@ pub struct Mark {
 pub struct Manifest {
     /// The cluster's id.
     pub cluster: u128,
-    /// The moment of its snapshots.
+    /// The moment of the backup's snapshots.
     pub mark: Mark,
-    /// Its snapshots, the catalog first.
+    /// The backup's snapshots, the catalog first.
     pub parts: Vec<Part>,
-    /// The node whose replica of the available databases it has.
+    /// The node whose replica of the available databases is in the backup.
     pub available_from: Option<NodeId>,
     /// Descriptions of the databases that couldn't be reached.
     pub omitted: Vec<String>,
@@ -56,11 +56,11 @@ pub struct Manifest {
 /// One snapshot of a full backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// The group that it is of.
+    /// The group that the snapshot belongs to.
     pub owner: Owner,
-    /// The number of objects that hold its chunks.
+    /// The number of objects that hold the snapshot's chunks.
     pub blocks: u32,
-    /// Their size before compression.
+    /// The size of the blocks before compression.
     pub bytes: u64,
 }
 
@@ -69,31 +69,31 @@ pub struct Part {
 pub enum Owner {
     /// The meta group or a shard.
     Group(GroupId),
-    /// This node's local group.
+    /// The local group of the given node.
     Node(NodeId),
 }
 
 /// A piece of the logs of all groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Segment {
-    /// The name of the segment that it continues; empty for the first.
+    /// The name of the preceding segment; empty in the first segment.
     pub previous: String,
     /// A mark whose entries are all in this segment or earlier ones.
     pub mark: Option<Mark>,
     /// Consecutive encoded entries of each group that has any.
     pub ranges: Vec<(GroupId, Bytes)>,
-    /// The same for the source of the available databases.
+    /// Consecutive entries of the local group that is the source of the available databases.
     pub available: Option<AvailableRange>,
 }
 
 /// A piece of the log of one node's local group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AvailableRange {
-    /// The node.
+    /// The node that the local group belongs to.
     pub node: NodeId,
-    /// The term of all its entries.
+    /// The term of all entries in the range.
     pub term: Term,
-    /// Its last entry at the segment's mark, if that is in this segment or an earlier one.
+    /// The group's last entry at the segment's mark, if that entry is in this segment or an earlier segment.
     pub marked: Option<Index>,
     /// Consecutive encoded entries.
     pub entries: Bytes,
@@ -109,7 +109,8 @@ pub fn is_series(folder: &str) -> bool {
     parse_series(folder).is_some()
 }
 
-/// Whether a series is continuous, its time, and its cluster unless release 0.2.0 has named it.
+/// Parses a series' folder name: whether the series is continuous, its time, and its cluster. The names that
+/// release 0.2.0 wrote have no cluster.
 pub(crate) fn parse_series(folder: &str) -> Option<(bool, u64, Option<u128>)> {
     let [kind @ (CONTINUOUS | ONCE), time, rest] = folder.split('-').collect::<Vec<_>>()[..] else {
         return None;
@@ -145,19 +146,19 @@ impl Mark {
 }
 
 impl Manifest {
-    /// The name of the object that tells its number of blocks, in the full backup's folder.
+    /// The name of the empty object that states the number of blocks, in the folder `full`.
     pub fn block_count_name(&self, full: &str) -> String {
         format!("{full}/{BLOCK_COUNT}{}", self.parts.iter().map(|part| u64::from(part.blocks)).sum::<u64>())
     }
 }
 
 impl Part {
-    /// The name of one of its blocks, in the full backup's folder.
+    /// The name of one of the snapshot's blocks, in the folder `full`.
     pub fn block_name(&self, full: &str, block: u32) -> String {
         format!("{full}/{}-{block:06}", self.owner)
     }
 
-    /// The names of all its blocks.
+    /// The names of all the snapshot's blocks, in the folder `full`.
     pub fn block_names(&self, full: &str) -> Vec<String> {
         (0..self.blocks).map(|block| self.block_name(full, block)).collect()
     }
@@ -194,7 +195,7 @@ fn decode_all<T: Decode>(bytes: Bytes) -> Result<Vec<T>, DecodeError> {
 }
 
 impl Segment {
-    /// Its encoding, without copying the ranges.
+    /// Encodes the segment as a list of pieces, without copying the ranges.
     pub(crate) fn into_pieces(self) -> Vec<Bytes> {
         let mut header = Vec::new();
         let mut to = Encoder::new(&mut header);

@@ -1,5 +1,5 @@
-//! Reads the snapshots that a barrier has begun, and packs their chunks into blocks. It reads only as fast as
-//! the blocks are taken, so its memory is bounded, and it keeps the snapshots pinned meanwhile.
+//! Reads the snapshots that a barrier has begun, and packs their chunks into blocks. Chunks are read only as
+//! fast as the caller takes the blocks, so the memory is bounded. The snapshots stay pinned meanwhile.
 
 use crate::barrier::Cut;
 use crate::context::Context;
@@ -19,7 +19,7 @@ use storage::SnapshotId;
 const WINDOW: u32 = 8;
 /// The most blocks that wait to be taken.
 const READY_MAX: usize = 2;
-/// How often pins are renewed, and how often while the next snapshot is awaited.
+/// The interval at which pins are renewed, and the shorter interval while the next snapshot is being written.
 const PIN_INTERVAL: Duration = Duration::from_millis(400);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Chunks that haven't arrived after this long are requested again.
@@ -29,11 +29,11 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct Full {
     name: String,
-    /// Its parts grow as the snapshots are read.
+    /// The manifest, which gains a part whenever a snapshot has been read.
     manifest: Manifest,
     /// The snapshots that remain, the current one first.
     sources: VecDeque<Source>,
-    /// The current snapshot's next chunk to pack, and to request.
+    /// The numbers of the current snapshot's next chunk to pack, and of its next chunk to request.
     next: u32,
     requested: u32,
     arrived: BTreeMap<u32, Bytes>,
@@ -53,16 +53,16 @@ struct Source {
     node: NodeId,
     group: GroupId,
     id: SnapshotId,
-    /// Known once the snapshot is complete.
+    /// The number of chunks, which is known once the snapshot is complete.
     chunks: Option<u32>,
-    /// Its size; an estimate until then.
+    /// The snapshot's size, which is an estimate until the snapshot is complete.
     bytes: u64,
     seen_at: Time,
 }
 
 impl Full {
-    /// Begins to read the snapshots of `cut`, for the folder `name`. `has_log` if a log continues that of the
-    /// available databases.
+    /// Begins to read the snapshots of `cut`, for the folder `name`. `has_log` says whether the backup will
+    /// continue with the log of the available databases.
     pub(crate) fn new(cx: &Context, name: String, cut: Cut, has_log: bool) -> Self {
         let Cut { mark, held, source: available_from } = cut;
         let (now, me) = (cx.io.env.now(), cx.io.env.me());
@@ -70,7 +70,7 @@ impl Full {
         let omitted = databases.flat_map(|(index, database)| {
             let is_missing = database.mode == Mode::Available && available_from.is_none();
             let available = is_missing.then(|| format!("node {me} has no complete replica of it"));
-            // A removed node has left a database that others still have.
+            // A removed node's copy doesn't count as omitted if a member still has a copy of the database.
             let is_member =
                 |home: &NodeId| cx.raft.catalog().is_some_and(|it| it.active_member(*home).is_some());
             let has_member = database.homes().any(|home| is_member(&home));
@@ -118,17 +118,18 @@ impl Full {
         &self.manifest
     }
 
-    /// Whether a log of this node can be replayed on it.
+    /// Whether the backup keeps the CRDT state of `node`, so that the node's log can be replayed on the
+    /// backup.
     pub(crate) fn is_replayed(&self, node: NodeId) -> bool {
         self.replayed == Some(Owner::Node(node))
     }
 
-    /// The local databases that it has, each with its node.
+    /// The local databases in the backup, each with its node.
     pub(crate) fn local_databases(&self) -> &[(DatabaseId, NodeId)] {
         &self.local
     }
 
-    /// The bytes that have been read, and an estimate of all.
+    /// The number of bytes that have been read, and the estimated total.
     pub(crate) fn progress(&self) -> (u64, u64) {
         let finished: u64 = self.manifest.parts.iter().map(|part| part.bytes).sum();
         let current = self.sources.front().map_or(0, |source| source.part.bytes);
@@ -136,7 +137,7 @@ impl Full {
         (finished + current, finished + remaining)
     }
 
-    /// Handles a message, if it tells the state of its snapshots.
+    /// Handles a message, if it reports the state of this backup's snapshots.
     pub(crate) fn handle_message(&mut self, cx: &Context, from: NodeId, message: &BackupMessage) {
         let BackupMessage::Pinned(snapshots) = message else { return };
         for PinnedSnapshot { group, id, state } in snapshots {
@@ -195,7 +196,7 @@ impl Full {
         self.ready.pop_front()
     }
 
-    /// The manifest, once all blocks have been taken. It must be stored after them.
+    /// The manifest, once all blocks have been taken. The manifest must be stored after the blocks.
     pub(crate) fn manifest_object(&self) -> Option<Object> {
         let object =
             || Object { name: format!("{}/{MANIFEST}", self.name), pieces: vec![self.manifest.to_bytes()] };

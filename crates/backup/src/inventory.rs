@@ -1,8 +1,9 @@
 //! The backups at a location, and the moments that can be restored. Objects with other names are ignored, and
 //! never deleted.
 //!
-//! The names tell most: a moment needs a full backup with a manifest, and every segment from there on.
-//! `inspection` checks the full backups against their manifests, and `retention` chooses what to delete.
+//! The objects' names suffice for most questions: a moment needs a full backup with a manifest, and every
+//! segment from there on. `inspection` checks the full backups against their manifests, and `retention`
+//! chooses the objects to delete.
 
 use crate::format::{MANIFEST, parse_series};
 use base::UnixMillis;
@@ -19,95 +20,96 @@ pub use retention::Scope;
 /// An object in a listing.
 #[derive(Clone, Debug)]
 pub struct Listed {
-    /// Its name.
+    /// The object's name.
     pub name: String,
-    /// Its stored size.
+    /// The object's size in the store.
     pub bytes: u64,
-    /// When it was stored.
+    /// When the object was stored.
     pub stored_at: UnixMillis,
 }
 
 /// All backups at a location.
 #[derive(Debug, Default)]
 pub struct Inventory {
-    /// Oldest first.
+    /// All series, oldest first.
     pub series: Vec<Series>,
 }
 
 /// A single full backup, or a log without gaps and the full backups along it.
 #[derive(Debug, Default)]
 pub struct Series {
-    /// Its folder.
+    /// The series' folder.
     pub name: String,
-    /// Whether it belongs to a continuous backup.
+    /// Whether the series belongs to a continuous backup.
     pub is_continuous: bool,
-    /// The cluster that it is of. Of release 0.2.0's, only a readable manifest tells that.
+    /// The id of the cluster that was backed up. For a series of release 0.2.0, only a readable manifest has
+    /// the id.
     pub cluster: Option<u128>,
-    /// Oldest first.
+    /// The full backups, oldest first.
     pub fulls: Vec<StoredFull>,
-    /// By number. Two leaders may have stored one with the same number.
+    /// The segments, sorted by number. Two leaders may have stored segments with the same number.
     pub segments: Vec<StoredSegment>,
 }
 
 /// A full backup, complete or not.
 #[derive(Debug, Default)]
 pub struct StoredFull {
-    /// Its folder.
+    /// The backup's folder.
     pub name: String,
-    /// Its moment.
+    /// The time of the backup's mark.
     pub time: UnixMillis,
-    /// The segment in which its log continues.
+    /// The number of the segment in which the log continues after this backup.
     pub first_segment: u64,
-    /// Whether it is whole.
+    /// Whether the backup has all its objects.
     pub condition: Condition,
-    /// Whether it is encrypted, if it has a manifest that tells.
+    /// Whether the backup is encrypted; `None` if its manifest is missing or faulty.
     pub is_encrypted: Option<bool>,
-    /// The databases that it lacks, as far as its manifest can be read.
+    /// The databases that the backup lacks; empty if its manifest can't be read.
     pub omitted: Vec<String>,
-    /// Its objects, the manifest first.
+    /// The backup's objects, the manifest first.
     pub objects: Vec<Listed>,
 }
 
 /// The state of a full backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Condition {
-    /// It has no manifest: it is being written, or was interrupted.
+    /// The backup has no manifest: it is being written, or was interrupted.
     #[default]
     Incomplete,
-    /// It has a manifest, but its blocks can't be checked without another key.
+    /// The backup has a manifest, but its blocks can't be checked without another key.
     Unchecked,
-    /// All its blocks are there.
+    /// All blocks of the backup exist.
     Sound,
-    /// It can't be restored, for this reason.
+    /// The backup can't be restored, for the given reason.
     Faulty(String),
 }
 
-/// A segment.
+/// A segment of the log, as a listing shows it.
 #[derive(Debug)]
 pub struct StoredSegment {
     /// The object.
     pub object: Listed,
-    /// Its number.
+    /// The segment's number within its series.
     pub number: u64,
-    /// The time of its mark.
+    /// The time of the segment's mark, if it has a mark.
     pub mark: Option<UnixMillis>,
 }
 
 /// A moment that can be restored.
 #[derive(Clone, Copy, Debug)]
 pub struct Point<'a> {
-    /// Its time.
+    /// The time of the moment.
     pub time: UnixMillis,
-    /// The series that has it.
+    /// The series that contains the moment.
     pub series: &'a Series,
     /// The full backup to begin with.
     pub full: &'a StoredFull,
-    /// The segments that lead on from there. The last has the mark.
+    /// The segments that follow the full backup. The last segment has the moment's mark.
     pub segments: &'a [StoredSegment],
 }
 
 impl Inventory {
-    /// Sorts a listing.
+    /// Groups the objects of a listing into series, full backups and segments.
     fn new(listing: impl IntoIterator<Item = Listed>) -> Self {
         let mut all: BTreeMap<(u64, String), Series> = BTreeMap::new();
         for object in listing {
@@ -145,7 +147,7 @@ impl Inventory {
         }
     }
 
-    /// The clusters that have complete backups; `None` stands for the unknown ones.
+    /// The clusters that have complete backups. `None` stands for backups whose cluster is unknown.
     pub fn clusters(&self) -> BTreeSet<Option<u128>> {
         let complete = self.series.iter().filter(|series| series.fulls.iter().any(StoredFull::is_complete));
         complete.map(|series| series.cluster).collect()
@@ -153,19 +155,19 @@ impl Inventory {
 }
 
 impl StoredFull {
-    /// Whether it has a manifest.
+    /// Whether the backup has a manifest.
     pub fn is_complete(&self) -> bool {
         self.condition != Condition::Incomplete
     }
 
-    /// Whether it is complete, and no fault is known.
+    /// Whether the backup has a manifest, and no known fault.
     pub fn is_usable(&self) -> bool {
         matches!(self.condition, Condition::Sound | Condition::Unchecked)
     }
 }
 
 impl Series {
-    /// Its last moment at or before `time` that has all its objects.
+    /// The series' last moment at or before `time` that has all its objects.
     pub fn point(&self, time: UnixMillis) -> Option<Point<'_>> {
         let full = self.fulls.iter().rfind(|full| full.is_usable() && full.time <= time)?;
         let (log, gap) = (self.log_of(full), self.gap_after(full));
@@ -178,7 +180,7 @@ impl Series {
         Some(Point { time, series: self, full, segments })
     }
 
-    /// The number of the first segment after a full backup that is missing, although a later one is there.
+    /// The number of the first segment after `full` that is missing although a later segment exists.
     pub fn gap_after(&self, full: &StoredFull) -> Option<u64> {
         let mut next = full.first_segment;
         for segment in self.log_of(full).iter().filter(|segment| segment.object.bytes > 0) {
@@ -190,24 +192,25 @@ impl Series {
         None
     }
 
-    /// Says that a segment is missing. Only the beginning of its name is known.
+    /// The message that segment `number` is missing. Only the beginning of the segment's name is known.
     pub fn missing_segment(&self, number: u64) -> String {
         format!("{}/log/{number:010}-* is missing", self.name)
     }
 
-    /// The time of the last moment at or before `time` that was stored, whatever has become of it.
+    /// The time of the last moment at or before `time` that was stored, even if it can't be restored any
+    /// more.
     fn last_stored(&self, time: UnixMillis) -> Option<UnixMillis> {
         let full = self.fulls.iter().rfind(|full| full.is_complete() && full.time <= time)?;
         let marks = self.log_of(full).iter().filter_map(|segment| segment.mark);
         marks.filter(|at| *at <= time).chain([full.time]).max()
     }
 
-    /// Its last moment.
+    /// The series' last moment that can be restored.
     pub fn newest(&self) -> Option<Point<'_>> {
         self.point(UnixMillis(u64::MAX))
     }
 
-    /// All segments that follow one of its full backups.
+    /// All segments that follow `full`, which is a full backup of this series.
     pub fn log_of(&self, full: &StoredFull) -> &[StoredSegment] {
         &self.segments[self.segments.partition_point(|segment| segment.number < full.first_segment)..]
     }

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 /// The most clients that read a backup from one node at a time.
 const DOWNLOADS_MAX: usize = 4;
 
-/// Under a memory cap, the backlogs take at most this fraction of it.
+/// Under a memory cap, the backlogs take at most the cap divided by this number.
 const BACKLOG_SHARE: u64 = 8;
 
 /// A node's part in backups.
@@ -57,8 +57,9 @@ impl Backups {
         self.is_due = true;
     }
 
-    /// Periodic work. While the node `is_starting`, its catalog may not show a backup that needs the entries
-    /// that it replays. `has_available` says whether its replica of the available databases is complete.
+    /// Periodic work: trims the replicas' backlogs. While the node `is_starting`, the backlogs are kept,
+    /// because the catalog may not yet show a backup that needs the replayed entries. `has_available` says
+    /// whether the node's replica of the available databases is complete.
     pub fn tick(&mut self, io: &mut Io, raft: &mut MultiRaft, is_starting: bool, has_available: bool) {
         (self.is_due, self.has_available) = (true, has_available);
         let backup = raft.catalog().and_then(|catalog| catalog.backup());
@@ -80,8 +81,8 @@ impl Backups {
         raft.trim_backlogs(&shipped, if is_starting || backup.is_some() { bytes_max } else { 0 });
     }
 
-    /// Does all that is due. The groups must just have been flushed, so that a barrier finds no atomic write
-    /// half applied.
+    /// Does all backup work that is due. The groups must just have been flushed, so that a barrier finds no
+    /// atomic write half applied.
     #[inline]
     pub fn flush(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         if std::mem::take(&mut self.is_due) {
@@ -133,7 +134,7 @@ impl Backups {
         continuous.chain(self.downloads.values().filter_map(Download::pending_mark)).collect()
     }
 
-    /// Begins a full backup for a client, in place of its last one.
+    /// Begins a full backup for a client, which replaces the client's previous download.
     pub fn open_download(&mut self, client: ClientId, now: Time) -> Result<(), String> {
         if self.downloads.len() >= DOWNLOADS_MAX && !self.downloads.contains_key(&client) {
             return Err(format!(
@@ -168,7 +169,7 @@ impl Backups {
         self.checks.begin(cx, ticket, plan)
     }
 
-    /// The client whose check has ended, and its plan if that may start.
+    /// Returns a client whose check of a location has ended, with the plan that may start or with the error.
     pub fn poll_check(&mut self, now: Time) -> Option<(ReplyTicket, Result<BackupPlan, String>)> {
         self.checks.poll(now)
     }

@@ -1,5 +1,5 @@
-//! Schedules the shipper's work on what is stored already: audits, which check that the newest moment still
-//! has all its objects, and retention.
+//! Schedules the shipper's work on the stored objects: retention, and audits, which check that the newest
+//! moment still has all its objects.
 
 use crate::access::{Access, TIMEOUT};
 use crate::context::{Archived, Context};
@@ -9,13 +9,14 @@ use env::api::{ArchiveAction, ArchiveError, Extent, Level};
 
 /// The shortest and the longest time between two audits.
 const AUDIT_INTERVAL: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
-/// Within those, audits take at most this fraction of the time. A long log takes many requests to list.
+/// Within `AUDIT_INTERVAL`, the pause after an audit is this many times the audit's duration. A long log
+/// takes many requests to list.
 const AUDIT_SHARE: u32 = 50;
-/// The time after a failure of retention. It doubles with every further one, up to the second value.
+/// The base and the maximum of the pause after retention has failed. The pause doubles with every failure.
 const PRUNE_BACKOFF: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(600));
 /// After this long, a request for retention counts as lost.
 const PRUNE_TIMEOUT: Duration = Duration::from_secs(1800);
-/// Audits are reported after this many have failed in a row.
+/// A problem is reported after this many audits have failed in a row.
 const AUDIT_FAILURES_MAX: u32 = 3;
 
 /// The state of audits and retention.
@@ -34,7 +35,8 @@ pub(crate) struct Maintenance {
 }
 
 impl Maintenance {
-    /// `prune_error` is the last leader's, whose retention is then repeated.
+    /// `prune_error` is the error that the previous leader reported. If there is an error, retention is
+    /// repeated.
     pub(crate) fn new(prune_error: Option<String>) -> Self {
         Self { prune_at: prune_error.is_some().then_some(Time::ZERO), prune_error, ..Self::default() }
     }
@@ -44,7 +46,7 @@ impl Maintenance {
         self.prune_error.as_ref()
     }
 
-    /// A sentence, if audits keep failing.
+    /// The problem to report if audits keep failing.
     pub(crate) fn problem(&self) -> Option<String> {
         (self.audit_failures >= AUDIT_FAILURES_MAX)
             .then(|| format!("what is stored can't be checked: {}", self.audit_error))
@@ -55,13 +57,14 @@ impl Maintenance {
         self.audit_at = Time::ZERO;
     }
 
-    /// Makes an audit of a new full backup due, and retention. The audit in flight is about the last one,
-    /// which retention may delete.
+    /// Makes retention and an audit of the new full backup due. An audit in flight is dropped, because it
+    /// checks the previous full backup, which retention may delete.
     pub(crate) fn handle_full_stored(&mut self) {
         (self.audit, self.audit_at, self.prune_at) = (None, Time::ZERO, Some(Time::ZERO));
     }
 
-    /// Handles a result. Returns a series and what is missing of it, if an audit has found that.
+    /// Handles a result of the store. If an audit has found an object missing, returns the series' name and a
+    /// sentence that names the object.
     pub(crate) fn handle_archived(
         &mut self,
         cx: &mut Context,

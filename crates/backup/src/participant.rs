@@ -1,5 +1,5 @@
-//! A node's answers to whichever node takes a backup: it pauses for a barrier, pins snapshots, and sends log
-//! entries. A pause ends by this node's own timeout, whatever becomes of the other.
+//! A node's answers to the node that takes a backup: pausing for a barrier, pinning snapshots, and sending
+//! log entries. A pause ends by this node's own timeout, even if the initiator has failed.
 
 use crate::context::Context;
 use base::{GroupId, Index, NodeId, Time};
@@ -24,8 +24,8 @@ enum Stage {
     Idle,
     /// The shards are paused, until this time at most.
     Holding(Time),
-    /// Each group must apply an entry after the given index. That one is proposed after the release, so it
-    /// proves that no other leader had committed anything before.
+    /// Each group must apply an entry after the given index. Such an entry is proposed after the release, so
+    /// it proves that no other leader had committed anything before the release.
     Confirming(Vec<(ReleasedGroup, Index)>),
 }
 
@@ -171,7 +171,7 @@ fn hold(cx: &mut Context, snapshots: bool, local: bool) -> Vec<HeldGroup> {
     held
 }
 
-/// Whether a shard has a transaction whose swap the catalog lacks.
+/// Whether a shard has applied a transaction's swap of databases that this node's catalog still lacks.
 fn awaits_swap(cx: &Context, replica: &Replica) -> bool {
     if base::bug!(cx.io.env.config().bugs.mark_ignores_swap) {
         return false;
@@ -190,7 +190,7 @@ fn is_splitting(cx: &Context, replica: &Replica) -> bool {
         || replica.machine().ownership().and_then(|own| own.last_child).is_some_and(is_unknown)
 }
 
-/// About one object's worth of the local replica's backlog.
+/// Reads about one object's worth of entries from the local replica's backlog, starting at `first`.
 pub(crate) fn read_range(cx: &Context, group: GroupId, first: Index) -> EntryRange {
     let mut room = cx.object_bytes() as isize;
     let backlog = cx.raft.replica(group).and_then(|replica| replica.backlog_from(first));

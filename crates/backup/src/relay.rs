@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 /// The requests that this node executes for others.
 #[derive(Debug, Default)]
 pub(crate) struct Relay {
-    /// The asker and its id, by this node's id.
+    /// The requesting node and its request id, by the id of this node's request to the store.
     pending: BTreeMap<u64, (NodeId, u64)>,
 }
 

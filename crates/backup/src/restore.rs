@@ -1,9 +1,10 @@
-//! Reads one moment of a backup: first its catalog, then the keys of one part after the other.
+//! Reads one moment of a backup: first the catalog, then the keys of each part in turn.
 //!
 //! The log is read once, checked for gaps, and sorted by group into a [`Spool`]. A shard's log is then
-//! replayed on the keys that it touches. Only those are in memory, and only for one shard at a time, with
-//! those that were split off it since the full backup. Values beyond a cache's size go to a temporary file.
-//! The log of the available databases is replayed on all data of its node's local group.
+//! replayed on the keys that the log touches. Only these keys are in memory, and only for one shard at a
+//! time, together with the shards that were split off it since the full backup. Values that exceed the cache
+//! go to a temporary file. The log of the available databases is replayed on all data of the source's local
+//! group.
 //!
 //! Every error names the object that is missing or damaged.
 
@@ -44,8 +45,8 @@ pub type KeyPiece = Piece<AssembledKey>;
 
 /// A store of objects.
 pub trait Archive {
-    /// Calls `visit` with the name and content of each object, in order. Fails at the first that is missing
-    /// or damaged, and names it.
+    /// Calls `visit` with the name and content of each object, in order. Fails at the first object that is
+    /// missing or damaged, and names that object.
     fn read(
         &self,
         names: &[String],
@@ -67,7 +68,7 @@ pub struct LogReader {
     first_segment: u64,
     last: Vec<Index>,
     names: BTreeSet<String>,
-    /// The full backup's node of the available databases, and its time.
+    /// The node whose available databases are in the full backup, and the backup's time.
     source: Option<NodeId>,
     since: UnixMillis,
     available: Vec<AvailableMark>,
@@ -82,7 +83,7 @@ struct AvailableMark {
 }
 
 impl LogReader {
-    /// For the log after a full backup.
+    /// A reader of the log that follows `full`.
     pub fn new(full: &StoredFull, manifest: &Manifest) -> Self {
         Self {
             first_segment: full.first_segment,
@@ -160,7 +161,7 @@ pub fn read_manifest(archive: &dyn Archive, full: &str) -> Result<Manifest, Stri
 pub struct OpenError {
     /// The cause.
     pub cause: String,
-    /// The last moment whose log was read before it.
+    /// The last moment whose log was read before the error.
     pub readable_until: Option<UnixMillis>,
 }
 
@@ -224,27 +225,28 @@ impl<'a> Restore<'a> {
         })
     }
 
-    /// The folder of the full backup that it begins with.
+    /// The folder of the full backup that the restore begins with.
     pub fn full_name(&self) -> &str {
         &self.full
     }
 
-    /// The manifest of that backup.
+    /// The manifest of the full backup that the restore begins with.
     pub fn manifest(&self) -> &Manifest {
         &self.manifest
     }
 
-    /// The moment.
+    /// The mark of the moment that is restored.
     pub fn mark(&self) -> &Mark {
         &self.mark
     }
 
-    /// The moment of the available databases, once their part has been read. It is earlier if their log ends.
+    /// The time to which the available databases are restored, once their part has been read. This time
+    /// precedes the mark if their log ends early.
     pub fn available_at(&self) -> UnixMillis {
         self.available_at.get()
     }
 
-    /// The catalog at that moment.
+    /// The catalog at the moment that is restored.
     pub fn catalog(&self) -> Result<Catalog, String> {
         let mut machine = self.load_catalog()?;
         self.visit_log(GroupId::META, &mut |entry| self.replay(&mut machine, entry))?;
@@ -266,13 +268,14 @@ impl<'a> Restore<'a> {
         }
     }
 
-    /// Like [`Restore::read_pieces`], but puts each value together in memory.
+    /// Calls `emit` with every key of a part, as [`Restore::read_pieces`] does, but assembles each value in
+    /// memory.
     pub fn read_keys(&self, part: &Part, emit: Visit<'_, AssembledKey>) -> Result<(), String> {
         let mut assembler = Assembler::default();
         self.read_pieces(part, &mut |piece| assembler.push_piece(piece).map_or(Ok(()), &mut *emit))
     }
 
-    /// Calls `emit` with every key of a part, also with those of dropped databases. A large value comes in
+    /// Calls `emit` with every key of a part, including the keys of dropped databases. A large value comes in
     /// several pieces, between which other keys may come.
     pub fn read_pieces(&self, part: &Part, emit: Visit<'_, KeyPiece>) -> Result<(), String> {
         let mut footprint = Footprint::default();
@@ -287,7 +290,7 @@ impl<'a> Restore<'a> {
         while let Some(group) = unread.pop() {
             if read.insert(group) {
                 self.visit_log(group, &mut |entry| {
-                    // The child of a void split may not exist yet. The replay checks the others.
+                    // The child of a void split may not exist yet. The replay checks the other splits.
                     let child = Split::of_entry(entry).map(|split| split.child);
                     unread.extend(child.filter(|child| (child.0 as usize) < self.mark.indexes.len()));
                     footprint.add_entry(entry).map_err(|bad| self.too_new(bad.0))
@@ -333,7 +336,7 @@ impl<'a> Restore<'a> {
             Ok(())
         })?;
         let mut machine = loaded.ok_or_else(|| self.bad(format!("{} ends too early", part.owner)))?;
-        // A restart of the node begins another term, and a log that belongs to a later full backup.
+        // A restart of the node begins another term, whose log belongs to a later full backup.
         let first = self.available.first().filter(|first| has_state && first.index >= machine.applied());
         let marks: Vec<_> =
             self.available.iter().take_while(|it| Some(it.term) == first.map(|it| it.term)).collect();

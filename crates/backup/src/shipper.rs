@@ -1,11 +1,11 @@
 //! Runs the continuous backup on the meta group's leader: it takes marks, stores segments and full backups,
 //! and records its progress in the catalog, from where the next leader continues.
 //!
-//! Invariant: a segment is stored only once the catalog has recorded the one before. So a deposed leader
-//! leaves at most one that its successor doesn't know, and both continue the same log.
+//! Invariant: a segment is stored only once the catalog has recorded the previous segment. So a deposed
+//! leader leaves at most one segment that its successor doesn't know, and both leaders continue the same log.
 //!
-//! A moment is reported as restorable only after the store has been seen to hold the segment before it. While
-//! nothing changes, most marks aren't stored: the last stored one has the same data.
+//! A moment is reported as restorable only after the store has been seen to hold the preceding segment. While
+//! nothing changes, most marks aren't stored, because the last stored mark has the same data.
 
 use crate::access::Access;
 use crate::available_log::AvailableLog;
@@ -31,16 +31,17 @@ use shard::op::Op;
 
 /// The time between two marks.
 const MARK_INTERVAL: Duration = Duration::from_secs(2);
-/// The time after a void mark.
+/// The pause after a void mark, before the next barrier.
 const MARK_RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// Void marks are reported once there has been no other for this long.
+/// Void marks are reported as an error once no mark has succeeded for this long.
 const MARK_OVERDUE: Duration = Duration::from_secs(8);
-/// A full backup is given up if a block still fails after this long. Its snapshots keep the nodes' WALs from
-/// being compacted.
+/// A full backup is given up if storing a block still fails after this long, because the backup's pinned
+/// snapshots keep the nodes' WALs from being compacted.
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(120);
-/// The time after a full backup was given up. It doubles with every further one, up to the second value.
+/// The first and the longest pause after a full backup was given up. The pause doubles with every failure.
 const FULL_BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(64));
-/// A full backup is due early when the log since the last is twice its size, and at least this long.
+/// A full backup is due early once the log since the last full backup exceeds both twice that backup's size
+/// and this many bytes.
 const LOG_BYTES_MIN: u64 = 4 << 30;
 /// The longest error that the catalog keeps.
 const ERROR_CHARS_MAX: usize = 400;
@@ -66,10 +67,10 @@ pub(crate) struct Shipper {
     segment: Option<Upload>,
     full: Option<FullUpload>,
     full_at: Time,
-    /// Whether the last barrier took a mark, and found all groups able to take snapshots. A barrier for a
-    /// full backup abandons their routine snapshots, so none is tried otherwise.
+    /// Whether the last barrier took a mark, and found all groups able to take snapshots. A full backup is
+    /// tried only then, because its barrier makes the groups abandon their routine snapshots.
     may_begin_full: bool,
-    /// The failures in a row, and those of them that came after the barrier.
+    /// The consecutive failures of full backups, and how many of these failures came after the barrier.
     full_failures: u32,
     fulls_given_up: u32,
     errors: Errors,
@@ -86,12 +87,13 @@ struct Position {
 /// A segment on its way to the store.
 #[derive(Debug)]
 struct Upload {
-    /// `None` for a mark that needn't be stored.
+    /// The segment's object; `None` for a mark that needn't be stored.
     object: Option<Object>,
     request: Option<u64>,
     mark: Option<UnixMillis>,
     shipped: Vec<Index>,
-    /// The source of the available databases after it, and whether its mark has them.
+    /// The position of the available databases' source after this segment, and whether the segment's mark
+    /// covers the available databases.
     source: Option<AvailableSource>,
     has_available: bool,
 }
@@ -113,12 +115,12 @@ struct Block {
     request: Option<u64>,
 }
 
-/// The last failure of each activity, until it succeeds.
+/// The last failure of marks and of full backups, each kept until the next success.
 #[derive(Debug, Default)]
 struct Errors {
     mark: Option<String>,
     full: Option<String>,
-    /// What the newest full backup lacks.
+    /// One sentence for each database that the newest full backup lacks.
     omissions: Vec<String>,
 }
 
@@ -158,8 +160,8 @@ impl Shipper {
         }
     }
 
-    /// Takes note of the catalog's state. Returns false if that isn't this shipper's, which must then be
-    /// replaced.
+    /// Updates the shipper from the catalog's state. Returns false if the plan, the term or the recorded
+    /// progress isn't this shipper's, or if a report is overdue. The shipper must then be replaced.
     pub(crate) fn follow(&mut self, backup: &ContinuousBackup, term: Term, now: Time) -> bool {
         if let Some((reported, _)) = self.report.take_if(|(reported, _)| *reported == backup.progress) {
             self.recorded = reported;
@@ -222,7 +224,7 @@ impl Shipper {
         self.report(cx);
     }
 
-    /// Begins a new series, since an audit has found objects of the current one missing.
+    /// Ends `series` so that a new series begins, because an audit has found some of its objects missing.
     fn handle_loss(&mut self, cx: &mut Context, series: &str, what: String) {
         if self.progress.series.as_ref().is_none_or(|current| current.name != series) {
             return;
@@ -238,7 +240,7 @@ impl Shipper {
             let position = self.barrier.take().and_then(|(_, position)| position);
             self.end_barrier(cx, position, result);
         }
-        // Marks must be in order of time, though the last leader's clock may have been a little ahead.
+        // Marks must be in order of time, although the previous leader's clock may have been a little ahead.
         let ahead_ms = cx.io.env.agreed_wall().until(self.last_mark.plus(1));
         let is_early = (1..=2 * cx.io.env.config().clock_skew_max.as_millis() as u64).contains(&ahead_ms);
         if self.barrier.is_some() || self.report.is_some() || is_early {
@@ -262,7 +264,8 @@ impl Shipper {
         }
     }
 
-    /// Whether this node is the source of the available databases, or a full backup is about to make it that.
+    /// Whether this node is the source of the available databases, or may become the source in the full
+    /// backup whose barrier is running.
     pub(crate) fn may_read_local_log(&self, me: NodeId) -> bool {
         matches!(self.barrier, Some((_, Some(_)))) || self.available_log().is_some_and(|log| log.node() == me)
     }
@@ -279,8 +282,8 @@ impl Shipper {
             && databases.any(|database| database.mode == Mode::Available)
     }
 
-    /// Tells the log of the available databases of a mark. One for a full backup begins such a log if need
-    /// be.
+    /// Records a mark in the log of the available databases. The mark of a full backup begins a new log if
+    /// the current log can't be continued.
     fn mark_available(&mut self, cx: &Context, cut: &Cut, is_full: bool) {
         let (Some(tail), Some(node), now) = (&mut self.tail, cut.source, cx.io.env.now()) else { return };
         let applied = cut.held[&Owner::Node(node)].1.applied;
@@ -458,7 +461,7 @@ impl Shipper {
             (self.full_at, self.fulls_given_up) = (cx.io.env.now() + backoff, self.fulls_given_up + 1);
         }
         self.full_failures += 1;
-        // Single barriers fail in the ordinary course of things.
+        // A few barriers fail in normal operation, so only repeated failures are reported.
         if had_begun || self.full_failures > 4 {
             self.errors.full = Some(format!("a full backup has failed: {why}"));
         }
@@ -474,7 +477,8 @@ impl Shipper {
         }
         self.progress.restorable_at = Some(restorable_at);
         self.record_coverage(&full);
-        // A store that can't keep up mustn't cause one full backup after the other.
+        // Pause for as long as this backup took, so that a slow store doesn't cause full backups back to
+        // back.
         self.full_at = now + now.since(began);
         (self.full_failures, self.fulls_given_up, self.errors.full) = (0, 0, None);
         let omitted = full.manifest().omitted.iter();
@@ -482,10 +486,10 @@ impl Shipper {
         self.maintenance.handle_full_stored();
     }
 
-    /// Records what a new full backup has of the local groups.
+    /// Records which available and local databases a new full backup covers.
     fn record_coverage(&mut self, full: &Full) {
         let (manifest, coverage) = (full.manifest(), &mut self.progress.coverage);
-        // A restore takes the newest full backup, also if that lacks them.
+        // A restore takes the newest full backup, even if that backup lacks the available databases.
         coverage.available_at = manifest.available_from.map(|_| manifest.mark.time);
         if let Some(source) = &mut coverage.source {
             source.has_base = full.is_replayed(source.node);

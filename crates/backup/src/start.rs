@@ -1,7 +1,9 @@
-//! The check before a continuous backup starts: this node stores the plan's object; every member must find
-//! it. So all have the same directory or bucket, working credentials, and the same key.
+//! The check before a continuous backup starts: this node stores the plan's object, and every member must
+//! find the object. That proves that all members have the same directory or bucket, working credentials, and
+//! the same key.
 //!
-//! A plan without a key adopts that of the nodes, if any of them has one.
+//! A plan without an encryption key adopts the key of the nodes' `--backup-key-file`, if a node has such a
+//! file.
 
 use crate::context::{Archived, Context};
 use crate::format::plan_name;
@@ -19,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
     own: Option<Check>,
-    /// The node that has asked, and its plan's id, by request to the store.
+    /// The requesting node and its plan's id, by the id of this node's request to the store.
     asked: BTreeMap<u64, (NodeId, u64)>,
 }
 
@@ -27,7 +29,7 @@ pub(crate) struct Checks {
 struct Check {
     ticket: ReplyTicket,
     plan: BackupPlan,
-    /// The request that stores the id.
+    /// The id of the request that stores the plan's object.
     put: u64,
     awaited: BTreeSet<NodeId>,
     errors: BTreeMap<NodeId, String>,
@@ -107,7 +109,7 @@ impl Checks {
     }
 }
 
-/// Whether a plan has no key, although this node has one.
+/// Whether a plan has no encryption key, although this node has a `--backup-key-file`.
 fn lacks_own_key(cx: &Context, plan: &BackupPlan) -> bool {
     !plan.location.is_encrypted() && cx.io.env.config().backup_key_file.is_some()
 }

@@ -1,5 +1,5 @@
-//! Collects the applied entries of all groups for the next segment. They come from this node's own backlogs
-//! where possible, and otherwise from any replica's.
+//! Collects the applied entries of all groups for the next segment. The entries come from this node's own
+//! backlogs where possible, and otherwise from the backlog of any other replica.
 
 use crate::available_log::AvailableLog;
 use crate::context::Context;
@@ -18,9 +18,9 @@ use std::collections::{BTreeMap, VecDeque};
 const OBJECTS_MAX: usize = 8;
 /// The most marks that wait for a store that is down.
 const MARKS_MAX: usize = 256;
-/// How often other nodes are asked while they have little.
+/// The interval at which another node is asked for entries while it has few to send.
 pub(crate) const FETCH_INTERVAL: Duration = Duration::from_millis(100);
-/// After this long, a request counts as lost.
+/// A request for entries counts as lost after this long.
 pub(crate) const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Entries are given up after this many refusals in a row from each voter, counting at least three voters.
 const MISSES_PER_VOTER: u32 = 2;
@@ -28,14 +28,14 @@ const MISSES_PER_VOTER: u32 = 2;
 /// The entries and marks that aren't in a segment yet.
 #[derive(Debug)]
 pub(crate) struct Tail {
-    /// By group.
+    /// The collected entries, indexed by group id.
     logs: Vec<Log>,
-    /// That of the available databases, if they have a source.
+    /// The collected log of the available databases, if they have a source.
     pub(crate) available: Option<AvailableLog>,
     marks: VecDeque<Mark>,
     /// When each node may be asked again.
     fetch_at: BTreeMap<NodeId, Time>,
-    /// When the groups without another replica count their next refusal.
+    /// When the groups without another reachable replica count their next miss.
     miss_at: Time,
 }
 
@@ -45,17 +45,17 @@ pub(crate) struct Log {
     /// The last collected entry.
     last: Index,
     range: Vec<u8>,
-    /// The last collected entry that changes what a restore gives.
+    /// The last collected entry that changes the result of a restore.
     changed: Index,
-    /// Its position at the last mark that a segment has taken.
+    /// The group's position at the last mark that a segment has taken.
     marked: Option<Index>,
-    /// Counts the requests that have brought nothing, to choose another replica.
+    /// Counts the requests that have brought no entries. The count selects the replica to ask next.
     turn: usize,
     misses: u32,
 }
 
 impl Tail {
-    /// Continues after these entries.
+    /// Begins to collect after `shipped`, the last stored entry of each group.
     pub(crate) fn new(shipped: &[Index]) -> Self {
         let logs = shipped.iter().copied().map(Log::after).collect();
         Self { logs, available: None, marks: VecDeque::new(), fetch_at: BTreeMap::new(), miss_at: Time::ZERO }
@@ -93,7 +93,7 @@ impl Tail {
         self.fetch_at.insert(from, cx.io.env.now() + if has_more { Duration::ZERO } else { FETCH_INTERVAL });
     }
 
-    /// Collects more entries. Fails with a group whose next entries no replica has.
+    /// Collects more entries. The error is a group whose next entries no replica has.
     pub(crate) fn collect(&mut self, cx: &mut Context) -> Result<(), GroupId> {
         for (child, origin) in cx.raft.catalog().into_iter().flat_map(|catalog| catalog.split_origins()) {
             if child.0 as usize >= self.logs.len() {
@@ -128,7 +128,7 @@ impl Tail {
             match sources.get(log.turn % sources.len().max(1)) {
                 Some(node) if self.fetch_at.get(node).is_some_and(|at| now < *at) => {}
                 Some(node) => requests.entry(*node).or_default().push(EntryRange { entries: None, ..own }),
-                // A group that has no leader either may yet get its replicas back.
+                // A miss counts only at the leader: a group without a leader may yet get its replicas back.
                 None => {
                     log.misses +=
                         u32::from(counts_misses && own.entries.is_none() && cx.raft.is_serving(group))
@@ -142,8 +142,8 @@ impl Tail {
         Ok(())
     }
 
-    /// Takes the next mark, if it is before `until` and the last segment's mark has the same data. Also
-    /// returns whether that holds for the available databases.
+    /// Takes the next mark, if it is before `until` and the last segment's mark has the same data. Returns
+    /// the mark's time, and whether the mark covers the available databases.
     pub(crate) fn poll_idle_mark(&mut self, cx: &Context, until: UnixMillis) -> Option<(UnixMillis, bool)> {
         let is_idle = self.logs.iter().all(Log::is_idle) && self.available.iter().all(AvailableLog::is_idle);
         let is_idle = is_idle || base::bug!(cx.io.env.config().bugs.backup_misses_changes);
@@ -154,7 +154,7 @@ impl Tail {
         Some((time, has_available))
     }
 
-    /// Takes a segment, if a mark is complete or there is enough to fill one.
+    /// Takes a segment, if a mark is complete or there are enough entries to fill a segment.
     pub(crate) fn poll_segment(&mut self, cx: &Context, previous: &str) -> Option<Segment> {
         let time = self.complete_mark(cx);
         let mark = self.marks.pop_front_if(|_| time.is_some());
@@ -191,7 +191,8 @@ impl Tail {
 }
 
 impl Log {
-    /// Continues after `last`. With 0, it stands for an id that no shard has.
+    /// A log that continues after `last`. If `last` is 0, the log is a placeholder for an id that no shard
+    /// has.
     pub(crate) fn after(last: Index) -> Self {
         Self { last, range: Vec::new(), changed: last, marked: None, turn: 0, misses: 0 }
     }
@@ -212,7 +213,7 @@ impl Log {
         self.marked = Some(index);
     }
 
-    /// Whether the last mark that a segment has taken has all changes.
+    /// Whether the last mark that a segment has taken covers all collected changes.
     pub(crate) fn is_idle(&self) -> bool {
         self.marked.is_some_and(|marked| self.changed <= marked)
     }
@@ -233,7 +234,8 @@ impl Log {
     }
 }
 
-/// False for elections, and for the entries by which the backup itself confirms and records its marks.
+/// Whether an entry changes the result of a restore. False for elections, ticks, digests, and the backup's
+/// own progress reports.
 fn changes_data(entry: &Entry) -> Result<bool, BadBatch> {
     let Payload::Command(batch) = &entry.payload else { return Ok(false) };
     let is_report = |command: &[u8]| {

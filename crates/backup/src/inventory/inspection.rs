@@ -7,31 +7,31 @@ use bytes::Bytes;
 use env::api::{ArchiveError, Extent};
 use std::collections::BTreeSet;
 
-/// A store whose objects can be listed. An error means that it couldn't be asked.
+/// A store whose objects can be listed. An error means that the request to the store has failed.
 pub trait Browse {
     /// The objects of series whose names begin with `prefix`, and sort after `after`.
     fn list(&self, prefix: &str, after: &str) -> Result<Vec<Listed>, String>;
-    /// Reads objects, with or without their key.
+    /// Reads objects as far as possible, also if their encryption key is missing.
     fn probe(&self, names: &[String]) -> Result<Vec<Probe>, String>;
 }
 
 /// An object, as far as it can be read.
 #[derive(Debug)]
 pub struct Probe {
-    /// Whether it is encrypted, unless it is faulty.
+    /// Whether the object is encrypted; `None` if the object is faulty.
     pub is_encrypted: Option<bool>,
-    /// Its content.
+    /// The object's content, or the reason why it can't be read.
     pub content: Content,
 }
 
 /// The content of an object.
 #[derive(Debug)]
 pub enum Content {
-    /// Its bytes.
+    /// The object's bytes.
     Readable(Bytes),
-    /// Its checksum is right, but it needs another key or a later release.
+    /// The checksum is right, but reading the object needs another key or a later release.
     Locked,
-    /// A sentence that names it as missing or damaged.
+    /// The object is missing or damaged. The sentence names the object.
     Faulty(String),
 }
 
@@ -45,7 +45,7 @@ impl Inventory {
         if !inventory.series.iter().any(Series::has_fault) {
             return Ok(inventory);
         }
-        // A listing may have missed an object that was stored meanwhile, and still show a later one.
+        // List again: a listing may miss an object that is stored meanwhile, and still show a later object.
         Self::inspect(store, list()?.into_iter().filter(|object| Some(object.stored_at) <= newest).collect())
     }
 
@@ -64,7 +64,7 @@ impl Inventory {
     }
 }
 
-/// Checks that the newest moment of a series has all its objects. It lists no others.
+/// Checks that the newest moment of a series has all its objects. Older objects aren't listed.
 pub fn audit(store: &dyn Browse, extent: &Extent) -> Result<(), ArchiveError> {
     let name = &extent.series;
     let fulls = |at: base::UnixMillis| store.list(&format!("{name}/full-"), &format!("{name}/full-{}", at.0));
@@ -72,7 +72,8 @@ pub fn audit(store: &dyn Browse, extent: &Extent) -> Result<(), ArchiveError> {
     let mut first = extent.segments.saturating_sub(1);
     if let Some(full_at) = extent.full_at {
         series = Inventory::inspect(store, fulls(full_at)?)?.series.pop().unwrap_or(series);
-        // A deposed leader may have stored a later one, and retention then have deleted the recorded one.
+        // A deposed leader may have stored a later full backup, and retention may then have deleted the
+        // backup that the catalog records.
         let Some(base) = series.fulls.iter().find(|full| full.is_usable()) else {
             return Err(ArchiveError::Missing(match series.fulls.first().map(|full| &full.condition) {
                 Some(Condition::Faulty(fault)) => fault.clone(),
@@ -98,7 +99,7 @@ impl Series {
 }
 
 impl StoredFull {
-    /// Sets its condition from its manifest, and returns its cluster.
+    /// Sets the backup's condition from its manifest, and returns the id of the cluster that was backed up.
     fn inspect(&mut self, Probe { is_encrypted, content }: Probe) -> Option<u128> {
         let mut cluster = None;
         self.is_encrypted = is_encrypted;

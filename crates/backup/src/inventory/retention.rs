@@ -1,23 +1,24 @@
 //! Chooses the objects that retention deletes.
 //!
-//! Invariant: a complete full backup is deleted only if its cluster has a later one that is sound, and
-//! that lacks no database unless this one does.
+//! Invariant: a complete full backup is deleted only if its cluster has a later full backup that is sound.
+//! The newest sound backup that lacks no database is always kept.
 
 use super::{Condition, Inventory, Listed, Series, StoredFull, StoredSegment};
 use base::UnixMillis;
 
-/// A backup counts as interrupted, and a continuous one as stopped, once nothing was added for this long.
+/// A full backup counts as interrupted, and a continuous backup as stopped, after this long without a new
+/// object.
 const ABANDONED_AFTER_MS: u64 = 3_600_000;
 
-/// The clocks of a cluster and of whoever reads its backups may differ by this much.
+/// The clocks of a cluster and of the program that reads its backups may differ by this much.
 const AHEAD_MS_MAX: u64 = 600_000;
 
 /// The backups that retention applies to.
 #[derive(Clone, Copy, Debug)]
 pub enum Scope {
-    /// All at the location.
+    /// All backups at the location.
     All,
-    /// The continuous ones of this cluster.
+    /// The continuous backups of the given cluster.
     Continuous(u128),
 }
 
@@ -38,7 +39,7 @@ impl Inventory {
         for series in self.series.iter().filter(|series| scope.contains(series)) {
             let reaches_cutoff = series.newest().is_some_and(|point| point.time >= cutoff);
             let base = series.point(cutoff).filter(|_| reaches_cutoff).map(|point| point.full.time);
-            // A single backup doesn't replace the base of a continuous one that may be running.
+            // A single backup doesn't replace the base of a continuous backup that may be running.
             let is_running = series.segments.last().is_some_and(|last| is_recent(&last.object));
             let peers = self.series.iter().filter(|other| {
                 scope.contains(other)
@@ -61,8 +62,8 @@ impl Inventory {
             let (kept, dropped): (Vec<_>, Vec<_>) = series.fulls.iter().partition(is_kept);
             expired.extend(dropped.iter().flat_map(|full| &full.objects));
             let first = kept.iter().map(|full| full.first_segment).min();
-            // The shipper looks for its last segment, which may precede the newest full backup. Without a
-            // full backup, the first may have just begun.
+            // Keep one segment more: the shipper looks for its last segment, which may precede the newest
+            // full backup. If a series has no full backup, its first full backup may have just begun.
             let is_expired = |segment: &&StoredSegment| {
                 first.map_or(!is_recent(&segment.object), |first| segment.number < first.saturating_sub(1))
             };
@@ -71,7 +72,8 @@ impl Inventory {
         expired
     }
 
-    /// The newest moment that is dated in the future and the newest other one, if there are both.
+    /// The newest moment among the series that are dated in the future, and the newest moment among the other
+    /// series, if both kinds exist.
     pub fn ambiguous_newest(&self, now: UnixMillis) -> Option<[UnixMillis; 2]> {
         let newest = |is_ahead| {
             let series = self.series.iter().filter(|series| series.is_ahead_of(now) == is_ahead);
@@ -82,12 +84,14 @@ impl Inventory {
 }
 
 impl Series {
-    /// Whether its last moment is dated in the future. A clock was wrong, so it may be older than all others.
+    /// Whether the series' last moment is dated in the future. A clock was wrong then, so the series may
+    /// really be older than all others.
     pub fn is_ahead_of(&self, now: UnixMillis) -> bool {
         self.newest().is_some_and(|point| now.until(point.time) > AHEAD_MS_MAX)
     }
 
-    /// The time of its last moment whose full backup is known to be sound, and the time of that one.
+    /// The time of the series' last moment whose full backup is known to be sound, and the time of that
+    /// backup.
     fn newest_sound(&self) -> Option<(UnixMillis, UnixMillis)> {
         let full = self.fulls.iter().rfind(|full| full.condition == Condition::Sound)?;
         let moment =

@@ -1,10 +1,10 @@
 //! ACL users: their passwords and permissions. Users are cluster-wide and stored in the catalog. Each node
 //! compiles them into an `Access`, so that checking a command is cheap.
 //!
-//! A user is stored as its rules, not as the commands that they match, so a release with more commands can
-//! read the same rules. For the same reason `User::apply_all` knows no command names: it must give the same
-//! state on every release. Names are validated once, in `Rule::parse`. Only digests of passwords are stored,
-//! logged or shown.
+//! A user is stored as its rules, not as the commands that the rules match, so a release with more commands
+//! can read the same rules. For the same reason `User::apply_all` knows no command names: it must give the
+//! same state on every release. Names are validated once, in `Rule::parse`. Only digests of passwords are
+//! stored, logged or shown.
 
 use bytes::Bytes;
 use password::PasswordDigest;
@@ -17,7 +17,7 @@ pub mod rules;
 #[cfg(test)]
 mod tests;
 
-/// The user of a connection that hasn't authenticated as another. It always exists.
+/// The name of the default user, which always exists. A connection has this user until it authenticates.
 pub const DEFAULT: &[u8] = b"default";
 
 /// How many users there may be.
@@ -32,7 +32,7 @@ pub(crate) const USER_BYTES_MAX: usize = 32 << 10;
 /// An ACL user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
-    /// Whether it may log in.
+    /// Whether the user may log in.
     pub enabled: bool,
     /// Whether any password is accepted (`nopass`).
     pub any_password: bool,
@@ -66,7 +66,7 @@ pub struct Selector {
 /// Allows or forbids commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandRule {
-    /// Whether it allows them.
+    /// Whether the rule allows the commands, or forbids them.
     pub allow: bool,
     /// The commands, in lowercase: `@category`, `command`, `container|subcommand` or `command|first-arg`.
     pub target: Box<str>,
@@ -91,12 +91,13 @@ impl User {
         Self { enabled: true, any_password: true, root, ..Self::new() }
     }
 
-    /// Whether it can log in without a password.
+    /// Whether the user can log in without a password.
     pub fn is_open(&self) -> bool {
         self.enabled && self.any_password
     }
 
-    /// Whether it can log in with this password. Takes the same time whichever password matches, if any.
+    /// Whether the user can log in with this password. Takes the same time whichever password matches, if
+    /// any.
     pub fn accepts(&self, password: &[u8]) -> bool {
         self.accepts_digest(&PasswordDigest::of(password))
     }
@@ -112,7 +113,7 @@ impl User {
         std::iter::once(&self.root).chain(&self.selectors)
     }
 
-    /// Its flags, as ACL GETUSER shows them.
+    /// The user's flags, as ACL GETUSER shows them.
     pub fn flags(&self) -> impl Iterator<Item = &'static str> + Clone {
         [
             (self.enabled, "on"),
@@ -125,7 +126,7 @@ impl User {
         .filter_map(|(set, flag)| set.then_some(flag))
     }
 
-    /// All its rules, as ACL LIST shows them. Applied to a new user, they recreate this one.
+    /// All the user's rules, as ACL LIST shows them. Applied to a new user, the rules recreate this user.
     pub fn describe(&self) -> Vec<u8> {
         let mut text = Vec::new();
         for flag in self.flags() {
@@ -154,7 +155,7 @@ impl Default for User {
 }
 
 impl Selector {
-    /// Its rules, as ACL LIST shows them.
+    /// The selector's rules, as ACL LIST shows them.
     pub fn describe(&self) -> Vec<u8> {
         let mut text = self.describe_keys();
         if !text.is_empty() {
@@ -172,7 +173,7 @@ impl Selector {
         text
     }
 
-    /// Its command rules.
+    /// The selector's command rules.
     pub fn describe_commands(&self) -> String {
         let mut text = if self.all_commands { "+@all" } else { "-@all" }.to_string();
         for rule in &self.commands {
@@ -182,7 +183,7 @@ impl Selector {
         text
     }
 
-    /// Its key rules; empty if no key is allowed.
+    /// The selector's key rules; empty if no key is allowed.
     pub fn describe_keys(&self) -> Vec<u8> {
         if self.all_keys {
             return b"~*".to_vec();
@@ -190,7 +191,7 @@ impl Selector {
         self.keys.iter().map(KeyPattern::describe).collect::<Vec<_>>().join(&b' ')
     }
 
-    /// Its channel rules; empty if no channel is allowed.
+    /// The selector's channel rules; empty if no channel is allowed.
     pub fn describe_channels(&self) -> Vec<u8> {
         if self.all_channels {
             return b"&*".to_vec();

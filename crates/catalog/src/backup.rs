@@ -8,7 +8,7 @@ use base::{DatabaseId, DatabaseIndex, Index, NodeId, Term, UnixMillis};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// The settings that suit one cluster's nodes, and that a restore leaves alone.
+/// The settings that depend on a cluster's nodes. A restore leaves these settings unchanged.
 pub const PLACEMENT_SETTINGS: [&str; 6] = [
     replication::FACTOR,
     replication::LEADER_ZONE,
@@ -26,8 +26,8 @@ pub const LAG_MS_MAX: u64 = 10_000;
 /// The shortest time between two full backups.
 const FULL_EVERY_MS_MIN: u64 = 1000;
 
-/// The key that holds the record of a restore, in each database that it is filling. So the record goes
-/// wherever the keys go: it is flushed, dropped and swapped with them.
+/// The key that holds the record of a restore, in each database that the restore is filling. The record thus
+/// shares the fate of the restored keys: it is flushed, dropped and swapped with them.
 pub const RESTORE_KEY: &[u8] = b"sihai:restore-in-progress";
 
 /// The names of a location's options.
@@ -56,7 +56,7 @@ pub mod option {
     pub(super) const OF_ENCRYPTION: [&str; 2] = [KEY_FILE, NODE_KEY];
 }
 
-/// Where backups are stored. It holds no secret, only the names of files that do.
+/// Where backups are stored. A location holds no secret, only the names of the files with the secrets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Location {
     /// A directory, or `s3://bucket/prefix`.
@@ -66,12 +66,13 @@ pub struct Location {
 }
 
 impl Location {
-    /// Whether its objects are encrypted.
+    /// Whether the location's objects are encrypted.
     pub fn is_encrypted(&self) -> bool {
         option::OF_ENCRYPTION.iter().any(|name| self.options.contains_key(*name))
     }
 
-    /// Refuses credentials, which the status would show, and options that would be ignored.
+    /// Rejects a location with credentials in a URL, which the status would show, or with options that would
+    /// be ignored.
     pub fn check(&self) -> Result<(), String> {
         let is_bucket = self.url.starts_with("s3://");
         if is_bucket && self.url.contains('@') {
@@ -98,24 +99,24 @@ impl Location {
 /// The arguments of a continuous backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BackupPlan {
-    /// A random number that tells it from earlier ones at the same location.
+    /// A random number that distinguishes this plan from earlier plans at the same location.
     pub id: u64,
-    /// Its location.
+    /// Where the backup is stored.
     pub location: Location,
     /// The longest time between two full backups.
     pub full_every_ms: u64,
-    /// How far back it can be restored.
+    /// How far back in time the backup can be restored.
     pub keep_ms: u64,
 }
 
 impl BackupPlan {
-    /// Refuses a plan that an operator can't have meant.
+    /// Rejects a plan with an invalid interval or location.
     pub fn check(&self) -> Result<(), String> {
         Self::check_interval(self.full_every_ms)?;
         self.location.check()
     }
 
-    /// Refuses a time between full backups with which the cluster would take them without a pause.
+    /// Rejects an interval so short that the cluster would take full backups without a pause.
     pub fn check_interval(full_every_ms: u64) -> Result<(), String> {
         match full_every_ms {
             FULL_EVERY_MS_MIN.. => Ok(()),
@@ -127,27 +128,27 @@ impl BackupPlan {
 /// A continuous backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContinuousBackup {
-    /// Its arguments.
+    /// The backup's arguments.
     pub plan: BackupPlan,
-    /// When it was started.
+    /// When the backup was started.
     pub started_at: UnixMillis,
-    /// How far it has come.
+    /// The progress that the meta group's leader has last reported.
     pub progress: BackupProgress,
 }
 
 /// A continuous backup that has ended. A new start at its location keeps its intervals.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoppedBackup {
-    /// Its arguments.
+    /// The arguments that the backup ran with.
     pub plan: BackupPlan,
-    /// Whether a recovery has stopped it, and no operator has confirmed that.
+    /// Whether a recovery has stopped the backup, and no operator has confirmed the stop.
     pub is_by_recovery: bool,
 }
 
 /// The state from which any leader of the meta group continues a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BackupProgress {
-    /// Counts the reports. Each builds on its predecessor, so a deposed leader's report is rejected.
+    /// Counts the reports. Each report must follow its predecessor, so a deposed leader's report is rejected.
     pub version: u64,
     /// The series that is being extended.
     pub series: Option<SeriesProgress>,
@@ -155,29 +156,29 @@ pub struct BackupProgress {
     pub restorable_at: Option<UnixMillis>,
     /// The last failure, until something succeeds.
     pub error: Option<String>,
-    /// What else an operator must know. Empty before cluster version 17.
+    /// Further faults that an operator must know. Empty in a record from before cluster version 17.
     pub findings: Findings,
-    /// What it has of the databases that aren't consistent. Empty before cluster version 22.
+    /// The coverage of available and local databases. Empty in a record from before cluster version 22.
     pub coverage: Coverage,
 }
 
-/// What a continuous backup has of the nodes' local groups.
+/// The available and local databases that a continuous backup covers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
     /// The log that is being stored for the available databases.
     pub source: Option<AvailableSource>,
-    /// The newest moment at which they can be restored.
+    /// The newest moment to which the available databases can be restored.
     pub available_at: Option<UnixMillis>,
     /// The local databases in the newest full backup, each with its node.
     pub local: Vec<(DatabaseId, NodeId)>,
 }
 
-/// The node whose local group's log a series has.
+/// The node whose local group's log a series stores, for the available databases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AvailableSource {
     /// The node.
     pub node: NodeId,
-    /// The term of its local group. It ends with a restart, which may lose applied entries.
+    /// The term of the node's local group. A term ends with a restart, which may lose applied entries.
     pub term: Term,
     /// The last stored entry.
     pub shipped: Index,
@@ -186,7 +187,7 @@ pub struct AvailableSource {
 }
 
 impl Coverage {
-    /// Whether it has nothing.
+    /// Whether the backup covers no available or local database.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -195,16 +196,16 @@ impl Coverage {
 /// Faults of a continuous backup that needn't make it fall behind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// When stored objects were last found missing, so that a new series began, and which.
+    /// When stored objects were last found missing, so that a new series began, and which object was missing.
     pub loss: Option<(UnixMillis, String)>,
-    /// Why old backups weren't deleted, until they are.
+    /// Why old backups weren't deleted. Cleared once retention succeeds.
     pub retention: Option<String>,
     /// The nodes that don't reach the location, and full backups that fail, as sentences.
     pub problems: Vec<String>,
 }
 
 impl Findings {
-    /// Whether there are none.
+    /// Whether there are no findings.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -213,11 +214,11 @@ impl Findings {
 /// The end of a series: a log without gaps, and the full backups along it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SeriesProgress {
-    /// Its name.
+    /// The series' name.
     pub name: String,
     /// The number of stored segments.
     pub segments: u64,
-    /// The last one's name; empty if there is none.
+    /// The name of the last stored segment; empty if there is none.
     pub last_segment: String,
     /// The last stored entry of each group, by group.
     pub shipped: Vec<Index>,
@@ -225,9 +226,9 @@ pub struct SeriesProgress {
     pub mark_at: UnixMillis,
     /// The time of the newest complete full backup.
     pub full_at: Option<UnixMillis>,
-    /// Its size before compression.
+    /// The size of the newest full backup before compression.
     pub full_bytes: u64,
-    /// The size of the segments since.
+    /// The size of the segments since the newest full backup.
     pub log_bytes: u64,
 }
 
@@ -236,13 +237,15 @@ pub struct SeriesProgress {
 pub enum BackupChange {
     /// Starts the continuous backup at this time, or changes its intervals.
     Start(BackupPlan, UnixMillis),
-    /// Stops it.
+    /// Stops the continuous backup.
     Stop,
     /// Records the progress of the plan with this id.
     Report(u64, Box<BackupProgress>),
-    /// Notes how far a restore of release 0.2.0 has come, in a text that only it reads. `None` ends it.
+    /// Records the progress of a restore by release 0.2.0, as a text that only that release reads. `None`
+    /// ends the restore.
     RestoreNote(Option<String>),
-    /// Adds a job of a backup, for the database at this index. A job of the same name is kept instead.
+    /// Restores a job from a backup, for the database at this index. An existing job of the same name is
+    /// kept.
     RestoreJob(DatabaseIndex, Box<Job>),
     /// Sets the settings and users of a backup, and ends the restore.
     RestoreAccess(BTreeMap<String, String>, BTreeMap<Bytes, User>),
@@ -251,7 +254,7 @@ pub enum BackupChange {
 }
 
 impl BackupChange {
-    /// Whether a restoring client may ask for it.
+    /// Whether a restoring client may request this change.
     pub fn is_of_restore(&self) -> bool {
         matches!(
             self,

@@ -26,16 +26,17 @@ pub use pressure::{URGENT_PERCENT, obstacle};
 pub struct Thresholds {
     /// The weight of an empty replica. Smaller shards are spread by their number.
     pub base_bytes: u64,
-    /// The same for a leadership, in requests per second.
+    /// The weight of a leadership without load, in requests per second.
     pub base_rate: u64,
-    /// A larger shard is split if there are engines to spread it over.
+    /// A shard above this size is split if there are engines to spread the shards over.
     pub spread_bytes: u64,
-    /// How long a host must have been a member before that alone causes a split.
+    /// How long a host must have been a member before its presence alone causes a split.
     pub new_host_delay: Duration,
-    /// How long a replica or a leadership that has moved stays where it is, and how long the cluster must be
-    /// quiet before its leaders regroup.
+    /// The time for which a moved replica or leadership stays in place. The cluster must also be quiet for
+    /// this long before its leaders regroup.
     pub rest: Duration,
-    /// The share of a shard's weight by which a move must improve, so that noise doesn't undo it.
+    /// The share of a shard's weight by which a move must improve the balance, so that noise doesn't undo the
+    /// move.
     pub margin: f64,
     /// How long a node must use a whole core to count as saturated.
     pub saturation_time: Duration,
@@ -66,43 +67,44 @@ pub struct Measurements {
     pub accesses: Vec<u64>,
     /// The replicas that have moved recently.
     pub resting_replicas: BTreeSet<(GroupId, NodeId)>,
-    /// The shards whose leadership has.
+    /// The shards whose leadership has moved recently.
     pub resting_leaders: BTreeSet<GroupId>,
     /// The voters that are far from their group's quorum.
     pub far_voters: BTreeSet<(GroupId, NodeId)>,
-    /// Whether all nodes together have used less than half of what saturates one, for [`Thresholds::rest`].
+    /// Whether all nodes together have used less than half the CPU that saturates a single node, for
+    /// [`Thresholds::rest`].
     pub is_quiet: bool,
-    /// Whether a member is missing from `nodes` that may soon be back. Only memory is then a reason to act.
+    /// Whether `nodes` lacks a member that may soon be back. The balancer then acts only on memory pressure.
     pub is_degraded: bool,
 }
 
-/// One member.
+/// The measurements of one member.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NodeLoad {
-    /// The bytes of data that it may hold.
+    /// The bytes of data that the node may hold.
     pub capacity_bytes: u64,
-    /// Those that it holds.
+    /// The bytes of data that the node holds.
     pub used_bytes: u64,
-    /// The size of a further replica that fits, by the forecast.
+    /// The size of the largest further replica that fits on the node, by the forecast.
     pub room_bytes: u64,
-    /// Whether its disk is full.
+    /// Whether the node's disk is full.
     pub is_disk_full: bool,
-    /// Whether it has used a whole core for about a minute.
+    /// Whether the node has used a whole core for about a minute.
     pub is_saturated: bool,
-    /// Whether it has been a member for less than [`Thresholds::new_host_delay`].
+    /// Whether the node has been a member for less than [`Thresholds::new_host_delay`].
     pub is_new: bool,
 }
 
-/// One shard, at its leader.
+/// The measurements of one shard, taken at its leader.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ShardLoad {
-    /// Its size.
+    /// The size of the shard's data.
     pub bytes: u64,
-    /// Its requests per second, averaged over about a minute.
+    /// The shard's requests per second, averaged over about a minute.
     pub rate: u64,
-    /// Whether its replicas are those that the catalog wants.
+    /// Whether the shard's replicas match the catalog's placement.
     pub is_settled: bool,
-    /// A slot with at least a quarter of its bytes on each side, if its leader has found one.
+    /// A slot with at least a quarter of the shard's bytes on each side, if the leader has found such a slot.
     pub cut: Option<Slot>,
 }
 
@@ -119,36 +121,36 @@ pub enum Decision {
     MoveLeader(Move, Reason),
     /// Spreads the leaders, because the primary is saturated.
     SpreadLeaders,
-    /// Ends that.
+    /// Brings the leaders back to the primary, because the load has been low.
     RegroupLeaders,
 }
 
 /// Why a shard is split or moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// It is larger than `shard-bytes-max`.
+    /// The shard is larger than `shard-bytes-max`.
     TooLarge,
-    /// It is large, and there are too few shards for the engines.
+    /// The shard is large, and there are too few shards for the engines.
     FewShards,
-    /// One of its nodes is short of memory, and another has more room.
+    /// One of the shard's nodes is short of memory, and another node has more room.
     Memory,
-    /// Its leader is saturated.
+    /// The shard's leader is saturated.
     Saturated,
     /// The nodes hold different amounts of data.
     UnevenData,
     /// The nodes lead different loads.
     UnevenLoad,
-    /// Its leader is outside `leader-zone`.
+    /// The shard's leader is outside `leader-zone`.
     LeaderZone,
-    /// Its leader is far from a quorum.
+    /// The shard's leader is far from a quorum.
     Distance,
     /// `leader-placement` keeps the leaders together.
     LeaderPlacement,
-    /// An operator has asked for it.
+    /// An operator has requested the change.
     Operator,
 }
 
-/// The next changes. There are none once the cluster is as balanced as it can be.
+/// The next changes that the balancer makes; empty once the cluster is as balanced as it can be.
 pub fn decide(catalog: &Catalog, measured: &Measurements, thresholds: &Thresholds) -> Vec<Decision> {
     let settings = balance::from_catalog(catalog);
     if catalog.open_split().is_some() {
@@ -176,7 +178,8 @@ pub fn decide(catalog: &Catalog, measured: &Measurements, thresholds: &Threshold
         decisions = moves::of_leaders(catalog, measured, thresholds);
     }
     if !catalog.is_weighted() {
-        // Until then the catalog keeps the counts even, which is right for small and quiet shards.
+        // Until the balancer takes over, the catalog evens out the counts, which suits small and quiet
+        // shards.
         let any = |holds: &dyn Fn(&ShardLoad) -> bool| measured.shards.values().any(holds);
         let is_busy = !decisions.is_empty() && any(&|shard| shard.rate > thresholds.base_rate);
         match is_busy || is_pressed || any(&|shard| shard.bytes > thresholds.base_bytes) {
@@ -197,7 +200,7 @@ pub fn decide(catalog: &Catalog, measured: &Measurements, thresholds: &Threshold
 }
 
 impl Decision {
-    /// The command that carries it out.
+    /// The catalog command that carries out the decision.
     pub fn command(self) -> CatalogCommand {
         match self {
             Self::TakeOver => CatalogCommand::Set { key: setting::WEIGHTED.into(), value: "yes".into() },

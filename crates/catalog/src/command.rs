@@ -43,9 +43,9 @@ pub enum CatalogCommand {
         /// The new addresses.
         addresses: Addresses,
     },
-    /// Replaces an unrepairable replica with a new one on the same node.
+    /// Replaces an unrepairable replica with a new replica on the same node.
     ReplaceReplica {
-        /// Its group.
+        /// The replica's group.
         group: GroupId,
         /// The lost replica.
         replica: ReplicaId,
@@ -67,7 +67,8 @@ pub enum CatalogCommand {
         /// The changes.
         settings: Vec<Setting>,
     },
-    /// Swaps the databases at two indexes: SWAPDB before cluster version 26.
+    /// Swaps the databases at two indexes, without a fence. Only logs from before cluster version 26 have
+    /// this form of SWAPDB.
     SwapDatabases {
         /// The first index.
         a: DatabaseIndex,
@@ -76,14 +77,14 @@ pub enum CatalogCommand {
     },
     /// Creates or changes a user, atomically: if a rule fails, nothing changes.
     SetUser {
-        /// Its name.
+        /// The user's name.
         name: Bytes,
         /// The rules, in their order.
         rules: Vec<Rule>,
     },
     /// Deletes users. Unknown names are ignored.
     DeleteUsers {
-        /// Their names.
+        /// The users' names.
         names: Vec<Bytes>,
     },
     /// Adds function libraries atomically.
@@ -95,41 +96,42 @@ pub enum CatalogCommand {
     },
     /// Deletes a library.
     DeleteLibrary {
-        /// Its name.
+        /// The library's name.
         name: String,
     },
     /// Deletes all libraries.
     FlushLibraries,
     /// Stores a script, so that all nodes know it by its SHA-1.
     LoadScript {
-        /// Its text.
+        /// The script's text.
         text: Bytes,
     },
     /// Deletes all loaded scripts.
     FlushScripts,
     /// Declares a database.
     CreateDatabase {
-        /// Its name.
+        /// The database's name.
         name: String,
-        /// Its mode.
+        /// The database's mode.
         mode: Mode,
-        /// Its index; by default the next free one.
+        /// The database's index; by default the next free index.
         index: Option<DatabaseIndex>,
     },
     /// Drops a database.
     DropDatabase {
         /// The database's incarnation.
         id: DatabaseId,
-        /// Whether to drop it even if it has keys.
+        /// Whether to drop the database even if it has keys.
         force: bool,
     },
-    /// Like `CreateDatabase` for a local one, but the name may have one on other nodes.
+    /// Declares a local database on a node. Unlike with `CreateDatabase`, other nodes may already have a
+    /// local database of the same name.
     AddLocalDatabase {
-        /// Its name.
+        /// The database's name.
         name: String,
-        /// The node that gets it.
+        /// The node that gets the database.
         node: NodeId,
-        /// Its number, if one was chosen.
+        /// The database's index, if the client has chosen an index.
         index: Option<DatabaseIndex>,
     },
     /// Changes a database's memory limit or eviction policy.
@@ -150,14 +152,15 @@ pub enum CatalogCommand {
     Fenced {
         /// The database's incarnation.
         id: DatabaseId,
-        /// The number of the closing that requested it.
+        /// The number of the closing that requested the fence.
         number: u64,
         /// The acknowledging holder.
         holder: Holder,
-        /// The number of keys that it had.
+        /// The number of keys that the holder had in the database.
         keys: u64,
     },
-    /// Raises the cluster version once all members support it. It takes effect at this log position.
+    /// Raises the cluster version once all members support the new version. The version takes effect at this
+    /// log position.
     RaiseVersion {
         /// The new version.
         version: u32,
@@ -173,9 +176,9 @@ pub enum CatalogCommand {
     },
     /// Gives the vote of a replica on a dead host to a spare member. The host stays a member.
     RebuildReplica {
-        /// Its group.
+        /// The replica's group.
         group: GroupId,
-        /// The replica.
+        /// The replica on the dead host.
         dead: ReplicaId,
         /// The spare member.
         on: NodeId,
@@ -189,14 +192,14 @@ pub enum CatalogCommand {
     Backup(BackupChange),
     /// Allows a node to stop, unless a group needs it for its majority.
     BeginDrain {
-        /// The node's incarnation.
+        /// The incarnation of the node that wants to stop.
         asker: SessionId,
-        /// The members that it sees down or not serving.
+        /// The members that the asking node sees down or not serving.
         down: Vec<NodeId>,
     },
-    /// A later incarnation of a drained node serves.
+    /// Ends a node's drain, because a later incarnation of the node serves.
     EndDrain(SessionId),
-    /// Has later placements avoid these hosts, until they return.
+    /// Makes later placements avoid these hosts, until the hosts return.
     MarkDead {
         /// The hosts.
         hosts: Vec<NodeId>,
@@ -210,16 +213,16 @@ pub enum CatalogCommand {
     },
     /// Opens a split.
     BeginSplit {
-        /// The shard.
+        /// The shard to split.
         parent: GroupId,
-        /// The first slot of the new one; by default, the middle of the range.
+        /// The first slot of the new shard; by default, the middle of the range.
         at: Option<Slot>,
     },
     /// Finishes the open split, once its new shard has committed an entry.
     FinishSplit {
         /// The new shard.
         child: GroupId,
-        /// The index after which its log begins.
+        /// The index after which the new shard's log begins.
         origin: Index,
     },
     /// Moves a shard's replica to another member.
@@ -228,11 +231,11 @@ pub enum CatalogCommand {
     Index(IndexChange),
     /// Opens, commits or cancels a swap of databases.
     Swap(SwapStep),
-    /// Applies commands that were checked against a placement, unless that has changed since.
+    /// Applies commands that were checked against a placement, unless the placement has changed since.
     AtEpoch {
         /// The placement's epoch.
         epoch: u64,
-        /// The commands, none of this kind. The outcome is that of the last.
+        /// The commands, of which none may be an `AtEpoch`. The last command determines the outcome.
         commands: Vec<CatalogCommand>,
     },
 }
@@ -253,7 +256,7 @@ pub enum CatalogOutcome {
     Done,
     /// The node is a member under this id.
     Joined {
-        /// Its id.
+        /// The node's id.
         node: NodeId,
     },
     /// The replica has been replaced.
@@ -261,7 +264,7 @@ pub enum CatalogOutcome {
         /// The replacement.
         replica: ReplicaId,
     },
-    /// Nothing has changed.
+    /// The command was rejected, and nothing has changed.
     Rejected(Rejection),
     /// The number of users that were deleted.
     Deleted(u32),
@@ -269,13 +272,14 @@ pub enum CatalogOutcome {
     Database {
         /// The database's index.
         index: DatabaseIndex,
-        /// Its incarnation; unless `complete`, the one that is closing.
+        /// The database's incarnation. If the change isn't `complete`, this is the incarnation that is
+        /// closing.
         id: DatabaseId,
         /// Whether the change has taken effect. If not, the incarnation must close first, and the catalog
         /// shows the result later.
         complete: bool,
     },
-    /// The job stops once all its shards have logged a fence. The catalog shows that later.
+    /// The job stops once all its shards have logged a fence. The catalog shows the job's new phase later.
     JobStopping(JobId),
     /// A split has begun, and will create this shard.
     Splitting(GroupId),
@@ -283,7 +287,7 @@ pub enum CatalogOutcome {
     Moving(Move),
     /// A swap is open, and has this fence.
     SwapOpened(MappingEpoch),
-    /// Nothing was changed: another swap is open, or this one has ended.
+    /// Nothing was changed: another swap is open, or the command's swap has ended.
     SwapConflict,
 }
 

@@ -15,17 +15,18 @@ pub const BEFORE_KEY_NAMES: &str = ", first at ";
 /// A comparison of the replicas of all shards.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Comparison {
-    /// The newest request that had been made when it began.
+    /// The newest request for a comparison that had been made when this comparison began.
     pub request: u64,
-    /// When it ended; 0 while it runs.
+    /// When the comparison ended; 0 while it runs.
     pub finished_at: UnixMillis,
-    /// The shards and keys that it has been through.
+    /// The number of shards that have been compared.
     pub shards: u64,
-    /// See `shards`.
+    /// The number of keys that have been compared.
     pub keys: u64,
-    /// Sentences about replicas that differ. While it runs, they are those of the one before.
+    /// Sentences about replicas that differ. A running comparison keeps the sentences of the previous
+    /// comparison.
     pub differences: Vec<String>,
-    /// Sentences about replicas that it has left out.
+    /// Sentences about replicas that the comparison has left out.
     pub omissions: Vec<String>,
 }
 
@@ -55,7 +56,7 @@ impl Catalog {
 }
 
 impl Comparison {
-    /// Whether it has ended.
+    /// Whether the comparison has ended.
     pub fn is_finished(&self) -> bool {
         self.finished_at > UnixMillis(0)
     }
@@ -66,7 +67,7 @@ impl Comparison {
         self.differences.iter().filter_map(without_keys).collect()
     }
 
-    /// The change that records it.
+    /// The catalog command that records the comparison.
     pub fn to_command(&self) -> CatalogCommand {
         let mut value = format!("{} {} {} {}", self.request, self.finished_at.0, self.shards, self.keys);
         for (mark, findings) in [('!', &self.differences), ('?', &self.omissions)] {

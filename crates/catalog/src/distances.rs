@@ -1,14 +1,15 @@
-//! Which voters are far from a quorum, by the round trips between the members
-//! (`docs/decisions/0057-distance.md`). These are measurements, and no part of the catalog's state.
+//! Finds the voters that are far from a quorum, by the round trips between the members
+//! (`docs/decisions/0057-distance.md`). The round trips are measurements, and no part of the catalog's state.
 
 use crate::state::placement::Placement;
 use base::{Duration, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A voter is far if its quorum takes half as long again as that of the best voter, and this much more.
+/// A voter is far if its round trip to a quorum exceeds 1.5 times that of the best voter by more than this
+/// margin.
 const MARGIN: Duration = Duration::from_millis(15);
 
-/// Less than this doesn't pay for a detour through another node.
+/// A smaller gain than this doesn't pay for a detour through another node.
 const DETOUR_GAIN_MIN: Duration = Duration::from_millis(5);
 
 /// Each member's round trips to the others, without queueing.
@@ -16,12 +17,12 @@ const DETOUR_GAIN_MIN: Duration = Duration::from_millis(5);
 pub struct Distances(BTreeMap<NodeId, BTreeMap<NodeId, Duration>>);
 
 impl Distances {
-    /// A member's last report.
+    /// The round trips that a member has last reported.
     pub fn of(&self, node: NodeId) -> Option<&BTreeMap<NodeId, Duration>> {
         self.0.get(&node)
     }
 
-    /// Replaces it, and returns whether it has changed.
+    /// Replaces a member's report, and returns whether the report has changed.
     pub fn record(&mut self, node: NodeId, round_trips: BTreeMap<NodeId, Duration>) -> bool {
         self.0.insert(node, round_trips).as_ref() != self.0.get(&node)
     }
@@ -31,13 +32,13 @@ impl Distances {
         self.0.retain(|node, _| is_member(*node));
     }
 
-    /// The round trip between two members. Noise only adds to it, so the lower report counts.
+    /// The round trip between two members. Noise only adds time, so the lower of their two reports counts.
     pub fn between(&self, one: NodeId, other: NodeId) -> Option<Duration> {
         let reported = |from, to| self.of(from)?.get(&to).copied();
         reported(one, other).into_iter().chain(reported(other, one)).min()
     }
 
-    /// The one of `nodes` that reaches all others soonest, if `origin` takes over twice as long.
+    /// The member of `nodes` that reaches all the others soonest, if `origin` takes over twice as long.
     pub fn clearly_nearer(&self, origin: NodeId, nodes: &BTreeSet<NodeId>) -> Option<NodeId> {
         let longest_from = |from: NodeId| {
             let mut others = nodes.iter().filter(|it| **it != from);
@@ -48,7 +49,7 @@ impl Distances {
         (time < limit).then_some(best)
     }
 
-    /// The voters of a group that would commit clearly later than another.
+    /// The voters of a group that, as its leader, would commit clearly later than the best voter.
     pub fn far_voters(&self, placement: &Placement) -> Vec<NodeId> {
         let voters = placement.replicas.iter().map(|voter| voter.node);
         let quorum_of = |leader: NodeId| {

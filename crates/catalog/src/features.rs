@@ -1,7 +1,7 @@
 //! Cluster versions, and the behaviours that depend on them.
 //!
-//! The numbers are stored and sent, so they never change. All that a release adds shares one new version.
-//! `docs/formats/README.md` says what each version has added.
+//! The version numbers are stored and sent, so they never change. All features that a release adds share one
+//! new version. `docs/formats/README.md` says what each version has added.
 
 /// The cluster version at which this release bootstraps a cluster; see [`crate::Catalog::version`].
 pub const CLUSTER_VERSION: u32 = 27;
@@ -10,7 +10,7 @@ pub const CLUSTER_VERSION: u32 = 27;
 /// group, but leads no other group and serves no data.
 pub const OLDEST_SERVED_VERSION: u32 = 26;
 
-/// Features share versions, which the discriminants of an enum can't.
+/// Defines `Feature`. Several features share a version, so the versions can't be the enum's discriminants.
 macro_rules! features {
     ($($(#[$doc:meta])+ $name:ident = $version:literal,)+) => {
         /// Behaviour that needs a cluster version.
@@ -20,7 +20,7 @@ macro_rules! features {
         }
 
         impl Feature {
-            /// The first cluster version that has it.
+            /// The first cluster version that has the feature.
             #[inline]
             pub const fn version(self) -> u32 {
                 match self {
@@ -28,7 +28,7 @@ macro_rules! features {
                 }
             }
 
-            /// Whether this cluster version has it.
+            /// Whether `cluster_version` has the feature.
             #[inline]
             pub const fn is_in(self, cluster_version: u32) -> bool {
                 cluster_version >= self.version()
@@ -38,8 +38,8 @@ macro_rules! features {
 }
 
 features! {
-    // The catalog applies the log entries of earlier releases by these features, and recovery raises a
-    // catalog to them.
+    // These features decide how the catalog applies the log entries of earlier releases. A recovery raises an
+    // old catalog's version to them.
     /// Backups. A restore raises the keys' revisions.
     Backups = 14,
     /// The catalog keeps the plan of a continuous backup that was stopped.

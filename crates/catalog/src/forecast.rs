@@ -1,5 +1,5 @@
-//! Predicts each node's memory and disk under a placement, from what the nodes hold now. Operators' changes,
-//! the balancer and the rebuilding of dead nodes' replicas all ask it.
+//! Predicts each node's memory and disk use under a placement, from the data that the nodes hold now.
+//! Operators' changes, the balancer and the rebuilding of dead nodes' replicas all consult this forecast.
 
 use crate::state::Catalog;
 use crate::state::databases::Mode;
@@ -11,22 +11,22 @@ use std::collections::BTreeMap;
 /// A node's capacity and contents.
 #[derive(Clone, Debug, Default)]
 pub struct NodeCapacity {
-    /// Its limit for data.
+    /// The node's memory limit for data.
     pub memory_bytes: u64,
-    /// The space on its disk, if that is known.
+    /// The free space on the node's disk, if known.
     pub disk_free_bytes: Option<u64>,
-    /// The size of its local and available databases, which no placement moves.
+    /// The size of the node's local and available databases, which no placement moves.
     pub local_bytes: u64,
-    /// That of each of its shard replicas.
+    /// The size of each of the node's shard replicas.
     pub held: BTreeMap<GroupId, u64>,
 }
 
 /// The data that a restore would add to one database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Addition {
-    /// The database's number, unless it has yet to get one.
+    /// The database's number; `None` if the database has no number yet.
     pub database: Option<DatabaseIndex>,
-    /// The database's mode. A local one names the node whose copy grows.
+    /// The database's mode. The local mode names the node whose copy grows.
     pub mode: Mode,
     /// The memory that the new keys take, by their slots.
     pub slot_bytes: BTreeMap<Slot, u64>,
@@ -34,7 +34,7 @@ pub struct Addition {
 
 base::codec!(Addition { database, mode, slot_bytes });
 
-/// The nodes under a placement.
+/// The predicted memory and disk use of all nodes under a placement.
 #[derive(Clone, Debug)]
 pub struct Forecast {
     sizes: BTreeMap<GroupId, u64>,
@@ -44,14 +44,14 @@ pub struct Forecast {
 #[derive(Clone, Debug)]
 struct Node {
     capacity: NodeCapacity,
-    /// The size of its data once all replicas are in place.
+    /// The size of the node's data once all replicas are in place.
     planned_bytes: u64,
-    /// The part of that which it has yet to receive.
+    /// The part of `planned_bytes` that the node has yet to receive.
     incoming_bytes: u64,
 }
 
 impl Forecast {
-    /// The forecast for shards of these sizes, where `catalog` places them.
+    /// The forecast for shards of these sizes, on the nodes where `catalog` places them.
     pub fn new(
         catalog: &Catalog,
         sizes: BTreeMap<GroupId, u64>,
@@ -88,7 +88,7 @@ impl Forecast {
         self.nodes.get(&node).map(|node| node.planned_bytes)
     }
 
-    /// The size of a further replica that fits on a node even before others have left it.
+    /// The size of the largest further replica that fits on a node, even before departing replicas have left.
     pub fn room_bytes(&self, node: NodeId) -> u64 {
         let Some(Node { capacity, incoming_bytes, .. }) = self.nodes.get(&node) else { return 0 };
         let memory =
@@ -96,7 +96,7 @@ impl Forecast {
         memory.min(capacity.disk_free_bytes.unwrap_or(u64::MAX)).saturating_sub(*incoming_bytes)
     }
 
-    /// Describes the nodes that get more than `before`, and more than they can hold.
+    /// Describes the nodes that get more data than in the forecast `before`, and more than they can hold.
     pub fn shortage(&self, before: &Self) -> Option<String> {
         let grows = |(id, node): &(&NodeId, &Node)| {
             before.nodes.get(id).is_none_or(|it| it.planned_bytes < node.planned_bytes)
@@ -120,8 +120,9 @@ impl Forecast {
         Some(Vec::from_iter(short.take(5)).join("; ")).filter(|text| !text.is_empty())
     }
 
-    /// Describes what `changed` places on a new node, if that is clearly more than its limit and than any
-    /// other node has. A full cluster is a little above its limit, and must still be able to add a copy.
+    /// Describes the shortage of a new node, if `changed` places clearly more data on the node than its limit
+    /// and than any other node has. A full cluster is a little above its limit, and must still be able to add
+    /// a replica.
     pub fn shortage_of_new(&self, changed: &Catalog, node: NodeId, memory_bytes: u64) -> Option<String> {
         let placed = changed.placement().iter().filter(|(_, placement)| placement.on_node(node).is_some());
         let bytes: u64 = placed.filter_map(|(group, _)| self.size_of(*group)).sum();
@@ -130,8 +131,8 @@ impl Forecast {
             .then(|| format!("this node {}", describe_excess(bytes, memory_bytes)))
     }
 
-    /// Moves that take the replicas off a member and its engines, each to the node that stays emptiest. The
-    /// catalog itself would go by their number.
+    /// The moves that take the replicas off a member and its engines, each to the node that stays emptiest.
+    /// The catalog alone would choose the targets by their number of replicas.
     pub fn moves_off(mut self, catalog: &Catalog, leaving: NodeId) -> Vec<Move> {
         let leaves = |node: NodeId| node == leaving || catalog.host_of(node) == leaving;
         let (constraints, mut moves) = (Constraints::of(catalog), Vec::new());
@@ -155,7 +156,7 @@ impl Forecast {
 }
 
 impl Node {
-    /// The share of its memory that it would use with `more` bytes.
+    /// The share of its memory that the node would use with `more` further bytes.
     fn fill(&self, more: u64) -> f64 {
         (self.planned_bytes + more) as f64 / self.capacity.memory_bytes.max(1) as f64
     }

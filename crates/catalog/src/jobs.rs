@@ -35,7 +35,7 @@ pub const ACCUMULATOR_BYTES_MAX: usize = 8 << 20;
 /// The limit on the size of a job's result, as a RESP3 reply.
 pub const RESULT_BYTES_MAX: usize = 16 << 20;
 
-/// The number of skipped keys that are listed. Further ones are only counted.
+/// The number of skipped keys that are listed. Further skipped keys are only counted.
 pub const FAILURES_MAX: usize = 1000;
 
 /// A listed key or error is cut off after this many bytes.
@@ -54,9 +54,9 @@ pub struct JobSpec {
     pub combine: Option<String>,
     /// The function that makes the result.
     pub merge: Option<String>,
-    /// MATCH.
+    /// The pattern of the MATCH option.
     pub pattern: Option<Bytes>,
-    /// TYPE.
+    /// The type of the TYPE option.
     pub kind: Option<Kind>,
     /// The initial limit in keys per second; 0 for none.
     pub rate: u64,
@@ -73,7 +73,7 @@ pub struct JobSpec {
 pub fn looks_like_option(word: &str) -> bool {
     const OPTIONS: [&str; 9] =
         ["dryrun", "match", "type", "combine", "merge", "rate", "skip", "library", "load"];
-    // Documents turn two hyphens into a dash.
+    // Word processors and web pages turn two hyphens into a dash.
     let name = word.replace(['-', '_', '–', '—'], "").to_lowercase();
     OPTIONS.contains(&name.as_str())
         || word.split_whitespace().any(|part| part.eq_ignore_ascii_case("dryrun"))
@@ -93,33 +93,33 @@ pub struct JobDefinition {
 /// A job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
-    /// Its id, which is never reused.
+    /// The job's id, which is never reused.
     pub id: JobId,
-    /// Its name.
+    /// The job's name.
     pub name: String,
-    /// Its definition.
+    /// The part of the job that never changes.
     pub definition: Arc<JobDefinition>,
-    /// The node whose local group it runs in, unless its database is consistent.
+    /// The node in whose local group the job runs; `None` if the job's database is consistent.
     pub node: Option<NodeId>,
     /// The present limit in keys per second; 0 for none.
     pub rate: u64,
-    /// Its state.
+    /// The job's state.
     pub phase: Phase,
-    /// The revision of the job table at which its shards were last told to run or to stop.
+    /// The revision of the job table at which the job's shards were last told to run or to stop.
     pub epoch: u64,
     /// The latest report of each shard.
     pub reports: BTreeMap<GroupId, Report>,
     /// The position of the key that each shard was last allowed to skip.
     pub skips: BTreeMap<GroupId, ScanPosition>,
-    /// The number of such permissions so far.
+    /// The number of permissions to skip a key that have been granted so far.
     pub skips_granted: u64,
     /// The first skipped keys.
     pub skipped: Vec<KeyFailure>,
-    /// The key that has paused it.
+    /// The key whose failure has paused the job.
     pub failed_key: Option<KeyFailure>,
-    /// Why it has paused itself, or failed.
+    /// Why the job has paused itself, or failed.
     pub error: Option<String>,
-    /// Its result as a RESP3 reply, once it is done.
+    /// The result as a RESP3 reply, once the job is done.
     pub result: Option<Bytes>,
 }
 
@@ -128,19 +128,19 @@ pub struct Job {
 pub enum Phase {
     /// Shards process pages, or the result is being computed.
     Running,
-    /// It will be paused.
+    /// The job becomes `Paused` once its shards have logged their fences.
     Pausing,
-    /// It writes nothing until it is resumed.
+    /// The job writes nothing until it is resumed.
     Paused,
-    /// It will be cancelled.
+    /// The job becomes `Cancelled` once its shards have logged their fences.
     Cancelling,
-    /// It will have failed.
+    /// The job becomes `Failed` once its shards have logged their fences.
     Failing,
-    /// All keys were processed, and it has a result.
+    /// All keys were processed, and the job has a result.
     Done,
-    /// It was cancelled.
+    /// The job was cancelled.
     Cancelled,
-    /// It can't continue.
+    /// The job can't continue.
     Failed,
 }
 
@@ -155,13 +155,13 @@ pub struct Counts {
     pub scanned: u64,
     /// The keys that the function has processed.
     pub seen: u64,
-    /// Those of them that their page has written or deleted.
+    /// The processed keys that their page has written or deleted.
     pub changed: u64,
     /// The keys that were skipped because the function failed on them.
     pub skipped: u64,
     /// The commands that the function has emitted.
     pub emitted: u64,
-    /// The pages that were discarded because others changed their keys.
+    /// The pages that were discarded because other writes changed their keys.
     pub conflicts: u64,
 }
 
@@ -172,26 +172,26 @@ pub struct Report {
     pub counts: Counts,
     /// Whether the cursor has passed all keys.
     pub is_done: bool,
-    /// The job's epoch, if the shard has logged its fence and no page of it is undecided.
+    /// The job's epoch, if the shard has logged that epoch's fence and no page of the job is undecided.
     pub fenced_epoch: Option<u64>,
     /// Whether the leader's node is busy with clients, to which a job without a rate yields on all nodes.
     pub has_clients: bool,
-    /// The keys processed in a thousand seconds, at the leader's pace so far.
+    /// The keys processed per thousand seconds, at the leader's pace so far.
     pub seen_rate: u64,
-    /// Likewise for the keys scanned.
+    /// The keys scanned per thousand seconds, at the leader's pace so far.
     pub scanned_rate: u64,
 }
 
 /// A key on which the function has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyFailure {
-    /// Its shard.
+    /// The key's shard.
     pub group: GroupId,
-    /// Its position in the shard's scan order.
+    /// The key's position in the shard's scan order.
     pub position: ScanPosition,
     /// The key, cut off at [`FAILURE_BYTES_MAX`].
     pub key: Bytes,
-    /// The error, likewise.
+    /// The error, cut off at `FAILURE_BYTES_MAX`.
     pub error: String,
 }
 
@@ -202,18 +202,18 @@ pub enum JobChange {
     Start {
         /// The job's name.
         name: String,
-        /// Its arguments.
+        /// The job's arguments.
         spec: Box<JobSpec>,
         /// The client's node, which runs a job in an available database.
         gateway: NodeId,
-        /// The library of its functions, if that isn't a loaded one.
+        /// The library of the job's functions, if the job doesn't use a loaded library.
         library: Option<Box<LibraryRecord>>,
     },
     /// JOB START with LOAD: FUNCTION LOAD REPLACE and the start, both or neither.
     LoadAndStart {
         /// The job's name.
         name: String,
-        /// Its arguments.
+        /// The job's arguments.
         spec: Box<JobSpec>,
         /// The client's node.
         gateway: NodeId,
@@ -228,7 +228,7 @@ pub enum JobChange {
     Verdict {
         /// The job.
         job: JobId,
-        /// Its epoch.
+        /// The job's epoch at the time of the finding.
         epoch: u64,
         /// The finding.
         verdict: Verdict,
@@ -253,7 +253,7 @@ pub enum Control {
 /// A finding that changes the course of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The function fails on this key. It is skipped, or the job pauses.
+    /// The function fails on this key. The key is skipped, or else the job pauses.
     KeyFailed(KeyFailure),
     /// The job pauses, for a reason that an operator can remove.
     Pause(String),
@@ -281,19 +281,19 @@ impl JobSpec {
 }
 
 impl JobDefinition {
-    /// Whether its pages may change keys.
+    /// Whether the job's pages may change keys.
     pub fn writes(&self) -> bool {
         !self.flags.has(Flags::NO_WRITES) && !self.spec.is_dry_run
     }
 }
 
 impl Job {
-    /// The sum of its shards' counts.
+    /// The sum of the counts of the job's shards.
     pub fn counts(&self) -> Counts {
         self.reports.values().fold(Counts::default(), |sum, report| sum.plus(report.counts))
     }
 
-    /// Its approximate size.
+    /// The job's approximate size in the catalog.
     pub(crate) fn bytes(&self) -> usize {
         let failures = self.skipped.iter().map(|failure| failure.key.len() + failure.error.len());
         self.definition.library.len()
@@ -316,12 +316,12 @@ impl Phase {
         }
     }
 
-    /// Whether it waits for the shards' fences.
+    /// Whether the job waits for the shards' fences.
     pub fn is_stopping(self) -> bool {
         matches!(self, Phase::Pausing | Phase::Cancelling | Phase::Failing)
     }
 
-    /// Whether it is final.
+    /// Whether the phase is final.
     pub fn has_ended(self) -> bool {
         matches!(self, Phase::Done | Phase::Cancelled | Phase::Failed)
     }

@@ -11,7 +11,7 @@
 //!    initial settings of a new cluster, and [`digest`] the hash by which replicas are compared.
 //! 3. [`view`]: the facts that a node caches after each change, to route commands.
 //!
-//! The other modules give meaning to what is stored:
+//! The other modules interpret the stored data:
 //!
 //! - [`features`]: what each cluster version enables.
 //! - [`acl`]: users, their rules, and the permission check.

@@ -31,9 +31,9 @@ pub struct JoinRequest {
     pub nonce: u128,
     /// The joining node's addresses.
     pub addresses: Addresses,
-    /// The first engine of its process, unless it is that engine itself.
+    /// The first engine of the node's process; `None` if the node is that engine.
     pub host: Option<NodeId>,
-    /// Its zone. An additional engine has none of its own.
+    /// The node's zone. An additional engine has no zone of its own.
     pub zone: Option<String>,
 }
 

@@ -8,7 +8,7 @@ pub const KEY_OVERHEAD_BYTES: u64 = 64;
 /// A `maxmemory-policy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EvictionPolicy {
-    /// Its name in CONFIG.
+    /// The policy's name in CONFIG.
     pub name: &'static str,
     /// How victims are chosen. `None`: nothing is evicted, and commands that may add data are rejected.
     pub strategy: Option<EvictionStrategy>,

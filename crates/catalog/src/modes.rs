@@ -92,7 +92,8 @@ pub fn rejection(database: DatabaseId, spec: &Spec, args: &[&[u8]]) -> Option<St
     reason(spec, args).map(|reason| error_text(spec, reason))
 }
 
-/// Like `rejection`, for a command that runs in a workspace: in a script or across groups.
+/// The error for the client if the database rejects a command that runs in a workspace: in a script or across
+/// groups. This is `rejection`, extended by RENAME, COPY and MOVE.
 pub fn workspace_rejection(database: DatabaseId, spec: &Spec, args: &[&[u8]]) -> Option<String> {
     if is_available(database) && matches!(spec.id, id::RENAME | id::COPY | id::MOVE) {
         return Some(error_text(spec, Reason::MoveInScript));
@@ -151,7 +152,7 @@ pub(crate) fn reason(spec: &Spec, args: &[&[u8]]) -> Option<Reason> {
     }
 }
 
-/// The reason against a payload of DUMP, whose first byte is its RDB type.
+/// The reason why available databases reject a payload of DUMP, whose first byte is its RDB type.
 fn dump_reason(dump: &[u8]) -> Option<Reason> {
     const LIST_TYPES: [u8; 4] = [1, 10, 14, 18];
     const STREAM_TYPES: [u8; 5] = [15, 19, 21, 26, 27];

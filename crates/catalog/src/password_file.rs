@@ -1,11 +1,12 @@
 //! Decides whether a node's `--requirepass-file` changes the default user's password.
 //!
-//! The catalog records for each host what its password file held when the host last read it. A file that
-//! differs from that record is applied, in one step with the new record. So an unchanged file never overrides
-//! `CONFIG SET requirepass`, whenever a node crashes.
+//! The catalog records for each host what its password file held when the host last read the file. A file
+//! that differs from the record is applied, in one step with the new record. So an unchanged file never
+//! overrides `CONFIG SET requirepass`, no matter when a node crashes.
 //!
-//! A host without a record has just joined, or has run a release that keeps none. Its file may be older than
-//! the cluster's password, so the file is applied only to a cluster that has no password.
+//! A host without a record has just joined, or has last run a release that keeps no records. Such a host's
+//! file may be older than the cluster's password, so the file is applied only to a cluster that has no
+//! password.
 
 use crate::Catalog;
 use crate::acl::DEFAULT;
@@ -35,14 +36,14 @@ impl Catalog {
         is_new && (user.any_password || !user.passwords.contains(&password))
     }
 
-    /// The change that brings the record of `host` up to date, and applies its password `file` if that is
-    /// pending. It also drops the records of removed hosts.
+    /// The change that brings the record of `host` up to date, and applies its password `file` if the file is
+    /// pending. The change also drops the records of removed hosts.
     pub fn password_file_change(&self, host: NodeId, file: Option<PasswordDigest>) -> Option<CatalogCommand> {
         self.active_member(host)?;
         let (key, content) = (record_key(host), record_of(file));
         let is_recorded = match self.setting(&key) {
             Some(last_read) => last_read == content,
-            // A cluster without a password applies a later file also without a record.
+            // No record is needed: a cluster without a password applies a later file anyway.
             None => file.is_none() && self.users()[DEFAULT].is_open(),
         };
         if is_recorded {

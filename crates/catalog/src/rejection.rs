@@ -8,11 +8,11 @@
 pub enum Rejection {
     /// A search index has that name.
     IndexExists,
-    /// No index has that id any more.
+    /// No search index has the command's id any more.
     IndexChanged,
     /// The command was checked against an older placement.
     PlacementChanged,
-    /// A reason that is only shown.
+    /// Any other reason. Its text is only shown, and never interpreted.
     Other(String),
 }
 

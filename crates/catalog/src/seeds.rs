@@ -1,6 +1,6 @@
-//! Initial settings of a new cluster, from its first node's command line. They are part of the catalog's
-//! first snapshot, so they hold before any client is served. An existing cluster keeps its own values; a node
-//! that was given others logs a warning. Only the password can also apply later: see
+//! Initial settings of a new cluster, from its first node's command line. The settings are part of the
+//! catalog's first snapshot, so they hold before any client is served. An existing cluster keeps its own
+//! values, and a node that was given other values logs a warning. Only the password can also apply later: see
 //! [`crate::password_file`].
 
 use crate::acl::DEFAULT;

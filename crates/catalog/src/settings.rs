@@ -17,7 +17,7 @@ pub mod upgrade;
 
 /// One cluster-wide parameter.
 pub struct ClusterParameter<T: 'static> {
-    /// Its name, which is also its key in the catalog.
+    /// The parameter's name, which is also its key in the catalog.
     pub key: &'static str,
     /// An alternative name; empty if there is none.
     pub alias: &'static str,

@@ -67,7 +67,7 @@ pub struct Catalog {
     topology: Topology,
     backup: Option<Box<ContinuousBackup>>,
     stopped_backup: Option<Box<StoppedBackup>>,
-    /// The nodes that were allowed to stop and aren't back, each with the incarnation that has asked.
+    /// The nodes that were allowed to stop and aren't back, each with the incarnation that asked to stop.
     drains: BTreeMap<NodeId, u64>,
     splits: Option<splits::Splits>,
     indexes: indexes::IndexTable,
@@ -77,22 +77,23 @@ pub struct Catalog {
 /// A current or former member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its addresses.
+    /// The member's addresses.
     pub addresses: Addresses,
-    /// The random nonce of its join request, by which retries are recognized.
+    /// The random nonce of the member's join request, by which retries are recognized.
     pub nonce: u128,
-    /// Whether it is still a member.
+    /// Whether the node is still a member.
     pub state: MemberState,
-    /// The first engine of its process, unless it is that engine itself.
+    /// The first engine of the member's process; `None` if the member is that engine.
     pub host: Option<NodeId>,
 }
 
 /// Whether a member is current or former.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberState {
-    /// It hosts replicas and serves clients.
+    /// The node hosts replicas and serves clients.
     Active,
-    /// It left or lost its disk. Its id is never reused; if it returns, it joins as a new node.
+    /// The node has left or lost its disk. Its id is never reused; if the node returns, it joins as a new
+    /// node.
     Removed,
 }
 
@@ -199,7 +200,7 @@ impl Catalog {
         &self.slots
     }
 
-    /// Incremented by every change of members or placement.
+    /// The placement's epoch, which every change of members or placement increments.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
@@ -238,7 +239,7 @@ impl Catalog {
         self.nodes.get(&node).and_then(|member| member.host).unwrap_or(node)
     }
 
-    /// The number of members in the process of `node`, including it.
+    /// The number of members in the process of `node`, including `node` itself.
     pub fn engines_with(&self, node: NodeId) -> usize {
         self.active().filter(|(other, _)| self.host_of(*other) == self.host_of(node)).count().max(1)
     }
@@ -316,7 +317,7 @@ impl Catalog {
         &self.users
     }
 
-    /// Incremented by every change of users.
+    /// A counter that every change of users increments.
     pub fn users_epoch(&self) -> u64 {
         self.users_epoch
     }
@@ -366,7 +367,7 @@ impl Catalog {
         fnv1a(0, &self.to_bytes())
     }
 
-    /// Panics naming the broken invariant.
+    /// Checks the catalog's invariants, and panics with the name of the first broken invariant.
     pub fn check(&self) {
         if let Err(broken) = self.verify() {
             invariant!(broken, false, "meta at epoch {}", self.epoch);
@@ -442,16 +443,17 @@ impl fmt::Debug for Catalog {
 /// Names of settings stored in the catalog, as CONFIG knows them.
 pub mod setting {
 
-    /// The digest of the default user's password, as `PasswordDigest` displays it. It is stored with that
-    /// user: setting it changes the user's password.
+    /// The digest of the default user's password, as `PasswordDigest` displays it. The digest is stored with
+    /// the default user, so this setting changes that user's password.
     pub const REQUIREPASS: &str = "requirepass";
     /// The letters of [`EventClasses`](base::database::EventClasses).
     pub const NOTIFY_KEYSPACE_EVENTS: &str = "notify-keyspace-events";
-    /// In milliseconds; fixed at bootstrap.
+    /// The election timeout at bootstrap, in milliseconds. This value never changes.
     pub const ELECTION_TIMEOUT: &str = "election-timeout";
-    /// Its value after a CONFIG SET, under that name. Replies between replicas still imply the first.
+    /// The election timeout that `CONFIG SET election-timeout` has set. An ordinary Raft reply still promises
+    /// `ELECTION_TIMEOUT` (`docs/decisions/0057-distance.md`).
     pub const CHANGED_ELECTION_TIMEOUT: &str = "changed-election-timeout";
-    /// In thousandths; fixed at bootstrap.
+    /// The maximum difference of the nodes' clock rates, in thousandths; fixed at bootstrap.
     pub const CLOCK_DRIFT: &str = "clock-drift";
     /// The name of `CHANGED_LEASE_READS` in CONFIG. Only releases before 0.5.0 read the value under this key.
     pub const LEASE_READS: &str = "lease-reads";
@@ -465,7 +467,8 @@ pub mod setting {
     pub(crate) const RESTORE: &str = "restore";
     /// The ids of the clusters that this one was recovered from. CONFIG doesn't show it.
     pub const RECOVERED_FROM: &str = "recovered-from";
-    /// Set once the balancer decides the placement, and not the number of replicas. CONFIG doesn't show it.
+    /// Set once the balancer decides the placement, instead of the count of replicas per node. CONFIG doesn't
+    /// show it.
     pub const WEIGHTED: &str = "weighted-placement";
     /// Set while the leaders are spread because the primary was saturated. CONFIG doesn't show it.
     pub const SPREAD_FOR_LOAD: &str = "leaders-spread-for-load";
@@ -473,10 +476,10 @@ pub mod setting {
     pub const LED_ELSEWHERE: &str = "led-elsewhere";
     /// The running or the last comparison of replicas.
     pub const COMPARISON: &str = "comparison";
-    /// The newest request for one, as a number that only grows.
+    /// The newest request for a comparison of replicas, as a number that only grows.
     pub const COMPARISON_REQUEST: &str = "comparison-request";
 
     /// The settings on which lease safety depends, fixed at bootstrap. If two nodes differed, even while a
-    /// change propagates, one could grant a shorter lease than the other relies on.
+    /// change propagates, one node could grant a shorter lease than the other node relies on.
     pub(crate) const IMMUTABLE: [&str; 3] = [ELECTION_TIMEOUT, CLOCK_DRIFT, LEASE_READS];
 }

@@ -32,7 +32,7 @@ pub struct CatalogView {
     pub quorums: Vec<GroupId>,
     /// The desired replicas of every group.
     pub placement: Arc<BTreeMap<GroupId, Placement>>,
-    /// The split in progress. Its new shard is in no other field yet.
+    /// The split in progress. The split's new shard is in no other field yet.
     pub split: Option<OpenSplit>,
     /// This node's local group.
     pub local_group: GroupId,
@@ -47,7 +47,7 @@ pub struct CatalogView {
     pub has_closing_database: bool,
     /// The peer addresses of the nodes to keep links with.
     pub addresses: Vec<PeerAddress>,
-    /// Removed nodes that are no longer needed. When they connect, they are told that they were removed.
+    /// Removed nodes that are no longer needed. A departed node that connects is told that it was removed.
     pub departed: Vec<NodeId>,
     /// Whether this node was removed.
     pub removed: bool,
@@ -90,7 +90,7 @@ impl CatalogView {
         }
     }
 
-    /// The first slot after those of `group`, where a scan over all keys continues.
+    /// The first slot after the slots of `group`, where a scan over all keys continues.
     pub fn first_slot_after(&self, group: GroupId) -> Option<ScanPosition> {
         let last = self.slots.ranges_of(group).last()?.last;
         Slot::new(last.number() + 1).map(|slot| ScanPosition { slot, hash: 0 })

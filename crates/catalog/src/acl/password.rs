@@ -16,7 +16,7 @@ impl PasswordDigest {
         Self(Sha256::digest(password).into())
     }
 
-    /// Reads what [`PasswordDigest`]'s `Display` writes: `sha256:` and 64 hex digits.
+    /// Parses the text form that [`PasswordDigest`]'s `Display` writes: `sha256:` and 64 hex digits.
     pub fn parse(text: &str) -> Option<Self> {
         Self::from_hex(text.strip_prefix(SCHEME)?.as_bytes())
     }
@@ -40,12 +40,12 @@ impl PasswordDigest {
         Self(bytes)
     }
 
-    /// Its bytes.
+    /// The digest's raw bytes.
     pub const fn bytes(&self) -> &[u8; 32] {
         &self.0
     }
 
-    /// 64 hex digits.
+    /// The digest as 64 hex digits.
     pub fn hex(&self) -> String {
         self.0.iter().map(|byte| format!("{byte:02x}")).collect()
     }

@@ -141,7 +141,7 @@ impl Access {
         &self.name
     }
 
-    /// Its rules.
+    /// The user's rules.
     pub fn user(&self) -> &User {
         &self.user
     }
@@ -219,7 +219,7 @@ impl Permissions {
             channels: selector.channels.clone(),
         };
         for rule in &selector.commands {
-            // An unknown name comes from a newer release, and matches no command that this one can run.
+            // An unknown name comes from a newer release, and matches no command that this release can run.
             let _ = permissions.add(&rule.target, rule.allow);
         }
         permissions
@@ -250,7 +250,7 @@ impl Permissions {
         }
     }
 
-    /// Whether it allows everything, including commands of future releases.
+    /// Whether the selector allows everything, including commands of future releases.
     fn is_unrestricted(&self) -> bool {
         self.all_keys && self.all_channels && self.commands.0.iter().all(|word| *word == u64::MAX)
     }

@@ -62,7 +62,7 @@ pub enum SelectorRule {
 pub struct KeyPattern {
     /// Whether matching keys may be read.
     pub read: bool,
-    /// Whether they may be written.
+    /// Whether matching keys may be written.
     pub write: bool,
     /// A glob pattern.
     pub pattern: Bytes,
@@ -71,26 +71,26 @@ pub struct KeyPattern {
 /// The reason why a rule is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RuleError {
-    /// It names an unknown command or category.
+    /// The rule names an unknown command or category.
     Unknown,
-    /// It is malformed.
+    /// The rule is malformed.
     Syntax,
-    /// It adds a key pattern although all keys are allowed.
+    /// The rule adds a key pattern although all keys are allowed.
     KeysAfterAll,
-    /// It adds a channel pattern although all channels are allowed.
+    /// The rule adds a channel pattern although all channels are allowed.
     ChannelsAfterAll,
-    /// It removes a password that the user doesn't have.
+    /// The rule removes a password that the user doesn't have.
     NoSuchPassword,
-    /// Its digest is malformed.
+    /// The rule's password digest is malformed.
     BadDigest,
-    /// It restricts a subcommand to a first argument.
+    /// The rule restricts a subcommand to a first argument.
     FirstArgOfSubcommand,
-    /// It restricts the databases, as Valkey can.
+    /// The rule restricts the user to some databases, which only Valkey supports.
     Databases,
 }
 
 impl RuleError {
-    /// The message for it: Redis's, where that has one.
+    /// The error's message, in Redis's wording where Redis has the same error.
     pub const fn text(self) -> &'static str {
         match self {
             RuleError::Unknown => "Unknown command or category name in ACL",
@@ -129,8 +129,8 @@ pub fn error_text(rule: &[u8], error: RuleError) -> String {
     format!("Error in ACL SETUSER modifier '{}': {}", String::from_utf8_lossy(rule), error.text())
 }
 
-/// An empty argument is ignored, as in Redis. So is Valkey's `alldbs`, which holds for every user here.
-/// Neither reaches the log.
+/// Whether an argument of ACL SETUSER is logged as a rule. An empty argument is ignored, as in Redis.
+/// Valkey's `alldbs` is ignored too, because every user has all databases here.
 fn has_effect(arg: &[u8]) -> bool {
     !arg.is_empty() && !arg.eq_ignore_ascii_case(b"alldbs")
 }

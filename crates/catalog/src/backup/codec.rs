@@ -159,7 +159,7 @@ impl Decode for Coverage {
     }
 }
 
-/// Without the findings and the coverage, which follow it where the format has them.
+/// Omits the findings and the coverage, which follow the progress in the formats that have them.
 impl Encode for BackupProgress {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.u64(self.version);

@@ -1,8 +1,8 @@
 //! The balancer's part in `leader-placement`: it spreads the leaders of a saturated primary, and brings them
 //! back.
 //!
-//! Invariant: they regroup only if the primary could do the work of all nodes at half of its capacity. So a
-//! steady load spreads them at most once.
+//! Invariant: the leaders regroup only if the primary could do the work of all nodes at half of its capacity.
+//! So a steady load spreads the leaders at most once.
 
 use super::{Decision, Measurements, Reason};
 use crate::settings::balance::{self, LeaderPlacement};
@@ -21,7 +21,7 @@ pub(super) fn by_load(catalog: &Catalog, measured: &Measurements) -> Option<Deci
     (primary.is_saturated && measured.shards.len() > 1).then_some(Decision::SpreadLeaders)
 }
 
-/// Brings back the leaderships that an operator has moved, after their rest.
+/// Moves the leaderships that an operator has moved away back to the primary, once they have rested.
 pub(super) fn back_to_primary(catalog: &Catalog, measured: &Measurements, to: NodeId) -> Vec<Decision> {
     let is_due = |(shard, node): &(GroupId, NodeId)| *node != to && !measured.resting_leaders.contains(shard);
     let moves = catalog.leaders().elsewhere.into_iter().filter(is_due).filter_map(|(shard, from)| {

@@ -1,7 +1,7 @@
 //! Chooses the replicas and leaderships to move.
 //!
-//! Invariant: a move leaves its target clearly below where its source was. So the loads only get more even,
-//! and under a steady load the moves end.
+//! Invariant: after a move, the target's load is clearly below the source's load before the move. So the
+//! loads only get more even, and under a steady load the moves end.
 
 use super::{Decision, Measurements, Reason, Thresholds, pressure};
 use crate::state::Catalog;
@@ -12,13 +12,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Nodes whose loads are this close to the mean are left alone.
 const TOLERANCE: f64 = 0.1;
-/// Under memory pressure, the fullest node ends the cluster's capacity. Any two then differ by at most this.
+/// Under memory pressure, the fullest node limits the cluster's capacity. The fills of any two nodes may then
+/// differ by at most this share.
 const PRESSED_TOLERANCE: f64 = 0.08;
 /// A shard with less than this share of its node's average weight isn't worth moving.
 const WEIGHT_SHARE_MIN: f64 = 0.25;
 /// The moves of large shards that one node takes part in at once.
 const MOVES_PER_NODE: usize = 2;
-/// The moves that are decided at once.
+/// The most moves that are decided at once.
 const MOVES_MAX: usize = 32;
 
 /// The weights of shards on nodes.
@@ -53,7 +54,8 @@ pub(super) fn of_replicas(
         for node in moving.iter().filter(|it| is_large(**it)).flat_map(|it| nodes_of(&placements[it])) {
             *transfers.entry(node).or_default() += 1;
         }
-        // Each further set of nodes is another way in which a few failures stop a shard.
+        // Prefer sets of nodes that are in use: each new set is another way for a few failures to stop a
+        // shard.
         let in_use: BTreeSet<BTreeSet<NodeId>> =
             measured.shards.keys().map(|it| nodes_of(&placements[it])).collect();
         let rank = |step @ Move { shard, from, to }: Move| {
@@ -82,7 +84,7 @@ pub(super) fn of_replicas(
     decisions
 }
 
-/// Evens out the requests. That copies nothing.
+/// Evens out the requests by moving leaderships, which copies no data.
 pub(super) fn of_leaders(
     catalog: &Catalog,
     measured: &Measurements,
@@ -123,7 +125,7 @@ pub(super) fn into_leader_zone(catalog: &Catalog, measured: &Measurements) -> Ve
     moves.take(MOVES_MAX).collect()
 }
 
-/// Takes the leaderships from voters that are far from a quorum, unless they follow the primary.
+/// Moves leaderships away from voters that are far from a quorum. Leaders that follow the primary stay.
 pub(super) fn towards_quorums(catalog: &Catalog, measured: &Measurements) -> Vec<Decision> {
     let (constraints, are_spread) = (Constraints::of(catalog), catalog.leaders().together_on.is_none());
     let mut led = BTreeMap::<NodeId, usize>::new();
@@ -156,7 +158,7 @@ fn nodes_of(placement: &Placement) -> BTreeSet<NodeId> {
 }
 
 impl Loads {
-    /// The replicas by their size, where the catalog places them.
+    /// The loads in bytes: each replica weighs its shard's size, on the node where the catalog places it.
     pub(super) fn of_bytes(catalog: &Catalog, measured: &Measurements, thresholds: &Thresholds) -> Self {
         let is_pressed = pressure::exists(catalog, measured);
         let base = if is_pressed { 0 } else { thresholds.base_bytes };
@@ -166,7 +168,8 @@ impl Loads {
         Self { is_pressed, ..Self::new(weights, capacities, holders, thresholds.margin) }
     }
 
-    /// The moves from the fullest nodes to clearly emptier ones, whether or not the constraints allow them.
+    /// The moves from the fullest nodes to clearly emptier nodes, whether or not the constraints allow the
+    /// moves.
     pub(super) fn relieving_moves(&self) -> impl Iterator<Item = Move> {
         let fullest = self.nodes.values().map(|node| node.share(0.0)).fold(0.0, f64::max);
         let is_near = move |node: &Node, tolerance: f64| node.share(0.0) * (1.0 + tolerance) >= fullest;
@@ -177,13 +180,13 @@ impl Loads {
         })
     }
 
-    /// Whether a move leaves its target clearly below where its source was.
+    /// Whether the target's load after a move is clearly below the source's load before the move.
     pub(super) fn improves(&self, Move { shard, from, to }: Move) -> bool {
         let weight = self.weights[&shard];
         self.nodes[&to].share(weight * (1.0 + self.margin)) <= self.nodes[&from].share(-weight * self.margin)
     }
 
-    /// Whether its shard is large enough to be worth it.
+    /// Whether a move's shard is large enough to be worth moving.
     pub(super) fn matters(&self, Move { shard, from, .. }: Move) -> bool {
         let source = &self.nodes[&from];
         let lightest = source.load / source.shards.len() as f64 * WEIGHT_SHARE_MIN;
@@ -212,8 +215,9 @@ impl Loads {
         loads
     }
 
-    /// Makes the move between the most uneven pair of nodes that has one. `rank` orders the shards that may
-    /// move; among equals, the one that evens the pair out best is taken.
+    /// Chooses a move between the most uneven pair of nodes that allows a move, and applies the move to the
+    /// loads. `rank` orders the shards that may move. Among equals, the shard that evens the pair out best is
+    /// taken.
     fn take_best_move<R: Ord>(&mut self, rank: impl Fn(Move) -> Option<R>) -> Option<Move> {
         let total = |of: fn(&Node) -> f64| self.nodes.values().map(of).sum::<f64>();
         let mean = total(|node| node.load) / total(|node| node.capacity);

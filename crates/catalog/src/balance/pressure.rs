@@ -1,5 +1,6 @@
-//! Under memory pressure, the nodes must fill evenly: the first that is full ends the cluster's capacity.
-//! Where no shard is small enough to even two nodes out, one is halved until a piece is.
+//! The balancer under memory pressure. The nodes must then fill evenly, because the first full node limits
+//! the cluster's capacity. If no shard is small enough to even two nodes out, a shard is halved until a piece
+//! is small enough.
 
 use super::moves::Loads;
 use super::splits::{is_allowed, replicas_per_engine, shard_count, shards_wanted};
@@ -9,19 +10,20 @@ use crate::state::Catalog;
 use crate::state::moves::{Constraints, Move};
 use std::collections::BTreeSet;
 
-/// From this fill on, even replicas leave a node that have only just arrived there.
+/// From this fill on, a node gives up even the replicas that have only just arrived there.
 pub const URGENT_PERCENT: u64 = 75;
 
 /// A shard below one part in this many of its node's memory isn't split for balance.
 const SMALL_SHARE: u64 = 64;
-/// With this many replicas for each engine, only one above one part in `LARGE_SHARE` is.
+/// Once each engine has this many replicas, only a shard above one part in `LARGE_SHARE` of its node's memory
+/// is split for balance.
 const REPLICAS_PER_ENGINE_MAX: usize = 24;
 const LARGE_SHARE: u64 = 12;
-/// No shard is split for balance once this many small ones can neither move nor be split.
+/// No shard is split for balance once this many small shards can neither move nor be split.
 const INDIVISIBLE_MAX: usize = 2;
 
-/// Whether a node is short of memory, and not every node has every shard anyway. The first split costs most,
-/// so it waits longest.
+/// Whether there is memory pressure: a node is short of memory, and not every node has every shard anyway.
+/// The first split costs most, so it has a higher threshold.
 pub(super) fn exists(catalog: &Catalog, measured: &Measurements) -> bool {
     let share = if shard_count(catalog) > 1 { 3 } else { 2 };
     measured.nodes.values().any(|node| node.used_bytes >= node.capacity_bytes / share)
@@ -32,7 +34,7 @@ pub(super) fn is_urgent(node: &NodeLoad) -> bool {
     node.used_bytes >= node.capacity_bytes / 100 * URGENT_PERCENT
 }
 
-/// Halves the smallest shard that could relieve the fullest node, if all of them are too large to move.
+/// Halves the smallest shard that could relieve the fullest node, if all such shards are too large to move.
 pub(super) fn split(catalog: &Catalog, measured: &Measurements, thresholds: &Thresholds) -> Option<Decision> {
     let loads = Loads::of_bytes(catalog, measured, thresholds);
     let mut moves = allowed_moves(catalog, &loads);
@@ -65,7 +67,8 @@ pub(super) fn split(catalog: &Catalog, measured: &Measurements, thresholds: &Thr
     allowed.find_map(|(_, shard)| Some(Decision::Split(shard, measured.shards[&shard].cut?, Reason::Memory)))
 }
 
-/// Why a nearly full node isn't relieved although another has room. Ask this when there is no decision.
+/// Why a nearly full node isn't relieved although another node has room. Call this when `decide` returns
+/// nothing.
 pub fn obstacle(catalog: &Catalog, measured: &Measurements, thresholds: &Thresholds) -> Option<String> {
     let percent = |node: &NodeLoad| node.used_bytes.saturating_mul(100) / node.capacity_bytes.max(1);
     let (id, fullest) = measured.nodes.iter().max_by_key(|(_, node)| percent(node))?;

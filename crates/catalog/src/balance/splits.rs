@@ -1,5 +1,5 @@
-//! Chooses the shard to split. A split can't be undone and makes commands span shards, so each must relieve
-//! something.
+//! Chooses the shard to split. A split can't be undone and makes commands span shards, so each split must
+//! solve a problem of size, memory or load.
 
 use super::{Decision, Measurements, NodeLoad, Reason, ShardLoad, Thresholds};
 use crate::settings::replication;
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 /// Enough replicas on each engine to spread them evenly.
 const REPLICAS_PER_ENGINE: usize = 2;
-/// Splits end at this many replicas for each engine.
+/// No shard is split once each engine has this many replicas.
 const REPLICAS_PER_ENGINE_MAX: usize = 256;
 
 pub(super) fn choose(
@@ -21,7 +21,8 @@ pub(super) fn choose(
     bytes_max: u64,
 ) -> Option<Decision> {
     let Measurements { nodes, shards, .. } = measured;
-    // A host that only replaces another must cause no split, so a new one counts only in need.
+    // A host that only replaces another must cause no split, so a new host counts only if a node needs
+    // relief.
     let lacks_shards = |counts_new: bool| {
         let engines = nodes.iter().filter(|(_, node)| counts_new || !node.is_new).map(|(id, _)| *id);
         shard_count(catalog) < shards_wanted(catalog, &engines.collect::<Vec<_>>())
@@ -75,15 +76,15 @@ pub(super) fn shard_count(catalog: &Catalog) -> usize {
     catalog.placement().len() - 1
 }
 
-/// The number of shards that these engines can share. It is 1 if each has every shard anyway.
+/// The number of shards that these engines can share. The number is 1 if each engine has every shard anyway.
 pub(super) fn shards_wanted(catalog: &Catalog, engines: &[NodeId]) -> usize {
     let hosts: BTreeSet<NodeId> = engines.iter().map(|engine| catalog.host_of(*engine)).collect();
     let replicas = replication::from_catalog(catalog).replicas(hosts.len());
     if engines.len() > replicas { (REPLICAS_PER_ENGINE * engines.len()).div_ceil(replicas) } else { 1 }
 }
 
-/// The accesses to `slots`, and the slot that halves them best. A quarter must lie on each side, so a hot key
-/// causes no split.
+/// The number of accesses to `slots`, and the slot that best halves the accesses. A quarter must lie on each
+/// side, so a hot key causes no split.
 fn cut_of(slots: SlotRange, accesses: &[u64]) -> Option<(u64, Slot)> {
     let width = usize::from(Slot::COUNT).checked_div(accesses.len())?;
     let firsts = (0..).map(|range| Slot::of_hash((range * width) as u16));

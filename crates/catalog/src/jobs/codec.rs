@@ -297,7 +297,7 @@ fn of_group<T: Decode>(from: &mut Decoder) -> Result<(GroupId, T), DecodeError> 
     Ok((GroupId(from.u32()?), T::decode(from)?))
 }
 
-/// A slice would keep its whole entry or snapshot chunk alive.
+/// Copies decoded bytes. A slice would keep its whole log entry or snapshot chunk alive.
 fn copied(bytes: Bytes) -> Bytes {
     Bytes::copy_from_slice(&bytes)
 }

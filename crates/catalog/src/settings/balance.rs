@@ -15,17 +15,17 @@ pub const SHARD_BYTES_MAX: &str = "shard-bytes-max";
 
 /// The name of [`Balance::leaders`].
 pub const LEADER_PLACEMENT: &str = "leader-placement";
-/// Splits can't be undone, so this catches a size that lacks its unit.
+/// The lowest `shard-bytes-max`. Splits can't be undone, so this limit catches a size that lacks its unit.
 const SHARD_BYTES_MIN: usize = 1 << 20;
 
 /// The balancer's settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Balance {
-    /// Whether it splits shards.
+    /// Whether the balancer splits shards.
     pub splits: bool,
     /// Whether replicas and leaderships move for the sake of balance.
     pub moves: bool,
-    /// The size above which it splits a shard.
+    /// The size above which the balancer splits a shard.
     pub shard_bytes_max: u64,
     /// Where the shards' leaders are.
     pub leaders: LeaderPlacement,
@@ -37,9 +37,9 @@ pub enum LeaderPlacement {
     /// `Primary` where every node has every shard, until the primary is saturated. Otherwise `Spread`.
     #[default]
     Auto,
-    /// Together, on the node that Sentinel clients are sent to.
+    /// The leaders stay together, on the node that Sentinel clients are sent to.
     Primary,
-    /// Spread by their number or load.
+    /// The leaders are spread over the nodes, by their number or their load.
     Spread,
 }
 

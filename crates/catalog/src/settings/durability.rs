@@ -7,11 +7,11 @@ use crate::state::Catalog;
 /// The durability settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Durability {
-    /// `min-replicas-to-write`: writes are rejected if fewer other nodes are guaranteed to have them when
-    /// acknowledged.
+    /// `min-replicas-to-write`: a write is rejected unless this many other nodes are guaranteed to have the
+    /// write when it is acknowledged.
     pub replicas_min: usize,
-    /// `appendfsync everysec`: writes to available databases are synced every second. All others are synced
-    /// before the reply.
+    /// `appendfsync everysec`: writes to available databases are synced every second. All other writes are
+    /// synced before the reply.
     pub every_second: bool,
 }
 

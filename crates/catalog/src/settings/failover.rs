@@ -24,25 +24,26 @@ pub struct Failover {
     pub dead_node_timeout: Duration,
 }
 
-/// What happens to a connection whose command fails in an outage.
+/// The treatment of a connection whose command fails in an outage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnNoQuorum {
-    /// It gets the error. A node that is cut off then closes it, if it has named its library.
+    /// The client gets the error. A node that is cut off then closes the connection, if the client has named
+    /// its library.
     #[default]
     Auto,
-    /// It is closed in place of the error.
+    /// The connection is closed in place of the error.
     Disconnect,
-    /// It gets the error, and stays open.
+    /// The client gets the error, and the connection stays open.
     Error,
 }
 
 /// The policy for subscribers that may have missed a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnMissedMessage {
-    /// It is closed.
+    /// The subscriber's connection is closed.
     #[default]
     Disconnect,
-    /// It stays open.
+    /// The subscriber's connection stays open.
     Ignore,
 }
 
@@ -69,7 +70,8 @@ pub enum ClusterEmulation {
 }
 
 impl Failover {
-    /// Whether a client is told that it may have missed a message. `on-no-quorum error` closes nobody.
+    /// Whether a subscriber that may have missed a message is disconnected. `on-no-quorum error` prevents
+    /// that.
     pub fn reports_missed_messages(&self) -> bool {
         self.on_missed_message == OnMissedMessage::Disconnect && self.on_no_quorum != OnNoQuorum::Error
     }
@@ -90,7 +92,8 @@ impl Default for Failover {
 
 /// The name of [`Failover::dead_node_timeout`], whose value is in milliseconds.
 pub const DEAD_NODE_TIMEOUT: &str = "dead-node-timeout";
-/// Below this, an election would count as a death. It also catches a value that was meant as seconds.
+/// The lowest `dead-node-timeout`. With less, an election would count as a death. The limit also catches a
+/// value that was meant as seconds.
 const DEAD_NODE_TIMEOUT_MS_MIN: u64 = 1_000;
 
 const ON_MISSED_MESSAGE: Choices<OnMissedMessage> =

@@ -1,7 +1,7 @@
-//! Redis parameters that have no effect here: those about its files, replication and processes.
+//! Redis parameters that have no effect here: the parameters of Redis's files, replication and processes.
 //!
-//! They are validated as in Redis, stored in the catalog and shown, so that tools read back the values they
-//! set. A parameter whose guarantee would be broken by ignoring it doesn't belong here.
+//! The parameters are validated as in Redis, stored in the catalog and shown, so that tools read back the
+//! values they set. A parameter doesn't belong here if ignoring it would break a guarantee.
 
 use super::ClusterParameter;
 use crate::settings::parse::{boolean, integer, size, yes_no};
@@ -10,7 +10,7 @@ use crate::settings::parse::{boolean, integer, size, yes_no};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ignored;
 
-/// Shown only when requested by exact name.
+/// The parameters that CONFIG GET shows only when they are requested by their exact name.
 pub const HIDDEN: [&str; 3] =
     ["key-load-delay", "loading-process-events-interval-bytes", "rdb-key-save-delay"];
 

@@ -80,7 +80,8 @@ pub static PARAMETERS: [ClusterParameter<MemoryLimits>; 8] = [
 /// Redis's default upper bound for integer parameters.
 const INT_MAX: u64 = i32::MAX as u64;
 
-/// With a lower limit, a client couldn't even send the command that raises it.
+/// The lowest `client-query-buffer-limit`. With less, a client might be unable to send the command that
+/// raises the limit.
 const QUERY_BYTES_MIN: usize = 1 << 20;
 
 /// The most keys that are sampled per eviction.

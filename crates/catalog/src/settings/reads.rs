@@ -6,7 +6,7 @@ use crate::state::{Catalog, setting};
 use base::Duration;
 use base::database::EventClass;
 
-/// Those settings.
+/// The cluster-wide settings of reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reads {
     /// `lease-reads`.
@@ -38,7 +38,7 @@ impl Default for Reads {
     }
 }
 
-/// Their parameters.
+/// The parameters of reads.
 pub static PARAMETERS: [ClusterParameter<Reads>; 3] = [
     ClusterParameter {
         key: "follower-reads",
@@ -65,7 +65,8 @@ pub static PARAMETERS: [ClusterParameter<Reads>; 3] = [
     },
 ];
 
-/// The settings in effect. Only leaders read while misses cause events, or replicas are known to differ.
+/// The read settings in effect. Follower reads are off while key misses cause keyspace events, or while
+/// replicas are known to differ.
 pub fn from_catalog(catalog: &Catalog) -> Reads {
     let mut reads = super::from_catalog(&PARAMETERS, catalog);
     reads.uses_leases = catalog.setting(setting::CHANGED_LEASE_READS) == Some("yes");

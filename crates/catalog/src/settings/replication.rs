@@ -11,7 +11,7 @@ pub const FACTOR: &str = "replication-factor";
 /// The name of [`Replication::leader_zones`].
 pub const LEADER_ZONE: &str = "leader-zone";
 
-/// The factor of a cluster that has set none.
+/// The replication factor of a cluster that hasn't set `replication-factor`.
 pub const DEFAULT_FACTOR: usize = 3;
 
 /// The replication settings.
@@ -19,7 +19,8 @@ pub const DEFAULT_FACTOR: usize = 3;
 pub struct Replication {
     /// The voters of each shard, given enough hosts.
     pub factor: usize,
-    /// Zones in the order of preference. Every shard has a voter in the first that lives, which leads it.
+    /// Zones in the order of preference. Every shard has a voter in the first live zone, and that voter
+    /// leads.
     pub leader_zones: Vec<String>,
 }
 
@@ -30,13 +31,13 @@ impl Default for Replication {
 }
 
 impl Replication {
-    /// The voters of each shard on this many hosts. An even number would survive no more than the odd one
-    /// below it.
+    /// The number of voters of each shard on this many hosts. The number is odd, because an even number would
+    /// survive no more failures than the odd number below it.
     pub fn voters(&self, hosts: usize) -> usize {
         self.factor.min(hosts.saturating_sub(1) | 1)
     }
 
-    /// The replicas of each shard on this many hosts. On two, one is a learner.
+    /// The number of replicas of each shard on this many hosts. On two hosts, one replica is a learner.
     pub fn replicas(&self, hosts: usize) -> usize {
         if hosts < DEFAULT_FACTOR { hosts.min(self.factor) } else { self.voters(hosts) }
     }

@@ -103,7 +103,7 @@ impl Catalog {
         outcome.unwrap_or_else(|why| CatalogOutcome::Rejected(why.into()))
     }
 
-    /// Makes a command fail if the placement changes before it.
+    /// Wraps a command so that the command is rejected if the placement changes before it is applied.
     pub fn at_this_epoch(&self, command: CatalogCommand) -> CatalogCommand {
         CatalogCommand::AtEpoch { epoch: self.epoch, commands: vec![command] }
     }

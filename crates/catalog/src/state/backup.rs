@@ -31,7 +31,8 @@ impl Catalog {
         self.setting(setting::RESTORE)
     }
 
-    /// The settings that a restore carries into another cluster. The others describe this one.
+    /// The settings that a restore carries into another cluster. The other settings describe only this
+    /// cluster.
     pub fn portable_settings(&self) -> BTreeMap<String, String> {
         let own = [
             setting::PRIMARY,
@@ -101,7 +102,7 @@ impl Catalog {
     fn stop_backup(&mut self) -> Result<(), String> {
         let plan = match self.backup.take() {
             Some(running) => running.plan,
-            // The operator confirms what a recovery has done.
+            // The operator confirms a stop that a recovery has made.
             None => {
                 let stopped = self.stopped_backup.take_if(|stopped| stopped.is_by_recovery);
                 stopped.ok_or("no continuous backup is running")?.plan

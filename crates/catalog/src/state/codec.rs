@@ -21,35 +21,33 @@ use base::{DatabaseId, DatabaseIndex, GroupId, NodeId};
 use routing::SlotMap;
 use std::collections::BTreeMap;
 
-/// The newest version.
+/// The newest version of the catalog's format.
 const FORMAT: u8 = 11;
-/// The version without swaps. It is written until there has been one.
+/// The format without swaps, which is written until the first swap.
 const WITHOUT_SWAPS: u8 = 10;
-/// The version without search indexes. It is written until there has been one.
+/// The format without search indexes, which is written until the first index is created.
 const WITHOUT_INDEXES: u8 = 9;
-/// The version without options of databases, and without a backup's coverage. It is written while there are
-/// none.
+/// The format without options of databases and without a backup's coverage, written while neither exists.
 const WITHOUT_OPTIONS: u8 = 8;
-/// The version without splits. It is written until there has been one.
+/// The format without splits, which is written until the first split.
 const WITHOUT_SPLITS: u8 = 7;
 
-/// The version without drains, a stopped backup, and a running one's findings. It is written while there are
-/// none.
+/// The format without drains, a stopped backup, and a running backup's findings, written while none exist.
 const WITHOUT_DRAINS: u8 = 6;
 
-/// The version without a continuous backup. It is written while there is none.
+/// The format without a continuous backup, which is written while no such backup exists.
 const WITHOUT_BACKUP: u8 = 5;
 
-/// The version without zones and dead hosts. It is written while there are none.
+/// The format without zones and dead hosts, which is written while neither exists.
 const WITHOUT_TOPOLOGY: u8 = 4;
 
-/// The version without jobs. It is written until there has been one, so that an upgrade can be rolled back.
+/// The format without jobs, which is written until the first job.
 const WITHOUT_JOBS: u8 = 3;
 
-/// The version without libraries and scripts. It is still read.
+/// The format without libraries and scripts, which is only read.
 const WITHOUT_SCRIPTS: u8 = 2;
 
-/// The version with only the default user, whose password was a setting. It is still read.
+/// The format with only the default user, whose password was a setting. This format is only read.
 const WITHOUT_USERS: u8 = 1;
 
 impl Encode for Catalog {
@@ -381,7 +379,7 @@ pub(crate) fn encode_u128(to: &mut Encoder<'_>, value: u128) {
     to.u64((value >> 64) as u64);
 }
 
-/// Reads what [`encode_u128`] wrote.
+/// Decodes a number that [`encode_u128`] wrote.
 pub(crate) fn decode_u128(from: &mut Decoder) -> Result<u128, DecodeError> {
     let (low, high) = (from.u64()?, from.u64()?);
     Ok(u128::from(high) << 64 | u128::from(low))

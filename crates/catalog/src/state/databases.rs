@@ -21,7 +21,7 @@ mod tests;
 pub use options::{DatabaseOptions, OptionChange};
 
 /// The number of databases that exist without being declared, as in Redis's default configuration.
-/// Automatically assigned indexes start after them.
+/// Automatically assigned indexes start after these databases.
 pub const DATABASES: u32 = 16;
 
 /// Indexes are below this (`databases-max`), because each node looks them up in an array.
@@ -30,9 +30,9 @@ pub(crate) const DATABASES_MAX: u32 = 1024;
 /// The longest name of a database, in bytes (`database-name-bytes-max`).
 pub(crate) const NAME_BYTES_MAX: usize = 64;
 
-/// The id bit of local databases; the next bit marks available ones, and an id with neither is consistent. So
-/// an id alone determines the group and the allowed commands, even after the catalog has dropped the
-/// database.
+/// `LOCAL` is the id bit of local databases, and `AVAILABLE` the id bit of available databases. An id with
+/// neither bit is consistent. So an id alone determines the group and the allowed commands, even after the
+/// catalog has dropped the database.
 const LOCAL: u64 = 1 << 26;
 
 const AVAILABLE: u64 = 1 << 27;
@@ -72,15 +72,15 @@ pub fn have_same_mode(a: DatabaseId, b: DatabaseId) -> bool {
 /// One incarnation of a database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DatabaseRecord {
-    /// Unique; never reused.
+    /// The incarnation's id, which is never reused.
     pub id: DatabaseId,
-    /// Its consistency mode.
+    /// The database's consistency mode.
     pub mode: Mode,
-    /// Its name; `None` if it was never declared.
+    /// The database's name; `None` if the database was never declared.
     pub name: Option<String>,
-    /// Whether it is open.
+    /// Whether the database is open or closing.
     pub state: DatabaseState,
-    /// Its options. They are empty before cluster version 22.
+    /// The database's options. They are empty in a record from before cluster version 22.
     pub options: DatabaseOptions,
 }
 
@@ -91,16 +91,16 @@ pub enum Mode {
     Consistent,
     /// Replicated as CRDTs on every node; stays writable during partitions and converges afterwards.
     Available,
-    /// Not replicated. This is the first node that has it; see [`DatabaseRecord::homes`].
+    /// Not replicated. The node is the first that has the database; see [`DatabaseRecord::homes`].
     Local(NodeId),
 }
 
 /// Whether a database accepts operations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DatabaseState {
-    /// It accepts operations.
+    /// The database accepts operations.
     Open,
-    /// It rejects all operations while it is dropped or changes its mode.
+    /// The database rejects all operations while it is dropped or changes its mode.
     Closing(Closing),
 }
 
@@ -109,11 +109,11 @@ pub enum DatabaseState {
 pub struct Closing {
     /// A fencing token: a later closing has a higher number, so holders can ignore stale requests.
     pub number: u64,
-    /// The database that replaces it; `None` if there is none.
+    /// The database that replaces the closing database, if any.
     pub next: Option<Successor>,
-    /// Whether it is dropped even if it has keys.
+    /// Whether the database is dropped even if it has keys.
     pub force: bool,
-    /// Whether keys were found, so that it is being reopened.
+    /// Whether keys were found, so that the database is being reopened.
     pub reopens: bool,
     /// The holders that have acknowledged the current phase.
     pub acked: BTreeSet<Holder>,
@@ -122,9 +122,9 @@ pub struct Closing {
 /// The database that takes over a closing database's index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Successor {
-    /// Its mode.
+    /// The successor's mode.
     pub mode: Mode,
-    /// Its name.
+    /// The successor's name.
     pub name: Option<String>,
 }
 
@@ -313,7 +313,8 @@ impl Catalog {
         Ok(self.close(index, Some(next), false))
     }
 
-    /// Handles a holder's acknowledgement of a fence change. `keys` is the number of keys that it found.
+    /// Handles a holder's acknowledgement of a fence change. `keys` is the number of keys that the holder
+    /// found.
     pub(super) fn handle_fenced(
         &mut self,
         id: DatabaseId,
@@ -379,7 +380,7 @@ impl Catalog {
     }
 
     /// The index for a new database if none was given. Indexes are assigned round-robin, so that a client
-    /// that still has a dropped database selected doesn't write into a new one.
+    /// that still has a dropped database selected doesn't write into a new database.
     pub(super) fn free_index(&self) -> Option<DatabaseIndex> {
         // Every create and every closing advances the counter. The first index follows the default databases.
         let from = (self.next_database.saturating_sub(1) % u64::from(DATABASES_MAX)) as u32;

@@ -1,5 +1,5 @@
-//! Decides which nodes may be drained. Requests are applied one after the other, so two nodes that each leave
-//! a majority can't both stop if together they don't.
+//! Decides which nodes may be drained. The requests are applied one after the other, so two nodes can't both
+//! stop if each alone would leave a majority but both together wouldn't.
 
 use super::Catalog;
 use crate::command::CatalogOutcome;
@@ -7,7 +7,7 @@ use base::{NodeId, SessionId};
 use std::collections::BTreeSet;
 
 impl Catalog {
-    /// The incarnation of a node that was allowed to stop, until a later one serves.
+    /// The incarnation of `node` that was allowed to stop. The record stays until a later incarnation serves.
     pub fn drained_incarnation(&self, node: NodeId) -> Option<u64> {
         self.drains.get(&node).copied()
     }
@@ -32,7 +32,7 @@ impl Catalog {
         for (group, placement) in self.placement.iter().filter(|_| self.host_count() > 1) {
             let voters = &placement.replicas;
             let absences: Vec<String> = voters.iter().filter_map(|voter| absence(voter.node)).collect();
-            // Also if the majority seems lost already: `down` may be out of date.
+            // Refuse even if the majority seems lost already: `down` may be out of date.
             let has_spare = voters.len() - absences.len() > voters.len() / 2 + 1;
             if !has_spare && voters.iter().any(|voter| self.host_of(voter.node) == host) {
                 return Err(format!(

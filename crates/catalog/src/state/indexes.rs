@@ -1,5 +1,5 @@
 //! The definitions of search indexes, and their aliases. A definition is the arguments of `FT.CREATE`, which
-//! the gateway has checked. So what the catalog does with them doesn't depend on the parser of a release.
+//! the gateway has checked. The catalog never parses them, so its state doesn't depend on a release's parser.
 
 use super::Catalog;
 use super::codec::{decode_map, encode_map};
@@ -27,7 +27,7 @@ pub struct IndexTable {
 /// The definition of one index.
 #[derive(Clone, Debug, PartialEq)]
 pub struct IndexRecord {
-    /// Never reused. It changes with the definition.
+    /// The definition's id, which is never reused. A changed definition gets a new id.
     pub id: u64,
     /// The arguments of `FT.CREATE` after the name, and then the fields that `FT.ALTER` has added.
     pub arguments: Vec<Bytes>,
@@ -44,7 +44,7 @@ pub enum IndexChange {
     Drop(u64),
     /// Deletes all indexes of these databases.
     Clear(Vec<u64>),
-    /// Makes a name an alias of the index with this id. If the flag is set, it may be one already.
+    /// Makes a name an alias of the index with this id. If the flag is set, the name may already be an alias.
     SetAlias(u64, Bytes, bool),
     /// Deletes an alias.
     DeleteAlias(DatabaseId, Bytes),
@@ -66,7 +66,7 @@ impl IndexTable {
         self.aliases.iter().map(|((database, alias), name)| (*database, alias, name))
     }
 
-    /// The index with this name or alias, and its own name.
+    /// The index with this name or alias, together with the index's own name.
     pub fn find(&self, database: DatabaseId, name: &[u8]) -> Option<(&Bytes, &IndexRecord)> {
         let key = (database, Bytes::copy_from_slice(name.get(..=NAME_BYTES_MAX).unwrap_or(name)));
         let key = self.aliases.get(&key).map_or(key, |name| (database, name.clone()));

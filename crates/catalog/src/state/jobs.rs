@@ -73,13 +73,14 @@ impl JobTable {
         (job.phase, job.epoch) = (phase, self.revision);
     }
 
-    /// Like `enter`, with the reason.
+    /// Changes a job's phase in a new epoch, and records the error that caused the change.
     fn interrupt(&mut self, id: JobId, phase: Phase, error: String) {
         self.enter(id, phase);
         self.jobs.entry(id).and_modify(|job| job.error = Some(error));
     }
 
-    /// Fails all jobs that haven't ended, without waiting for fences: no shard may be running.
+    /// Fails all jobs that haven't ended, without waiting for fences. Call this only while no shard is
+    /// running.
     pub(super) fn fail_active(&mut self, error: &str) {
         for id in self.active().map(|job| job.id).collect::<Vec<_>>() {
             self.interrupt(id, Phase::Failed, error.into());
@@ -123,7 +124,7 @@ impl JobTable {
     fn record_report(&mut self, id: JobId, group: GroupId, report: Report) {
         let Some(job) = self.jobs.get_mut(&id).filter(|job| !job.phase.has_ended()) else { return };
         let known = job.reports.entry(group).or_default();
-        // A deposed leader's report may arrive late. One of a fence is always true.
+        // A deposed leader's report may arrive late. A report of the current fence is always true.
         let is_fenced = |report: &Report| report.fenced_epoch == Some(job.epoch);
         if is_fenced(&report) || report.counts.pages >= known.counts.pages && !is_fenced(known) {
             *known = report;
@@ -176,7 +177,8 @@ impl Catalog {
         if job.node.is_some() { 1 } else { self.placement.len() - 1 }
     }
 
-    /// Whether reports from `count` groups cover a job. They never do while a split may have added a shard.
+    /// Whether reports from `count` groups cover all groups of a job. For a job in the shards, that is never
+    /// so during a split, which may have added a shard.
     pub fn are_all_groups(&self, job: &Job, count: usize) -> bool {
         count >= self.group_count_of(job) && (job.node.is_some() || self.open_split().is_none())
     }
@@ -269,7 +271,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// Adds a job of a backup under a new id. It can't go on, since the shards' cursors aren't restored.
+    /// Adds a job of a backup under a new id. The job can't continue, because the shards' cursors aren't
+    /// restored.
     pub(super) fn restore_job(&mut self, database: DatabaseIndex, mut job: Job) -> Result<(), String> {
         if self.jobs.named(job.name.as_bytes()).is_some() {
             return Ok(());
@@ -295,7 +298,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Fails the jobs on a database whose keys a restore replaces: their cursors mean nothing then.
+    /// Fails the jobs on a database whose keys a restore replaces, because their cursors then mean nothing.
     pub(super) fn fail_jobs_on(&mut self, database: DatabaseIndex) {
         let database = self.databases.get(&database).map(|record| record.id);
         let affected = self.jobs.active().filter(|job| Some(job.definition.spec.database) == database);
@@ -334,7 +337,7 @@ impl Catalog {
     }
 }
 
-/// Finds the library of a job's functions, and spells their names as it does.
+/// Finds the library of a job's functions, and spells the functions' names as the library does.
 fn define_job(scripts: &ScriptStore, mut spec: JobSpec) -> Result<JobDefinition, String> {
     let find = |name: &str| {
         scripts.function(name).ok_or_else(|| format!("Function not found: '{}'", name.escape_debug()))

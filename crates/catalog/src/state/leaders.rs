@@ -1,8 +1,8 @@
 //! Where each shard should be led (`docs/decisions/0050-leaders-together.md`).
 //!
-//! The order is an operator's choice, `leader-zone`, `leader-placement`, and then the first voter of the
-//! shard's placement, which the balancer chooses by load. Health comes before all these: a leader checks it
-//! before it hands over.
+//! In order of precedence, the leader is decided by an operator's choice, `leader-zone`, `leader-placement`,
+//! and then the first voter of the shard's placement, which the balancer chooses by load. Health comes before
+//! all these: a leader checks the health of the target before it hands over.
 
 use super::moves::Constraints;
 use super::placement::Placement;
@@ -17,16 +17,16 @@ use std::collections::BTreeMap;
 /// The outcome of `leader-placement` for one state of the catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leaders {
-    /// The node on which the shards' leaders stay together, unless they are spread.
+    /// The node on which the shards' leaders stay together; `None` if the leaders are spread.
     pub together_on: Option<NodeId>,
-    /// The other nodes that an operator has chosen for shards.
+    /// The leaders other than the primary that an operator has chosen, by shard.
     pub elsewhere: BTreeMap<GroupId, NodeId>,
     /// The position of each living node's zone in `leader-zone`.
     zone_ranks: BTreeMap<NodeId, usize>,
 }
 
 impl Leaders {
-    /// Orders the nodes by `leader-zone`, the preferred ones first.
+    /// The rank of a node's zone in `leader-zone`. A lower rank is preferred.
     pub fn zone_rank(&self, node: NodeId) -> usize {
         self.zone_ranks.get(&node).copied().unwrap_or(usize::MAX)
     }
@@ -80,7 +80,8 @@ impl Catalog {
             && failover::from_catalog(self).emulation != ClusterEmulation::Yes
     }
 
-    /// Makes the choice of `node` for a shard hold while the leaders are together on another.
+    /// Records an operator's choice of `node` as a shard's leader, so that the choice holds while the other
+    /// leaders are together on another node.
     pub(super) fn record_leader_choice(&mut self, group: GroupId, node: NodeId) -> Result<(), String> {
         let Leaders { together_on, mut elsewhere, .. } = self.leaders();
         if together_on.is_some_and(|primary| primary != node) && !group.is_meta() {

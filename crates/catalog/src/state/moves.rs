@@ -1,7 +1,7 @@
 //! Moves of single replicas (`docs/decisions/0047-balancer.md`).
 //!
-//! While all shards are small, `placement` evens out their number at every change. That would undo any other
-//! policy, so after the first move it only repairs the constraints.
+//! While all shards are small, `placement` evens out the number of replicas per node at every change. That
+//! would undo any other policy, so after the first move `placement` only repairs violated constraints.
 
 use super::placement::engines::Hosts;
 use super::placement::{Placement, leader_hosts};
@@ -18,13 +18,13 @@ use std::fmt;
 pub struct Move {
     /// The shard.
     pub shard: GroupId,
-    /// The member that gives it up.
+    /// The member that gives up the replica or the leadership.
     pub from: NodeId,
-    /// The member that gets it.
+    /// The member that gets the replica or the leadership.
     pub to: NodeId,
 }
 
-/// The rules that every move keeps.
+/// The constraints that every move must satisfy.
 #[derive(Debug)]
 pub(crate) struct Constraints {
     hosts: Hosts,
@@ -53,7 +53,7 @@ impl Catalog {
         self.is_weighted() || !balance::from_catalog(self).moves
     }
 
-    /// Says why a replica can't move, as far as the catalog knows.
+    /// Checks a move against the catalog. The error says why the replica can't move.
     pub fn check_move(&self, step: Move) -> Result<(), String> {
         let Move { shard, from, to } = step;
         if shard.is_meta() {
@@ -114,7 +114,8 @@ impl Constraints {
         })
     }
 
-    /// Another voter is preferred to the new one, which has nothing to lead with yet.
+    /// Applies a move to a placement. The new replica comes last among the voters, because it has no data to
+    /// lead with yet.
     pub(crate) fn apply(&self, placement: &mut Placement, Move { from, to, .. }: Move, generation: u32) {
         for replicas in [&mut placement.replicas, &mut placement.learners] {
             if let Some(at) = replicas.iter().position(|replica| replica.node == from) {

@@ -25,7 +25,7 @@ pub(crate) mod engines;
 #[cfg(test)]
 mod tests;
 
-/// The fewest voters that survive the loss of one.
+/// The fewest voters that survive the loss of one voter.
 pub(crate) const VOTERS: usize = 3;
 
 /// The number of voters of the meta group, given enough nodes.
@@ -133,7 +133,7 @@ fn plan_meta(members: &BTreeSet<NodeId>, hosts: &Hosts, before: &Placement) -> P
         }
         voters
     };
-    // It must survive whatever the shards survive.
+    // The meta group must survive every failure that the shards survive.
     let fewest = replication.voters(members.len()).max(VOTERS);
     let mut voters = choose(META_VOTERS, &alive);
     if voters.len() < META_VOTERS.max(fewest) {
@@ -146,7 +146,7 @@ fn plan_meta(members: &BTreeSet<NodeId>, hosts: &Hosts, before: &Placement) -> P
     Plan { voters, learners }
 }
 
-/// The living hosts of the first zone in `leader-zone` that has any.
+/// The living hosts of the first zone in `leader-zone` that has a living host.
 pub(super) fn leader_hosts(Hosts { engines, topology, replication, .. }: &Hosts) -> BTreeSet<NodeId> {
     let living = engines.keys().copied().filter(|host| !topology.is_dead(*host));
     let hosts_of =
@@ -154,8 +154,9 @@ pub(super) fn leader_hosts(Hosts { engines, topology, replication, .. }: &Hosts)
     replication.leader_zones.iter().map(hosts_of).find(|hosts| !hosts.is_empty()).unwrap_or_default()
 }
 
-/// One voter, and learners on the other nodes. The voter is the oldest member that voted before, so that all
-/// groups have the same one if possible. Then only the loss of one particular disk loses acknowledged writes.
+/// Plans one voter, and learners on the other nodes. The voter is the oldest member that voted before, so
+/// that all groups have the same voter if possible. Then only the loss of one particular disk loses
+/// acknowledged writes.
 fn plan_single_voter(members: &BTreeSet<NodeId>, before: &Placement) -> Plan {
     let oldest = |replicas: &[ReplicaId]| {
         replicas.iter().map(|replica| replica.node).filter(|node| members.contains(node)).min()
@@ -173,7 +174,7 @@ struct Spread<'a> {
     voters: usize,
     voters_per_zone_max: usize,
     only_repairs: bool,
-    /// Unless it is empty, every shard has a voter on one of these, which leads it.
+    /// Unless this set is empty, every shard has a voter on one of these hosts, and that voter leads.
     leader_hosts: BTreeSet<NodeId>,
     shards: &'a BTreeSet<GroupId>,
     previous: &'a BTreeMap<GroupId, Placement>,
@@ -268,7 +269,7 @@ impl<'a> Spread<'a> {
         }
     }
 
-    /// Moves replicas to less loaded nodes until the counts are even. Prefers to move newly added ones.
+    /// Moves replicas to less loaded nodes until the counts are even. Prefers to move newly added replicas.
     fn rebalance(&mut self) {
         while let Some(chain) = self.chain_of_added().or_else(|| self.single_move()) {
             for Move { shard, from, to } in chain {
@@ -314,7 +315,7 @@ impl<'a> Spread<'a> {
         })
     }
 
-    /// Whether `node` may get a replica of `shard`, while `leaving` gives its own up.
+    /// Whether `node` may get a replica of `shard`, while `leaving` gives up its replica.
     fn fits(&self, shard: GroupId, node: NodeId, leaving: Option<NodeId>) -> bool {
         let holders = &self.holders[&shard];
         let staying = holders.iter().copied().filter(|holder| Some(*holder) != leaving);
@@ -359,7 +360,8 @@ struct Leaders<'s, 'a> {
 }
 
 impl<'s, 'a> Leaders<'s, 'a> {
-    /// Starts from the previous preferred leaders, or the next replica in order where one is gone.
+    /// Starts from the previous preferred leaders. If a leader is gone, the next replica in order takes its
+    /// place.
     fn new(spread: &'s Spread<'a>) -> Self {
         let led = spread.members.iter().map(|&node| (node, BTreeSet::new())).collect();
         let mut leaders = Self { spread, leader_of: BTreeMap::new(), led };
@@ -409,10 +411,10 @@ struct Move {
     to: NodeId,
 }
 
-/// Finds the shortest chain of moves, each starting where the last ended, from a node to one whose load is
-/// lower by at least two. Applying it makes the loads more even. If there is none, the assignment is optimal
-/// (Harvey, Ladner, Lovász and Tamir, "Semi-matchings for bipartite graphs and load balancing", 2003). Each
-/// node may move its shards in `movable` to the nodes that `targets` yields.
+/// Finds the shortest chain of moves, each starting where the last ended, from a node to a node whose load is
+/// lower by at least two. Applying the chain makes the loads more even. If no chain exists, the assignment is
+/// optimal (Harvey, Ladner, Lovász and Tamir, "Semi-matchings for bipartite graphs and load balancing",
+/// 2003). Each node may move its shards in `movable` to the nodes that `targets` yields.
 fn balancing_chain<T: Iterator<Item = NodeId>>(
     loads: &BTreeMap<NodeId, usize>,
     movable: &BTreeMap<NodeId, BTreeSet<GroupId>>,

@@ -19,7 +19,7 @@ const FORMER_CLUSTERS_MAX: usize = 16;
 const JOB_INTERRUPTED: &str = "ERR the cluster was recovered before it ended; some keys are processed";
 
 impl Catalog {
-    /// The clusters that this one was recovered from, the latest first.
+    /// The clusters that this cluster was recovered from, the latest first.
     pub fn former_clusters(&self) -> Vec<u128> {
         let listed = self.setting(setting::RECOVERED_FROM).unwrap_or_default().split(',');
         listed.filter_map(|cluster| u128::from_str_radix(cluster, 16).ok()).collect()
@@ -47,8 +47,8 @@ impl Catalog {
         self.users.insert(DEFAULT.into(), owner);
     }
 
-    /// Makes this the catalog of a new cluster with one new member, and returns its id. That member takes the
-    /// addresses and the zone of `survivor`, and the local databases in `local`.
+    /// Makes this the catalog of a new cluster with one new member, and returns the member's id. The member
+    /// takes the addresses and the zone of `survivor`, and the local databases in `local`.
     pub fn recover(&mut self, cluster: u128, survivor: NodeId, local: &BTreeSet<DatabaseId>) -> NodeId {
         let node = NodeId(self.next_node.max(survivor.0 + 1));
         let addresses = self.nodes.get(&survivor).map(|member| member.addresses.clone()).unwrap_or_default();
@@ -73,7 +73,7 @@ impl Catalog {
         self.drains.clear();
         // The shards' fences are dropped, since they may be newer than this state.
         self.swaps = Default::default();
-        // The new logs don't continue the stored ones, and the new nodes may not reach the location.
+        // The new logs don't continue the backed-up logs, and the new nodes may not reach the location.
         if let Some(backup) = self.backup.take() {
             self.stopped_backup = Some(Box::new(StoppedBackup { plan: backup.plan, is_by_recovery: true }));
             self.version = self.version.max(Feature::BackupRelay.version());

@@ -12,20 +12,20 @@ const LIBRARIES_MAX: usize = 1024;
 /// The maximum total size of the libraries' code.
 const LIBRARIES_BYTES_MAX: usize = 16 << 20;
 
-/// The maximum number of loaded scripts. Beyond it, the oldest are evicted.
+/// The maximum number of loaded scripts. Beyond this number, the oldest scripts are evicted.
 pub(crate) const LOADED_MAX: usize = 1024;
 
-/// The maximum total size of loaded scripts. Beyond it, the oldest are evicted.
+/// The maximum total size of loaded scripts. Beyond this size, the oldest scripts are evicted.
 pub(crate) const LOADED_BYTES_MAX: usize = 8 << 20;
 
 /// A function library.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LibraryRecord {
-    /// Its name.
+    /// The library's name.
     pub name: String,
-    /// Its source code, including the shebang line.
+    /// The library's source code, including the shebang line.
     pub code: Bytes,
-    /// The functions that it registers.
+    /// The functions that the library registers.
     pub functions: Vec<Function>,
 }
 
@@ -91,7 +91,7 @@ impl ScriptStore {
         (self.scripts.len(), self.scripts.values().map(|(_, text)| text.len()).sum())
     }
 
-    /// The number of SCRIPT FLUSHes so far. A node clears its local script cache when it changes.
+    /// The number of SCRIPT FLUSHes so far. A node clears its local script cache when this number changes.
     pub fn flushes(&self) -> u64 {
         self.flushes
     }

@@ -1,7 +1,7 @@
 //! The catalog's part in splitting a shard (`docs/decisions/0046-splits.md`).
 //!
-//! Invariant: one split is open at a time, and it is never cancelled. The slot map shows it once it is
-//! finished, which is after the new shard has committed an entry.
+//! Invariant: one split is open at a time, and a split is never cancelled. The slot map shows a split once
+//! the split is finished, which is after the new shard has committed an entry.
 
 use super::Catalog;
 use super::codec::{decode_map, encode_map};
@@ -21,11 +21,11 @@ pub struct OpenSplit {
     pub parent: GroupId,
     /// The new shard.
     pub child: GroupId,
-    /// The slots that it takes.
+    /// The slots that the new shard takes.
     pub slots: SlotRange,
 }
 
-/// The catalog's record of splits. It exists from the first one on.
+/// The catalog's record of splits, which exists from the first split on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Splits {
     local_group: GroupId,
@@ -35,7 +35,7 @@ pub(super) struct Splits {
 }
 
 impl Catalog {
-    /// The id of every node's local group: the one after the shards that the cluster was created with.
+    /// The id of every node's local group: the id that follows the shards that the cluster was created with.
     pub fn local_group(&self) -> GroupId {
         self.splits.as_ref().map_or_else(|| GroupId(self.last_shard().0 + 1), |splits| splits.local_group)
     }
@@ -50,7 +50,8 @@ impl Catalog {
         self.splits.iter().flat_map(|splits| &splits.origins).map(|(child, index)| (*child, *index))
     }
 
-    /// Adds a shard that survivors of the cluster know of, unless the catalog has it. Never logged.
+    /// In a recovery, adds a shard that the survivors know of, unless the catalog has the shard. Never
+    /// logged.
     pub fn adopt_shard(&mut self, child: GroupId, first: Slot) {
         let parent = self.slots.group_of(first);
         let is_inside = self.slots.ranges_of(parent).any(|range| range.cut(first).is_some());
@@ -90,7 +91,7 @@ impl Catalog {
         Ok(CatalogOutcome::Splitting(child))
     }
 
-    /// Idempotent, since the child's leaders repeat it.
+    /// Finishes the open split. This is idempotent, because the child's leaders repeat the command.
     pub(super) fn finish_split(&mut self, child: GroupId, origin: Index) -> CatalogOutcome {
         if let Some(OpenSplit { parent, slots, .. }) = self.open_split().filter(|open| open.child == child) {
             self.drop_open_split();
@@ -101,7 +102,8 @@ impl Catalog {
         CatalogOutcome::Done
     }
 
-    /// The child's replicas have the ids of the parent's.
+    /// Adds a child to the slot map and the placement. The child's replicas have the ids of the parent's
+    /// replicas.
     fn add_shard(&mut self, parent: GroupId, child: GroupId, (first, origin): (Slot, Index)) {
         self.splits_mut().origins.insert(child, origin);
         self.slots = self.slots.with_split(first, child);
@@ -119,7 +121,7 @@ impl Catalog {
 }
 
 impl Splits {
-    /// Whether it fits the shards that `is_placed` accepts.
+    /// Whether the record of splits is consistent with the shards that `is_placed` accepts.
     pub(super) fn is_valid(&self, is_placed: impl Fn(GroupId) -> bool) -> bool {
         let is_new = |child: GroupId| !is_placed(child) && child <= routing::SlotMap::GROUP_MAX;
         !is_placed(self.local_group)

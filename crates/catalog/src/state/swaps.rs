@@ -1,9 +1,9 @@
-//! The catalog's side of SWAPDB (`docs/decisions/0054-swaps.md`). A gateway opens a swap, fences its
-//! databases in every shard, and commits it. Anyone may cancel it instead, unless it is *bound* to a
-//! transaction: it then ends as that transaction does.
+//! The catalog's side of SWAPDB (`docs/decisions/0054-swaps.md`). A gateway opens a swap, fences the swap's
+//! databases in every shard, and commits the swap. Any node may cancel the swap instead, unless the swap is
+//! *bound* to a transaction. A bound swap commits or aborts with its transaction.
 //!
-//! Invariants: one swap is open at a time, and either end raises the epoch above its fences. Its pairs are
-//! exchanged all or none.
+//! Invariants: one swap is open at a time. Committing or cancelling a swap raises the mapping epoch above the
+//! swap's fences. A swap's pairs are exchanged all or none.
 
 use super::Catalog;
 use super::codec::{decode_map, encode_map};
@@ -21,17 +21,18 @@ pub struct Pair(pub DatabaseIndex, pub DatabaseIndex);
 /// A step of a swap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SwapStep {
-    /// Opens a swap of these pairs, in order, which this gateway drives.
+    /// Opens a swap of these pairs, in order. The given gateway drives the swap.
     Open(NodeId, Vec<Pair>),
-    /// Exchanges the open swap's pairs up to this count, if it has this fence. The last pair ends it.
+    /// Exchanges the pairs of the swap with this fence, up to this count. The last pair ends the swap.
     Commit(MappingEpoch, u32),
-    /// Gives it up. That has no effect on a bound swap, and completes one that is partly committed.
+    /// Cancels the swap with this fence. A partly committed swap is completed instead, and any other bound
+    /// swap stays open.
     Cancel(MappingEpoch),
-    /// Binds it to its gateway's transaction.
+    /// Binds the swap with this fence to its gateway's transaction.
     Bind(MappingEpoch),
     /// Ends a bound swap whose transaction will never commit.
     Abort(MappingEpoch),
-    /// Shows that its gateway is still at work.
+    /// Shows that the gateway of the swap with this fence is still at work.
     Renew(MappingEpoch),
 }
 
@@ -47,31 +48,31 @@ pub struct Swaps {
 /// A swap whose databases may be fenced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenSwap {
-    /// The node that drives it.
+    /// The node that drives the swap.
     pub gateway: NodeId,
     pairs: Vec<Pair>,
-    /// The databases that its indexes had when it was opened.
+    /// The databases that the swap's indexes had when the swap was opened.
     databases: BTreeMap<DatabaseIndex, DatabaseId>,
-    /// Whether a transaction's receipt decides it.
+    /// Whether a transaction's receipt decides the swap's outcome.
     pub is_bound: bool,
     /// The number of pairs that are exchanged already.
     committed: u32,
-    /// The number of times that its gateway has renewed it.
+    /// The number of times that the gateway has renewed the swap.
     pub renewals: u32,
 }
 
 impl OpenSwap {
-    /// Whether some of its pairs are exchanged already.
+    /// Whether some of the swap's pairs are exchanged already.
     pub fn is_partly_committed(&self) -> bool {
         self.committed > 0
     }
 
-    /// Whether it moves a database.
+    /// Whether the swap moves `database`.
     pub fn moves(&self, database: DatabaseId) -> bool {
         self.databases.values().any(|id| *id == database)
     }
 
-    /// The pairs that it has yet to exchange.
+    /// The pairs that the swap has yet to exchange.
     pub fn remaining(&self) -> &[Pair] {
         &self.pairs[self.committed as usize..]
     }
@@ -90,8 +91,8 @@ impl Swaps {
         self.open.as_ref()
     }
 
-    /// The epoch of the open swap's fences. It lies between the present one and the next, so only that swap's
-    /// own transaction can have it.
+    /// The epoch of the open swap's fences. This epoch lies between the present mapping's epoch and the next
+    /// mapping's epoch, so only the swap's own transaction can have it.
     pub fn fence(&self) -> Option<MappingEpoch> {
         self.open.as_ref().map(|_| self.epoch.next())
     }
@@ -111,7 +112,8 @@ impl Swaps {
         self.moved_at.get(&database).is_some_and(|at| *at > epoch)
     }
 
-    /// Whether the open swap has yet to exchange the database at an index. That must stay open until then.
+    /// Whether the open swap has yet to exchange the database at `index`. The database must stay open until
+    /// then.
     pub(super) fn needs(&self, index: DatabaseIndex) -> bool {
         self.open.iter().flat_map(OpenSwap::remaining).any(|Pair(a, b)| [*a, *b].contains(&index))
     }
@@ -153,7 +155,8 @@ impl Catalog {
         Ok(CatalogOutcome::Done)
     }
 
-    /// Ends the open swap of a cluster that is recovered. `has_receipt`: its transaction has committed.
+    /// Ends the open swap of a cluster that is recovered. `has_receipt` says whether the swap's transaction
+    /// has committed.
     pub fn settle_swap(&mut self, has_receipt: bool) {
         if let Some(fence) = self.swaps.fence() {
             _ = self.step_swap(if has_receipt {
@@ -179,7 +182,7 @@ impl Catalog {
         moved_at.retain(|id, _| self.databases.values().any(|record| record.id == *id));
     }
 
-    /// The swap of cluster versions before 26, which fences nothing.
+    /// Applies a swap that was logged before cluster version 26, which fences nothing.
     pub(super) fn swap_unfenced(&mut self, pair: Pair) -> Result<CatalogOutcome, String> {
         if self.supports(Feature::FencedSwaps) {
             return Ok(CatalogOutcome::SwapConflict);

@@ -1,7 +1,7 @@
 //! Failure domains: the hosts' zones, and the hosts that are taken for dead.
 //!
 //! With three zones or more, no zone holds a majority of a group's voters. So any zone may be lost, and every
-//! acknowledged write is in two. A host without a zone counts as a zone of its own.
+//! acknowledged write is in two zones. A host without a zone counts as a zone of its own.
 
 use super::Catalog;
 use super::codec::{decode_map, encode_map};
@@ -14,18 +14,18 @@ use std::collections::{BTreeMap, BTreeSet};
 #[cfg(test)]
 mod tests;
 
-/// The longest name of a zone: that of a Kubernetes label's value.
+/// The longest name of a zone, which equals the longest value of a Kubernetes label.
 const ZONE_BYTES_MAX: usize = 63;
 
 /// The constraints on placement. Hosts are named by their first engine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topology {
     zones: BTreeMap<NodeId, String>,
-    /// Members whose replicas were rebuilt elsewhere. They get no new ones until they return.
+    /// Members whose replicas were rebuilt elsewhere. They get no new replicas until they return.
     dead: BTreeSet<NodeId>,
 }
 
-/// Checks the name of a zone. It appears in INFO, metrics and logs.
+/// Checks the name of a zone, which appears in INFO, metrics and logs.
 pub fn check_zone(name: &str) -> Result<(), String> {
     let is_allowed = |character: char| character.is_alphanumeric() || "-_./".contains(character);
     if name.is_empty() || name.len() > ZONE_BYTES_MAX || !name.chars().all(is_allowed) {
@@ -53,7 +53,8 @@ impl Topology {
         (voters / 2..voters).find(suffices).unwrap_or(voters)
     }
 
-    /// The same for the meta group under a factor of up to three. It has three voters if five don't fit.
+    /// The most of the meta group's `voters` that one zone may have, under a replication factor of up to
+    /// three. The meta group has three voters if five don't fit under this limit.
     pub(crate) fn meta_voters_per_zone_max(
         &self,
         hosts: impl Iterator<Item = NodeId>,

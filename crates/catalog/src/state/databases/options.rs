@@ -1,5 +1,4 @@
-//! What a database may have besides its mode: a memory limit, an eviction policy, and for a local one further
-//! nodes.
+//! The options of a database: a memory limit, an eviction policy, and the further nodes of a local database.
 
 use super::{DatabaseRecord, Mode};
 use crate::command::CatalogOutcome;
@@ -12,11 +11,11 @@ use std::collections::BTreeSet;
 /// The options of one database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DatabaseOptions {
-    /// The bytes that it may take on one node; 0 means no limit of its own.
+    /// The bytes that the database may take on one node; 0 means no limit of its own.
     pub maxmemory: u64,
-    /// Its eviction policy, unless it follows `maxmemory-policy`.
+    /// The database's eviction policy; `None` if the database follows `maxmemory-policy`.
     pub policy: Option<EvictionPolicy>,
-    /// The nodes that have a local database of this name, besides the first.
+    /// The nodes that have a local database of this name, besides the first node.
     pub other_homes: BTreeSet<NodeId>,
 }
 
@@ -30,30 +29,32 @@ pub enum OptionChange {
 }
 
 impl DatabaseRecord {
-    /// The nodes of a local database, in the order of their ids after the first. Each has keys of its own.
+    /// The nodes of a local database: the first node, then the others by id. Each node has keys of its own.
     pub fn homes(&self) -> impl Iterator<Item = NodeId> + Clone {
         let first = if let Mode::Local(first) = self.mode { Some(first) } else { None };
         first.into_iter().chain(self.options.other_homes.iter().copied())
     }
 
-    /// Whether it is a local database that `node` has.
+    /// Whether this is a local database that `node` has.
     pub fn is_local_to(&self, node: NodeId) -> bool {
         self.homes().any(|home| home == node)
     }
 
-    /// Whether the clients of `node` can use it.
+    /// Whether the clients of `node` can use the database.
     pub fn is_usable_on(&self, node: NodeId) -> bool {
         !matches!(self.mode, Mode::Local(_)) || self.is_local_to(node)
     }
 
-    /// Whether it has this mode, for the node that a local one names.
+    /// Whether the database has `mode`. A local mode matches if the database is local to the node that it
+    /// names.
     pub fn has_mode(&self, mode: Mode) -> bool {
         if let Mode::Local(node) = mode { self.is_local_to(node) } else { self.mode == mode }
     }
 }
 
 impl Catalog {
-    /// Creates a local database on `node`, under the number that its name has on other nodes, if it has one.
+    /// Creates a local database on `node`. If other nodes have a local database of this name, the new copy
+    /// shares their index.
     pub(in crate::state) fn add_local_database(
         &mut self,
         name: String,

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 pub struct Hosts {
     /// The members of each host, which is identified by its first engine.
     pub engines: BTreeMap<NodeId, Vec<NodeId>>,
-    /// The host of every additional engine, including removed ones.
+    /// The host of every additional engine, including removed engines.
     pub host_of: BTreeMap<NodeId, NodeId>,
     /// The zones of the hosts, and which are dead.
     pub topology: Topology,
@@ -39,8 +39,8 @@ impl Hosts {
         }
     }
 
-    /// Replaces the hosts in `plans` with engines. The meta group's replica stays on the first engine, and
-    /// the others get learners.
+    /// Replaces the hosts in `plans` with engines. The meta group's replica stays on a host's first engine,
+    /// and the other engines get learners.
     pub(super) fn assign_engines(
         &self,
         plans: &mut BTreeMap<GroupId, Plan>,
@@ -67,8 +67,8 @@ impl Hosts {
     }
 }
 
-/// Fills the unassigned positions, then reassigns others until `loads`, to which they are added, is as even
-/// as possible, unless it `only_fills`.
+/// Assigns engines to the unassigned `positions`, and adds all positions to `loads`. Unless `only_fills` is
+/// set, also reassigns positions until the loads are as even as possible.
 fn distribute(mut positions: Vec<&mut NodeId>, loads: &mut BTreeMap<NodeId, usize>, only_fills: bool) {
     for position in &positions {
         loads.entry(**position).and_modify(|load| *load += 1);

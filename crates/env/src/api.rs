@@ -43,11 +43,12 @@ pub enum LongWork {
     Write(Index, Box<Fork>),
     /// The digests that a node has asked for, under this id.
     Digests(NodeId, u64, Box<Fork>),
-    /// A part of a search. No shard waits for it.
+    /// A part of a search. No shard waits for the result.
     Search(Waiter, Box<search::task::Task>),
-    /// The same for a question about a pin that a node has asked, under this id.
+    /// The search work that answers another node's question about a pin, with that node and the question's
+    /// id.
     Pin(NodeId, u64, Box<search::task::Task>),
-    /// A read or write of cold values, under this id. It mostly waits for the disk.
+    /// A read or write of cold values, under this id. The work mostly waits for the disk.
     Values(u64, Box<ValueTask>),
 }
 
@@ -63,7 +64,7 @@ impl LongOperation {
 }
 
 impl LongWork {
-    /// The effect that starts it.
+    /// The effect that starts this work.
     pub fn into_effect(self, group: GroupId) -> Effect {
         Effect::LongOperation(Box::new(LongOperation { group, work: self }))
     }
@@ -80,7 +81,7 @@ pub enum Input {
         address: String,
         /// Whether the client is on this machine. Protected mode rejects all others.
         loopback: bool,
-        /// Whether it came to the Sentinel port.
+        /// Whether the client has connected to the Sentinel port.
         is_sentinel: bool,
     },
     /// Bytes arrived from a client.
@@ -108,7 +109,7 @@ pub enum Input {
         /// The connection.
         client: ClientId,
     },
-    /// A link to a member is up and authenticated. Earlier messages to it may have been lost.
+    /// A link to a member is up and authenticated. Earlier messages to the member may have been lost.
     PeerUp {
         /// The peer.
         node: NodeId,
@@ -134,8 +135,8 @@ pub enum Input {
     Located(PeerAddress),
     /// The IP address that the cluster has for this node doesn't belong to this machine.
     AddressLost,
-    /// A frame arrived from an authenticated member. An empty one signals that the member is alive but busy:
-    /// its engine is stalled, or a long frame is in transit in either direction.
+    /// A frame arrived from an authenticated member. An empty frame signals that the member is alive but
+    /// busy: its engine is stalled, or a long frame is in transit in either direction.
     Peer {
         /// The sender.
         from: NodeId,
@@ -170,7 +171,7 @@ pub enum Input {
     Archived {
         /// The request's id.
         id: u64,
-        /// The cause, if it has failed.
+        /// The request's result, with the cause of a failure.
         result: Result<(), ArchiveError>,
     },
     /// System statistics that the driver samples periodically, for INFO.
@@ -182,7 +183,7 @@ pub enum Input {
     Shutdown,
 }
 
-/// With fewer heartbeats in an election timeout, one that is late would start an election.
+/// The fewest heartbeats in an election timeout. With fewer, a single late heartbeat would start an election.
 pub const HEARTBEATS_PER_TIMEOUT_MIN: u32 = 3;
 
 /// The maximum size of a peer frame: the longest forwarded reply, plus the messages that may precede it.
@@ -228,20 +229,20 @@ pub enum Effect {
         /// One or more encoded `PeerMessage`s.
         bytes: Bytes,
     },
-    /// Report [`Input::LinkDrained`] once the link has sent as many bytes as wait for it now. If it breaks
-    /// before, [`Input::PeerDown`] is the answer.
+    /// Report [`Input::LinkDrained`] once the link has sent all bytes that are queued now. If the link breaks
+    /// first, [`Input::PeerDown`] is the answer.
     DrainLink {
         /// The peer.
         node: NodeId,
     },
     /// The members to keep links with, excluding this node. Replaces the previous list.
     SetPeers(Vec<PeerAddress>),
-    /// Removed members that this node doesn't need any more. Replaces the previous list. If one of them
+    /// Removed members that this node doesn't need any more. Replaces the previous list. If such a member
     /// connects, it is rejected and told of its removal ([`Input::Removed`]), which it may have missed while
-    /// it was down.
+    /// down.
     SetRemovedPeers(Vec<NodeId>),
-    /// Open a second connection to a member that has been silent for two heartbeats, and switch to it if the
-    /// member is still silent once it is established.
+    /// Open a second connection to a member that has been silent for two heartbeats. Switch to that
+    /// connection if the member is still silent once the connection is established.
     SecondLink {
         /// The member.
         node: NodeId,
@@ -277,8 +278,8 @@ pub enum Effect {
     /// A long-running task, to be run with a `ScriptRunner` off the thread that steps this node and returned
     /// by [`Input::ScriptTaskDone`].
     ScriptTask(Box<ScriptTask>),
-    /// An operation whose fork is to be run off the thread that steps this node. It must be returned by
-    /// [`Input::LongOperationDone`], since its shard may wait for it.
+    /// An operation whose fork is to be run off the thread that steps this node. The driver must return the
+    /// operation by [`Input::LongOperationDone`], because the shard may wait for the result.
     LongOperation(Box<LongOperation>),
     /// A request to the store of a continuous backup; completed by [`Input::Archived`].
     Archive(Box<ArchiveRequest>),
@@ -344,11 +345,11 @@ pub struct SystemStats {
     pub memory_total_bytes: u64,
     /// CPU time of the process (user, system), in microseconds.
     pub cpu_us: (u64, u64),
-    /// The part of that which this engine's thread has used.
+    /// The CPU time that this engine's thread has used, in microseconds.
     pub engine_cpu_us: u64,
-    /// Its I/O threads.
+    /// The load of this engine's I/O threads.
     pub io_threads: Vec<IoThreadStats>,
-    /// Free space on the data directory's file system, if that tells it.
+    /// Free space on the data directory's file system, if the file system reports it.
     pub disk_free_bytes: Option<u64>,
     /// Whether all data directories have disappeared.
     pub is_directory_gone: bool,
@@ -361,8 +362,8 @@ pub struct SystemStats {
 /// The load of a thread that serves clients' sockets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IoThreadStats {
-    /// Its connections.
+    /// The number of the thread's connections.
     pub clients: usize,
-    /// Its CPU time, in microseconds.
+    /// The thread's CPU time, in microseconds.
     pub cpu_us: u64,
 }

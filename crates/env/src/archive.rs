@@ -10,7 +10,7 @@ use std::fmt;
 /// A request to the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArchiveRequest {
-    /// A random number.
+    /// The request's id, a random number.
     pub id: u64,
     /// The store.
     pub location: Location,
@@ -18,19 +18,19 @@ pub struct ArchiveRequest {
     pub action: ArchiveAction,
 }
 
-/// An operation on the store. All may be repeated.
+/// An operation on the store. Every operation is idempotent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ArchiveAction {
     /// Store an empty object of this name, and make the directory if necessary.
     Create(String),
-    /// Fail unless an object of this name is stored, and opens with this node's key. The other operations
-    /// use the key that has last passed.
+    /// Fail unless an object of this name is stored, and opens with this node's key. The other operations use
+    /// the key that has last passed this check.
     Expect(String),
-    /// Store an object durably and atomically, unless an earlier one has gone.
+    /// Store an object durably and atomically, unless an earlier object has gone.
     Append {
-        /// The name of the earlier one.
+        /// The name of the earlier object, which must still exist.
         after: String,
-        /// `None` only checks.
+        /// The object to store. With `None`, the request only checks that `after` exists.
         object: Option<Object>,
     },
     /// Fail unless everything is stored that the newest moment of a series needs.
@@ -44,37 +44,37 @@ pub enum ArchiveAction {
     },
 }
 
-/// What has been stored of a series.
+/// The stored part of a series, according to the catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Extent {
-    /// Its name.
+    /// The series' name.
     pub series: String,
-    /// The time of its newest full backup.
+    /// The time of the series' newest full backup.
     pub full_at: Option<UnixMillis>,
-    /// The number of its segments.
+    /// The number of the series' segments.
     pub segments: u64,
 }
 
 /// An object of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
-    /// Its name, relative to the location.
+    /// The object's name, relative to the location.
     pub name: String,
-    /// Its content, in pieces so that the node needn't copy them.
+    /// The object's content, in pieces so that the node needn't copy the bytes.
     pub pieces: Vec<Bytes>,
 }
 
 /// Why an operation has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ArchiveError {
-    /// The store has answered that something which should be there isn't.
+    /// The store has answered that an expected object is missing.
     Missing(String),
     /// Any other cause, which says nothing about what is stored.
     Failed(String),
 }
 
 impl Object {
-    /// The size of its content.
+    /// The size of the object's content.
     pub fn bytes(&self) -> usize {
         self.pieces.iter().map(Bytes::len).sum()
     }

@@ -1,7 +1,7 @@
 //! Wall-clock skew detection.
 //!
-//! Heartbeats carry each node's wall clock. A node compares its own with the median; if it is skewed, it
-//! stops leading and corrects its time by the majority's.
+//! Heartbeats carry each node's wall clock. A node compares its own clock with the median. If its clock is
+//! skewed, the node stops leading, and corrects its time by the majority's.
 
 use crate::environment::Env;
 use base::{Time, UnixMillis};
@@ -12,19 +12,20 @@ pub const CLOCK_SAMPLES: usize = 8;
 /// An apparent offset above this is real, however delayed the heartbeats were.
 pub const GROSS_SKEW_MS: u64 = 30_000;
 
-/// How this node's clock compares with those of the other members.
+/// How this node's clock compares with the other members' clocks.
 ///
-/// The local group can't be transferred to a node with a correct clock. So it has a clock of its own, and
-/// removes expired keys only while a majority of clocks are known and agree.
+/// The local group can't be transferred to a node with a correct clock. So the local group has a clock of its
+/// own, and removes expired keys only while a majority of clocks are known and agree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockAgreement {
     /// The offset to add to this node's clock, in milliseconds.
     pub correction_ms: i64,
-    /// Whether there is such an offset, and most known clocks confirm it. Otherwise it is only their median.
+    /// Whether `correction_ms` isn't zero, and most known clocks confirm it. Otherwise the correction is only
+    /// the median of the clocks.
     pub is_correction_confirmed: bool,
     /// Whether a majority of clocks are known and agree with this node's.
     pub agree: bool,
-    /// Whether there are exactly two clocks and they differ, so that the wrong one can't be identified.
+    /// Whether there are exactly two clocks and they differ, so that the wrong clock can't be identified.
     pub differ: bool,
 }
 
@@ -40,17 +41,17 @@ impl ClockAgreement {
     }
 }
 
-/// A wall clock that moves by more than this has been set.
+/// A wall clock that jumps by more than this counts as having been set.
 const SET_MS_MIN: u64 = 1_000;
 
-/// Forward jumps that are this close count as one.
+/// Forward jumps that are less than this apart count as a single jump.
 const JUMPS_APART_MS: u64 = 24 * 3_600_000;
 
 /// The last span of wall time that this node's clock hasn't run through: before the node's start, or in a
 /// forward jump.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClockGap {
-    /// `None` for the node's start.
+    /// The start of the gap; `None` if the gap is the time before the node's start.
     from: Option<UnixMillis>,
     to: UnixMillis,
 }
@@ -71,8 +72,8 @@ impl ClockGap {
 }
 
 impl Env {
-    /// How much of the wall time since `time` this node's clock hasn't run through. Before the first time of
-    /// a group, which is 0, only a jump counts.
+    /// How much of the wall time since `time` this node's clock hasn't run through. If `time` is 0, as in a
+    /// group that has logged no time yet, only a jump counts.
     pub fn skipped_since(&self, time: UnixMillis) -> u64 {
         let from = self.clock_gap.from.unwrap_or_default().max(time);
         if from == UnixMillis(0) { 0 } else { from.until(self.clock_gap.to) }

@@ -1,8 +1,8 @@
 //! `Env`: the context that every layer gets for I/O, time, randomness and measurement. State of any other
 //! kind belongs to a layer.
 //!
-//! This file has the struct, its time and its effects. Its methods for links, the WAL, clocks and traces are
-//! in `peer`, `wal`, `clock` and `trace`.
+//! This file has the struct, the current time and the queue of effects. The methods of `Env` for links, the
+//! WAL, clocks and traces are in `peer`, `wal`, `clock` and `trace`.
 
 use crate::api::{Config, Effect, Level, SystemStats};
 use crate::clock::ClockAgreement;
@@ -36,7 +36,7 @@ pub struct Env {
     pub(crate) config: Config,
     /// This node.
     pub(crate) me: NodeId,
-    /// The cluster version according to the local catalog. All members support it.
+    /// The cluster version according to the local catalog. All members support this version.
     pub(crate) cluster_version: u32,
     /// Whether this incarnation has seen a cluster version at which it may serve.
     is_upgraded: bool,
@@ -64,7 +64,7 @@ pub struct Env {
     pub(crate) has_constrained_peer: bool,
     /// The operations of the next disk write.
     pub(crate) disk_ops: Vec<DiskOp>,
-    /// The Raft tokens to report as persisted when that write completes.
+    /// The Raft tokens to report as persisted when the next disk write completes.
     pub(crate) persist_tokens: Vec<(GroupId, ReplicaId, u64)>,
     /// The completion targets of pending disk writes.
     pub(crate) disk_writes: BTreeMap<Token, DiskWrite>,
@@ -204,15 +204,16 @@ impl Env {
         self.tracer.expire_remote(self.now, self.config.request_timeout);
     }
 
-    /// The newest cluster version that this node agrees to. A node that was started to set the hold agrees to
-    /// no newer one until it is set.
+    /// The newest cluster version that this node agrees to. A node that was started to set
+    /// `cluster-version-hold` agrees to no newer version until the hold is set.
     pub fn offered_version(&self) -> u32 {
         let config = &self.config;
         if config.hold_cluster_version { self.cluster_version } else { config.cluster_version_max }
     }
 }
 
-/// Rate-limits a warning that was last issued at `last`. Returns true, and updates `last`, if it is due.
+/// Rate-limits a warning that was last issued at `last`. If the warning is due, returns true and updates
+/// `last`.
 pub fn should_warn(last: &mut Option<Time>, now: Time) -> bool {
     let is_due = last.is_none_or(|at| now.since(at) >= WARN_INTERVAL);
     if is_due {

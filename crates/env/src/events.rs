@@ -7,17 +7,17 @@ use catalog::balance::Decision;
 /// A notable change on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeEvent {
-    /// It has won an election of a shard or the meta group.
+    /// This node has won an election of a shard or the meta group.
     Elected(GroupId, Term),
-    /// Its replica of a group was replaced by another node's snapshot.
+    /// This node's replica of a group was replaced by another node's snapshot.
     SnapshotInstalled(GroupId),
-    /// It has split a shard that it leads.
+    /// This node has split a shard that it leads.
     Split(GroupId),
-    /// It has decided on a split or a move, or passed an operator's on.
+    /// This node has decided on a split or a move, or has passed on an operator's request for such a change.
     Decided(Decision),
-    /// Anti-entropy has merged a peer's ranges into its available databases.
+    /// Anti-entropy has merged a peer's ranges into this node's available databases.
     Repaired,
-    /// A shard that it leads has begun to recover a transaction.
+    /// A shard that this node leads has begun to recover a transaction.
     TransactionRecovery(GroupId),
 }
 

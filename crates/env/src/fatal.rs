@@ -9,7 +9,7 @@ pub enum Fatal {
     Removed,
     /// The node was removed, but may have the only copy of some data.
     RemovedWithData,
-    /// It can't go on, for this reason.
+    /// The node can't continue, for the given reason.
     Failed(String),
 }
 

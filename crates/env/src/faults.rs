@@ -4,14 +4,15 @@ use crate::environment::Env;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{GroupId, NodeId};
 
-/// The error for a command on a local or available database, with [`Fault::LocalGroupDamaged`].
+/// The error for a command on a local or available database, on a node with [`Fault::LocalGroupDamaged`].
 pub const LOCAL_GROUP_DAMAGED: &str =
     "ERR not executed: this node's local and available databases are damaged. 'sihai status' says what to do";
 
-/// The beginning of the name of a subdirectory with the files of a damaged local group that was replaced.
+/// The name prefix of a subdirectory that holds the files of a damaged local group that was replaced.
 pub const LOCAL_SET_ASIDE_PREFIX: &str = "set-aside-local-";
 
-/// The warning about such a subdirectory, which lasts until an operator has deleted it.
+/// The warning about a subdirectory with a damaged local group's files. The warning lasts until an operator
+/// has deleted the subdirectory.
 pub fn set_aside_warning(path: &str) -> String {
     format!(
         "its local and available databases were damaged, and {path} may hold the only copy of some of their \
@@ -22,34 +23,36 @@ pub fn set_aside_warning(path: &str) -> String {
 /// A fault of a running node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// A write to its disk, or the read of a cold value, doesn't return.
+    /// A write to the node's disk, or the read of a cold value, doesn't return.
     DiskStalled,
-    /// Its data directory was deleted.
+    /// The node's data directory was deleted.
     DirectoryGone,
-    /// It gets too little CPU time.
+    /// The node gets too little CPU time.
     Slow,
-    /// It hears nothing from this node, although others do.
+    /// The node hears nothing from the given member, although other members do.
     Unheard(NodeId),
-    /// Its links keep it from using this shard.
+    /// The node's links keep it from using the given shard.
     Unreachable(GroupId),
-    /// A leader has contradicted its replica of this group, and perhaps of later ones.
+    /// A leader has contradicted the node's replica of the given group, and perhaps of later groups.
     Contradicted(GroupId),
-    /// This shard, which it leads, has a time far ahead of the clocks.
+    /// The given shard, which the node leads, has a time far ahead of the clocks.
     TimeAhead(GroupId),
-    /// Its wall clock differs from the others'.
+    /// The node's wall clock differs from the other nodes' clocks.
     ClockSkewed,
-    /// Its wall clock differs from the only other one that it knows, so either may be wrong.
+    /// The node's wall clock differs from the only other clock that the node knows, so either may be wrong.
     ClocksDiffer,
-    /// Its replica of this shard has a cold value that it can neither read nor get from a peer.
+    /// The node's replica of the given shard has a cold value that the node can neither read nor get from a
+    /// peer.
     UnreadableValue(GroupId),
-    /// Its replica of this shard can't go on: the next entry needs such a value, or the shard doesn't fit
-    /// under its memory cap.
+    /// The node's replica of the given shard can't go on: the next entry needs an unreadable cold value, or
+    /// the shard doesn't fit under the node's memory cap.
     ShardStopped(GroupId),
-    /// Its replica of this group, and perhaps of later ones, is corrupt on its disk.
+    /// The node's replica of the given group, and perhaps of later groups, is corrupt on disk.
     ReplicaDamaged(GroupId),
-    /// Its local group is corrupt on its disk, and may hold the only copy of a database.
+    /// The node's local group is corrupt on disk, and may hold the only copy of a database.
     LocalGroupDamaged,
-    /// Its memory cap leaves no room to merge the writes to available databases that it has missed.
+    /// The node's memory cap leaves no room to merge the writes to available databases that the node has
+    /// missed.
     MergePaused,
     /// A kind that a later release reports.
     Other,
@@ -77,7 +80,7 @@ impl Fault {
     /// The faults with which a node can't store anything.
     pub const OF_DISK: [Self; 2] = [Self::DiskStalled, Self::DirectoryGone];
 
-    /// The name of its kind in metrics and JSON.
+    /// The name of the fault's kind in metrics and JSON.
     pub fn name(self) -> &'static str {
         Self::NAMES.get(usize::from(self.tag().0) - 1).unwrap_or(&"other")
     }
@@ -106,18 +109,18 @@ impl Fault {
         }
     }
 
-    /// Whether the node isn't ready with it.
+    /// Whether a node with this fault isn't ready.
     pub fn is_grave(self) -> bool {
         self.refusal().is_some()
             || matches!(self, Self::Contradicted(_) | Self::ReplicaDamaged(_) | Self::LocalGroupDamaged)
     }
 
-    /// Whether the node can't store anything.
+    /// Whether a node with this fault can't store anything.
     pub fn is_of_disk(self) -> bool {
         Self::OF_DISK.contains(&self)
     }
 
-    /// Whether it concerns only the node's wall clock.
+    /// Whether the fault concerns only the node's wall clock.
     pub fn is_of_clock(self) -> bool {
         matches!(self, Self::ClockSkewed | Self::ClocksDiffer)
     }
@@ -211,7 +214,7 @@ impl Fault {
 }
 
 impl Env {
-    /// The faults of a member, which may be this node, as far as it is in contact.
+    /// The faults of a member, which may be this node. Empty for a peer whose link is down.
     pub fn faults_of(&self, node: NodeId) -> &[Fault] {
         match self.peers.get(&node) {
             _ if node == self.me => &self.faults,
@@ -220,7 +223,7 @@ impl Env {
         }
     }
 
-    /// Whether replicas differ, so that none may be removed: it might be the right one.
+    /// Whether replicas differ. No replica may then be removed, because it might be the correct replica.
     pub fn has_disputed_replica(&self, catalog: &catalog::Catalog) -> bool {
         catalog.active().any(|(node, _)| self.is_contradicted(node))
             || catalog.comparison().is_some_and(|last| !last.differences.is_empty())
@@ -231,7 +234,7 @@ impl Env {
         self.faults_of(node).iter().any(|fault| matches!(fault, Fault::Contradicted(_)))
     }
 
-    /// Whether its faults may keep a member from forming majorities with the others, once this node is gone.
+    /// Whether a member's faults may keep it from forming majorities with the others, once this node is gone.
     pub fn is_impaired(&self, node: NodeId) -> bool {
         let is_cut = |fault: &Fault| {
             matches!(fault, Fault::Unheard(other) if *other != self.me)
@@ -240,7 +243,7 @@ impl Env {
         self.is_contradicted(node) || self.faults_of(node).iter().any(is_cut)
     }
 
-    /// Whether a member should lead only if no other can.
+    /// Whether a member should lead only if no other member can.
     pub fn is_slow(&self, node: NodeId) -> bool {
         self.faults_of(node).contains(&Fault::Slow)
     }
@@ -255,7 +258,7 @@ impl Env {
         self.faults.iter().any(|fault| fault.is_of_disk())
     }
 
-    /// Replaces this node's faults, and returns the former ones.
+    /// Replaces this node's faults, and returns the former faults.
     pub fn replace_faults(&mut self, faults: Vec<Fault>) -> Vec<Fault> {
         std::mem::replace(&mut self.faults, faults)
     }

@@ -32,7 +32,7 @@ impl Histogram {
         self.sum_us += other.sum_us;
     }
 
-    /// What was counted after `earlier`, a former state of this histogram.
+    /// The durations that were counted after `earlier`, which is a former state of this histogram.
     pub fn since(&self, earlier: &Self) -> Self {
         Self {
             buckets: std::array::from_fn(|at| self.buckets[at].saturating_sub(earlier.buckets[at])),

@@ -8,7 +8,7 @@
 //!
 //! A write travels through:
 //!
-//! 1. [`api`]: the driver's inputs and effects (`archive` has those of backups), and the configuration.
+//! 1. [`api`]: the driver's inputs and effects, and the configuration. `archive` has the requests of backups.
 //! 2. [`environment`]: `Env` itself.
 //! 3. [`request`]: a request to a Raft group, and the waiter that gets its outcome.
 //! 4. [`wire`] and [`peer`]: the messages to other nodes, and the links that carry them.

@@ -3,51 +3,55 @@
 use crate::environment::Env;
 use base::meter::Allowance;
 
-/// An operation is split if it is larger than this many pieces. A smaller one isn't worth the extra round,
-/// and a value of exactly 1 MiB is common.
+/// An operation is split if it is larger than this many pieces. A smaller operation isn't worth the extra
+/// round, and a value of exactly 1 MiB is common.
 const UNSPLIT_PIECES_MAX: usize = 5;
 
 /// Memory of a process without data, with a margin.
 const BASE_MEMORY_BYTES: u64 = 64 << 20;
 
-/// The percentage of the remaining memory that data may take. The rest is for the log, buffers, scripts and
-/// fragmentation.
+/// The percentage of the usable memory that data may take. The usable memory is the cap less the base memory.
+/// The rest is for the log, buffers, scripts and fragmentation.
 pub const DATA_PERCENT: u64 = 50;
 
-/// A share is one tenth of the remaining memory, but at most this large.
+/// A share, which is the memory for requests, for work or for output, is one tenth of the usable memory, but
+/// at most this large.
 const SHARE_BYTES_MAX: u64 = 1 << 30;
 
-/// The room that a request has under any cap. It is part of the margin in `BASE_MEMORY_BYTES`.
+/// The room that a request has under any cap. This room is part of the margin in `BASE_MEMORY_BYTES`.
 const REQUEST_ROOM_BYTES_MIN: u64 = 4 << 20;
 
 /// The work that a request may do however much memory is resident.
 const SPARE_WORK_BYTES_MIN: u64 = 32 << 10;
 
-/// How often a request's bytes are in memory until it is applied, and a reply's until it has reached its
-/// gateway. Both are measured peaks.
+/// The number of copies of a request's bytes that are in memory until the request is applied, as a measured
+/// peak.
 pub const WRITE_COPIES: u64 = 6;
-/// See [`WRITE_COPIES`].
+/// The number of copies of a reply's bytes that are in memory until the reply has reached its gateway, as a
+/// measured peak.
 pub const REPLY_COPIES: u64 = 4;
 
-/// The budget of a node without a cap for what it sends to a peer that has one.
+/// The budget of a node without a memory cap, for the data that the node sends to a peer with a cap.
 const UNCAPPED_BUDGET_BYTES: u64 = 64 << 20;
 
-/// The most real memory that one charged byte of growth takes, and one of work.
+/// The most real memory that one charged byte takes: for growth, and for work.
 const BYTES_PER_CHARGE: (u64, u64) = (2, 4);
 
-/// Transactions may always copy this fraction of a cap, also if a `maxmemory` leaves them less.
+/// Transactions may always copy one part in this many of the cap, even if `maxmemory` leaves less room.
 const COPIES_PER_CAP: u64 = 8;
 
-/// The percentage of the memory beside the data that they may copy. Each copy takes about twice its size.
+/// The percentage of the memory beside the data that transactions may copy. Each copy takes about twice its
+/// size.
 const COPY_PERCENT: u64 = 40;
 
 /// The kinds of growth, in the order in which a node refuses them as its resident memory nears the cap. Each
-/// value is the distance from the cap, in fortieths of the memory that the shares divide.
+/// value is the distance from the cap, in fortieths of the usable memory.
 #[derive(Clone, Copy, Debug)]
 pub enum ResidentGrowth {
     /// Keys and values.
     Data = 6,
-    /// The clients' buffers, and state such as subscriptions. A node that is merely full has room for these.
+    /// The clients' buffers, and state such as subscriptions. A node that is full of data still has room for
+    /// these.
     Clients = 5,
     /// The data of the commands that a full node doesn't refuse, such as `XREADGROUP`, and of repairs.
     Exempt = 4,
@@ -77,7 +81,8 @@ impl crate::api::Config {
         Some(self.usable_bytes()? / 10 * 9 - 3 * self.share_bytes()?)
     }
 
-    /// The resident memory that this engine may have besides its data, before it counts as fragmented.
+    /// The resident memory that this engine may have besides its data, before the memory counts as
+    /// fragmented.
     pub fn overhead_bytes_max(&self) -> Option<u64> {
         Some(self.memory_cap_bytes? - self.usable_bytes()? / 10 * 8)
     }
@@ -88,8 +93,8 @@ impl crate::api::Config {
         Some(self.memory_cap_bytes? - self.usable_bytes()? / 40 * growth as u64)
     }
 
-    /// The work that one request may still do while this engine has this much resident memory. Many requests
-    /// at once may have used up what their allowances count on.
+    /// The work that one request may still do while this engine has this much resident memory. Many
+    /// concurrent requests may have used up the memory that their allowances assume.
     #[inline]
     pub fn spare_work_bytes(&self, resident_bytes: u64) -> Option<usize> {
         let spare = self.resident_bytes_max(ResidentGrowth::Work)?.saturating_sub(resident_bytes);
@@ -97,7 +102,7 @@ impl crate::api::Config {
     }
 
     /// The growth that one request may still cause while this engine has this much resident memory. Data can
-    /// take more memory than it counts for.
+    /// take more memory than its accounted size.
     #[inline]
     pub fn spare_growth_bytes(&self, resident_bytes: u64) -> Option<usize> {
         let spare = self.resident_bytes_max(ResidentGrowth::Exempt)?.saturating_sub(resident_bytes);
@@ -110,7 +115,8 @@ impl crate::api::Config {
         self.usable_bytes().map(|bytes| (bytes / 10).min(SHARE_BYTES_MAX))
     }
 
-    /// The size of the budgets for requests and for output, in which large ones take turns.
+    /// The size of the budgets for requests and for output, within which large requests and replies take
+    /// turns.
     #[inline]
     pub fn budget_bytes(&self) -> Option<u64> {
         self.budget_bytes.or_else(|| Some(self.share_bytes()?.max(REQUEST_ROOM_BYTES_MIN)))
@@ -122,8 +128,8 @@ impl crate::api::Config {
         Some(self.raised_data_bytes_max()? + self.share_bytes()?)
     }
 
-    /// The memory that one request may use beside this much data, if there is a cap. Its work may use the
-    /// room of the other engines too.
+    /// The memory that one request may use beside this much data, if there is a cap. A request's work may
+    /// also use the room of the process's other engines.
     #[inline]
     pub fn allowance(&self, data_bytes: impl FnOnce() -> u64) -> Option<Allowance> {
         let room = self.data_and_work_bytes()?.saturating_sub(data_bytes());
@@ -157,13 +163,14 @@ impl Env {
         self.config.budget_bytes().or(self.has_constrained_peer().then_some(UNCAPPED_BUDGET_BYTES))
     }
 
-    /// One write to an available database may use one part in this many of an allowance. Its delta takes as
-    /// much memory again, and every peer may send such a delta at the same moment.
+    /// One write to an available database may use one part in this many of an allowance. The write's delta
+    /// takes as much memory again, and every peer may send such a delta at the same moment.
     pub fn available_write_parts(&self) -> usize {
         self.peers().len() + 2
     }
 
-    /// Like [`Self::available_write_parts`], for growth. A large string is stored twice in such a database.
+    /// One write to an available database may grow the data by one part in this many of an allowance. That is
+    /// twice [`Self::available_write_parts`], because such a database stores a large string twice.
     pub fn available_growth_parts(&self) -> usize {
         2 * self.available_write_parts()
     }

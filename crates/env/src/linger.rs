@@ -2,12 +2,12 @@
 //!
 //! Closed-loop clients that share a round (an fsync or a commit) tend to split into two halves, each waiting
 //! while the other has its round. That doubles both the rounds and the latency. So after a round the next
-//! batch stays open for about one round's duration, so that the clients just answered can join it. The linger
-//! backs off if they don't return, or if other clients arrive just as fast.
+//! batch stays open for about one round's duration, so that the clients just answered can join the batch. The
+//! linger backs off if those clients don't return, or if other clients arrive just as fast.
 
 use base::{Duration, Time};
 
-/// There is no linger after a round with fewer operations.
+/// There is no linger after a round with fewer operations than this.
 pub(crate) const BATCH_MIN: usize = 4;
 
 /// The longest linger, however slow a round is.
@@ -16,14 +16,14 @@ const WAIT_MAX: Duration = Duration::from_millis(10);
 /// The most rounds that skip the linger after repeated useless waits.
 const BACKOFF_ROUNDS_MAX: u32 = 256;
 
-/// Decides how long the next batch stays open. For batches of up to `SMALL_BATCH` operations the round's cost
-/// per operation is high, so it waits for more of them, and twice as long.
+/// Decides how long the next batch stays open. In a batch of up to `SMALL_BATCH` operations the round's cost
+/// per operation is high, so the linger waits for more of the clients, and twice as long.
 #[derive(Debug, Default)]
 pub struct Linger<const SMALL_BATCH: usize = 0> {
     expected: Option<Expected>,
-    /// Whether the current round has lingered. Its end shows whether that helped.
+    /// Whether the current round has lingered. The end of the round shows whether the linger has helped.
     has_waited: bool,
-    /// The current backoff in rounds. `backoff_left` counts them down.
+    /// The current backoff in rounds, and the rounds that remain of the backoff.
     backoff: u32,
     backoff_left: u32,
 }
@@ -33,7 +33,7 @@ pub struct Linger<const SMALL_BATCH: usize = 0> {
 struct Expected {
     /// The size that ends the wait.
     target: usize,
-    /// With fewer operations, the wait was useless.
+    /// If the wait ends with fewer operations than this, the wait was useless.
     useful_min: usize,
     until: Time,
 }
@@ -47,7 +47,7 @@ impl<const SMALL_BATCH: usize> Linger<SMALL_BATCH> {
             if 3 * queued < answered { self.backoff /= 2 } else { self.back_off() }
         }
         self.backoff_left = self.backoff_left.saturating_sub(1);
-        // Don't wait for the very last: there is always a straggler.
+        // Don't wait for the very last client: there is always a straggler.
         let (slack, wait) =
             if queued + answered <= SMALL_BATCH { (answered / 8, took * 2) } else { (answered / 4, took) };
         self.expected = (answered >= BATCH_MIN && self.backoff_left == 0).then(|| Expected {

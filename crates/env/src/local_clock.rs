@@ -3,7 +3,7 @@
 //!
 //! Available databases exchange deadlines with other nodes, so they need the majority's time. A local
 //! database only needs a time that passes evenly, and must not lose its keys to other nodes' clocks. So while
-//! the clocks disagree, a node with a local database continues from the last time that they agreed on.
+//! the clocks disagree, a node with a local database continues from the last time on which the clocks agreed.
 
 use crate::clock::{ClockAgreement, GROSS_SKEW_MS};
 use crate::environment::Env;
@@ -13,10 +13,11 @@ use catalog::state::databases::is_available;
 /// The time within which the peers' heartbeats show whether a jump of this node's wall clock was right.
 const CONFIRMATION_MAX: Duration = Duration::from_millis(500);
 
-/// What the local group's clock knows about the other nodes' clocks.
+/// The readings of the other nodes' clocks, as the local group's clock uses them.
 #[derive(Clone, Debug, Default)]
 pub struct ClockReadings {
-    /// How far each known clock is ahead of this node's, in ascending order. It includes this node's own 0.
+    /// How far each known clock is ahead of this node's, in ascending order. The list includes this node's
+    /// own 0.
     pub ahead_ms: Vec<i64>,
     /// The largest step that the local group's clock takes to follow the majority.
     pub step_ms_max: u64,
@@ -101,15 +102,15 @@ impl Env {
         }
     }
 
-    /// Whether the local group's clock has just declined to follow a jump of the wall clock. That jump was
+    /// Whether the local group's clock has just declined to follow a jump of the wall clock. The jump was
     /// right if the machine was suspended, and its monotonic clock stood still. The local group's clock would
-    /// then bring expired keys back, and the writes to them would be lost.
+    /// then bring expired keys back, and the writes to those keys would be lost.
     #[inline]
     pub fn is_local_clock_in_doubt(&self) -> bool {
         self.has_clock_just_jumped() && self.local_clock.offset_ms < 0
     }
 
-    /// Whether the wall clock has jumped forward so recently that the peers may yet confirm it.
+    /// Whether the wall clock has jumped forward so recently that the peers may yet confirm the jump.
     #[inline]
     pub fn has_clock_just_jumped(&self) -> bool {
         self.now() < self.local_clock.doubted_until

@@ -18,7 +18,7 @@ pub(crate) mod delay;
 pub mod flow;
 mod reply_window;
 
-/// A peer frame is sent once it reaches this size, so it holds at most one message that is longer.
+/// A peer frame is sent once it reaches this size, so a frame holds at most one message that is longer.
 const FRAME_BYTES: usize = 4 << 20;
 /// The largest frame buffer that a peer keeps between flushes.
 const KEPT_FRAME_BYTES: usize = 128 << 10;
@@ -28,7 +28,7 @@ const _: () = assert!(REPLY_BYTES_MAX + 2 * FRAME_BYTES < PEER_FRAME_BYTES_MAX);
 /// its input first.
 const SILENT_CHECKS_MAX: u32 = 2;
 
-/// A new round-trip time counts for one part in this many of the smoothed one.
+/// A new round-trip time has a weight of one part in this many in the smoothed time.
 const RTT_SMOOTHING: u32 = 4;
 
 /// The state of another member and of the link to it.
@@ -36,7 +36,7 @@ const RTT_SMOOTHING: u32 = 4;
 pub struct Peer {
     up: bool,
     last_activity: Time,
-    /// How long this node has itself been stalled since then.
+    /// How long this node has itself been stalled since `last_activity`.
     stalled_for: Duration,
     last_received: Time,
     up_since: Time,
@@ -47,34 +47,34 @@ pub struct Peer {
     long_frame_at: Option<Time>,
     large_reply_at: Option<Time>,
     clock_ahead_ms: Option<i64>,
-    /// The offsets seen in its last heartbeats. A delayed heartbeat makes its clock look behind, so the
-    /// highest sample is the best estimate.
+    /// The clock offsets seen in the peer's last heartbeats. A delayed heartbeat makes the peer's clock look
+    /// behind, so the highest sample is the best estimate.
     clock_samples: VecDeque<i64>,
     rtt: Option<Duration>,
     /// The last two round trips, however long they were.
     last_round_trips: [Duration; 2],
-    /// The number of clock samples since this link's last round trip, if it has had one.
+    /// The number of clock samples since this link's last round trip; `None` before the first round trip.
     samples_since_pong: Option<usize>,
     version: u32,
     can_lead: bool,
     serving: bool,
     removed: bool,
     active_peers: Vec<NodeId>,
-    /// Since when its heartbeats have said that it doesn't hear this node.
+    /// Since when the peer's heartbeats have said that the peer doesn't hear this node.
     deaf_since: Option<Time>,
-    /// Since when other members have heard it without a break.
+    /// Since when other members have heard the peer without a break.
     witnessed_since: Option<Time>,
     faults: Vec<Fault>,
     sentinel_port: Option<u16>,
-    /// The number of consecutive checks in which it had been silent for too long.
+    /// The number of consecutive checks in which the peer had been silent for too long.
     silent_checks: u32,
-    /// Whether a second link was requested since it fell silent.
+    /// Whether a second link was requested since the peer fell silent.
     second_link_requested: bool,
-    /// When its undecodable frames were last logged.
+    /// When the peer's undecodable frames were last logged.
     warned_at: Option<Time>,
     /// The encoded messages of the next frame.
     pub(crate) frame: Vec<u8>,
-    /// The Raft heartbeats that follow those.
+    /// The Raft heartbeats that will be encoded after the messages in `frame`.
     heartbeats: RaftHeartbeats,
     replies: reply_window::QueuedReplies,
 }
@@ -165,12 +165,12 @@ impl Peer {
         }
     }
 
-    /// Discounts from its silence a period in which this node read no input.
+    /// Discounts from the peer's silence a period in which this node read no input.
     pub fn discount_stall(&mut self, stall: Duration) {
         self.stalled_for += stall;
     }
 
-    /// Records what a heartbeat reports. A constrained peer sends its health right after it.
+    /// Records the contents of a heartbeat. A constrained peer sends its health right after the heartbeat.
     pub fn record_heartbeat(
         &mut self,
         now: Time,
@@ -187,59 +187,60 @@ impl Peer {
         self.sentinel_port = None;
     }
 
-    /// Records whether its last heartbeat has named `me` among the members that it hears.
+    /// Records whether the peer's last heartbeat has named `me` among the members that the peer hears.
     pub fn record_reception(&mut self, now: Time, me: NodeId) {
-        // One that hears nobody is cut off, and no other leader would serve it better.
+        // A peer that hears nobody is cut off, and no other leader would serve it better.
         let is_deaf = !self.active_peers.is_empty() && !self.active_peers.contains(&me);
         self.deaf_since = is_deaf.then(|| self.deaf_since.unwrap_or(now));
     }
 
-    /// Records the faults that it reports, until its next heartbeat.
+    /// Records the faults that the peer reports, until its next heartbeat.
     pub fn record_faults(&mut self, faults: Vec<Fault>) {
         self.faults = faults;
     }
 
-    /// Its faults, as of its last heartbeat.
+    /// The peer's faults, as of its last heartbeat.
     pub(crate) fn faults(&self) -> &[Fault] {
         &self.faults
     }
 
-    /// Whether a wrong clock is among them.
+    /// Whether the peer reports that its clock is skewed.
     pub fn has_skewed_clock(&self) -> bool {
         self.faults.contains(&Fault::ClockSkewed)
     }
 
-    /// Records the port on which it acts as a Sentinel, until its next heartbeat.
+    /// Records the port on which the peer acts as a Sentinel, until its next heartbeat.
     pub fn record_sentinel_port(&mut self, port: u16) {
         self.sentinel_port = Some(port);
     }
 
-    /// That port, as of its last heartbeat.
+    /// The port on which the peer acts as a Sentinel, as of its last heartbeat.
     pub fn sentinel_port(&self) -> Option<u16> {
         self.sentinel_port
     }
 
-    /// Records that clients should avoid it, until its next heartbeat.
+    /// Records that clients should avoid the peer, until its next heartbeat.
     pub fn record_not_serving(&mut self) {
         self.serving = false;
     }
 
-    /// Records the capacity that it reports.
+    /// Records the capacity that the peer reports.
     pub fn record_health(&mut self, health: Health) {
         self.health = health;
     }
 
-    /// Records the memory that one request may use there.
+    /// Records the memory that one request may use on the peer.
     pub fn record_allowance(&mut self, allowance: Allowance) {
         self.allowance = Some(allowance);
     }
 
-    /// The memory that one request may use there, if the node has a cap.
+    /// The memory that one request may use on the peer, if the peer has a memory cap.
     pub fn allowance(&self) -> Option<Allowance> {
         self.allowance
     }
 
-    /// Records the round-trip time of a ping. One above `usual_max` may have measured an outage.
+    /// Records the round-trip time of a ping. A sample above `usual_max` may have measured an outage, so the
+    /// smoothed time ignores that sample.
     pub fn record_rtt(&mut self, sample: Duration, usual_max: Duration) {
         self.last_round_trips = [self.last_round_trips[1], sample];
         self.samples_since_pong = Some(0);
@@ -249,8 +250,8 @@ impl Peer {
         }
     }
 
-    /// Records how far its clock seemed ahead in a heartbeat. Returns whether that was the first sample, or
-    /// has shown that its clock was set back by far.
+    /// Records how far the peer's clock seemed ahead in a heartbeat. Returns whether this sample was the
+    /// first, or has established that the peer's clock was set far back.
     pub fn record_clock_sample(&mut self, ahead_ms: i64) -> bool {
         self.samples_since_pong = self.samples_since_pong.map(|it| it + 1);
         if self.clock_samples.len() == CLOCK_SAMPLES {
@@ -262,13 +263,14 @@ impl Peer {
         self.clock_samples.len() == 1 || was_outdated && !self.is_clock_offset_outdated()
     }
 
-    /// Whether its last heartbeat was far behind the estimate of its clock, which follows only after several.
+    /// Whether the peer's last heartbeat was far behind the estimate of its clock. The estimate follows a
+    /// clock that was set back only after several heartbeats.
     pub fn is_clock_offset_outdated(&self) -> bool {
         let both = self.clock_ahead_ms.zip(self.clock_samples.back());
         both.is_some_and(|(estimate, last)| estimate.saturating_sub(*last) > GROSS_SKEW_MS as i64)
     }
 
-    /// Corrects the offsets for a jump of this node's own clock.
+    /// Corrects the peer's clock offsets for a jump of this node's own clock.
     pub fn shift_clock_offset(&mut self, jump_ms: i64) {
         for ahead in self.clock_samples.iter_mut().chain(&mut self.clock_ahead_ms) {
             *ahead -= jump_ms;
@@ -305,7 +307,8 @@ impl Peer {
         self.second_link_requested && !was_requested
     }
 
-    /// Whether to break the link now, because repeated checks have found it silent for longer than `timeout`.
+    /// Whether to break the link now, because repeated checks have found the link silent for longer than
+    /// `timeout`.
     pub fn poll_link_timeout(&mut self, now: Time, timeout: Duration) -> bool {
         self.silent_checks = if self.is_silent_for(now, timeout) { self.silent_checks + 1 } else { 0 };
         let has_timed_out = self.silent_checks > SILENT_CHECKS_MAX;
@@ -338,7 +341,7 @@ impl Peer {
         self.down_since
     }
 
-    /// When the last frame was received from it.
+    /// When the last frame was received from the peer.
     #[inline]
     pub fn last_received(&self) -> Time {
         self.last_received
@@ -350,7 +353,7 @@ impl Peer {
         self.last_activity
     }
 
-    /// When its last node heartbeat was received.
+    /// When the peer's last node heartbeat was received.
     #[inline]
     pub fn heartbeat_at(&self) -> Time {
         self.heartbeat_at
@@ -362,24 +365,24 @@ impl Peer {
         self.long_frame_at
     }
 
-    /// Records that it has answered a large read.
+    /// Records that the peer has answered a large read.
     pub fn record_large_reply(&mut self, now: Time) {
         self.large_reply_at = Some(now);
     }
 
-    /// When it last did.
+    /// When the peer last answered a large read.
     #[inline]
     pub fn large_reply_at(&self) -> Option<Time> {
         self.large_reply_at
     }
 
-    /// Its capacity, as of its last heartbeat.
+    /// The peer's capacity, as of its last heartbeat.
     #[inline]
     pub fn health(&self) -> Health {
         self.health
     }
 
-    /// The estimated offset of its wall clock from this node's.
+    /// The estimated offset of the peer's wall clock from this node's.
     #[inline]
     pub fn clock_ahead_ms(&self) -> Option<i64> {
         self.clock_ahead_ms
@@ -390,31 +393,31 @@ impl Peer {
         self.rtt
     }
 
-    /// Whether a reading of its wall clock has arrived.
+    /// Whether a reading of the peer's wall clock has arrived.
     #[inline]
     pub fn has_clock_sample(&self) -> bool {
         !self.clock_samples.is_empty()
     }
 
-    /// The highest cluster version that it supports; 0 until it has reported one.
+    /// The highest cluster version that the peer supports; 0 until the peer has reported a version.
     #[inline]
     pub fn version(&self) -> u32 {
         self.version
     }
 
-    /// Whether it would accept a leadership transfer.
+    /// Whether the peer would accept a leadership transfer.
     #[inline]
     pub fn can_lead(&self) -> bool {
         self.can_lead
     }
 
-    /// Whether it knows that it was removed from the cluster.
+    /// Whether the peer knows that it was removed from the cluster.
     #[inline]
     pub fn is_removed(&self) -> bool {
         self.removed
     }
 
-    /// The members that it is in contact with, as of its last heartbeat.
+    /// The members that the peer is in contact with, as of its last heartbeat.
     #[inline]
     pub fn active_peers(&self) -> &[NodeId] {
         &self.active_peers
@@ -440,10 +443,10 @@ impl Env {
         }
     }
 
-    /// Like `send`, for a Raft message. Consecutive heartbeats are batched.
+    /// Queues a Raft message for the next flush, unless the link is down. Consecutive heartbeats are batched.
     pub fn send_raft(&mut self, group: GroupId, message: raft::Message) {
-        // A member whose release is too old learns that from the meta group's log, so it must be able to read
-        // the heartbeats.
+        // Until the upgrade, heartbeats aren't batched: a member whose release is too old learns of that from
+        // the meta group's log, so it must be able to read the heartbeats.
         if !message.body.is_heartbeat() || self.awaits_upgrade() {
             return self.send(message.to.node, &PeerMessage::Raft { group, message });
         }
@@ -499,16 +502,16 @@ impl Env {
         self.peers.values().filter(|peer| peer.is_up()).filter_map(Peer::rtt)
     }
 
-    /// Whether this node counts and reports what happens to a key that all nodes have. While they are in
-    /// contact, exactly one of them does. A node with a wrong clock expires no keys, and so owns none.
+    /// Whether this node counts and reports the events of a key that all nodes have. While the nodes are in
+    /// contact, exactly one node owns each key. A node with a wrong clock expires no keys, and so owns none.
     pub fn owns_key(&self, key: &[u8]) -> bool {
         let owners = self.peers.iter().filter(|(_, peer)| self.is_active(peer) && !peer.has_skewed_clock());
         let rank = owners.clone().filter(|(node, _)| **node < self.me()).count();
         !self.clock_skewed() && usize::from(base::slot_of(key).number()) % (owners.count() + 1) == rank
     }
 
-    /// Whether `node` is in contact with all of this node's active peers in both directions, and also with
-    /// those partitioned from it.
+    /// Whether `node` is in contact with all of this node's active peers in both directions, and also hears
+    /// the members that are partitioned from this node.
     pub fn is_better_connected(&self, node: NodeId) -> bool {
         let mut others =
             self.active_peers().chain(self.partitioned.iter().copied()).filter(|other| *other != node);
@@ -521,7 +524,8 @@ impl Env {
     }
 
     /// Updates `partitioned`: members that an active peer reaches, but that have been silent here, or haven't
-    /// heard this node, for longer than a reconnect takes. Their clients can't use the groups that it leads.
+    /// heard this node, for longer than a reconnect takes. Such a member's clients can't use the groups that
+    /// this node leads.
     pub fn detect_partitions(&mut self) {
         // After a stall, a peer seems silent until its input is read.
         if self.just_resumed() {
@@ -564,7 +568,7 @@ impl Health {
         self.memory_free.is_some_and(|free| free < KEY_OVERHEAD_BYTES)
     }
 
-    /// Whether this differs from the default, and so must be reported to leaders.
+    /// Whether the node has a full disk or a memory limit, and so must report its health to leaders.
     pub fn is_constrained(&self) -> bool {
         *self != Self::default()
     }
@@ -576,7 +580,8 @@ impl Health {
     }
 }
 
-/// The operator warning for refused writes. `subject` is such as "node 1 is".
+/// The operator warning for writes that are refused at `maxmemory`. `subject` is a phrase such as "node 1
+/// is".
 pub fn refusal_warning(subject: &str) -> String {
     format!(
         "{subject} at maxmemory with nothing to evict, so writes that add data there get OOM. Delete keys, raise maxmemory, or \

@@ -9,26 +9,26 @@ use shard::workspace::read_set::ReadSet;
 /// A request to a group, in the encoding used on the wire and in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// An operation for its log.
+    /// An operation for the group's log.
     Write(Bytes),
-    /// A query for its leader.
+    /// A query for the group's leader.
     Read(Bytes),
 }
 
 /// How a leader learns that it still leads, before it reveals the result of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Confirmation {
-    /// By a round of its own, or by its lease.
+    /// The leader confirms by a round of its own, or by its lease.
     ByLeader,
-    /// The read's gateway follows the leader, and has acknowledged that since the read arrived there. If the
-    /// two are a quorum, the leader needs no round.
+    /// The read's gateway is a follower, and has acknowledged the leader since the read arrived at the
+    /// gateway. If leader and gateway are a quorum, the leader needs no round.
     ByFollower(Acknowledgement),
-    /// It needn't, because the reader validates the result later.
+    /// The leader needs no confirmation, because the reader validates the result later.
     Waived,
 }
 
 impl Confirmation {
-    /// The confirmation that a waiter's read needs, if no follower vouches for it.
+    /// The confirmation that a waiter's read needs, if no follower vouches for the leader.
     #[inline]
     pub fn for_waiter(waiter: &Waiter) -> Self {
         if matches!(waiter, Waiter::Fetch { is_validated: true, .. }) { Self::Waived } else { Self::ByLeader }
@@ -47,14 +47,15 @@ pub enum Outcome {
     /// Not executed: this replica isn't the leader. Carries the request if it is still known and can be
     /// forwarded without reordering its connection's commands.
     NotLeader(Option<Request>),
-    /// Not executed: an earlier request of its session is missing.
+    /// Not executed: an earlier request of the same session is missing.
     OutOfOrder,
     /// May or may not have been executed.
     Unknown,
 }
 
-/// A connection's index in the front end's table, which finds it without a search. Unlike a [`ClientId`], it
-/// is reused once the connection has closed: whatever outlives an input must keep the `ClientId` too.
+/// A connection's index in the front end's table, which finds the connection without a search. Unlike a
+/// [`ClientId`], the index is reused once the connection has closed, so any state that outlives an input must
+/// keep the `ClientId` too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConnectionId(u32);
 
@@ -137,11 +138,12 @@ pub enum Waiter {
     Blocked {
         /// The blocked command.
         id: u64,
-        /// Its client.
+        /// The blocked client.
         client: ClientId,
         /// When the attempt began.
         since: Time,
-        /// Whether the command writes. Once proposed, it then waits for its outcome without a timeout.
+        /// Whether the command writes. Once proposed, a writing attempt waits for its outcome without a
+        /// timeout.
         writes: bool,
     },
     /// The requeue of an element that was popped for a client that has disconnected.
@@ -172,7 +174,7 @@ pub enum Waiter {
     Commit {
         /// The commit.
         id: u64,
-        /// Its client, if it has exactly one.
+        /// The commit's client, if it has exactly one client.
         client: Option<ClientId>,
         /// When the request began.
         since: Time,
@@ -249,20 +251,20 @@ pub enum Waiter {
     Upload {
         /// The transfer: the uploads of one write.
         transfer: u64,
-        /// Its client, if it has exactly one.
+        /// The write's client, if it has exactly one client.
         client: Option<ClientId>,
-        /// When its timeout begins.
+        /// When the write's timeout begins.
         since: Time,
     },
     /// The result is discarded.
     None,
 }
 
-// Every write in flight holds one.
+// Every write in flight holds a `Waiter`, so the type must stay small.
 const _: () = assert!(size_of::<Waiter>() <= 40);
 
 impl Waiter {
-    /// When the request began, if the waiter knows. A retry doesn't restart its timeout.
+    /// When the request began, if the waiter knows. A retry doesn't restart the request's timeout.
     pub fn since(&self) -> Option<Time> {
         match *self {
             Waiter::Client(ticket)

@@ -5,13 +5,14 @@ use crate::histogram::Histogram;
 /// Statistics since this node started.
 #[derive(Clone, Debug, Default)]
 pub struct Counters {
-    /// Flushes of the node. The commands of one share a log entry, and a write to each socket.
+    /// Flushes of the node. The commands of one flush share a log entry, and one write to each socket.
     pub flushes: u64,
     /// Clients connected now.
     pub clients: u64,
     /// Clients waiting in a blocking command or because of CLIENT PAUSE.
     pub blocked_clients: u64,
-    /// The keys that they wait for, and how many of those also wake them when deleted.
+    /// The number of keys that blocked clients wait for, and how many of these keys also wake a client when
+    /// they are deleted.
     pub blocking_keys: [u64; 2],
     /// Clients with CLIENT TRACKING on.
     pub tracking_clients: u64,
@@ -29,18 +30,18 @@ pub struct Counters {
     pub connections_refused: u64,
     /// Commands received from clients.
     pub commands: u64,
-    /// Of those, forwarded to another node.
+    /// Commands from clients that were forwarded to another node.
     pub forwarded: u64,
-    /// Commands for shards, and scripts, that other nodes have forwarded to this one.
+    /// Commands for shards, and scripts, that other nodes have forwarded to this node.
     pub forwarded_here: u64,
     /// Per command: its name; calls, microseconds, rejected calls and failed calls; and the p50, p99 and
     /// p99.9 latencies in microseconds.
     pub commands_by_name: Vec<(&'static str, [u64; 4], [u64; 3])>,
-    /// The latency of all commands but blocking and administrative ones.
+    /// The latency of all commands except blocking and administrative commands.
     pub command_latency: Histogram,
     /// The latency of WAL writes, with their fsync.
     pub fsync_latency: Histogram,
-    /// Those of the value cache.
+    /// The counters of the value cache.
     pub values: crate::value_cache::ValueCounters,
     /// Error replies, by error code.
     pub errors: std::collections::BTreeMap<String, u64>,
@@ -60,7 +61,7 @@ pub struct Counters {
     pub evicted: u64,
     /// Deleted keys and large collections that are waiting to be freed lazily.
     pub lazy_free_pending: u64,
-    /// Those that have been freed lazily.
+    /// Deleted keys and large collections that have been freed lazily.
     pub lazy_freed: u64,
     /// Operations that changed this node's replicas since the last SAVE or BGSAVE.
     pub changes: u64,
@@ -103,15 +104,15 @@ pub struct Counters {
 pub struct SearchStats {
     /// The indexes of all databases.
     pub indexes: u64,
-    /// Those that a local replica is building.
+    /// The indexes that a local replica is building.
     pub building: u64,
-    /// Those of them that were complete before.
+    /// The indexes that are being built and were complete before.
     pub rebuilding: u64,
     /// The documents in the local replicas' indexes.
     pub documents: u64,
-    /// The writes that those couldn't index.
+    /// The writes that the local replicas couldn't index.
     pub failures: u64,
-    /// Their size.
+    /// The size of the local replicas' indexes.
     pub memory_bytes: u64,
     /// The open cursors.
     pub cursors: u64,
@@ -122,7 +123,7 @@ pub struct SearchStats {
 pub struct AdmissionStats {
     /// Clients whose next command waits.
     pub waiting: u64,
-    /// How long the first of them has waited.
+    /// How long the first waiting client has waited.
     pub wait_ms: u64,
     /// The cost of the admitted commands that are unanswered.
     pub load: u64,
@@ -139,31 +140,33 @@ pub struct TransactionStats {
     pub prepared: u64,
     /// Transactions and atomic reads waiting for locks in shards that this node leads.
     pub waiting: u64,
-    /// Single-shard commands of this node's clients that are waiting for such locks.
+    /// Single-shard commands of this node's clients that are waiting for transactions' locks.
     pub parked: u64,
     /// Transactions begun for this node's clients.
     pub begun: u64,
-    /// Of those: committed.
+    /// Begun transactions that have committed.
     pub committed: u64,
-    /// Of those: known not to have been executed.
+    /// Begun transactions that are known not to have been executed.
     pub not_executed: u64,
-    /// Of those: outcome unknown.
+    /// Begun transactions whose outcome is unknown.
     pub unknown: u64,
-    /// Not counted in `begun`: one-phase commits, where this node has the only replica of all their shards.
+    /// One-phase commits, where this node has the only replica of all shards involved. Not counted in
+    /// `begun`.
     pub in_one_phase: u64,
     /// Attempts after the first, each under a new transaction id.
     pub retries: u64,
     /// Atomic cross-shard reads, which log nothing.
     pub reads: u64,
-    /// Attempts of such reads after the first.
+    /// Attempts of atomic cross-shard reads after the first.
     pub read_retries: u64,
     /// Prepares logged by shards that this node leads.
     pub prepares: u64,
-    /// Prepares that had to wait there for locks.
+    /// Prepares that had to wait for locks, in shards that this node leads.
     pub waits: u64,
-    /// Prepares that were rejected there without being logged.
+    /// Prepares that were rejected without being logged, in shards that this node leads.
     pub rejected: u64,
-    /// Prepared transactions for which such a shard began recovery because their coordinator was silent.
+    /// Prepared transactions whose recovery a shard led by this node began, because their coordinator was
+    /// silent.
     pub recoveries: u64,
     /// Single-shard commands that had to wait for locks.
     pub parked_total: u64,

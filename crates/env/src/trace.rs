@@ -1,10 +1,11 @@
 //! Per-request tracing, shown by DEBUG JOURNEY, the slow log and the node's log.
 //!
-//! Tracing is normally off, and then costs one branch per event site: `Tracer::is_on`. It changes the
-//! path of no command: a traced one shares batches like any other. For a traced command,
-//! the client's node begins a trace, and each layer records events under the `TraceKey` by which it knows the
-//! work. A remote node is told to trace just before it gets the request, and returns its events just before
-//! the reply. Its times are relative to the request's arrival: clocks of different nodes are never compared.
+//! Tracing is normally off, and then costs one branch per event site: `Tracer::is_on`. Tracing changes the
+//! path of no command: a traced command shares batches like any other. For a traced command, the client's
+//! node begins a trace, and each layer records events under the `TraceKey` by which the layer knows the work.
+//! A remote node is told to trace just before it gets the request, and returns its events just before the
+//! reply. The remote node's times are relative to the request's arrival: clocks of different nodes are never
+//! compared.
 
 use crate::api::ClientId;
 use crate::environment::Env;
@@ -19,7 +20,7 @@ pub mod record;
 #[cfg(test)]
 mod tests;
 
-/// The maximum number of events in a trace. Later ones are dropped.
+/// The maximum number of events in a trace. Later events are dropped.
 const EVENTS_MAX: usize = 1000;
 
 /// The maximum number of traces that a node records for other nodes.
@@ -83,9 +84,9 @@ impl TraceKey {
 pub struct Tracer {
     me: NodeId,
     active: BTreeMap<u64, ActiveTrace>,
-    /// Each key with the traces that it belongs to. The work of a batch has several.
+    /// Each key with the traces that it belongs to. The key of a batch's work belongs to several traces.
     keys: BTreeSet<(TraceKey, u64)>,
-    /// Traced log entries, each with its traces and the nodes that have persisted it.
+    /// Traced log entries, each with its traces and the nodes that have persisted the entry.
     entries: BTreeMap<(GroupId, Index), (BTreeSet<u64>, BTreeSet<NodeId>)>,
     next: u64,
 }
@@ -93,7 +94,7 @@ pub struct Tracer {
 #[derive(Debug)]
 struct ActiveTrace {
     since: Time,
-    /// Whether it is recorded for another node, which may have abandoned it.
+    /// Whether the trace is recorded for another node, which may have abandoned the trace.
     is_remote: bool,
     events: Vec<TraceEvent>,
 }
@@ -117,7 +118,7 @@ impl Tracer {
         self.keys.insert((key, self.next));
     }
 
-    /// Begins a trace for another node. Returns false if there are too many.
+    /// Begins a trace for another node. Returns false if too many such traces are active.
     pub fn begin_remote(&mut self, now: Time, group: GroupId, span: SpanId) -> bool {
         let key = TraceKey::Span(group, span);
         if self.active.values().filter(|trace| trace.is_remote).count() >= REMOTE_TRACES_MAX {
@@ -276,7 +277,7 @@ impl Tracer {
 
 /// Records events at the current time.
 impl Env {
-    /// Records an event of the trace behind `key`, if there is one.
+    /// Records an event of the trace behind `key`, if `key` is being traced.
     pub fn trace(&mut self, key: TraceKey, group: impl Into<Option<GroupId>>, kind: Kind, number: u64) {
         self.tracer.record(self.now, key, group, kind, number);
     }

@@ -3,14 +3,14 @@
 use crate::histogram::Histogram;
 use keyspace::cold::{VALUE_BYTES_MIN, ValueSizes};
 
-/// The settings.
+/// The settings of a node's value cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ValueCache {
     /// The bytes of eligible values that stay in memory.
     pub bytes: u64,
-    /// The size from which a value is eligible.
+    /// The size from which a value is eligible to leave memory.
     pub value_bytes_min: u32,
-    /// Bounds each of the queues beside it: of spills, of loads, and of a follower's entries.
+    /// The size limit of each queue beside the cache: of spills, of loads, and of a follower's entries.
     pub queue_bytes: u64,
 }
 
@@ -21,12 +21,12 @@ impl ValueCache {
     }
 }
 
-/// What it has done since the node started.
+/// The counters of the value cache since the node started.
 #[derive(Clone, Debug, Default)]
 pub struct ValueCounters {
     /// Reads that have found an eligible value in memory.
     pub hits: u64,
-    /// Those that have found a cold one.
+    /// Reads that have found a cold value.
     pub misses: u64,
     /// The time for which commands have waited for values.
     pub load_latency: Histogram,
@@ -38,10 +38,10 @@ pub struct ValueCounters {
     pub damaged_loads: u64,
 }
 
-/// Its present state.
+/// The present state of the value cache.
 #[derive(Clone, Debug, Default)]
 pub struct ValueStats {
-    /// Its size.
+    /// The cache's configured size.
     pub cache_bytes: u64,
     /// Where the eligible values are.
     pub sizes: ValueSizes,
@@ -49,6 +49,6 @@ pub struct ValueStats {
     pub fixed_bytes: u64,
     /// The size of the spill files.
     pub spill_bytes: u64,
-    /// Its counters.
+    /// The cache's counters.
     pub counters: ValueCounters,
 }

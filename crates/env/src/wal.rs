@@ -1,9 +1,9 @@
 //! The ordered queue of WAL writes, with handling of a full disk.
 //!
-//! Invariant: the durable writes are a prefix of the submitted ones. When a write finds the disk full, it and
-//! all later writes wait for space and are resubmitted in the same order under the same tokens. Only chunks
-//! of an incomplete snapshot may be dropped: the log entries behind them need less space, and
-//! acknowledgements depend on them.
+//! Invariant: the durable writes are a prefix of the submitted writes. When a write finds the disk full, that
+//! write and all later writes wait for space, and are resubmitted in the same order under the same tokens.
+//! Only chunks of an incomplete snapshot may be dropped: the log entries behind the chunks need less space,
+//! and acknowledgements depend on those entries.
 
 use crate::api::Effect;
 use crate::environment::Env;
@@ -26,16 +26,19 @@ const RETRY: Duration = Duration::from_millis(500);
 /// The completion target of a disk write.
 #[derive(Clone, Debug)]
 pub enum DiskWrite {
-    /// The replicas whose Raft cores requested it, each with its token. The replica id matters: a group's
-    /// next replica on this node numbers its tokens from the start, and must not get its predecessor's.
+    /// The replicas whose Raft cores requested the write, each with its token. The replica id matters: a
+    /// group's next replica on this node numbers its tokens from the start, and must not get its
+    /// predecessor's tokens.
     Raft(Vec<(GroupId, ReplicaId, u64)>),
     /// A group that is writing a snapshot.
     Snapshot(GroupId),
     /// A client waiting in WAITAOF.
     Client(ReplyTicket),
-    /// The commands that wait to publish for the first time.
+    /// The write that ends this node's record of having published nothing. The first publishing commands wait
+    /// for this write.
     EndOfSilence,
-    /// The promises that a new election timeout allows.
+    /// The write that records a new election timeout, which must be durable before the node promises that
+    /// timeout.
     ElectionTimeout,
 }
 
@@ -61,7 +64,7 @@ pub enum DiskRead {
     Export(u64),
     /// A group's leader or its replay needs old entries, starting at this index.
     Entries(GroupId, Index),
-    /// A client has the files set aside, before this group's replica is rebuilt.
+    /// The node's files are set aside for a client, before this group's replica is rebuilt.
     SetAside(GroupId, ReplyTicket),
     /// The files are set aside before a damaged local group is replaced, perhaps for a client.
     SetLocalGroupAside(Option<ReplyTicket>),
@@ -74,7 +77,7 @@ impl Env {
         self.disk_ops.push(op);
     }
 
-    /// Has the next WAL write confirm a replica's Raft token.
+    /// Makes the next WAL write confirm a replica's Raft token.
     #[inline]
     pub fn await_persisted(&mut self, group: GroupId, replica: ReplicaId, token: u64) {
         self.persist_tokens.push((group, replica, token));
@@ -98,7 +101,7 @@ impl Env {
         self.write_disk(purpose, vec![op])
     }
 
-    /// The same for a snapshot operation.
+    /// Submits a snapshot operation as a synced write of its own, after all queued writes. Returns its token.
     pub fn write_snapshot_op(&mut self, group: GroupId, op: Op) -> Token {
         self.write_synced(DiskWrite::Snapshot(group), op)
     }
@@ -139,7 +142,8 @@ impl Env {
         self.disk.retry(self.now, &mut self.effects);
     }
 
-    /// Submits the queued writes after one has succeeded. Returns whether the disk was full.
+    /// Resubmits the held-back writes after a write has succeeded. Returns whether the disk had counted as
+    /// full.
     pub fn resume_disk(&mut self) -> bool {
         self.disk.resume(&mut self.effects)
     }
@@ -163,7 +167,7 @@ pub struct DiskQueue {
     blocked: bool,
     /// The blocked write can't be dropped, unlike a snapshot chunk.
     full: bool,
-    /// The data directory was deleted. It counts as full for good.
+    /// The data directory was deleted. The disk then counts as full for good.
     is_directory_gone: bool,
     /// When the last write was completed.
     answered_at: Time,
@@ -171,9 +175,9 @@ pub struct DiskQueue {
     uses_reserve: bool,
     /// A node with a value cache is about to lose the room for its next snapshot.
     lacks_snapshot_room: bool,
-    /// Decides when open batches are proposed.
+    /// Decides when groups with a single replica propose their open batches.
     pub(crate) group_commit: GroupCommit,
-    /// The same, for replicated groups.
+    /// Decides when replicated groups propose their open batches.
     pub quorum_commit: quorum_commit::QuorumCommit,
     retry_at: Option<Time>,
 }
@@ -187,13 +191,13 @@ struct Pending {
 }
 
 impl DiskQueue {
-    /// Decides when batches are closed.
+    /// The group commit of groups with a single replica.
     #[inline]
     pub fn group_commit(&self) -> &GroupCommit {
         &self.group_commit
     }
 
-    /// Like `group_commit`, but mutable.
+    /// Mutable access to `group_commit`.
     #[inline]
     pub fn group_commit_mut(&mut self) -> &mut GroupCommit {
         &mut self.group_commit
@@ -204,13 +208,14 @@ impl DiskQueue {
         self.full
     }
 
-    /// Whether the disk is full, or only its reserve is left: that is for deletions, not for new data.
+    /// Whether the disk has no space for new data: it is full, it lacks room for the next snapshot, or only
+    /// the reserve for deletions is left.
     #[inline]
     pub fn lacks_space(&self) -> bool {
         self.full || self.uses_reserve || self.lacks_snapshot_room
     }
 
-    /// Records whether the room for the next snapshot is scarce, and returns that if it has changed.
+    /// Records whether the room for the next snapshot is scarce. Returns `lacks` if the state has changed.
     pub fn set_lacks_snapshot_room(&mut self, lacks: bool) -> Option<bool> {
         (std::mem::replace(&mut self.lacks_snapshot_room, lacks) != lacks).then_some(lacks)
     }
@@ -220,7 +225,7 @@ impl DiskQueue {
         self.uses_reserve
     }
 
-    /// Records whether the store uses its reserve; true if that has changed.
+    /// Records whether the store uses its reserve. Returns whether the state has changed.
     pub fn set_uses_reserve(&mut self, uses_reserve: bool) -> bool {
         std::mem::replace(&mut self.uses_reserve, uses_reserve) != uses_reserve
     }
@@ -230,7 +235,7 @@ impl DiskQueue {
         !self.blocked && self.pending.values().next().is_none_or(|oldest| now.since(oldest.since) < timeout)
     }
 
-    /// How long the disk has had writes in flight without completing one.
+    /// How long the disk has had writes in flight without completing any.
     pub fn stalled_for(&self, now: Time) -> Duration {
         let oldest = self.pending.values().next().filter(|_| !self.blocked);
         oldest.map_or(Duration::ZERO, |oldest| now.since(oldest.since.max(self.answered_at)))
@@ -290,7 +295,8 @@ impl DiskQueue {
         !can_be_dropped && self.set_full()
     }
 
-    /// Marks the disk as full: the blocked write waits for space. Returns true if it wasn't marked before.
+    /// Marks the disk as full: the blocked write waits for space. Returns true if the disk wasn't marked
+    /// before.
     pub fn set_full(&mut self) -> bool {
         !std::mem::replace(&mut self.full, true)
     }
@@ -301,7 +307,7 @@ impl DiskQueue {
         snapshot_of_chunk(&self.pending.values().next().filter(|_| self.blocked && !any_in_flight)?.ops)
     }
 
-    /// Replaces that snapshot's queued chunks with the removal of its partial file, and retries at once.
+    /// Replaces a snapshot's queued chunks with the removal of its partial file, and retries at once.
     pub fn abandon_snapshot(&mut self, group: GroupId, snapshot: SnapshotId, now: Time) {
         let mut removal = vec![Op::SnapshotAbandon { group, snapshot }];
         for pending in self

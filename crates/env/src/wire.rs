@@ -54,7 +54,7 @@ pub enum PeerMessage {
     },
     /// The Raft heartbeats of several groups, or their replies.
     RaftHeartbeats(heartbeats::RaftHeartbeats),
-    /// A step of a read at a follower, or of a delegated one.
+    /// A step of a read at a follower, or of a delegated read.
     Read(reads::ReadMessage),
     /// A step in the repair of a cold value.
     Value(values::ValueMessage),
@@ -70,7 +70,7 @@ pub enum PeerMessage {
     Chunk {
         /// The chunk's id.
         id: ChunkId,
-        /// Its bytes; `None` if the sender doesn't have the snapshot any more.
+        /// The chunk's bytes; `None` if the sender doesn't have the snapshot any more.
         bytes: Option<Bytes>,
     },
     /// The receiver's replica was removed from the group: a committed configuration excludes it.
@@ -81,7 +81,7 @@ pub enum PeerMessage {
         replica: ReplicaId,
     },
     /// Asks a group's leader whether a replica that the catalog has dropped is still a member. Answered by
-    /// [`PeerMessage::Removed`] if it isn't.
+    /// [`PeerMessage::Removed`] if the replica isn't a member.
     CheckMembership {
         /// The group.
         group: GroupId,
@@ -117,7 +117,7 @@ pub enum PeerMessage {
     },
     /// A request or notification to all other nodes.
     Broadcast {
-        /// Its position in the sender's stream; `None` for a query.
+        /// The message's position in the sender's stream; `None` for a query.
         serial: Option<BroadcastSerial>,
         /// The request id; 0 if no reply is wanted.
         id: u64,
@@ -167,7 +167,7 @@ pub enum PeerMessage {
     },
     /// Asks a shard's leader to execute scripts or cross-shard commands.
     RunRequest(RunRequest),
-    /// The reply to such a request.
+    /// The reply to a `RunRequest`.
     RunReply(RunReply),
     /// Gossip for available databases.
     Gossip(gossip::Message),
@@ -176,15 +176,15 @@ pub enum PeerMessage {
     WantCommitNotify,
     /// Follows a heartbeat: the smallest quorum size among the groups that the sender leads.
     Majority(u32),
-    /// The sender's addresses. Sent if the catalog has different ones, or the receiver doesn't seem to know
-    /// them.
+    /// The sender's addresses. Sent if the catalog has different addresses, or if the receiver doesn't seem
+    /// to know the sender's addresses.
     AddressChanged(Addresses),
-    /// The sender reaches a member at this address, and the receiver doesn't reach it.
+    /// The address at which the sender reaches a member that the receiver doesn't reach.
     Located(PeerAddress),
     /// Follows a heartbeat: the sender's disk is full, or its memory is limited.
     Health(Health),
-    /// The memory that one request may use on the sender. A node with a memory cap sends it after each
-    /// heartbeat.
+    /// The memory that one request may use on the sender. A node with a memory cap sends this message after
+    /// each heartbeat.
     Allowance(Allowance),
     /// Requests a snapshot lease: the sender is exporting an RDB file and has no replica of this shard.
     LeaseSnapshot(SnapshotLeaseRequest),
@@ -196,8 +196,8 @@ pub enum PeerMessage {
     Pong(Time),
     /// Follows each heartbeat of a node that clients should avoid: it is starting, cut off or draining.
     NotServing,
-    /// Follows each heartbeat to a removed node that is readmitted for a handover. It may have restarted
-    /// since the handshake that told it of its removal.
+    /// Follows each heartbeat to a removed node that is readmitted for a handover. The removed node may have
+    /// restarted since the handshake that told it of its removal.
     MemberRemoved,
     /// Follows a heartbeat: the sender's faults.
     Faults(Vec<Fault>),
@@ -216,11 +216,11 @@ pub enum PeerMessage {
     Memory(Box<usage::MemoryReport>),
     /// Asks for a replica's search indexes.
     IndexProbe(indexes::IndexProbe),
-    /// The answer.
+    /// The reply to an `IndexProbe`.
     BuiltIndexes(indexes::BuiltIndexes),
     /// Asks for a part of a search in a transaction.
     PinQuestion(indexes::PinQuestion),
-    /// The answer.
+    /// The reply to a `PinQuestion`.
     PinAnswer(indexes::PinAnswer),
     /// How far the sender is from the other members.
     Distances(Vec<distance::Distance>),
@@ -230,7 +230,7 @@ pub enum PeerMessage {
     Accesses(Vec<keyspace::usage::Access>),
     /// A step in the resending of published messages.
     Relay(Box<relay::RelayMessage>),
-    /// The sender's `--sentinel-port`. It follows a heartbeat.
+    /// Follows a heartbeat: the sender's `--sentinel-port`.
     SentinelPort(u16),
     /// A step of a split.
     Split(split::SplitMessage),
@@ -280,8 +280,8 @@ pub struct ForwardRequest {
     pub id: u64,
     /// The lowest write sequence that the gateway still awaits a reply for.
     pub watermark: u64,
-    /// The id of its client's previous request. If a lock rejects that, so it does this one, and the gateway
-    /// can repeat both in order.
+    /// The id of the client's previous request. If a lock rejects the previous request, the leader rejects
+    /// this request too, so that the gateway can repeat both in order.
     pub follows: Option<u64>,
     /// How a read is confirmed. A write has `ByLeader`.
     pub confirmation: crate::request::Confirmation,
@@ -294,22 +294,23 @@ pub struct ForwardRequest {
 pub enum ForwardOp {
     /// A write, deduplicated by its sequence.
     Write {
-        /// Its position among the session's writes to this group, from 1.
+        /// The write's position among the session's writes to this group, from 1.
         sequence: u64,
-        /// Whether it was sent before. The earlier copy may still be in flight to a node that leads again
-        /// later.
+        /// Whether the write was sent before. The earlier copy may still be in flight to a node that leads
+        /// again later.
         is_retry: bool,
         /// An encoded operation.
         op: Bytes,
     },
     /// A read that sees the session's earlier writes.
     Read {
-        /// The sequence of the last write before it; 0 if none.
+        /// The sequence of the last write before the read; 0 if none.
         after: u64,
-        /// Whether it was sent before. Later writes may then have been applied; the gateway ensures that none
-        /// of them is from the same client.
+        /// Whether the read was sent before. Later writes may then have been applied; the gateway ensures
+        /// that none of them is from the same client.
         is_retry: bool,
-        /// Whether it may pass the writes that the gateway still awaits, because none is from its client.
+        /// Whether the read may overtake the writes that the gateway still awaits, because none of them is
+        /// from the read's client.
         is_independent: bool,
         /// An encoded query.
         query: Bytes,
@@ -352,7 +353,7 @@ pub struct ChunkId {
     pub group: GroupId,
     /// The last entry in the snapshot.
     pub index: Index,
-    /// That entry's term.
+    /// The term of the last entry in the snapshot.
     pub term: Term,
     /// The chunk's number, from 0.
     pub number: u32,
@@ -365,14 +366,14 @@ pub struct Heartbeat {
     pub wall_ms: u64,
     /// The highest cluster version that the sender supports.
     pub version: u32,
-    /// Whether it would accept a leadership transfer: its clock and disk are healthy, and it isn't shutting
-    /// down.
+    /// Whether the sender would accept a leadership transfer: its clock and disk are healthy, and it isn't
+    /// shutting down.
     pub can_lead: bool,
-    /// The groups that it leads, so that gateways without a replica know where to forward.
+    /// The groups that the sender leads, so that gateways without a replica know where to forward.
     pub leads: Vec<Leadership>,
-    /// Whether it knows that it was removed from the cluster.
+    /// Whether the sender knows that it was removed from the cluster.
     pub removed: bool,
-    /// The members that it is in contact with.
+    /// The members that the sender is in contact with.
     pub active_peers: Vec<NodeId>,
 }
 

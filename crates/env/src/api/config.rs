@@ -10,56 +10,58 @@ use catalog::state::{InitialCluster, Timing};
 /// A node's configuration, given at startup.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The addresses that it advertises.
+    /// The addresses that the node advertises.
     pub addresses: Addresses,
     /// Whether the host part of `addresses` is a guess: the node listens on all interfaces and none was
     /// configured.
     pub guesses_address: bool,
-    /// The first engine of its process and that engine's current address, unless it is that engine itself.
+    /// The first engine of the node's process, with its current address; `None` if the node is that engine.
     pub host: Option<PeerAddress>,
     /// The peer addresses of the nodes that form the cluster together, if they were given.
     pub initial_members: Vec<String>,
-    /// Its zone. Without one, it keeps the zone that it has.
+    /// The node's zone. With `None`, the node keeps the zone that the catalog has for it.
     pub zone: Option<String>,
     /// How long a stopping node keeps serving, so that load balancers and clients can move away.
     pub drain_delay: Duration,
-    /// The number of shards of a new cluster; ignored in an existing one.
+    /// The number of shards of a new cluster; ignored in an existing cluster.
     pub shards: u32,
-    /// Further initial settings of a new cluster; ignored in an existing one.
+    /// Further initial settings of a new cluster; ignored in an existing cluster.
     pub seeds: Seeds,
     /// The seed of all random choices.
     pub seed: u64,
     /// The longest that a request waits for its reply.
     pub request_timeout: Duration,
-    /// The longest that a script's call takes. Its first execution doesn't count towards `request_timeout`.
+    /// The longest that a script's call takes. A script's first execution doesn't count towards
+    /// `request_timeout`.
     pub script_timeout: Duration,
     /// A follower starts an election after this long without hearing from a leader (randomized up to twice as
     /// long).
     pub election_timeout: Duration,
-    /// The promises behind leases, once the cluster's election timeout has changed. The node sets them.
+    /// The followers' promises not to vote, on which leases rest. The node sets this field once the cluster's
+    /// election timeout has changed.
     pub promises: Option<raft::Promises>,
     /// The interval between heartbeats of an idle leader.
     pub heartbeat_interval: Duration,
-    /// The highest cluster version that this node supports: that of its release, except in upgrade tests.
+    /// The highest cluster version that this node supports: its release's version, except in upgrade tests.
     pub cluster_version_max: u32,
     /// Whether this node sets `cluster-version-hold` when it starts, before the cluster version can rise.
     pub hold_cluster_version: bool,
     /// This engine's share of the memory that the system allows the process (cgroup, rlimit), if that is
     /// capped.
     pub memory_cap_bytes: Option<u64>,
-    /// The number of engines that have such a share.
+    /// The number of engines that share the process's memory cap.
     pub memory_cap_shares: u64,
-    /// Set if values may leave memory.
+    /// The settings of the value cache, if values may leave memory.
     pub value_cache: Option<ValueCache>,
     /// A link that is silent for this long is replaced. Defaults to two election timeouts.
     pub link_timeout: Option<Duration>,
-    /// The maximum clock rate difference between nodes, in thousandths. Leases are shortened by it.
+    /// The maximum clock rate difference between nodes, in thousandths. Leases are shortened by this share.
     pub clock_drift_permille: u32,
     /// Whether a leader answers reads under its lease, without a round. That is safe only if no clock stands
     /// still. A node starts with the value for a cluster that it creates, and then follows its catalog.
     pub lease_reads: bool,
-    /// The maximum offset of this node's wall clock from the majority's. Beyond it, the node neither leads
-    /// nor expires keys.
+    /// The maximum offset of this node's wall clock from the majority's. With a larger offset, the node
+    /// neither leads nor expires keys.
     pub clock_skew_max: Duration,
     /// After this long, no delta sent by an ended incarnation or a removed node is assumed to be still in
     /// flight.
@@ -69,12 +71,12 @@ pub struct Config {
     /// How long expired keys of available databases are kept for an unreachable node, which may have extended
     /// their TTLs.
     pub absence_max: Duration,
-    /// A group's log is compacted once it is longer than this and than its last snapshot.
+    /// A group's log is compacted once it is larger than both this size and the group's last snapshot.
     pub log_bytes_max: u64,
-    /// With more WAL segments than this, groups that still need the oldest one take snapshots so that it can
-    /// be freed.
+    /// With more WAL segments than this, groups that still need the oldest segment take snapshots, so that
+    /// the segment can be freed.
     pub log_segments_max: u32,
-    /// Whether the WAL may exceed that, up to half of the size of the snapshots.
+    /// Whether the WAL may exceed `log_segments_max`, up to half of the size of the snapshots.
     pub log_grows_with_data: bool,
     /// The bytes of entries that a group caches in memory for slightly lagging followers.
     pub log_cache_bytes: u64,
@@ -82,9 +84,10 @@ pub struct Config {
     pub backup_backlog_bytes: u64,
     /// How often a continuous backup stores a mark while nothing changes.
     pub backup_idle_interval: Duration,
-    /// The file with the key that a continuous backup adopts if it is started without one.
+    /// The file with the encryption key that a continuous backup adopts if it is started without a key.
     pub backup_key_file: Option<String>,
-    /// The approximate size limit of one append message. It always carries at least one entry, however large.
+    /// The approximate size limit of one append message. A message always carries at least one entry, however
+    /// large.
     pub append_bytes_max: usize,
     /// The size of the pieces into which a large operation is split. At least 1.
     pub piece_bytes: usize,
@@ -92,33 +95,33 @@ pub struct Config {
     pub write_bytes_max: usize,
     /// The approximate size of a snapshot chunk.
     pub snapshot_chunk_bytes: usize,
-    /// Scripts and cross-shard commands read values of at least this size from the local replica instead of
-    /// having the leader send them. At `u64::MAX`, they read nothing from a follower, as if there were none.
+    /// Scripts and cross-shard commands read values of at least this size from the local replica, instead of
+    /// having the leader send the values. At `u64::MAX`, nothing is read from a local follower.
     pub local_read_bytes_min: u64,
     /// Scripts take turns for cold values as if `loaded-bytes-max` were at most this. For simulations.
     pub reserved_value_bytes_max: u64,
-    /// They take turns for copies of resident values from about this size on. For simulations.
+    /// Scripts take turns for copies of resident values from about this size on. For simulations.
     pub reserved_copy_bytes_max: u64,
     /// Large requests take turns within budgets of this size, instead of the cap's shares. For simulations.
     pub budget_bytes: Option<u64>,
     /// Leaders grant no memory to a third of their entries, so that requests overdraw and are repeated. For
     /// simulations.
     pub starves_entries: bool,
-    /// The cost of a round trip to another node, in bytes. A script's command on a larger value, of which its
-    /// node has no replica, travels there.
+    /// The cost of a round trip to another node, in bytes. If a script's command needs a larger value, and
+    /// the script's node has no replica of the value, the command travels to the value.
     pub round_trip_bytes: u32,
     /// A script that needs more instructions moves from the engine's thread to a worker.
     pub inline_instructions_max: u64,
-    /// An operation of a shard that has more work runs on another thread.
+    /// A shard's operation that walks over more bytes than this runs on another thread.
     pub inline_work_bytes_max: u64,
-    /// A client of any class with more pending output than this is disconnected. Reading from it pauses at a
-    /// fraction of it.
+    /// A client of any class with more pending output than this is disconnected. Reading from the client
+    /// pauses at a fraction of this limit.
     pub client_output_bytes_max: usize,
     /// The output buffer limits by client class (`client-output-buffer-limit`).
     pub output_limits: OutputLimits,
-    /// A client that sends nothing and waits for nothing is disconnected after this long. Zero disables it.
+    /// A client that sends nothing and waits for nothing is disconnected after this long. Zero means never.
     pub idle_timeout: Duration,
-    /// Commands that take at least this long enter the slow log. `None` disables it.
+    /// Commands that take at least this long enter the slow log. `None` disables the slow log.
     pub slow_log_threshold: Option<Duration>,
     /// How many commands the slow log keeps.
     pub slow_log_entries_max: usize,
@@ -126,10 +129,10 @@ pub struct Config {
     pub large_requests: SizeLogLimits,
     /// The log of large replies.
     pub large_replies: SizeLogLimits,
-    /// The threshold of the LATENCY monitor. Zero disables it.
+    /// The threshold of the LATENCY monitor. Zero disables the monitor.
     pub latency_threshold: Duration,
-    /// A script that runs for this long is logged. Zero disables it. Scripts block no other client, so none
-    /// gets a BUSY error.
+    /// A script that runs for this long is logged; zero means never. Scripts block no other client, so no
+    /// client gets a BUSY error.
     pub busy_threshold: Duration,
     /// Reading from a client pauses when it has this many unanswered commands.
     pub client_pending_max: usize,
@@ -140,10 +143,10 @@ pub struct Config {
     pub admission: AdmissionLimits,
     /// The balancer's thresholds.
     pub balance: Thresholds,
-    /// How many of the groups in which nothing happens a tick looks at.
+    /// The number of idle groups that one tick visits.
     pub idle_groups_per_tick: usize,
-    /// The size limit of the CLIENT TRACKING table; beyond it, keys are invalidated to make room. 0 means no
-    /// limit.
+    /// The size limit of the CLIENT TRACKING table, beyond which keys are invalidated to make room. 0 means
+    /// no limit.
     pub tracking_keys_max: usize,
     /// How many clients may be connected.
     pub clients_max: usize,
@@ -155,7 +158,7 @@ pub struct Config {
     pub has_tls: bool,
     /// The number of threads on which the driver serves clients' sockets.
     pub io_threads: usize,
-    /// The port on which it acts as a Sentinel only, if any.
+    /// The port on which the node acts only as a Sentinel, if any.
     pub sentinel_port: Option<u16>,
     /// How many entries ACL LOG keeps.
     pub acl_log_length_max: usize,
@@ -163,21 +166,21 @@ pub struct Config {
     pub pipeline_order: PipelineOrder,
     /// The version in `sihai version` and INFO.
     pub version: &'static str,
-    /// The groups of a new cluster draw their first index and term up to this. The simulator raises it, so
-    /// that confusing two such numbers shows.
+    /// The groups of a new cluster draw their first index and term at random, up to this number. The
+    /// simulator raises the number, so that code which confuses two such values fails.
     pub log_start_max: u64,
-    /// Injected bugs, with which the simulator proves that it would detect them.
+    /// Injected bugs, with which the simulator proves that it would detect such bugs.
     pub bugs: Bugs,
 }
 
 /// The range of the admission limit. A small command counts as 1.
 #[derive(Clone, Copy, Debug)]
 pub struct AdmissionLimits {
-    /// The lowest.
+    /// The lowest limit.
     pub min: u64,
-    /// That of a node without load.
+    /// The limit of a node without load.
     pub idle: u64,
-    /// The highest.
+    /// The highest limit.
     pub max: u64,
 }
 
@@ -187,7 +190,7 @@ impl Default for AdmissionLimits {
     }
 }
 
-/// The output buffer limit of one client class. A client that exceeds it is disconnected.
+/// The output buffer limit of one client class. A client that exceeds the limit is disconnected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutputLimit {
     /// The hard limit; 0 means none.
@@ -201,11 +204,11 @@ pub struct OutputLimit {
 /// The values of `pipeline-order`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PipelineOrder {
-    /// Commands take effect in order, and those sent together share their rounds.
+    /// Commands take effect in order, and commands that are sent together share their quorum rounds.
     Connection,
-    /// Commands take effect in order only within a shard, and a failure doesn't stop the later ones.
+    /// Commands take effect in order only within a shard, and a failure doesn't stop the later commands.
     Shard,
-    /// Every command waits for the one before it.
+    /// Every command waits for the previous command.
     Strict,
 }
 
@@ -353,9 +356,9 @@ impl Default for Config {
 /// The limits of one of COMMANDLOG's logs of large commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SizeLogLimits {
-    /// The size from which a command enters it. `None` disables it.
+    /// The size from which a command enters the log. `None` disables the log.
     pub threshold_bytes: Option<usize>,
-    /// How many commands it keeps.
+    /// How many commands the log keeps.
     pub entries_max: usize,
 }
 

@@ -63,7 +63,7 @@ impl Env {
         }
     }
 
-    /// Sets whether [`Self::dialect`] is that with detailed keyspace events.
+    /// Sets whether [`Self::dialect`] includes detailed keyspace events.
     pub fn set_detailed_events(&mut self, value: bool) {
         self.has_detailed_events = value;
     }
@@ -210,7 +210,7 @@ impl Env {
         self.clock_skewed = value;
     }
 
-    /// The majority's time, for the local group.
+    /// How this node's clock compares with the majority's.
     #[inline]
     pub fn clock_agreement(&self) -> ClockAgreement {
         self.clock_agreement

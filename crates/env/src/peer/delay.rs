@@ -48,7 +48,7 @@ impl Env {
         inbound.front().map(|it| it.0).into_iter().chain(outbound.front().map(|it| it.0)).min()
     }
 
-    /// Replaces the frames among the effects by those that have waited long enough.
+    /// Holds back the frames among the effects, and adds the frames that have waited long enough.
     #[inline]
     pub(crate) fn delay_outbound(&mut self) {
         let LinkDelay { round_trip, outbound, .. } = &mut self.delay;

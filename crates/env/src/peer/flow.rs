@@ -1,5 +1,5 @@
 //! The flows of a link. The messages of one flow arrive in order. On a congested link the driver lets the
-//! flows take turns, so that a large message delays only its own.
+//! flows take turns, so that a large message delays only its own flow.
 //!
 //! No protocol's safety depends on the order of messages, and the simulator's lossy links check that. Order
 //! within a flow only avoids retries.
@@ -13,11 +13,11 @@ use bytes::Bytes;
 /// A class of messages that keep their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Flow {
-    /// The heartbeats of the node and of all groups. They go before everything else.
+    /// The heartbeats of the node and of all groups. This flow goes before all other flows.
     Heartbeats,
     /// The other Raft messages of one group.
     Raft(GroupId),
-    /// The requests to one group, and the replies to forwarded ones.
+    /// The requests to one group, and the replies to forwarded requests.
     Requests(GroupId),
     /// Snapshot chunks, and the log entries of a backup.
     Snapshots,
@@ -33,7 +33,7 @@ impl Flow {
             // A heartbeat's commit index is at most the follower's match index, so it may overtake appends.
             PeerMessage::Raft { message, .. } if message.body.is_heartbeat() => Flow::Heartbeats,
             PeerMessage::Raft { group, .. } => Flow::Raft(*group),
-            // No commit index may overtake a grant, or its follower would be past the point.
+            // No commit index may overtake a grant, or the follower would be past the granted point.
             PeerMessage::Read(ReadMessage::GrantRequest(..) | ReadMessage::Grant(_)) => Flow::Heartbeats,
             PeerMessage::Read(ReadMessage::Accesses(group, _)) => Flow::Requests(*group),
             PeerMessage::Heartbeat(_)
@@ -63,7 +63,7 @@ impl Flow {
             PeerMessage::Backup(message) if message.is_urgent() => Flow::Heartbeats,
             PeerMessage::Backup(message) if message.is_bulk() => Flow::Snapshots,
             PeerMessage::ChunkRequest(_) | PeerMessage::Chunk { .. } => Flow::Snapshots,
-            // A leader drops a run that a later one has overtaken, whatever their groups.
+            // A leader drops a run that a later run has overtaken, whatever their groups.
             PeerMessage::RunRequest(_)
             | PeerMessage::RunReply(_)
             | PeerMessage::Read(_)

@@ -1,5 +1,5 @@
-//! Under a memory cap, bounds the replies that wait for a link. Once a window of them is queued, the link is
-//! *full* until the driver has sent them, and its node's large reads wait
+//! Under a memory cap, bounds the replies that wait for a link. Once a window of replies is queued, the link
+//! is *full* until the driver has sent the replies, and the peer's large reads wait
 //! (`docs/decisions/0060-memory.md`).
 
 use crate::api::Effect;
@@ -7,18 +7,18 @@ use crate::environment::Env;
 use crate::limits::REPLY_COPIES;
 use base::NodeId;
 
-/// A larger window would only delay the small messages of its link.
+/// The largest window of replies. A larger window would only delay the link's small messages.
 const BYTES_MAX: u64 = 16 << 20;
 
-/// A read is large above this fraction of the window.
+/// A read is large if it exceeds one part in this many of the window.
 const SMALL_READS_PER_WINDOW: u64 = 64;
 
-/// The replies that were queued for a link since the driver has last drained it.
+/// The replies that were queued for a link since the driver last drained the link.
 #[derive(Debug, Default)]
 pub(super) struct QueuedReplies {
     bytes: u64,
     is_full: bool,
-    /// The results of reads that wait for their confirmation, and will be queued then.
+    /// The size of the read results that wait for their confirmation, and will be queued then.
     held_bytes: u64,
     /// Whether a script's read has passed although the link was full.
     has_extra_read: bool,
@@ -31,7 +31,7 @@ impl Env {
         self.budget_bytes().map(|bytes| (bytes / REPLY_COPIES).min(BYTES_MAX))
     }
 
-    /// Whether a read of this size takes turns with others.
+    /// Whether a read of this size is large, and so takes turns with other large reads.
     #[inline]
     pub fn is_large_read(&self, bytes: u64) -> bool {
         self.reply_window_bytes().is_some_and(|window| bytes > window / SMALL_READS_PER_WINDOW)
@@ -48,12 +48,13 @@ impl Env {
         })
     }
 
-    /// Lets one more read join that full link until it is drained. Returns false if another one has.
+    /// Lets one more read join the full link to `node`. Returns false if another read has done so since the
+    /// link was last drained.
     pub fn admit_extra_read(&mut self, node: NodeId) -> bool {
         self.peers.get_mut(&node).is_some_and(|it| !std::mem::replace(&mut it.replies.has_extra_read, true))
     }
 
-    /// The size of the replies that were queued for that link since it was last drained.
+    /// The size of the replies that are held for `node`, or were queued since its link was last drained.
     #[inline]
     pub fn queued_reply_bytes(&self, node: NodeId) -> u64 {
         self.peers.get(&node).map_or(0, |peer| peer.replies.bytes + peer.replies.held_bytes)
@@ -65,14 +66,14 @@ impl Env {
         peer.replies = QueuedReplies { held_bytes: peer.replies.held_bytes, ..QueuedReplies::default() };
     }
 
-    /// Counts the result of a node's read while it waits for its confirmation.
+    /// Counts the result of a peer's read while the result waits for its confirmation.
     #[inline]
     pub fn hold_reply(&mut self, to: NodeId, bytes: u64) {
         self.peers.entry(to).and_modify(|peer| peer.replies.held_bytes += bytes);
     }
 
-    /// Ends `hold_reply`, after the result has been queued or discarded. If the link `was_full` before that,
-    /// reads may wait for it, and they go on only when it is reported as drained.
+    /// Ends `hold_reply`, after the result has been queued or discarded. If the link `was_full` before, reads
+    /// may be waiting for the link, and they continue only when the link is reported as drained.
     #[inline]
     pub fn release_reply(&mut self, to: NodeId, bytes: u64, was_full: bool) {
         if was_full {
@@ -93,7 +94,7 @@ impl Env {
         }
     }
 
-    /// Makes a link full until the driver has sent what is queued for it.
+    /// Marks a link as full until the driver has sent everything that is queued for the link.
     fn await_drain(&mut self, to: NodeId) {
         let Some(peer) = self.peers.get_mut(&to) else { return };
         if !std::mem::replace(&mut peer.replies.is_full, true) {

@@ -23,11 +23,11 @@ pub enum SpanId {
     Transaction(TxId),
     /// A shard's part of an atomic read.
     Read(ReadId),
-    /// Scripts that were forwarded to the shard's leader. They may work on other shards too.
+    /// Scripts that were forwarded to the shard's leader. The scripts may work on other shards too.
     Run {
         /// The gateway's session.
         session: SessionId,
-        /// The sequence number of their run.
+        /// The sequence number of the scripts' run.
         sequence: u64,
     },
 }
@@ -42,7 +42,7 @@ impl SpanId {
         }
     }
 
-    /// The span of a 2PC request, if it does a client's work rather than follow-up work.
+    /// The span of a 2PC request, if the request does a client's work rather than follow-up work.
     pub fn of_request(body: &RequestBody) -> Option<Self> {
         match body {
             RequestBody::Prepare(prepare) => Some(SpanId::Transaction(prepare.id)),
@@ -65,14 +65,15 @@ impl SpanId {
 }
 
 impl Env {
-    /// Called before a request is forwarded. If it is traced, asks the leader to trace it too.
+    /// Called before a request is forwarded. If the request is traced, asks the leader to trace it too.
     pub fn trace_request(&mut self, group: GroupId, waiter: &Waiter, id: u64, leader: NodeId) {
         if let Some(key) = TraceKey::of(group, waiter) {
             self.trace_remote(group, key, SpanId::Request { session: self.session, id }, leader);
         }
     }
 
-    /// Attaches a span at a group's leader to the trace of `key`, and asks a remote leader to record it.
+    /// Attaches a span at a group's leader to the trace of `key`, and asks a remote leader to record the
+    /// span.
     pub fn trace_remote(&mut self, group: GroupId, key: TraceKey, span: SpanId, leader: NodeId) {
         if !self.tracer.has(key) {
             return;
@@ -157,8 +158,8 @@ impl Decode for SpanId {
 const NO_GROUP: u32 = u32::MAX;
 
 impl SpanId {
-    /// Encodes the events of this span. Only those of a run name their node and group: of any other span, the
-    /// receiver knows both.
+    /// Encodes the events of this span. Only the events of a run name their node and group. For any other
+    /// span, the receiver knows both.
     pub(crate) fn encode_events(&self, events: &[TraceEvent], to: &mut Encoder<'_>) {
         to.list(events.iter());
         for event in events.iter().filter(|_| matches!(self, SpanId::Run { .. })) {

@@ -26,7 +26,7 @@ pub struct Trace {
 pub struct TraceEvent {
     /// The time since the command arrived; on a remote node, since the request arrived there.
     pub after: Duration,
-    /// The node that recorded it.
+    /// The node that recorded the event.
     pub node: NodeId,
     /// The group concerned, if any.
     pub group: Option<GroupId>,
@@ -75,9 +75,9 @@ kinds! {
     Asked = 2, "asked", |node| format!("node{node}, which leads it");
     /// The request has reached the leader.
     Reached = 3, "reached", |_| "the leader; times with a + count from here".into();
-    /// It waits for a transaction's lock, or behind earlier waiters.
+    /// The request waits for a transaction's lock, or behind earlier waiters.
     Waits = 4, "waits", |_| "until a cross-shard transaction releases its locks".into();
-    /// It was proposed in a log entry, which goes to all disks in parallel. The number is the index.
+    /// The request was proposed in a log entry, which goes to all disks in parallel. The number is the index.
     Proposed = 5, "proposed", |index| format!("as entry {index}, to all disks at once");
     /// The leader knows that the entry is on a node's disk. The number is that node.
     Stored = 6, "stored", |node| format!("on the disk of node{node}");
@@ -85,7 +85,7 @@ kinds! {
     Committed = 7, "committed", |index| format!("entry {index} is on the disks of a majority");
     /// The entry was applied here.
     Applied = 8, "applied", |_| "has taken effect".into();
-    /// The read was served from memory. The number is the node, if that is a follower.
+    /// The read was served from memory. The number is the serving node if it is a follower, and otherwise 0.
     Read = 9, "read", |node| match node {
         0 => "from the leader's memory".into(),
         node => format!("from the memory of follower node{node}, in the state that its leader has named"),
@@ -94,7 +94,7 @@ kinds! {
     Confirms = 10, "confirms", |_| "asks a majority whether it still leads".into();
     /// A node's reply has arrived. The number is that node.
     Replied = 11, "replied", |node| format!("the answer of node{node} is here");
-    /// A transaction attempt sends prepare to its shards in parallel. The number counts them.
+    /// A transaction attempt sends prepare to its shards in parallel. The number counts the shards.
     Prepares = 12, "prepares", |shards| format!("{} at once, in one round", count(shards, "shard"));
     /// A shard takes a transaction's locks. The number counts keys and databases.
     Locks = 13, "locks", |locks| count(locks, "lock");
@@ -120,9 +120,10 @@ kinds! {
     Looks = 23, "looks", |_| "at all its shards atomically".into();
     /// The reply was written to the client's socket.
     Answered = 24, "answered", |_| "to its client".into();
-    /// A follower has served the read without asking. The number bounds its age in milliseconds.
+    /// A follower has served the read without asking its leader. The number bounds the data's age in
+    /// milliseconds.
     Stale = 25, "stale", |ms| format!("read from this follower's memory, at most {ms} ms old");
-    /// A read has loaded its cold values. The number is 1 if that has failed.
+    /// A read has loaded its cold values. The number is 1 if the load has failed.
     Loaded = 26, "loaded", |has_failed| match has_failed {
         0 => "its cold values from the disk".into(),
         _ => "nothing: a cold value is unreadable".into(),
@@ -130,7 +131,7 @@ kinds! {
 }
 
 impl TraceEvent {
-    /// Its description, as one of these events.
+    /// The event's description. `events` are all events of the trace, which can affect the wording.
     fn describe(&self, events: &[TraceEvent]) -> String {
         let is_load = |it: &Self| (it.kind, it.node, it.group) == (Kind::Loaded, self.node, self.group);
         let object = if self.kind == Kind::Read && events.iter().any(is_load) { "its keys " } else { "" };

@@ -1,4 +1,4 @@
-//! Tells a disk that has much to write from one that hangs.
+//! Distinguishes a disk that has much to write from a disk that hangs.
 
 use super::DiskQueue;
 use base::{Duration, Entry, Time};
@@ -6,7 +6,7 @@ use storage::Op;
 
 /// The time that even a slow disk, shared with other nodes, needs for a mebibyte.
 const TIME_PER_MIB: Duration = Duration::from_millis(100);
-/// No backlog explains a longer wait for one write.
+/// The longest wait for one write that a backlog can explain.
 const BUSY_MAX: Duration = Duration::from_secs(10);
 
 impl DiskQueue {

@@ -1,16 +1,16 @@
 //! Group commit for groups with a single replica.
 //!
-//! Such a group keeps its next entry open so that more commands share an fsync: first while a write is in
-//! flight, which costs nothing, and then until the clients just answered have returned (see `Linger`).
-//! Affects speed only.
+//! A group with a single replica keeps its next entry open so that more commands share an fsync: first while
+//! a write is in flight, which costs nothing, and then until the clients just answered have returned (see
+//! `Linger`). Affects speed only.
 
 use crate::linger::Linger;
 use base::{Duration, GroupId, Time};
 use std::collections::BTreeSet;
 use storage::Token;
 
-/// For larger batches, waiting longer for stragglers only keeps clients, engine and disk from working in
-/// parallel.
+/// Batches up to this size linger longer. For larger batches, waiting longer for stragglers only keeps
+/// clients, engine and disk from working in parallel.
 pub(crate) const SMALL_BATCH: usize = 20;
 
 /// Tracks the groups that keep a batch open, and the condition that they wait for.
@@ -20,8 +20,7 @@ pub struct GroupCommit {
     in_flight: Option<Token>,
     linger: Linger<SMALL_BATCH>,
     groups: BTreeSet<GroupId>,
-    /// The number of operations queued since the last write was submitted. `written_ops` is the number in
-    /// that write.
+    /// The number of operations queued since the last write was submitted, and the number in that write.
     queued_ops: usize,
     written_ops: usize,
 }
@@ -37,8 +36,8 @@ impl GroupCommit {
         self.in_flight.is_some() || self.linger.deadline().is_some()
     }
 
-    /// Whether a group may keep its batch open. If so, [`GroupCommit::take_due`] returns it when the wait is
-    /// over.
+    /// Whether a group may keep its batch open. If so, [`GroupCommit::take_due`] returns the group when the
+    /// wait is over.
     pub fn may_defer(&mut self, group: GroupId) -> bool {
         if self.is_waiting() {
             self.groups.insert(group);
@@ -46,7 +45,7 @@ impl GroupCommit {
         self.is_waiting()
     }
 
-    /// Records a submitted WAL write. It doesn't extend the wait of groups that are already waiting.
+    /// Records a submitted WAL write. The write doesn't extend the wait of groups that are already waiting.
     pub(crate) fn handle_submitted(&mut self, token: Token) {
         self.linger.cancel();
         if self.groups.is_empty() {

@@ -1,11 +1,12 @@
 //! Group commit for replicated groups. Affects speed only.
 //!
-//! Every entry costs an append and a reply for each follower, and a place in an fsync of each replica. So
-//! while a *round*, the entries that one flush has proposed, is uncommitted, a node keeps its next batches
-//! open. They then linger for the clients that the round has answered.
+//! Every entry costs an append and a reply for each follower, and a place in an fsync of each replica. A
+//! *round* is the set of entries that one flush has proposed. While a round is uncommitted, a node keeps its
+//! next batches open. The batches then linger for the clients that the round has answered.
 //!
-//! Invariants: no batch is held for longer than `HOLD_MAX`, and none behind a round of a few operations. So a
-//! lone client never waits, and a shard without a quorum delays the others only briefly.
+//! Invariants: no batch is held for longer than `HOLD_MAX`, and no batch is held behind a round of only a few
+//! operations. So a lone client never waits, and a shard without a quorum delays the other shards only
+//! briefly.
 
 use super::group_commit::SMALL_BATCH;
 use crate::linger::{BATCH_MIN, Linger};
@@ -15,14 +16,14 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The longest that a batch is kept open.
 pub const HOLD_MAX: Duration = Duration::from_millis(2);
 
-/// The last round of a node's leaders, and the groups that wait for it.
+/// The last round of a node's leaders, and the groups that wait for that round.
 #[derive(Debug, Default)]
 pub struct QuorumCommit {
     /// The round's entries that aren't applied yet.
     uncommitted: BTreeMap<GroupId, Index>,
     began: Time,
     round_ops: usize,
-    /// The operations since it began.
+    /// The number of operations that were queued since the round began.
     queued_ops: usize,
     linger: Linger<SMALL_BATCH>,
     held: BTreeSet<GroupId>,
@@ -40,7 +41,8 @@ impl QuorumCommit {
         (self.round_ops >= BATCH_MIN && !self.uncommitted.is_empty()) || self.linger.deadline().is_some()
     }
 
-    /// Whether a group may keep its batch open. If so, [`QuorumCommit::take_due`] returns it in time.
+    /// Whether a group may keep its batch open. If so, [`QuorumCommit::take_due`] returns the group when the
+    /// batch is due.
     pub fn may_defer(&mut self, group: GroupId, now: Time) -> bool {
         let may_defer = now != self.began && self.is_waiting();
         if may_defer {
@@ -50,7 +52,7 @@ impl QuorumCommit {
         may_defer
     }
 
-    /// Records a proposed entry. Unless others are held, the first of a flush begins a round.
+    /// Records a proposed entry. Unless batches are held, the first entry of a flush begins a round.
     pub fn handle_proposed(&mut self, group: GroupId, index: Index, now: Time) {
         if now != self.began && self.held.is_empty() {
             self.begin_round(now);

@@ -1,12 +1,12 @@
 //! The fsync policy, and WAITAOF on the local disk.
 //!
 //! With `appendfsync everysec`, changes to available databases are acknowledged before they are synced; other
-//! nodes have them too, or soon will. They survive a process crash, but a power failure may lose about a
-//! second of them. Everything else is synced first, whatever the setting: terms and votes, consistent and
+//! nodes have them too, or soon will. The changes survive a process crash, but a power failure may lose about
+//! a second of them. Everything else is synced first, whatever the setting: terms and votes, consistent and
 //! local databases, cross-shard transactions.
 //!
-//! A lost change that peers have already received does no harm, because dots are never reused: each
-//! incarnation is a new CRDT actor, and it fetches from its peers whatever it lacks, including the node's own
+//! A lost change that peers have already received does no harm, because dots are never reused. Each
+//! incarnation is a new CRDT actor, and fetches all missing changes from its peers, including the node's own
 //! earlier changes.
 
 use super::DiskWrite;
@@ -42,7 +42,7 @@ impl SyncPolicy {
         self.every_second = every_second;
     }
 
-    /// Makes the next write a synced one.
+    /// Requires the next write to be synced.
     #[inline]
     pub fn require_sync(&mut self) {
         self.must_sync = true;

@@ -1,5 +1,5 @@
-//! The messages of backups (`docs/decisions/0040-backup.md`). None is retransmitted: a lost one fails its
-//! barrier, or is made up for by the next round.
+//! The messages of backups (`docs/decisions/0040-backup.md`). No message is retransmitted: a lost message
+//! fails its barrier, or the next round of requests replaces it.
 
 use crate::archive::{ArchiveError, ArchiveRequest};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
@@ -11,13 +11,13 @@ use twophase::{Participants, TxId};
 /// A message between the node that takes a backup and the others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupMessage {
-    /// Pause the shards that you lead.
+    /// Asks the receiver to pause the shards that it leads.
     Hold {
-        /// The barrier, by a random number.
+        /// The barrier's id, a random number.
         barrier: u64,
-        /// Begin a snapshot of each group that you lead.
+        /// Whether the receiver begins a snapshot of each group that it leads.
         snapshots: bool,
-        /// Begin one of your local group, too.
+        /// Whether the receiver's local group takes part too.
         local: bool,
     },
     /// The reply to `Hold`. A group that can't take part is left out.
@@ -27,7 +27,7 @@ pub enum BackupMessage {
         /// The groups, with the meta group and the local group among them.
         groups: Vec<HeldGroup>,
     },
-    /// All groups are held: go on.
+    /// All groups have been held, so the receiver resumes its shards.
     Release {
         /// The barrier.
         barrier: u64,
@@ -41,21 +41,22 @@ pub enum BackupMessage {
         /// The groups whose state hasn't changed since `Held`.
         groups: Vec<ReleasedGroup>,
     },
-    /// This barrier is void: go on, and abandon its snapshots.
+    /// The barrier with this id is void. The receiver resumes its shards, and abandons the barrier's
+    /// snapshots.
     Abort(u64),
-    /// Keep these snapshots for another moment.
+    /// Renews the pins that keep these snapshots from being deleted.
     Pin(Vec<PinnedSnapshot>),
     /// The reply to `Pin`, with the snapshots' states.
     Pinned(Vec<PinnedSnapshot>),
-    /// Send the applied entries of these groups, from the given indexes on.
+    /// Requests the applied entries of these groups, from the given indexes on.
     Fetch(Vec<EntryRange>),
     /// The reply to `Fetch`.
     Fetched(Vec<EntryRange>),
-    /// Check that you find this plan at its location.
+    /// Asks the receiver to check that it finds the plan's object at the plan's location.
     Check(BackupPlan),
     /// The reply to `Check`: the plan's id, and the error if there is one.
     Checked(u64, Option<String>),
-    /// Pass this request on to the store.
+    /// Asks the receiver to pass this request on to the store.
     Relay(ArchiveRequest),
     /// The reply to `Relay`: the request's id, and the error if there is one.
     Relayed(u64, Option<ArchiveError>),
@@ -66,15 +67,15 @@ pub enum BackupMessage {
 pub struct HeldGroup {
     /// The group.
     pub group: GroupId,
-    /// Its last applied entry.
+    /// The group's last applied entry.
     pub applied: SnapshotId,
-    /// Its highest key revision.
+    /// The group's highest key revision.
     pub revision: Revision,
-    /// Its memory use, as an estimate of its snapshot's size.
+    /// The group's memory use, as an estimate of its snapshot's size.
     pub bytes: u64,
-    /// Whether it could take part in a full backup now.
+    /// Whether the group could take part in a full backup now.
     pub can_snapshot: bool,
-    /// Its prepared transactions.
+    /// The group's prepared transactions.
     pub prepared: Vec<(TxId, Participants)>,
 }
 
@@ -83,36 +84,36 @@ pub struct HeldGroup {
 pub struct ReleasedGroup {
     /// The group.
     pub group: GroupId,
-    /// Its last applied entry during the barrier.
+    /// The group's last applied entry during the barrier.
     pub applied: Index,
-    /// The transactions in doubt that it had committed.
+    /// The transactions in doubt that the group had committed.
     pub committed: Vec<TxId>,
 }
 
 /// A snapshot of a full backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PinnedSnapshot {
-    /// Its group.
+    /// The snapshot's group.
     pub group: GroupId,
-    /// Its id.
+    /// The snapshot's id.
     pub id: SnapshotId,
-    /// Its state.
+    /// The snapshot's state.
     pub state: SnapshotState,
 }
 
 /// The state of a snapshot of a full backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotState {
-    /// It is being written.
+    /// The snapshot is being written.
     Writing,
-    /// It is on disk.
+    /// The snapshot is on disk.
     Complete {
-        /// The number of its chunks.
+        /// The number of the snapshot's chunks.
         chunks: u32,
-        /// Their total size.
+        /// The total size of the chunks.
         bytes: u64,
     },
-    /// It was abandoned or replaced.
+    /// The snapshot was abandoned or replaced.
     Gone,
 }
 
@@ -121,19 +122,19 @@ pub enum SnapshotState {
 pub struct EntryRange {
     /// The group.
     pub group: GroupId,
-    /// The index of the first.
+    /// The index of the first entry.
     pub first: Index,
-    /// The entries; `None` in a request, or if the replica doesn't have the first any more.
+    /// The entries; `None` in a request, or if the replica doesn't have the first entry any more.
     pub entries: Option<Vec<Entry>>,
 }
 
 impl BackupMessage {
-    /// Whether shards are paused until it arrives.
+    /// Whether shards stay paused until this message arrives.
     pub fn is_urgent(&self) -> bool {
         matches!(self, Self::Hold { .. } | Self::Held { .. } | Self::Release { .. } | Self::Abort(_))
     }
 
-    /// Whether it may carry megabytes.
+    /// Whether the message may carry megabytes.
     pub fn is_bulk(&self) -> bool {
         matches!(self, Self::Fetched(_) | Self::Relay(_))
     }

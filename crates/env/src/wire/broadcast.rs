@@ -60,7 +60,7 @@ pub struct BroadcastResponse {
 pub struct BroadcastSerial {
     /// Random for each incarnation. A counter could repeat on a node restored from a backup.
     pub incarnation: u64,
-    /// Increases by one with every message; up to release 0.2.0, with every other request too.
+    /// The message's number in the stream, which increases by one with every message.
     pub number: u64,
 }
 

@@ -1,4 +1,4 @@
-//! A node's report of how far the others are.
+//! A node's report of its round trips to the other members.
 
 use base::NodeId;
 
@@ -7,7 +7,7 @@ use base::NodeId;
 pub struct Distance {
     /// The member.
     pub node: NodeId,
-    /// The time.
+    /// The round-trip time, in microseconds.
     pub round_trip_us: u32,
 }
 

@@ -3,16 +3,16 @@
 use base::Time;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 
-/// A request for a report. The reply repeats it.
+/// A request for a report. The reply repeats the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GatherRequest {
-    /// The requester's incarnation, so that it ignores the replies to its predecessor.
+    /// The requester's incarnation, so that the requester ignores the replies to its predecessor.
     pub incarnation: u64,
     /// The request's id within the incarnation.
     pub id: u64,
-    /// When it was sent, on the requester's monotonic clock.
+    /// When the request was sent, on the requester's monotonic clock.
     pub sent_at: Time,
-    /// What to report.
+    /// The subject of the report.
     pub topic: Topic,
 }
 
@@ -21,18 +21,18 @@ pub struct GatherRequest {
 pub enum Topic {
     /// The node's status.
     Status,
-    /// Its samples and events.
+    /// The node's samples and events.
     History {
         /// The earliest time of interest, in Unix milliseconds.
         since_ms: u64,
     },
-    /// Its cross-shard transactions in flight.
+    /// The node's cross-shard transactions in flight.
     Transactions,
-    /// Its slow log.
+    /// The node's slow log.
     SlowLog,
-    /// Its clients.
+    /// The node's clients.
     Clients,
-    /// The numbers of keys in its replicas of shards.
+    /// The numbers of keys in the node's replicas of shards.
     Keys,
 }
 

@@ -1,15 +1,15 @@
 //! A compact encoding of consecutive Raft heartbeats and their replies, which are most of an idle cluster's
-//! traffic. Each message has only the fields in which it differs from the one before.
+//! traffic. Each message has only the fields in which it differs from the previous message.
 
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::compact::{put_varint, varint};
 use base::{Duration, GroupId, Index, NodeId, ReplicaId, Term, Time};
 use raft::{Body, Message};
 
-/// The most messages in one batch, which bounds what a few bytes decode to.
+/// The most messages in one batch. The limit bounds the memory that a few bytes can decode to.
 pub(crate) const BATCH_MAX: usize = 4096;
 
-/// A message as numbers. Those that change most often come first, for a short bitmap.
+/// A message as numbers. The fields that change most often come first, for a short bitmap.
 type Fields = [u64; 10];
 
 /// Heartbeats, their replies and promises, each with its group.

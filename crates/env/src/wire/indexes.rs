@@ -1,18 +1,19 @@
-//! The messages about search indexes that go to a node, whether it leads or not.
+//! The messages about search indexes that go to a particular node, whether or not the node leads the shard.
 
 use base::{GroupId, Index};
 use bytes::Bytes;
 
-/// A leader's question, whether a follower could answer searches.
+/// A leader's question whether a follower could answer searches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IndexProbe {
     /// The shard.
     pub group: GroupId,
-    /// The indexes of a replica that has applied less don't count: they lack its data.
+    /// The indexes of a replica that has applied less than this don't count, because they lack some of the
+    /// data.
     pub applied_min: Index,
 }
 
-/// The answer.
+/// A follower's answer to an `IndexProbe`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BuiltIndexes {
     /// The shard.
@@ -26,18 +27,18 @@ pub struct BuiltIndexes {
 pub struct PinQuestion {
     /// The shard.
     pub group: GroupId,
-    /// Chosen at random.
+    /// The question's id, chosen at random.
     pub id: u64,
     /// An encoded [`search::wire::Question`].
     pub question: Bytes,
 }
 
-/// The answer.
+/// The answer to a `PinQuestion`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PinAnswer {
-    /// That of the question.
+    /// The id of the question.
     pub id: u64,
-    /// If not, another node may have it.
+    /// Whether the sender has the pinned fork. If not, another node may have the fork.
     pub has_pin: bool,
     /// An encoded [`search::wire::Answer`].
     pub answer: Bytes,

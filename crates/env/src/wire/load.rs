@@ -7,30 +7,31 @@ use base::{GroupId, Slot};
 pub struct Load {
     /// The placement epoch that the node knows.
     pub epoch: u64,
-    /// The bytes of data that it may hold.
+    /// The bytes of data that the node may hold.
     pub capacity_bytes: u64,
-    /// Those that it holds.
+    /// The bytes of data that the node holds.
     pub used_bytes: u64,
-    /// The CPU time of its process since the last report, in thousandths of a core.
+    /// The CPU time of the node's process since the last report, in thousandths of a core.
     pub cpu_permille: u32,
-    /// Its clients' key accesses per second, in equal ranges of all slots; empty if there were none.
+    /// The key accesses per second by the node's clients, in equal ranges of all slots; empty if there were
+    /// none.
     pub accesses: Vec<u32>,
-    /// The shards that it leads.
+    /// The shards that the node leads.
     pub shards: Vec<LedShard>,
 }
 
 /// A shard, as its leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LedShard {
-    /// Its id.
+    /// The shard's id.
     pub shard: GroupId,
-    /// Its size.
+    /// The size of the shard's data.
     pub bytes: u64,
-    /// Its requests per second since the last report.
+    /// The shard's requests per second since the last report.
     pub rate: u32,
-    /// Whether its replicas are those that the catalog wants.
+    /// Whether the shard's replicas match the catalog's placement.
     pub is_settled: bool,
-    /// A slot that about halves its bytes.
+    /// A slot that roughly halves the shard's bytes.
     pub cut: Option<Slot>,
 }
 

@@ -38,7 +38,7 @@ pub struct PageRequest {
 pub enum PageResult {
     /// The function has run.
     Done {
-        /// Its return value.
+        /// The function's return value.
         value: Bytes,
         /// The start of the shard's next page, if there is one.
         next: Option<ScanPosition>,

@@ -6,21 +6,21 @@ use base::{Acknowledgement, GroupId, Index, Term, UnixMillis};
 use bytes::Bytes;
 use keyspace::usage::Access;
 
-/// One of those messages.
+/// A message about a read at a follower, or about a delegated read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadMessage {
     /// Asks the leader of these shards for their points.
     GrantRequest(RequestId, Vec<GroupId>),
-    /// Like `GrantRequest`, with the acknowledgement of each shard's follower. It may spare the leader a
-    /// round.
+    /// Asks the leader of these shards for their points, with the acknowledgement of each shard's follower.
+    /// An acknowledgement may spare the leader a round.
     AcknowledgingRequest(RequestId, Vec<(GroupId, Option<Acknowledgement>)>),
-    /// The answer, or a part of it.
+    /// The leader's answer to a request for points, or a part of the answer.
     Grant(Grant),
     /// The keys that a follower has read, for its leader's eviction.
     Accesses(GroupId, Vec<Access>),
     /// Asks the receiver to coordinate a cross-shard read.
     Delegation(Delegation),
-    /// Each shard's replies to it, unless the sender of the delegation must read them itself.
+    /// Each shard's replies to a delegated read; `None` if the delegating node must do the read itself.
     DelegationReply(RequestId, Option<Vec<(GroupId, Bytes)>>),
 }
 
@@ -29,7 +29,7 @@ pub enum ReadMessage {
 pub struct RequestId {
     /// The node's incarnation.
     pub incarnation: u64,
-    /// It ascends.
+    /// The request's number, which ascends within the incarnation.
     pub number: u64,
 }
 
@@ -40,7 +40,7 @@ pub struct Grant {
     pub id: RequestId,
     /// How far the sender has applied the catalog, which defines the search indexes.
     pub catalog: Index,
-    /// The reads of a shard without a point must be forwarded.
+    /// Each shard's point. The reads of a shard without a point must be forwarded to the leader.
     pub points: Vec<(GroupId, Option<Point>)>,
 }
 
@@ -49,11 +49,12 @@ pub struct Grant {
 pub struct Point {
     /// The last entry applied.
     pub index: Index,
-    /// That entry's term.
+    /// The term of the last entry applied.
     pub term: Term,
     /// The shard's time.
     pub time: UnixMillis,
-    /// If not, that time hides the right keys, but is too old for a reply that shows it.
+    /// Whether `time` is current. If not, `time` still hides the right expired keys, but is too old for a
+    /// reply that reveals the time.
     pub is_time_current: bool,
     /// Whether blocked consumers have been woken, whose pops must come first.
     pub has_woken: bool,
@@ -64,7 +65,7 @@ pub struct Point {
 pub struct Delegation {
     /// The request.
     pub id: RequestId,
-    /// Whether it walks over all keys.
+    /// Whether the read walks over all keys.
     pub is_costly: bool,
     /// Each shard's operations.
     pub parts: Vec<(GroupId, Bytes)>,

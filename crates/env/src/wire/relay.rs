@@ -8,14 +8,15 @@ use bytes::Bytes;
 /// How long a published message may be missing before its subscribers are closed.
 pub const MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A message about the stream of what one node, its origin, has published.
+/// A message about a stream, which is the sequence of messages that one node, the stream's origin, has
+/// published.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RelayMessage {
     /// How far the sender's own stream has come.
     Position(Position),
     /// A request for the messages that the sender lacks.
     Fetch(Fetch),
-    /// The reply.
+    /// The reply to a `Fetch`.
     Batch(Batch),
 }
 
@@ -24,17 +25,18 @@ pub enum RelayMessage {
 pub struct Position {
     /// The stream's random id, as in `BroadcastSerial`.
     pub id: u64,
-    /// Its origin's incarnation.
+    /// The incarnation of the stream's origin.
     pub incarnation: u64,
-    /// The time since it began.
+    /// The time since the stream began.
     pub age: Duration,
-    /// The number of its last message.
+    /// The number of the stream's last message.
     pub last: u64,
-    /// The number and age of its newest message from PUBLISH, and of its newest keyspace event.
+    /// The number and age of the stream's newest message from PUBLISH, and of its newest keyspace event.
     pub newest: [(u64, Duration); 2],
-    /// Whether its last message is `BroadcastRequest::End`.
+    /// Whether the stream's last message is `BroadcastRequest::End`.
     pub has_ended: bool,
-    /// The first of the incarnations before it that have all published nothing.
+    /// The origin's incarnations from this number up to the stream's incarnation, exclusive, have published
+    /// nothing.
     pub silent_since: Option<u64>,
 }
 
@@ -43,9 +45,9 @@ pub struct Position {
 pub struct Fetch {
     /// The stream's origin.
     pub origin: NodeId,
-    /// The stream that the sender knows, if any.
+    /// The id of the origin's stream that the sender knows, if any.
     pub id: Option<u64>,
-    /// The last message that the sender has of it.
+    /// The number of the last message that the sender has of that stream.
     pub after: u64,
     /// The sender's own time, which the reply repeats.
     pub asked_at: Time,
@@ -58,10 +60,10 @@ pub struct Batch {
     pub fetch: Fetch,
     /// How far the sender has the stream.
     pub position: Position,
-    /// How long ago the sender last knew that it had all of it.
+    /// How long ago the sender last knew that it had the whole stream.
     pub confirmed_ago: Duration,
     /// The encoded `BroadcastRequest`s that follow `fetch.after`. Empty if the sender no longer keeps the
-    /// first, or knows another stream of that origin.
+    /// first of these messages, or knows another stream of that origin.
     pub messages: Vec<Bytes>,
 }
 

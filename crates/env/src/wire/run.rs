@@ -11,11 +11,11 @@ use shard::scripting::step::StepResult;
 pub struct RunRequest {
     /// The shard of the first key, which keeps the receipt.
     pub group: GroupId,
-    /// Numbered apart from the gateway's forwarded writes.
+    /// The run's id. Runs are numbered separately from the gateway's forwarded writes.
     pub id: RequestId,
     /// The catalog index that the gateway has applied.
     pub catalog_index: Index,
-    /// The name of the user, unless it is unrestricted.
+    /// The name of the ACL user; `None` if the user is unrestricted.
     pub user: Option<Bytes>,
     /// The encoded steps.
     pub steps: Bytes,
@@ -30,11 +30,11 @@ pub struct RunReply {
     pub session: SessionId,
     /// The request's sequence.
     pub sequence: u64,
-    /// What became of it.
+    /// The outcome of the run.
     pub outcome: RunOutcome,
 }
 
-/// What became of a `RunRequest`.
+/// The outcome of a `RunRequest`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RunOutcome {
     /// Carries encoded `RunResults`. Steps without a result weren't executed.
@@ -48,7 +48,7 @@ pub enum RunOutcome {
 /// The results of a run, in a reply or in a receipt.
 #[derive(Debug)]
 pub struct RunResults {
-    /// Those of its first steps.
+    /// The results of the run's first steps.
     pub results: Vec<StepResult>,
     /// Whether the next step must run at the gateway, outside any batch.
     pub is_next_alone: bool,

@@ -15,12 +15,12 @@ pub struct SnapshotLeaseRequest {
     pub barrier: Option<TxId>,
 }
 
-/// The response to a lease request. A replica that can't grant it doesn't respond.
+/// The response to a lease request. A replica that can't grant the lease doesn't respond.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotLeaseGrant {
     /// The snapshot taken at the barrier.
     pub snapshot: SnapshotId,
-    /// The number of its chunks; 0 until it is on disk.
+    /// The number of the snapshot's chunks; 0 until the snapshot is on disk.
     pub chunks: u32,
     /// True if the shard has hash fields with an expiry.
     pub fields_expire: bool,

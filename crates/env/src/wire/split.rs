@@ -12,7 +12,7 @@ pub struct SplitMessage {
     pub step: SplitStep,
 }
 
-/// See [`SplitMessage`].
+/// The steps of a [`SplitMessage`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SplitStep {
     /// To a gateway: hold back commands on the new shard's slots.

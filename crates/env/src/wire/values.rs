@@ -4,21 +4,21 @@ use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{DatabaseId, GroupId, Index};
 use bytes::Bytes;
 
-/// A message about such a value.
+/// A message about a cold value that a replica can't read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ValueMessage {
-    /// Asks another replica for it.
+    /// Asks another replica for the value.
     Request(ValueRequest),
-    /// The request's id, and the value in RDB encoding if the key still has it.
+    /// The request's id, and the value in RDB encoding if the key still has that value.
     Reply(u64, Option<Bytes>),
     /// A follower that can't apply its log asks its leader for a snapshot that reaches this index.
     SnapshotRequest(GroupId, Index),
 }
 
-/// Names a value.
+/// A request for a cold value, which the key and a checksum identify.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValueRequest {
-    /// Chosen by the sender.
+    /// The request's id, chosen by the sender.
     pub id: u64,
     /// The shard.
     pub group: GroupId,

@@ -11,18 +11,20 @@ use shard::wait::{Demand, WaitDigest, WaitRequest};
 /// A message about the blocked commands that one gateway has registered with one group's leader.
 #[derive(Clone, Debug, PartialEq)]
 pub enum WaitMessage {
-    /// Registers a blocked command. It is sent once, and stays registered while its session is renewed.
+    /// Registers a blocked command. The message is sent once, and the command stays registered while its
+    /// session is renewed.
     Register {
         /// The command's id within the session.
         id: u64,
-        /// The keys and conditions that it waits for.
+        /// The keys and conditions that the command waits for.
         request: WaitRequest,
-        /// What it takes.
+        /// How many elements the command takes, and where it puts them.
         demand: Demand,
     },
-    /// Renews all registrations of the session, if the leader has the same ones. Sent periodically.
+    /// Renews all registrations of the session, if the leader has the same registrations. Sent periodically.
     Renew(WaitDigest),
-    /// The leader's answer if it had other ones. It has dropped them, and the gateway must register again.
+    /// The leader's answer to `Renew` if it had other registrations. The leader has dropped them, and the
+    /// gateway must register again.
     Lost,
 }
 

@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 /// The continuous backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupStatus {
-    /// Its location.
+    /// The URL of the backup's location.
     pub url: String,
     /// The newest moment that can be restored, in Unix milliseconds.
     pub restorable_ms: Option<u64>,
     /// The moment of the newest full backup that the log continues.
     pub full_ms: Option<u64>,
-    /// The time since the newest restorable moment, or without one since the start.
+    /// The time since the newest restorable moment, or since the backup's start if no moment is restorable.
     pub lag_ms: u64,
     /// Whether a restore would lose more than ten seconds.
     pub behind: bool,
@@ -28,49 +28,49 @@ pub struct BackupStatus {
     pub problems: Vec<String>,
     /// The last time that stored objects were found missing.
     pub loss: Option<Loss>,
-    /// The copies of the databases that aren't consistent.
+    /// The backup's copies of the available and local databases.
     pub databases: Vec<DatabaseCopy>,
 }
 
-/// What a continuous backup has of an available database, or of a local one on one node.
+/// A continuous backup's copy of an available database, or of a local database on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseCopy {
     /// The database's name.
     pub name: String,
-    /// The node of a local one.
+    /// The node of a local database; `None` for an available database.
     pub node: Option<u32>,
-    /// The age of its copy; `None` if there is none.
+    /// The age of the copy; `None` if the backup has no copy.
     pub age_ms: Option<u64>,
 }
 
 /// The settings of a continuous backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupSettings {
-    /// Whether it is encrypted.
+    /// Whether the backup is encrypted.
     pub encrypted: bool,
     /// The time between two full backups.
     pub full_every_ms: u64,
-    /// How far back it can be restored; `None` is forever.
+    /// How far back in time the backup can be restored; `None` is forever.
     pub keep_ms: Option<u64>,
 }
 
 /// A loss of stored objects, after which a new series began.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Loss {
-    /// When it was found, in Unix milliseconds.
+    /// When the loss was found, in Unix milliseconds.
     pub at_ms: u64,
-    /// What was missing.
+    /// A sentence that names the missing object.
     pub cause: String,
 }
 
 /// The last continuous backup, while none is running.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoppedBackupStatus {
-    /// Its location.
+    /// The URL of the backup's location.
     pub url: String,
-    /// Its settings.
+    /// The backup's settings.
     pub settings: BackupSettings,
-    /// Whether a recovery has stopped it, and no operator has confirmed that.
+    /// Whether a recovery has stopped the backup, and no operator has confirmed the stop.
     pub by_recovery: bool,
 }
 
@@ -78,7 +78,7 @@ impl BackupSettings {
     /// The value of a plan's `keep_ms` that stands for forever.
     pub const FOREVER_MS: u64 = i64::MAX as u64;
 
-    /// Those of a plan.
+    /// The settings of a plan.
     pub fn of(plan: &BackupPlan) -> Self {
         let keep_ms = Some(plan.keep_ms).filter(|keep_ms| *keep_ms < Self::FOREVER_MS);
         Self { encrypted: plan.location.is_encrypted(), full_every_ms: plan.full_every_ms, keep_ms }
@@ -86,7 +86,7 @@ impl BackupSettings {
 }
 
 impl StoppedBackupStatus {
-    /// Its state.
+    /// The status of a stopped backup.
     pub fn of(StoppedBackup { plan, is_by_recovery }: &StoppedBackup) -> Self {
         Self {
             url: plan.location.url.clone(),
@@ -95,7 +95,7 @@ impl StoppedBackupStatus {
         }
     }
 
-    /// A sentence for the operator, if no operator has stopped it.
+    /// A warning for the operator, if a recovery has stopped the backup.
     pub fn warning(&self) -> Option<String> {
         self.by_recovery.then(|| {
             one_line(&format!(
@@ -108,7 +108,7 @@ impl StoppedBackupStatus {
 }
 
 impl BackupStatus {
-    /// Its state at `now`.
+    /// The status of a continuous backup at `now`.
     pub fn of(backup: &ContinuousBackup, catalog: &Catalog, now: UnixMillis) -> Self {
         let progress = &backup.progress;
         let lag_ms = progress.restorable_at.unwrap_or(backup.started_at).until(now);
@@ -137,7 +137,7 @@ impl BackupStatus {
         }
     }
 
-    /// Sentences for the operator. They are the same on all nodes.
+    /// Warnings for the operator, which are the same on all nodes.
     pub fn warnings(&self) -> Vec<String> {
         let cause = match (&self.error, self.full_ms) {
             (Some(error), _) => error,

@@ -17,7 +17,7 @@ pub use map::ClusterMap;
 pub enum ClusterCommand {
     /// Slot ranges with their nodes.
     Slots,
-    /// The same by shard, with roles and health.
+    /// The slot ranges by shard, with the nodes' roles and health.
     Shards,
     /// One line per node.
     Nodes,

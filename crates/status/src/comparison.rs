@@ -6,18 +6,18 @@ use serde::{Deserialize, Serialize};
 /// The running or the last comparison.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComparisonStatus {
-    /// The newest number that SIHAI VERIFY had returned when it began.
+    /// The newest number that SIHAI VERIFY had returned when the comparison began.
     pub request: u64,
-    /// When it ended, in Unix milliseconds.
+    /// When the comparison ended, in Unix milliseconds.
     pub finished_ms: Option<u64>,
-    /// The shards that it has been through.
+    /// The number of shards that have been compared.
     pub shards: u64,
-    /// The keys that it has compared.
+    /// The number of keys that have been compared.
     pub keys: u64,
-    /// Sentences about the first shards whose replicas differ. The status is open to anyone, so they name
-    /// keys only in the reply to `SIHAI STATUS`, for a user who may read all keys.
+    /// Sentences about the first shards whose replicas differ. The status is open to anyone, so the sentences
+    /// name keys only in the reply to `SIHAI STATUS`, for a user who may read all keys.
     pub differences: Vec<String>,
-    /// Sentences about the replicas that it has left out.
+    /// Sentences about the replicas that the comparison has left out.
     pub omissions: Vec<String>,
 }
 

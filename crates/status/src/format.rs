@@ -6,11 +6,11 @@ use catalog::settings::failover::ClusterEmulation;
 use env::faults::Fault;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The Redis version that is reported. Clients choose their commands by it.
+/// The Redis version that is reported. Clients choose their commands by this version.
 pub const REDIS_VERSION: &str = "8.8.0";
 
-/// The names and versions of the Redis modules whose types are built in. Tools look for them before they use
-/// those types.
+/// The names and versions of the Redis modules whose types are built in. Tools look for a module before they
+/// use its types.
 pub const MODULES: [(&str, u64); 3] = [("ReJSON", 80800), ("bf", 80800), ("search", 80800)];
 
 /// Writes the reply of MODULE LIST, which is also part of HELLO's.
@@ -25,8 +25,8 @@ pub fn write_modules(reply: &mut resp::Writer<'_>) {
     }
 }
 
-/// A node's id in Redis Cluster's 40 hex digits: the cluster id, then the node id. It is the same on every
-/// node and across restarts.
+/// A node's id in Redis Cluster's 40 hex digits: the cluster id, then the node id. The name is the same on
+/// every node and across restarts.
 pub(crate) fn node_name(cluster: u128, node: NodeId) -> String {
     format!("{cluster:032x}{:08x}", node.0)
 }
@@ -74,8 +74,8 @@ pub(crate) fn leaderless(status: &Status) -> usize {
     shards(status).filter(|shard| shard.leader.is_none()).count()
 }
 
-/// Each zone, and whether every group would keep a majority of working voters without it, all of which one of
-/// them reaches.
+/// Each zone, and whether the cluster would survive its loss: every group must keep a majority of working
+/// voters, among which one voter reaches all the others.
 pub(crate) fn zones(status: &Status) -> BTreeMap<&str, bool> {
     let receives = |one: &NodeStatus, other: &NodeStatus| !one.faults.contains(&Fault::Unheard(other.id));
     let works = |node: &NodeStatus| node.connected && !node.faults.iter().any(|it| it.is_of_disk());

@@ -7,8 +7,8 @@ use catalog::balance::{self, Decision};
 use env::events::NodeEvent;
 use serde::{Deserialize, Serialize};
 
-/// The time between two samples. Samples end at multiples of it on the wall clock, so that those of different
-/// nodes line up.
+/// The time between two samples. Samples end at multiples of this interval on the wall clock, so that the
+/// samples of different nodes line up.
 pub const SAMPLE_INTERVAL_MS: u64 = 5_000;
 /// How many samples a node keeps: one hour.
 pub const SAMPLES_MAX: usize = 720;
@@ -20,9 +20,9 @@ pub const SLOT_RANGES: usize = 64;
 /// The reports of all nodes on one topic.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Gathered<T> {
-    /// The node that gathered them.
+    /// The node that gathered the reports.
     pub node: u32,
-    /// The reports, by node id. A node that gave none is missing.
+    /// The reports, by node id. A node that gave no report is missing.
     pub reports: Vec<NodeReport<T>>,
 }
 
@@ -31,7 +31,7 @@ pub struct Gathered<T> {
 pub struct NodeReport<T> {
     /// The reporting node.
     pub node: u32,
-    /// 0 if the node has just replied. Otherwise this is the age of its last report (topic `STATUS` only).
+    /// 0 if the node has just replied. Otherwise the age of the node's last report (topic `STATUS` only).
     pub age_ms: u64,
     /// The report.
     pub report: T,
@@ -47,10 +47,10 @@ pub struct History {
 }
 
 /// A latency distribution: for each non-empty bucket, its upper bound in microseconds (a power of two) and
-/// its count. The lower bound is half the upper one.
+/// its count. The lower bound is half the upper bound.
 pub type Buckets = Vec<(u64, u64)>;
 
-/// What a node measured during one interval.
+/// A node's measurements during one interval.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sample {
     /// The end of the interval, in Unix milliseconds.
@@ -79,9 +79,9 @@ pub struct Sample {
 /// A notable change, as one node saw it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// When it happened, in Unix milliseconds.
+    /// When the event happened, in Unix milliseconds.
     pub at_ms: u64,
-    /// What happened.
+    /// The kind of event, with its details.
     #[serde(flatten)]
     pub kind: EventKind,
 }
@@ -92,7 +92,7 @@ pub struct Event {
 pub enum EventKind {
     /// The reporting node has started.
     Started,
-    /// It has become the leader of a group.
+    /// The reporting node has become the leader of a group.
     Elected {
         /// The group; 0 is the meta group.
         group: u32,
@@ -109,49 +109,50 @@ pub enum EventKind {
         /// The former member.
         member: u32,
     },
-    /// It has lost contact with a peer.
+    /// The reporting node has lost contact with a peer.
     LinkDown {
         /// The peer.
         peer: u32,
     },
-    /// It has regained contact with a peer.
+    /// The reporting node has regained contact with a peer.
     LinkUp {
         /// The peer.
         peer: u32,
     },
-    /// Its replica of a group was filled or repaired from another node's snapshot.
+    /// The reporting node's replica of a group was filled or repaired from another node's snapshot.
     SnapshotInstalled {
         /// The group.
         group: u32,
     },
-    /// It has split a shard that it leads.
+    /// The reporting node has split a shard that it leads.
     Split {
         /// The shard.
         group: u32,
     },
-    /// Its balancer has decided to split a shard.
+    /// The reporting node's balancer has decided to split a shard.
     SplitDecided {
         /// The shard.
         group: u32,
-        /// Why.
+        /// The reason for the split.
         reason: Reason,
     },
-    /// Its balancer or its client has begun to move a shard's replica or leadership.
+    /// The reporting node's balancer, or a client of that node, has begun to move a shard's replica or
+    /// leadership.
     Moved {
         /// The shard.
         group: u32,
-        /// The node that gives it up.
+        /// The node that gives up the replica or the leadership.
         from: u32,
-        /// The node that gets it.
+        /// The node that gets the replica or the leadership.
         to: u32,
         /// Whether only the leadership moves.
         leadership: bool,
-        /// Why.
+        /// The reason for the move.
         reason: Reason,
     },
-    /// Anti-entropy has repaired its available databases.
+    /// Anti-entropy has repaired the reporting node's available databases.
     Repaired,
-    /// A shard that it leads has begun to recover a transaction whose coordinator was silent.
+    /// A shard that the reporting node leads has begun to recover a transaction whose coordinator was silent.
     TransactionRecovery {
         /// The shard.
         group: u32,
@@ -227,27 +228,27 @@ impl From<NodeEvent> for EventKind {
 /// Topic `TRANSACTIONS`: one cross-shard transaction in flight, as one node sees it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Transaction {
-    /// Its id, the same on all nodes.
+    /// The transaction's id, the same on all nodes.
     pub id: String,
-    /// The node that coordinates it.
+    /// The node that coordinates the transaction.
     pub coordinator: u32,
-    /// All its shards.
+    /// All shards of the transaction.
     pub shards: Vec<u32>,
-    /// `None` if the reporting node is its coordinator. Otherwise a shard that the node leads, in which it is
-    /// prepared and holds its locks.
+    /// `None` if the reporting node is the coordinator. Otherwise a shard that the node leads, in which the
+    /// transaction is prepared and holds its locks.
     pub prepared_in: Option<u32>,
-    /// How long it has been in that state, if known.
+    /// How long the transaction has been in that state, if known.
     pub age_ms: Option<u64>,
 }
 
 /// Topic `SLOWLOG`: one entry of a node's slow log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SlowCommand {
-    /// When it ended, in Unix seconds.
+    /// When the command ended, in Unix seconds.
     pub at_s: u64,
-    /// Its duration.
+    /// The command's duration.
     pub took_us: u64,
-    /// Its arguments, truncated as in SLOWLOG. Bytes that aren't UTF-8 are escaped as `\xNN`.
+    /// The command's arguments, truncated as in SLOWLOG. Bytes that aren't UTF-8 are escaped as `\xNN`.
     pub args: Vec<String>,
     /// The client's address.
     pub address: String,
@@ -258,32 +259,32 @@ pub struct SlowCommand {
 /// Topic `CLIENTS`: a node's clients.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Clients {
-    /// How many are connected.
+    /// The number of connected clients.
     pub count: u64,
-    /// The most recently active ones.
+    /// The most recently active clients.
     pub clients: Vec<Client>,
 }
 
 /// One client connection.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Client {
-    /// Its id on its node.
+    /// The client's id on its node.
     pub id: u64,
-    /// Its address.
+    /// The client's address.
     pub address: String,
-    /// Its name (CLIENT SETNAME).
+    /// The client's name (CLIENT SETNAME).
     pub name: String,
-    /// Its ACL user.
+    /// The client's ACL user.
     pub user: String,
-    /// Its library (CLIENT SETINFO).
+    /// The client's library (CLIENT SETINFO).
     pub library: String,
     /// The selected database.
     pub database: u32,
-    /// The time since it connected.
+    /// The time since the client connected.
     pub age_s: u64,
-    /// The time since its last command.
+    /// The time since the client's last command.
     pub idle_s: u64,
-    /// The name of its last command.
+    /// The name of the client's last command.
     pub command: String,
 }
 

@@ -1,7 +1,7 @@
-//! The one judge of a cluster's health. The first lines of `sihai status`, the exit status of its `--check`
-//! and the console's banner all show an [`Assessment`], so they can't disagree.
+//! The only place that judges a cluster's health. The first lines of `sihai status`, the exit status of
+//! `sihai status --check` and the console's banner all show an [`Assessment`], so they can't disagree.
 //!
-//! `findings` lists the problems, with the help of `links`. This module sums them up.
+//! `findings` lists the problems, with the help of `links`. This module sums the problems up.
 
 mod findings;
 mod links;
@@ -15,9 +15,10 @@ use std::collections::BTreeMap;
 /// A cluster's health, as one of its nodes sees it, from the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
-    /// Every shard serves, every node is connected, and none that replied reports a problem.
+    /// Every shard serves, every node is connected, and no node that replied reports a problem.
     Healthy,
-    /// The same, but a node is at a memory limit and refuses new data. That is no reason to stop a rollout.
+    /// Every shard serves and every node is connected, but a node is at a memory limit and refuses new data.
+    /// That is no reason to stop a rollout.
     Full,
     /// Every shard serves, but a node is missing, not ready, or out of disk, or a mirror has failed.
     Degraded,
@@ -28,7 +29,7 @@ pub enum Health {
 /// The reports of the other nodes.
 #[derive(Debug, Default)]
 pub struct PeerReports {
-    /// Those that have arrived.
+    /// The reports that have arrived.
     pub reports: Vec<Report>,
     /// The nodes that gave no report.
     pub failed: Vec<MissingReport>,
@@ -37,9 +38,9 @@ pub struct PeerReports {
 /// A node that gave no report.
 #[derive(Debug)]
 pub struct MissingReport {
-    /// Its id.
+    /// The node's id.
     pub node: u32,
-    /// Whether it has answered LOADING.
+    /// Whether the node has answered LOADING.
     pub is_starting: bool,
     /// The reason, for the user.
     pub why: String,
@@ -48,7 +49,7 @@ pub struct MissingReport {
 /// The verdict on a cluster.
 #[derive(Debug)]
 pub struct Assessment {
-    /// Its class.
+    /// The class of the cluster's health.
     pub health: Health,
     /// All problems, the most urgent first.
     pub findings: Vec<Finding>,
@@ -61,7 +62,7 @@ pub struct Assessment {
 }
 
 impl Assessment {
-    /// Judges by the report of the node that was asked, and by the answers of the others.
+    /// Judges a cluster by the report of the queried node, and by the answers of the other nodes.
     pub fn of(report: &Report, peers: &PeerReports) -> Self {
         Self::of_borrowed(report, &peers.reports, &peers.failed)
     }
@@ -96,7 +97,7 @@ impl Assessment {
     }
 }
 
-/// The headline and the other lines for the problems of a cluster, if it has any.
+/// The headline and the other lines for a cluster's problems; `None` if the cluster has no problem.
 fn describe(health: Health, findings: &[Finding]) -> Option<(String, Vec<String>)> {
     let mut lines = Vec::from_iter(findings.iter().map(|finding| finding.text.clone()));
     let mut worst = findings.iter().enumerate().filter(|(_, it)| it.problem.health() == health);
@@ -112,7 +113,8 @@ fn describe(health: Health, findings: &[Finding]) -> Option<(String, Vec<String>
     Some((headline, lines))
 }
 
-/// Each group as its most advanced replica reports it. A node without one knows only what the catalog wants.
+/// Each group as its most advanced replica reports it. A node without a replica knows only the catalog's
+/// placement.
 fn actual_groups<'a>(report: &'a Report, reports: &[&'a Report]) -> Vec<&'a Group> {
     let mut groups = BTreeMap::from_iter(report.groups.iter().map(|group| (group.group, group)));
     let applied = |group: &Group| group.own.as_ref().map_or(0, |own| own.applied);
@@ -124,20 +126,20 @@ fn actual_groups<'a>(report: &'a Report, reports: &[&'a Report]) -> Vec<&'a Grou
     groups.into_values().collect()
 }
 
-/// Such as "node 1" or "nodes 1, 2".
+/// Names nodes in a phrase such as "node 1" or "nodes 1, 2".
 fn names(nodes: &[u32]) -> String {
     let ids = Vec::from_iter(nodes.iter().map(u32::to_string)).join(", ");
     if nodes.len() == 1 { format!("node {ids}") } else { format!("nodes {ids}") }
 }
 
-/// Such as "nodes 1, 2 are", unless there are none.
+/// Names nodes with a verb, as in "nodes 1, 2 are"; `None` if `nodes` is empty.
 fn subject(nodes: &[u32], one: &str, several: &str) -> Option<String> {
     let verb = if nodes.len() == 1 { one } else { several };
     (!nodes.is_empty()).then(|| format!("{} {verb}", names(nodes)))
 }
 
-/// How many more of its voters a group can lose; `None` if the reporting node reaches no majority of them. A
-/// voter on a removed node is about to go, and doesn't count.
+/// How many more of its voters a group can lose; `None` if the reporting node reaches no majority of the
+/// voters. A voter on a removed node is about to go, and doesn't count.
 fn spare_voters(report: &Report, group: &Group) -> Option<usize> {
     let voters = group.copies.iter().filter(|replica| replica.voter);
     let is_up = |id: u32| report.nodes.iter().any(|node| node.id == id && (node.me || node.linked));
@@ -176,7 +178,7 @@ fn healthy_summary(report: &Report, shards: &[&Group]) -> String {
     format!("All is well: {serving}, and {safety}.")
 }
 
-/// The sentence about what may fail, if anything may.
+/// The sentence about the nodes or the zone that may fail; empty if no node may fail.
 fn tolerance(report: &Report, spare_nodes: usize) -> String {
     let survives_zone = !report.zones.is_empty() && report.zones.iter().all(|zone| zone.may_be_lost);
     let zone = if survives_zone { ", or any one zone" } else { "" };

@@ -41,7 +41,8 @@ const DETAILS: [&str; 4] = ["commandstats", "latencystats", "keysizes", "search"
 
 type Fill = fn(&mut Fields, &Status, &Config);
 
-/// Whether these arguments of INFO select a section. None select the default ones.
+/// Whether these arguments of INFO select the section `name`. Without arguments, INFO selects the default
+/// sections.
 pub fn is_requested<A: AsRef<[u8]>>(arguments: &[A], name: &str) -> bool {
     (arguments.is_empty() && !DETAILS.contains(&name))
         || arguments.iter().any(|argument| {
@@ -60,7 +61,7 @@ pub fn info<A: AsRef<[u8]>>(status: &Status, config: &Config, arguments: &[A]) -
     fields.text
 }
 
-/// The same on the Sentinel port, where the cluster has these names.
+/// The reply to INFO on the Sentinel port. `names` are the master names under which the cluster is listed.
 pub fn sentinel_info<A: AsRef<[u8]>>(
     status: &Status,
     config: &Config,
@@ -312,7 +313,8 @@ fn stats(fields: &mut Fields, status: &Status, _: &Config) {
     fields.field("total_error_replies", counters.errors.values().sum::<u64>());
 }
 
-/// Cross-shard transactions. Single-shard ones are ordinary log entries and aren't counted.
+/// The section on cross-shard transactions. Single-shard transactions are ordinary log entries and aren't
+/// counted.
 fn transactions(fields: &mut Fields, status: &Status, _: &Config) {
     for (name, _, now) in transaction_gauges(&status.counters.transactions) {
         fields.field(name, now);
@@ -394,7 +396,8 @@ fn commandstats(fields: &mut Fields, status: &Status, _: &Config) {
     }
 }
 
-/// Derived from the buckets of LATENCY HISTOGRAM, so up to twice the true value.
+/// The latency percentiles. They come from the buckets of LATENCY HISTOGRAM, so may be up to twice the true
+/// value.
 fn latencystats(fields: &mut Fields, status: &Status, _: &Config) {
     let called = status.counters.commands_by_name.iter().filter(|(_, [calls, ..], _)| *calls > 0);
     for (name, _, [p50, p99, p999]) in called {
@@ -453,7 +456,7 @@ fn sihai(fields: &mut Fields, status: &Status, config: &Config) {
     fields.field("placement_epoch", status.epoch);
     fields.field("shards", status.shards);
     fields.field("shards_without_leader", leaderless(status));
-    // If a node doesn't host all shards, the keyspace section counts only the keys of those it hosts.
+    // If a node doesn't host all shards, the keyspace section counts only the keys of the hosted shards.
     let hosted = format::shards(status).filter(|shard| shard.local.is_some()).count();
     fields.field("shards_kept_here", hosted);
     fields.field("copies_wanted", status.replicas_wanted);

@@ -2,8 +2,8 @@
 //! `sihai status` deserializes it.
 //!
 //! The names that the manual shows are stable. A field that the previous release lacks needs
-//! `#[serde(default)]`, so that the reports of its nodes can be read during a rolling upgrade. 128-bit ids are
-//! hex strings, because JavaScript numbers can't hold them. Unknown values are `null`.
+//! `#[serde(default)]`, so that the reports of that release's nodes can be read during a rolling upgrade.
+//! 128-bit ids are hex strings, because JavaScript numbers can't hold them. Unknown values are `null`.
 
 use crate::backup::{BackupStatus, StoppedBackupStatus};
 use crate::comparison::ComparisonStatus;
@@ -37,7 +37,7 @@ pub struct Report {
     pub uptime_ms: u64,
     /// Whether every shard can be served through this node, and none has lost a replica for good.
     pub ready: bool,
-    /// The reasons why it isn't ready.
+    /// The reasons why the node isn't ready.
     pub not_ready: Vec<String>,
     /// The elections and moves of replicas in progress that leave the node ready.
     pub changes: Vec<String>,
@@ -51,7 +51,7 @@ pub struct Report {
     pub warnings: Vec<String>,
     /// The continuous backup, if there is one.
     pub backup: Option<BackupStatus>,
-    /// The last one, while there is none.
+    /// The last continuous backup, while no backup is running.
     pub stopped_backup: Option<StoppedBackupStatus>,
     /// The running or the last comparison of replicas.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -64,14 +64,14 @@ pub struct Report {
     pub memory_shares: Vec<MemoryShare>,
     /// The cluster version.
     pub cluster_version: u32,
-    /// Whether `cluster-version-hold` keeps it from rising.
+    /// Whether `cluster-version-hold` keeps the cluster version from rising.
     pub cluster_version_hold: bool,
-    /// The settings of placement that aren't met. They are no fault.
+    /// The settings of placement that aren't met. An unmet setting is no fault.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     /// The setting `auto-balance`.
     pub auto_balance: bool,
-    /// Whether the reporting node runs the balancer, and that may yet move something.
+    /// Whether the reporting node runs the balancer, and the balancer may yet move something.
     pub balancing: bool,
     /// Whether the node is still starting.
     pub loading: bool,
@@ -104,76 +104,77 @@ pub struct Report {
 /// One member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Node {
-    /// Its id.
+    /// The member's id.
     pub id: u32,
-    /// The first engine of its process; usually `id`.
+    /// The first engine of the member's process; usually `id`.
     pub host: u32,
-    /// Whether it is the reporting node.
+    /// Whether the member is the reporting node.
     pub me: bool,
-    /// Its address for Redis clients.
+    /// The member's address for Redis clients.
     pub client: String,
-    /// Its address for other nodes.
+    /// The member's address for other nodes.
     pub peer: String,
-    /// Its HTTP address.
+    /// The member's HTTP address.
     pub http: String,
-    /// Whether the reporting node is connected to it.
+    /// Whether the reporting node is connected to the member.
     pub linked: bool,
     /// The time since the last contact.
     pub silent_ms: u64,
-    /// The number of groups that it leads.
+    /// The number of groups that the member leads.
     pub leads: usize,
-    /// The number of replicas placed on it.
+    /// The number of replicas placed on the member.
     pub copies: usize,
-    /// How far its wall clock is ahead of the reporting node's.
+    /// How far the member's wall clock is ahead of the reporting node's.
     pub clock_ahead_ms: Option<i64>,
-    /// Whether its disk is full.
+    /// Whether the member's disk is full.
     pub disk_full: bool,
-    /// Whether it has reached the limit that follows from its memory cap.
+    /// Whether the member has reached the limit that follows from its memory cap.
     pub memory_full: bool,
-    /// Whether writes that add data to it get `OOM`, for that limit, for `maxmemory`, or for a database's.
+    /// Whether writes that add data to the member get `OOM`: for its memory cap, `maxmemory`, or a database's
+    /// limit.
     pub refusing_writes: bool,
-    /// The databases that are at their own limit there, unless it is at `maxmemory` anyway.
+    /// The databases that are at their own limit on the member; empty if the member is at `maxmemory` anyway.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub full_databases: Vec<String>,
-    /// The size of its data, if it has reported that.
+    /// The size of the member's data, if the member has reported the size.
     pub data_bytes: Option<u64>,
-    /// The same once the moves in progress have ended.
+    /// The size of the member's data once the moves in progress have ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub planned_bytes: Option<u64>,
-    /// The data that it may hold: by `maxmemory`, its memory cap, or half of its machine's memory.
+    /// The data that the member may hold: by `maxmemory`, its memory cap, or half of its machine's memory.
     pub capacity_bytes: Option<u64>,
     /// The smoothed round-trip time from the reporting node, if it is known and the link is up.
     pub rtt_us: Option<u64>,
-    /// Its zone.
+    /// The member's zone.
     pub zone: Option<String>,
-    /// Whether clients should use it.
+    /// Whether clients should use the member.
     pub serving: Option<bool>,
-    /// The faults that it reports.
+    /// The faults that the member reports.
     pub faults: Vec<Fault>,
 }
 
 /// A fault of a running node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Fault {
-    /// Its kind, as in the metrics.
+    /// The fault's kind, as in the metrics.
     pub kind: String,
-    /// What it means, and what to do.
+    /// A sentence that explains the fault and its remedy.
     pub text: String,
     /// The other end of a broken link.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peer: Option<u32>,
-    /// The shard that it has stopped on this node.
+    /// The shard that the fault has stopped on this node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stopped_shard: Option<u32>,
 }
 
 impl Node {
-    /// Whether it is connected, and serves clients as far as its release tells.
+    /// Whether the member is connected, and isn't reported as not serving.
     pub fn is_serving(&self) -> bool {
         self.linked && self.serving != Some(false)
     }
 
-    /// Whether it serves, and could form majorities with the others once node `leaving` is gone.
+    /// Whether the member serves, and could form majorities with the others once node `leaving` is gone.
     pub fn is_fit_without(&self, leaving: u32) -> bool {
         let contradicted = env::faults::Fault::Contradicted(base::GroupId::META).name();
         let impairs =
@@ -185,38 +186,38 @@ impl Node {
 /// One zone.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Zone {
-    /// Its name.
+    /// The zone's name.
     pub name: String,
-    /// Whether every group would keep a majority of connected voters without it.
+    /// Whether every group would keep a majority of connected voters without the zone.
     pub may_be_lost: bool,
 }
 
 /// One Raft group.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Group {
-    /// Its id; 0 is the meta group.
+    /// The group's id; 0 is the meta group.
     pub group: u32,
-    /// Its name in messages.
+    /// The group's name in messages.
     pub name: String,
-    /// Its slots, as inclusive ranges.
+    /// The group's slots, as inclusive ranges.
     pub slots: Vec<(u16, u16)>,
-    /// The node that leads it.
+    /// The node that leads the group.
     pub leader: Option<u32>,
     /// The newest known term.
     pub term: u64,
-    /// Its replicas.
+    /// The group's replicas.
     pub copies: Vec<Replica>,
     /// The reporting node's replica.
     pub own: Option<LocalReplica>,
-    /// Whether the reporting node leads it, and its replicas are those that the catalog wants.
+    /// Whether the reporting node leads the group, and the group's replicas match the catalog's placement.
     pub settled: bool,
-    /// The shard that is being split off it.
+    /// The new shard that is being split off this shard.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub splits_into: Option<u32>,
-    /// The nodes that are to get a voting replica, if the reporting node has one.
+    /// The nodes that are to get a voting replica. Known only if the reporting node has a replica.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub arriving: Vec<u32>,
-    /// Those that are to lose theirs.
+    /// The nodes that are to lose their voting replica.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leaving: Vec<u32>,
 }
@@ -224,24 +225,24 @@ pub struct Group {
 /// One replica of a group.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Replica {
-    /// Its node.
+    /// The replica's node.
     pub node: u32,
-    /// The number that tells it from other replicas on that node.
+    /// The number that distinguishes the replica from other replicas on that node.
     pub generation: u32,
-    /// Whether it votes.
+    /// Whether the replica votes.
     pub voter: bool,
-    /// The highest index that is durable on it. Known only to the leader.
+    /// The highest index that is durable on the replica. Known only to the leader.
     pub durable: Option<u64>,
-    /// How many entries it is behind. Known only to the leader.
+    /// How many entries the replica is behind. Known only to the leader.
     pub lag: Option<u64>,
 }
 
 /// The reporting node's replica of a group.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LocalReplica {
-    /// Whether it leads.
+    /// Whether the replica leads.
     pub leads: bool,
-    /// The last entry of its log.
+    /// The last entry of the replica's log.
     pub last: u64,
     /// The last entry known to be committed.
     pub committed: u64,
@@ -253,7 +254,7 @@ pub struct LocalReplica {
     pub memory_bytes: u64,
     /// The size of the log since the last snapshot.
     pub log_bytes: u64,
-    /// The requests that it has served or proposed as leader.
+    /// The requests that the replica has served or proposed as leader.
     pub requests: u64,
 }
 
@@ -262,25 +263,25 @@ pub struct LocalReplica {
 pub struct Database {
     /// The index that clients SELECT.
     pub index: u32,
-    /// Its name; empty if it was never declared.
+    /// The database's name; empty if the database was never declared.
     pub name: String,
     /// `consistent`, `available` or `local`.
     pub mode: String,
     /// `open` or `closing`.
     pub state: String,
-    /// The node of a local database: the reporting one if it has it.
+    /// The node of a local database. This is the reporting node if that node has the database.
     pub node: Option<u32>,
     /// The number of keys.
     pub keys: u64,
-    /// Those of them that have a TTL.
+    /// The number of keys that have a TTL.
     pub volatile: u64,
-    /// All members that have a local database.
+    /// For a local database, all members that have the database.
     pub nodes: Vec<u32>,
-    /// The memory that it takes.
+    /// The memory that the database takes.
     pub memory_bytes: u64,
-    /// Its own limit for that; 0 if it has none.
+    /// The database's own memory limit; 0 if it has none.
     pub maxmemory: u64,
-    /// The eviction policy in force for it.
+    /// The eviction policy in force for the database.
     pub maxmemory_policy: String,
 }
 
@@ -318,13 +319,13 @@ pub struct Available {
 pub struct PeerLag {
     /// The peer.
     pub node: u32,
-    /// Whether the failure detector considers it alive.
+    /// Whether the failure detector considers the peer alive.
     pub alive: bool,
-    /// The number of changes that it lacked at its last report.
+    /// The number of changes that the peer lacked at its last report.
     pub missing: Option<u64>,
-    /// The age of the oldest of those changes.
+    /// The age of the oldest change that the peer lacked.
     pub age_ms: Option<u64>,
-    /// The time since its last report.
+    /// The time since the peer's last report.
     pub heard_ms: Option<u64>,
 }
 
@@ -416,7 +417,7 @@ pub struct Counters {
     pub clients: u64,
     /// Clients whose next command waits for admission.
     pub admission_waiting: u64,
-    /// How long the first of them has waited.
+    /// How long the first client in the admission queue has waited.
     pub admission_wait_ms: u64,
     /// Error replies, by error code.
     pub errors: BTreeMap<String, u64>,
@@ -526,12 +527,12 @@ impl Node {
 }
 
 impl Group {
-    /// Whether the reporting node leads it.
+    /// Whether the reporting node leads the group.
     pub fn is_led_here(&self) -> bool {
         self.own.as_ref().is_some_and(|own| own.leads)
     }
 
-    /// Whether `copies` are its actual replicas. Otherwise they are those that the catalog wants.
+    /// Whether `copies` are the group's actual replicas. Otherwise `copies` shows the catalog's placement.
     pub fn knows_replicas(&self) -> bool {
         self.own.as_ref().is_some_and(|own| own.applied > 0)
     }

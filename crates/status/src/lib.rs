@@ -1,12 +1,12 @@
 //! The read model of a node, and its renderers.
 //!
-//! The front end collects a [`Status`] from the layers when one is asked for, and every report renders that
-//! one structure, so reports can't disagree. The crate has no state: renderers are pure functions. They
-//! report only known values; a Redis field for which Sihai has no true value is omitted, never invented.
-//! Tools parse the output, so golden tests pin it.
+//! The front end collects a [`Status`] from the layers on demand, and every report renders that one
+//! structure, so reports can't disagree. The crate has no state: renderers are pure functions. They report
+//! only known values; a Redis field for which Sihai has no true value is omitted, never invented. Tools parse
+//! the output, so golden tests pin it.
 //!
 //! 1. [`model`] and [`replication`]: the data.
-//! 2. [`mod@format`]: figures derived from it, and [`health`]: the verdict.
+//! 2. [`mod@format`]: figures derived from the data, and [`health`]: the verdict.
 //! 3. The renderers: [`info`] for INFO, [`cluster`] for CLUSTER, [`json`] for `sihai status` and the console,
 //!    [`sentinel`] for SENTINEL, [`gather`] for SIHAI GATHER, [`prometheus`] for the metrics.
 #![forbid(unsafe_code)]

@@ -41,19 +41,19 @@ pub struct Status {
     pub available: Option<AvailableStatus>,
     /// Whether every shard can be served through this node, and none has lost a replica for good.
     pub ready: bool,
-    /// The reasons why it isn't ready, as sentences.
+    /// The reasons why the node isn't ready, as sentences.
     pub not_ready: Vec<String>,
     /// The elections and moves of replicas in progress that leave the node ready, as sentences.
     pub changes: Vec<String>,
     /// Why clients of consistent databases should use another node, if they should.
     pub not_serving: Option<&'static str>,
-    /// The same for available databases.
+    /// Why clients of available databases should use another node, if they should.
     pub not_serving_available: Option<&'static str>,
     /// Whether the node is about to exit.
     pub draining: bool,
-    /// Whether it was removed from the cluster.
+    /// Whether the node was removed from the cluster.
     pub removed: bool,
-    /// The node that Sentinel clients are sent to, unless this node knows no healthy one.
+    /// The node that Sentinel clients are sent to; `None` if this node knows no healthy node.
     pub primary: Option<NodeId>,
     /// `cluster-emulation`.
     pub emulation: ClusterEmulation,
@@ -61,7 +61,7 @@ pub struct Status {
     pub warnings: Vec<String>,
     /// The continuous backup, if there is one.
     pub backup: Option<BackupStatus>,
-    /// The last one, while there is none.
+    /// The last continuous backup, while no backup is running.
     pub stopped_backup: Option<StoppedBackupStatus>,
     /// The running or the last comparison of replicas.
     pub comparison: Option<ComparisonStatus>,
@@ -71,13 +71,13 @@ pub struct Status {
     pub link_delay_ms: u64,
     /// The cluster version.
     pub cluster_version: u32,
-    /// Whether `cluster-version-hold` keeps it from rising.
+    /// Whether `cluster-version-hold` keeps the cluster version from rising.
     pub cluster_version_hold: bool,
     /// The bytes of data that this node may hold under its process's memory cap, if that applies.
     pub memory_limit_bytes: Option<u64>,
-    /// How the memory cap is divided. It is empty without a cap.
+    /// How the memory cap is divided; empty without a cap.
     pub memory_shares: Vec<MemoryShare>,
-    /// Its value cache, if it has one.
+    /// This node's value cache, if it has one.
     pub value_cache: Option<env::value_cache::ValueStats>,
     /// Whether it is certain that no user has stored anything here: no key, function, user or named database.
     pub is_empty: bool,
@@ -85,11 +85,11 @@ pub struct Status {
     pub notes: Vec<String>,
     /// The setting `auto-balance`.
     pub auto_balance: bool,
-    /// Whether this node runs the balancer, and that may yet move something.
+    /// Whether this node runs the balancer, and the balancer may yet move something.
     pub is_balancing: bool,
     /// Whether the node has just started and doesn't yet know whether its shards serve.
     pub loading: bool,
-    /// The bytes of snapshots and log that its start has loaded, and their total.
+    /// The bytes of snapshots and log that the starting node has loaded, and their total.
     pub loading_bytes: (u64, u64),
     /// Counters of this node since its start.
     pub counters: Counters,
@@ -105,7 +105,7 @@ pub struct Status {
     pub mirrors_degraded: Vec<String>,
     /// The wall clock at this moment.
     pub wall: UnixMillis,
-    /// The id of this lifetime of its process.
+    /// The number of this node's incarnation.
     pub incarnation: u64,
     /// Milliseconds since this node started.
     pub uptime_ms: u64,
@@ -130,49 +130,49 @@ impl Status {
 pub struct NodeStatus {
     /// The member's id.
     pub id: NodeId,
-    /// The first engine of its process, unless it is that engine itself.
+    /// The first engine of the member's process; `None` if the member is that engine.
     pub host: Option<NodeId>,
-    /// Its addresses.
+    /// The member's addresses.
     pub addresses: Addresses,
-    /// Its `--sentinel-port`, if it has one and has been heard.
+    /// The member's `--sentinel-port`, if it has such a port and has been heard.
     pub sentinel_port: Option<u16>,
-    /// Whether this node has a link to it, and has heard from it recently (true for itself).
+    /// Whether this node has a link to the member, and has heard from it recently. True for this node itself.
     pub connected: bool,
-    /// Whether clients should use another node: this one is starting, silent, cut off, draining or faulty.
+    /// Whether clients should avoid the member, because it is starting, silent, cut off, draining or faulty.
     pub not_serving: bool,
-    /// Its zone.
+    /// The member's zone.
     pub zone: Option<String>,
     /// Milliseconds since the last contact; 0 for this node.
     pub silent_ms: u64,
-    /// How many groups it leads, as far as this node knows.
+    /// How many groups the member leads, as far as this node knows.
     pub leads: usize,
-    /// The number of replicas placed on it.
+    /// The number of replicas placed on the member.
     pub replicas: usize,
-    /// How far its wall clock is ahead of this node's, in milliseconds, if known.
+    /// How far the member's wall clock is ahead of this node's, in milliseconds, if known.
     pub clock_ahead_ms: Option<i64>,
-    /// The smoothed round-trip time to it, if it is known and the link is up.
+    /// The smoothed round-trip time to the member, if the time is known and the link is up.
     pub rtt_us: Option<u64>,
-    /// Its capacity.
+    /// The state of the member's disk and memory.
     pub health: Health,
-    /// The faults that it reports.
+    /// The faults that the member reports.
     pub faults: Vec<Fault>,
-    /// The bytes of its data, and those that it may hold, if it has reported them.
+    /// The bytes of data that the member holds, and the bytes that it may hold, if it has reported them.
     pub memory: Option<(u64, u64)>,
-    /// The bytes of its data once the moves in progress have ended.
+    /// The bytes of the member's data once the moves in progress have ended.
     pub planned_bytes: Option<u64>,
-    /// Whether it is at `maxmemory` with nothing to evict.
+    /// Whether the member is at `maxmemory` with nothing to evict.
     pub is_at_maxmemory: bool,
-    /// The databases that are at their own limit there, with nothing to evict.
+    /// The databases that are at their own limit on the member, with nothing to evict.
     pub full_databases: Vec<String>,
 }
 
 impl NodeStatus {
-    /// Whether writes that add data to it get `OOM`.
+    /// Whether writes that add data to the member get `OOM`.
     pub fn is_refusing_writes(&self) -> bool {
         self.is_at_maxmemory || self.health.memory_full() || !self.full_databases.is_empty()
     }
 
-    /// Sentences about its faults and its capacity.
+    /// Sentences about the member's faults and capacity.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
         self.faults.iter().map(|fault| fault.describe(self.id)).chain(self.health.warnings(self.id))
     }
@@ -185,21 +185,21 @@ pub struct GroupStatus {
     pub group: GroupId,
     /// The shard's slots as inclusive ranges; empty for the meta group.
     pub slots: Vec<(u16, u16)>,
-    /// Its leader, as far as this node knows.
+    /// The group's leader, as far as this node knows.
     pub leader: Option<NodeId>,
     /// The newest term this node knows of.
     pub term: Term,
-    /// Its replicas.
+    /// The group's replicas.
     pub replicas: Vec<ReplicaStatus>,
     /// This node's replica, if it has one.
     pub local: Option<LocalReplica>,
-    /// Whether this node leads it, and its replicas are those that the catalog wants.
+    /// Whether this node leads the group, and the group's replicas match the catalog's placement.
     pub is_settled: bool,
-    /// The shard that is being split off it.
+    /// The new shard that is being split off this shard.
     pub splits_into: Option<GroupId>,
-    /// The nodes that are to get a voting replica, if this node has one.
+    /// The nodes that are to get a voting replica. Known only if this node has a replica.
     pub arriving: Vec<NodeId>,
-    /// Those that are to lose theirs.
+    /// The nodes that are to lose their voting replica.
     pub leaving: Vec<NodeId>,
 }
 
@@ -208,18 +208,18 @@ pub struct GroupStatus {
 pub struct ReplicaStatus {
     /// The replica's id.
     pub id: ReplicaId,
-    /// Whether it votes.
+    /// Whether the replica votes.
     pub voter: bool,
-    /// The highest index known to be durable on it. Known only to the leader.
+    /// The highest index known to be durable on the replica. Known only to the leader.
     pub durable: Option<Index>,
 }
 
 /// This node's replica of a group.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LocalReplica {
-    /// Whether it leads.
+    /// Whether the replica leads.
     pub leads: bool,
-    /// The last entry of its log.
+    /// The last entry of the replica's log.
     pub last: Index,
     /// The last entry known to be committed.
     pub committed: Index,
@@ -229,11 +229,11 @@ pub struct LocalReplica {
     pub keys: u64,
     /// Memory of the keyspace.
     pub memory_bytes: u64,
-    /// Keys that were evicted while it led.
+    /// Keys that were evicted while the replica led.
     pub evicted: u64,
     /// The size of the log since the last snapshot.
     pub log_bytes: u64,
-    /// The requests that it has served or proposed as leader.
+    /// The requests that the replica has served or proposed as leader.
     pub requests: u64,
 }
 
@@ -242,25 +242,25 @@ pub struct LocalReplica {
 pub struct DatabaseStatus {
     /// The index that clients SELECT.
     pub index: u32,
-    /// Its name; empty if it was never declared.
+    /// The database's name; empty if the database was never declared.
     pub name: String,
     /// `open` or `closing`.
     pub state: &'static str,
-    /// The node of a local database: this one if it has it.
+    /// The node of a local database. This is the reporting node if that node has the database.
     pub home: Option<NodeId>,
-    /// All members that have it.
+    /// For a local database, all members that have the database.
     pub homes: Vec<NodeId>,
-    /// The memory that it takes on this node.
+    /// The memory that the database takes on this node.
     pub memory_bytes: u64,
-    /// Its own limit for that; 0 if it has none.
+    /// The database's own memory limit; 0 if it has none.
     pub maxmemory: u64,
-    /// The eviction policy in force for it.
+    /// The eviction policy in force for the database.
     pub policy: &'static str,
-    /// Its mode: `consistent`, `available` or `local`.
+    /// The database's mode: `consistent`, `available` or `local`.
     pub mode: &'static str,
     /// Keys in this node's replicas.
     pub keys: u64,
-    /// Those of them that have a TTL.
+    /// The keys in this node's replicas that have a TTL.
     pub volatile: u64,
 }
 
@@ -300,15 +300,15 @@ pub struct AvailableStatus {
 pub struct PeerLag {
     /// The peer.
     pub node: NodeId,
-    /// Whether the failure detector considers it alive.
+    /// Whether the failure detector considers the peer alive.
     pub alive: bool,
-    /// The number of changes that it lacked at its last report.
+    /// The number of changes that the peer lacked at its last report.
     pub missing: Option<u64>,
-    /// The age of the oldest of those changes.
+    /// The age of the oldest change that the peer lacked.
     pub age_ms: Option<u64>,
-    /// The time since its last report.
+    /// The time since the peer's last report.
     pub report_age_ms: Option<u64>,
-    /// How far its clock is ahead of this node's.
+    /// How far the peer's clock is ahead of this node's.
     pub clock_ahead_ms: Option<i64>,
 }
 
@@ -319,6 +319,6 @@ pub struct MemoryShare {
     pub name: &'static str,
     /// The bytes in use.
     pub used_bytes: u64,
-    /// The part of the cap that is meant for it.
+    /// The part of the cap that is meant for this share.
     pub limit_bytes: u64,
 }

@@ -451,7 +451,7 @@ fn value_cache_metrics(page: &mut Page, status: &Status) {
 }
 
 fn backup_metrics(page: &mut Page, status: &Status) {
-    // A node without a catalog can't tell.
+    // A node without a catalog can't tell whether there is a backup.
     if !status.nodes.is_empty() {
         let help = "Whether there is a continuous backup.";
         page.gauge("backup_running", help, u8::from(status.backup.is_some()));

@@ -3,24 +3,24 @@
 /// One `slaveN` line of `INFO replication`.
 #[derive(Clone, Debug)]
 pub struct FollowerStatus {
-    /// Its host.
+    /// The replica's host.
     pub host: String,
-    /// Its listening port.
+    /// The replica's listening port.
     pub port: u16,
     /// `wait_bgsave`, `send_bulk` or `online`, as in Redis.
     pub state: &'static str,
-    /// The offset of its last ACK; 0 before the first.
+    /// The offset of the replica's last ACK; 0 before the first ACK.
     pub offset: u64,
-    /// Seconds since its last ACK; 0 until it is online.
+    /// Seconds since the replica's last ACK; 0 until the replica is online.
     pub lag_s: u64,
 }
 
 /// A Redis replica that is refused, because it isn't known to support a feature of the data.
 #[derive(Clone, Debug)]
 pub struct StoppedFollower {
-    /// Its host.
+    /// The replica's host.
     pub host: String,
-    /// Its listening port.
+    /// The replica's listening port.
     pub port: u16,
     /// The feature, and the remedy.
     pub reason: String,

@@ -14,7 +14,7 @@ pub enum Port {
     Sentinel,
 }
 
-/// The other nodes that are sentinels on this kind of port, each with its number.
+/// The other nodes that are sentinels on this kind of port, each with its port number.
 pub(crate) fn other_sentinels(status: &Status, port: Port) -> impl Iterator<Item = (&NodeStatus, u16)> {
     status.nodes.iter().filter(|node| node.id != status.me).filter_map(move |node| match port {
         Port::Client => Some((node, client_port(node))),
@@ -26,7 +26,7 @@ fn client_port(node: &NodeStatus) -> u16 {
     split_address(&node.addresses.client).1
 }
 
-/// GET-MASTER-ADDR-BY-NAME. After nil, clients ask the next sentinel.
+/// Writes the reply to SENTINEL GET-MASTER-ADDR-BY-NAME. After a nil reply, clients ask the next sentinel.
 pub fn master_address(status: &Status, reply: &mut Writer<'_>) {
     if status.primary.is_none() {
         return reply.null_array();
@@ -37,7 +37,8 @@ pub fn master_address(status: &Status, reply: &mut Writer<'_>) {
     reply.text(&port.to_string());
 }
 
-/// MASTER, and an element of MASTERS. A node that knows no healthy one reports itself, as down.
+/// Writes the reply to SENTINEL MASTER, or an element of SENTINEL MASTERS. A node that knows no healthy node
+/// reports itself, as down.
 pub fn master(status: &Status, port: Port, name: &str, reply: &mut Writer<'_>) {
     let Some(node) = status.node(status.primary.unwrap_or(status.me)) else { return reply.map(0) };
     let others = status.nodes.len() - 1;
@@ -51,7 +52,7 @@ pub fn master(status: &Status, port: Port, name: &str, reply: &mut Writer<'_>) {
     describe(status, (node, client_port(node)), name, "master", &more, reply);
 }
 
-/// REPLICAS.
+/// Writes the reply to SENTINEL REPLICAS.
 pub fn replicas(status: &Status, reply: &mut Writer<'_>) {
     let nodes = status.nodes.iter().filter(|node| Some(node.id) != status.primary);
     let (host, port) = primary_address(status);
@@ -66,7 +67,7 @@ pub fn replicas(status: &Status, reply: &mut Writer<'_>) {
     }
 }
 
-/// SENTINELS.
+/// Writes the reply to SENTINEL SENTINELS.
 pub fn sentinels(status: &Status, port: Port, reply: &mut Writer<'_>) {
     reply.array(other_sentinels(status, port).count());
     for (node, port) in other_sentinels(status, port) {
@@ -74,7 +75,7 @@ pub fn sentinels(status: &Status, port: Port, reply: &mut Writer<'_>) {
     }
 }
 
-/// CKQUORUM. The nodes themselves decide on a failover, whether they have a Sentinel port or not.
+/// Writes the reply to SENTINEL CKQUORUM. All nodes take part in a failover, with or without a Sentinel port.
 pub fn check_quorum(status: &Status, is_cut_off: bool, reply: &mut Writer<'_>) {
     let usable = status.nodes.iter().filter(|node| node.connected).count();
     match status.primary.filter(|_| !is_cut_off) {
@@ -87,7 +88,7 @@ pub fn check_quorum(status: &Status, is_cut_off: bool, reply: &mut Writer<'_>) {
     }
 }
 
-/// ROLE on the Sentinel port.
+/// Writes the reply to ROLE on the Sentinel port.
 pub fn role_of_sentinel(names: &[String], reply: &mut Writer<'_>) {
     reply.array(2);
     reply.text("sentinel");
@@ -95,12 +96,13 @@ pub fn role_of_sentinel(names: &[String], reply: &mut Writer<'_>) {
     names.iter().for_each(|name| reply.text(name));
 }
 
-/// MYID.
+/// Writes the reply to SENTINEL MYID.
 pub fn id(status: &Status, reply: &mut Writer<'_>) {
     reply.text(&node_name(status.cluster, status.me));
 }
 
-/// ROLE. A node that clients should leave is a replica without a link, which health checks understand.
+/// Writes the reply to ROLE. A node that clients should leave reports itself as a replica without a link,
+/// which health checks understand.
 pub fn role(status: &Status, reply: &mut Writer<'_>) {
     if status.not_serving.is_none() {
         reply.array(3);
@@ -118,7 +120,7 @@ pub fn role(status: &Status, reply: &mut Writer<'_>) {
     reply.integer(-1);
 }
 
-/// The primary's host and port, or Sentinel's placeholders for an unknown one.
+/// The primary's host and port, or Sentinel's placeholders if the primary is unknown.
 pub(crate) fn primary_address(status: &Status) -> (&str, u16) {
     status
         .primary

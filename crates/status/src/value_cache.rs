@@ -3,16 +3,16 @@
 use env::value_cache::ValueStats;
 use serde::{Deserialize, Serialize};
 
-/// Where a node's data resides. The counts are since its start.
+/// Where a node's data resides. The counts are since the node's start.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct ValueCacheStatus {
     /// The cache's size.
     pub bytes: u64,
-    /// The values in it.
+    /// The size of the values in the cache.
     pub resident_bytes: u64,
-    /// The values that are only on disk.
+    /// The size of the values that are only on disk.
     pub cold_bytes: u64,
-    /// Their number.
+    /// The number of keys whose values are only on disk.
     pub cold_keys: u64,
     /// The data that can't leave memory.
     pub fixed_bytes: u64,
@@ -20,11 +20,11 @@ pub struct ValueCacheStatus {
     pub spill_bytes: u64,
     /// The reads that have found their value in the cache.
     pub hits: u64,
-    /// Those that have had to load it.
+    /// The reads that have had to load their value.
     pub misses: u64,
     /// The loads for reads and writes.
     pub loads: u64,
-    /// Their total time.
+    /// The total time of the loads, in microseconds.
     pub load_us: u64,
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn gauges(stats: &ValueStats) -> [(&'static str, &'static str, u64); 
     ]
 }
 
-/// The counters, likewise.
+/// The counters in INFO and the metrics: name without prefix, help text, value.
 pub(crate) fn counters(ValueStats { counters, .. }: &ValueStats) -> [(&'static str, &'static str, u64); 5] {
     [
         ("hits", "Reads that found their value in the cache.", counters.hits),

@@ -1,9 +1,10 @@
 //! The masters and replicas that CLUSTER SLOTS, SHARDS and NODES name to a client.
 //!
 //! A cluster client sends DBSIZE, KEYS or SCAN to every master, and adds up the replies. A node can't tell
-//! such a connection from that of a plain client, which expects the whole database from one node. Both get
-//! the right answer only if the map has a single master, so that is the default. Under `cluster-emulation
-//! yes`, each shard's leader is a master instead, and a node answers only for the shards that it leads.
+//! such a connection from the connection of a plain client, which expects the whole database from one node.
+//! Both clients get the right answer only if the map has a single master, so a single master is the default.
+//! Under `cluster-emulation yes`, each shard's leader is a master instead, and a node answers only for the
+//! shards that it leads.
 //!
 //! Invariant: a map gives each node one role, because clients keep one role for each address.
 
@@ -15,7 +16,8 @@ use catalog::settings::failover::ClusterEmulation;
 use resp::Writer;
 use std::collections::BTreeSet;
 
-/// The cluster as one client sees it. Every node gives a client the same map, as far as it knows.
+/// The cluster as one client sees it. Every node gives a client the same map, as far as the nodes' views
+/// agree.
 #[derive(Debug)]
 pub struct ClusterMap<'a> {
     pub(super) status: &'a Status,
@@ -25,7 +27,8 @@ pub struct ClusterMap<'a> {
 }
 
 impl<'a> ClusterMap<'a> {
-    /// The map for the client at this address. Unless it `accepts_replicas`, its slots name only the masters.
+    /// The map for the client at this address. Unless the client `accepts_replicas`, the slots name only the
+    /// masters.
     pub fn new(status: &'a Status, client_address: &str, accepts_replicas: bool) -> Self {
         let has_one_master = status.emulation != ClusterEmulation::Yes;
         let only_master =
@@ -151,13 +154,14 @@ impl<'a> ClusterMap<'a> {
         format!("{name} {host}:{port}@{bus_port} {flags} {master} 0 {last_contact} {epoch} {link}")
     }
 
-    /// The master of a node that is a replica. Clients also add up the replies of masters that have no slots.
+    /// The master that `node` is shown to replicate. With a single master, all other nodes are replicas,
+    /// because clients also add up the replies of masters that have no slots.
     fn followed_by(&self, node: &NodeStatus) -> Option<NodeId> {
         self.only_master.map(|master| master.id).filter(|master| *master != node.id)
     }
 
-    /// The master of a shard's slots. Clients fail on slots without one, so during an election a node with a
-    /// replica stands in for the leader.
+    /// The master of a shard's slots. Clients fail on slots without a master, so during an election a node
+    /// with a replica stands in for the leader.
     fn master_of(&self, shard: &GroupStatus) -> Option<&'a NodeStatus> {
         let rank = |node: &&NodeStatus| (shard.leader != Some(node.id), stand_in_rank(self.status, node));
         self.only_master.or_else(|| self.holders(shard).into_iter().min_by_key(rank))
@@ -179,9 +183,9 @@ impl<'a> ClusterMap<'a> {
     }
 }
 
-/// The only master for the clients on one host: a serving node that leads a shard, if there is one.
-/// Rendezvous hashing spreads the hosts over such nodes, and moves a host only when its own master drops out
-/// or a new node wins it.
+/// The only master for the clients on one host: if possible, a serving node that leads a shard. Rendezvous
+/// hashing spreads the hosts over such nodes, and moves a host only when its own master drops out or a new
+/// node wins the host.
 fn master_for<'a>(status: &'a Status, client_host: &str) -> Option<&'a NodeStatus> {
     let leaders = BTreeSet::from_iter(shards(status).filter_map(|shard| shard.leader));
     let host = fnv1a(0, client_host.as_bytes());
@@ -191,13 +195,14 @@ fn master_for<'a>(status: &'a Status, client_host: &str) -> Option<&'a NodeStatu
     })
 }
 
-/// Orders the nodes that could stand in for a leader. This node comes last, since it may be the one that is
-/// cut off.
+/// Orders the nodes that could stand in for a leader. This node comes last, because it may be the node that
+/// is cut off.
 fn stand_in_rank(status: &Status, node: &NodeStatus) -> (bool, bool, bool) {
     (node.not_serving, !node.connected, node.id == status.me)
 }
 
-/// A replica's log position, or 0 if unknown. The leader knows all of them; other nodes only their own.
+/// A replica's log position, or 0 if unknown. The leader knows all positions; other nodes know only their
+/// own.
 fn offset_of(shard: &GroupStatus, me: NodeId, node: NodeId) -> u64 {
     let local = shard.local.filter(|_| node == me).map(|local| local.applied);
     let durable =

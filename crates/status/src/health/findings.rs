@@ -1,6 +1,6 @@
 //! Finds a cluster's problems in the reports of its nodes, and orders them by urgency.
 //!
-//! A new fault or warning of a node needs no code here: it is found as [`Problem::Fault`] or
+//! A new kind of fault or warning needs no code here: it is found as [`Problem::Fault`] or
 //! [`Problem::Warning`].
 
 use super::links::Links;
@@ -13,15 +13,15 @@ use std::collections::BTreeSet;
 
 /// How many reasons and changes of another node are shown; querying that node shows them all.
 const REASONS_MAX: usize = 3;
-/// A shorter wait for admission is an ordinary burst.
+/// The wait for admission from which a node counts as overloaded. A shorter wait is an ordinary burst.
 const OVERLOAD_WAIT_MS: u64 = 100;
 
 /// One problem of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Its kind and its subject.
+    /// The problem's kind and subject.
     pub problem: Problem,
-    /// Its description in English, as `sihai status` prints it.
+    /// The problem's description in English, as `sihai status` prints it.
     pub text: String,
 }
 
@@ -34,9 +34,10 @@ pub enum Problem {
     Partition(Vec<Vec<u32>>),
     /// The asked node knows no leader of some shards.
     NoLeader {
-        /// The number of those shards.
+        /// The number of shards without a known leader.
         shards: usize,
-        /// How many of them have no majority that the asked node reaches. The others can elect a leader.
+        /// How many of these shards have no majority that the asked node reaches. The other shards can elect
+        /// a leader.
         without_majority: usize,
     },
     /// A shard's leader can't apply its log.
@@ -92,7 +93,7 @@ impl Problem {
 /// The reports to judge, and the problems that were found in them so far.
 pub(super) struct Examination<'a> {
     asked: &'a Report,
-    /// All reports, that of the asked node first.
+    /// All reports, the asked node's report first.
     reports: &'a [&'a Report],
     /// Each shard as its most advanced replica reports it.
     shards: &'a [&'a Group],
@@ -135,7 +136,7 @@ impl<'a> Examination<'a> {
         self.findings
     }
 
-    /// Adds a finding, unless another node has reported the same.
+    /// Adds a finding, unless another node has reported the same text.
     fn add(&mut self, problem: Problem, text: &str) {
         if !self.has(text) {
             self.findings.push(Finding { problem, text: text.into() });
@@ -146,7 +147,7 @@ impl<'a> Examination<'a> {
         self.findings.iter().any(|finding| finding.text.ends_with(text))
     }
 
-    /// The first few of a report's `lines`, or all of them if its node was asked.
+    /// The first few of a report's `lines`, or all lines if the report is from the asked node.
     fn shortened(&self, report: &Report, mut lines: Vec<String>) -> Vec<String> {
         if report.node != self.asked.node && lines.len() > REASONS_MAX {
             let more = lines.split_off(REASONS_MAX).len();
@@ -155,7 +156,7 @@ impl<'a> Examination<'a> {
         lines
     }
 
-    /// A line of a report. A line of another node than the asked one begins with that node's name.
+    /// A line of a report, prefixed with the reporting node's name unless that node is the asked node.
     fn attributed(&self, report: &Report, line: &str) -> String {
         if report.node == self.asked.node { line.into() } else { format!("node {}: {line}", report.node) }
     }
@@ -231,7 +232,8 @@ impl<'a> Examination<'a> {
         }
     }
 
-    /// A node that has just started can keep the others from being ready, so the youngest node comes first.
+    /// Finds the nodes that aren't ready. The youngest node comes first, because a node that has just started
+    /// can keep the other nodes from being ready.
     fn find_unready_nodes(&mut self, loading: &[u32]) {
         let (asked, mut reports) = (self.asked, self.reports.to_vec());
         let unreported = asked.nodes.iter().filter(|node| reports.iter().all(|it| it.node != node.id));
@@ -254,13 +256,13 @@ impl<'a> Examination<'a> {
         }
     }
 
-    /// Warnings name their node, and every node repeats them.
+    /// Finds the remaining warnings. A warning names its node, and every node repeats the warning.
     fn find_warnings(&mut self, refusals: &[Finding]) {
         let running = self.asked.backup.iter().flat_map(|backup| backup.warnings());
         for warning in running.chain(self.asked.stopped_backup.as_ref().and_then(|it| it.warning())) {
             self.add(Problem::Backup, &warning);
         }
-        // The warning about replicas that differ lacks the names of keys, with which the difference may end.
+        // Compare by prefix: a difference may end with the names of keys, which its warning lacks.
         let differences = self.asked.comparison.iter().flat_map(|it| &it.differences);
         let described = Vec::from_iter(differences.chain(refusals.iter().map(|it| &it.text)));
         let warnings = self.reports.iter().flat_map(|report| &report.warnings);

@@ -1,11 +1,11 @@
-//! Which members run and which of them reach each other, by the reports of both ends of each link.
+//! Which members run and which members reach each other, by the reports of both ends of each link.
 
 use crate::json::Report;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The links between the members that one node knows.
 pub(super) struct Links {
-    /// The members that have reported, or that are in contact with a member that has.
+    /// The members that have reported, or that are in contact with a member that has reported.
     running: BTreeSet<u32>,
     /// Whether a link works, by its ends in ascending order. A link is absent if neither end has reported.
     works: BTreeMap<(u32, u32), bool>,

@@ -1,17 +1,19 @@
-//! Decides whether a second process may take a member's place, as one does that runs on a copy of its
-//! directory. The one that is heard stays. Both drivers run this before they accept the second one's link.
+//! Decides whether a second process may take a member's place, for example a process that runs on a copy of
+//! the member's directory. If the first process is still heard, it stays. Both drivers run this check before
+//! they accept the second process's link.
 
 use base::Duration;
 
 /// The interval at which a driver calls [`Challenge::poll`]. Polls are counted, not timed, so that a stall of
-/// this node is no silence of the other.
+/// this node doesn't count as a silence of the first process.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// A process that runs sends a heartbeat or a keepalive far more often than once in this many polls.
+/// The first process counts as gone after this many silent polls. A running process sends a heartbeat or a
+/// keepalive far more often.
 const SILENT_POLLS: u32 = 20;
 /// How many polls the second process waits for the first to end.
 const POLLS_MAX: u32 = 40;
 
-/// The observation of the process that has the link.
+/// Watches the first process, which has the link, for signs of life.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Challenge {
     polls: u32,
@@ -24,9 +26,9 @@ pub struct Challenge {
 /// The result of a challenge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Incumbent {
-    /// It has ended or fallen silent, so the second process takes its place.
+    /// The first process has ended or fallen silent, so the second process takes its place.
     Gone,
-    /// It keeps answering, so the second process is refused.
+    /// The first process keeps answering, so the second process is refused.
     Answers,
 }
 

@@ -1,14 +1,15 @@
 //! The phases of a flush, and the reasons for their order.
 //!
 //! `run_due_work` runs once. The four phases then repeat until the replicas and the coordinator are idle. The
-//! coordinator queues its results as events, which the front end handles in phases 1, 2 and 4. None is left
-//! when a flush ends.
+//! coordinator queues its results as events, which the front end handles in phases 1, 2 and 4. No event is
+//! left when a flush ends.
 
 use crate::Node;
 use env::Io;
 
 impl Node {
-    /// Work that time has made due. It comes first, so that what it proposes joins this flush's batches.
+    /// Does the work whose time has come. This work comes first, so that its proposals join this flush's
+    /// batches.
     pub(crate) fn run_due_work(&mut self) {
         while let Some((from, frame)) = self.env.poll_delayed_frame() {
             self.handle_peer_frame(from, frame);
@@ -28,7 +29,7 @@ impl Node {
     }
 
     /// Phase 1: forwards, proposes, persists and applies. Forwarding sessions go first, because a request
-    /// that one sends to a local leader should join that leader's batch.
+    /// that a session sends to a local leader should join that leader's batch.
     pub(crate) fn replicate(&mut self) {
         let io = &mut Io::new(&mut self.env, &mut self.connections);
         self.raft.flush_forwarders(io);
@@ -46,8 +47,8 @@ impl Node {
         self.raft.measure_memory(&mut self.env);
     }
 
-    /// Phase 2: hands results to those that wait for them. Results precede wake-ups, so that a wake-up finds
-    /// its client's last attempt finished. Deferred reads follow the wake-ups, to which they have yielded.
+    /// Phase 2: hands results to their waiters. Results precede wake-ups, so that a wake-up finds its
+    /// client's last attempt finished. Deferred reads follow the wake-ups, to which the reads have yielded.
     pub(crate) fn deliver_results(&mut self) {
         self.frontend().flush_slow_log();
         self.coordinator.poll_apply_waits(&mut Io::new(&mut self.env, &mut self.connections), &mut self.raft);
@@ -64,9 +65,9 @@ impl Node {
         self.coordinator.flush_local_pages(io, &mut self.raft);
     }
 
-    /// Phase 3: tells subscribers, caches and Redis replicas what has changed. The catalog view is refreshed
-    /// before the clients that wait for it are answered, and before phase 4: a client's next command must see
-    /// every catalog change that the client has been told of.
+    /// Phase 3: notifies subscribers, client caches and Redis replicas of changes. The catalog view is
+    /// refreshed before the clients that wait for the view are answered, and before phase 4: a client's next
+    /// command must see every catalog change that the client has been told of.
     pub(crate) fn notify_clients(&mut self) {
         self.frontend().publish_events();
         self.refresh_catalog();
@@ -74,7 +75,7 @@ impl Node {
         self.frontend().flush_notifications();
     }
 
-    /// Phase 4: parses the commands of resumed clients. Batches are sent last, so that those commands join
+    /// Phase 4: parses the commands of resumed clients. Batches are sent last, so that the new commands join
     /// them.
     pub(crate) fn admit_commands(&mut self) {
         self.frontend().resume_clients();

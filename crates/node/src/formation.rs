@@ -2,25 +2,27 @@
 //! `docs/decisions`).
 //!
 //! An empty node surveys all listed addresses in rounds: [`Formation::query`], then [`Formation::decide`] on
-//! the answers. If one has a cluster, it joins. If all are empty, the first one listed asks them to promise
-//! themselves to its cluster, and creates that once all have.
+//! the answers. If a listed node has a cluster, the empty node joins that cluster. If all nodes are empty,
+//! the first listed node asks every node to promise itself to a new cluster, and creates the cluster once all
+//! have promised.
 //!
-//! A promise is durable before it is given, and voids whatever the node had learned. So an admission that is
-//! still in flight from an earlier first member, whose disk has since been lost, can't add a second cluster.
+//! A promise is durable before it is given, and voids the node's earlier decision to join a cluster. So an
+//! admission that is still in flight from an earlier first member, whose disk has since been lost, can't add
+//! a second cluster.
 
 use crate::Config;
 use base::{Duration, Time};
 use status::Status;
 use std::collections::BTreeSet;
 
-/// How long a majority must be seen empty, and the rest without a quorum, before a node gives up. It covers
-/// the election after a restart.
+/// How long a majority must be seen empty, and the rest without a quorum, before a node gives up. This time
+/// covers the election after a restart.
 const REFUSE_AFTER: Duration = Duration::from_secs(5);
 
 /// An empty node's question to the listed addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Query {
-    /// The asker's list.
+    /// The asking node's list of initial members.
     pub members: Vec<String>,
     /// The cluster for which the first member asks a promise.
     pub proposal: Option<u128>,
@@ -31,16 +33,16 @@ pub struct Query {
 pub enum Answer {
     /// The node has no cluster.
     Empty {
-        /// The id of its directory.
+        /// The id of the node's directory.
         nonce: u128,
-        /// The cluster that it has promised itself to.
+        /// The cluster that the node has promised itself to.
         promise: Option<u128>,
     },
     /// The node belongs to a cluster.
     Member {
         /// The cluster's id.
         cluster: u128,
-        /// Whether it lacks the quorum to admit a node.
+        /// Whether the node lacks the quorum to admit a new member.
         is_cut_off: bool,
     },
     /// The node has no cluster, and was given another list.
@@ -61,13 +63,15 @@ pub enum Decision {
     Wait(String),
     /// Create the cluster with this id.
     Create(u128),
-    /// Ask the nodes that gave these answers for admission, and begin another round if none gives it.
+    /// Ask the nodes at these indexes of the answers for admission, and begin another round if none admits
+    /// this node.
     Join(Vec<usize>),
     /// Exit with this message.
     Refuse(String),
 }
 
-/// The state of an empty node. Once it creates or joins a cluster, it must answer no more queries from here.
+/// The state of an empty node. Once the node creates or joins a cluster, the driver must not answer queries
+/// from this state any more.
 #[derive(Debug)]
 pub struct Formation {
     members: Vec<String>,
@@ -103,7 +107,7 @@ impl Formation {
         Query { members: self.members.clone(), proposal: self.is_proposing.then_some(self.nonce) }
     }
 
-    /// Answers a query. A new promise is made only if `store` has made it durable.
+    /// Answers a query. A new promise is made only if `store` has made the promise durable.
     pub fn handle_query<E>(
         &mut self,
         query: &Query,
@@ -119,8 +123,8 @@ impl Formation {
         Ok(Answer::Empty { nonce: self.nonce, promise: self.promise })
     }
 
-    /// Ends a round. `answers` follows the list, with `None` for silence. Any further ones are from unlisted
-    /// members that have dialled this node.
+    /// Ends a round. `answers` follows the list of initial members, with `None` for silence. Any further
+    /// answers are from unlisted members that have dialled this node.
     pub fn decide(&mut self, now: Time, answers: &[Option<Answer>]) -> Decision {
         let lost_since = self.majority_lost_since.take().unwrap_or(now);
         if self.round_promise != self.promise {
@@ -207,7 +211,8 @@ impl Formation {
                 self.members.len()
             ));
         }
-        // Only the first member knows whether it has used a promise. It hasn't if it is in this cluster.
+        // Only the first member knows whether it has used a promise to create a cluster. If the first member
+        // is in this cluster, it hasn't.
         let is_released = cluster_of(&answers[0]) == Some(cluster) || self.own_position(answers) == Some(0);
         if self.promise.is_some_and(|promise| promise != cluster) && !is_released {
             return Decision::Wait(format!(

@@ -92,7 +92,8 @@ impl Node {
         let (mut decoder, is_readmitted) = (Decoder::new(bytes), self.raft.is_readmitted(from));
         while !decoder.is_empty() {
             match PeerMessage::decode(&mut decoder) {
-                // Its catalog is outdated, with the users and their passwords, so it forwards nothing.
+                // A readmitted node's catalog is outdated, including the users and their passwords, so that
+                // node may forward nothing.
                 Ok(message) if is_readmitted && !is_for_handover(&message) => {}
                 Ok(message) => self.handle_peer_message(from, message),
                 Err(error) => return self.warn_undecodable(from, error),
@@ -111,7 +112,8 @@ impl Node {
         }
     }
 
-    /// A backup, an export and a replica may all be fetching a snapshot's chunk.
+    /// Offers a snapshot chunk to the backups, the exports and the replicas, which may all be fetching
+    /// chunks.
     fn handle_chunk(&mut self, from: NodeId, id: env::wire::ChunkId, bytes: Option<Bytes>) {
         self.backups.handle_chunk(from, id, bytes.as_ref());
         self.frontend().exporter().handle_remote_export_chunk(from, id, bytes.as_ref());
@@ -268,7 +270,7 @@ fn is_for_handover(message: &PeerMessage) -> bool {
     )
 }
 
-/// Whether a gateway has forwarded it for a client.
+/// Whether a gateway has sent this message on behalf of a client.
 fn is_client_request(message: &PeerMessage) -> bool {
     match message {
         PeerMessage::Request(request) => !request.group.is_meta(),

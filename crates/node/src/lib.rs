@@ -12,8 +12,8 @@
 //! 6. `control`: joins, draining, decommissioning, rebuilding a dead node's replicas, rolling upgrades and
 //!    dropping databases, which span layers.
 //!
-//! [`formation`] precedes all that: it decides whether an empty node creates a cluster or joins one.
-//! [`challenge`] decides which of two processes is a member.
+//! [`formation`] runs before a node exists: it decides whether an empty node creates a cluster or joins one.
+//! [`challenge`] decides which of two processes that claim the same node id is the member.
 //!
 //! The layers' own crates say what each does, and ARCHITECTURE.md shows how a request travels through them.
 #![forbid(unsafe_code)]

@@ -116,7 +116,7 @@ impl Node {
         &self.raft.disk().degraded
     }
 
-    /// The clusters that this node's was recovered from, once it has a catalog.
+    /// The clusters that this node's cluster was recovered from; empty until the node has a catalog.
     pub fn former_clusters(&self) -> Vec<u128> {
         self.raft.catalog().map(Catalog::former_clusters).unwrap_or_default()
     }
@@ -141,7 +141,8 @@ impl Node {
         self.env.counters().commands
     }
 
-    /// The clients that wait for admission or for a script's memory. None times out while its queue moves.
+    /// The clients that wait for admission or for a script's memory. No such client times out while its queue
+    /// moves.
     pub fn waiting_clients(&self) -> Vec<env::api::ClientId> {
         let mut clients = self.connections.waiting_clients();
         clients.extend(self.coordinator.clients_waiting_for_memory());
@@ -153,7 +154,7 @@ impl Node {
         self.available.has_partial_repair(&self.raft)
     }
 
-    /// Whether it drives a swap that is bound to a transaction, for timing faults.
+    /// Whether this node drives a swap that is bound to a transaction, for timing faults.
     pub fn drives_bound_swap(&self) -> bool {
         self.raft.view().swaps.open().is_some_and(|swap| swap.is_bound && swap.gateway == self.env.me())
     }
@@ -173,7 +174,8 @@ impl Node {
         self.backups.pending_marks()
     }
 
-    /// The newest time that the catalog calls restorable, for checkers. Only its leader knows the latest.
+    /// The newest time that the catalog calls restorable, for checkers. `None` unless this node leads the
+    /// meta group, because only the leader knows the latest time.
     pub fn restorable_at(&self) -> Option<UnixMillis> {
         let catalog = self.raft.catalog().filter(|_| self.raft.is_serving(GroupId::META))?;
         catalog.backup()?.progress.restorable_at
@@ -207,8 +209,8 @@ impl Node {
         self.write(GroupId::META, Waiter::None, &Op::Catalog(&command.to_bytes()));
     }
 
-    /// The catalog, if this node leads the meta group and has applied its earlier proposals. After a stall
-    /// its view of the other nodes is stale, so it decides nothing.
+    /// The catalog, if this node leads the meta group and has applied its earlier proposals. `None` just
+    /// after a stall, because the node's view of the other nodes is then too stale for decisions.
     pub(crate) fn led_catalog(&self) -> Option<&Catalog> {
         let leads = self.raft.replica(GroupId::META).is_some_and(|meta| meta.is_serving() && meta.is_idle());
         self.raft.catalog().filter(|_| leads && !self.env.just_resumed())

@@ -1,5 +1,6 @@
 //! Bootstrap: before its engine runs, a node opens its store and determines its cluster. With an empty
-//! directory it creates a cluster or joins one. Entry points: `bootstrap_engine` and `watch_membership`.
+//! directory, the node creates a cluster or joins one. Entry points: `bootstrap_engine` and
+//! `watch_membership`.
 
 /// The guard against creating a second cluster at a member's address.
 mod claims;
@@ -32,17 +33,18 @@ use tokio::task::spawn_local;
 
 /// The length of a new directory's first segment, which holds little more than the node's identity.
 const FIRST_SEGMENT_BYTES: u64 = 256 << 10;
-/// For this long, a joining node lets its peers wait: they would be turned away just before it starts.
+/// For this long, a joining node leaves incoming peer connections waiting. Otherwise it would turn the peers
+/// away just before it starts.
 const QUICK_JOIN: base::Duration = base::Duration::from_secs(1);
 /// The disk reserve is an eighth of the space that the node can use, within these bounds.
 const RESERVE_BYTES: RangeInclusive<u64> = 256 << 10..=64 << 20;
-/// A start says how far it is each time that it has checked this many segments.
+/// A starting node logs its progress each time that it has checked this many segments of its log.
 const SEGMENTS_PER_REPORT: usize = 32;
 
 fn open_store(settings: &Settings, segment_bytes: u64) -> Result<(Store<RealDisk>, Recovery), String> {
     let space = settings.dirs.iter().filter_map(|dir| disk::usable_bytes(dir)).min().unwrap_or(u64::MAX);
     let options = storage::Options {
-        // Segments are preallocated: long ones would leave a small disk no space for snapshots.
+        // Segments are preallocated, so long segments would leave a small disk no space for snapshots.
         segment_bytes: segment_bytes.min((space / 16).max(FIRST_SEGMENT_BYTES).next_power_of_two() / 2),
         reserve_bytes: (space / 8).clamp(*RESERVE_BYTES.start(), *RESERVE_BYTES.end()),
         salt: crate::random::u64() as u32,
@@ -148,7 +150,7 @@ enum Plan {
     Join(Addresses, Admission),
 }
 
-/// Decides how to start. `cluster` is that of the directory, if it has one.
+/// Decides how to start. `cluster` is the cluster that the directory belongs to, if any.
 async fn plan(settings: &Settings, ports: &Ports, cluster: Option<u128>) -> Result<Plan, String> {
     if cluster.is_none() && !settings.join.is_empty() {
         return request_join(settings, ports, &settings.join).await;
@@ -229,7 +231,7 @@ async fn request_join(settings: &Settings, ports: &Ports, targets: &[String]) ->
         addresses: settings.addresses(client, peer, http, local),
         host,
     };
-    // Tells nodes that want to join this one that it has no cluster either.
+    // Tells nodes that want to join through this node that this node has no cluster either.
     let answering = async {
         tokio::time::sleep(QUICK_JOIN).await;
         let mut peers = early_peers::EarlyPeers::default();
@@ -245,8 +247,8 @@ async fn request_join(settings: &Settings, ports: &Ports, targets: &[String]) ->
     Ok(Plan::Join(addresses, admission))
 }
 
-/// Writes the initial operations into a store that has no identity, or that of an abandoned cluster, and
-/// reopens it.
+/// Writes the initial operations into a store that has no identity, or the identity of an abandoned cluster,
+/// and reopens the store.
 fn write_identity(
     settings: &Settings,
     mut store: Store<RealDisk>,

@@ -43,26 +43,26 @@ const DRAIN_DELAY: base::Duration = base::Duration::from_secs(1);
 pub struct Settings {
     /// The data directories: one, or several mirrors.
     pub dirs: Vec<PathBuf>,
-    /// The addresses to listen on. `client`, `peer` and `http` hold the one that is advertised to other
+    /// The addresses to listen on. `client`, `peer` and `http` hold the address that is advertised to other
     /// nodes.
     pub bind: Vec<IpAddr>,
-    /// For Redis clients.
+    /// The address for Redis clients.
     pub client: SocketAddr,
-    /// For other nodes.
+    /// The address for other nodes.
     pub peer: SocketAddr,
-    /// For the console, probes and metrics.
+    /// The address for the console, probes and metrics.
     pub http: SocketAddr,
     /// The addresses of the HTTP port, if they were given apart from `bind`.
     pub http_bind: Option<Vec<IpAddr>>,
-    /// What the HTTP port serves, and to whom.
+    /// The access rules of the HTTP port.
     pub http_access: HttpAccess,
     /// The number of engines, if given.
     pub engines: Option<u16>,
-    /// The main function of each I/O thread. Only a benchmark replaces it.
+    /// The main function of each I/O thread. Only a benchmark replaces the function.
     pub io_thread: fn(crate::io_threads::Endpoint),
     /// Peer addresses of members to join through.
     pub join: Vec<String>,
-    /// The client address to advertise, if given. Its host is also that of the other ports.
+    /// The client address to advertise, if given. Its host is also advertised for the other ports.
     pub advertise: Option<Advertised>,
     /// The peer address to advertise, if given.
     pub advertise_peer: Option<Advertised>,
@@ -80,10 +80,10 @@ pub struct Settings {
     pub log_format: LogFormat,
 }
 
-/// What the HTTP port serves, and to whom.
+/// The access rules of the HTTP port.
 #[derive(Clone, Debug)]
 pub struct HttpAccess {
-    /// Whether it serves the console.
+    /// Whether the port serves the console.
     pub console: bool,
     /// Whether `/status` and `/metrics` need a login.
     pub auth: bool,
@@ -151,7 +151,7 @@ impl Options {
                 "--engines must be between 1 and {ENGINES_MAX}; one for two cores is plenty"
             ));
         }
-        // As in Redis, port 0 turns it off.
+        // As in Redis, port 0 turns the Sentinel port off.
         let sentinel_port = self.sentinel_port.map(|port| port.0).filter(|port| *port != 0);
         let ports_of =
             |first: SocketAddr| first.port()..first.port().saturating_add(self.engines.unwrap_or(1));
@@ -259,7 +259,8 @@ impl Options {
             seeds: Seeds { members: Some(initial_members.len()).filter(|count| *count > 1), ..self.seeds()? },
             initial_members,
             zone: zone.map(String::from),
-            // It is read when a backup needs it: a node must start without its backup.
+            // The key file is read only when a backup needs it: a node must be able to start without its
+            // backup.
             backup_key_file: self
                 .backup_key_file
                 .clone()
@@ -292,7 +293,7 @@ impl Options {
 }
 
 impl Settings {
-    /// Whether the node listens on all addresses, and wasn't told by which it is reached.
+    /// Whether the node listens on all addresses, and wasn't told which address to advertise.
     pub fn guesses_address(&self) -> bool {
         self.advertise.is_none() && self.advertise_peer.is_none() && self.client.ip().is_unspecified()
     }

@@ -12,24 +12,25 @@
 //! ```
 //!
 //! Instead of the response or the result, the acceptor may send a rejection: `0:u8`, `length:u16`, a message.
-//! In place of the response it is preceded by `"SIHAI" version:u16`, so that incompatible releases can report
-//! the mismatch. Integers are little-endian. The kind is 1 for a member, 2 for a joining node (cluster, from
-//! and to are 0), and 3 for a member that receives nothing from the node it dials.
+//! A rejection in place of the response is preceded by `"SIHAI" version:u16`, so that incompatible releases
+//! can report the mismatch. Integers are little-endian. The kind is 1 for a member, 2 for a joining node
+//! (cluster, from and to are 0), and 3 for a member that receives nothing from the node it dials.
 //!
-//! A node that is alone may be a member of another cluster that has lost its data. It responds to that
-//! cluster's hello as the expected member, only to see the dialer's proof, and ends with `3:u8`, a message as
-//! in a rejection, and its own proof. The dialer then sends its peer address, encoded like that message.
+//! A node that is alone may be a member of another cluster that has lost its data. Such a node responds to
+//! that cluster's hello as the expected member, only to see the dialer's proof. The node ends with `3:u8`, a
+//! message as in a rejection, and its own proof. The dialer then sends its peer address, encoded like that
+//! message.
 //!
 //! A member's nonce begins with `"SIHAIPID"` and a random id of its process. If the acceptor still hears
-//! another process of that member, it ends with `4:u8`, a message and its proof.
+//! another process of that member, the acceptor ends with `4:u8`, a message and its proof.
 //!
 //! A joining node's nonce begins with `"SIHAIVER"` and the newest cluster version of its release, as a `u32`.
-//! Release 0.4.0 sends no version, and ignores one.
+//! Release 0.4.0 sends no version, and ignores a version that it receives.
 //!
 //! A proof is HMAC-SHA256, under the cluster secret, of the prover's role and the transcript so far,
-//! including both nonces: it can't be replayed, reflected or moved to another handshake. The dialer proves
-//! first, so an unauthenticated party gets no proof to attack. Without a secret the key is empty, and only
-//! this user's processes are served; see `crate::local_peers`.
+//! including both nonces. So a proof can't be replayed, reflected or moved to another handshake. The dialer
+//! proves first, so an unauthenticated party gets no proof to attack. Without a secret the key is empty, and
+//! only this user's processes are served; see `crate::local_peers`.
 
 use crate::stream::Stream;
 use base::codec::{DecodeError, Decoder, Encoder};
@@ -69,9 +70,9 @@ const SILENT_LINK: u8 = 3;
 /// The secret that the members of a cluster share.
 #[derive(Clone)]
 pub struct Secret {
-    /// The accepted keys, at least one. A proof under any of them is valid.
+    /// The accepted keys, at least one. A proof under any of the keys is valid.
     keys: Vec<Bytes>,
-    /// The index of the key to dial with. It advances when a peer rejects that key.
+    /// The index of the key to dial with. The index advances when a peer rejects that key.
     dialing: Arc<AtomicUsize>,
 }
 
@@ -81,7 +82,7 @@ impl Secret {
         Self { keys: vec![bytes.into()], dialing: Arc::default() }
     }
 
-    /// Adds the key of the secret that this one replaces.
+    /// Also accepts the key of `previous`, the secret that this secret replaces.
     pub fn with_previous(mut self, previous: Self) -> Self {
         self.keys.extend(previous.keys);
         self.keys.dedup();
@@ -104,7 +105,7 @@ impl Secret {
         !self.keys[0].is_empty()
     }
 
-    /// The number of keys. Only that many rejections prove that a peer has a different secret.
+    /// The number of keys. A peer is known to have a different secret only after this many rejections.
     pub fn key_count(&self) -> usize {
         self.keys.len()
     }
@@ -135,8 +136,8 @@ pub struct Identity {
     pub node: NodeId,
 }
 
-/// Another cluster's claim on this node's address: an authenticated member of it has dialed, and expects
-/// another member here.
+/// Another cluster's claim on this node's address: an authenticated member of that cluster has dialed, and
+/// expects another member here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// The dialer's cluster.
@@ -145,7 +146,7 @@ pub struct Claim {
     pub from: NodeId,
     /// The member that had this address.
     pub wanted: NodeId,
-    /// The dialer's peer address, if it has arrived.
+    /// The dialer's peer address, if the dialer has sent it.
     pub address: Option<String>,
 }
 
@@ -154,7 +155,7 @@ pub struct Claim {
 pub enum InboundPeer {
     /// A member of the cluster.
     Member(NodeId),
-    /// A member that receives nothing on this node's outbound link to it.
+    /// A member that receives nothing on this node's outbound link to that member.
     SilentLink(NodeId),
     /// A node that knows the secret and wants to join, with the newest cluster version that it supports.
     Joiner(Option<u32>),
@@ -165,9 +166,9 @@ pub enum InboundPeer {
 /// An acceptor's decision about an authenticated member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It gets a link.
+    /// The member gets a link.
     Accepted,
-    /// It was removed from the cluster.
+    /// The member was removed from the cluster.
     Removed,
     /// Another process of that member is still heard, from this address.
     Duplicate(String),
@@ -176,9 +177,11 @@ pub enum Verdict {
 /// How an acceptor treats the members of other clusters.
 #[derive(Clone, Debug, Default)]
 pub struct OtherClusters {
-    /// Whether their hellos are examined as claims on this address, instead of being rejected at once.
+    /// Whether hellos from other clusters are examined as claims on this address, instead of being rejected
+    /// at once.
     pub may_claim: bool,
-    /// The clusters that the acceptor's was recovered from. Their members are rejected with an explanation.
+    /// The clusters that the acceptor's cluster was recovered from. Their members are rejected with an
+    /// explanation.
     pub former: Vec<u128>,
 }
 
@@ -202,7 +205,7 @@ pub enum HandshakeError {
         /// This node's cluster.
         ours: u128,
     },
-    /// The dialer belongs to this cluster, from which the acceptor's was recovered.
+    /// The dialer belongs to the given cluster, from which the acceptor's cluster was recovered.
     FormerCluster(u128),
     /// The acceptor isn't the node that the dialer expects.
     OtherNode {
@@ -223,7 +226,8 @@ pub enum HandshakeError {
     Rejected(String),
     /// The acceptor rejected this node's proof, with its message.
     ProofRejected(String),
-    /// A node that knows the secret, but not this cluster, has the address. It waits for [`send_address`].
+    /// The acceptor knows the secret, but doesn't belong to the dialer's cluster. The acceptor waits for
+    /// [`send_address`].
     Displaced(String),
     /// The acceptor still hears another process with the dialer's id, as its message says.
     Duplicate(String),
@@ -369,8 +373,8 @@ pub async fn send_address(stream: &mut (impl AsyncWrite + Unpin), address: &str)
     stream.shutdown().await
 }
 
-/// The acceptor's side of the handshake. Returns the authenticated peer, and sends a rejected one the reason.
-/// `nonce` must be random, and `judge` decides about a member, given the id of its process.
+/// The acceptor's side of the handshake. Returns the authenticated peer, and sends the reason to a rejected
+/// peer. `nonce` must be random, and `judge` decides about a member, given the id of the member's process.
 pub async fn accept(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     me: &Identity,
@@ -609,7 +613,7 @@ fn encode_text(text: &str) -> Vec<u8> {
     [&(text.len() as u16).to_le_bytes()[..], text].concat()
 }
 
-/// Reads a rejection message or an address. It isn't authenticated, so control characters are removed.
+/// Reads a rejection message or an address. The text isn't authenticated, so control characters are removed.
 async fn read_text(stream: &mut (impl AsyncRead + Unpin)) -> Result<String, HandshakeError> {
     let length = usize::from(stream.read_u16_le().await?);
     let mut message = vec![0; length.min(TEXT_BYTES_MAX)];
@@ -618,7 +622,8 @@ async fn read_text(stream: &mut (impl AsyncRead + Unpin)) -> Result<String, Hand
     Ok(message.chars().filter(|character| !character.is_control()).collect())
 }
 
-/// The role in the acceptor's proof. It depends on the result code, so the code can't be altered in transit.
+/// The role in the acceptor's proof. The role depends on the result code, so the code can't be altered in
+/// transit.
 fn role_of(code: u8) -> &'static [u8] {
     match code {
         REMOVED => b"remover",

@@ -1,7 +1,7 @@
 //! The join protocol: a new node dials a member's peer port, sends a request, and receives its node id.
 //!
-//! The request carries a random nonce, which is stored in the node's first directory until it belongs to a
-//! cluster. That makes joining idempotent: a crash or a lost reply doesn't create two members.
+//! The request carries a random nonce, which is stored in the node's first directory until the node belongs
+//! to a cluster. The nonce makes joining idempotent: a crash or a lost reply doesn't create two members.
 
 pub(crate) mod credential;
 pub mod survey;
@@ -36,7 +36,7 @@ const REMINDER_ROUNDS: u32 = 20;
 /// The hint for a port that accepts connections but doesn't complete the handshake.
 const PORT_HINT: &str =
     "is that a peer port (by default the client port + 10000), and not the one for clients?";
-/// The diagnosis of a target that is empty too.
+/// The error for a join target that has no cluster either.
 const NO_CLUSTER: &str = "it has no cluster either. For a new cluster, start one node without --join, or all with --initial-members";
 /// The rejection of a node whose release is older than the cluster's, or doesn't tell its cluster version.
 pub(crate) const TOO_OLD: &str =
@@ -90,9 +90,9 @@ impl std::fmt::Display for JoinError {
     }
 }
 
-/// Tries the targets in turn, repeatedly, until one replies. Unreachable targets are retried. A rejected
+/// Tries the targets in turn, repeatedly, until a target replies. Unreachable targets are retried. A rejected
 /// secret is permanent, so it fails the join once no other target has succeeded in that round. `request`
-/// builds the request from the connection's local address, at which the others can reach this machine.
+/// builds the request from the connection's local address, at which the other nodes can reach this machine.
 pub async fn join_cluster(
     targets: &[String],
     settings: &Settings,

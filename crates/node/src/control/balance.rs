@@ -1,8 +1,8 @@
 //! Runs the balancer (`docs/decisions/0047-balancer.md`). Every node reports its load to the meta group's
 //! leader, which averages the reports, and logs what `catalog::balance` decides.
 //!
-//! Nothing is decided until the healthy members have reported on the current placement. The others neither
-//! get nor give up a replica: a silent node would look empty.
+//! Nothing is decided until the healthy members have reported on the current placement. Unhealthy members
+//! neither get nor give up a replica, because a silent node would look empty.
 
 use crate::Node;
 use base::{Duration, GroupId, NodeId, Time};
@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 /// The interval between reports, and between decisions.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// An older report isn't used.
+/// A report that is older than this isn't used.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(3);
 /// The pause after a join, since nodes are often added together.
 const JOIN_DELAY: Duration = Duration::from_secs(4);
@@ -33,9 +33,9 @@ pub(crate) struct Balancer {
     next: Time,
     reports: BTreeMap<NodeId, Reported>,
     rates: BTreeMap<GroupId, f64>,
-    /// Since when all nodes together have used less than half of what saturates one.
+    /// Since when all nodes together have used less than half the CPU that saturates a single node.
     quiet_since: Option<Time>,
-    /// Every node keeps this, so that it outlasts a change of the leader.
+    /// Every node keeps the history, so that the history outlasts a change of the meta group's leader.
     history: History,
 }
 
@@ -60,7 +60,8 @@ struct History {
 }
 
 impl Node {
-    /// Runs at every heartbeat.
+    /// Reports this node's load and, on the meta group's leader, makes the balancer's decisions. Called at
+    /// every heartbeat.
     pub(crate) fn tick_balancer(&mut self) {
         let now = self.env.now();
         if now < self.balancer.next || self.frontend.is_loading() {
@@ -188,7 +189,8 @@ impl Node {
 }
 
 impl History {
-    /// Finds what has moved, whoever has moved it. New members and shards are a reason to move it again.
+    /// Records the replicas and leaderships that have moved, whether the balancer or an operator has moved
+    /// them. A change of the members or shards clears the record, so that everything may move again.
     fn observe(&mut self, catalog: &Catalog, view: &CatalogView, now: Time, rest: Duration) {
         let placement = &view.placement;
         let is_alive = |node: &NodeId| !catalog.dead_hosts().contains(&catalog.host_of(*node));

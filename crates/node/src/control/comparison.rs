@@ -1,8 +1,8 @@
 //! Compares the replicas of all shards: daily, and when an operator asks.
 //!
-//! The meta group's leader goes through the shards page by page. For each page it logs a request in the
-//! shard, so all replicas answer as of the same entry, while writes go on. After a change of that leader,
-//! the comparison starts again.
+//! The meta group's leader goes through the shards page by page. For each page the leader logs a request in
+//! the shard, so all replicas answer as of the same entry, while writes go on. After a change of the meta
+//! group's leader, the comparison starts again.
 
 use crate::Node;
 use base::{Duration, GroupId, NodeId, Time};
@@ -20,12 +20,13 @@ use std::collections::{BTreeMap, BTreeSet};
 const PERIOD_MS: u64 = 24 * 3_600_000;
 /// A daily comparison begins only on a node that has led the meta group for this long.
 const LEADING_MIN: Duration = Duration::from_secs(600);
-/// Its pause between two pages.
+/// The pause between two pages of a daily comparison.
 const PAGE_PAUSE: Duration = Duration::from_millis(200);
 /// How long the replicas may take to answer, in each attempt. An answer may be lost, or a value very large.
 const ANSWER_TIMEOUTS: [Duration; 3] =
     [Duration::from_secs(1), Duration::from_secs(4), Duration::from_secs(15)];
-/// How often the progress of a requested comparison is recorded, and the end of any until that is applied.
+/// The interval at which a requested comparison records its progress. Any comparison repeats its final record
+/// at this interval, until the catalog has applied the record.
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 /// How many keys a difference names.
 const NAMED_KEYS: usize = 3;
@@ -41,14 +42,14 @@ pub(crate) struct Comparer {
 struct Run {
     record: Comparison,
     is_requested: bool,
-    /// The differences of the comparison before, which stay on record until this one has ended.
+    /// The differences of the previous comparison, which stay on record until this comparison has ended.
     former_differences: Vec<String>,
     record_at: Time,
     from: KeyCursor,
     next_page_at: Time,
     page: Option<AskedPage>,
     attempts: usize,
-    /// The shards that differ, beyond those that the record has room to describe.
+    /// The further shards that differ, which the record has no room to describe.
     further: Vec<String>,
     /// Nodes that aren't waited for any more.
     absent: BTreeSet<NodeId>,
@@ -62,7 +63,7 @@ struct AskedPage {
 }
 
 impl Node {
-    /// Begins a comparison that is due, and continues a running one.
+    /// Begins a comparison that is due, and continues a running comparison.
     pub(crate) fn tick_comparison(&mut self) {
         let (now, wall) = (self.env.now(), self.env.agreed_wall());
         let may_run = self.raft.is_serving(GroupId::META) && !self.env.awaits_upgrade();
@@ -143,7 +144,7 @@ impl Run {
         differences.push(format!("the replicas of more shards DIFFER: {}", self.further.join(", ")));
     }
 
-    /// Compares the answers and moves on, if all are in or the time is up.
+    /// Compares the answers for a page and moves on, if all answers are in or the time is up.
     fn judge_page(&mut self, env: &Env, catalog: &Catalog, shard: GroupId) {
         let now = env.now();
         let is_up = |node| node == env.me() || env.is_in_contact(node);
@@ -191,13 +192,13 @@ impl Run {
         (self.from, self.attempts) = (next.unwrap_or_default(), 0);
         if next.is_none() {
             self.record.shards += 1;
-            // Their other replicas may be in service.
+            // A contradicted node's other replicas may be in service, so wait for that node again.
             self.absent.retain(|node| !env.is_contradicted(*node));
         }
     }
 }
 
-/// Names the nodes that disagree about a page, and its first keys that differ.
+/// Names the nodes that disagree about a page, and the page's first keys that differ.
 fn describe_difference(
     catalog: &Catalog,
     shard: GroupId,

@@ -1,6 +1,7 @@
 //! Decommissioning. A removed node keeps serving until its replicas have left their groups and a peer has its
-//! available data, and then drains. If it was offline when it was removed, the first member that it connects
-//! to tells it, and takes its available data. It then exits with an error.
+//! available data, and then drains. A node that was offline when it was removed learns of the removal from
+//! the first member that it connects to. That member takes the node's available data, and the node then exits
+//! with an error.
 
 use crate::Node;
 use base::{Duration, NodeId};
@@ -35,14 +36,14 @@ impl Node {
         let is_handed_over =
             self.raft.view().removed && self.available.is_handoff_complete(&self.env, &self.raft);
         let is_done = is_handed_over && shards.all(|(_, replica)| matches!(replica, ReplicaState::Absent));
-        // Any member that needs this node's replicas keeps a link to it and sends on it. Other removed nodes
-        // don't count, or they would keep each other alive.
+        // Any member that needs this node's replicas keeps a link to this node and sends on the link. Other
+        // removed nodes don't count, or they would keep each other alive.
         let is_needed_by = |(node, peer): (&NodeId, &Peer)| {
             !peer.is_removed()
                 && self.env.now().since(peer.last_received()) <= ISOLATION_TIMEOUT
                 && !(is_handed_over && self.raft.is_rejected_by(*node))
         };
-        // A member that has rejected it may accept its next call.
+        // A member that has rejected this node may accept the node's next connection.
         let awaits_readmission = !self.raft.view().gossip_members.is_empty()
             && self.raft.removal_noticed_at().is_some_and(|at| self.env.now().since(at) < ISOLATION_TIMEOUT);
         let is_alone = || !awaits_readmission && !self.env.peers().iter().any(is_needed_by);
@@ -60,7 +61,7 @@ impl Node {
                 .log(Level::Info, "this node was removed from its cluster, and has handed everything over");
             self.raft.stop(&self.env);
         } else if is_done || (self.raft.view().removed && is_alone()) {
-            // A member tells only a node whose replicas no group needs.
+            // A member sends a removal notice only to a node whose replicas no group needs.
             let is_unneeded = is_done || is_handed_over && self.raft.removal_noticed_at().is_some();
             self.env.fatal(if is_unneeded { Fatal::Removed } else { Fatal::RemovedWithData });
         }

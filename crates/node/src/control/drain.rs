@@ -1,9 +1,9 @@
 //! Graceful shutdown, in two phases. First the node keeps serving, while its leaderships move and load
-//! balancers and Sentinel clients turn away. Then it answers the commands that it has read, and closes its
-//! connections. Last, it tells the other nodes that they have all its published messages. Each phase has a
+//! balancers and Sentinel clients turn away. Then the node answers the commands that it has read, closes its
+//! connections, and tells the other nodes that they have all its published messages. Each phase has a
 //! timeout.
 //!
-//! A signal begins it at once, and `SHUTDOWN SAFE` when the catalog has allowed it.
+//! A signal begins the shutdown at once. `SHUTDOWN SAFE` begins it when the catalog has allowed the drain.
 
 use crate::Node;
 use base::{Duration, GroupId, Time};
@@ -27,7 +27,8 @@ pub(crate) enum Drain {
 }
 
 impl Node {
-    /// Stops if the catalog has allowed this incarnation to, and reports back if it has an earlier one.
+    /// Stops the node if the catalog has allowed this incarnation to drain. If the catalog records the drain
+    /// of an earlier incarnation, reports that the node is back.
     pub(crate) fn tick_drain_record(&mut self) {
         let session = self.env.session();
         let Some(drained) = self.raft.catalog().and_then(|it| it.drained_incarnation(session.node)) else {

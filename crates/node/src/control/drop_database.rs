@@ -1,6 +1,6 @@
 //! Dropping a database, or ending its current mode. Every group that stores part of the database logs a fence
-//! against it and reports that to the catalog; the client that asked is answered once the catalog has the
-//! result.
+//! against the database, and reports the fence to the catalog. The requesting client is answered once the
+//! catalog has the result.
 //!
 //! The remaining work is derived from the catalog alone, so any node may fail at any step.
 
@@ -28,7 +28,7 @@ pub(crate) struct DatabaseDrops {
 }
 
 impl DatabaseDrops {
-    /// Has the next tick look for dropped databases, because the catalog has changed.
+    /// Makes the next tick look for dropped databases, because the catalog has changed.
     pub(crate) fn request_cleanup(&mut self) {
         self.needs_cleanup = true;
     }

@@ -28,7 +28,7 @@ impl Node {
         }
     }
 
-    /// Records this node's zone, if it was started with another than the catalog has.
+    /// Records this node's zone in the catalog, if the node was started with a different zone.
     pub(crate) fn tick_zone(&mut self) {
         let (node, config) = (self.env.me(), self.env.config());
         let (Some(zone), Some(catalog)) = (&config.zone, self.raft.catalog()) else { return };
@@ -42,8 +42,8 @@ impl Node {
         }
     }
 
-    /// Whether a node without a cluster secret may join with this password, or without one. `None` until the
-    /// users are known.
+    /// Whether a node without a cluster secret may join with `password`, or without a password. `None` until
+    /// the users are known.
     pub fn admits_joiner(&self, password: Option<PasswordDigest>) -> Option<bool> {
         self.frontend.is_administrator(password)
     }

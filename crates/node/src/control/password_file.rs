@@ -1,5 +1,5 @@
-//! Records this node's `--requirepass-file` in the catalog, and thereby applies a new or changed one. The
-//! rules are in [`catalog::password_file`].
+//! Records this node's `--requirepass-file` in the catalog, and thereby applies a new or changed password.
+//! The rules are in [`catalog::password_file`].
 
 use crate::Node;
 use base::GroupId;

@@ -1,11 +1,12 @@
-//! Records the node that Sentinel clients are sent to, so that they stay there when its predecessor returns.
+//! Records the primary, the node that Sentinel clients are sent to, so that the clients stay there when the
+//! previous primary returns.
 
 use crate::Node;
 use catalog::command::CatalogCommand;
 use catalog::state::setting;
 
 impl Node {
-    /// Runs at every heartbeat.
+    /// On the meta group's leader, records a change of the primary in the catalog. Called at every heartbeat.
     pub(crate) fn tick_primary(&mut self) {
         let Some(recorded) = self.led_catalog().map(|catalog| catalog.primary()) else { return };
         if let Some(node) = self.raft.primary(&self.env).filter(|node| *node != recorded) {

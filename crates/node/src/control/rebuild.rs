@@ -1,8 +1,8 @@
 //! Rebuilds the replicas of a dead host on spare members, after `dead-node-timeout`.
 //!
 //! The meta group's leader only changes the placement. Each group's leader then adds the new replica before
-//! it drops the old one, as in any move, so a host that was wrongly taken for dead costs only the copying.
-//! The host stays a member, because its local databases are nowhere else.
+//! it drops the old replica, as in any move, so a host that was wrongly taken for dead costs only the
+//! copying. The host stays a member, because its local databases are nowhere else.
 
 use crate::Node;
 use base::{Duration, NodeId, Time};
@@ -13,21 +13,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The interval between the leader's decisions.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// How long a host must be back before replicas return to it, so that one that keeps crashing gets none.
+/// How long a host must be back before replicas return to it, so that a host that keeps crashing gets none.
 const RETURN_DELAY: Duration = Duration::from_secs(30);
 
 /// The inputs of the leader's decisions.
 #[derive(Debug, Default)]
 pub(crate) struct Rebuilds {
     next: Time,
-    /// When this node was last cut off itself. The silence of others counts from there.
+    /// When this node was itself last cut off. The silence of other nodes counts from this time.
     cut_off_at: Time,
     /// The dead hosts whose lack of a spare has been logged.
     stranded: BTreeSet<NodeId>,
 }
 
 impl Node {
-    /// Runs at every heartbeat.
+    /// On the meta group's leader, plans the rebuilds of dead hosts' replicas, and notes the hosts that have
+    /// returned. Called at every heartbeat.
     pub(crate) fn tick_rebuilds(&mut self) {
         let now = self.env.now();
         if self.raft.outage().is_some() {
@@ -63,7 +64,7 @@ impl Node {
         }
     }
 
-    /// Whether no member has had contact with `node` for the timeout, as far as this one knows.
+    /// Whether no member has had contact with `node` for `dead-node-timeout`, as far as this node knows.
     fn is_dead(&self, node: NodeId) -> bool {
         let timeout = self.raft.view().failover.dead_node_timeout;
         let since =
@@ -80,7 +81,8 @@ impl Node {
         is_steady && self.raft.serves_clients(&self.env, host)
     }
 
-    /// At most one move for each group, and the dead hosts with a replica that has no place.
+    /// Returns at most one rebuild command for each group, and the dead hosts with a replica that fits
+    /// nowhere.
     fn plan_rebuilds(&self, catalog: &Catalog) -> (Vec<CatalogCommand>, BTreeSet<NodeId>) {
         let (mut commands, mut stranded) = (Vec::new(), BTreeSet::new());
         if !catalog.active().any(|(node, _)| self.is_dead(node)) {

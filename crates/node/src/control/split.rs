@@ -1,8 +1,9 @@
 //! Drives the catalog's open split (`docs/decisions/0046-splits.md`).
 //!
-//! The parent's leader has all gateways hold and drain the commands on the slots that move, waits until no
-//! transaction is prepared, and proposes the split. An attempt that takes too long is given up, so that it
-//! delays clients only briefly. The child's first leader tells the catalog, which ends the holds.
+//! The parent's leader asks all gateways to hold and drain the commands on the slots that move. The leader
+//! waits until no transaction is prepared, and proposes the split. An attempt that takes too long is given
+//! up, so that clients are delayed only briefly. The child's first leader reports the split to the catalog,
+//! and the catalog's change ends the holds.
 
 use crate::node::Node;
 use base::{Duration, NodeId, Time};
@@ -13,17 +14,18 @@ use env::wire::PeerMessage;
 use env::wire::split::{SplitMessage, SplitStep};
 use std::collections::BTreeSet;
 
-/// The time that the first attempt may take. It doubles with every failure.
+/// The time that the first attempt may take. The time doubles with every failure.
 const ATTEMPT_TIME: Duration = Duration::from_millis(100);
 
-/// After this many failures, the gateways that haven't drained are left to get errors.
+/// After this many failures, the split goes ahead without the gateways that haven't drained. Their commands
+/// then get errors.
 const FAILURES_MAX: u32 = 4;
 
-/// The pause after an attempt, in multiples of its time.
+/// The pause after a failed attempt, in multiples of an attempt's time.
 const BACKOFF_FACTOR: u32 = 4;
 
-/// The shortest pause, in which the gateways dispatch the commands that they have held. Those would otherwise
-/// be held through all attempts, until their time is up.
+/// The shortest pause between attempts, in which the gateways dispatch the commands that they have held.
+/// These commands would otherwise be held through all attempts, until they time out.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 
 /// The interval at which the child's leader repeats its report to the catalog.
@@ -121,7 +123,7 @@ impl Node {
             return;
         }
         let is_ready = parent.is_some_and(|parent| parent.can_split(&self.env));
-        // Under load this is often so for a moment. It delays an attempt, but must not end one.
+        // Under load, the parent is often applying for a moment. That delays an attempt, but must not end it.
         let is_applying = parent.is_some_and(|parent| parent.is_applying());
         // A database that is being dropped or replaced stays closed until the split has ended.
         let is_urgent = self.raft.view().has_closing_database && self.splitter.has_more_time;
@@ -139,7 +141,7 @@ impl Node {
             attempt.until = now + ATTEMPT_TIME * (1 << FAILURES_MAX);
         }
         if self.raft.view().has_closing_database {
-            // That covers the pause before the next attempt.
+            // The extra `ATTEMPT_TIME` covers the pause before the next attempt.
             self.raft.prioritize_split(open, attempt.until + ATTEMPT_TIME);
         }
         attempt.awaited.retain(|node| *node == self.env.me() || self.env.is_in_contact(*node));
@@ -148,11 +150,12 @@ impl Node {
             attempt.awaited.clear();
         }
         // A proposal that has had no effect was void, or lost with the leadership. The next leader may yet
-        // commit it, so the gateways go on holding.
+        // commit the proposal, so the gateways go on holding.
         if attempt.is_proposed && !is_ready {
             self.splitter.attempt = None;
         } else if !is_ready {
-            // A backup has pinned a snapshot, say. After a full pause, the next one could come first again.
+            // For example, a backup has pinned a snapshot. Shorten the pause: after a full pause, the next
+            // backup could come first again.
             let held = now.since(attempt.since).max(ATTEMPT_TIME);
             self.end_attempt();
             self.splitter.next_attempt = now + held * BACKOFF_FACTOR;

@@ -1,12 +1,12 @@
 //! Rolling upgrades. Nodes are replaced one by one, and a new apply behaviour is enabled only when every
 //! member supports it. Otherwise replicas of one log would diverge.
 //!
-//! The cluster version never falls. `cluster-version-hold` keeps it from rising, so that an upgrade can be
-//! rolled back.
+//! The cluster version never falls. `cluster-version-hold` keeps the version from rising, so that an upgrade
+//! can be rolled back.
 //!
-//! Only the previous release can run beside this one. Below its cluster version, a node must log nothing that
-//! an older member would apply differently, so it leads no group but the meta group, and there it does little
-//! more than raise the version.
+//! Only the previous release can run beside this release. Below the previous release's cluster version, a
+//! node must log nothing that an older member would apply differently. So the node leads no group but the
+//! meta group, and does little more there than raise the version.
 
 use crate::Node;
 use base::GroupId;
@@ -15,8 +15,8 @@ use catalog::settings::upgrade::{VERSION_HOLD, is_held};
 use env::api::Level;
 
 impl Node {
-    /// Raises the cluster version once every member supports a newer one, unless it is held. The meta group's
-    /// leader checks at every heartbeat.
+    /// Raises the cluster version once every member supports a newer version, unless `cluster-version-hold`
+    /// is set. The meta group's leader checks at every heartbeat.
     pub(crate) fn tick_cluster_version(&mut self) {
         if self.env.config().hold_cluster_version {
             self.request_hold();
@@ -36,8 +36,8 @@ impl Node {
         }
     }
 
-    /// Adopts the catalog's cluster version. If this release doesn't support it, the node exits: its replicas
-    /// would diverge from the others.
+    /// Adopts the catalog's cluster version. If this release doesn't support the version, the node exits,
+    /// because its replicas would diverge from the others.
     pub(crate) fn check_version(&mut self) {
         let version = self.raft.catalog().map_or(0, |catalog| catalog.version());
         let (before, awaited_upgrade) = (self.env.cluster_version(), self.env.awaits_upgrade());
@@ -60,8 +60,8 @@ impl Node {
         }
     }
 
-    /// Sets the hold that [`Config::hold_cluster_version`](crate::Config) asks for; only once, so that it can
-    /// be lifted.
+    /// Sets the hold that [`Config::hold_cluster_version`](crate::Config) asks for. The hold is set only
+    /// once, so that an operator can lift it.
     fn request_hold(&mut self) {
         // During startup the catalog may be replaying a hold that has since been lifted.
         let Some(catalog) = self.raft.catalog().filter(|_| self.frontend.is_catalog_current()) else {

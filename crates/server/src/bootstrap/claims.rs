@@ -1,11 +1,12 @@
 //! The guard against a second cluster: a member that has lost its directory and is started without `--join`
-//! would create a new, empty one.
+//! would create a new, empty cluster.
 //!
-//! Its former peers still dial its address; such a connection is a `Claim`. An empty node then joins their
-//! cluster in its old place. A node that has accepted data meanwhile exits, and stays down at this address
-//! until an operator decides. The decision is stored in a file, so that a crash doesn't undo it.
+//! The member's former peers still dial its address; such a connection is a `Claim`. An empty node then joins
+//! the peers' cluster in its old place. A node that has accepted data meanwhile exits, and stays down at this
+//! address until an operator decides. The node stores its decision in a file, so that a crash doesn't undo
+//! the decision.
 //!
-//! A recovered cluster never yields: an operator has given it this address on purpose.
+//! A recovered cluster never yields to a claim: an operator has given that cluster this address on purpose.
 
 use super::early_peers::{EarlyPeer, EarlyPeers};
 use crate::config::Settings;
@@ -56,7 +57,8 @@ pub(super) async fn listen(settings: &Settings, ports: &Ports) -> Result<Option<
     Ok(Some(address.clone()))
 }
 
-/// Watches a running node, and exits or restarts its process when it is alone and claimed.
+/// Watches a running node. If the node is alone in its cluster and another cluster claims its address, exits
+/// or restarts the process.
 pub(super) async fn guard(engine: Rc<Engine<Node>>, settings: Settings) {
     let mut claims = engine.links().claim.subscribe();
     let mut claim = None;

@@ -1,5 +1,6 @@
 //! Address discovery for a node that is a member already: `--join` names places where other members may be
-//! now. A node that `sihai recover` has made a cluster also invites the empty nodes at those places.
+//! now. The only node of a cluster that `sihai recover` has created also invites the empty nodes at those
+//! places.
 
 use crate::clock;
 use crate::engine::Engine;
@@ -65,8 +66,9 @@ pub(super) async fn probe(engine: Rc<Engine<Node>>, hint: String) {
     }
 }
 
-/// While this node is a recovered cluster's only one, tells an empty node at `hint` its address. If it isn't
-/// among that node's initial members, they would otherwise create a second cluster.
+/// While this node is the only member of a recovered cluster, tells an empty node at `hint` this node's
+/// address. If this node isn't among the empty node's initial members, those members would otherwise create a
+/// second cluster.
 pub(super) async fn invite(engine: Rc<Engine<Node>>, hint: String) {
     while engine.status().loading {
         sleep(INVITATION_INTERVAL).await;
@@ -85,7 +87,7 @@ pub(super) async fn invite(engine: Rc<Engine<Node>>, hint: String) {
     }
 }
 
-/// Dials an empty node as if it had been a member, which makes it ask for this node's address.
+/// Dials an empty node as if the empty node had been a member, which makes it ask for this node's address.
 async fn claim(address: &str, links: &Links) -> Option<()> {
     let mut stream = peers::connect(address, links.secret(), links.tls()).await.ok()?;
     let (secret, me) = (&links.secret().bound_to(&stream), links.me().clone());
@@ -99,15 +101,16 @@ async fn claim(address: &str, links: &Links) -> Option<()> {
     handshake::send_address(&mut stream, &own).await.ok()
 }
 
-/// The node at `address`, if it knows the secret. One without a cluster has the id `NONE`.
+/// The identity of the node at `address`, if that node knows the secret. A node without a cluster has the id
+/// `NONE`.
 async fn identify(address: &str, links: &Links) -> Option<Identity> {
     let mut stream = peers::connect(address, links.secret(), links.tls()).await.ok()?;
     let secret = &links.secret().bound_to(&stream);
     handshake::dial(&mut stream, &DialRequest::Joiner, secret, random::bytes()).await.ok()
 }
 
-/// For a node that listens on all addresses: notices that the machine doesn't have the recorded one, as after
-/// a container's restart.
+/// For a node that listens on all addresses: notices that the machine no longer has the address that the
+/// catalog records, as after a container's restart.
 pub(super) async fn watch_own_address(engine: Rc<Engine<Node>>) {
     let is_foreign = |address: SocketAddr| {
         UdpSocket::bind((address.ip(), 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)

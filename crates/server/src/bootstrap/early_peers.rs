@@ -24,7 +24,7 @@ pub(super) enum EarlyPeer {
     Surveyor(Query, Stream),
 }
 
-/// The handshakes in progress. A joining node learns from one that there is no cluster here.
+/// The handshakes in progress. A joining node learns from the handshake that there is no cluster here.
 #[derive(Default)]
 pub(super) struct EarlyPeers {
     handshakes: JoinSet<Option<EarlyPeer>>,

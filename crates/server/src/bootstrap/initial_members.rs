@@ -32,12 +32,13 @@ struct Driver<'a> {
     ports: &'a Ports,
     nonce: u128,
     formation: RefCell<Formation>,
-    /// A member that has dialled this address. It may be unlisted, and all that is left of a cluster.
+    /// The address of a member that has dialled this node. That member may be unlisted, and may be all that
+    /// is left of a cluster.
     claimant: RefCell<Option<String>>,
     logged: RefCell<BTreeMap<String, Time>>,
 }
 
-/// Decides whether to create the cluster or to join it.
+/// Decides whether to create the cluster, or to join an existing cluster.
 pub(super) async fn plan(settings: &Settings, ports: &Ports) -> Result<Plan, String> {
     let dir = &settings.dirs[0];
     let nonce = join::nonce(dir).map_err(|error| error.to_string())?;
@@ -133,8 +134,9 @@ impl Driver<'_> {
         }
     }
 
-    /// The addresses to advertise. A node that would have to guess its host takes that of its entry in the
-    /// list: if that is a name, it takes its old place after losing both its disk and its IP address.
+    /// The addresses to advertise. A node that would have to guess its host takes the host from its entry in
+    /// `--initial-members`. If that host is a name, the node gets its old place back even after losing both
+    /// its disk and its IP address.
     fn addresses(&self, listed: Option<&str>, reachable: IpAddr) -> Addresses {
         let mut settings = self.settings.clone();
         if settings.guesses_address() {
@@ -145,7 +147,7 @@ impl Driver<'_> {
         settings.addresses(client, peer, http, reachable)
     }
 
-    /// Returns only with an error.
+    /// Answers the queries of the other initial members, and records claims. Returns only with an error.
     async fn answer_peers(&self) -> Result<Plan, String> {
         let mut peers = EarlyPeers::default();
         loop {

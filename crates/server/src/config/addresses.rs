@@ -14,8 +14,8 @@ pub(super) struct BindFlags {
 pub(super) const BIND: BindFlags = BindFlags { address: "--bind", port: "--port" };
 pub(super) const HTTP_BIND: BindFlags = BindFlags { address: "--http-bind", port: "--http-port" };
 
-/// The addresses to listen on, at least one if any is given. The first is advertised to other nodes: the
-/// first that isn't loopback, if any.
+/// The addresses to listen on; `None` if none is given. Loopback addresses come last, because the first
+/// address is advertised to other nodes.
 pub(super) fn bind(given: &[String], flags: BindFlags) -> Result<Option<Vec<IpAddr>>, String> {
     if items(given).next().is_none() {
         return Ok(None);
@@ -89,7 +89,7 @@ pub(super) fn initial_members(given: &[String]) -> Result<Vec<String>, String> {
 pub struct Advertised {
     /// A name or an IP address, without brackets.
     pub host: String,
-    /// The port, unless it is the one that the node listens on.
+    /// The port; `None` stands for the port that the node listens on.
     pub port: Option<u16>,
 }
 
@@ -121,7 +121,8 @@ impl Advertised {
     }
 }
 
-/// The names under which the console is served: those of `--http-host`, and those among `addresses`.
+/// The host names under which the console is served: the names of `--http-host`, and the names among
+/// `addresses`.
 pub(super) fn http_hosts(given: &[String], addresses: &[String]) -> Result<Vec<String>, String> {
     // Browsers send international names as Punycode.
     if items(given).any(|name| !is_host(name) || has_port(name) || !name.is_ascii()) {
@@ -142,7 +143,7 @@ fn is_host(host: &str) -> bool {
     !without_brackets(host).is_empty() && without_brackets(host).chars().all(is_allowed)
 }
 
-/// An IPv6 address has colons of its own.
+/// Whether `host` ends with a port. An IPv6 address has colons of its own.
 fn has_port(host: &str) -> bool {
     host.contains("]:") || host.matches(':').count() == 1
 }

@@ -1,4 +1,5 @@
-//! The `SIHAI_*` variables: an empty one counts as unset, and an unknown one gets a warning.
+//! The `SIHAI_*` environment variables. An empty variable counts as unset, and an unknown variable gets a
+//! warning.
 
 use super::{redis_conf, spelling};
 use clap::Command;
@@ -7,7 +8,7 @@ const PREFIX: &str = "SIHAI_";
 /// The variables that belong to no flag, because a flag's value is visible to every user of the machine.
 const PASSWORDS: [&str; 2] = ["SIHAI_AUTH", "SIHAI_FROM_AUTH"];
 
-/// Makes the subcommands ignore empty variables, which templates and Compose files set for what is left out.
+/// Makes the subcommands ignore empty variables, which templates and Compose files set for omitted settings.
 /// An empty `SIHAI_DIR` stays an error: in the default directory, the node would create a new cluster and
 /// seem to have lost its data.
 pub fn ignore_empty(command: Command) -> Command {
@@ -23,7 +24,8 @@ pub fn ignore_empty(command: Command) -> Command {
     })
 }
 
-/// A warning for each `SIHAI_*` variable that no subcommand reads. It names the variable, never its value.
+/// A warning for each `SIHAI_*` variable that no subcommand reads. A warning names the variable, never its
+/// value.
 pub fn warnings(command: &Command) -> Vec<String> {
     let flags = command.get_subcommands().flat_map(Command::get_arguments);
     let known: Vec<&str> = flags.filter_map(|flag| flag.get_env()?.to_str()).chain(PASSWORDS).collect();
@@ -45,7 +47,8 @@ pub fn warnings(command: &Command) -> Vec<String> {
     all
 }
 
-/// Kubernetes sets these in every pod for a service whose name begins with `sihai`.
+/// Whether Kubernetes has set this variable, as it does in every pod for a service whose name begins with
+/// `sihai`.
 fn is_service_link(name: &str) -> bool {
     name.contains("SERVICE_HOST") || name.contains("SERVICE_PORT") || name.contains("_TCP")
 }

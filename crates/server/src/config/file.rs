@@ -16,7 +16,7 @@ pub(super) fn read(path: &Path) -> Result<Options, String> {
     let shown = path.display();
     let bytes = files::read(path, FILE_BYTES_MAX)
         .map_err(|error| format!("the configuration file {shown} can't be read: {error}"))?;
-    // A comment in another encoding is harmless; a value in one is rejected below.
+    // A comment in another encoding is harmless; a value in another encoding is rejected below.
     let text = files::decode(&bytes).unwrap_or_else(|| String::from_utf8_lossy(&bytes).into_owned());
     Options::from_toml(&text)
         .map_err(|error| format!("the configuration file {shown} can't be used: {error}"))

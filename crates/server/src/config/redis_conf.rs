@@ -1,5 +1,5 @@
 //! Recognizes a redis.conf that was given as the configuration file, and says what its directives become in
-//! Sihai. Only names from the table below are shown, never the file's own text: it often holds passwords.
+//! Sihai. Only names from the table below are shown, never the file's own text, which often holds passwords.
 
 use std::fmt::Write;
 
@@ -52,12 +52,13 @@ fn find(name: &str) -> Option<(&'static str, &'static str)> {
     DIRECTIVES.into_iter().find(|(directive, _)| directive.eq_ignore_ascii_case(name))
 }
 
-/// The advice for a Redis directive, if it is a known one.
+/// The advice for a Redis directive, if the directive is known.
 pub(super) fn advice(name: &str) -> Option<&'static str> {
     find(name).map(|(_, advice)| advice)
 }
 
-/// An explanation, if the text has lines of the form `directive value`.
+/// An explanation for the user, if the text looks like a redis.conf, with lines of the form
+/// `directive value`.
 pub(super) fn explain(text: &str) -> Option<String> {
     let mut found = Vec::new();
     for (index, line) in text.lines().enumerate() {

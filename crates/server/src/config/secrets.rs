@@ -4,7 +4,7 @@ use crate::handshake::Secret;
 use client::files::{self, SECRET_BYTES_MAX, read_password};
 use std::path::Path;
 
-/// Shorter secrets can be guessed.
+/// The shortest cluster secret. A shorter secret could be guessed.
 const SECRET_BYTES_MIN: usize = 16;
 
 /// Reads the cluster secret, which is text or random bytes.
@@ -27,8 +27,8 @@ pub(super) fn read_secret(path: &Path) -> Result<Secret, String> {
     Ok(Secret::new(secret.to_vec()))
 }
 
-/// Reads a password that is to be set. A comment or a second line would silently become a part of it, and
-/// lock everybody out.
+/// Reads a password that is to be set, and rejects a file with several lines. A comment or a second line
+/// would silently become a part of the password, and lock everybody out.
 pub(super) fn read_new_password(path: &Path) -> Result<Vec<u8>, String> {
     let password = read_password(path)?;
     if password.contains(&b'\n') {

@@ -4,9 +4,9 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-/// More decimal places could overflow, and add no useful precision.
+/// The most decimal places of a number. More could overflow, and add no useful precision.
 const FRACTION_DIGITS_MAX: usize = 9;
-/// A year. Longer timeouts would overflow the clock when they are added to it.
+/// The longest time, one year. A longer timeout could overflow when it is added to the clock.
 const TIME_MS_MAX: u64 = 365 * 86_400_000;
 
 /// A port number.
@@ -93,7 +93,7 @@ impl FromStr for Memory {
     }
 }
 
-/// `letter_base` is the base of one-letter units: 1000 or 1024.
+/// Parses a number of bytes. `letter_base` is the base of one-letter units: 1000 or 1024.
 fn bytes(text: &str, letter_base: u64) -> Result<u64, String> {
     let unit_bytes = |unit: &str| {
         if matches!(unit, "" | "b") {

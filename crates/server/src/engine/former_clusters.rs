@@ -1,10 +1,10 @@
-//! What the peer port must know of a recovered cluster.
+//! The former clusters of a recovered cluster, whose members the peer port must recognize.
 
 use super::Engine;
 use node::Node;
 
 impl Engine<Node> {
-    /// The clusters that this node's was recovered from, once it has a catalog.
+    /// The clusters that this node's cluster was recovered from; empty until the node has a catalog.
     pub(crate) fn former_clusters(&self) -> Vec<u128> {
         self.core.borrow().former_clusters()
     }

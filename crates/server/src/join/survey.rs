@@ -8,7 +8,7 @@ use base::codec::{DecodeError, Decoder, Encoder};
 use bytes::Bytes;
 use node::formation::{Answer, Query};
 
-/// Follows the kinds of join requests.
+/// The tag of a query. Tags 1 to 3 belong to join requests, which arrive on the same kind of connection.
 const QUERY: u8 = 4;
 const EMPTY: u8 = 3;
 const MEMBER: u8 = 4;

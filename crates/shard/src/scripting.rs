@@ -1,10 +1,10 @@
 //! Runs commands and scripts in a workspace: on the engine's thread if they are short, and otherwise as a
 //! task that the driver runs on a worker. Scripts and libraries are compiled in such tasks too.
 //!
-//! A task's result depends only on the task's contents. The driver hands the task back when it is done.
+//! A task's result depends only on the task's contents. The driver hands the finished task back to the node.
 //!
-//! `step` defines what is run, `execute` runs it, and `host` serves `redis.call`. `effects` and `call_log`
-//! record what a script does besides writing. `read_ahead` guesses which keys a paused script needs next.
+//! `step` defines the steps to run, `execute` runs them, and `host` serves `redis.call`. `effects` and
+//! `call_log` record a script's side effects. `read_ahead` guesses which keys a paused script needs next.
 //! `flush` runs FLUSHDB and FLUSHALL.
 
 use crate::errors::RequestError;
@@ -30,14 +30,14 @@ pub mod host;
 mod read_ahead;
 pub mod step;
 
-/// The stack of a script that can pause, as large as a worker's.
+/// The stack size of a script that can pause, which equals the stack size of a worker.
 const STACK_BYTES: usize = 16 << 20;
 
-/// A Lua interpreter with its compiled scripts. It belongs to one thread.
+/// A Lua interpreter with its compiled scripts. A runner belongs to one thread.
 #[derive(Debug, Default)]
 pub struct ScriptRunner {
     interpreter: Interpreter<ScriptHost>,
-    /// The instructions that its scripts have spent.
+    /// The instructions that the runner's scripts have spent.
     spent: u64,
 }
 
@@ -61,9 +61,9 @@ pub enum Work {
         id: u64,
         /// The script.
         text: Bytes,
-        /// The memory that a memory cap leaves for compiling it.
+        /// The memory that a memory cap leaves for compiling the script.
         allowance: Option<Allowance>,
-        /// Its SHA-1 or the error, once the task has run.
+        /// The script's SHA-1 or the error, once the task has run.
         result: Option<Result<Sha, String>>,
     },
     /// Loads libraries to find their functions.
@@ -79,14 +79,14 @@ pub enum Work {
     },
 }
 
-/// One execution of an optimistic transaction, or the part of it between two pauses.
+/// One execution of an optimistic transaction, or the part of an execution between two pauses.
 #[derive(Debug)]
 pub struct ExecutionTask {
     /// The transaction's id.
     pub id: u64,
     /// The round within the transaction.
     pub round: u32,
-    /// The first two states go to the worker, and the others come back.
+    /// `New` and `Resumed` go to the worker, and the other stages come back from the worker.
     pub state: ExecutionStage,
 }
 
@@ -101,24 +101,25 @@ pub enum ExecutionStage {
         steps: Vec<Step>,
         /// The time, the databases and the node's state.
         context: Arc<ScriptContext>,
-        /// How often it pauses for what it needs. After that it guesses, and must be run again.
+        /// How often the execution may pause for missing keys or answers. After that, the execution guesses,
+        /// and must be run again.
         pauses: u32,
     },
-    /// To be continued with what it has needed.
+    /// To be continued with the keys or answers that the execution has paused for.
     Resumed(PausedExecution, Supplies),
     /// Waiting for keys or answers.
     Paused(PausedExecution, Needs),
     /// Ended.
     Ended(Box<Workspace>, Execution),
-    /// Ended without its workspace, because the system has refused it a stack.
+    /// Ended without its workspace, because the operating system has refused a stack for the execution.
     Lost,
 }
 
-/// An execution that waits in the middle of a command. Dropping it aborts it.
+/// An execution that waits in the middle of a command. Dropping the value aborts the execution.
 pub type PausedExecution = Coroutine<Supplies, Needs, (Box<Workspace>, Execution)>;
 
 impl ScriptRunner {
-    /// A runner for the engine's thread, which stops a script before any step that could stall it.
+    /// A runner for the engine's thread, which stops a script before any step that could stall the engine.
     pub fn for_engine() -> Self {
         Self { interpreter: Interpreter::for_short_scripts(), spent: 0 }
     }
@@ -133,12 +134,12 @@ impl ScriptTask {
         }
     }
 
-    /// The flag that aborts the task. It is set by a kill command or a timeout.
+    /// The flag that aborts the task. A kill command or a timeout sets the flag.
     pub fn kill_flag(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.killed)
     }
 
-    /// Runs the task and stores its result in it.
+    /// Runs the task, and stores the result in `work`.
     pub fn run(&mut self, runner: &mut ScriptRunner) {
         match &mut self.work {
             Work::Execute(task) => {
@@ -157,8 +158,8 @@ impl ScriptTask {
     }
 }
 
-/// The limits for compiling a script or loading a library. A script may run beside that task, so its heap
-/// gets only half of a script's under a memory cap.
+/// The limits for compiling a script or loading a library. A script may run beside such a task, so under a
+/// memory cap the task's heap gets only half as much as a script's heap.
 fn load_limits(allowance: Option<Allowance>, killed: &Arc<AtomicBool>) -> Limits {
     worker_limits(allowance.map(|all| all.zip(all, |bytes, _| bytes / 2)), killed)
 }
@@ -171,7 +172,8 @@ impl ExecutionStage {
             )),
             ExecutionStage::New { workspace, mut steps, context, pauses } => {
                 let killed = Arc::clone(killed);
-                // It needs its own Lua state, because the worker runs other scripts while it waits.
+                // The coroutine needs its own Lua state, because the worker runs other scripts while the
+                // coroutine waits.
                 Coroutine::start(STACK_BYTES, move |yielder| {
                     let place = Place::Coroutine(Rc::new(yielder), Rc::new(Cell::new(pauses)));
                     ScriptRunner::default().execute(workspace, &mut steps, &context, &place, &killed)

@@ -26,7 +26,7 @@ pub struct CallLog {
     pub counts: SmallVec<(CommandId, Count), 4>,
     /// Counts of the errors that the script received and didn't return, by error code.
     pub errors: BTreeMap<String, u64>,
-    /// The last error that the script received. If the script returns it, it is counted as the
+    /// The last error that the script received. If the script returns this error, the error is counted as the
     /// script's reply instead.
     last_error: Vec<u8>,
     /// The calls for MONITOR: database, command and arguments.
@@ -43,7 +43,7 @@ pub struct CallLog {
 pub struct Count {
     /// Calls that were executed.
     pub calls: u32,
-    /// Those of them that returned an error.
+    /// Executed calls that returned an error.
     pub failed: u32,
     /// Calls that were rejected before execution.
     pub rejected: u32,

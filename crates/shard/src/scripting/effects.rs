@@ -1,5 +1,5 @@
-//! The side effects of a script outside the keyspace. Its gateway delivers them once its writes have
-//! committed.
+//! The side effects of a script outside the keyspace. The script's gateway delivers the effects once the
+//! script's writes have committed.
 
 use super::call_log::{CallLog, Count};
 use base::DatabaseId;
@@ -30,7 +30,7 @@ pub struct ScriptEffects {
 /// A published message.
 #[derive(Debug)]
 pub struct Published {
-    /// Whether it was SPUBLISH.
+    /// Whether the message came from SPUBLISH.
     pub is_sharded: bool,
     /// The channel.
     pub channel: Bytes,
@@ -38,8 +38,8 @@ pub struct Published {
     pub message: Bytes,
 }
 
-/// Denials, flushes, and the calls for MONITOR and tracking aren't encoded: a script that has any runs at its
-/// gateway.
+/// Denials, flushes, and the calls for MONITOR and tracking aren't encoded, because a script that has any of
+/// these runs at its gateway.
 impl Encode for ScriptEffects {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.u32(self.published.len() as u32);

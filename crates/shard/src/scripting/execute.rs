@@ -1,7 +1,7 @@
 //! Runs a transaction's steps in order on its workspace.
 //!
-//! Invariant: the write set holds exactly the mutations of the steps that have a result, and those end with
-//! a whole request.
+//! Invariant: the write set holds exactly the mutations of the steps that have a result, and those steps end
+//! with a whole request.
 
 use super::ScriptRunner;
 use super::flush::run_flush;
@@ -24,26 +24,29 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// A script's memory limit on the engine's thread. It also bounds the operators that no hook can interrupt.
+/// A script's memory limit on the engine's thread. The limit also bounds the operators that no hook can
+/// interrupt.
 const INLINE_MEMORY_BYTES_MAX: usize = 4 << 20;
 
 /// A batch takes no further step once it has spent this many instructions.
 pub const BATCH_INSTRUCTIONS_MAX: u64 = 4_000_000;
 
-/// Or once its replies and writes are this large.
+/// A batch takes no further step once its replies and writes are this large.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// Or once it has copied this much from the local replicas, which it keeps until it ends.
+/// A batch takes no further step once it has copied this much from the local replicas, because the batch
+/// keeps the copies until it ends.
 const BATCH_COPIED_BYTES_MAX: u64 = 4 << 20;
 
-/// Where steps run, which determines how they get the keys that aren't loaded.
+/// Where steps run, which determines how the steps get the keys that aren't loaded.
 #[derive(Clone, Debug)]
 pub enum Place {
-    /// On the engine's thread, with a small budget. They load keys from these replicas, and guess the others.
+    /// On the engine's thread, with a small budget. The steps load keys from these replicas, and guess the
+    /// other keys.
     Engine(Rc<dyn Replicas>),
-    /// On a worker. They guess.
+    /// On a worker. The steps guess the missing keys.
     Worker,
-    /// In a coroutine. They pause this many more times, and then guess.
+    /// In a coroutine. The steps pause for missing keys this many more times, and then guess.
     Coroutine(Rc<Yielder<Supplies, Needs>>, Rc<Cell<u32>>),
 }
 
@@ -52,7 +55,7 @@ pub enum Place {
 pub struct Execution {
     /// The results of the first steps.
     pub results: Vec<StepResult>,
-    /// The reason why the next step has none. Without one, all steps have run, or a batch is full.
+    /// The reason why the next step has no result. `None` if all steps have run, or a batch is full.
     pub halt: Option<Halt>,
     /// The missing keys, by the position of the step that first named them.
     pub step_needs: BTreeMap<usize, Needs>,
@@ -69,8 +72,8 @@ impl Execution {
 }
 
 impl ScriptRunner {
-    /// Begins an execution and executes `steps`. After one has missed keys, the rest run speculatively, so
-    /// that their missing keys are fetched in the same round.
+    /// Begins an execution and executes `steps`. After a step has missed keys, the remaining steps run
+    /// speculatively, so that their missing keys are fetched in the same round.
     pub fn execute(
         &mut self,
         mut workspace: Box<Workspace>,
@@ -97,7 +100,7 @@ impl ScriptRunner {
             }
             let mut needs = Needs::default();
             let result = match kind {
-                // Ordinary commands don't check the flag themselves.
+                // Ordinary commands don't check the kill flag themselves.
                 _ if killed.load(Ordering::Relaxed) => Err(failed(StopReason::Killed)),
                 StepKind::Rejected(reply) => {
                     Ok(StepResult { reply: reply.to_vec(), ..StepResult::default() })
@@ -159,7 +162,7 @@ impl ScriptRunner {
         (workspace, execution)
     }
 
-    /// The instructions that its scripts have spent so far.
+    /// The instructions that the runner's scripts have spent so far.
     pub fn spent(&self) -> u64 {
         self.spent
     }
@@ -218,7 +221,7 @@ fn run_command(
     Ok(result)
 }
 
-/// Runs an ordinary command, or an attempt of a blocking one if `has_waited` is given.
+/// Runs an ordinary command, or an attempt of a blocking command if `has_waited` is given.
 fn run_step(
     workspace: &mut Workspace,
     request: &OwnedInvocation,
@@ -252,7 +255,7 @@ fn finish_attempt(workspace: &mut Workspace, invocation: &Invocation<'_>, result
 pub(super) fn worker_limits(allowance: Option<Allowance>, killed: &Arc<AtomicBool>) -> Limits {
     let mut limits = Limits { killed: Arc::clone(killed), ..Limits::default() };
     if let Some(allowance) = allowance {
-        // Lua's heap takes half of the room that the work may fill, and copies and writes the rest.
+        // Lua's heap takes half of the room that the work may fill. Copies and writes take the other half.
         limits.memory_bytes = limits.memory_bytes.min(INLINE_MEMORY_BYTES_MAX.max(2 * allowance.work_bytes));
     }
     limits
@@ -278,8 +281,8 @@ impl Place {
         }
     }
 
-    /// Repeats `run` until it lacks nothing. A coroutine pauses for its needs, to which `widen` may add.
-    /// Elsewhere they are added to `missing`, and keys are guessed.
+    /// Repeats `run` until no key or answer is missing. A coroutine pauses for its needs, which `widen` may
+    /// extend. In the other places, the needs are added to `missing`, and keys are guessed.
     pub(crate) fn satisfy<T>(
         &self,
         workspace: &mut Workspace,
@@ -304,7 +307,7 @@ impl Place {
                 }
                 continue;
             }
-            // If a guess has left the command lacking the same keys, another wouldn't help.
+            // If a guess has left the command lacking the same keys, another guess wouldn't help.
             let can_guess = needs.has_keys_beyond(missing)
                 && needs.questions.is_empty()
                 && !workspace.has_guessed_enough(missing.keys.len());
@@ -321,14 +324,16 @@ impl Place {
     }
 }
 
-/// Why an execution has ended with `halt`. Nearly anything that happens after a guess may be due to it.
+/// The real reason why an execution has ended with `halt`. After a guess, nearly any halt may be due to the
+/// guess, and so counts as missing keys.
 fn cause_of(halt: Halt, workspace: &Workspace, missing: &Needs) -> Halt {
     let is_real = !workspace.is_spoiled() || halt == Halt::Conflict || halt == failed(StopReason::Killed);
     if is_real || missing.is_empty() { halt } else { Halt::Missing(Needs::default()) }
 }
 
-/// Whether an ordinary command can stay in a batch that has `reply_bytes` so far. A receipt logs the replies,
-/// and the expiry of a field must not repeat it.
+/// Whether an ordinary command can stay in a batch that has `reply_bytes` so far. The replies must stay
+/// small, because a receipt logs them. A write to a hash with a field that expires soon must leave the batch,
+/// because the expiry must not force the whole batch to be repeated.
 fn fits_batch(
     workspace: &Workspace,
     command: &OwnedInvocation,

@@ -1,4 +1,4 @@
-//! FLUSHDB and FLUSHALL in a script, or beside one in a transaction.
+//! FLUSHDB and FLUSHALL in a script, or in a transaction that contains a script.
 
 use super::host::ScriptContext;
 use crate::op::Invocation;
@@ -8,7 +8,7 @@ use command::id;
 use command::scatter::check_flush;
 use resp::Writer;
 
-/// Runs a flush command and appends its reply to `out`. Returns the databases that it has emptied.
+/// Runs a flush command and appends its reply to `out`. Returns the databases that the command has emptied.
 pub(super) fn run_flush(
     workspace: &mut Workspace,
     command: &Invocation<'_>,

@@ -24,10 +24,10 @@ use script::host::{LogLevel, NOT_IN_A_JOB};
 use script::{DataUnavailable, Host, ReplyKind};
 use std::sync::Arc;
 
-/// The most that a script may publish. Its messages are held until its commit.
+/// The most bytes that a script may publish. The script's messages are held until its commit.
 const PUBLISHED_BYTES_MAX: usize = 32 << 20;
 
-/// The most that one page of a job may emit.
+/// The most bytes that one page of a job may emit.
 const EMITTED_BYTES_MAX: usize = 64 << 20;
 
 /// A speculative execution ends if it finds fewer than one missing key in this many calls.
@@ -47,10 +47,10 @@ const ARG_OVERHEAD_BYTES: usize = 32;
 pub struct ScriptContext {
     /// The approximate execution time, by which keys expire.
     pub time: UnixMillis,
-    /// What TIME returns to the first step, in microseconds. Each further step is one later: scripts derive
-    /// names from the time, and rely on no two calls seeing the same one.
+    /// The time that TIME returns to the first step, in microseconds. Each further step is one microsecond
+    /// later: scripts derive names from the time, and rely on no two script calls seeing the same time.
     pub script_micros: u64,
-    /// Whether the steps are separate requests, so that the execution may end after any of them.
+    /// Whether the steps are separate requests, so that the execution may end after any request.
     pub is_batch: bool,
     /// Whether to fill `Execution::step_needs`.
     pub reports_step_needs: bool,
@@ -66,7 +66,7 @@ pub struct ScriptContext {
     pub memory_is_full: bool,
     /// The number of other nodes guaranteed to have all earlier acknowledged writes; the reply to WAIT.
     pub acked_replicas: usize,
-    /// The number of disks that are guaranteed to have them, for WAITAOF.
+    /// The number of disks that are guaranteed to have all earlier acknowledged writes, for WAITAOF.
     pub acked_disks: u64,
     /// Whether there are fewer replicas than `min-replicas-to-write` requires.
     pub lacks_replicas: bool,
@@ -96,13 +96,13 @@ pub(crate) struct ScriptHost {
     user: Option<Arc<Access>>,
     read_only: bool,
     allows_oom: bool,
-    /// Whether the script has written. From then on, full memory doesn't reject its commands.
+    /// Whether the script has written. From then on, full memory doesn't reject the script's commands.
     has_written: bool,
     has_selected: bool,
     guard: Option<Arc<dyn CallGuard>>,
     context: Arc<ScriptContext>,
     place: Place,
-    /// What TIME returns, in microseconds.
+    /// The time that TIME returns, in microseconds.
     micros: u64,
     effects: ScriptEffects,
     published_bytes: usize,
@@ -110,11 +110,11 @@ pub(crate) struct ScriptHost {
     denied_bytes: usize,
     /// The size of the emitted commands, if the script may emit any.
     emitted_bytes: Option<usize>,
-    /// What the script has lacked. After the first guess it runs speculatively, so that a loop over a
-    /// thousand keys needs one fetch round instead of a thousand.
+    /// The keys and answers that the script has lacked. After the first guess the script runs speculatively,
+    /// so that a loop over a thousand keys needs one fetch round instead of a thousand.
     missing: Needs,
     speculative_calls: usize,
-    /// Only in a coroutine.
+    /// The read-ahead, which exists only if the script runs in a coroutine.
     read_ahead: Option<ReadAhead>,
     halt: Option<Halt>,
 }
@@ -163,8 +163,8 @@ impl ScriptHost {
         Self { emitted_bytes: Some(0), ..self }
     }
 
-    /// Returns the workspace, the side effects, and the reason if the script was stopped. Adds what it has
-    /// lacked to `missing`.
+    /// Returns the workspace, the side effects, and the reason if the script was stopped. Adds the keys and
+    /// answers that the script has lacked to `missing`.
     pub(super) fn into_parts(mut self, missing: &mut Needs) -> (Box<Workspace>, ScriptEffects, Option<Halt>) {
         self.workspace.in_script = false;
         missing.merge(self.missing);
@@ -252,7 +252,8 @@ impl ScriptHost {
                     return Ok(());
                 }
                 self.workspace.hold_effect(channel.len() + message.len() + ARG_OVERHEAD_BYTES)?;
-                // The message leaves after the commit, so the count is that of the moment before.
+                // The message is sent after the commit, so the count of receivers is from just before the
+                // sending.
                 let count =
                     if self.workspace.can_ask() { self.ask_node(&args[..2], protocol)? } else { None };
                 out.raw(count.as_deref().unwrap_or(b":0\r\n"));
@@ -277,7 +278,8 @@ impl ScriptHost {
         Ok(())
     }
 
-    /// The node's answer to a command, or `None` if the execution can't wait for it and is speculative now.
+    /// The node's answer to a command; `None` if the execution can't wait for the answer, and is speculative
+    /// now.
     fn ask_node(&mut self, args: &[&[u8]], protocol: Protocol) -> Result<Option<Bytes>, Halt> {
         let ask = |workspace: &mut Workspace| workspace.answer(Question::to_node(args, protocol));
         match self.place.satisfy(&mut self.workspace, &mut self.missing, |_| {}, ask) {
@@ -307,7 +309,7 @@ impl ScriptHost {
         })
     }
 
-    /// Ends the transaction if a call depends on an earlier command that would run after it.
+    /// Ends the transaction if a call depends on an earlier command that would run after the call.
     fn check_order(&self, call: &Invocation<'_>) -> Result<(), Halt> {
         let checked = self.guard.as_ref().map_or(Ok(()), |guard| guard.check(call, self.has_selected));
         checked.map_err(|error| Halt::Failed(format!("-{error}\r\n").into()))

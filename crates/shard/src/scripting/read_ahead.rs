@@ -1,6 +1,7 @@
 //! Read-ahead for a script that pauses for each missing key. Scripts mostly walk over a list of names, from a
-//! reply or from their arguments, and build each key from one. When a missing key contains such a name, the
-//! keys for the next names are fetched with it. Other scripts number their keys, in `sequences`.
+//! reply or from their arguments, and build each key from a name. When a missing key contains such a name,
+//! the keys for the next names are fetched together with the missing key. `sequences` handles scripts that
+//! number their keys.
 //!
 //! A wrong guess costs only the fetch: a key that no command accesses isn't validated.
 
@@ -15,13 +16,13 @@ mod sequences;
 /// The number of keys that are fetched ahead.
 const KEYS_AHEAD: usize = 1024;
 
-/// A shorter reply isn't worth parsing.
+/// A reply that is shorter than this isn't worth parsing for names.
 const REPLY_BYTES_MIN: usize = 256;
 
 /// The names that a script may be walking over.
 #[derive(Debug)]
 pub(super) struct ReadAhead {
-    /// Those not used yet, in reverse order.
+    /// The names that the script hasn't used yet, in reverse order.
     names: Vec<Bytes>,
     sequences: Option<Sequences>,
 }
@@ -35,7 +36,7 @@ impl ReadAhead {
         }
     }
 
-    /// Takes the names from a command's reply, if it has more than are left.
+    /// Takes the names from a command's reply, if the reply has more names than are left.
     pub(super) fn record_reply(&mut self, reply: &[u8]) {
         if reply.len() >= REPLY_BYTES_MIN
             && matches!(reply[0], b'*' | b'~')
@@ -50,14 +51,14 @@ impl ReadAhead {
         }
     }
 
-    /// Adds the keys that will probably be needed after a missing one.
+    /// Adds to `needs` the keys that will probably be needed after the missing key.
     pub(super) fn widen(&mut self, needs: &mut Needs) {
         let Some(((database, key), level)) =
             needs.keys.last_key_value().map(|(key, level)| (key.clone(), *level))
         else {
             return;
         };
-        // A guess must not fetch a value of any size.
+        // Don't read whole values ahead: a guessed key's value could have any size.
         if level == FetchLevel::Value {
             return;
         }

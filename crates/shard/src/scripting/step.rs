@@ -20,7 +20,7 @@ const CONTINUES: u8 = 5;
 pub struct Step {
     /// The client's command.
     pub request: OwnedInvocation,
-    /// How it is run.
+    /// How the step is run.
     pub kind: StepKind,
     /// Whether the next step belongs to the same request, so that a batch has both or neither.
     pub continues: bool,
@@ -40,30 +40,30 @@ pub enum StepKind {
     Script(Box<Script>),
     /// As a page of a job.
     Page(Box<crate::job::Page>),
-    /// Not at all: this error reply is already known.
+    /// Not run at all: this error reply is already known.
     Rejected(Bytes),
 }
 
 /// A call of a script or function.
 #[derive(Clone, Debug)]
 pub struct Script {
-    /// Its code.
+    /// The code to run.
     pub code: ScriptCode,
-    /// Its keys and arguments.
+    /// The call's keys and arguments.
     pub call: Call,
     /// The calling user; `None` if unrestricted.
     pub user: Option<Arc<Access>>,
-    /// A further check of its commands on keys.
+    /// A further check of the script's commands on keys.
     pub guard: Option<Arc<dyn CallGuard>>,
 }
 
-/// Can refuse a script's whole transaction because of one of its commands.
+/// A check that can refuse a script's whole transaction because of one of the script's commands.
 pub trait CallGuard: std::fmt::Debug + Send + Sync {
     /// Checks a command before it runs. `has_selected` tells whether the script has called SELECT.
     fn check(&self, call: &Invocation<'_>, has_selected: bool) -> Result<(), String>;
 }
 
-/// The code to run, and what it may do.
+/// The code of a script or function, with its permissions.
 #[derive(Clone, Debug)]
 pub struct ScriptCode {
     /// The script, or the function's library.
@@ -72,30 +72,31 @@ pub struct ScriptCode {
     pub function: Option<String>,
     /// Whether writes are forbidden.
     pub is_read_only: bool,
-    /// Whether it may write while memory is full.
+    /// Whether the code may write while memory is full.
     pub allows_oom: bool,
 }
 
 /// The result of a step that has run to its end.
 #[derive(Debug, Default)]
 pub struct StepResult {
-    /// The reply. If an attempt has found nothing, the arguments to block with follow it.
+    /// The reply. If an attempt has found nothing, the arguments to block with follow the reply.
     pub reply: Vec<u8>,
-    /// What a script has done besides writing.
+    /// A script's side effects outside the keyspace.
     pub effects: ScriptEffects,
     /// For an attempt: the expiry times of its keys, which a requeue restores.
     pub expiries: Vec<(Bytes, UnixMillis)>,
-    /// The keys that an ordinary read has found and missed. The node that executes it counts them.
+    /// The numbers of keys that an ordinary read has found and missed. The executing node counts them in its
+    /// statistics.
     pub lookups: [u64; 2],
-    /// Whether it has added to the write set.
+    /// Whether the step has added to the write set.
     pub has_written: bool,
-    /// Whether it is an attempt that has found nothing.
+    /// Whether the step is an attempt that has found nothing.
     pub(super) is_empty: bool,
 }
 
 impl Step {
-    /// A step for EVAL, FCALL or one of their kin, whose number of keys is valid. `limits` are replaced when
-    /// it runs.
+    /// A step for EVAL, FCALL or one of their variants, whose number of keys is valid. `limits` are replaced
+    /// when the step runs.
     pub fn script(
         request: OwnedInvocation,
         code: ScriptCode,
@@ -122,7 +123,7 @@ impl Step {
         }
     }
 
-    /// The script, if it is one.
+    /// The step's script, if the step is a script.
     pub fn as_script(&self) -> Option<&Script> {
         match &self.kind {
             StepKind::Script(script) => Some(script),
@@ -130,14 +131,14 @@ impl Step {
         }
     }
 
-    /// Sets the guard, if it is a script.
+    /// Sets the guard, if the step is a script.
     pub fn set_guard(&mut self, guard: Arc<dyn CallGuard>) {
         if let StepKind::Script(script) = &mut self.kind {
             script.guard = Some(guard);
         }
     }
 
-    /// The keys that it names.
+    /// The keys that the step names.
     pub fn keys(&self) -> smallvec::SmallVec<&[u8], 4> {
         match &self.kind {
             StepKind::Script(script) => script.call.keys.iter().map(|key| &key[..]).collect(),
@@ -146,12 +147,12 @@ impl Step {
         }
     }
 
-    /// Whether it can change anything.
+    /// Whether the step can change anything.
     pub fn may_write(&self) -> bool {
         self.as_script().map_or(self.request.spec.is_write(), |script| !script.code.is_read_only)
     }
 
-    /// Encodes it for another node. A script is named by its hash, and its text follows only if
+    /// Encodes the step for another node. A script is named by its hash, and its text follows only if
     /// `with_source`.
     pub fn encode(&self, with_source: bool, to: &mut Encoder<'_>) {
         let (mut invocation, mut encoded) = (self.request.invocation(), Vec::new());

@@ -25,7 +25,7 @@ struct Sequence {
 }
 
 impl Sequences {
-    /// Records a missing key, and returns those that will probably follow it.
+    /// Records a missing key, and returns the keys that will probably follow it.
     pub(super) fn predict(&mut self, key: &Bytes) -> Vec<Bytes> {
         if self.0.len() > SEQUENCES_MAX {
             self.0.clear();
@@ -46,7 +46,7 @@ impl Sequences {
 }
 
 impl Sequence {
-    /// Takes the next number, and returns the predicted ones.
+    /// Takes the sequence's next number, and returns the predicted numbers.
     fn advance(&mut self, number: i128) -> Vec<i128> {
         let stride = number - self.last;
         if stride == 0 {

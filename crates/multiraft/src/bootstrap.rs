@@ -15,9 +15,9 @@ use storage::{ChunkInfo, Identity, Op as DiskOp, RecoveredGroup, SnapshotId, Sna
 
 /// The first replica of a new group, with a snapshot of its initial state.
 pub(crate) struct NewGroup {
-    /// The disk operations that create it.
+    /// The disk operations that create the replica.
     pub(crate) ops: Vec<DiskOp>,
-    /// The state that recovery would find after them.
+    /// The state that recovery would find after `ops`.
     pub(crate) recovered: RecoveredGroup,
     /// The initial state machine.
     pub(crate) machine: StateMachine,

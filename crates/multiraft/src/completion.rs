@@ -1,4 +1,5 @@
-//! The queue of finished requests. Those that a former leader hands back are forwarded; the others go up.
+//! The queue of finished requests. The requests that a former leader hands back are forwarded to the new
+//! leader. All other results go to the layers above.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use base::GroupId;
@@ -17,7 +18,7 @@ impl MultiRaft {
         None
     }
 
-    /// Handles an outcome that concerns only this layer. Returns any other.
+    /// Handles an outcome that concerns only this layer, and returns `None`. Any other outcome is returned.
     fn reroute(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, outcome: Outcome) -> Option<Outcome> {
         match (waiter, outcome) {
             (Waiter::Forwarded { id, .. }, outcome) => {
@@ -25,10 +26,10 @@ impl MultiRaft {
                 self.forwarders[group.0 as usize].handle_reply(&mut self.shared.context(io), me, id, outcome);
                 self.dirty_forwarders.insert(group);
             }
-            // The new leader proposes the fence from its own catalog; one forwarded from here might arrive
-            // too late.
+            // The new leader proposes the fence from its own catalog. A fence forwarded from here might
+            // arrive too late.
             (Waiter::Fence { .. } | Waiter::Jobs, Outcome::NotLeader(_)) => {}
-            // Another leader may execute it, and no later command has been sent, so forward it.
+            // Forward the request: another leader may execute it, and no later command has been sent.
             (_, Outcome::NotLeader(Some(request))) => self.forward(io.env, group, waiter, request),
             (Waiter::Piece { transfer, position, end }, outcome) => {
                 self.handle_piece_outcome(io, group, (transfer, position, end), outcome)
@@ -42,8 +43,8 @@ impl MultiRaft {
         None
     }
 
-    /// Forwards the requests that the local replica accepted before it lost leadership. They must precede any
-    /// new request, which may come from the same client.
+    /// Forwards the requests that the local replica accepted before it lost leadership. These requests must
+    /// precede any new request, which may come from the same client.
     #[inline]
     pub(crate) fn preserve_order(&mut self, io: &mut Io, group: GroupId) {
         let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
@@ -68,7 +69,7 @@ impl MultiRaft {
         }
     }
 
-    /// Times out the requests at local replicas. Time spent elsewhere before counts too.
+    /// Times out the requests at local replicas. The time that a request has spent elsewhere counts too.
     pub(crate) fn time_out_requests(&mut self, io: &mut Io) {
         let (now, timeout) = (io.env.now(), io.env.config().request_timeout);
         let is_late = |waiter: Waiter, here_since| now.since(waiter.since().unwrap_or(here_since)) >= timeout;

@@ -29,14 +29,14 @@ use twophase::{ReadId, Rejection, Reply, ReplyBody, Requester};
 pub(crate) struct Confirmations {
     /// Indexed by group.
     groups: Vec<GroupRounds>,
-    /// The forks of searches, which need a round of each of their shards.
+    /// The held forks of searches, by id. A search needs a confirmed round of each of its shards.
     forks: BTreeMap<u64, HeldForks>,
     last_forks_id: u64,
 }
 
 #[derive(Debug, Default)]
 struct GroupRounds {
-    /// The last round that a read has asked for, and the last that has ended.
+    /// The last round that a read has asked for. `ended` is the last round that has ended.
     requested: Round,
     ended: Round,
     /// The latest rounds that were confirmed without a failure in between.
@@ -44,7 +44,8 @@ struct GroupRounds {
     held: VecDeque<Held>,
     /// The number of held reads that have no outcome yet.
     running: usize,
-    /// The reads that were given up while they ran on another thread. Their outcomes must be dropped.
+    /// The reads that were given up while they ran on another thread. Their outcomes must be dropped on
+    /// arrival.
     abandoned: Vec<Waiter>,
 }
 
@@ -55,17 +56,17 @@ struct Held {
     result: HeldResult,
 }
 
-/// Something that waits for a round.
+/// A result that waits for a round of heartbeats.
 #[derive(Debug)]
 pub(crate) enum HeldResult {
-    /// A read. It has no outcome while it runs.
+    /// A read. `outcome` is `None` while the read is running.
     Read { waiter: Waiter, query: Bytes, outcome: Option<Outcome> },
-    /// The replies to consecutive reads of a local client. Its connection keeps them.
+    /// The replies to consecutive reads of a local client. The client's connection keeps the replies.
     Replies(ReplyTicket),
     /// One shard's share of `Confirmations::forks`.
     Forks(u64),
-    /// A follower's request for a point. The point is taken after the round, so that the follower doesn't
-    /// pass it meanwhile.
+    /// A follower's request for a grant. The grant's point is taken after the round, so that the follower
+    /// doesn't apply entries beyond the point in the meantime.
     Grant(NodeId, RequestId),
     /// The validation of a cross-shard read's window.
     Validation(Requester, ReadId),
@@ -96,7 +97,7 @@ impl Confirmations {
         &mut self.groups[at]
     }
 
-    /// Whether no result waits for a round of a group any more.
+    /// Whether a group's `round` has ended, so that no result waits for it any more.
     #[inline]
     pub(crate) fn has_ended(&mut self, group: GroupId, round: Round) -> bool {
         round <= self.of(group).ended
@@ -107,7 +108,8 @@ impl Confirmations {
     pub(crate) fn hold(&mut self, env: &Env, group: GroupId, round: Round, result: HeldResult) {
         let rounds = self.of(group);
         rounds.running += usize::from(matches!(result, HeldResult::Read { outcome: None, .. }));
-        // A read that has waited for its place in the log has an earlier round than the others.
+        // Keep the order of rounds: a read that has waited for its place in the log has an earlier round than
+        // the reads that were held in the meantime.
         let later = rounds.held.iter().rev().take_while(|held| held.round > round).count();
         rounds.held.insert(rounds.held.len() - later, Held { round, since: env.now(), result });
     }
@@ -127,7 +129,7 @@ impl Confirmations {
         }
     }
 
-    /// Forgets a held read that wasn't started, because an earlier attempt of it is still running.
+    /// Forgets a held read that wasn't started, because an earlier attempt of the same read is still running.
     pub(crate) fn forget_attempt(&mut self, group: GroupId, waiter: Waiter) {
         let rounds = self.of(group);
         if let Some(at) = rounds.find_running(waiter) {
@@ -146,14 +148,14 @@ impl GroupRounds {
     }
 }
 
-/// The time at which a leader's lease must hold, if reads may rely on it.
+/// The time at which a leader's lease must hold, or `None` if reads may not rely on leases.
 #[inline]
 pub(crate) fn lease_time(env: &Env) -> Option<Time> {
     let config = env.config();
     (config.lease_reads || base::bug!(config.bugs.reads.always_trusts_lease)).then(|| env.now())
 }
 
-/// The gateway of a forwarded read, and the size of the result that it will get.
+/// The gateway of a forwarded read, and the size of the result that the gateway will get.
 #[inline]
 fn forwarded_bytes(waiter: Waiter, outcome: &Outcome) -> Option<(NodeId, u64)> {
     let (Waiter::Forwarded { session, .. }, Outcome::Done(result)) = (waiter, outcome) else { return None };
@@ -161,8 +163,9 @@ fn forwarded_bytes(waiter: Waiter, outcome: &Outcome) -> Option<(NodeId, u64)> {
 }
 
 impl Context<'_> {
-    /// Call before a read is executed that has asked for `round`. Returns false if that round has failed: the
-    /// read has then failed too, and must not be executed. Otherwise it must end in `complete_read`.
+    /// Registers a read that has asked for `round`. Call this before the read is executed. Returns false if
+    /// the round has failed: the read has then failed too, and must not be executed. Otherwise the caller
+    /// must end the read with `complete_read`.
     #[inline]
     pub(crate) fn begin_read(&mut self, group: GroupId, round: Round, waiter: Waiter, query: &Bytes) -> bool {
         let confirmations = &mut self.shared.confirmations;
@@ -170,7 +173,8 @@ impl Context<'_> {
             let read = HeldResult::Read { waiter, query: query.clone(), outcome: None };
             confirmations.hold(self.env, group, round, read);
         } else if !confirmations.of(group).confirmed.contains(&round.0) {
-            // Later commands of its client may have been answered by the next leader.
+            // Don't hand the read back: the next leader may already have answered its client's later
+            // commands.
             self.complete(group, waiter, Outcome::NotLeader(None));
             return false;
         }
@@ -201,7 +205,8 @@ impl Context<'_> {
         }
     }
 
-    /// Hands a read back whose leader was deposed. Only a client's connection knows its later commands.
+    /// Hands a read back to be repeated, because its leader was deposed. A local client's read goes back to
+    /// the connection, because only the connection knows the client's later commands.
     fn repeat_read(&mut self, group: GroupId, waiter: Waiter, query: Bytes) {
         base::mark!("unconfirmed_read_repeated");
         match waiter {
@@ -257,7 +262,8 @@ impl Context<'_> {
 }
 
 impl Replica {
-    /// Begins to confirm a read that this leader takes now. Returns the round that its result must wait for.
+    /// Begins to confirm the leadership for a read that is taken now. Returns the round that the result must
+    /// wait for, or `None` if the read needs no round.
     #[inline]
     pub(crate) fn confirm(&mut self, cx: &mut Context) -> Option<Round> {
         let Some(round) = self.raft.confirm_read(lease_time(cx.env)) else {
@@ -287,8 +293,8 @@ impl Replica {
         }
     }
 
-    /// Fails the results that have waited too long. A leader keeps its office while its followers are
-    /// stalled.
+    /// Fails the held results that have waited too long. A round may never end, because a leader stays in
+    /// office while its followers are stalled.
     pub(crate) fn time_out_held_results(&mut self, cx: &mut Context, is_late: impl Fn(Waiter, Time) -> bool) {
         let is_late = |held: &Held| match held.result {
             HeldResult::Read { waiter, .. } => is_late(waiter, held.since),
@@ -303,7 +309,8 @@ impl Replica {
         }
     }
 
-    /// Discards all results before this replica is destroyed. Its successor numbers its rounds anew.
+    /// Discards all held results before this replica is destroyed. The group's next replica numbers its
+    /// rounds anew.
     pub(crate) fn discard_held_results(&mut self, cx: &mut Context) {
         while let Some(held) = cx.shared.confirmations.of(self.group).held.pop_front() {
             self.end_held(cx, held.result, Verdict::Deposed);
@@ -334,14 +341,14 @@ impl Replica {
 }
 
 impl MultiRaft {
-    /// Whether this node leads a group, and its reads need no round at the moment.
+    /// Whether this node leads a group, and the group's reads currently need no round of heartbeats.
     #[inline]
     pub fn is_leased(&self, env: &Env, group: GroupId) -> bool {
         self.replica(group).is_some_and(|replica| replica.raft.is_leased(lease_time(env)))
     }
 
-    /// Makes the replies behind `ticket` wait for the round of `read`, if it has one. Returns whether that is
-    /// one more round for them.
+    /// Makes the replies from `ticket` on wait for the round of `read`, if `read` has a round. Returns true
+    /// if the replies weren't waiting for that round yet.
     #[inline]
     pub fn hold_replies(&mut self, env: &Env, read: &LocalRead, ticket: ReplyTicket) -> bool {
         let (Some(round), confirmations) = (read.round, &mut self.shared.confirmations) else { return false };

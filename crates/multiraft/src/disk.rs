@@ -1,4 +1,4 @@
-//! Handles the disk's completions and failures, and hands each to the replica that waits for it.
+//! Handles the disk's completions and failures, and hands each result to the replica that waits for it.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use base::{Entry, GroupId};
@@ -19,18 +19,19 @@ const DISK_FULL: &str = "the disk is full but for its reserve; nothing acknowled
 pub enum DiskEvent {
     /// All writes before this client's WAITAOF are synced.
     Synced(ReplyTicket),
-    /// The files were set aside, in this place, for a client that has this group's replica rebuilt.
+    /// The group's files were set aside, because a client asked to rebuild the replica. The result is their
+    /// new path, or an error.
     SetAside(GroupId, ReplyTicket, Result<String, String>),
     /// A snapshot chunk was read for an export.
     ExportChunk {
-        /// The export.
+        /// The export's id.
         export_id: u64,
         /// The chunk, unless reading it failed.
         bytes: Option<Bytes>,
     },
     /// A snapshot chunk was read for this node's backup.
     BackupChunk {
-        /// Its id.
+        /// The chunk's id.
         id: ChunkId,
         /// The chunk, unless reading it failed.
         bytes: Option<Bytes>,
@@ -42,11 +43,11 @@ pub enum DiskEvent {
 pub struct DiskState {
     /// The size of the WAL.
     pub log_bytes: u64,
-    /// The data directories that have failed, while their mirrors carry on.
+    /// The data directories that have failed. Their mirrors carry on.
     pub degraded: Vec<String>,
     /// The groups whose entries keep the oldest segment of a long WAL alive. They need new snapshots.
     pub(crate) pinned: BTreeSet<GroupId>,
-    /// The number of segments, and whether that was too many when it was reached.
+    /// The number of WAL segments, and whether the WAL counted as too long when it reached that number.
     segments: (u32, bool),
 }
 
@@ -56,7 +57,7 @@ impl MultiRaft {
         &self.disk
     }
 
-    /// Handles a result from the disk. Returns what is left for the front end.
+    /// Handles a result from the disk. Returns an event if the front end has to act on the result.
     pub fn handle_disk_completion(&mut self, io: &mut Io, completion: DiskCompletion) -> Option<DiskEvent> {
         match completion {
             DiskCompletion::Written { token, report } => {
@@ -74,7 +75,7 @@ impl MultiRaft {
                 self.disk.degraded = report.degraded;
                 if report.segments != self.disk.segments.0 {
                     self.disk.segments = (report.segments, self.is_wal_long(io.env, report.segments));
-                    // No snapshot ever frees the entries of these.
+                    // No snapshot ever frees a quarantined group's entries, so relocate them.
                     let stuck =
                         report.oldest_segment_groups.iter().filter(|it| self.quarantined.contains(it));
                     for &group in stuck.filter(|_| self.disk.segments.1) {
@@ -229,8 +230,8 @@ impl MultiRaft {
         None
     }
 
-    /// Cancels a snapshot that finds the disk full, freeing its space so that the log can continue. It is
-    /// retried later.
+    /// Cancels a snapshot that finds the disk full, and frees its space so that the log can continue. The
+    /// snapshot is retried later.
     pub(crate) fn cancel_blocking_snapshot(&mut self, io: &mut Io) {
         let Some((group, snapshot)) = io.env.disk().blocking_snapshot() else { return };
         let cancelled = match self.replicas.get_mut(group.0 as usize) {

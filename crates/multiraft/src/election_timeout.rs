@@ -1,8 +1,9 @@
 //! Follows a change of the cluster's election timeout (`docs/decisions/0057-distance.md`). No node waits for
 //! another.
 //!
-//! Invariant: the timeout in effect and the one on disk both cover every promise that hasn't run out. So they
-//! rise before the promises do, and fall after the last longer one.
+//! A follower promises its leader not to vote for some time. Invariant: the timeout in effect and the timeout
+//! on disk both cover every promise that hasn't run out. So both timeouts rise before the promises do, and
+//! fall only after the last longer promise has run out.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use base::{Duration, Time};
@@ -11,16 +12,16 @@ use env::api::{HEARTBEATS_PER_TIMEOUT_MIN, Level};
 use env::wal::DiskWrite;
 use raft::Promises;
 
-/// The progress of a change.
+/// The progress of a change of the election timeout.
 #[derive(Debug, Default)]
 pub(crate) struct ElectionTimeout {
-    /// That of the catalog.
+    /// The timeout that the catalog specifies.
     pub(crate) wanted: Option<Duration>,
-    /// That of the identity record, once it has changed.
+    /// The timeout in this node's identity record, once it has been changed.
     pub(crate) recorded: Option<Duration>,
-    /// Whether the record is on its way to the disk.
+    /// Whether the identity record is on its way to the disk.
     pub(crate) is_recording: bool,
-    /// When the last promise runs out that was longer than the present ones.
+    /// When the last promise runs out that was longer than the present promises.
     promised_until: Time,
 }
 

@@ -1,4 +1,4 @@
-//! Finds this node's grey failures: those after which it still runs, and still has a majority.
+//! Detects this node's grey failures: failures after which the node still runs, and still has a majority.
 //!
 //! A suspicion becomes a fault once it has lasted, so that an election or a reconnect raises no alarm.
 
@@ -14,10 +14,10 @@ mod starvation;
 
 /// A disk is stalled once it has completed no write for this long.
 const DISK_STALL: Duration = Duration::from_secs(5);
-/// How long a suspicion of a link or a disk must last.
+/// How long a suspicion of a link or a disk must last before it counts as a fault.
 const CONFIRMATION: Duration = Duration::from_secs(3);
 
-/// What the detection remembers.
+/// The state of the detection of grey failures.
 #[derive(Debug, Default)]
 pub(crate) struct FaultDetector {
     suspected_since: BTreeMap<Fault, Time>,
@@ -57,7 +57,7 @@ impl MultiRaft {
             return;
         }
         let former = env.replace_faults(faults.clone());
-        // `check_clock_skew` has logged these, with the offset.
+        // `check_clock_skew` has already logged the clock faults, with the offset.
         let is_clock_logged = env.clock_skewed() || env.clock_agreement().differ;
         for fault in faults.iter().filter(|it| !(former.contains(it) || it.is_of_clock() && is_clock_logged))
         {

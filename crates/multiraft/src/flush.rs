@@ -1,5 +1,5 @@
-//! The groups' share of a flush. Each replica that inputs or `timers` have touched proposes, appends and
-//! persists once for all of them.
+//! The Raft groups' part of a flush. Each replica that inputs or `timers` have touched proposes, appends and
+//! persists once for all these inputs.
 
 use crate::forward::Forwarder;
 use crate::groups::MultiRaft;
@@ -86,7 +86,8 @@ impl MultiRaft {
 
     /// When a replica, a forwarding session or the group commit must next be flushed.
     pub fn deadline(&self, env: &Env) -> Time {
-        // A forwarder in backoff needs a timer; one that waits for a leader is woken by the news of it.
+        // A forwarder in backoff needs a timer. A forwarder that waits for a leader is woken when a leader is
+        // known.
         let busy = self.busy_forwarders.iter().map(|group| &self.forwarders[group.0 as usize]);
         let backoffs = busy.filter_map(Forwarder::deadline).filter(|at| *at > env.now());
         backoffs

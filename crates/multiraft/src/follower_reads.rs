@@ -1,9 +1,9 @@
-//! Reads at followers (`docs/decisions/0058-follower-reads.md`). The leader grants a point: its applied index
-//! and its shard's time. The follower executes its waiting reads at exactly that point, and so gives the
-//! leader's replies. Any obstacle has a read forwarded instead.
+//! Linearizable reads at followers (`docs/decisions/0058-follower-reads.md`). The leader grants a *point*:
+//! its applied index and its shard's time. The follower executes its waiting reads at exactly that point, and
+//! so gives the replies that the leader would give. If anything is in the way, the read is forwarded instead.
 //!
-//! This file takes reads in, `requests` asks for their grants, and `queue` executes them. `cuts` reads
-//! several shards under one grant, and `stale` reads under an earlier one. The leader's side is
+//! This file accepts reads, `requests` asks for their grants, and `queue` executes the reads. `cuts` reads
+//! several shards under one grant, and `stale` reads under an earlier grant. The leader's side is
 //! `replica::grants`.
 
 use crate::groups::{MultiRaft, ReplicaState};
@@ -24,7 +24,7 @@ pub(crate) mod queue;
 mod requests;
 mod stale;
 
-/// A node counts as one that serves reads for this long after the last.
+/// A node counts as serving follower reads for this long after its last such read.
 const ACTIVE_TIME: Duration = Duration::from_secs(60);
 
 /// The state that a node's followers share.
@@ -36,7 +36,7 @@ pub(crate) struct FollowerReads {
     /// A superset of the groups with waiting reads or unreported accesses.
     busy: BTreeSet<GroupId>,
     active_until: Time,
-    /// The buffer for a reply.
+    /// A reusable buffer for one reply.
     reply: Vec<u8>,
     /// The size of the replies since the last flush.
     reply_bytes: usize,
@@ -53,33 +53,36 @@ impl FollowerReads {
 }
 
 impl MultiRaft {
-    /// Whether a read is one for this node's follower, unless something is in its way.
+    /// Whether a command is eligible for this node's follower of `group`. The read may still have to be
+    /// forwarded.
     #[inline]
     pub fn is_follower_read(&self, group: GroupId, spec: &Spec) -> bool {
         self.follower(group).is_some() && suits_followers(spec)
     }
 
-    /// Whether such a read should wait for a grant. One that is likely to be forwarded after it shouldn't.
+    /// Whether an eligible follower read should wait for a grant. A read shouldn't wait if it is likely to be
+    /// forwarded after the grant anyway.
     #[inline]
     pub fn should_await_grant(&self, env: &Env, group: GroupId, invocation: &Invocation<'_>) -> bool {
         self.granting_leader(env, group).is_some_and(|(replica, leader)| {
             let machine = &replica.machine;
             let is_locked =
                 !machine.txns().locks().is_empty() && is_locked(machine, &Op::Command(invocation.clone()));
-            // By the time that the leader is asked.
+            // Predict the wall time at which the request for the grant reaches the leader.
             let is_past_bound =
                 || env.wall().plus(round_trip(env, leader).as_millis() as u64) > machine.time_bound();
             !(is_locked || machine.next_expiry().is_some() && shows_time(invocation.spec) && is_past_bound())
         })
     }
 
-    /// Queues a read for the next grant. Its client's pending commands on that shard must all be such reads.
+    /// Queues a read for the next grant. All pending commands of the client on that shard must be follower
+    /// reads.
     #[inline]
     pub fn await_grant(&mut self, env: &Env, group: GroupId, ticket: ReplyTicket, read: &Invocation<'_>) {
         self.open_batch(env, group).push_read(ticket, read);
     }
 
-    /// Forwards a client's waiting reads, so that its next command can follow them to the leader.
+    /// Forwards a client's waiting reads, so that the client's next command can follow them to the leader.
     pub fn forward_waiting_reads(&mut self, io: &mut Io, group: GroupId, client: ClientId) {
         if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut) {
             replica.forward_reads_of(&mut self.shared.context(io), &[client].into());
@@ -116,16 +119,18 @@ impl MultiRaft {
         self.replica(group).filter(|it| self.view.reads.at_followers && it.is_shard() && !it.raft.is_leader())
     }
 
-    /// That replica and its leader, if a grant is likely to be of use.
+    /// The local follower of a shard and its leader, if a grant is likely to be of use.
     #[inline]
     fn granting_leader(&self, env: &Env, group: GroupId) -> Option<(&Replica, NodeId)> {
         let replica = self.follower(group).filter(|it| it.is_between_entries() && !it.lags(env.now()))?;
         let leader = replica.raft.leader()?.node;
-        // A client reads to learn the outcome of such a write, and only the leader can order the two.
+        // After a write with an unknown outcome, a client reads to learn the outcome. Only the leader can
+        // order that read after the write.
         (!self.forwarders[group.0 as usize].has_write_in_doubt()).then_some((replica, leader))
     }
 
-    /// The reads of a follower for which no request has been sent.
+    /// The follower's batch of reads for which no grant has been requested yet. Creates the batch if
+    /// necessary.
     #[inline]
     fn open_batch(&mut self, env: &Env, group: GroupId) -> &mut queue::Batch {
         let queue = &mut self.replicas[group.0 as usize].active_mut().expect("it follows").read_queue;
@@ -140,7 +145,7 @@ impl MultiRaft {
     }
 }
 
-/// Whether every replica gives the same reply to a command, and it has no effect.
+/// Whether a command has no effect, and gets the same reply from every replica.
 #[inline]
 fn suits_followers(spec: &Spec) -> bool {
     let reports_usage = spec.container() == id::OBJECT || spec.id == id::TOUCH || spec.group == Group::Server;

@@ -8,9 +8,9 @@
 //!
 //! A read must not appear to execute after a later command of its connection. If a later write was sent and
 //! may have been executed, or a later read has been answered, the read is not resent but rejected with
-//! TRYAGAIN. And once a client has the reply to a resent command, replies to earlier attempts of its reads
-//! are ignored: they may be stale. A long read is exempt once its leader has announced, in order, that it has
-//! started: it has seen its keys by then, and later replies may pass its own.
+//! TRYAGAIN. Once a client has the reply to a resent command, replies to earlier attempts of its reads are
+//! ignored, because they may be stale. A long read is exempt once its leader has announced, in order, that
+//! the read has started: the read has seen its keys by then, so later replies may pass its reply.
 //!
 //! A *persistent* write (a blocking command's attempt, a requeue) doesn't expire at `request-timeout` once it
 //! has been sent. The group keeps its reply for as long as the forwarder waits for it, so the outcome is
@@ -42,24 +42,26 @@ mod tests;
 /// resends.
 const RETRY_BACKOFF: Duration = Duration::from_millis(15);
 
-/// Under a memory cap, the reply to a write is acknowledged at once from this size on.
+/// Under a memory cap, a write's reply of at least this size is acknowledged at once, so that the replicas
+/// can drop their cached copies.
 const LARGE_REPLY_BYTES: usize = 64 << 10;
 
 /// A request that is unanswered for this long may have been lost, and is resent.
 const RESEND_AFTER: Duration = Duration::from_millis(700);
 
-/// While large replies arrive, it may be waiting for its leader's link, and gets up to this much more time.
+/// While large replies arrive, a request's reply may be waiting for the leader's link. The request is then
+/// resent up to this much later.
 const LINK_WAIT_MAX: Duration = Duration::from_millis(1500);
 
-/// A persistent write expires if one reachable leader leaves it unanswered for this long: it blocks every
-/// write behind it.
+/// A persistent write expires if one reachable leader leaves it unanswered for this long, because it blocks
+/// every write behind it.
 const PERSISTENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The timeout of sent requests while their leader is sending a long frame.
 const LONG_REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The send window: at most this many request bytes, or one request, are in flight to a leader. All groups
-/// share one link, and this bounds its backlog.
+/// share one link, and the window bounds the link's backlog.
 const WINDOW_BYTES: usize = 1 << 20;
 
 /// On the wire, a request id carries [`PendingRequest::attempt`] above this many bits.
@@ -79,33 +81,34 @@ pub(crate) struct Forwarder {
     pending: VecDeque<PendingRequest>,
     /// The number of requests at the front of `pending` that were sent to `target`.
     sent: usize,
-    /// Their total payload size.
+    /// The total payload size of the `sent` requests.
     in_flight_bytes: usize,
     /// Requests that met a long-held lock, in the order of their retries.
     lock_retries: VecDeque<LockRetry>,
     target: Option<NodeId>,
-    /// The reachable leader, and since when it has been that.
+    /// The reachable leader, and since when that node has been the reachable leader.
     leader_since: Option<(NodeId, Time)>,
-    /// The node that replies are due from, and how many, if none is lost.
+    /// The node that replies are due from, and how many are due if none is lost.
     replies_due: (Option<NodeId>, usize),
-    /// The current backoff is due to an `OutOfOrder` outcome: the leader lacked an earlier write, which it
-    /// had rejected.
+    /// Whether the current backoff is due to `OutOfOrder`: the leader lacked an earlier write, which it had
+    /// rejected.
     after_gap: bool,
-    /// When such a backoff was last ended early.
+    /// When a backoff after `OutOfOrder` was last ended early.
     resumed_at: Option<Time>,
     not_before: Time,
-    /// When the local replica was last seen held up by a long write. So was its leader, and the timeouts of
-    /// sent requests count from then.
+    /// When the local replica was last seen held up by a long write. The leader was held up too, so the
+    /// timeouts of sent requests count from this time.
     held_up_at: Time,
-    /// When the first request was last a started read that was answered. The other started reads queue behind
-    /// it at the leader, and that time doesn't count against their timeouts.
+    /// When a started read at the front of `pending` was last answered. The other started reads queue behind
+    /// that read at the leader, and their time in this queue doesn't count against their timeouts.
     reads_advanced_at: Time,
     /// How often the unanswered requests have been rewound for resending.
     rewinds: u64,
     /// For clients with resent commands: the value of `rewinds` when the request behind their latest accepted
     /// reply was sent.
     accepted_rewind: BTreeMap<ClientId, u64>,
-    /// After a write with an unknown outcome: the id from which a request's success shows that it is decided.
+    /// Set after a write with an unknown outcome. Once a request with this id or a later id succeeds, the
+    /// write is known to be decided.
     in_doubt_until: Option<u64>,
 }
 
@@ -116,22 +119,26 @@ struct PendingRequest {
     since: Time,
     body: ForwardOp,
     persistent: bool,
-    /// When it was last sent. Once sent, it may have been executed.
+    /// When the request was last sent. Once sent, it may have been executed.
     sent_at: Option<Time>,
-    /// Every transmission so far was rejected, so it is known not to have been executed.
+    /// Whether every transmission so far was rejected, so that the request is known not to have been
+    /// executed.
     not_executed: bool,
-    /// It was resent without a reply to the previous transmission.
+    /// Whether the request was resent without a reply to the previous transmission.
     resent: bool,
-    /// A later request of the same client has been answered. A read can't be resent, and no request can be
-    /// retried at the back of the queue.
+    /// Whether a later request of the same client has been answered. An overtaken read can't be resent, and
+    /// no overtaken request can be retried at the back of the queue.
     overtaken: bool,
-    /// That later request was a read, so a reply to this one could show newer state than that one saw.
+    /// Whether a read has overtaken this read, whose reply could then show newer state than the later read
+    /// saw.
     overtaken_by_read: bool,
-    /// That reply was to an earlier attempt, so the order of the latest attempts proves nothing.
+    /// Whether the overtaking reply was to an earlier attempt, so the order of the latest attempts proves
+    /// nothing.
     overtaken_by_earlier_attempt: bool,
     /// For a client's read: the number of rewinds since it was first sent.
     attempt: u8,
-    /// It is a long read whose latest attempt the target has started, so its late reply is no sign of a loss.
+    /// Whether the target has started this long read's latest attempt, so that a late reply is no sign of a
+    /// loss.
     is_started: bool,
 }
 
@@ -195,8 +202,8 @@ impl Forwarder {
         self.next_id += 1;
     }
 
-    /// Lets the read that was just queued pass other clients' writes, unless it must follow one of its own
-    /// client. `has_pending`: that client has earlier commands at this group.
+    /// Lets the read that was just queued pass other clients' writes, unless it must follow a write of its
+    /// own client. `has_pending` says whether that client has earlier commands at this group.
     pub(crate) fn check_independence(&mut self, ticket: ReplyTicket, has_pending: bool) {
         let mut queued = self.pending.iter_mut().rev();
         if let Some(PendingRequest {
@@ -221,8 +228,9 @@ impl Forwarder {
         }
     }
 
-    /// Replaces the attempt of blocking command `id` with one that finds nothing. It keeps its sequence
-    /// number, so if the original was executed, the group still returns that reply.
+    /// Replaces the pending attempt of blocking command `id` with an operation that finds nothing. The
+    /// sequence number stays, so if the original attempt was executed, the group still returns the original
+    /// reply.
     pub(crate) fn cancel_attempt(&mut self, id: u64) {
         let mut nothing = Vec::new();
         encode_op(&mut nothing, &Op::Reject(NIL_REPLY));
@@ -305,8 +313,8 @@ impl Forwarder {
         due
     }
 
-    /// Whether the former target will probably soon answer a long read that a later command of its client may
-    /// have passed. A resend would have to reject that read.
+    /// Whether the former target will probably soon answer a long read that a later command of the same
+    /// client may have passed. Waiting is better then, because a resend would have to reject the read.
     fn awaits_started_read(&self, env: &Env) -> bool {
         let (Some(former), 1..) = self.replies_due else { return false };
         let mut clients = BTreeSet::new();
@@ -316,7 +324,7 @@ impl Forwarder {
         started.filter_map(|it| it.sent_at).min().is_some_and(|at| env.now().since(at) < RESEND_AFTER)
     }
 
-    /// Handles a reply. A request that it doesn't complete stays queued.
+    /// Handles a leader's reply. If the reply doesn't complete its request, the request stays queued.
     pub(crate) fn handle_reply(&mut self, cx: &mut Context, from: NodeId, id: u64, outcome: Outcome) {
         if cx.env.tracer().is_on() && from != cx.env.me() {
             let name = TraceKey::Span(self.group, SpanId::Request { session: cx.env.session(), id });
@@ -333,7 +341,8 @@ impl Forwarder {
         }
     }
 
-    /// The leader has forked a long or cold read. Returns its waiter, and the number of pending requests.
+    /// Handles the notice that the leader has forked a long or cold read. Returns the read's waiter, and the
+    /// number of pending requests.
     pub(crate) fn handle_read_started(&mut self, from: NodeId, wire_id: u64) -> Option<(Waiter, usize)> {
         let pos = self.pending.binary_search_by_key(&without_attempt(wire_id), |pending| pending.id).ok()?;
         let is_in_order = self.target == Some(from) && pos < self.sent;
@@ -349,7 +358,8 @@ impl Forwarder {
         Some((read.waiter, self.pending.len()))
     }
 
-    /// The link to `node` broke: requests sent to it may be lost.
+    /// Handles a broken link to `node`. The requests that were sent to `node` may be lost, and will be
+    /// resent.
     pub(crate) fn handle_link_down(&mut self, node: NodeId) {
         if self.target == Some(node) {
             self.target = None;
@@ -357,11 +367,11 @@ impl Forwarder {
         }
     }
 
-    /// Fails the requests that have timed out and, with a `refusal`, those that can't have had an effect. A
-    /// write that was sent may have been executed, so its outcome is unknown.
+    /// Fails the requests that have timed out. With a `refusal`, also fails the requests that can't have had
+    /// an effect. A write that was sent may have been executed, so its outcome is unknown.
     pub(crate) fn expire(&mut self, cx: &mut Context, refusal: Option<&RequestError>) {
         let timeout = cx.env.config().request_timeout;
-        // A long frame from the leader may be the reply, or be ahead of it on the link.
+        // A long frame from the leader may be the awaited reply, or be ahead of the reply on the link.
         let long_frame_at = self.target.and_then(|node| cx.env.peers().get(&node)?.long_frame_at());
         let is_receiving = long_frame_at.is_some_and(|at| cx.env.now().since(at) <= RESEND_AFTER);
         let expired: Vec<u64> = self
@@ -489,8 +499,8 @@ impl Forwarder {
         self.accepted_rewind.retain(|client, _| readers.contains(client));
     }
 
-    /// Whether to accept the reply to this attempt of a read: not if the client already has a reply to a
-    /// later transmission.
+    /// Whether to accept the reply to this attempt of a read. The reply is ignored if the client already has
+    /// a reply to a later transmission.
     fn accept_reply(&mut self, pos: usize, attempt: u8) -> bool {
         let PendingRequest { waiter: Waiter::Client(ticket), attempt: last @ 1.., .. } = self.pending[pos]
         else {
@@ -523,7 +533,7 @@ impl Forwarder {
             self.reads_advanced_at = cx.env.now();
         }
         let is_latest = self.pending[pos].wire_id() == wire_id;
-        // This node's own replica doesn't announce a long read, but gets the requests in order.
+        // This node's own replica doesn't announce a long read, but it gets the requests in order.
         let began_in_order = (self.pending[pos].is_started || from == cx.env.me())
             && is_latest
             && !self.pending[pos].overtaken_by_earlier_attempt;
@@ -540,7 +550,8 @@ impl Forwarder {
             Outcome::NotLeader(_) | Outcome::OutOfOrder => {
                 let is_gap = matches!(outcome, Outcome::OutOfOrder);
                 self.pending[pos].not_executed = !self.pending[pos].resent;
-                // Only the current target's reply triggers a backoff; a former target says nothing about it.
+                // Only the current target's reply triggers a backoff; a former target's reply may be
+                // outdated.
                 if self.target == Some(from) {
                     self.back_off(cx.env);
                     self.after_gap = is_gap;
@@ -557,7 +568,7 @@ impl Forwarder {
                 base::mark!("old_leader_rejection_ignored");
             }
 
-            // Resent until the group's log has the outcome.
+            // A persistent write is resent until the group's log has its outcome.
             Outcome::Unknown if self.pending[pos].persistent => {}
             Outcome::Rejected(RequestError::Locked) => self.handle_locked(cx, id),
             outcome => {
@@ -573,8 +584,8 @@ impl Forwarder {
         }
     }
 
-    /// Marks the earlier requests of an answered request's client. Earlier reads were either executed before
-    /// it or can't be executed any more: they would show state that the later command hadn't seen.
+    /// Marks the earlier requests of the `answered` request's client as overtaken. An overtaken read must not
+    /// be executed again, because it would show state that the later command hadn't seen.
     fn mark_overtaken(&mut self, answered: &PendingRequest, is_done: bool, is_latest: bool) {
         let Waiter::Client(by) = answered.waiter else { return };
         self.overtake_retries(answered);
@@ -589,8 +600,8 @@ impl Forwarder {
         }
     }
 
-    /// A resent write may have been rejected at first, and the reads behind it answered without its effect.
-    /// Only their latest attempt counts.
+    /// After a resent write is answered, accepts only the latest attempts of its client's reads. The write
+    /// may have been rejected at first, and the reads behind it answered without its effect.
     fn mark_written(&mut self, answered: &PendingRequest) {
         if let PendingRequest {
             waiter: Waiter::Client(by),
@@ -625,7 +636,7 @@ impl Forwarder {
         self.not_before = env.now() + RETRY_BACKOFF;
     }
 
-    /// Whether this is a read with an unanswered earlier write of the same client.
+    /// Whether the request at `pos` is a read that follows an unanswered write of the same client.
     fn follows_pending_write(&self, pos: usize) -> bool {
         let PendingRequest { waiter: Waiter::Client(by), body: ForwardOp::Read { .. }, .. } =
             &self.pending[pos]

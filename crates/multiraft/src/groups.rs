@@ -1,8 +1,8 @@
 //! `MultiRaft`: the table of groups, with this node's replica of each.
 //!
-//! `catalog_view` caches what the catalog says about the groups, `lifecycle` creates and destroys replicas,
-//! `children` those of new shards, `damage` keeps unreadable ones, `local` is the group that only this node
-//! has, and `probe` serves the simulator's checkers.
+//! `catalog_view` caches what the catalog says about the groups. `lifecycle` creates and destroys replicas,
+//! and `children` creates the replicas of new shards. `damage` and `quarantine` keep replicas that can't be
+//! trusted. `local` is the group that only this node has, and `probe` serves the simulator's checkers.
 
 use crate::disk::DiskState;
 use crate::faults::FaultDetector;
@@ -46,11 +46,11 @@ pub use probe::{Probe, SplitProbe};
 pub struct MultiRaft {
     /// The state that the replicas share.
     pub(crate) shared: Shared,
-    /// Indexed by group.
+    /// This node's replicas, indexed by group.
     pub(crate) replicas: Vec<ReplicaState>,
     /// The replicas' deadlines.
     pub(crate) timers: Timers,
-    /// Indexed by group.
+    /// The forwarding sessions, indexed by group.
     pub(crate) forwarders: Vec<Forwarder>,
     /// The forwarding sessions that must be flushed.
     pub(crate) dirty_forwarders: BTreeSet<GroupId>,
@@ -64,7 +64,8 @@ pub struct MultiRaft {
     pub(crate) active_expire: bool,
     /// `min-replicas-to-write`.
     pub(crate) replicas_min: usize,
-    /// Whether this node was given `--lease-reads yes`, until that is compared with the cluster's setting.
+    /// Whether this node was started with `--lease-reads yes`. Cleared after the comparison with the
+    /// cluster's setting.
     was_started_with_leases: bool,
     /// Best eviction candidates sampled so far (approximate LRU/LFU, as in Redis).
     pub(crate) eviction_pools: EvictionPools,
@@ -72,7 +73,7 @@ pub struct MultiRaft {
     pub(crate) start_progress: crate::startup::progress::StartProgress,
     /// Whether CLIENT PAUSE has suspended expiry.
     pub(crate) expiry_paused: bool,
-    /// Whether a tick is wanted before the next regular one.
+    /// Whether a tick is wanted before the next regular tick.
     pub(crate) wants_tick: bool,
     pub(crate) disk: DiskState,
     pub(crate) capacity: Capacity,
@@ -88,15 +89,16 @@ pub struct MultiRaft {
     /// The newest generation of each group that has had a replica here.
     pub(crate) generations: BTreeMap<GroupId, u32>,
     set_aside: damage::SetAside,
-    /// A member has reported that this node was removed.
+    /// When a member first reported that this node was removed from the cluster.
     pub(crate) removal_noticed_at: Option<Time>,
-    /// The members that have reported it.
+    /// The members that have reported this node's removal.
     pub(crate) rejected_by: BTreeSet<NodeId>,
-    /// The removed nodes that may hand over their available data, each until this time.
+    /// The removed nodes that may hand over their available data, each with the time at which that permission
+    /// ends.
     pub(crate) readmitted: BTreeMap<NodeId, Time>,
     /// When to check next for lost replicas that need a replacement.
     pub(crate) next_replace_check: Time,
-    /// The group that began a snapshot last.
+    /// The group that has most recently begun a snapshot.
     pub(crate) last_snapshotted: GroupId,
     pub(crate) started_at: Time,
     pub(crate) next_heartbeat: Time,
@@ -125,8 +127,8 @@ pub enum ReplicaState {
 }
 
 impl MultiRaft {
-    /// Begins to load the recovered replicas. `peers` are the members known when the node joined; they are
-    /// needed for its first start only.
+    /// Begins to load the recovered replicas. `peers` are the members that were known when the node joined.
+    /// Only the node's first start needs them.
     pub fn new(
         io: &mut Io,
         identity: &Identity,
@@ -228,7 +230,7 @@ impl MultiRaft {
 }
 
 impl ReplicaState {
-    /// Whether there is no replica that takes part in its group, or is about to.
+    /// Whether the replica is absent or damaged, and so neither takes part in its group nor is about to.
     pub fn is_lost(&self) -> bool {
         matches!(self, ReplicaState::Absent | ReplicaState::Damaged(_))
     }

@@ -1,5 +1,5 @@
 //! Gives every local replica the search indexes that the catalog defines, and builds them in slices between
-//! the node's other work. Followers build theirs too, so that a new leader can search at once.
+//! the node's other work. Followers build their indexes too, so that a new leader can search at once.
 
 use crate::follower_reads::cuts::CutResult;
 use crate::groups::{MultiRaft, ReplicaState};
@@ -25,14 +25,14 @@ mod rebuilds;
 use memory::Rationing;
 pub(crate) use rebuilds::Established;
 
-/// The bytes of `inline_work_bytes_max` that take about as long as one step of a search.
+/// Converts `inline_work_bytes_max` to steps: this many bytes take about as long as one step of a search.
 const BYTES_PER_STEP: u64 = 20;
-/// A write indexes only this fraction of those bytes at once, since each word takes a lookup.
+/// A write indexes only this fraction of `inline_work_bytes_max` at once, since each word takes a lookup.
 const BYTES_PER_INDEXED_BYTE: u64 = 8;
 
-/// The pause after a slice, of about a millisecond, while the node has other work.
+/// The pause after each slice of a build while the node has other work. A slice takes about a millisecond.
 const BUSY_PAUSE: Duration = Duration::from_millis(2);
-/// It has other work for this long after a command, whose client is likely to send another.
+/// A node counts as busy for this long after a command, because the client is likely to send another.
 const BUSY_FOR: Duration = Duration::from_millis(20);
 
 const BUILDS_PAUSED: &str = "the search indexes aren't built any further, because this node's memory cap leaves no room for \
@@ -41,16 +41,17 @@ const BUILDS_PAUSED: &str = "the search indexes aren't built any further, becaus
 /// The definitions, and the progress of the builds.
 #[derive(Debug, Default)]
 pub(crate) struct Indexing {
-    /// By id. `None` if this release can't parse it.
+    /// The index definitions, by id. A definition is `None` if this release can't parse it.
     definitions: BTreeMap<u64, Option<Definition>>,
     of_shards: Arc<[Definition]>,
     of_local_group: Arc<[Definition]>,
     /// The groups whose indexes have work.
     unfinished: BTreeSet<GroupId>,
     next_slice_at: Time,
-    /// Whether a slice has just run. Only the next flush knows when it has ended.
+    /// Whether a slice has just run. The pause begins at the next flush, which knows when the slice has
+    /// ended.
     has_run: bool,
-    /// The node's commands at the last slice.
+    /// The node's count of commands at the last slice.
     commands: u64,
     busy_until: Time,
     rationing: Rationing,
@@ -71,7 +72,7 @@ impl Indexing {
     }
 }
 
-/// An index of a shard, as its gateway's catalog has them.
+/// A request to fork one index on one shard, with the slots and the epoch that the gateway's catalog has.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ForkRequest {
     database: DatabaseId,
@@ -104,7 +105,7 @@ impl Shared {
     /// Does a shard's part of a search, or else returns it as a task for another thread.
     pub(crate) fn try_search(&mut self, env: &Env, mut work: Work) -> Result<Bytes, Box<Task>> {
         self.try_inline(env, &mut work).ok_or_else(|| {
-            // Before its gateway gives up, so that the client learns the cause.
+            // Time out before the gateway gives up, so that the client learns the cause.
             let limit = env.config().request_timeout * 4 / 5;
             let deadline = env.now() + work.timeout().map_or(limit, |it| it.min(limit));
             let own = |bytes, _| self.turns.share_of(bytes, usize::MAX);
@@ -129,7 +130,8 @@ impl Shared {
             .for_each(|(_, task)| task.cancel());
     }
 
-    /// A read may pin an index, which takes memory and must expire.
+    /// Wakes a group after a read if it has indexes: the read may have made a pin, which takes memory and
+    /// must expire.
     #[inline]
     pub(crate) fn wake_if_indexed(&mut self, group: GroupId, machine: &StateMachine) {
         if !machine.indexes().is_empty() {
@@ -154,8 +156,9 @@ impl MultiRaft {
         self.parsed_definitions().any(|it| it.database == database && it.schema.covers(key))
     }
 
-    /// Forks an index on all its shards in one step, if this node leads them, needs no round, and no shard
-    /// has a prepared write. As for a split local read, the forks show each transaction whole or not at all.
+    /// Forks an index on all its shards in one step. That requires that this node leads the shards, that it
+    /// needs no round of heartbeats, and that no shard has a prepared write. As for a split local read, the
+    /// forks show each transaction whole or not at all.
     pub fn fork_index(
         &mut self,
         io: &mut Io,
@@ -167,8 +170,8 @@ impl MultiRaft {
         is_leased.then(|| self.fork_at_leaders(io, &requests))?
     }
 
-    /// Like `fork_index` for several indexes, if their shards need rounds. Returns whether it has forked
-    /// them. The forks come from `poll_cut` once the rounds are confirmed.
+    /// Like `fork_index`, but for several indexes, and for shards that need a round of heartbeats. Returns
+    /// whether the indexes were forked. The forks come from `poll_cut` once the rounds are confirmed.
     pub fn fork_and_confirm<'a>(
         &mut self,
         io: &mut Io,
@@ -214,8 +217,8 @@ impl MultiRaft {
             .collect()
     }
 
-    /// Does a gateway's part of a search. If that takes long, it runs on another thread, its output goes to
-    /// `waiter`, and the error can cancel it.
+    /// Does a gateway's part of a search, and returns its output. Work that takes long runs on another thread
+    /// instead: the output then goes to `waiter`, and the returned `Err` can cancel the work.
     pub fn run_search(&self, env: &mut Env, mut work: Work, waiter: Waiter) -> Result<Bytes, Cancellation> {
         self.shared.try_inline(env, &mut work).ok_or_else(|| {
             let task = Task::new(work).within(self.allowance(env));
@@ -288,7 +291,7 @@ impl MultiRaft {
         (0..self.replicas.len() as u32).for_each(|group| self.tick_indexes(env, GroupId(group)));
     }
 
-    /// Runs one slice of the builds, if that is due. The indexes that searches wait for come first.
+    /// Runs one slice of the builds, if a slice is due. The indexes that searches wait for come first.
     #[inline]
     pub(crate) fn build_indexes(&mut self, env: &mut Env) {
         self.pause_builds_if_full(env);

@@ -8,7 +8,7 @@ use env::request::Waiter;
 use keyspace::ChangedKey;
 use shard::op::RequestId;
 
-/// A changed key, with its author if that is one of this node's clients.
+/// A changed key, with the client that changed it if that client is connected to this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyChange {
     /// The key, or all keys.

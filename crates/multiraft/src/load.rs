@@ -15,11 +15,11 @@ pub(crate) struct LoadMeter {
     cpu_us: Option<u64>,
     requests: BTreeMap<GroupId, u64>,
     last_sampled: GroupId,
-    /// The cuts that were found among the keys of shards, each with the shard that it had split off last.
+    /// The split points found by sampling keys, by shard and by the child that the shard had split off last.
     cuts: BTreeMap<(GroupId, Option<GroupId>), Slot>,
     /// The placement epoch at which this node's balancer has last had nothing to do.
     balanced_epoch: u64,
-    /// Why, if something needs doing.
+    /// Why the balancer did nothing at `balanced_epoch`, if something needed doing.
     obstacle: Option<String>,
 }
 
@@ -32,7 +32,7 @@ impl MultiRaft {
         let led: Vec<&Replica> = self.replicas().filter(|it| it.is_serving() && it.is_shard()).collect();
         let led_keys =
             led.iter().filter(|_| settings.splits).filter_map(|it| Some((*it, it.machine.keyspace()?)));
-        // A visit of keys delays clients, so each report makes only one.
+        // Sampling a shard's keys delays clients, so each report samples only one shard.
         let uncut =
             led_keys.filter(|(_, keys)| keys.memory_bytes() > 0 && cut_of(&keys.bytes_by_page()).is_none());
         let sampled = uncut.min_by_key(|(it, _)| (it.group <= before.last_sampled, it.group));
@@ -82,19 +82,19 @@ impl MultiRaft {
         Some(load)
     }
 
-    /// Records that the balancer does nothing at this placement epoch, and why if it should.
+    /// Records that the balancer does nothing at this placement epoch. `obstacle` says why, if it should act.
     pub fn record_balanced(&mut self, epoch: u64, obstacle: Option<String>) {
         (self.load.balanced_epoch, self.load.obstacle) = (epoch, obstacle);
     }
 
-    /// That reason, if this node runs the balancer.
+    /// Why the balancer can't act although it should, if this node runs the balancer.
     pub fn balancer_obstacle(&self) -> Option<&str> {
         let is_current =
             self.is_serving(GroupId::META) && self.catalog()?.epoch() == self.load.balanced_epoch;
         self.load.obstacle.as_deref().filter(|_| is_current)
     }
 
-    /// Whether this node runs the balancer, and that may yet move something.
+    /// Whether this node runs the balancer, and the balancer may still move something.
     pub fn is_balancing(&self) -> bool {
         self.catalog().filter(|_| self.is_serving(GroupId::META)).is_some_and(|catalog| {
             catalog.is_weighted()

@@ -1,5 +1,5 @@
-//! Reads of a local replica's state that need mutable access, but neither a proposal nor a leader. They
-//! change no replicated data. What they see may be stale, and the caller must allow for that.
+//! Reads of a local replica's state that need mutable access, but neither a proposal nor a leader. These
+//! reads change no replicated data. Their results may be stale, and the caller must allow for that.
 
 use crate::groups::MultiRaft;
 use base::database::ScanPosition;
@@ -35,7 +35,8 @@ impl MultiRaft {
         (!is_cold).then(|| machine.fetch(&[wanted], now))??.keys.pop()
     }
 
-    /// Returns a shared value to the local replica, which frees it lazily if it has dropped it meanwhile.
+    /// Returns a shared value to the local replica. If the replica has dropped the value meanwhile, it frees
+    /// the value lazily.
     #[inline]
     pub fn release_shared(&mut self, group: GroupId, value: SharedValue) {
         if let Some(keyspace) = self.replica_mut(group).and_then(|replica| replica.machine.keyspace_mut()) {

@@ -5,12 +5,18 @@
 //! command that may add data, so a rejected command leaves no trace in any log. If the policy allows
 //! eviction, keys are evicted first.
 //!
-//! `budgets` has the limits of single databases, and that of the local ones. Nodes report their `usage`, from
-//! which `quotas` derives a `quota` for each limit of each node, and `forecast` what a placement would need.
-//! `eviction` chooses the keys, by the shards' `priorities` and `floors`, and the peers' `accesses`.
-//! `capacity` enforces the limits that disks and the system impose, `grants` limits single entries, and
-//! `resident` watches the real memory, and `catch_up` pauses a follower whose shard has outgrown it. `growth`
-//! estimates writes for gateways.
+//! | module | role |
+//! |---|---|
+//! | `budgets` | the limits of single databases, and the common limit of the local databases |
+//! | `usage` | the nodes' reports of what they hold |
+//! | `quotas`, `quota` | a quota for each limit of each node, derived from the reports |
+//! | `forecast` | the memory and disk that a placement would need |
+//! | `eviction` | chooses keys, by the shards' `priorities` and `floors` and the peers' `accesses` |
+//! | `capacity` | the limits that disks and the system impose |
+//! | `grants` | the memory of single entries |
+//! | `resident` | watches the process's real memory |
+//! | `catch_up` | pauses a follower whose shard has outgrown its node |
+//! | `growth` | a gateway's estimate of what a write adds |
 
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::per_group::{GroupSet, Totals};
@@ -39,8 +45,8 @@ pub(crate) mod usage;
 pub use growth::Growth;
 pub(crate) use growth::offset_bytes;
 
-/// How far the estimate for pending operations may exceed the limit before commands are rejected: most of
-/// them may overwrite existing data and add nothing.
+/// How far the estimate for pending operations may exceed the limit before commands are rejected. The
+/// estimate is too high if the operations overwrite existing data and add nothing.
 pub(crate) const OVERSHOOT_BYTES_MAX: u64 = 4 << 20;
 
 /// Memory accounting for the replicas on this node.
@@ -50,10 +56,10 @@ pub struct Memory {
     pub(crate) limits: MemoryLimits,
     /// Bytes used by the applied states.
     pub(crate) used: u64,
-    /// The part of those that a value cache may keep on disk.
+    /// The part of `used` that a value cache may keep on disk.
     pub(crate) movable: Totals,
-    /// The part of the rest that lagging replicas will lose to finished splits. The new shards may be here
-    /// already, and a memory cap's limit leaves room for those duplicates.
+    /// The part of the fixed data that lagging replicas will lose to finished splits. The new shards may be
+    /// here already, and a memory cap's limit leaves room for these duplicates.
     pub(crate) split_off: Totals,
     /// Bytes that pending operations may add.
     pub(crate) pending_growth: u64,
@@ -67,15 +73,17 @@ pub struct Memory {
     pub(crate) catch_up: catch_up::CatchUp,
     /// Bytes that the layers above keep between requests, and that count as data under a memory cap.
     pub(crate) retained_bytes: u64,
-    /// The data that the node has had at its start, or before an upgrade, as far as it still has as much.
+    /// The size of the data that the node had at its start or before an upgrade. It falls when the data
+    /// shrinks.
     inherited_bytes: u64,
     /// Whether this process has run at a cluster version without grants.
     is_upgraded: bool,
     /// Since when a limit has been exceeded.
     exceeded_since: Option<Time>,
-    /// Each replica's size, and what its pending operations may add and will free, when it was last counted.
+    /// For each replica, as last counted: its size, the bytes that its pending operations may add, and the
+    /// bytes that they will free.
     counted: [Totals; 3],
-    /// The groups whose parts may have changed since.
+    /// The groups that may have changed since they were last counted.
     pub(crate) uncounted: GroupSet,
 }
 
@@ -96,7 +104,7 @@ impl Memory {
         self.resident.bytes
     }
 
-    /// Updates one replica's size, ahead of the next count of all that have changed.
+    /// Updates one replica's size now, ahead of the next count of all changed replicas.
     pub(crate) fn recount(&mut self, group: GroupId, data_bytes: u64) {
         if self.counted[0].of(group) != data_bytes {
             self.counted[0].set(group, data_bytes);
@@ -105,13 +113,13 @@ impl Memory {
         }
     }
 
-    /// Whether there is a limit.
+    /// Whether `maxmemory` or a database's limit is set.
     #[inline]
     pub fn is_limited(&self) -> bool {
         self.limits.bytes != 0 || self.budgets.has_limits()
     }
 
-    /// Whether `maxmemory` and its policy evict keys.
+    /// Whether the node is a cache: `maxmemory` is set, and its policy evicts keys.
     pub(crate) fn is_cache(&self) -> bool {
         self.limits.bytes != 0 && self.limits.policy.strategy.is_some()
     }
@@ -122,15 +130,15 @@ impl Memory {
         self.quotas.all.iter().any(|quota| quota.excess(self.next_growth) > 0)
     }
 
-    /// Whether `maxmemory` of a node that stores a group rejects a command that may add data, after eviction
-    /// has been tried. Without a group, all nodes store it.
+    /// Whether `maxmemory` rejects a command that may add data to `group`, after eviction has been tried. The
+    /// limits of all nodes that store the group count. Without a group, the limits of all nodes count.
     #[inline]
     pub(crate) fn is_full(&self, group: Option<GroupId>) -> bool {
         self.rejects(Limit::Node, group)
     }
 
-    /// Counts the bytes that a pending operation of a group adds and frees: for the limit of a database, or
-    /// else for those of the nodes. Returns whether there is such a limit.
+    /// Counts the bytes that a pending operation of a group adds and frees. They count against the limit of
+    /// `database`, or without a database against the nodes' limits. Returns whether there is such a limit.
     pub(crate) fn add_pending(
         &mut self,
         group: GroupId,
@@ -160,7 +168,7 @@ impl Memory {
                 || self.victims_of(quota.limit).is_empty())
     }
 
-    /// The bytes of a replica that count against a limit, less those that pending operations will free.
+    /// The bytes of a replica that count against a limit, less the bytes that pending operations will free.
     fn kept_bytes(&self, limit: Limit, replica: &Replica) -> u64 {
         let used = self.counted_for(limit).map_or(0, |[used, ..]| used.of(replica.group));
         used.saturating_sub(replica.pending_memory().map(|it| it.freed).sum())
@@ -170,7 +178,7 @@ impl Memory {
         limit.database().map_or(Some(&self.counted), |id| self.budgets.counted(id))
     }
 
-    /// The sums of a quota's groups.
+    /// The total size of a quota's groups, and the bytes that their pending operations may add and will free.
     fn sums_of(&self, quota: &Quota) -> [u64; 3] {
         let counted = self.counted_for(quota.limit);
         let sum = |totals: &Totals| quota.groups.iter().map(|group| totals.of(*group)).sum();
@@ -213,7 +221,7 @@ impl MultiRaft {
             );
             budgets.count(group, replica);
             quotas.record_role(group, replica.is_some_and(Replica::is_serving));
-            // An open batch grows without a flush.
+            // An open batch grows without a flush, so its group stays uncounted.
             replica.is_some_and(Replica::has_open_batch)
         });
         (*used, *pending_growth) = (counted[0].sum(), counted[1].sum());

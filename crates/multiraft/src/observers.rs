@@ -1,5 +1,6 @@
-//! The replicas' records for the front end's observers: client-side caches, Redis replicas, subscribers of
-//! keyspace events and the slow log. Changes for caches and replicas are recorded only while one is attached.
+//! Records the replicas' activity for the front end's observers: client-side caches, Redis replicas,
+//! subscribers of keyspace events and the slow log. Changes for caches and Redis replicas are recorded only
+//! while such an observer is attached.
 
 use crate::groups::MultiRaft;
 use crate::key_changes::KeyChange;
@@ -68,7 +69,8 @@ impl MultiRaft {
     #[inline]
     pub fn take_keyspace_events(&mut self) -> Vec<keyspace::keyspace::Event> {
         let events = &mut self.shared.keyspace_events;
-        // An event names its database's index, and a gateway may have learnt of a swap before this node.
+        // Hold events back while the catalog lags. An event names its database's index, and a gateway may
+        // have learnt of a swap before this node.
         if self.shared.events_epoch <= self.view.swaps.epoch().next() {
             return std::mem::take(events);
         }

@@ -1,5 +1,5 @@
-//! Lets optimistic transactions read the local replicas directly, leaders and followers alike, without a
-//! lease or a lock. What they see may be stale, so they must validate it.
+//! Lets optimistic transactions *peek*: read the local replicas directly, leaders and followers alike,
+//! without a lease or a lock. A peeked value may be stale, so the transaction must validate it.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
@@ -23,7 +23,7 @@ struct Policy {
     reads_followers: bool,
 }
 
-/// The replicas while a script runs. Lua's callbacks can't borrow, so they are moved here and back.
+/// The replicas while a script runs. Lua's callbacks can't borrow, so the replicas are moved here and back.
 #[derive(Debug)]
 struct LentReplicas {
     replicas: RefCell<Vec<ReplicaState>>,
@@ -36,7 +36,7 @@ impl Policy {
         Self { wall: env.known_wall(), reads_followers: env.config().local_read_bytes_min != u64::MAX }
     }
 
-    /// Whether a replica's state is one that some entry has left, and may be read.
+    /// Whether a replica may be peeked. Its state must be complete, as it is between two entries.
     fn allows(self, replica: &Replica) -> bool {
         let is_whole = !replica.is_loading() && !replica.is_applying() && !replica.is_rewinding();
         self.wall.is_some() && is_whole && (self.reads_followers || replica.is_serving())
@@ -60,7 +60,7 @@ impl MultiRaft {
         self.replica(group).is_some_and(|replica| Policy::of(env).allows(replica))
     }
 
-    /// Whether a local follower has a key, and could be peeked for it if its value weren't cold.
+    /// Whether a local follower has a key that could be peeked if its value weren't cold.
     pub fn can_peek_cold(&mut self, env: &Env, (database, key): &DatabaseKey, now: UnixMillis) -> bool {
         let group = self.view.group_of(*database, key);
         let wanted = FetchKey { database: *database, key, level: FetchLevel::Metadata };
@@ -71,7 +71,8 @@ impl MultiRaft {
             && self.replica_mut(group).and_then(|it| it.machine.peek(wanted, now)?.content).is_some()
     }
 
-    /// Loads keys for which that has just held. The waiter gets them as they are now.
+    /// Loads keys from a local follower's disk. `can_peek_cold` must just have accepted each key. The waiter
+    /// gets the values as they are now.
     pub fn peek_cold(
         &mut self,
         io: &mut Io,

@@ -1,8 +1,8 @@
 //! Peers: dispatches the messages that concern Raft groups, forwarding and links.
 //!
 //! `addresses` says where to dial, and `links` follows the connections. `heartbeat` exchanges each node's
-//! state, from which `leaders` learns who leads, `distance` how far the others are, and `clock_skew` whether
-//! the local clock is right.
+//! state. From the heartbeats, `leaders` learns who leads, `distance` learns how far the other nodes are, and
+//! `clock_skew` learns whether the local clock is right.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::snapshot::create::serve_chunk;
@@ -19,11 +19,11 @@ mod heartbeat;
 pub(crate) mod leaders;
 mod links;
 
-/// The limit on group numbers. A message with a higher one can't come from a Sihai node.
+/// The limit on group numbers. A message with a higher group number can't come from a Sihai node.
 const GROUPS_MAX: u32 = 1 << 16;
 
 impl MultiRaft {
-    /// Handles a peer message that concerns Raft groups, forwarding or links. Ignores any other.
+    /// Handles a peer message that concerns Raft groups, forwarding or links. Ignores all other messages.
     pub fn handle_group_message(&mut self, io: &mut Io, from: NodeId, message: PeerMessage) {
         match message {
             PeerMessage::Raft { group, message } => self.handle_raft_message(io, from, group, message),

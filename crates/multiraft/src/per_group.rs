@@ -1,4 +1,4 @@
-//! Collections indexed by group, whose operations don't depend on the number of groups.
+//! Collections indexed by group, whose operations take a time that doesn't depend on the number of groups.
 
 use base::GroupId;
 

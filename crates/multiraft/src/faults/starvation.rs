@@ -1,15 +1,15 @@
 //! Decides whether this node is starved of CPU time: its ticks are late, and not because it is busy.
 //!
-//! Without its leaderships a starved node may seem healthy. So it counts as slow for a while, and twice as
-//! long after each relapse.
+//! A starved node may seem healthy once it has given up its leaderships. So the node counts as slow for a
+//! while, and for twice as long after each relapse.
 
 use base::{Duration, Time};
 
-/// The shortest period that is judged.
+/// The shortest period over which starvation is measured.
 const PERIOD: Duration = Duration::from_secs(2);
-/// This many starved periods in a row make a node slow. One stall, however long, is only one.
+/// This many starved periods in a row make a node slow. A single stall, however long, counts as one period.
 const STARVED_PERIODS: u32 = 3;
-/// A process that uses more than one part in this many of a core is busy.
+/// A process counts as busy if it uses more than `1 / BUSY_SHARE` of a core.
 const BUSY_SHARE: u32 = 5;
 const PENALTY_MIN: Duration = Duration::from_secs(30);
 const PENALTY_MAX: Duration = Duration::from_secs(3600);
@@ -17,10 +17,10 @@ const PENALTY_MAX: Duration = Duration::from_secs(3600);
 /// The recent history of ticks.
 #[derive(Debug, Default)]
 pub(crate) struct Starvation {
-    /// The length of the current period, and the part of it that was lost to stalls.
+    /// The length of the current period. `stalled` is the part of the period that was lost to stalls.
     elapsed: Duration,
     stalled: Duration,
-    /// The process's CPU time when it began.
+    /// The process's CPU time when the current period began.
     cpu_before: Duration,
     starved_periods: u32,
     penalty: Duration,
@@ -28,7 +28,8 @@ pub(crate) struct Starvation {
 }
 
 impl Starvation {
-    /// Records the gap before a tick, the part of it that was a stall, and the process's total CPU time.
+    /// Records the `gap` before a tick, the part of the gap that was a `stall`, and the process's total `cpu`
+    /// time.
     pub(crate) fn record_tick(&mut self, now: Time, gap: Duration, stall: Duration, cpu: Duration) {
         (self.elapsed, self.stalled) = (self.elapsed + gap, self.stalled + stall);
         if self.elapsed < PERIOD {

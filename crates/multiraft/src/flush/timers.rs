@@ -1,8 +1,9 @@
 //! Cached deadlines of the replicas, so that a flush costs in proportion to the groups it touches. With
 //! sixteen shards, querying every replica on every flush takes a tenth of a node's time.
 //!
-//! Invariant: a cached deadline is never later than the replica's actual one. It is refreshed after
-//! everything that can change it: a flush, key expiry, the periodic tick, a new clock or timing.
+//! Invariant: a cached deadline is never later than the replica's actual deadline. The cache is refreshed
+//! after everything that can change a deadline: a flush, key expiry, the periodic tick, a new clock or
+//! timing.
 
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
@@ -132,7 +133,7 @@ impl ReplicaTimer {
 }
 
 impl Deadlines {
-    /// `Time::MAX` is no deadline.
+    /// Sets the deadline of the group at `index`. `Time::MAX` means no deadline.
     fn set(&mut self, index: usize, at: Time) {
         if self.by_group.len() <= index {
             self.by_group.resize(index + 1, Time::MAX);

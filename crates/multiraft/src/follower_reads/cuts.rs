@@ -1,7 +1,8 @@
-//! Reads and searches over several shards, at followers.
+//! Cuts: reads and searches over several shards, executed at this node's followers.
 //!
-//! A node that leads them all takes their points in one step. If nothing is locked at any, the parts show
-//! each transaction whole or not at all, as in a split local read. If one part fails, the whole cut does.
+//! One node must lead all the shards, and takes their points in one step. If nothing is locked at any point,
+//! the parts show each transaction whole or not at all, as in a split local read. If one part fails, the
+//! whole cut fails.
 
 use super::{is_locked, suits_followers};
 use crate::groups::MultiRaft;
@@ -59,7 +60,8 @@ enum Work {
 }
 
 impl Work {
-    /// Whether it could be done in the present state, which the granted one is likely to resemble.
+    /// Whether the work could be done in the replica's present state, which the granted state probably
+    /// resembles.
     fn is_possible(&self, machine: &StateMachine) -> bool {
         match self {
             Self::Operations(operations) => {
@@ -80,8 +82,9 @@ impl Cuts {
         self.active.get(&part.cut).map(|cut| cut.waiter)
     }
 
-    /// Fails the cuts that a grant covers only in part, given the number of parts of each that it covers. A
-    /// search also needs the leader's definitions of the indexes.
+    /// Fails the cuts that a grant covers only in part. `covered` has the number of covered parts of each
+    /// cut. A search also fails unless this node `has_catalog`, that is, the leader's definitions of the
+    /// indexes.
     pub(super) fn check_grant(&mut self, env: &mut Env, covered: BTreeMap<u64, usize>, has_catalog: bool) {
         for (id, parts) in covered {
             let Some(cut) = self.active.get(&id) else { continue };
@@ -110,8 +113,8 @@ impl Cuts {
 }
 
 impl MultiRaft {
-    /// Begins a cross-shard read at this node's followers, if that is likely to succeed. Returns whether it
-    /// did. The result comes from `poll_cut`.
+    /// Begins a cross-shard read at this node's followers, if that is likely to succeed. Returns whether the
+    /// read has begun. The result comes from `poll_cut`.
     pub fn read_at_followers(
         &mut self,
         env: &mut Env,
@@ -130,7 +133,8 @@ impl MultiRaft {
             && self.begin_cut(env, waiter, work.collect())
     }
 
-    /// The same for the forks of some indexes on all their shards.
+    /// Begins to fork `indexes` on all their shards at this node's followers, if that is likely to succeed.
+    /// Returns whether the cut has begun. The forks come from `poll_cut`.
     pub fn fork_at_followers<'a>(
         &mut self,
         env: &mut Env,
@@ -143,7 +147,7 @@ impl MultiRaft {
         work.is_some_and(|work| self.begin_cut(env, waiter, work))
     }
 
-    /// The next cut that has ended. One without a result must be read at the leaders.
+    /// The next cut that has ended. A cut without a result must be read at the leaders instead.
     #[inline]
     pub fn poll_cut(&mut self) -> Option<(Waiter, Option<CutResult>)> {
         self.shared.follower_reads.cuts.finished.pop_front()
@@ -152,7 +156,8 @@ impl MultiRaft {
     fn begin_cut(&mut self, env: &mut Env, waiter: Waiter, parts: Vec<(GroupId, Work)>) -> bool {
         let mut leaders = parts.iter().map(|(group, work)| {
             let (replica, leader) = self.granting_leader(env, *group)?;
-            // A leader that needs a round grants each shard by itself.
+            // A leader that needs a round of heartbeats grants each shard separately, which is of no use to a
+            // cut.
             let is_granted_at_once = || {
                 env.config().lease_reads
                     || env.supports(Feature::ClocklessReads)
@@ -179,10 +184,12 @@ impl MultiRaft {
 }
 
 impl Replica {
-    /// Reads a part at the point where this replica is, or fails its cut.
+    /// Reads one part of a cut at `point`, which this replica has reached. Fails the cut if that isn't
+    /// possible.
     pub(super) fn end_part(&mut self, cx: &mut Context, part: Part, point: Option<Point>) {
-        // This follower's request has confirmed the leader only up to the time of sending. If it has voted
-        // since, a new leader may have changed this shard before the points of the others were taken.
+        // This follower's request has confirmed the leader only up to the time of sending. If the follower
+        // has voted since, a new leader may have changed this shard before the other shards' points were
+        // taken.
         let point = point.filter(|point| point.term == self.raft.term());
         let point = point.filter(|point| match &part.work {
             Work::Operations(it) => decode(it)

@@ -1,7 +1,7 @@
-//! A follower's waiting reads, in one batch for each request, and their execution.
+//! A follower's waiting reads, and their execution. The reads form one batch for each request for a grant.
 //!
 //! Invariant: a client's reads see the shard in their order. So batches end in order, at points that never go
-//! back, and the reads behind a forwarded one of the same client are forwarded too.
+//! back. Once a read is forwarded, its client's later reads are forwarded too.
 
 use super::cuts::{Cuts, Part};
 use super::is_locked;
@@ -23,27 +23,28 @@ use shard::op::{Invocation, Op, decode_op, encode_invocation};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
-/// A follower that has lagged forwards for at least this long, since each miss costs a round trip.
+/// A follower that has lagged forwards its reads for at least this long, since each missed grant costs a
+/// round trip.
 const LAG_PAUSE: Duration = Duration::from_millis(100);
 
-/// A larger buffer isn't kept for the next reply.
+/// The reply buffer shrinks to this size after each reply.
 const REPLY_BUFFER_BYTES_MAX: usize = 1 << 20;
 
 /// One replica's waiting reads.
 #[derive(Debug, Default)]
 pub(crate) struct ReadQueue {
     batches: VecDeque<Batch>,
-    /// The last grant whose point it has been at.
+    /// The last grant whose point the replica has reached.
     pub(super) reached: Option<Granted>,
-    /// It lags until it has reached both.
+    /// The replica counts as lagging until it has reached both this index and this time.
     lags_until: (Index, Time),
 }
 
-/// The reads that share a request.
+/// The reads that share one request for a grant.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
     state: BatchState,
-    /// Each read, and its place in `queries`.
+    /// Each read's ticket, and the read's range in `queries`.
     reads: Vec<(ReplyTicket, Range<usize>)>,
     queries: Vec<u8>,
     pub(super) parts: Vec<Part>,
@@ -63,7 +64,7 @@ pub(super) struct SentRequest {
     pub(super) number: u64,
     pub(super) leader: NodeId,
     pub(super) sent_at: Time,
-    /// The mapping of databases at that time.
+    /// The mapping epoch of the databases when the request was sent.
     pub(super) epoch: MappingEpoch,
 }
 
@@ -87,7 +88,7 @@ impl ReadQueue {
         self.lags_until = (missed, now + LAG_PAUSE);
     }
 
-    /// The batch that takes new reads, and whether it is new itself.
+    /// The batch that takes new reads, and whether the batch was just created.
     #[inline]
     pub(super) fn open_batch(&mut self, env: &Env) -> (&mut Batch, bool) {
         let is_open = self.batches.back().is_some_and(|last| {
@@ -125,14 +126,14 @@ impl Replica {
         self.machine.applied() < index || now < time
     }
 
-    /// Whether its data is whole, and that of its applied index.
+    /// Whether the replica's data is complete, and exactly matches its applied index.
     #[inline]
     pub(super) fn is_between_entries(&self) -> bool {
         let is_changing = self.is_applying() || self.is_loading();
         !is_changing && !self.raft.is_contradicted() && self.machine.keyspace().is_some()
     }
 
-    /// Records the request of the open batch.
+    /// Closes the open batch, and records the request for its grant.
     pub(super) fn close_batch(&mut self, cx: &mut Context, request: SentRequest) {
         if let Some(batch @ Batch { state: BatchState::Open, .. }) = self.read_queue.batches.back_mut() {
             batch.state = BatchState::Requested(request);
@@ -140,7 +141,8 @@ impl Replica {
         }
     }
 
-    /// Records the answer to the requests up to `number`, and counts their parts by cut.
+    /// Records the leader's answer to the requests up to `number`. Counts their batches' parts in `parts`, by
+    /// cut.
     pub(super) fn record_grant(
         &mut self,
         cx: &mut Context,
@@ -160,10 +162,12 @@ impl Replica {
         }
     }
 
-    /// Ends the batches that wait for nothing any more. It must be called after every entry.
+    /// Ends the batches whose point is reached or whose grant was refused. Call this after every applied
+    /// entry.
     #[inline]
     pub(crate) fn serve_granted_reads(&mut self, cx: &mut Context) {
-        // A leader's own reads see a later time, and after a step back that of the grant is wrong.
+        // Forget the last grant if this replica leads, because a leader's own reads see a later time. Also
+        // forget the grant if the shard's time has stepped back, because the grant's time is then wrong.
         self.read_queue
             .reached
             .take_if(|it| self.raft.is_leader() || it.point.time > self.machine.time_bound());
@@ -203,7 +207,8 @@ impl Replica {
             && self.read_queue.reached.is_none_or(is_rising)
     }
 
-    /// Executes the first batch at the point of `grant`, or forwards it.
+    /// Executes the first batch at the point of `grant`. Without a usable grant, the batch's reads are
+    /// forwarded.
     fn end_first_batch(&mut self, cx: &mut Context, grant: Option<Granted>) {
         let Some(Batch { reads, queries, parts, .. }) = self.read_queue.batches.pop_front() else { return };
         self.read_queue.reached = grant.or(self.read_queue.reached);
@@ -225,7 +230,8 @@ impl Replica {
         self.end_follower_reads(cx.env, cx.shared);
     }
 
-    /// Whether nothing at its present point is in the way of a read.
+    /// Whether this follower may execute a read at `point`: no lock, routing change or need for the leader is
+    /// in the way.
     #[inline]
     pub(super) fn permits_read(&self, shared: &Shared, op: &Op<'_>, point: &Point) -> bool {
         let (machine, bugs) = (&self.machine, self.machine.bugs().reads);
@@ -243,7 +249,7 @@ impl Replica {
             && !op.commands().iter().any(needs_leader)
     }
 
-    /// Returns whether it has executed the read.
+    /// Executes a read under `grant`, and returns true. Returns false if the read must be forwarded.
     #[inline]
     fn execute_granted(
         &mut self,
@@ -254,7 +260,8 @@ impl Replica {
     ) -> bool {
         let (Granted { request, point, arrived_at }, waiter) = (grant, Waiter::Client(ticket));
         let Ok(ref op @ Op::Command(ref read)) = decode_op(&mut &query[..]) else { return false };
-        // The link from the leader paces the rest, so that their clients have time to read.
+        // Limit the replies in one flush. The other reads are forwarded, and the link from the leader paces
+        // them, so that their clients have time to read.
         let has_room = cx.shared.follower_reads.reply_bytes < cx.env.config().client_output_bytes_max / 8;
         if !has_room || !self.permits_read(cx.shared, op, point) {
             return false;

@@ -1,4 +1,4 @@
-//! Requests grants, hands them to the followers, and gives up on those that take too long.
+//! Requests grants, hands them to the followers, and gives up on grants that take too long.
 
 use super::queue::{BatchState, SentRequest};
 use super::round_trip;
@@ -9,15 +9,15 @@ use env::Io;
 use env::wire::reads::{Grant, ReadMessage, RequestId};
 use std::collections::{BTreeMap, VecDeque};
 
-/// With this many requests in flight to a node, further ones keep `REQUEST_INTERVAL` apart. Waiting for an
-/// answer instead would cost reads on a long link a second round trip.
+/// Once this many requests to a node are in flight, further requests are sent `REQUEST_INTERVAL` apart.
+/// Waiting for an answer instead would cost reads on a long link a second round trip.
 const BURST_MAX: usize = 4;
 const REQUEST_INTERVAL: Duration = Duration::from_millis(1);
 
-/// A follower that hasn't reached a point this long after its grant lags.
+/// A follower counts as lagging if it hasn't reached a point this long after the grant arrived.
 const CATCH_UP_TIME: Duration = Duration::from_millis(5);
 
-/// A node's requests.
+/// A node's requests for grants.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     next_number: u64,
@@ -38,7 +38,7 @@ impl Requests {
         self.send_at.into_iter().chain(self.expire_at).min()
     }
 
-    /// The number of a new request to `leader`, unless that must wait.
+    /// Allocates the number of a new request to `leader`. Returns `None` if the request must wait.
     fn begin(&mut self, leader: NodeId, now: Time) -> Option<u64> {
         let sent = self.in_flight.entry(leader).or_default();
         if let Some(due) = sent.get(BURST_MAX - 1).map(|(_, last)| *last + REQUEST_INTERVAL) {
@@ -55,7 +55,8 @@ impl Requests {
 }
 
 impl MultiRaft {
-    /// The number of the next request. Its grant will cover every reply that this node has given so far.
+    /// The number of the next request for a grant. That grant will cover every reply that this node has
+    /// given.
     #[inline]
     pub fn next_grant_request(&self) -> u64 {
         self.shared.follower_reads.requests.next_number
@@ -106,7 +107,8 @@ impl MultiRaft {
         }
     }
 
-    /// Handles a leader's grant. It also serves the reads of earlier requests, whose own may be lost.
+    /// Handles a leader's grant. The grant also serves the reads of earlier requests, whose grants may be
+    /// lost.
     pub fn handle_grant(&mut self, io: &mut Io, from: NodeId, Grant { id, catalog, points }: Grant) {
         let (now, bugs) = (io.env.now(), io.env.config().bugs.reads);
         let is_own = id.incarnation == io.env.session().incarnation || base::bug!(bugs.ignores_incarnation);
@@ -151,7 +153,8 @@ impl MultiRaft {
                         replica.forward_all_reads(&mut self.shared.context(io));
                     }
                 }
-                // Entries that have arrived are applied in this flush.
+                // Wait if the group is dirty, because the entries that have arrived are applied in this
+                // flush.
                 Some(BatchState::Granted(grant))
                     if now < grant.arrived_at + CATCH_UP_TIME || self.shared.dirty.contains(&group) =>
                 {

@@ -1,5 +1,5 @@
-//! Bounded staleness: a follower answers at once, from any state since a grant that it has requested within
-//! `stale-read-ms`. While such reads arrive, it renews that grant.
+//! Reads with bounded staleness. A follower answers at once if it has reached a grant that it requested
+//! within the last `stale-read-ms`. While such reads arrive, the follower keeps renewing its grant.
 
 use crate::groups::MultiRaft;
 use base::{Duration, GroupId, MappingEpoch, Time};
@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 
 /// Grants are renewed for this long after the last read.
 const RENEWAL_TIME: Duration = Duration::from_secs(10);
-/// They are renewed at a third of the bound, or at this interval, so that keys also expire in good time.
+/// Grants are renewed after a third of `stale-read-ms`, but at least at this interval, so that keys also
+/// expire in good time.
 const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// The followers that renew their grants.
@@ -30,7 +31,7 @@ impl Renewals {
 /// Permission to read a follower's state now.
 #[derive(Clone, Copy, Debug)]
 pub struct StaleGrant {
-    /// The number of its request. A connection that has had a reply since needs a later one.
+    /// The number of the grant's request. A connection that has had a reply since then needs a later grant.
     pub request: u64,
     group: GroupId,
     point: Point,
@@ -38,14 +39,14 @@ pub struct StaleGrant {
 }
 
 impl StaleGrant {
-    /// How old the state may be, rounded up.
+    /// How old the follower's state may be, in milliseconds, rounded up.
     pub fn age_ms(&self) -> u64 {
         self.age.as_micros().div_ceil(1000) as u64
     }
 }
 
 impl MultiRaft {
-    /// A follower's grant, if that is valid. Either way, it will be renewed.
+    /// The local follower's grant for stale reads, if it is valid. Either way, the grant will be renewed.
     #[inline]
     pub fn stale_grant(&mut self, env: &Env, group: GroupId) -> Option<StaleGrant> {
         self.follower(group)?;
@@ -58,8 +59,8 @@ impl MultiRaft {
             grant.request.sent_at
         };
         let age = env.now().since(since);
-        // After a swap, an earlier state would be that of another database. A new leader's first entry may
-        // move the time ahead of the clocks.
+        // After SWAPDB, an earlier state would belong to another database. The grant must also be of the
+        // applied term, because a new leader's first entry may move the shard's time ahead of the clocks.
         let is_valid = age
             < self.view.reads.staleness_max * 1000u32.saturating_sub(config.clock_drift_permille) / 1000
             && grant.request.epoch == self.view.swaps.epoch()
@@ -71,7 +72,7 @@ impl MultiRaft {
         is_valid.then_some(StaleGrant { request: grant.request.number, group, point, age })
     }
 
-    /// Whether a read can be executed under such a grant.
+    /// Whether a read can be executed at the local follower under `grant`.
     #[inline]
     pub fn permits_stale_read(&mut self, env: &Env, grant: &StaleGrant, read: &Invocation<'_>) -> bool {
         self.replicas[grant.group.0 as usize].active_mut().is_some_and(|replica| {
@@ -81,7 +82,7 @@ impl MultiRaft {
         })
     }
 
-    /// Executes a read that has just been permitted, and appends its reply to `out`.
+    /// Executes a read that `permits_stale_read` has just accepted, and appends the reply to `out`.
     #[inline]
     pub fn run_stale_read(
         &mut self,
@@ -99,7 +100,7 @@ impl MultiRaft {
         replica.end_follower_reads(env, &mut self.shared);
     }
 
-    /// Forks an index whose only shard is that of the grant.
+    /// Forks an index under a stale grant. Returns `None` unless the grant's shard is the index's only shard.
     pub fn fork_stale(
         &mut self,
         env: &mut Env,

@@ -1,8 +1,9 @@
 //! Repeats the forwarded requests that a leader has rejected for a long-held lock, or because too many large
 //! reads are in memory.
 //!
-//! Invariant: a request is repeated only if no later one of its client may have been executed. So a client's
-//! rejected requests wait for the replies to its others, and are then queued again in their order.
+//! Invariant: a request is repeated only if no later request of its client may have been executed. So a
+//! client's rejected requests wait for the replies to its other requests, and are then queued again in their
+//! order.
 
 use super::{Forwarder, PendingRequest};
 use crate::shared::Context;
@@ -17,10 +18,10 @@ use std::collections::BTreeMap;
 /// The delay before a retry.
 pub(super) const LOCK_BACKOFF: Duration = Duration::from_millis(40);
 
-/// The rejected commands of one client, or one other request.
+/// The rejected commands of one client, or a single rejected request of another kind.
 #[derive(Debug)]
 pub(super) struct LockRetry {
-    /// When they are due.
+    /// When the requests are retried.
     pub(super) at: Time,
     requests: Vec<PendingRequest>,
     /// How long the last rejection took to arrive.
@@ -36,10 +37,11 @@ impl LockRetry {
 }
 
 impl Forwarder {
-    /// Sets a rejected request aside.
+    /// Sets a request aside for a retry, after the leader has rejected it with `Locked`.
     pub(super) fn handle_locked(&mut self, cx: &mut Context, id: u64) {
         let Some(locked) = self.take(id) else { return };
-        // The lock may concern only one script of a batch, which its coordinator then takes out.
+        // A batch isn't retried here. The lock may concern only one script, which the coordinator then takes
+        // out.
         if locked.overtaken || matches!(locked.waiter, Waiter::Commit { client: None, .. }) {
             return cx.complete(self.group, locked.waiter, give_up(cx.env, &locked.body));
         }
@@ -60,7 +62,7 @@ impl Forwarder {
         }
     }
 
-    /// Rules out the retries of the requests before one that may have been executed.
+    /// Rules out the retries of the client's requests before `ended`, because `ended` may have been executed.
     #[inline]
     pub(super) fn overtake_retries(&mut self, ended: &PendingRequest) {
         if let Some(retry) = self.retry_beside(ended) {
@@ -68,7 +70,7 @@ impl Forwarder {
         }
     }
 
-    /// Appends the retries that are due.
+    /// Appends the retries that are due to the pending requests.
     pub(super) fn requeue_retries(&mut self, cx: &mut Context) {
         let now = cx.env.now();
         while let Some(mut retry) = self.lock_retries.pop_front_if(|retry| retry.at <= now) {
@@ -79,7 +81,8 @@ impl Forwarder {
             }
             retry.requests.sort_unstable_by_key(|request| request.id);
             for PendingRequest { id, waiter, since, body, persistent, .. } in retry.requests {
-                // A write that times out on its way gets UNKNOWN.
+                // Don't resend a request that is near its timeout: a write that times out on its way gets
+                // UNKNOWN.
                 let is_late = now.since(since) + retry.round_trip * 2 >= cx.env.config().request_timeout;
                 if is_late || id < retry.overtaken_by {
                     cx.complete(self.group, waiter, give_up(cx.env, &body));
@@ -98,8 +101,8 @@ impl Forwarder {
         }
     }
 
-    /// For each unsent request, its client's previous one. Only in shard order does a client forward
-    /// anything behind a write.
+    /// For each unsent request, the id of its client's previous request. Only `PipelineOrder::Shard` needs
+    /// these ids, because only then does a client forward anything behind a write.
     pub(super) fn predecessors(&self, env: &Env) -> Vec<Option<u64>> {
         let is_needed = env.config().pipeline_order == PipelineOrder::Shard && self.sent < self.pending.len();
         if !is_needed {
@@ -113,20 +116,21 @@ impl Forwarder {
         Vec::from_iter(all).split_off(self.sent)
     }
 
-    /// The retry of a request's client.
+    /// The pending retry of the client that has issued `request`.
     fn retry_beside(&mut self, request: &PendingRequest) -> Option<&mut LockRetry> {
         let client = client_of(request.waiter)?;
         self.lock_retries.iter_mut().rfind(|retry| client_of(retry.waiter()) == Some(client))
     }
 }
 
-/// The outcome of a request that isn't repeated. Under a memory cap, a read may have met no lock.
+/// The outcome of a request that isn't repeated. Under a memory cap, a read may have been rejected for lack
+/// of memory instead of a lock.
 fn give_up(env: &Env, body: &ForwardOp) -> Outcome {
     let may_lack_memory = matches!(body, ForwardOp::Read { .. }) && env.reply_window_bytes().is_some();
     Outcome::Rejected(if may_lack_memory { RequestError::QueueTimedOut } else { RequestError::KeyHeld })
 }
 
-/// The client of a plain command. Any other request is the only one of its connection.
+/// The client of a plain command. `None` for other requests, which are each alone on their connection.
 fn client_of(waiter: Waiter) -> Option<ClientId> {
     if let Waiter::Client(ticket) = waiter { Some(ticket.client()) } else { None }
 }

@@ -1,7 +1,7 @@
 //! The leader's side of forwarding: executes each gateway's requests in the order in which they were sent.
 //!
-//! A write is proposed if it is the next of its session, answered from the session table if it was already
-//! executed, and rejected as out of order if an earlier one is missing.
+//! A write is proposed if it is the next write of its session. It is answered from the session table if it
+//! was already executed, and rejected as out of order if an earlier write is missing.
 
 use crate::replica::Replica;
 use crate::replica::large_reads::awaits_link;
@@ -27,16 +27,16 @@ pub(crate) struct SessionState {
     last: u64,
     /// The id of the last read that was not a resend.
     last_read: u64,
-    /// The last round that one of its reads has waited for.
+    /// The last round of heartbeats that one of the session's reads has waited for.
     pub(crate) last_round: raft::Round,
     /// Requests waiting for a lock or for the link.
     queued: VecDeque<ForwardRequest>,
-    /// The gateway's highest ack watermark: it no longer waits for any write below it.
+    /// The gateway's highest ack watermark. The gateway no longer waits for any write below the watermark.
     watermark: u64,
     /// The outcomes of writes that were rejected without a log entry, so that a duplicate gets the same
-    /// outcome. The session moves past them when the watermark does.
+    /// outcome. The session moves past these writes when the watermark does.
     rejected: BTreeMap<u64, Outcome>,
-    /// The ids of requests that were rejected for a lock, until their successors have been too.
+    /// The ids of requests that were rejected for a lock. An id stays until its successor is rejected too.
     locked: BTreeSet<u64>,
 }
 
@@ -119,7 +119,8 @@ impl Replica {
                 let waiter = Waiter::Forwarded { session, id };
                 match body {
                     ForwardOp::Write { sequence, is_retry, .. } => {
-                        // Each unlogged rejection would stall the session for a round trip.
+                        // Log the rejection if possible: each unlogged rejection would stall the session for
+                        // a round trip.
                         let is_logged = is_retry || !cx.env.disk().is_full();
                         self.reject_write(
                             cx,
@@ -190,7 +191,8 @@ impl Replica {
             }
             ForwardOp::Write { sequence, .. } => match self.machine.reply_of(session, sequence) {
                 Some(reply) => cx.complete(self.group, waiter, Outcome::Done(reply)),
-                // It is in flight and will be answered when it is applied, or the gateway has given it up.
+                // The write is in flight and will be answered when it is applied, or the gateway has given it
+                // up.
                 None if sequence > self.machine.last_sequence(session) => {}
                 None => cx.complete(self.group, waiter, Outcome::Unknown),
             },
@@ -209,7 +211,8 @@ impl Replica {
         }
     }
 
-    /// Whether a session's next request must wait for its link.
+    /// Whether a session's next request is a large read that must wait until the link to its gateway has
+    /// room.
     fn must_wait(&mut self, env: &Env, request: &ForwardRequest) -> bool {
         let waits = awaits_link(&mut self.machine, env, request);
         if waits {
@@ -218,9 +221,10 @@ impl Replica {
         waits
     }
 
-    /// Whether a read must follow the proposals so far. The applied state of a busy key may never be free of
-    /// locks, but a position in the log is. A read that awaits an entry's time must wait for the locks at
-    /// that position: confirming it again and again would never end on a sole voter.
+    /// Whether a read must be placed in the log's order, behind the proposals so far. The applied state of a
+    /// busy key may never be free of locks, but a position in the log is. A read that awaits an entry's time
+    /// must wait for the locks at that position, because on a sole voter, confirming the read again and again
+    /// would never end.
     fn needs_log_position(&self, env: &Env, request: &ForwardRequest) -> bool {
         let ForwardOp::Read { is_independent, query, .. } = &request.body else { return false };
         // The writes below the watermark may have got UNKNOWN, and a client reads to learn their outcome.
@@ -231,14 +235,15 @@ impl Replica {
             || (self.must_apply_first() || self.is_past_time_bound(env)) && self.blocks_query(query, true)
     }
 
-    /// Puts a read at the head of its session again. It has met a lock since its session let it pass.
+    /// Puts a read at the head of its session again, because the read has met a lock after it left the
+    /// session.
     pub(crate) fn requeue_read(&mut self, cx: &mut Context, session: SessionId, id: u64, query: Bytes) {
         let Some(state) = self.sessions.get_mut(&session.node).filter(|it| it.session == session) else {
             let waiter = Waiter::Forwarded { session, id };
             return cx.complete(self.group, waiter, Outcome::Rejected(RequestError::Locked));
         };
         base::mark!("forwarded_read_requeued");
-        // Its order is checked already.
+        // The read's order was already checked, so these fields let it pass.
         let body = ForwardOp::Read { after: 0, is_retry: true, is_independent: false, query };
         state.queued.push_front(ForwardRequest {
             group: self.group,
@@ -336,8 +341,8 @@ impl Replica {
         self.admit(cx, &op).err().map(Outcome::Rejected)
     }
 
-    /// Replies to a forwarded write without executing it. The reply must be logged if the write is a resend:
-    /// its other transmission may reach a leader that knows nothing of this reply.
+    /// Replies to a forwarded write without executing it. The reply must be logged if the write is a resend,
+    /// because the write's other transmission may reach a leader that knows nothing of this reply.
     fn reject_write(
         &mut self,
         cx: &mut Context,
@@ -367,8 +372,8 @@ impl Replica {
         }
     }
 
-    /// `None` unless a lock blocks a request that would be executed now; otherwise whether its session waits
-    /// for the lock.
+    /// `None` unless a lock blocks a request that would be executed now. `Some(true)` means that the session
+    /// waits for the lock, and `Some(false)` that the request is rejected.
     fn session_lock_wait(&self, env: &Env, request: &ForwardRequest) -> Option<bool> {
         if self.txns.lock_free && request.follows.is_none() {
             return None;
@@ -397,9 +402,9 @@ impl Replica {
 }
 
 impl SessionState {
-    /// The sequence number through which all writes are executed, in flight or acknowledged. For a read it
-    /// also skips rejected writes, which changed nothing. A write behind a rejected one waits until the
-    /// gateway has seen the rejection, because other replicas only know the watermark.
+    /// The sequence number through which all writes are executed, in flight or acknowledged. For a read, the
+    /// frontier also skips rejected writes, which changed nothing. A write behind a rejected write waits
+    /// until the gateway has seen the rejection, because other replicas only know the watermark.
     fn frontier(&self, watermark: u64, is_read: bool) -> u64 {
         let mut frontier = self.last.max(watermark.saturating_sub(1));
         while is_read && self.rejected.contains_key(&(frontier + 1)) {

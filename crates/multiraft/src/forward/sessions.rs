@@ -13,7 +13,7 @@ use env::{Env, Io};
 use shard::errors::RequestError;
 use shard::op::{Op, decode_op};
 
-/// The error for a catalog change from a newer release that this one doesn't know.
+/// The error for a catalog change that comes from a newer release, and that this release can't decode.
 const UNKNOWN_CHANGE: &[u8] = b"-ERR not executed: the leader runs an older release, which doesn't support this. Upgrade all nodes to the same release, and retry\r\n";
 
 impl MultiRaft {
@@ -46,7 +46,7 @@ impl MultiRaft {
             let leader = self.leader_of(io.env, group);
             let Some(forwarder) = self.forwarders.get_mut(index) else { continue };
             let due = forwarder.poll_requests(&mut self.shared.context(io), leader);
-            // OBJECT IDLETIME must know of the reads before it.
+            // Report the follower's accesses first: OBJECT IDLETIME must know of the reads before it.
             if due.iter().any(|request| matches!(request.body, ForwardOp::Read { .. }))
                 && let Some(replica) = self.replicas[index].active_mut()
             {
@@ -133,7 +133,7 @@ impl MultiRaft {
         self.tick_uploads(io);
     }
 
-    /// Turns the forwarded attempt of blocked command `id` into one that finds nothing.
+    /// Replaces the forwarded attempt of blocked command `id` with an operation that finds nothing.
     pub fn cancel_attempt(&mut self, group: GroupId, id: u64) {
         self.forwarders[group.0 as usize].cancel_attempt(id);
     }

@@ -46,7 +46,7 @@ impl MultiRaft {
         self.view.databases.get(index.0 as usize).copied().flatten()
     }
 
-    /// The epoch for an operation that the current view has routed to a database.
+    /// The mapping epoch for an operation that the current view has routed to `database`.
     #[inline]
     pub fn mapping_epoch(&self, database: DatabaseId) -> MappingEpoch {
         // After a restart, the catalog may be behind the fences that it has caused in the local group.
@@ -176,7 +176,8 @@ impl MultiRaft {
         self.measure_memory(env);
     }
 
-    /// Adopts the cluster's `lease-reads`, and warns once if this node's own option asked for leases in vain.
+    /// Adopts the cluster's `lease-reads` setting. Warns once if this node was started with
+    /// `--lease-reads yes`, but the cluster doesn't use leases.
     fn set_lease_reads(&mut self, env: &mut Env, uses_leases: bool) {
         env.config_mut().lease_reads = uses_leases;
         if std::mem::take(&mut self.was_started_with_leases) && !uses_leases {

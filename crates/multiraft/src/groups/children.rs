@@ -1,12 +1,12 @@
 //! Turns the half that a split has detached into a replica of the new shard, the *child*.
 //!
-//! No data is written. The child's log continues after an *inherited* snapshot, which has no chunks: until
-//! its first real one, its state exists on disk only as its parent's snapshot and log. After a restart it
-//! waits for the parent to replay the split.
+//! No data is written. The child's log continues after an *inherited* snapshot, which has no chunks. Until
+//! the child takes its first real snapshot, its state exists on disk only as its parent's snapshot and log.
+//! After a restart, the child waits for the parent to replay the split.
 //!
-//! Invariants: a parent's replica takes or installs no snapshot, and isn't removed, while a local child
-//! depends on it. It takes none before the catalog has finished the split either: a follower that installed
-//! it would skip the split, perhaps before a majority has the child.
+//! Invariants: while a local child depends on a parent's replica, the parent takes or installs no snapshot,
+//! and isn't removed. The parent also takes no snapshot before the catalog has finished the split. A follower
+//! that installed such a snapshot would skip the split, perhaps before a majority has the child.
 
 use super::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
@@ -29,11 +29,11 @@ pub(crate) const PARENT_LOST: &str = "the shard that it was split from has lost 
 pub(crate) struct Children {
     /// The halves that aren't replicas yet.
     detached: Vec<Detached>,
-    /// The parent of each child that has no snapshot of its own.
+    /// The parent of each child that has no snapshot of its own, by child.
     parents: BTreeMap<GroupId, GroupId>,
 }
 
-/// A half, and the entry that has detached it.
+/// The half of a shard that a split has detached, and the split's log entry.
 #[derive(Debug)]
 pub(crate) struct Detached {
     pub(crate) parent: GroupId,
@@ -56,7 +56,8 @@ impl Children {
         self.parents.contains_key(&child)
     }
 
-    /// Finds the parents of the inherited replicas. A child proves that its split is committed.
+    /// Finds the parents of the inherited replicas. The existence of a child proves that its split is
+    /// committed.
     pub(crate) fn recover(&mut self, groups: &mut BTreeMap<GroupId, RecoveredGroup>) {
         let origin_of =
             |group: &RecoveredGroup| Some(group.snapshot.as_ref().filter(|it| it.is_inherited())?.id());
@@ -77,8 +78,8 @@ impl Children {
 }
 
 impl MultiRaft {
-    /// Has the local leader of the open split's parent propose it. Returns false while it must wait for
-    /// locks; it then admits no new transactions before `until`.
+    /// Asks the local leader of the parent shard to propose the open split. Returns false while the split
+    /// must wait for locks. The leader then admits no new transactions before `until`.
     pub fn try_split(&mut self, io: &mut Io, open: OpenSplit, until: Time) -> bool {
         let slots: Option<SlotRange> = self.view.slots.ranges_of(open.parent).next();
         let parent = self.replicas[open.parent.0 as usize].active_mut();
@@ -87,7 +88,7 @@ impl MultiRaft {
             .is_some_and(|(it, slots)| it.try_split(&mut self.shared.context(io), open, slots, until))
     }
 
-    /// Makes new backups and exports wait for an attempt at the open split, at most `until` then.
+    /// Makes new backups and exports wait for an attempt at the open split, but not beyond `until`.
     pub fn prioritize_split(&mut self, open: OpenSplit, until: Time) {
         if let Some(parent) = self.replicas[open.parent.0 as usize].active_mut() {
             parent.split.urgent_until = until;
@@ -142,8 +143,8 @@ impl MultiRaft {
         }
     }
 
-    /// Whether replica `id` exists and has no state. Creates it, unless it has existed before. The child's
-    /// leader may have addressed it earlier, and then it keeps its term and vote.
+    /// Whether replica `id` exists and has no state. Creates the replica, unless it has existed before. If
+    /// the child's leader has addressed the replica earlier, the replica keeps its term and vote.
     fn ensure_blank(&mut self, io: &mut Io, child: GroupId, id: ReplicaId) -> bool {
         let is_new = self.generations.get(&child).is_none_or(|last| id.generation > *last);
         let is_loading = matches!(self.replicas[child.0 as usize], ReplicaState::Loading(_));
@@ -154,14 +155,14 @@ impl MultiRaft {
         self.replica(child).is_some_and(|replica| replica.id() == id && replica.can_inherit())
     }
 
-    /// Lets a replica that has just been created vote at once. It can have promised a lease only before this
-    /// process started, in a write that was lost.
+    /// Lets a replica that has just been created vote at once. The replica can have promised a lease only
+    /// before this process started, in a write that was lost.
     pub(crate) fn shorten_embargo(&mut self, env: &Env, group: GroupId) {
         let until = self.started_at + env.config().election_timeout;
         self.replica_mut(group).into_iter().for_each(|replica| replica.raft.set_vote_embargo(until));
     }
 
-    /// Releases the parents that are needed no longer, and gives up the children whose parent is lost.
+    /// Releases the parents that no child needs any more, and gives up the children whose parent is lost.
     pub(crate) fn tick_children(&mut self, io: &mut Io) {
         for (child, parent) in self.shared.children.parents.clone() {
             let is_orphan = self.replicas[parent.0 as usize].is_lost();

@@ -1,8 +1,9 @@
 //! Replicas that this node can't read from its disk. They are out of service until they are replaced.
 //!
 //! Invariant: a damaged replica is destroyed only if it can't be the last copy of any write, or once its
-//! files are set aside. For a replicated group, a leader proves the first: it has every committed entry. The
-//! local group has no leader elsewhere, so [`LocalRemedy`] decides by the databases that it stores.
+//! files are set aside. For a replicated group, a leader proves that the replica isn't the last copy, because
+//! a leader has every committed entry. The local group has no leader elsewhere, so [`LocalRemedy`] decides by
+//! the databases that the group stores.
 
 use super::{MultiRaft, ReplicaState};
 use base::{Duration, GroupId, ReplicaId, Time};
@@ -26,19 +27,20 @@ pub(super) struct SetAside {
 /// What happens to a damaged local group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LocalRemedy {
-    /// It stores no database, so it is replaced by an empty one.
+    /// The group stores no database, so it is replaced by an empty group.
     Discard,
-    /// It stores only available databases, and another member can restore them. Its files are set aside
-    /// first, since they may have writes that no other member has received.
+    /// The group stores only available databases, and another member can restore them. The group's files are
+    /// set aside first, since they may have writes that no other member has received.
     SetAside,
-    /// It may be the only copy of a database. An empty group would answer that the keys don't exist, so it
-    /// stays out of service until an operator decides, or a member with a sound copy appears.
+    /// The group may be the only copy of a database. An empty group would answer that the keys don't exist.
+    /// So the group stays out of service until an operator decides, or a member with a sound copy appears.
     AwaitOperator,
 }
 
 impl MultiRaft {
-    /// Takes a damaged replica out of service, and keeps its data. The catalog is asked to replace that of a
-    /// replicated group. If the group has no other replica, the catalog refuses and an operator must decide.
+    /// Takes a damaged replica out of service, and keeps its data. For a replicated group, the catalog is
+    /// asked to replace the replica. If the group has no other replica, the catalog refuses and an operator
+    /// must decide.
     pub(crate) fn replace_damaged_replica(
         &mut self,
         io: &mut Io,
@@ -111,8 +113,9 @@ impl MultiRaft {
         Some(RequestError::Other(format!("-{}\r\n", text?).into()))
     }
 
-    /// Asks the leaders about the damaged replicas that the catalog no longer wants. A replica that has moved
-    /// to another node gets no successor here, and would keep the log from being recycled.
+    /// Asks the leaders whether the damaged replicas that the catalog no longer wants have left their groups.
+    /// A replica that has moved to another node gets no successor here, and would keep the log from being
+    /// recycled.
     pub(crate) fn check_damaged_memberships(&mut self, env: &mut Env) {
         for (group, replica) in self.damaged_replicas().filter(|(group, id)| self.is_unwanted(*group, *id)) {
             if let Some(leader) = self.leader_of(env, group) {
@@ -153,10 +156,11 @@ impl MultiRaft {
         }
     }
 
-    /// Replaces the damaged local group, whose files are in `path`, by an empty one.
+    /// Replaces the damaged local group by an empty group. The old files have been set aside in `path`.
     pub fn give_up_local_group(&mut self, env: &mut Env, path: &str) {
         base::mark!("damaged_local_group_set_aside");
-        // The next measurement of the machine finds the directory too. Until then, all would seem well.
+        // Warn now. The next measurement of the machine finds the directory too, but until then all would
+        // seem well.
         let mut stats = env.system_stats().clone();
         stats.warnings.push(set_aside_warning(path));
         env.set_system_stats(stats);
@@ -175,7 +179,7 @@ impl MultiRaft {
         self.ensure_local_group(env);
     }
 
-    /// The remedy by the present catalog, if the local group is damaged.
+    /// The remedy for the local group according to the present catalog, or `None` if the group isn't damaged.
     fn local_remedy(&self, env: &Env) -> Option<LocalRemedy> {
         let is_damaged = self.view.known && self.is_damaged(self.view.local_group);
         let catalog = self.catalog().filter(|_| is_damaged)?;

@@ -1,9 +1,9 @@
 //! Creates, replaces and destroys this node's replicas. A replica is created when its group's leader first
-//! addresses it, and destroyed once both the group and the catalog have dropped it. A damaged or lost one is
-//! replaced through the catalog.
+//! addresses it, and destroyed once both the group and the catalog have dropped it. A damaged or lost replica
+//! is replaced through the catalog.
 //!
-//! Invariant: a replica's generation is never reused on this node, so a new replica can't vote in place of
-//! one whose state is gone.
+//! Invariant: a replica's generation is never reused on this node, so a new replica can't vote in place of a
+//! replica whose state is gone.
 
 use super::{MultiRaft, ReplicaState};
 use crate::key_changes::KeyChange;
@@ -22,7 +22,7 @@ use shard::state_machine::State;
 use storage::Op as DiskOp;
 
 /// At most this many bytes of entries, or one message, are in flight to a follower. All groups share one
-/// link, and this bounds its backlog; the forwarder's `WINDOW_BYTES` has the same purpose.
+/// link, and this limit bounds the link's backlog. The forwarder's `WINDOW_BYTES` has the same purpose.
 const INFLIGHT_BYTES_MAX: usize = 2 << 20;
 
 impl MultiRaft {
@@ -64,7 +64,8 @@ impl MultiRaft {
     }
 
     /// Destroys replicas that the catalog no longer wants, once their group has removed them. A replica that
-    /// has applied both its addition and its removal knows that; any other asks the leader.
+    /// has applied both its addition and its removal knows that it is removed. Any other replica asks the
+    /// leader.
     pub(crate) fn remove_unwanted_replicas(&mut self, io: &mut Io) {
         for group in self.due_groups() {
             let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
@@ -130,8 +131,8 @@ impl MultiRaft {
             && catalog.placement_of(group).is_some_and(|placement| placement.all().all(|wanted| wanted != id))
     }
 
-    /// Asks the catalog to replace replicas that it still places here but that this node has lost. Called
-    /// periodically until it has.
+    /// Asks the catalog to replace the replicas that it still places here but that this node has lost. Called
+    /// periodically until the catalog has replaced them.
     pub(crate) fn request_lost_replicas(&mut self, io: &mut Io) {
         let granted = self.generations.clone().into_iter();
         for (group, generation) in granted.filter(|(_, last)| *last < ReplicaId::LOCAL_GENERATIONS) {
@@ -162,7 +163,8 @@ impl MultiRaft {
         self.report_replica_gone();
     }
 
-    /// Tells those who follow this node's changes that they will miss some.
+    /// Tells tracking clients and attached Redis replicas that they will miss changes, because a replica is
+    /// gone.
     pub(super) fn report_replica_gone(&mut self) {
         if self.shared.is_tracking {
             // This node won't see the group's later changes.

@@ -1,10 +1,10 @@
 //! The local group: a Raft group with a single voter and no replica on any other node. It stores all
-//! databases that aren't consistent, that is, available and local ones. They are as durable as everything
-//! else on this node and need no peer: whatever the group has applied is on disk.
+//! databases that aren't consistent, that is, the available and the local databases. These databases are as
+//! durable as everything else on this node and need no peer: whatever the group has applied is on disk.
 //!
-//! On every node the group has the number after the initial shards; those of splits follow it. Nothing of it
-//! may ever be sent to another node's group of that number. Its replicas use generations that the catalog
-//! never grants.
+//! On every node, the local group has the number after the initial shards, and the shards that splits create
+//! come after it. Nothing of this group may ever be sent to another node's group of that number. The group's
+//! replicas use generations that the catalog never grants.
 
 use super::{MultiRaft, ReplicaState};
 use crate::bootstrap::NewGroup;
@@ -44,7 +44,8 @@ impl MultiRaft {
     }
 
     /// Lifts the local group's vote embargo once enough peers' clocks have been sampled. This node's clock
-    /// may be wrong, and the first writes would carry its time. If a sample is far off, all are needed.
+    /// may be wrong, and the first writes would carry its time. If any sample is far off, all peers must be
+    /// sampled.
     pub fn start_local_group(&mut self, env: &mut Env) {
         let now = env.now();
         let received = self.other_hosts(env).filter(|peer| peer.has_clock_sample()).count();
@@ -106,21 +107,21 @@ impl MultiRaft {
         }
     }
 
-    /// Sets the group's time back to `time`.
+    /// Sets the local group's time back to `time`.
     pub fn rewind_local_group(&mut self, io: &mut Io, time: UnixMillis) {
         if let Some(replica) = self.replicas[self.view.local_group.0 as usize].active_mut() {
             replica.rewind(&mut self.shared.context(io), time);
         }
     }
 
-    /// Neither expires nor evicts keys before `until`.
+    /// Stops the local group from expiring or evicting keys before `until`.
     pub fn pause_local_removals(&mut self, io: &mut Io, until: Time) {
         if let Some(replica) = self.replicas[self.view.local_group.0 as usize].active_mut() {
             replica.pause_removals(&mut self.shared.context(io), until);
         }
     }
 
-    /// Proposes to make the ranges visible that anti-entropy has staged.
+    /// Proposes the operation that makes the ranges visible which anti-entropy has staged.
     pub fn commit_local_repair(&mut self, io: &mut Io) {
         if let Some(replica) = self.replicas[self.view.local_group.0 as usize].active_mut() {
             replica.commit_repair(&mut self.shared.context(io));
@@ -133,7 +134,7 @@ impl MultiRaft {
         local.map(|replica| replica.machine.take_crdt_events()).unwrap_or_default()
     }
 
-    /// Continues an apply that takes several steps.
+    /// Continues the local group's apply of an entry that takes several steps.
     pub fn resume_local_apply(&mut self, io: &mut Io) {
         let local =
             self.replicas.get_mut(self.view.local_group.0 as usize).and_then(ReplicaState::active_mut);

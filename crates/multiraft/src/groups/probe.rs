@@ -14,34 +14,35 @@ pub struct Probe {
     pub group: GroupId,
     /// The replica.
     pub replica: ReplicaId,
-    /// Its term.
+    /// The replica's term.
     pub term: Term,
-    /// True if it is the leader.
+    /// Whether the replica is the leader.
     pub leads: bool,
-    /// Its last log index.
+    /// The replica's last log index.
     pub last: Index,
-    /// Its commit index.
+    /// The replica's commit index.
     pub committed: Index,
     /// The term of the entry at the commit index, if the log still has it.
     pub committed_term: Option<Term>,
-    /// Its applied index.
+    /// The replica's applied index.
     pub applied: Index,
-    /// Its part in splits.
+    /// The replica's state regarding splits.
     pub split: SplitProbe,
 }
 
-/// What a replica has to do with splits.
+/// A replica's state regarding splits, for the simulator's checkers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SplitProbe {
-    /// The index of the split that has created its shard, once it has a state; otherwise 0.
+    /// The index of the split that has created the replica's shard, once the replica has a state; otherwise
+    /// 0.
     pub origin: Index,
-    /// The shard that it has split off last, and that shard's first slot.
+    /// The shard that this shard has split off last, and that child's first slot.
     pub last_child: Option<(GroupId, Slot)>,
-    /// The index of its newest snapshot.
+    /// The index of the replica's newest snapshot.
     pub snapshot: Index,
-    /// The last index that is on its own disk.
+    /// The last index that is on the replica's own disk.
     pub durable: Index,
-    /// The slot up to which it would answer a read from memory now, if it would.
+    /// The last slot for which the replica would now answer a read from memory, if it would answer any.
     pub serves_through: Option<Slot>,
 }
 

@@ -1,7 +1,8 @@
-//! Replicas that a leader has contradicted. They may hold the only copy of acknowledged writes.
+//! Quarantines replicas whose log a leader has contradicted. They may hold the only copy of acknowledged
+//! writes.
 //!
-//! Invariant: until an operator gives such a replica up, its data is kept, also after a restart, and no
-//! other replica of its group is created on this node. A shard's is unloaded, so that nothing reads it. The
+//! Invariant: until an operator gives such a replica up, its data is kept, also after a restart, and no other
+//! replica of its group is created on this node. A shard's replica is unloaded, so that nothing reads it. The
 //! catalog stays readable, since the node couldn't forward commands without it.
 
 use super::{MultiRaft, ReplicaState};
@@ -10,7 +11,7 @@ use env::api::Level;
 use env::{Env, Io};
 
 impl MultiRaft {
-    /// Puts the replicas into quarantine that have found a contradiction since the last tick.
+    /// Quarantines the replicas that have found a contradiction since the last tick.
     pub(crate) fn tick_quarantine(&mut self, io: &mut Io) {
         let found = self.due_replicas().filter(|replica| replica.raft.is_contradicted());
         let found: Vec<GroupId> =
@@ -35,7 +36,7 @@ impl MultiRaft {
         self.quarantined.contains(&group)
     }
 
-    /// This node's replica of a group, if it can be rebuilt from another node's now.
+    /// This node's replica of a group if it can be rebuilt from another node now, or else the reason why not.
     pub fn check_rebuild(&self, env: &Env, group: GroupId) -> Result<ReplicaId, String> {
         let (me, placement) = (env.me(), self.catalog().and_then(|catalog| catalog.placement_of(group)));
         let generation = self.generations.get(&group).copied();
@@ -54,8 +55,8 @@ impl MultiRaft {
         }
     }
 
-    /// Gives up the replica whose files are in `path`, and returns it for the catalog to replace. One in
-    /// service goes on voting until its group has removed it.
+    /// Gives up the replica whose files are in `path`, and returns its id for the catalog to replace. A
+    /// replica that is in service goes on voting until its group has removed it.
     pub fn give_up_replica(
         &mut self,
         env: &mut Env,

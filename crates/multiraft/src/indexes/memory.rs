@@ -9,20 +9,23 @@ use shard::StateMachine;
 /// Indexes may exceed the memory limit by this fraction, so that a full node rebuilds them after a restart.
 const INDEX_MARGIN: u64 = 4;
 
-/// Indexes that have no room may still list changed keys, in this fraction of a share.
+/// Indexes that have no room may still list changed keys, in this fraction of `share_bytes`.
 const LISTED_PER_SHARE: u64 = 2;
 
-/// A search indexes only this fraction of a share in its fork, which may copy 500 times as much for it.
+/// A search indexes only this fraction of `share_bytes` in its fork, because the fork may copy 500 times as
+/// much for that.
 const SHARE_PER_FORKED_BYTE: u64 = 2048;
 
-/// A shorter lack of memory may be that of one large request, and costs no index its content.
+/// Indexes are emptied only after memory has been short for this long. A shorter shortage may be due to one
+/// large request.
 const SHORTAGE_GRACE: Duration = Duration::from_secs(1);
 
-/// Decides which of a node's indexes get its memory when that doesn't suffice for all: the oldest.
+/// Decides which of a node's indexes get memory when there isn't enough for all. The oldest indexes get it.
 ///
-/// Without memory, all indexes pause. If that lasts, the oldest index that lacks entries gets the *turn*, and
-/// all newer ones are emptied. The turn then passes on in the order of their creation, until all are built or
-/// one has no room. So the same indexes fit after a restart, when all begin to be built at once.
+/// Without memory, all indexes pause. If the shortage lasts, the oldest index that lacks entries gets the
+/// *turn*, and all newer indexes are emptied. The turn then passes on in the order of creation, until all
+/// indexes are built or one has no room. So the same indexes fit after a restart, when all builds begin at
+/// once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Rationing {
     paused_since: Option<Time>,
@@ -35,7 +38,7 @@ impl Rationing {
         self.paused_since.is_some()
     }
 
-    /// The id of the newest index that may have content, unless all may.
+    /// The id of the newest index that may have content, or `None` if all indexes may.
     pub(super) fn turn(self) -> Option<u64> {
         self.turn
     }
@@ -59,13 +62,13 @@ impl Rationing {
 }
 
 impl Shared {
-    /// Whether indexes must not grow, and no more values may be loaded for them.
+    /// Whether memory is so short that indexes must not grow, and no more values may be loaded for them.
     pub(crate) fn lacks_index_memory(&self, env: &Env) -> bool {
         self.index_room(env).is_some_and(|room| room.entries_bytes < 0)
     }
 
     /// Counts a replica's present size, and tells its indexes how much room the node has left. A node applies
-    /// many entries between two counts of all its replicas, so this runs between the entries too.
+    /// many entries between two counts of all its replicas, so this function also runs between entries.
     #[inline]
     pub(crate) fn limit_indexes(&mut self, env: &Env, group: GroupId, machine: &mut StateMachine) {
         if machine.indexes().is_empty() || env.config().memory_cap_bytes.is_none() {
@@ -77,8 +80,8 @@ impl Shared {
         }
     }
 
-    /// The room of this node's indexes, if it has a memory cap. Resident memory only stops their growth,
-    /// because that memory may be a large request's, and soon be free again.
+    /// The room of this node's indexes, if the node has a memory cap. High resident memory only stops the
+    /// indexes' growth, because that memory may belong to a large request, and soon be free again.
     fn index_room(&self, env: &Env) -> Option<Room> {
         let config = env.config();
         let limit = self.memory_limit(env).map_or(u64::MAX, |limit| limit + limit / INDEX_MARGIN);

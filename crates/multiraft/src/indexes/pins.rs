@@ -1,7 +1,8 @@
-//! Takes the questions of a search in a transaction to the node that has its pin.
+//! Routes the questions of a search in a transaction to the node that has the search's pinned fork.
 //!
-//! Such a search can't start again, and the leader that has pinned its fork may have handed over since. A
-//! fork never changes, so any node that has it may answer. The leader is asked first, and then all others.
+//! A search in a transaction can't start again, and the node that has pinned the fork may have lost its
+//! leadership since. A fork never changes, so any node that has the fork may answer. The leader is asked
+//! first, and then all other nodes.
 
 use crate::groups::MultiRaft;
 use base::codec::{Decode, Encode};
@@ -23,7 +24,7 @@ const RESEND_AFTER: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(super) struct PinQuestions {
     asked: BTreeMap<u64, Asked>,
-    /// The askers and ids of those that another thread is answering.
+    /// The asking node and the id of each question that another thread is answering.
     running: BTreeSet<(NodeId, u64)>,
 }
 
@@ -33,7 +34,7 @@ struct Asked {
     waiter: Waiter,
     sent_at: Time,
     awaited: BTreeSet<NodeId>,
-    /// The leader's answer, if it lacks the pin. It says why.
+    /// The leader's answer, if the leader lacks the pin. The answer gives the reason.
     refusal: Option<Bytes>,
 }
 
@@ -51,7 +52,7 @@ impl MultiRaft {
         self.send_pin_question(io, id);
     }
 
-    /// Whether a search may still need this node.
+    /// Whether a search may still need a fork that this node has pinned.
     pub fn has_awaited_pins(&self, env: &Env) -> bool {
         !self.indexing.pins.running.is_empty()
             || self.replicas().any(|replica| replica.machine.indexes().has_recent_pins(env.now()))

@@ -1,5 +1,5 @@
-//! Tells a rebuild, after a restart or a snapshot, from the first build of a new index. Clients rely on the
-//! former's index, so readiness, leadership and `FT.INFO` wait for it.
+//! Tells the rebuild of an index, after a restart or a snapshot, from the first build of a new index. Clients
+//! already rely on an index that is being rebuilt, so readiness, leadership and `FT.INFO` wait for a rebuild.
 
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
@@ -7,25 +7,26 @@ use base::GroupId;
 use env::stats::SearchStats;
 use std::collections::BTreeSet;
 
-/// The indexes that were complete on this node, or existed at its start.
+/// The established indexes: the indexes that have been complete on this node, or that existed at its start.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Established {
-    /// The highest of their ids. Ids only rise.
+    /// The highest id of an established index. Ids only rise.
     newest: Option<u64>,
-    /// Until all are complete after the start, the backlog of a replayed log counts as a build.
+    /// Whether all indexes have been complete since the node's start. Until then, the backlog of a replayed
+    /// log counts as a build.
     has_started: bool,
 }
 
 impl Established {
-    /// Until a starting node has caught up, every index counts.
+    /// Whether index `id` is established. Until a starting node has caught up, every index is.
     pub(crate) fn includes(self, id: u64) -> bool {
         self.newest.is_none_or(|newest| id <= newest)
     }
 }
 
 impl MultiRaft {
-    /// Records that a starting node has caught up. The indexes that are created from now on are new. Returns
-    /// whether the others are complete.
+    /// Records that a starting node has caught up, so that indexes which are created from now on count as
+    /// new. Returns whether the established indexes are complete.
     pub fn confirm_indexes(&mut self) -> bool {
         self.shared.established_indexes.newest.get_or_insert(self.indexing.newest_id());
         self.shared.established_indexes.has_started = self.count_rebuilds() == 0;
@@ -35,7 +36,7 @@ impl MultiRaft {
     /// The indexes that a group's local replica is rebuilding.
     pub fn rebuilding_indexes(&self, group: GroupId) -> Vec<u64> {
         let mut ids = self.replica(group).map_or(Vec::new(), |replica| self.incomplete_indexes(replica));
-        // A node without memory for its indexes must still serve, so that one can be dropped.
+        // A node without memory for its indexes must still serve, so that an index can be dropped.
         ids.retain(|id| {
             !self.indexing.rationing.is_paused() && self.shared.established_indexes.includes(*id)
         });
@@ -66,7 +67,7 @@ impl MultiRaft {
         }
     }
 
-    /// Notices the end of the first builds.
+    /// Marks new indexes as established once their first build has ended.
     pub(crate) fn tick_established_indexes(&mut self) {
         let newest = self.indexing.newest_id();
         if let Some(known) = self.shared.established_indexes.newest.filter(|known| *known < newest) {
@@ -76,7 +77,8 @@ impl MultiRaft {
         }
     }
 
-    /// A replica that has just been loaded may not have its definitions yet.
+    /// The defined indexes that a replica hasn't built. A replica that has just been loaded may not even have
+    /// their definitions yet.
     fn incomplete_indexes(&self, replica: &Replica) -> Vec<u64> {
         let defined = self.indexing.definitions_of(replica.group == self.view.local_group);
         let mut complete =

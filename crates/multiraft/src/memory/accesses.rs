@@ -1,5 +1,6 @@
-//! Tells the nodes that evict which keys the others have read. Followers report to their leader. Every node
-//! serves the available databases, and an eviction on one deletes the key on all, so those report to all.
+//! Tells the evicting nodes which keys other nodes have read. Followers report their reads to their leader.
+//! Reads of available databases are reported to all nodes, because every node serves these databases, and an
+//! eviction on one node deletes the key everywhere.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
@@ -13,16 +14,16 @@ use env::wire::reads::ReadMessage;
 use keyspace::usage::{ACCESS_KEY_BYTES_MAX, ACCESSES_MAX, Access};
 use shard::op::Invocation;
 
-/// Where no eviction depends on them, followers report only about this many reads in a tick. Each costs their
-/// leader a lookup.
+/// Unless an eviction policy needs all reads, followers report only about this many in a tick. Each reported
+/// read costs the leader a lookup.
 const REPORTED_READS_MAX: u64 = 256;
 
 /// Which of their reads the followers report.
 #[derive(Debug, Default)]
 pub(crate) struct AccessReports {
-    /// All, because a limit evicts by LRU or LFU.
+    /// Whether all reads must be reported, because a limit evicts by LRU or LFU.
     are_needed: bool,
-    /// The reads before this tick.
+    /// The node's count of follower reads before this tick.
     reads_before: u64,
 }
 
@@ -61,7 +62,7 @@ impl MultiRaft {
 }
 
 impl Shared {
-    /// Whether a follower's read would leave out no access that eviction depends on.
+    /// Whether a follower could report all accesses of `read` that eviction depends on.
     #[inline]
     pub(crate) fn can_report_accesses(&self, read: &Invocation<'_>) -> bool {
         !self.access_reports.are_needed
@@ -71,7 +72,8 @@ impl Shared {
 }
 
 impl Replica {
-    /// Has the following reads counted and recorded. Those in log entries are the leader's to count.
+    /// Starts to count and record this follower's reads. Reads in log entries are counted by the leader
+    /// instead.
     #[inline]
     pub(crate) fn begin_follower_reads(&mut self, env: &Env, shared: &Shared) {
         let Some(keyspace) = self.machine.keyspace_mut() else { return };
@@ -91,7 +93,8 @@ impl Replica {
         self.make_room_for_accesses(env, shared);
     }
 
-    /// Reports before the next tick, if an access that eviction depends on could otherwise be lost.
+    /// Reports the accesses before the next tick, if an access that eviction depends on could otherwise be
+    /// lost.
     #[inline]
     pub(crate) fn make_room_for_accesses(&mut self, env: &mut Env, shared: &Shared) {
         if shared.access_reports.are_needed

@@ -21,22 +21,22 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Local databases grow only while the node's data is below this percentage of its limit.
 pub(super) const LOCAL_PERCENT: u64 = 90;
 
-/// Smaller writes aren't checked for their own size: they exceed a limit by too little to matter.
+/// A smaller write isn't checked for its own size, because it exceeds a limit by too little to matter.
 const LARGE_WRITE_BYTES: u64 = 4 << 10;
 
-/// One of the limits.
+/// A kind of memory limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Limit {
-    /// A database's own.
+    /// A database's own limit.
     Database(DatabaseId),
-    /// That of the local databases, which counts all data.
+    /// The common limit of the local databases. All of the node's data counts against it.
     Local,
     /// `maxmemory`.
     Node,
 }
 
 impl Limit {
-    /// The database whose bytes it counts, unless it counts all.
+    /// The database whose bytes count against this limit, or `None` if all data counts.
     pub(super) fn database(self) -> Option<DatabaseId> {
         if let Self::Database(id) = self { Some(id) } else { None }
     }
@@ -46,20 +46,20 @@ impl Limit {
 #[derive(Debug, Default)]
 pub(crate) struct Budgets {
     databases: BTreeMap<DatabaseId, Budget>,
-    /// `Limit::Local`; 0 if there is none.
+    /// The bytes of `Limit::Local`, or 0 if there is no such limit.
     local_bytes: u64,
     has_limits: bool,
 }
 
 #[derive(Debug, Default)]
 struct Budget {
-    /// 0 if it has no limit.
+    /// The database's own limit, or 0 if it has none.
     bytes: u64,
     policy: Option<EvictionPolicy>,
     is_local: bool,
-    /// Its number and name, for errors.
+    /// The database's number and name, for errors.
     title: String,
-    /// Its size in each replica, and the bytes that pending operations may add and will free.
+    /// For each replica: the database's size, and the bytes that pending operations may add and will free.
     counted: [Totals; 3],
 }
 
@@ -68,7 +68,7 @@ struct Budget {
 pub(crate) struct Victims {
     pub(crate) limit: Limit,
     pub(crate) policy: EvictionPolicy,
-    /// Whether the databases have that policy of their own.
+    /// Whether `policy` is the databases' own policy, instead of the node's.
     pub(crate) is_own: bool,
 }
 
@@ -123,13 +123,14 @@ impl Memory {
         }
     }
 
-    /// The error for adding data to a database in a group, if its own limit or that of the local databases
-    /// rejects it.
+    /// Fails if a write may not add data to `database` in `group`, because of the database's own limit or the
+    /// limit of the local databases.
     pub(crate) fn check_budget(&self, group: GroupId, database: DatabaseId) -> Result<(), RequestError> {
         self.check(database, |limit| self.rejects(limit, Some(group)))
     }
 
-    /// The same, if no eviction that those limits allow could make room for `bytes`.
+    /// Fails if `bytes` wouldn't fit into the database's own limit or the limit of the local databases, even
+    /// after all eviction that these limits allow.
     pub(crate) fn check_fit(&self, database: DatabaseId, bytes: u64) -> Result<(), RequestError> {
         self.check(database, |limit| {
             let may_evict = |budget: &Budget| budget.policy.unwrap_or(self.limits.policy).strategy.is_some();
@@ -159,7 +160,7 @@ impl Memory {
         })))
     }
 
-    /// Whether `maxmemory`, or the limit of an available database, is all but reached.
+    /// Whether `maxmemory`, or the limit of an available database, is nearly reached.
     pub fn is_short(&self) -> bool {
         let is_concerned = |limit: &Limit| match limit {
             Limit::Database(id) => is_available(*id),
@@ -206,7 +207,8 @@ impl Memory {
 }
 
 impl MultiRaft {
-    /// Rejects a write that can't fit into its database's limits, before it makes other databases evict.
+    /// Rejects a write that can't fit into its database's limits, before the write makes other databases
+    /// evict. Returns whether the write was rejected.
     #[inline]
     pub(crate) fn reject_if_oversized(
         &mut self,

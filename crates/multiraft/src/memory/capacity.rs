@@ -30,12 +30,12 @@ const RECLAIM_INTERVAL: Duration = Duration::from_millis(500);
 /// snapshot.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(5);
 
-/// After an upgrade, the limit is one part in this many above the inherited data. Without that margin, each
-/// write in flight would evict a key, and the limit would follow the data down. Later starts have no margin,
-/// so that a cache returns to a safe size.
+/// After an upgrade, the limit exceeds the inherited data by `1 / UPGRADE_MARGIN_SHARE`. Without that margin,
+/// each write in flight would evict a key, and the limit would follow the data down. Later starts have no
+/// margin, so that a cache returns to a safe size.
 const UPGRADE_MARGIN_SHARE: u64 = 32;
 
-/// Refused writes are logged again after a pause of this length.
+/// The refusal of writes is logged again only after this long without a refusal.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(60);
 
 /// State of `tick_capacity`.
@@ -43,9 +43,10 @@ const REFUSAL_PAUSE: Duration = Duration::from_secs(60);
 pub(crate) struct Capacity {
     next_reclaim: Time,
     next_compaction: Time,
-    /// When other memory than data has last filled this node under its memory cap, and when data has.
+    /// When this node was last full under its memory cap: first because of other memory, second because of
+    /// data.
     full_at: [Option<Time>; 2],
-    /// When this node last refused writes for `maxmemory`, or a database's.
+    /// When this node last refused writes because of `maxmemory` or a database's limit.
     refused_at: Option<Time>,
 }
 
@@ -65,7 +66,7 @@ impl MultiRaft {
         self.shared.health_of(env, node)
     }
 
-    /// The bytes of data that this node may hold. Without a limit, that is the usual share of the machine's
+    /// The bytes of data that this node may hold. Without a limit, this is the usual share of the machine's
     /// memory.
     pub(crate) fn capacity_bytes(&self, env: &Env) -> u64 {
         let engines = self.catalog().map_or(1, |catalog| catalog.engines_with(env.me())) as u64;
@@ -84,7 +85,7 @@ impl MultiRaft {
             .filter(|bytes| *bytes > 0)
     }
 
-    /// Logs when the memory limit is reached, and tries to regain disk space while it is short.
+    /// Logs when the memory limit is reached, and tries to regain disk space while space is short.
     pub(crate) fn tick_capacity(&mut self, env: &mut Env) {
         self.count_leading_nodes(env);
         let capacity = &mut self.capacity;
@@ -131,7 +132,7 @@ impl MultiRaft {
         self.shared.allowance(env)
     }
 
-    /// Fails if results of this total size, which several shards have computed for one read, exceed the
+    /// Fails if the results that several shards have computed for one read, `work_bytes` in total, exceed the
     /// allowance of a request on this node.
     #[inline]
     pub fn check_reply_size(&self, env: &Env, work_bytes: usize) -> Result<(), RequestError> {
@@ -142,8 +143,8 @@ impl MultiRaft {
         })
     }
 
-    /// The least memory that one request may use on this node or a connected one. A write may have to pass
-    /// through any of them.
+    /// The smallest allowance of this node and the connected nodes. A write may have to pass through any of
+    /// them.
     pub fn least_allowance(&self, env: &Env) -> Option<Allowance> {
         self.shared.least_allowance(env, 0, |_| true)
     }
@@ -160,10 +161,10 @@ impl MultiRaft {
         self.shared.memory.retained_bytes = bytes;
     }
 
-    /// Follows the data that a `maxmemory` above the cap's limit has let in before an upgrade. The limit
-    /// starts from there and only falls with the data, so that an upgrade evicts nothing. A starting node
-    /// must call this at every tick and when it has loaded, because a whole start may fit between two
-    /// heartbeats.
+    /// Tracks the inherited data: data that a `maxmemory` above the cap's limit has let in before an upgrade.
+    /// The limit starts at the size of this data and only falls with the data, so that an upgrade evicts
+    /// nothing. A starting node must call this at every tick and when it has loaded, because a whole start
+    /// may fit between two heartbeats.
     pub fn track_inherited_data(&mut self, env: &Env) {
         self.count_memory();
         let is_settled = self.shared.is_loaded && env.supports(Feature::Grants);
@@ -177,8 +178,8 @@ impl MultiRaft {
         env.config().copy_room_bytes(self.shared.capped_bytes(env))
     }
 
-    /// The bytes that a transaction copies of a key's value, if it has a local replica. That is 0 for a
-    /// missing or cold one.
+    /// The bytes that a transaction copies of a key's value: 0 for a missing or cold value, and `None` if
+    /// this node has no replica of the key's shard.
     pub fn copied_bytes(&self, database: DatabaseId, key: &[u8]) -> Option<u64> {
         let keyspace = self.replica(self.view.group_of(database, key))?.machine.keyspace()?;
         Some(keyspace.copied_bytes(database, key).unwrap_or(0))
@@ -201,7 +202,8 @@ impl Shared {
         Some(Allowance { growth_bytes: allowance.growth_bytes.min(spare_bytes), ..allowance })
     }
 
-    /// The least of this node's allowance beside `more_bytes` of data, and those of some connected peers.
+    /// The smallest allowance of this node, after `more_bytes` of further data, and of the connected peers
+    /// that `is_concerned` accepts.
     pub(super) fn least_allowance(
         &self,
         env: &Env,
@@ -228,8 +230,9 @@ impl Shared {
         ReadInput { time, seed, allowance, shards: self.turns.groups.max(1) }
     }
 
-    /// The bytes of data that this node may hold under its process's memory cap. A `maxmemory` that fits
-    /// under the cap replaces this limit, and a higher one raises it as far as possible.
+    /// The bytes of data that this node may hold under its process's memory cap. `None` without a cap, or if
+    /// a `maxmemory` that fits under the cap replaces this limit. A higher `maxmemory` raises the limit as
+    /// far as possible.
     pub(crate) fn memory_limit(&self, env: &Env) -> Option<u64> {
         let (config, maxmemory) = (env.config(), self.memory.limits.bytes);
         if maxmemory == 0 || maxmemory >= config.memory_cap_bytes? {
@@ -256,7 +259,7 @@ impl Shared {
         self.memory_limit(env).is_some_and(|limit| self.capped_bytes(env) + KEY_OVERHEAD_BYTES > limit)
     }
 
-    /// Tells the operator whether data or other memory has filled this node.
+    /// The message that tells the operator whether data or other memory has filled this node.
     fn cause_of_full_memory(&self, env: &Env) -> String {
         let (data_bytes, mib) = (self.capped_bytes(env), |bytes: u64| bytes.div_ceil(1 << 20));
         if self.is_full_of_data(env) {
@@ -316,8 +319,8 @@ impl Replica {
         let holds = |node: &NodeId| is_on_all_nodes || membership.on_node(*node).is_some();
         let lacks_memory = |node: &NodeId| {
             let health = cx.shared.health_of(cx.env, *node);
-            // Whether a write adds to the fixed bytes is known only afterwards, unless it is too large to be
-            // cold.
+            // With a value cache, it is known only afterwards whether a write adds fixed data, unless the
+            // write is too large to become cold.
             let growth = match cx.shared.values.cached_nodes.contains_key(node) {
                 true if bytes <= STRING_BYTES_MAX + OVERSHOOT_BYTES_MAX => 0,
                 true => bytes,
@@ -334,7 +337,7 @@ impl Replica {
 }
 
 impl Memory {
-    /// The refusal of a write for which `node` has no room under its memory cap.
+    /// The error for a write that `node` has no room for under its memory cap.
     pub(crate) fn limit_error(&self, node: NodeId) -> RequestError {
         let advice = match self.is_cache() {
             true => "Retry with fewer large writes at once, delete keys, or raise the cap",

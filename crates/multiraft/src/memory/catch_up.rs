@@ -1,9 +1,9 @@
 //! Under a memory cap, a follower pauses rather than catch up with a shard that doesn't fit
 //! (`docs/decisions/0060-memory.md`).
 //!
-//! Leaders keep to the room of their connected replicas, but a shard may outgrow a node that is down. When
-//! that node returns, it compares its replicas with the sizes that their leaders report. A paused replica
-//! keeps its log and its vote, and takes no entries. It goes on once the shard fits again.
+//! Leaders keep a shard within the room of its connected replicas, but a shard may outgrow a node that is
+//! down. When that node returns, it compares its replicas with the sizes that their leaders report. A paused
+//! replica keeps its log and its vote, and takes no entries. The replica goes on once the shard fits again.
 
 use super::usage::by_leaders;
 use crate::groups::{MultiRaft, ReplicaState};
@@ -26,7 +26,7 @@ const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) enum Misfit {
     /// The leader's state doesn't fit.
     State,
-    /// The leader's state fits, but its log leads through one that doesn't. A snapshot skips that.
+    /// The leader's state fits, but its log leads through a state that doesn't. A snapshot skips that state.
     Log,
 }
 
@@ -39,20 +39,21 @@ pub(crate) struct CatchUp {
     /// A shard whose replica is paused.
     pub(crate) paused: Option<GroupId>,
     next_request: Time,
-    /// Whether the node lacks writes to available databases, because their repair has no room.
+    /// Whether the node lacks writes to available databases, because it has no room for their repair.
     pub(crate) is_merge_paused: bool,
     /// The size of the ranges that the running repair has fetched.
     pub(super) staged_bytes: u64,
 }
 
 impl CatchUp {
-    /// The limit for the data in memory, if there is a cap.
+    /// The limit for the data in memory, if the node has a memory cap.
     fn limit_bytes(&self, env: &Env) -> Option<u64> {
         let limit = env.config().data_and_work_bytes()? + env.config().share_bytes()?;
         env.supports(Feature::Grants).then_some(limit.max(self.proven_bytes))
     }
 
-    /// The limit for the size of the shards. There is none if their values can leave the memory.
+    /// The limit for the total size of the shards. There is no limit if a value cache can move values to
+    /// disk.
     fn shards_limit_bytes(&self, env: &Env) -> Option<u64> {
         self.limit_bytes(env).filter(|_| env.config().value_cache.is_none())
     }
@@ -60,8 +61,8 @@ impl CatchUp {
 
 impl MultiRaft {
     /// The memory that a repair of the available databases may take beside this node's data, under a memory
-    /// cap: as growth for its merge, and as work for its fetched ranges. The `staged_bytes` of those are
-    /// resident already.
+    /// cap. The growth is for the repair's merge, and the work is for its fetched ranges. `staged_bytes` of
+    /// these ranges are resident already.
     pub fn repair_allowance(&self, env: &Env, staged_bytes: u64) -> Option<Allowance> {
         let (config, memory) = (env.config(), &self.shared.memory);
         let margin = config.share_bytes()? / 2;
@@ -74,7 +75,8 @@ impl MultiRaft {
         Some(Allowance { growth_bytes: growth.min(room) as usize, work_bytes: work.min(room) as usize })
     }
 
-    /// Records how much a repair of the available databases has fetched, and whether it has had no room.
+    /// Records how much a repair of the available databases has fetched, and whether it has paused for lack
+    /// of room.
     pub fn report_repair(&mut self, staged_bytes: u64, is_paused: bool) {
         let catch_up = &mut self.shared.memory.catch_up;
         (catch_up.staged_bytes, catch_up.is_merge_paused) = (staged_bytes, is_paused);
@@ -139,8 +141,8 @@ impl Replica {
             && matches!(&message.body, raft::Body::Append { entries, .. } if !entries.is_empty())
     }
 
-    /// Whether this replica has no memory to load a snapshot that `leader` offers. If the shard has shrunk
-    /// since that snapshot, the leader is asked for a new one.
+    /// Whether this replica refuses a snapshot that `leader` offers, for lack of memory. If the shard has
+    /// shrunk since that snapshot, the leader is asked for a new snapshot.
     pub(crate) fn refuse_snapshot(
         &self,
         cx: &mut Context,
@@ -161,7 +163,7 @@ impl Replica {
         is_too_large
     }
 
-    /// Asks a leader for a snapshot that includes this entry.
+    /// Asks a leader for a snapshot that includes the entry at `index`.
     pub(crate) fn request_snapshot_of(&self, env: &mut Env, leader: NodeId, index: Index) {
         env.send(leader, &PeerMessage::Value(ValueMessage::SnapshotRequest(self.group, index)));
     }

@@ -32,11 +32,12 @@ const SAMPLE_ATTEMPTS_MAX: u32 = 32;
 /// free.
 const KEYS_MAX: u64 = 4096;
 
-/// How long each node, in the order of their ids, waits for the one before to evict from available databases.
+/// The nodes take turns to evict from available databases, in the order of their ids. Each node waits this
+/// long for each node before it.
 const TURN: Duration = Duration::from_millis(500);
 const TURNS_MAX: usize = 4;
 
-/// A pool for each step of eviction: by node, limit and policy, and by whether that is the databases' own.
+/// One pool for each step of eviction: by node, limit, policy, and whether the policy is the databases' own.
 pub(crate) type EvictionPools = BTreeMap<(NodeId, Limit, &'static str, bool), EvictionPool>;
 
 /// The best sampled candidates not yet evicted, best last.
@@ -123,7 +124,7 @@ impl MultiRaft {
                 self.shared.memory.quotas.all[at].state.is_exhausted = false;
                 continue;
             }
-            // A later step is taken only if the earlier ones have no keys left.
+            // A later step is taken only if the earlier steps have no keys left.
             let (limit, steps) = (quota.limit, memory.victims_of(quota.limit));
             let has_evicted = steps.into_iter().any(|victims| self.evict_among(io, at, victims));
             let may_find_more = has_evicted
@@ -131,15 +132,15 @@ impl MultiRaft {
             let quotas = &mut self.shared.memory.quotas.all[at..];
             quotas[0].state.is_exhausted = !may_find_more;
             if has_evicted && limit == Limit::Local {
-                // No replicated key goes while local ones can.
+                // No replicated key is evicted while local keys can be.
                 let own = quotas.iter_mut().filter(|quota| quota.node == io.env.me());
                 return own.for_each(|quota| quota.state.is_exhausted = false);
             }
         }
     }
 
-    /// Takes one step for the quota at this position. Returns whether it has found a victim, or leaves that
-    /// to a peer.
+    /// Takes one step of eviction for the quota at position `at`. Returns true if the step has found a
+    /// victim, or leaves the eviction to a peer.
     fn evict_among(&mut self, io: &mut Io, at: usize, victims: Victims) -> bool {
         let (memory, Some(strategy)) = (&self.shared.memory, victims.policy.strategy) else { return false };
         let quota = &memory.quotas.all[at];
@@ -153,7 +154,7 @@ impl MultiRaft {
                 .keyspace()
                 .is_some_and(|keys| evictable_keys(keys, among) > it.admission.removing_count())
         };
-        // No write is refused for the sake of a floor.
+        // Floors hold only while another shard can evict: no write is refused for the sake of a floor.
         let spares = led.clone().any(is_spared)
             && (quota.others.can_evict || led.clone().any(|it| !is_spared(it) && has_keys(it)));
         let led: Vec<LedShard> = led
@@ -192,8 +193,9 @@ impl MultiRaft {
         count > 0 || awaits_peer
     }
 
-    /// Whether it is another node's turn to evict for what this one has received. An eviction from an
-    /// available database is one on all nodes, so together they would evict several times the excess.
+    /// Whether it is another node's turn to evict for the data that this node has received. An eviction from
+    /// an available database takes effect on all nodes, so all nodes together would evict several times the
+    /// excess.
     fn awaits_peer_eviction(&self, env: &Env, among: Among<'_>) -> bool {
         let has_database = |database| is_available(database) && (among.has_database)(database);
         let local = self.replica(self.view.local_group).and_then(|replica| replica.machine.keyspace());
@@ -230,7 +232,8 @@ impl Victim {
         }
     }
 
-    /// About what its removal frees outside the keyspace: in indexes, or of the CRDT state.
+    /// Estimates the memory that the victim's removal frees outside the keyspace: in indexes, or in the CRDT
+    /// state.
     fn further_bytes(&self, Replica { machine, .. }: &Replica) -> u64 {
         if !is_available(self.database) {
             return machine.indexes().memory_bytes_of_key(self.database, &self.key);
@@ -281,7 +284,8 @@ impl<'a> Search<'a> {
             EvictionStrategy::Random => {
                 self.sample(taken).map(|(index, candidate)| Victim::of(index, &candidate))
             }
-            // A pool of keys that are gone admits no sample, and is empty after the first try.
+            // Try twice: a pool full of keys that are gone admits no new sample, but is empty after the first
+            // try.
             EvictionStrategy::Lru | EvictionStrategy::Lfu => {
                 self.best(strategy, taken).or_else(|| self.best(strategy, taken))
             }
@@ -368,7 +372,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// The number of candidates, without the records of restores: only they tell that one is unfinished.
+/// The number of eviction candidates. The records of restores don't count: they are never evicted, because
+/// nothing else shows that a restore is unfinished.
 pub(super) fn evictable_keys(keyspace: &Keyspace, among: Among<'_>) -> u64 {
     let has_record = |id: &DatabaseId| (among.has_database)(*id) && keyspace.contains(*id, RESTORE_KEY);
     let records =

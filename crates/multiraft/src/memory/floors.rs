@@ -1,7 +1,8 @@
-//! The size below which a shard loses no keys to the other shards of a full node.
+//! Floors: the size below which a shard loses no keys to the other shards of a full node.
 //!
-//! A hash tag can outgrow a node. By age alone it would empty the shards beside it, while other nodes keep
-//! older keys. A node that has all shards needs no floors: its oldest keys are the cluster's.
+//! The keys of one hash tag can outgrow a node. Eviction by age alone would then empty the node's other
+//! shards, while other nodes keep older keys. A node that has all shards needs no floors, because its oldest
+//! keys are the oldest of the cluster.
 
 use super::budgets::Limit;
 use crate::groups::MultiRaft;
@@ -9,7 +10,7 @@ use base::{GroupId, Slot};
 use env::wire::usage::{DataUsage, MemoryReport};
 use std::collections::BTreeMap;
 
-/// A shard keeps one part in this many of the memory that falls to its slots.
+/// A shard's floor is `1 / FLOOR_SHARE` of the memory that falls to its slots.
 const FLOOR_SHARE: u64 = 4;
 
 /// The floors hold only while a shard above its floor has this many keys to evict.
@@ -20,19 +21,19 @@ const CANDIDATES_MIN: u64 = 16;
 pub(super) struct Floors(BTreeMap<GroupId, u64>);
 
 impl Floors {
-    /// Whether a shard of this size keeps its keys.
+    /// Whether a shard of this size is at or below its floor, and so keeps its keys.
     pub(super) fn spares(&self, group: GroupId, bytes: u64) -> bool {
         self.0.get(&group).is_some_and(|floor| bytes <= *floor)
     }
 
-    /// Whether this shard can give way for those that are spared.
+    /// Whether a shard has enough keys above its floor to evict for the shards that are spared.
     pub(super) fn can_yield(&self, group: GroupId, part: DataUsage) -> bool {
         part.candidates >= CANDIDATES_MIN && !self.spares(group, part.bytes)
     }
 }
 
 impl MultiRaft {
-    /// The floors on the node of a report, whose limit has these bytes.
+    /// The floors on the node that has sent `report`, under a `limit` of `bytes`.
     pub(super) fn floors(&self, report: &MemoryReport, limit: Limit, bytes: u64) -> Floors {
         // The order in which databases give way takes precedence.
         if self.shared.memory.victims_of(limit).len() != 1 {

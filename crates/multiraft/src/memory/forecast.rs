@@ -1,5 +1,5 @@
-//! Predicts each node's memory and disk under a placement. Every change of the placement asks this first,
-//! and so does a restore beside live data.
+//! Predicts each node's use of memory and disk under a placement. Every change of the placement checks this
+//! forecast first, and so does a restore beside live data.
 
 use super::budgets::{LOCAL_PERCENT, Limit};
 use super::quotas::CAPPED_PERCENT;
@@ -26,7 +26,7 @@ impl MultiRaft {
         self.forecast_of(env, catalog, Limit::Node, new)
     }
 
-    /// The same for the data that counts against a limit. `bytes` replaces the limit of each host.
+    /// The forecast for the data that counts against `limit`. `bytes` replaces the limit of each host.
     fn forecast_of(&self, env: &Env, catalog: &Catalog, limit: Limit, bytes: Option<u64>) -> Forecast {
         let (sizes, nodes) = self.measure(env, catalog, limit, bytes);
         Forecast::new(catalog, sizes, nodes)
@@ -53,7 +53,7 @@ impl MultiRaft {
         (sizes, nodes.collect())
     }
 
-    /// Describes the nodes that would evict keys or refuse writes if they got this further data.
+    /// Describes the nodes that would evict keys or refuse writes if they got `additions`.
     pub fn shortage_with(&self, env: &Env, catalog: &Catalog, additions: &[Addition]) -> Option<String> {
         let (sizes, mut nodes) = self.measure(env, catalog, Limit::Node, None);
         for (node, capacity) in &mut nodes {
@@ -72,9 +72,9 @@ impl MultiRaft {
         })
     }
 
-    /// The longest element that one request can write into the database of each addition. The first limit is
-    /// the highest that this node's cap allows, and the second holds once the connected nodes have all
-    /// additions. `None` if no connected node has a memory cap.
+    /// Two limits for each addition, on the longest element that one request can write into its database. The
+    /// first limit is the highest that this node's cap allows. The second limit holds once the connected
+    /// nodes have all additions. `None` if no connected node has a memory cap.
     pub fn element_limits(
         &self,
         env: &Env,
@@ -150,7 +150,7 @@ impl MultiRaft {
         [before, Forecast::new(catalog, sizes, nodes)]
     }
 
-    /// Describes the nodes that couldn't hold what these commands place on them.
+    /// Describes the nodes that couldn't hold the replicas which `commands` place on them.
     pub fn shortage_after(&self, env: &Env, commands: &[CatalogCommand]) -> Option<String> {
         let (catalog, mut changed) = (self.catalog()?, self.catalog()?.clone());
         commands.iter().for_each(|command| drop(changed.apply(command.clone())));
@@ -163,7 +163,8 @@ impl MultiRaft {
         })
     }
 
-    /// The same for a joining node. The first of a further zone may get a replica of every shard.
+    /// Describes the shortage if a joining node couldn't hold the replicas that it would get. The first node
+    /// of a new zone may get a replica of every shard.
     pub fn join_shortage(&self, env: &Env, join: &CatalogCommand) -> Option<String> {
         let (catalog, mut changed) = (self.catalog()?, self.catalog()?.clone());
         let CatalogOutcome::Joined { node } = changed.apply(join.clone()) else { return None };
@@ -172,14 +173,15 @@ impl MultiRaft {
         self.forecast(env, catalog).shortage_of_new(&changed, node, maxmemory(catalog)).filter(|_| is_added)
     }
 
-    /// The same for a change to the zone that this node was started with.
+    /// Describes the nodes that couldn't hold their replicas if this node moved to the zone that it was
+    /// started with.
     pub fn zone_shortage(&self, env: &Env) -> Option<String> {
         let (node, catalog) = (env.me(), self.catalog()?);
         let zone = env.config().zone.clone().filter(|zone| catalog.zone_of(node) != Some(zone))?;
         self.shortage_after(env, &[CatalogCommand::SetZone { node, zone }])
     }
 
-    /// The bytes of a member's data, and those that it may hold, as far as this node knows.
+    /// The bytes of data that a member holds, and the bytes that it may hold, as far as this node knows.
     pub fn memory_of(&self, env: &Env, node: NodeId) -> Option<(u64, u64)> {
         let (used, capacity, disk_free) = if node == env.me() {
             let used = self.replicas().map(|it| it.machine.data_bytes()).sum();
@@ -189,7 +191,7 @@ impl MultiRaft {
             let report = self.usage_reports.of(node)?;
             (report.used_bytes(), report.capacity_bytes, report.cache.and(report.disk_free_bytes))
         };
-        // With a value cache, the disk is often the nearer limit. It needs twice the data.
+        // With a value cache, the disk is often the nearer limit. The disk needs twice the size of the data.
         Some((used, disk_free.map_or(capacity, |free| capacity.min(used + free / 2))))
     }
 }

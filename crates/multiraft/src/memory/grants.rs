@@ -1,14 +1,14 @@
 //! The memory that a leader grants to an entry (`docs/decisions/0060-memory.md`). Every replica enforces the
-//! logged [`Grant`], so the leader takes the room of the replica that has the least.
+//! logged [`Grant`], so the leader goes by the replica that has the least room.
 //!
-//! A node's replicas share its room, but their leaders can't see each other's entries. So the nodes that may
-//! lead divide the room for growth evenly. On one node, a quarter of the room is divided among the shards,
-//! and the entries in flight reserve the rest. An operation that overdraws is repeated by its gateway, and
-//! its shard *claims* what it has needed until then. Several claims can be met at once, as the parts of a
-//! cross-shard transaction require.
+//! A node's replicas share the node's room, but their leaders can't see each other's entries. So the nodes
+//! that may lead divide the room for growth evenly. On one node, the *small part*, a quarter of the room, is
+//! divided among the shards. The entries in flight reserve the rest, the *large part*. If an operation
+//! overdraws its grant, the gateway repeats the operation, and until then its shard *claims* the memory that
+//! was needed. Several claims can be met at once, as the parts of a cross-shard transaction require.
 //!
-//! The replies of all those parts meet at one gateway. So the leading nodes also divide the room for the work
-//! of Prepares, and a prepared part's reply stays reserved until its transaction has ended.
+//! The replies of a transaction's parts all meet at one gateway. So the leading nodes also divide the room
+//! for the work of Prepares, and a prepared part's reply stays reserved until its transaction has ended.
 
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
@@ -20,16 +20,18 @@ use env::Env;
 use shard::spending::Grant;
 use std::collections::BTreeSet;
 
-/// The work that every operation gets.
+/// The working memory that every operation gets, however little room there is.
 const WORK_BYTES_MIN: u32 = 4 << 10;
 
-/// The shards divide one part in this many of the room evenly.
+/// The shards divide `1 / SMALL_PART` of the room evenly.
 const SMALL_PART: usize = 4;
 
-/// A claim lasts this long after an overdraft. Its gateway may not repeat the request, or in several pieces.
+/// A claim ends this long after its overdraft. The gateway might not repeat the request, or repeat it in
+/// pieces.
 const CLAIM_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// An entry loses its reservation after this time, even if it isn't applied. It may have lost its majority.
+/// An entry loses its reservation after this time even if it isn't applied, since its group may have lost its
+/// majority.
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The kinds of metered operations in an entry, which decide its grant.
@@ -44,16 +46,16 @@ pub(crate) struct Metering {
 /// How the shards that this node leads share the large part of the room.
 #[derive(Debug, Default)]
 pub(crate) struct Turns {
-    /// The groups whose entries may need memory here. The catalog decides their number.
+    /// The number of groups whose entries may need memory on this node, according to the catalog.
     pub(crate) groups: usize,
     /// The number of nodes that lead shards.
     leading_nodes: usize,
     reservations: Vec<Reservation>,
-    /// Earlier claims go first. One that has been met moves to the end.
+    /// The shards' claims, in order of priority. A claim that has been met moves to the end.
     claims: Vec<Claim>,
 }
 
-/// The memory of a shard's entries in flight, up to the one with this index.
+/// The memory of a shard's entries in flight, up to the entry at `index`.
 #[derive(Debug)]
 struct Reservation {
     group: GroupId,
@@ -78,7 +80,7 @@ impl Turns {
     }
 
     /// Reserves memory for a shard's entry: all of `room` that no other shard has reserved or claimed. The
-    /// shard's own claim goes before the later ones.
+    /// shard's own claim takes priority over later claims.
     fn reserve(&mut self, group: GroupId, index: Index, room: Allowance, now: Time) -> Allowance {
         self.reservations.retain(|it| now.since(it.since) < RESERVATION_TIMEOUT);
         self.claims.retain(|it| now.since(it.since) < CLAIM_TIMEOUT);
@@ -102,7 +104,7 @@ impl Turns {
         memory
     }
 
-    /// What the other shards' reservations and `claims` leave of `room`.
+    /// The part of `room` that the other shards' reservations and `claims` leave.
     fn room_beside(&self, group: GroupId, room: Allowance, claims: &[Claim]) -> Allowance {
         let reserved = self.reservations.iter().filter(|it| it.group != group).map(|it| it.memory);
         let unreserved = claims.iter().filter(|claim| claim.group != group).map(|claim| {
@@ -114,7 +116,7 @@ impl Turns {
 
     /// Makes a shard claim the memory that one of its operations has lacked.
     pub(crate) fn record_overdraft(&mut self, group: GroupId, needed: Allowance, now: Time) {
-        // A command stops at its first charge that fails, so it may need more.
+        // A command stops at its first failed charge, so it may need more than `needed`.
         let memory = needed.zip(needed, |bytes, _| bytes.saturating_add(bytes / 4));
         self.claims.retain(|claim| claim.group != group || !claim.is_met);
         match self.claims.iter_mut().find(|claim| claim.group == group) {
@@ -126,8 +128,8 @@ impl Turns {
         }
     }
 
-    /// Ends a shard's reservation if it has applied its entries, except for the `prepared_bytes` of its
-    /// prepared transactions' replies.
+    /// Ends a shard's reservation once the shard has applied the reserving entries. Only the `prepared_bytes`
+    /// of its prepared transactions' replies stay reserved.
     #[inline]
     pub(crate) fn record_applied(
         &mut self,
@@ -188,8 +190,8 @@ impl Shared {
     }
 
     /// The small and the large part of the room, for an entry with a Prepare. The leading nodes divide the
-    /// work. The replies of aborted Prepares stay in memory until they are sent, so the large part has no
-    /// work while a link is full, and no more than the resident memory leaves.
+    /// working memory. The replies of aborted Prepares stay in memory until they are sent. So the large part
+    /// has no working memory while a link is full, and never more than the resident memory leaves.
     fn room_for_prepares(&self, env: &Env, small: Allowance, large: Allowance) -> (Allowance, Allowance) {
         let own =
             |all: Allowance| Allowance { work_bytes: self.turns.share_of(all.work_bytes, usize::MAX), ..all };
@@ -230,7 +232,7 @@ impl Replica {
 
     /// The least memory that one request may use on any connected replica.
     pub(crate) fn least_allowance(&self, cx: &Context) -> Option<Allowance> {
-        // The node's total may not have the entries that this replica has just applied.
+        // The node's total may not yet include the entries that this replica has just applied.
         let uncounted = self.machine.data_bytes().saturating_sub(cx.shared.memory.counted[0].of(self.group));
         // Every node stores the available databases of the local group.
         let stores = |node| self.id().is_local() || self.raft.membership().on_node(node).is_some();

@@ -1,5 +1,6 @@
-//! A gateway's estimate of the memory that a command adds. It errs on the high side, since it only delays
-//! writes. A leader evicts and refuses by its estimate, so that one counts only the arguments.
+//! A gateway's estimate of the memory that a command adds. The estimate errs on the high side, since it only
+//! delays writes. A leader has its own estimate, which counts only the arguments, because the leader evicts
+//! and refuses by it.
 
 use crate::groups::MultiRaft;
 use base::DatabaseId;
@@ -10,7 +11,7 @@ use command::spec::{Group, KeyFlags};
 use command::{Scope, Spec, id};
 use resp::request::BULK_BYTES_MAX;
 
-/// The CRDT metadata for each argument.
+/// The size of the CRDT metadata for each argument, in an available database.
 const AVAILABLE_OVERHEAD_BYTES: u64 = 128;
 
 /// A text of short values takes this many times its size as a JSON tree, or in a search index.
@@ -21,9 +22,9 @@ const TEXT_FACTOR: u64 = 16;
 pub enum Growth {
     /// About this many bytes.
     About(u64),
-    /// Only its execution tells. It may copy or create values of this many bytes.
+    /// Only the command's execution tells. The command may copy or create values of this many bytes.
     Computed(u64),
-    /// It may well be large: the command copies keys that this node lacks.
+    /// The growth may be large: the command copies keys that this node has no replica of.
     Unknown,
 }
 
@@ -70,7 +71,8 @@ impl MultiRaft {
     }
 }
 
-/// The offset at which SETBIT or SETRANGE writes, in bytes. One beyond the longest string will be rejected.
+/// The offset at which SETBIT or SETRANGE writes, in bytes. `None` for an offset beyond the longest string,
+/// since that command will be rejected.
 pub(crate) fn offset_bytes(spec: &Spec, args: &[&[u8]]) -> Option<u64> {
     let units_per_byte = match spec.id {
         id::SETBIT => 8,

@@ -1,5 +1,6 @@
-//! Estimates for each shard that this node leads how readily its keys can go. Only a leader knows which are
-//! read, so leaders on different nodes compare these numbers to share an eviction.
+//! Eviction priorities: for each shard that this node leads, an estimate of how readily its keys can be
+//! evicted. Only a leader knows which keys are read, so leaders on different nodes compare these numbers to
+//! share an eviction.
 
 use super::Memory;
 use super::budgets::{Limit, Victims};
@@ -12,14 +13,15 @@ use env::Env;
 use keyspace::eviction::{Among, Candidate};
 use std::collections::BTreeMap;
 
-/// The shards that are sampled in one period, and the keys of each.
+/// The most shards that are sampled in one period. `SAMPLES` keys are sampled in each shard.
 const SHARDS_MAX: usize = 16;
 const SAMPLES: usize = 16;
 
-/// The factor for a database with a policy of its own, which gives way first.
+/// Multiplies the priority of a database that has a policy of its own, because such a database gives way
+/// first.
 const OWN_POLICY_FACTOR: u32 = 1 << 12;
 
-/// Older estimates can't be compared with another node's new ones.
+/// Estimates older than this can't be compared with another node's new estimates.
 const AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The last estimates.
@@ -28,7 +30,8 @@ pub(super) struct Priorities {
     by_group: BTreeMap<(GroupId, Limit), u32>,
     last_sampled: GroupId,
     sampled_at: Time,
-    /// The memory in use then. Without writes nothing is evicted, and new estimates would only be traffic.
+    /// The memory in use at the last sampling. Without writes nothing is evicted, and new estimates would
+    /// only cause traffic.
     used: u64,
 }
 
@@ -37,14 +40,15 @@ impl Priorities {
         now.since(self.sampled_at) > AGE_MAX
     }
 
-    /// 0 if it is unknown.
+    /// A shard's priority under a limit, or 0 if it is unknown.
     pub(super) fn of(&self, group: GroupId, limit: Limit) -> u32 {
         self.by_group.get(&(group, limit)).copied().unwrap_or(0)
     }
 }
 
 impl Memory {
-    /// The first step of eviction for a limit in which a replica has keys, and their number.
+    /// The first step of eviction for `limit` in which a replica has keys to evict, and the number of these
+    /// keys.
     pub(super) fn first_victims(&self, replica: &Replica, limit: Limit) -> Option<(Victims, u64)> {
         let keyspace = replica.machine.keyspace().filter(|_| self.is_limited())?;
         self.victims_of(limit).into_iter().find_map(|victims| {
@@ -100,8 +104,8 @@ impl MultiRaft {
     }
 }
 
-/// A number that is twice as high for a key that is half as valuable. `None` for one from a snapshot, whose
-/// last use is unknown.
+/// A key's eviction priority, which is twice as high for a key that is half as valuable. `None` for a key
+/// from a snapshot, whose last use is unknown.
 fn priority_of(strategy: EvictionStrategy, candidate: &Candidate<'_>, now: UnixMillis) -> Option<u32> {
     let idle_s = candidate.idle_s.checked_add(1);
     match strategy {

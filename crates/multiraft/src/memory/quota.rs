@@ -1,8 +1,9 @@
 //! One memory limit of one node, as the leaders on this node enforce it.
 //!
-//! If only they can evict for it, they evict exactly the excess. Otherwise each leader would do so, and
-//! together they would evict a multiple. Then each evicts at once only what would raise the node above a
-//! ceiling, and from time to time its share of the rest.
+//! If only this node's leaders can evict for the limit, they evict exactly the excess. If leaders on several
+//! nodes did that, they would together evict a multiple of the excess. So in that case each node immediately
+//! evicts only what would exceed a *ceiling* above the limit, and evicts its share of the remaining excess
+//! once in each period.
 
 use super::OVERSHOOT_BYTES_MAX;
 use super::budgets::Limit;
@@ -10,20 +11,20 @@ use super::floors::Floors;
 use base::{Duration, GroupId, NodeId, Time};
 use catalog::memory::KEY_OVERHEAD_BYTES;
 
-/// With several evicting nodes, the ceiling is one part in this many above the limit. Within that margin,
-/// memory passes from shards with idle keys to those that grow.
+/// With several evicting nodes, the ceiling exceeds the limit by `1 / MARGIN_SHARE`. Within that margin,
+/// memory passes from shards with idle keys to shards that grow.
 const MARGIN_SHARE: u64 = 25;
 
-/// The part of the excess that is evicted in one period. Less than all, because reports lag.
+/// The part of the excess that is evicted in one period. It is less than 1 because the reports lag.
 const GAIN: f64 = 0.5;
 
-/// A change by one part in this many of a limit is reported at once.
+/// A change of more than `1 / REPORTED_SHARE` of a limit is reported at once.
 const REPORTED_SHARE: u64 = 256;
 
-/// A growth by more than one part in this many of a limit can't come from the writes in flight.
+/// A growth of more than `1 / JUMP_SHARE` of a limit is a jump: it can't come from the writes in flight.
 const JUMP_SHARE: u64 = 16;
 
-/// A limit, and what counts against it.
+/// One limit of one node, and the data that counts against the limit.
 #[derive(Debug)]
 pub(super) struct Quota {
     pub(super) node: NodeId,
@@ -31,23 +32,24 @@ pub(super) struct Quota {
     pub(super) bytes: u64,
     /// The node's groups whose sizes are taken from the local replicas, in order.
     pub(super) groups: Vec<GroupId>,
-    /// Their size, and the bytes that their pending operations may add and will free.
+    /// The size of `groups`, the bytes that their pending operations may add, and the bytes that these will
+    /// free.
     pub(super) sums: [u64; 3],
-    /// Their size according to this node's last report.
+    /// The size of `groups` according to this node's last report.
     pub(super) reported: u64,
-    /// Whether that report has promised keys to evict.
+    /// Whether this node's last report has promised keys to evict in `groups`.
     pub(super) has_reported_keys: bool,
     pub(super) others: Others,
     pub(super) floors: Floors,
     pub(super) state: EvictionState,
 }
 
-/// A node's other groups, as reported.
+/// The node's groups that aren't in `Quota::groups`, as other nodes have reported them.
 #[derive(Debug, Default)]
 pub(super) struct Others {
     pub(super) count: usize,
     pub(super) bytes: u64,
-    /// Whether one of their leaders has a key to evict.
+    /// Whether a leader on another node has a key to evict.
     pub(super) can_evict: bool,
     /// The part of an excess that falls to the leaders on this node; `None` if no group has a key to evict.
     pub(super) own_share: Option<f64>,
@@ -57,11 +59,12 @@ pub(super) struct Others {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct EvictionState {
     ceiling: u64,
-    /// The bytes to evict in this period. Negative after a key that was larger.
+    /// The bytes still to evict in this period. Negative if the last evicted key was larger than what was
+    /// due.
     due: i64,
-    /// When the others have seen the effect of the last small share.
+    /// When the other nodes have seen the effect of the last `take_small_share`.
     next_share: Time,
-    /// Whether the last step found no key.
+    /// Whether the last step of eviction found no key.
     pub(super) is_exhausted: bool,
 }
 
@@ -85,7 +88,7 @@ impl Quota {
         total.saturating_sub(self.state.ceiling).max(due)
     }
 
-    /// The part of that which this node's pending operations and the next one cause.
+    /// The part of `excess` that is caused by this node's pending operations and by the next operation.
     pub(super) fn own_excess(&self, next: u64) -> u64 {
         self.excess(next).min((self.sums[1] + next).saturating_sub(self.sums[2]))
     }
@@ -98,12 +101,12 @@ impl Quota {
             || kept + self.sums[1] > self.bytes.saturating_add(OVERSHOOT_BYTES_MAX)
     }
 
-    /// Whether it is reached, and no key may be evicted for it.
+    /// Whether the limit is reached, and no key may be evicted for it.
     pub(super) fn refuses_writes(&self) -> bool {
         self.is_reached() && self.others.own_share.is_none()
     }
 
-    /// Whether the other nodes must learn of this one's changes now.
+    /// Whether the other nodes must learn of this node's changes now.
     pub(super) fn has_news(&self) -> bool {
         let is_full = |own: u64| self.others.bytes + own + KEY_OVERHEAD_BYTES > self.bytes;
         self.sums[0].abs_diff(self.reported) > self.bytes / REPORTED_SHARE
@@ -119,14 +122,15 @@ impl Quota {
         }
     }
 
-    /// Takes new sums. The ceiling follows a node down to its limit, so that no write refills what was freed.
+    /// Sets new sums. The ceiling follows the node's usage down towards the limit, so that no write refills
+    /// the memory that was freed.
     pub(super) fn set_sums(&mut self, sums: [u64; 3]) {
         self.sums = sums;
         self.state.ceiling = self.state.ceiling.min(self.shared_ceiling());
     }
 
-    /// Continues from the `former` quota. If the limit, the node's shards or their sizes have jumped, there
-    /// may be a large excess, whose shares are known only in the next period.
+    /// Continues from the state of the `former` quota. If the limit, the node's shards or their sizes have
+    /// jumped, there may be a large excess, whose shares are known only in the next period.
     pub(super) fn resume(&mut self, former: Option<&Self>) {
         let shape = |it: &Self| (it.bytes, it.groups.len() + it.others.count);
         let is_close = |former: &Self| {
@@ -147,8 +151,8 @@ impl Quota {
             self.own_due().map_or((self.bytes, 0), |due| (self.shared_ceiling(), due));
     }
 
-    /// Takes a share of a small excess within a period. Otherwise a shard that grows fast would reach the
-    /// ceiling, and its leader would empty its other shards for it.
+    /// Takes this node's share of a small excess without waiting for the next period. Otherwise a shard that
+    /// grows fast would reach the ceiling, and its leader would empty its other shards for it.
     pub(super) fn take_small_share(&mut self, now: Time, round_trip: Duration) {
         let is_small = (1..=self.bytes / JUMP_SHARE).contains(&self.used().saturating_sub(self.bytes));
         if let Some(due) =
@@ -158,7 +162,7 @@ impl Quota {
         }
     }
 
-    /// The bytes that fall to the leaders on this node, if they share the eviction.
+    /// The bytes that the leaders on this node must evict, if they share the eviction with other nodes.
     fn own_due(&self) -> Option<i64> {
         let excess = self.used().saturating_sub(self.sums[2]).saturating_sub(self.bytes);
         let share = self.others.own_share.filter(|share| *share < 1.0)?;

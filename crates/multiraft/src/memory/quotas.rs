@@ -1,7 +1,7 @@
 //! Derives a `Quota` for every limit of every node from the reports (`docs/decisions/0008-memory-limits.md`).
 //!
 //! A shard counts with the size that it has at its leader, on every node that has a replica or is to get one.
-//! So a follower's lag hides nothing, and room is made before a replica arrives.
+//! So a follower's lag hides no data, and room is made before a new replica arrives.
 
 use super::Memory;
 use super::budgets::Limit;
@@ -15,24 +15,25 @@ use env::Env;
 use env::wire::usage::{DataUsage, MemoryReport, ReplicaUsage};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The shortest period. A longer round trip extends it, so that the last one's evictions are known.
+/// The shortest period of eviction. A long round trip extends the period, so that the evictions of the
+/// previous period are known.
 const PERIOD: Duration = Duration::from_millis(90);
 
-/// A cache stays at this percentage of a memory cap's limit, at which writes would be refused.
+/// Under a memory cap, a cache evicts at this percentage of the limit at which writes would be refused.
 pub(super) const CAPPED_PERCENT: u64 = 90;
 
-/// The writes in flight at all gateways take at most one part in this many of the free memory, since their
-/// sizes are estimates, and one part in `IN_FLIGHT_SHARE` of the limit besides.
+/// The writes in flight at all gateways take at most `1 / FREE_SHARE` of the free memory, since their sizes
+/// are only estimates, plus `1 / IN_FLIGHT_SHARE` of the limit.
 const FREE_SHARE: u64 = 8;
 const IN_FLIGHT_SHARE: u64 = 32;
 const IN_FLIGHT_BYTES_MIN: u64 = 2 << 10;
 
-/// The quotas of all nodes that this one is in contact with.
+/// The quotas of this node, and of all nodes that it is in contact with.
 #[derive(Debug, Default)]
 pub(super) struct Quotas {
-    /// In the order in which keys are evicted for them.
+    /// The quotas, in the order in which keys are evicted for them.
     pub(super) all: Vec<Quota>,
-    /// The groups that this node led when they were derived.
+    /// The groups that this node led when the quotas were derived.
     led: BTreeSet<GroupId>,
     is_valid: bool,
     /// Whether the other nodes must learn of a change of the leaderships or the catalog.
@@ -41,17 +42,18 @@ pub(super) struct Quotas {
 }
 
 impl Quotas {
-    /// Has them derived again.
+    /// Marks the quotas as out of date, so that they are derived again.
     pub(super) fn invalidate(&mut self) {
         self.is_valid = false;
     }
 
-    /// The same after a change on this node.
+    /// Marks the quotas as out of date after a change on this node, which must also be reported to the other
+    /// nodes.
     pub(super) fn record_change(&mut self) {
         (self.is_valid, self.has_news) = (false, true);
     }
 
-    /// Notices a change of leadership.
+    /// Records whether this node leads a group. A change of leadership invalidates the quotas.
     pub(super) fn record_role(&mut self, group: GroupId, leads: bool) {
         if if leads { self.led.insert(group) } else { self.led.remove(&group) } {
             self.record_change();
@@ -60,8 +62,9 @@ impl Quotas {
 }
 
 impl Memory {
-    /// The bytes of writes to a database that one of `gateways` nodes may have in flight, if it has a limit.
-    /// No leader knows what the others are proposing, so this bounds the overshoot.
+    /// The bytes of writes to a database that each of `gateways` nodes may have in flight, if a limit applies
+    /// to the database. No leader knows what the other leaders are proposing, so this window bounds the
+    /// overshoot.
     pub fn write_window(&self, database: DatabaseId, gateways: usize) -> Option<u64> {
         let concerned = self.quotas.all.iter().filter(|it| self.counts_for(it.limit, database));
         let room =
@@ -69,7 +72,8 @@ impl Memory {
         Some((room.min()? / gateways as u64).max(IN_FLIGHT_BYTES_MIN))
     }
 
-    /// The part of that window which the operations pending at this node's leaders leave.
+    /// The part of `write_window` that the operations pending at this node's leaders leave, but at least a
+    /// quarter.
     pub fn write_window_left(&self, database: DatabaseId, gateways: usize) -> Option<u64> {
         let window = self.write_window(database, gateways)?;
         Some(window.saturating_sub(self.pending_growth).max(window / 4))
@@ -86,7 +90,7 @@ impl Memory {
         full.filter_map(|it| Some(self.budgets.title_of(it.limit.database()?)?.into())).collect()
     }
 
-    /// Whether this node's local databases have given way, and refuse writes.
+    /// Whether this node's local databases have reached their common limit, and refuse writes.
     pub fn refuses_local_writes(&self) -> bool {
         self.rejects(Limit::Local, None)
     }
@@ -95,17 +99,18 @@ impl Memory {
         self.quotas.all.iter().filter(|it| it.limit != Limit::Local && it.refuses_writes())
     }
 
-    /// Whether a node is clearly over `maxmemory` with a shard of this size that this one leads, and eviction
-    /// will change that.
+    /// Whether `node` is clearly over `maxmemory` once it has `group`, and eviction will change that. This
+    /// node leads `group`, whose size is `bytes`.
     pub(crate) fn must_evict_for(&self, node: NodeId, group: GroupId, bytes: u64) -> bool {
         self.quota_of(node).filter(|it| it.others.own_share.is_some()).is_some_and(|it| {
-            // It may not have reported the shard yet.
+            // The node may not have reported the shard yet.
             let used = it.used() + if it.covers(group) { 0 } else { bytes };
             used.saturating_sub(it.bytes) > it.bytes / IN_FLIGHT_SHARE
         })
     }
 
-    /// Whether this many further bytes, of one of several shards, could take a node clearly over `maxmemory`.
+    /// Whether a further shard of `bytes` could, together with other shards, take a node clearly over
+    /// `maxmemory`.
     pub(crate) fn is_tight_for(&self, node: NodeId, bytes: u64) -> bool {
         self.quota_of(node)
             .is_some_and(|it| bytes > it.bytes / IN_FLIGHT_SHARE / 2 && it.used() + bytes > it.bytes / 2)
@@ -115,7 +120,7 @@ impl Memory {
         self.quotas.all.iter().find(|it| (it.node, it.limit) == (node, Limit::Node))
     }
 
-    /// Whether some node has used most of some limit.
+    /// Whether some node has used at least 90% of some limit.
     pub(super) fn is_nearly_full(&self) -> bool {
         self.quotas.all.iter().any(|it| it.used() >= it.bytes / 10 * 9)
     }
@@ -153,7 +158,7 @@ impl MultiRaft {
         memory.quotas.all = all;
     }
 
-    /// Begins a period if the last is over.
+    /// Begins a new period of eviction if the previous period is over.
     pub(super) fn tick_quotas(&mut self, env: &mut Env) {
         if !self.shared.memory.is_limited() || env.now() < self.shared.memory.quotas.next_period {
             return;
@@ -216,8 +221,8 @@ impl MultiRaft {
         }
     }
 
-    /// Divides a node's groups into those whose sizes the local replicas tell best, and the others. Drops the
-    /// floors if no group can give way for them.
+    /// Divides a node's groups in two: the groups whose sizes are best taken from the local replicas, and the
+    /// others. Drops the floors if no group can evict in place of the spared groups.
     fn divide_groups(
         &self,
         me: NodeId,
@@ -258,8 +263,9 @@ impl MultiRaft {
     }
 }
 
-/// The share of the flagged parts in an eviction from all. It grows steeply with their priority, so that all
-/// shards come to evict keys of the same age, and one with only hot keys keeps them.
+/// The share of an eviction that falls to this node's parts, which are flagged with true. A part's share
+/// grows steeply with its priority. So all shards come to evict keys of the same age, and a shard with only
+/// hot keys keeps them.
 fn own_share(parts: &[(GroupId, bool, DataUsage)]) -> Option<f64> {
     let highest = parts.iter().map(|(.., part)| part.priority).max()?.max(1);
     let weight = |(.., part): &(GroupId, bool, DataUsage)| {

@@ -1,9 +1,10 @@
 //! Resident memory, the backstop of a memory cap (`docs/decisions/0060-memory.md`).
 //!
-//! The sizes of keys and requests don't show the allocator's partly used pages. So a node also watches what
-//! the system counts. Close to the cap it takes no more data, and refuses large reads. Memory that stays
-//! unexplained for a second shrinks the allowances, and makes the node compact its data. Only a cache
-//! also evicts keys for that memory, since it would otherwise refuse writes for good.
+//! The sizes of keys and requests don't show the allocator's partly used pages. So a node also watches the
+//! resident memory that the system counts. Close to the cap, the node takes no more data, and refuses large
+//! reads. Memory beyond the data and the usual overhead is *unexplained*. If it stays for a second, it
+//! shrinks the allowances, and makes the node compact its data. Only a cache also evicts keys for unexplained
+//! memory, since it would otherwise refuse writes for good.
 
 use super::Memory;
 use super::quotas::CAPPED_PERCENT;
@@ -16,19 +17,20 @@ use env::faults::Fault;
 use env::{Env, ResidentGrowth};
 use shard::state_machine::compaction::CompactionCursor;
 
-/// Memory that is freed within this time was that of a request.
+/// Unexplained memory counts only after this time. Memory that is freed sooner belonged to a request.
 const PERSISTENCE: Duration = Duration::from_secs(1);
 
 /// The bytes that compaction copies after one measurement. That takes a few milliseconds.
 const STEP_BYTES: u64 = 4 << 20;
 
-/// While much memory stays unexplained, compaction is repeated after this pause, or after
-/// `PAUSE_PER_PASS` times the duration of its last pass. That pass has skipped the values that a snapshot was
-/// sharing.
+/// While much memory stays unexplained, compaction is repeated, because a pass skips the values that a
+/// snapshot shares. The pause is at least this long, and at least `PAUSE_PER_PASS` times the duration of the
+/// last pass.
 const PAUSE_MIN: Duration = Duration::from_secs(3);
 const PAUSE_PER_PASS: u32 = 4;
 
-/// A result is in memory this often: in a buffer that has grown by doubling, or as a part and as a reply.
+/// The number of times that a result is in memory: its buffer has grown by doubling, or it exists both as a
+/// part and as a reply.
 const RESULT_COPIES: u64 = 2;
 
 /// A node's measurements of its resident memory, and the progress of its compaction.
@@ -36,18 +38,19 @@ const RESULT_COPIES: u64 = 2;
 pub(crate) struct Resident {
     /// This engine's part of the last measurement.
     pub(super) bytes: u64,
-    /// The results of reads and scripts since that measurement.
+    /// The memory of the results of reads and scripts since the last measurement.
     result_bytes: u64,
-    /// The connections' new state of the present period and of the one before. A measurement may not show it
-    /// yet: a blocking command, for example, registers its keys only after its first attempt.
+    /// The bytes of new connection state in the present period and in the previous period. A measurement may
+    /// not show this state yet: a blocking command, for example, registers its keys only after its first
+    /// attempt.
     retained: [u64; 2],
-    /// The least unexplained memory of the present period and of the one before, and when the present one
-    /// began.
+    /// The least unexplained memory in the present period and in the previous period. The present period
+    /// began at `period_since`.
     unexplained: [u64; 2],
     period_since: Time,
-    /// The replica that the running compaction has reached, and the place in it.
+    /// The index of the replica that the running compaction has reached, and the position in that replica.
     compaction: Option<(usize, CompactionCursor)>,
-    /// When the next pass of the compaction may begin, and when the last one has begun.
+    /// When the next pass of the compaction may begin. The last pass began at `pass_since`.
     next_pass: Time,
     pass_since: Time,
 }
@@ -88,14 +91,14 @@ impl Shared {
 }
 
 impl MultiRaft {
-    /// Like `Shared::record_result`.
+    /// Counts the result of a read or a script, which may stay in memory until its client has taken it.
     #[inline]
     pub fn record_result(&mut self, bytes: usize) {
         self.shared.record_result(bytes);
     }
 
-    /// Counts state that a connection is about to keep, unless the resident memory leaves no room for it.
-    /// Returns whether it fits.
+    /// Counts `bytes` of state that a connection is about to keep, and returns true. Returns false instead if
+    /// the resident memory leaves no room for the state.
     pub fn retain_beside_resident(&mut self, env: &Env, bytes: usize) -> bool {
         let (room, resident) = (self.resident_room_bytes(env), &mut self.shared.memory.resident);
         let unmeasured = resident.result_bytes + resident.retained.iter().sum::<u64>();
@@ -111,23 +114,24 @@ impl MultiRaft {
         Some(env.config().resident_bytes_max(ResidentGrowth::Clients)? as i64 - bytes as i64)
     }
 
-    /// Like `Shared::fit_to_resident`.
+    /// Lowers an allowance to what the resident memory and the latest results leave, once that is measured.
     pub fn fit_to_resident(&self, env: &Env, allowance: Option<Allowance>) -> Option<Allowance> {
         self.shared.fit_to_resident(env, allowance)
     }
 
-    /// The lower capacity of a cache whose unexplained memory would take it to the backstop, or while
-    /// a node has no room for a repair. Evictions may free no page, so the cache keeps at least half of its
-    /// usual `capacity_bytes`.
+    /// A cache's lowered capacity, while its unexplained memory would take it to the backstop, or while some
+    /// node has no room for a repair. Evictions might not free any page, so the cache keeps at least half of
+    /// its usual `capacity_bytes`.
     pub(super) fn lowered_cache_bytes(&self, env: &Env, capacity_bytes: u64) -> Option<u64> {
         if !self.shared.memory.is_cache() || env.config().value_cache.is_some() {
             return None;
         }
-        // A higher capacity is that of inherited data, which must not be evicted.
+        // A capacity above the room is due to inherited data, which must not be evicted.
         let room = env.config().raised_data_bytes_max().filter(|room| capacity_bytes <= *room)?;
         let Memory { catch_up, limits, resident, .. } = &self.shared.memory;
-        // The paused node holds its own keys and those of a peer at once, so all nodes shrink. A cache that
-        // can't evict every key might not get below the lower capacity, and would refuse writes.
+        // A paused node must hold its own keys and a peer's keys at once, so all nodes shrink. A cache that
+        // can't evict every key doesn't shrink: it might not get below the lower capacity, and would refuse
+        // writes.
         let is_paused = |node| env.faults_of(node).contains(&Fault::MergePaused);
         if !limits.policy.volatile && env.active_peers().chain([env.me()]).any(is_paused) {
             return Some(capacity_bytes / 2);
@@ -166,7 +170,7 @@ impl MultiRaft {
         }
     }
 
-    /// Compacts a part of the replicas, and returns where to go on unless that part was the last.
+    /// Compacts a part of the replicas' data. Returns where to go on, or `None` if the pass is complete.
     fn compact_from(
         &mut self,
         first: usize,

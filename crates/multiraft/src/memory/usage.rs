@@ -1,4 +1,5 @@
-//! The members' reports of what they hold. From them, any node can tell how full each of the others is.
+//! The members' reports of how much data they hold. From the reports, any node can tell how full each member
+//! is.
 
 use super::budgets::Limit;
 use crate::groups::MultiRaft;
@@ -11,17 +12,18 @@ use std::collections::BTreeMap;
 
 /// The longest interval between two reports.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The interval while sizes change. Close to a limit, it is that of the heartbeats.
+/// The interval between reports while sizes change. Close to a limit, a report may go with every heartbeat.
 const BUSY_INTERVAL: Duration = Duration::from_millis(500);
-/// An older report isn't used.
+/// A report that is older than this isn't used.
 const AGE_MAX: Duration = Duration::from_secs(12);
-/// No replica is this large, so sums of sizes don't overflow.
+/// A report with sizes above this is ignored, so that sums of sizes don't overflow. No real replica is this
+/// large.
 const BYTES_MAX: u64 = 1 << 46;
 
 /// The last report of each member.
 #[derive(Debug, Default)]
 pub(crate) struct UsageReports {
-    /// This node's own is the one that it has sent.
+    /// The reports and their times. This node's own entry is the last report that it has sent.
     reports: BTreeMap<NodeId, (Time, MemoryReport)>,
 }
 
@@ -44,7 +46,7 @@ impl UsageReports {
     }
 }
 
-/// Each shard as its newest leader has reported it, or without one, its largest replica.
+/// Each shard's usage as its newest leader has reported it. Without a leader, the largest replica counts.
 pub(super) fn by_leaders<'a>(
     reports: impl Iterator<Item = (NodeId, &'a MemoryReport)>,
     local_group: GroupId,
@@ -70,7 +72,8 @@ pub(super) fn part_of(replica: &ReplicaUsage, limit: Limit) -> Option<DataUsage>
 }
 
 impl MultiRaft {
-    /// Runs at every heartbeat. A starting node must not call this: it lacks its data yet.
+    /// Sends this node's report if it is due. Runs at every heartbeat. A starting node must not call this,
+    /// because it doesn't have its data yet.
     pub fn report_usage(&mut self, env: &mut Env) {
         let now = env.now();
         self.usage_reports.reports.retain(|_, (at, _)| now.since(*at) <= AGE_MAX);
@@ -146,7 +149,7 @@ impl MultiRaft {
     }
 }
 
-/// The free space of this node's disk, or none while it counts as full.
+/// The free space of this node's disk, or 0 while the disk counts as full.
 pub(super) fn usable_disk_bytes(env: &Env) -> Option<u64> {
     if env.disk().lacks_space() { Some(0) } else { env.system_stats().disk_free_bytes }
 }

@@ -3,7 +3,7 @@
 //! invalidations, the replication stream, large values read by scripts), it subscribes to be notified at
 //! once.
 //!
-//! This affects latency only: a lost or expired subscription leaves a replica one heartbeat behind.
+//! Subscriptions affect only latency: a lost or expired subscription leaves a replica one heartbeat behind.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Shared;
@@ -43,7 +43,7 @@ impl Shared {
         }
     }
 
-    /// Renews this node's subscription while it is needed, and removes expired ones of peers.
+    /// Renews this node's subscription while it is needed, and removes the peers' expired subscriptions.
     pub(crate) fn tick_commit_subscriptions(&mut self, env: &mut Env) {
         self.commit_notify.expiries.retain(|_, until| *until > env.now());
         if self.is_tracking || self.is_streaming {

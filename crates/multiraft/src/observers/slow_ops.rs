@@ -9,8 +9,8 @@ use env::trace::record::{Kind, TraceEvent};
 use shard::op::{BatchReader, encode_op};
 
 impl Shared {
-    /// Queues a completed operation for the slow log if it was slow. `timeline` holds the trace events known
-    /// for it.
+    /// Queues a completed operation for the slow log if it was slow. `timeline` holds the operation's trace
+    /// events.
     #[inline]
     pub(crate) fn record_slow(
         &mut self,

@@ -1,11 +1,11 @@
 //! The members to keep links to, and their addresses.
 //!
 //! The catalog records every member's addresses, but changing them needs a quorum, and a quorum needs links.
-//! So a node that can't reach a member tries any address that it learns for it: from the member itself, from
-//! a third member, or from `--join`.
+//! So a node that can't reach a member tries any other address that it learns: from the member itself, from a
+//! third member, or from `--join`.
 //!
-//! Such a relocation is kept in memory until the catalog has a new address. A wrong one does no harm: the
-//! handshake checks the node id.
+//! Such a *relocation* is kept in memory until the catalog has a new address. A wrong address does no harm,
+//! because the handshake checks the node id.
 
 use crate::groups::MultiRaft;
 use base::codec::Encode;
@@ -29,13 +29,13 @@ const READMISSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// dials.
 const RELOCATE_AFTER: Duration = Duration::from_millis(1_500);
 
-/// How long an address is tried before the recorded one is used again: longer than a slow name lookup.
+/// How long a new address is tried before the recorded address is used again: longer than a slow name lookup.
 const RELOCATION_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Interval at which addresses are sent to peers that seem to lack them.
 const SHARE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Addresses that are dialed instead of the recorded ones.
+/// Addresses that are dialed instead of the addresses that the catalog records.
 #[derive(Debug, Default)]
 pub(crate) struct Relocations {
     by_node: BTreeMap<NodeId, Relocation>,
@@ -49,8 +49,8 @@ struct Relocation {
 }
 
 impl MultiRaft {
-    /// Keeps links to all members, and to removed nodes while their replicas are still in a group, or they
-    /// are readmitted.
+    /// Keeps links to all members. A removed node keeps its link while one of its replicas is still in a
+    /// group, or while it is readmitted.
     pub fn refresh_members(&mut self, env: &mut Env) {
         self.readmitted.retain(|node, until| {
             if env.is_in_contact(*node) {
@@ -74,8 +74,8 @@ impl MultiRaft {
         let departed: Vec<NodeId> = departed.into_iter().map(|(node, _)| *node).collect();
         let has_available = catalog.databases().values().any(|record| record.mode == Mode::Available);
         let gossip_members = addresses.iter().map(|address| address.node).filter(|_| has_available).collect();
-        // A new node replays the catalog from the beginning, when the members that it must get the rest from
-        // may not have joined yet.
+        // Keep the addresses that the catalog doesn't know yet. A new node replays the catalog from the
+        // beginning, and must get the rest of it from members that joined later.
         addresses.extend(
             self.view.addresses.iter().filter(|peer| !catalog.nodes().contains_key(&peer.node)).cloned(),
         );
@@ -91,8 +91,8 @@ impl MultiRaft {
         }
     }
 
-    /// Keeps a link to a removed node that has called, until it exits. It may have acknowledged writes to
-    /// available databases that no member has.
+    /// Keeps a link to a removed node that has called, until that node exits. The node may have acknowledged
+    /// writes to available databases that no member has.
     pub fn readmit_removed(&mut self, env: &mut Env, node: NodeId) {
         if !self.view.gossip_members.is_empty() && !self.view.removed && self.view.departed.contains(&node) {
             base::mark!("removed_node_readmitted");
@@ -121,8 +121,8 @@ impl MultiRaft {
         self.removal_noticed_at
     }
 
-    /// Member `by` reports that this node was removed while it was offline. The node continues as if the
-    /// catalog had said so: others may still need its data.
+    /// Handles the report of member `by` that this node was removed while it was offline. This node continues
+    /// as if the catalog had said so, because other nodes may still need its data.
     pub fn handle_removal_notice(&mut self, env: &mut Env, by: NodeId) {
         self.rejected_by.insert(by);
         if self.removal_noticed_at.is_none() {
@@ -135,7 +135,8 @@ impl MultiRaft {
         }
     }
 
-    /// Handles a reported address of a member. It is tried if the recorded one doesn't answer.
+    /// Handles a reported address of a member. The address is tried if the member doesn't answer at its
+    /// recorded one.
     pub fn handle_address_hint(&mut self, env: &mut Env, PeerAddress { node, address }: PeerAddress) {
         let Some(recorded) = self.view.addresses.iter().find(|peer| peer.node == node) else { return };
         let now = env.now();
@@ -162,6 +163,7 @@ impl MultiRaft {
         self.view.addresses.iter().filter(|peer| peer.node != env.me()).map(dialed).collect()
     }
 
+    /// Expires relocations, shares addresses with peers, and reports a change of this node's own addresses.
     /// Runs at every heartbeat.
     pub(super) fn tick_addresses(&mut self, io: &mut Io) {
         self.expire_relocations(io.env);
@@ -169,7 +171,8 @@ impl MultiRaft {
             return;
         };
         let (known, own) = (&member.addresses, &io.env.config().addresses);
-        // A machine may have several addresses, and the one that the others have used is better than a guess.
+        // A machine may have several addresses, and the address that the other nodes have used is better than
+        // a guess.
         let keeps_ip = io.env.config().guesses_address && !is_loopback(known);
         let own = if keeps_ip && known != own { with_ports(known, own) } else { own.clone() };
         let has_moved = *known != own;
@@ -198,8 +201,8 @@ impl MultiRaft {
         }
     }
 
-    /// Sends each peer the addresses of the members that it doesn't reach, this node included: its catalog
-    /// may be outdated.
+    /// Sends each peer the addresses of the members that the peer doesn't reach, this node included. The
+    /// peer's catalog may be outdated.
     fn share_addresses(&mut self, env: &mut Env, own: &Addresses) {
         let reached: Vec<NodeId> = env.active_peers().collect();
         let mut addresses = self.peer_addresses(env);
@@ -218,7 +221,7 @@ impl MultiRaft {
     }
 
     /// Handles a node's report of its own addresses. The report is ignored while the node still answers at
-    /// the old ones: the sender then runs on a copy of its data directory.
+    /// its old addresses, because the sender then runs on a copy of the node's data directory.
     pub(super) fn handle_address_change(&mut self, io: &mut Io, node: NodeId, addresses: Addresses) {
         self.handle_address_hint(io.env, PeerAddress { node, address: addresses.peer.clone() });
         let Some(member) = self.catalog().and_then(|catalog| catalog.active_member(node)) else { return };
@@ -252,7 +255,7 @@ impl MultiRaft {
 }
 
 impl Relocations {
-    /// The address that replaces the recorded one of `peer`, if there is one.
+    /// The address that replaces the recorded address of `peer`, if there is one.
     fn of(&self, peer: &PeerAddress) -> Option<&String> {
         let relocation = self.by_node.get(&peer.node)?;
         (relocation.recorded == peer.address).then_some(&relocation.address)

@@ -1,5 +1,6 @@
-//! Compares this node's wall clock with those that heartbeats carry (decisions 4 and 18 in `docs/decisions`).
-//! A node whose clock differs from the majority's transfers its leaderships and expires no keys.
+//! Compares this node's wall clock with the clocks in its peers' heartbeats (decisions 4 and 18 in
+//! `docs/decisions`). A node whose clock differs from the majority's transfers its leaderships and expires no
+//! keys.
 
 use crate::groups::MultiRaft;
 use base::{NodeId, UnixMillis};
@@ -58,12 +59,12 @@ impl MultiRaft {
         // With only two clocks, the wrong one can't be identified.
         let skewed = ahead.len() > 2 && median.abs() > bound;
         let skewed = skewed && !base::bug!(env.config().bugs.trusts_any_clock);
-        // An even split corrects no node, as with two clocks. A node outside both halves follows the nearer
-        // one.
+        // If the clocks form two equal halves, neither half is corrected, as with two clocks. A node outside
+        // both halves follows the nearer half.
         let correction_ms = [median.max(0), later.min(0)].into_iter().find(|ms| skewed && ms.abs() > bound);
         self.update_clock_agreement(env, &ahead, correction_ms.unwrap_or(0), bound);
-        // A node that is far ahead of another and close to none must not lead, whether a third is still
-        // unknown or even further ahead: a shard's time never goes back, and expired keys are gone.
+        // A node must not lead if its clock is far ahead of another clock and close to none, even if a third
+        // clock is unknown or further ahead. A shard's time never goes back, and expired keys are gone.
         let is_alone = ahead.iter().filter(|ahead| ahead.unsigned_abs() <= GROSS_SKEW_MS).count() == 1;
         let is_far_ahead = !skewed && is_alone && ahead[0] < 0 && self.other_hosts(env).count() > 1;
         let is_far_ahead = is_far_ahead && !base::bug!(env.config().bugs.trusts_any_clock);
@@ -107,7 +108,7 @@ impl MultiRaft {
         }
     }
 
-    /// Whether only two clocks are known, they differ, and neither node has taken the blame.
+    /// Whether only two clocks are known, they differ, and neither node has declared its own clock skewed.
     pub(crate) fn has_undecided_skew(&self, env: &Env) -> bool {
         let mut known = self.other_hosts(env).filter(|peer| peer.clock_ahead_ms().is_some());
         let only = known.next().filter(|_| known.next().is_none());
@@ -115,8 +116,8 @@ impl MultiRaft {
     }
 
     /// One member of each other host, since engines that share a clock count once. Any engine whose clock is
-    /// known stands for its host, because its vote counts too. Removed members don't count, because their
-    /// replacement may read the same clock.
+    /// known stands for its host, because that engine's vote counts too. Removed members don't count, because
+    /// their replacement may read the same clock.
     pub(crate) fn other_hosts<'a>(&'a self, env: &'a Env) -> impl Iterator<Item = &'a Peer> {
         let own = self.host_of(env.me());
         let is_removed = |node| self.catalog().is_some_and(|catalog| catalog.is_removed(node));
@@ -133,8 +134,8 @@ impl MultiRaft {
     fn update_clock_agreement(&mut self, env: &mut Env, ahead: &[i64], correction_ms: i64, bound: i64) {
         let members = self.other_hosts(env).count() + 1;
         let other = ahead.iter().sum::<i64>();
-        // With two clocks the wrong one can't be identified, and using it would expire keys too early or too
-        // late. With more members, more samples will arrive.
+        // With two clocks the wrong clock can't be identified, and using it would expire keys too early or
+        // too late. With more members, more samples will arrive.
         let differ = members == 2 && ahead.len() == 2 && other.abs() > bound;
         let near = ahead.iter().filter(|ahead| (*ahead - correction_ms).abs() <= bound).count();
         let agree = near > members / 2 && correction_ms == 0;

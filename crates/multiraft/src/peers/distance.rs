@@ -1,7 +1,8 @@
-//! Measures how far the other members are, and exchanges that with them (`docs/decisions/0057-distance.md`).
+//! Measures the distances to the other members, and exchanges the measurements with them
+//! (`docs/decisions/0057-distance.md`).
 //!
 //! Load must not count as distance, or it would drive the leaderships from node to node. So a distance is the
-//! shortest of many round trips, and rises only by more than their load could explain.
+//! shortest of many round trips, and it rises only if load can't explain the increase.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use base::{Duration, GroupId, NodeId, ReplicaId, Time};
@@ -12,40 +13,42 @@ use env::wire::PeerMessage;
 use env::wire::distance::Distance;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// The round trips that make a distance: from two seconds' to half a minute's.
+/// A distance needs at least this many round trips, two seconds' worth, and uses up to half a minute's worth.
 const SAMPLES_MIN: usize = 4;
 const SAMPLES_MAX: usize = 60;
-/// A longer one has measured an outage.
+/// A longer round trip has measured an outage, and is ignored.
 const SAMPLE_MAX: Duration = Duration::from_secs(3);
 /// A link counts as congested for this long after a keepalive.
 const CONGESTED_TIME: Duration = Duration::from_secs(2);
-/// Admission control keeps the least delay of a busy node far below this.
+/// The most delay that a busy node's load can explain. Admission control keeps the least delay far below
+/// this.
 const BUSY_DELAY_MAX: Duration = Duration::from_millis(100);
-/// A reported distance stays until it is off by a quarter, and by this.
+/// A reported distance changes only if it is off by at least a quarter, and by at least this much.
 const NOISE: Duration = Duration::from_millis(2);
 /// An unchanged report is repeated after this long.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// This node's measurements, and what follows from those of all members.
+/// This node's measurements of round trips, and the conclusions from all members' measurements.
 #[derive(Debug, Default)]
 pub(crate) struct DistanceMeter {
     samples: BTreeMap<NodeId, VecDeque<Sample>>,
-    /// The time of the last ping, and the processor time until then.
+    /// The time of the last ping, and the process's CPU time until then.
     last_ping: (Time, u64),
     is_busy: bool,
     reported_at: Time,
     distances: Distances,
-    /// The placement epoch of the following, unless a distance has changed since.
+    /// The placement epoch for which `far_voters` and `far_nodes` were computed. `None` if a distance has
+    /// changed.
     epoch: Option<u64>,
     far_voters: BTreeSet<(GroupId, NodeId)>,
-    /// The nodes that are far in most of their shards.
+    /// The nodes that are far from the quorum in most of their shards.
     far_nodes: BTreeSet<NodeId>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     round_trip: Duration,
-    /// How much of it may be due to load.
+    /// How much of `round_trip` may be due to load.
     delay_max: Duration,
 }
 
@@ -75,7 +78,7 @@ impl DistanceMeter {
         self.far_nodes.contains(&node)
     }
 
-    /// The shortest of the last few round trips, whatever their cause.
+    /// The shortest of the last few round trips, even if load has lengthened them.
     fn recent_round_trip(&self, to: NodeId) -> Option<Duration> {
         let samples = self.samples.get(&to).filter(|it| it.len() >= SAMPLES_MIN)?;
         samples.iter().take(SAMPLES_MIN).map(|it| it.round_trip).min()
@@ -121,8 +124,8 @@ impl MultiRaft {
         &self.distance.far_voters
     }
 
-    /// The voter that should lead a group. While the catalog's choice doesn't serve, it is one that is better
-    /// placed than this node, if there is one.
+    /// The voter that should lead a group. This is the catalog's choice, unless that node doesn't serve and
+    /// another serving voter is better placed than this node.
     pub(crate) fn preferred_leader(
         &self,
         env: &Env,
@@ -138,7 +141,7 @@ impl MultiRaft {
         serving.min_by_key(|it| rank(it.node)).filter(|it| rank(it.node) < rank(env.me())).or(Some(chosen))
     }
 
-    /// Runs at every ping.
+    /// Updates the distances, and reports them if they have changed or are due. Runs at every ping.
     pub(super) fn tick_distances(&mut self, env: &mut Env) {
         let (epoch, now, me) = (self.catalog().map(|catalog| catalog.epoch()), env.now(), env.me());
         let (meter, (user_us, system_us)) = (&mut self.distance, env.system_stats().cpu_us);

@@ -13,7 +13,7 @@ use env::{Env, Io};
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 
 impl MultiRaft {
-    /// Sends the node heartbeat if it is due, and returns whether it was.
+    /// Sends the node heartbeat if it is due, and returns whether it was due.
     pub fn tick_heartbeat(&mut self, io: &mut Io) -> bool {
         self.wants_tick = false;
         let is_due = io.env.now() >= self.next_heartbeat;
@@ -25,20 +25,21 @@ impl MultiRaft {
         is_due
     }
 
-    /// Asks for a tick with a heartbeat at once, because the peers must learn something.
+    /// Asks for an immediate tick with a heartbeat, because the peers must learn of a change.
     pub fn request_heartbeat(&mut self, env: &Env) {
         (self.wants_tick, self.next_heartbeat) = (true, env.now());
     }
 
-    /// Sends a heartbeat that is nearly due together with those of the meta group, or their replies. It then
-    /// keeps that phase, and needs no packets of its own.
+    /// Sends a nearly due node heartbeat early, together with the meta group's heartbeats or their replies.
+    /// The node heartbeat then stays in phase with them, and needs no packets of its own.
     pub(crate) fn align_heartbeat(&mut self, env: &Env) {
         if !env.peers().is_empty() && env.now() + env.config().heartbeat_interval / 3 >= self.next_heartbeat {
             self.request_heartbeat(env);
         }
     }
 
-    /// The same at the meta group's leader, before a flush.
+    /// At the meta group's leader, sends a nearly due node heartbeat together with the group's own
+    /// heartbeats. Call this before a flush.
     #[inline]
     pub fn align_leader_heartbeat(&mut self, env: &Env) {
         if self.timers.is_due(GroupId::META, env.now()) && self.is_serving(GroupId::META) {
@@ -46,7 +47,7 @@ impl MultiRaft {
         }
     }
 
-    /// Whether a tick is wanted before the next regular one.
+    /// Whether a tick is wanted before the next regular tick.
     pub fn wants_tick(&self) -> bool {
         self.wants_tick
     }

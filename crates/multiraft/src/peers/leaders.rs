@@ -63,8 +63,8 @@ impl MultiRaft {
         self.shared.leaderless.iter().copied().filter(|group| self.view.shards.binary_search(group).is_ok())
     }
 
-    /// Whether a group has had no leader for a while and this node has no recent contact with a majority of
-    /// its voters. With such contact a leader may still be elected, and commands wait for it.
+    /// Whether a group has had no leader for a while, and this node has no recent contact with a majority of
+    /// its voters. With such contact a leader may still be elected, and commands wait for the election.
     pub fn lacks_majority(&self, env: &Env, group: GroupId) -> bool {
         let (now, timeout) = (env.now(), env.silence_timeout());
         let missing = self.shared.leaders.get(group.0 as usize).and_then(|hint| hint.missing_since);
@@ -91,8 +91,7 @@ impl MultiRaft {
     }
 
     /// The number of nodes on whose disks every acknowledged write is guaranteed to be: the smallest quorum
-    /// of any shard. For a shard without a local replica, the quorum size is the one that its leader
-    /// reported.
+    /// of any shard. For a shard without a local replica, the quorum size comes from its leader's report.
     pub fn guaranteed_disks(&self) -> usize {
         let majority = |group: &GroupId| {
             let replica = self.replica(*group);
@@ -138,7 +137,7 @@ impl Shared {
     /// The group's leader according to the hint, unless the hint is stale.
     pub(crate) fn leader_hint(&self, env: &Env, group: GroupId) -> Option<NodeId> {
         let hint = self.leaders.get(group.0 as usize)?;
-        // While the leader's heartbeats are held up, its keepalives confirm the last one.
+        // While the leader's heartbeats are held up, its keepalives confirm its last heartbeat.
         let leader = env.peers().get(&hint.node?).filter(|peer| peer.heartbeat_at() <= hint.updated_at);
         let confirmed_at =
             leader.and_then(|peer| peer.long_frame_at()).unwrap_or_default().max(hint.updated_at);

@@ -8,7 +8,7 @@ use env::{Env, Io};
 use raft::Input as RaftInput;
 
 impl MultiRaft {
-    /// The link to `node` is up, so requests that waited for it can be sent.
+    /// Handles a new link to `node`. The requests that waited for the link can now be sent.
     pub fn handle_peer_up(&mut self, env: &mut Env, node: NodeId) {
         let now = env.now();
         env.peers_mut().entry(node).or_insert_with(|| Peer::new(now)).connect(now);
@@ -17,7 +17,7 @@ impl MultiRaft {
         }
     }
 
-    /// The link to `node` broke, and messages in flight may be lost.
+    /// Handles a broken link to `node`. Messages in flight may be lost.
     pub fn handle_peer_down(&mut self, io: &mut Io, node: NodeId) {
         let now = io.env.now();
         if let Some(peer) = io.env.peers_mut().get_mut(&node) {
@@ -39,11 +39,11 @@ impl MultiRaft {
         self.handle_link_drained(io, node);
     }
 
-    /// No replies wait for the link to `node` any more, so its large reads go on.
+    /// Resumes the large reads for `node`, because no replies wait for its link any more.
     pub fn handle_link_drained(&mut self, io: &mut Io, node: NodeId) {
         io.env.record_link_drained(node);
         self.shared.values.start_queued_reads(io.env);
-        // Each shard is first in turn, since one may fill the link again.
+        // The shards take turns to go first, since a single shard may fill the link again.
         let waiting = self.replicas().filter(|it| it.has_queued_requests(node)).map(|it| it.group);
         let mut groups = Vec::from_iter(waiting);
         let first =
@@ -59,8 +59,8 @@ impl MultiRaft {
         }
     }
 
-    /// The link or the failure detector suggests that `node` is down, so groups that it leads may start an
-    /// election sooner. This is only a hint.
+    /// Lets the groups that `node` leads start an election sooner, because the link or the failure detector
+    /// suggests that `node` is down. This is only a hint.
     pub fn hint_node_lost(&mut self, env: &Env, node: NodeId) {
         for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
             if replica.raft.leader().is_some_and(|leader| leader.node == node) {
@@ -70,14 +70,15 @@ impl MultiRaft {
         }
     }
 
-    /// Records that bytes came from a peer; with `is_partial`, only a keepalive or a part of a long frame.
-    /// Returns false for an unknown peer.
+    /// Records that bytes came from a peer. `is_partial` means that they were only a keepalive or a part of a
+    /// long frame. Returns false for an unknown peer.
     pub fn record_peer_activity(&mut self, env: &mut Env, from: NodeId, is_partial: bool) -> bool {
         let (now, interval) = (env.now(), env.config().heartbeat_interval);
         let Some(peer) = env.peers_mut().get_mut(&from) else { return false };
         peer.record_activity(now, is_partial);
-        // While a leader's heartbeats get through, each of its groups must speak for itself. Those of a
-        // follower show nothing about the other direction, in which its leader's may be waiting.
+        // Partial activity counts for a leader only while its node heartbeats are overdue. If they get
+        // through, each group's own heartbeats must too. A follower's activity always counts: its heartbeats
+        // show nothing about the other direction, in which the leader's messages may be waiting.
         let is_overdue = now.since(peer.heartbeat_at()) > interval * 3 / 2;
         if is_partial {
             for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
@@ -90,10 +91,9 @@ impl MultiRaft {
         true
     }
 
-    /// Requests a second link beside one that has been silent for two heartbeats, and breaks a link that has
-    /// been silent for so long that requests give up too. Not sooner: a peer that applies a large command on
-    /// a busy machine is silent for a while, and messages in flight would be lost with the link and have to
-    /// be resent.
+    /// Requests a second link beside a link that has been silent for two heartbeats. Breaks a link only when
+    /// it has been silent for so long that requests give up too. A peer that applies a large command on a
+    /// busy machine is silent for a while, and breaking its link would lose the messages in flight.
     pub(crate) fn replace_silent_links(&mut self, io: &mut Io) {
         let silence = io.env.config().link_timeout.unwrap_or(io.env.silence_timeout());
         let now = io.env.now();

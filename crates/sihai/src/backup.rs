@@ -1,4 +1,4 @@
-//! `sihai backup`: takes, lists, verifies and prunes backups, and controls the continuous one.
+//! `sihai backup`: takes, lists, verifies and prunes backups, and controls the continuous backup.
 
 /// The command line.
 pub(crate) mod arguments;
@@ -25,7 +25,7 @@ use backup::inventory::{Inventory, Listed};
 use client::human::printable;
 use std::time::Duration;
 
-/// How long a node may take to reply. It checks a location for 20 s at most.
+/// How long a node may take to reply. A node's check of a backup location takes up to 20 s.
 const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Runs the subcommand.
@@ -49,7 +49,7 @@ fn encryption(is_encrypted: bool) -> &'static str {
     if is_encrypted { "encrypted" } else { "NOT encrypted" }
 }
 
-/// Names the databases that full backups lack. Returns whether there are none.
+/// Prints the databases that the full backups have left out. Returns true if no database was left out.
 fn print_omissions(inventory: &Inventory) -> bool {
     let fulls = inventory.series.iter().flat_map(|series| &series.fulls);
     let omissions: Vec<String> = fulls

@@ -137,7 +137,7 @@ impl Pair {
     }
 }
 
-/// A replaced file keeps its owner and mode, so that a running node can still read it.
+/// Atomically replaces a file. The file keeps its owner and mode, so that a running node can still read it.
 fn replace_file(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     let partial = path.with_added_extension(format!("{:016x}", server::random::u64()));
     let mut file = std::fs::File::options().write(true).create_new(true).mode(mode).open(&partial)?;
@@ -159,7 +159,8 @@ fn read_issuer(ca: &Pair) -> Result<Issuer<'static, KeyPair>, String> {
     Ok(Issuer::new(ca_params(&key), key))
 }
 
-/// The CA's name follows from its key. So two CAs can be trusted side by side, and later runs know it.
+/// The parameters of the CA's certificate. Its name is derived from its key, so two CAs can be trusted side
+/// by side, and a later run can compute the name again.
 fn ca_params(key: &KeyPair) -> CertificateParams {
     let mut params = params(&format!("Sihai CA {:08x}", crc32c::crc32c(key.public_key_raw())), CA_DAYS);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));

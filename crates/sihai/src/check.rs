@@ -21,7 +21,7 @@ fn check(dirs: &[PathBuf]) -> Result<bool, String> {
     if let Some(missing) = dirs.iter().find(|dir| !dir.is_dir()) {
         return Err(format!("{} is no directory", missing.display()));
     }
-    // Locking it would leave a lock file behind.
+    // Check before opening: locking a foreign directory would leave a lock file behind.
     if let Some(foreign) = dirs.iter().find(|dir| !disk::was_used(dir)) {
         return Err(format!(
             "{} holds nothing of Sihai's: is another disk to be mounted there?",

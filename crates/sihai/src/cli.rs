@@ -23,8 +23,8 @@ pub struct Cli {
 }
 
 impl Cli {
-    /// Parses the command line and the environment, and returns warnings about the latter. Exits the process
-    /// on a usage error.
+    /// Parses the command line and the environment. Also returns warnings about environment variables. Exits
+    /// the process on a usage error.
     pub fn read() -> (Self, Vec<String>) {
         let command = Self::command();
         let warnings = environment::warnings(&command);
@@ -70,7 +70,7 @@ pub enum Command {
     Shard(crate::shards::Shards),
     Import(Box<Import>),
     Export(Export),
-    /// Takes, lists, verifies and prunes backups, and starts and stops the continuous one.
+    /// Takes, lists, verifies and prunes backups, and starts and stops the continuous backup.
     #[command(subcommand)]
     Backup(crate::backup::arguments::Backup),
     Restore(Box<crate::restore::arguments::Arguments>),

@@ -52,7 +52,7 @@ pub fn run(arguments: &cli::Demo) -> Result<(), String> {
     })
 }
 
-/// Checks that the ports of all nodes are free, and opens the console's.
+/// Checks that the ports of all nodes are free, and opens the console's port.
 fn check_ports(first: u16) -> Result<BoundPort, String> {
     let open = |port, name| {
         let purpose = Purpose { name, port_flag: "--port", address_flag: "sihai serve --bind" };
@@ -106,7 +106,7 @@ async fn serve(
     Ok(())
 }
 
-/// Does nothing on a machine without a browser: the URL has been printed.
+/// Opens `url` in a browser. A failure is ignored, because the URL has been printed.
 fn open_browser(url: &str) {
     let mut opener = Command::new(if cfg!(target_os = "macos") { "open" } else { "xdg-open" });
     // In a process group of its own, the browser outlives Ctrl-C.

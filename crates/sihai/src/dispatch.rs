@@ -10,7 +10,7 @@ use server::config::{Options, Settings};
 use server::{host, logging};
 use std::io::Write;
 
-/// Reads the command line and the environment, and does what they say.
+/// Parses the command line and the environment, and runs the subcommand.
 pub fn run() -> Exit {
     let (cli, warnings) = Cli::read();
     if !matches!(cli.command, Command::Serve(_) | Command::Demo(_)) {
@@ -69,7 +69,7 @@ fn serve(options: Options, warnings: &[String]) -> Result<Exit, String> {
             warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
             let result = host::run(&settings);
             match (logging::flush(), result) {
-                // Printing the error would block.
+                // The log couldn't be flushed, so printing the error would block too.
                 (false, Err(_)) => Ok(Exit::Failure),
                 (_, result) => result.map(|()| Exit::Success),
             }

@@ -24,7 +24,7 @@ enum Expected {
     AnyMember {
         cluster: String,
     },
-    /// `is_named` if the user gave the address, which may be a load balancer's.
+    /// One particular node. `is_named` is true if the user gave the address, which may be a load balancer's.
     Member {
         cluster: String,
         node: u32,
@@ -33,12 +33,12 @@ enum Expected {
 }
 
 impl Endpoint {
-    /// The address that the user has named, whatever answers there.
+    /// An endpoint that accepts any server at `address`.
     pub fn unchecked(address: &str) -> Self {
         Self { address: address.into(), expected: Expected::Anything }
     }
 
-    /// The address that the user has named, where `report` came from. Any node of that cluster may answer.
+    /// The endpoint for the user's `address`, from which `report` came. Any node of that cluster may answer.
     pub(crate) fn named(address: &str, report: &Report) -> Self {
         match report.nodes.is_empty() {
             // The node doesn't know its cluster yet.
@@ -56,7 +56,7 @@ impl Endpoint {
             .map_or_else(|_| Self::unchecked(address), |report| Self::named(address, &report))
     }
 
-    /// One member of a report that came from the address `named`.
+    /// The endpoint of one member in `report`, which came from the address `named`.
     pub(crate) fn member(named: &str, report: &Report, node: &Node) -> Self {
         Self {
             address: if node.me { named } else { &node.client }.into(),
@@ -64,7 +64,8 @@ impl Endpoint {
         }
     }
 
-    /// Connects and authenticates. The failure is permanent if the address leads elsewhere.
+    /// Connects and authenticates. The failure is permanent if another cluster answers, or if another node
+    /// answers at a member's advertised address.
     pub(crate) fn connect(
         &self,
         credentials: &Credentials,

@@ -3,13 +3,13 @@
 /// How a subcommand has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// Everything was done.
+    /// The subcommand has done all its work.
     Success = 0,
-    /// It has failed, or found a fault.
+    /// The subcommand has failed, or has found a fault.
     Failure = 1,
     /// The flags or the configuration are wrong.
     Usage = 2,
-    /// It has succeeded, with exceptions that it has reported.
+    /// The subcommand has succeeded, but has reported exceptions, such as data that it has left out.
     WithExceptions = 3,
 }
 

@@ -1,11 +1,11 @@
-//! `sihai export`: writes all keys of a cluster as an RDB file. The node sends it as a full sync to a
-//! replica, and it is validated on its way to the destination.
+//! `sihai export`: writes all keys of a cluster as an RDB file. The node sends the file as it would send a
+//! full sync to a Redis replica. The export parses the file on its way to the destination, to validate it.
 
 /// The command line.
 pub mod arguments;
 /// Files, pipes and standard output.
 mod destination;
-/// From the directory of a stopped node.
+/// Exports from the directory of a stopped node.
 mod offline;
 
 use self::arguments::Export;
@@ -45,8 +45,8 @@ struct Contents {
     streams_without_producers: u64,
 }
 
-/// Runs the export. An exception is that the file was written, but lacks databases or may have a wrong
-/// replica.
+/// Runs the export. Returns `Exit::WithExceptions` if the file was written, but lacks databases or may have
+/// the data of a replica that differs from the others.
 pub fn run(arguments: &Export) -> Result<Exit, String> {
     if client::url::is_url(&arguments.file) {
         return Err("FILE is a URL: give the node with --addr, and name a file".into());
@@ -67,7 +67,7 @@ pub fn run(arguments: &Export) -> Result<Exit, String> {
         let mut connection = gateways.connect(endpoint, &origin.credentials, TIMEOUT)?;
         connection.execute(&[b"PING"]).map(|_| connection)
     };
-    // A wrong address or password doesn't pass.
+    // Connect before the retry loop, so that a wrong address or password fails at once.
     let mut first = Some(connect(gateways.current())?);
     let copied = with_restarts(&gateways, |endpoint| {
         let origin = Origin { address: endpoint.address.clone(), ..origin.clone() };

@@ -1,4 +1,5 @@
-//! The nodes that a long subcommand may go through: the one that was named and, if that fails, the others.
+//! The nodes that a long subcommand may connect to: the node that the user named and, if it fails, the other
+//! members.
 
 use crate::endpoint::Endpoint;
 use crate::query::fetch_peer_reports;
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// Endpoints, one of which is in use. Clones switch together.
+/// A list of endpoints, one of which is in use. All clones of a `Gateways` switch endpoints together.
 #[derive(Clone, Debug)]
 pub struct Gateways {
     endpoints: Arc<[Endpoint]>,
@@ -41,7 +42,8 @@ impl Gateways {
         self.endpoints.len() > 1
     }
 
-    /// Connects to one of them. Where there are others, a wrong node counts like one that is down.
+    /// Connects to one of the endpoints. If there are alternatives, every failure is transient, even an
+    /// answer from the wrong node.
     pub(crate) fn connect(
         &self,
         endpoint: &Endpoint,

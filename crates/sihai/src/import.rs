@@ -2,9 +2,11 @@
 //! node.
 //!
 //! Every source becomes an RDB stream: a file (`input`), a replayed append-only file (`aof`), or a server's
-//! full sync to a replica (`live`, `cluster`). `run` reads it and hands its keys to `load`, and progress is
-//! saved next to a file (`state`). With `--follow`, the origin's replication stream comes next (`follow`,
-//! `apply`, `link`).
+//! full sync to a replica (`live`, `cluster`). `run` reads the stream and hands its keys to `load`. The
+//! progress in a file is saved next to that file (`state`).
+//!
+//! The running Redis of `--from` is called the *origin*, and the Sihai cluster the *target*. With `--follow`,
+//! the origin's replication stream is applied after the initial copy (`follow`, `apply`, `link`).
 //!
 //! An import never overwrites a key unless asked to, and never exits with status 0 while data are missing.
 
@@ -18,7 +20,7 @@ pub mod arguments;
 mod cluster;
 /// Expiry times while an origin is followed.
 mod deadlines;
-/// Commands of Redis and Valkey in one form.
+/// Rewrites the commands of all Redis and Valkey versions into one form.
 mod dialect;
 /// The memory that a dry run predicts.
 mod estimate;
@@ -95,21 +97,20 @@ impl DbMapping {
     }
 }
 
-/// The arguments of an import and its knowledge of the target, which imports from files and from servers
-/// share.
+/// The arguments of an import and the facts about its target. Imports from files and from servers share them.
 struct Context<'a> {
     arguments: &'a Import,
     mapping: DbMapping,
     target: Target,
-    /// Empty in a dry run without a target.
+    /// The target's databases. Empty in a dry run without a target.
     databases: Databases,
-    /// Set in a dry run.
+    /// The memory estimate, which only a dry run has.
     estimate: Option<Estimate>,
 }
 
 impl<'a> Context<'a> {
-    /// Asks the target about itself. Unless this is a dry run, it fails without a target, before any long
-    /// work.
+    /// Fetches the target's status and databases. Except in a dry run, an unreachable target fails here,
+    /// before any long work.
     fn new(arguments: &'a Import, mapping: DbMapping) -> Result<Self, String> {
         let (address, credentials) = (arguments.asked.addr.clone(), arguments.asked.credentials()?);
         let report = crate::query::fetch_report(&address, &credentials);
@@ -218,7 +219,8 @@ fn import_file(context: &Context<'_>, path: &Path) -> Result<Exit, String> {
         return Err(run.failed(&message));
     }
     run.remove_state();
-    // Added last, so that the state file doesn't hold them: a resumed import finds them again.
+    // The input's skipped items are counted last, to keep them out of the state file: a resumed import finds
+    // them again.
     run.counts.left_out += input.skipped.len() as u64;
     println!("{}", run.counts.summary(began.elapsed(), arguments.dry_run));
     Ok(if run.counts.is_incomplete() { Exit::WithExceptions } else { Exit::Success })

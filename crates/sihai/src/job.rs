@@ -16,14 +16,14 @@ use resp::Frame;
 use std::path::Path;
 use std::time::Duration;
 
-/// Longer than a node's `request-timeout`, so that its own error arrives first.
+/// The timeout for one reply. It exceeds a node's `request-timeout`, so that the node's error arrives first.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// A longer file was named by mistake.
+/// The largest library file that is read. A larger file was surely named by mistake.
 const LIBRARY_BYTES_MAX: u64 = 512 << 20;
 /// The longest wait between two updates of the progress bar, in seconds.
 const WAIT_SECONDS: &[u8] = b"0.2";
 
-/// Runs the subcommand. Keys that a followed job has skipped are exceptions.
+/// Runs the subcommand. Returns `Exit::WithExceptions` if a job that it has followed has skipped keys.
 pub fn run(command: &Job) -> Result<Exit, String> {
     match command {
         Job::Run(run) => return start(run),
@@ -57,7 +57,7 @@ fn start(run: &Run) -> Result<Exit, String> {
     let known = session.status(&name).ok();
     let command = run.start_command(&library);
     session.retry(&Vec::from_iter(command.iter().map(String::as_bytes)))?;
-    // Other gateways may lack a local database.
+    // Reconnect without selecting the job's database: if it is a local database, other nodes may lack it.
     session.database = None;
     match known {
         Some(known) => eprintln!(
@@ -124,7 +124,7 @@ impl Session {
         reply
     }
 
-    /// Calls a command that is safe to repeat, through an election or a restart of the node.
+    /// Sends a command that is safe to repeat, and retries it during an election or a restart of the node.
     fn retry(&mut self, args: &[&[u8]]) -> Result<Frame, Failure> {
         let mut has_warned = false;
         retry(|_| {

@@ -2,7 +2,10 @@
 //!
 //! `cli` defines the flags, and [`run`] hands them to a subcommand's module. `serve` starts the driver (the
 //! crate `server`). The other subcommands are clients of a node (the crate `client`), or read the files of a
-//! stopped one. Each returns an [`Exit`], or an error message for the user.
+//! stopped node. Each subcommand returns an [`Exit`], or an error message for the user.
+//!
+//! Scripts depend on the exit status. A subcommand that has left data out must report that, and must not exit
+//! with 0. Text from a server or a file must be escaped before it is printed to a terminal.
 
 /// `sihai backup`.
 pub mod backup;
@@ -18,7 +21,7 @@ mod cli;
 mod database;
 /// `sihai demo`: runs four nodes and a console that can break them.
 mod demo;
-/// Chooses the subcommand, and reports its end.
+/// Runs the chosen subcommand, and prints its error.
 mod dispatch;
 /// Addresses, with the nodes that must answer there.
 pub mod endpoint;
@@ -26,7 +29,7 @@ pub mod endpoint;
 mod exit;
 /// `sihai export`: writes a cluster's data as an RDB file.
 mod export;
-/// The nodes that long work may go through.
+/// The nodes that a long subcommand may switch between.
 pub mod gateways;
 /// `sihai import`: loads a Redis file or copies a running Redis.
 mod import;
@@ -44,7 +47,7 @@ mod progress;
 mod query;
 /// `sihai rebuild`: replaces a replica that differs.
 mod rebuild;
-/// `sihai recover`: makes a new cluster of what is left of one.
+/// `sihai recover`: makes a new cluster from the directories of stopped nodes.
 mod recover;
 /// Repeats a backup or an export that a failure has interrupted.
 mod restart;

@@ -1,5 +1,6 @@
-//! Writes keys into a running cluster: a value is `held` in memory or in a file, `plan` turns it into
-//! commands, and `sender` delivers batches of keys over several connections, as fast as there is `room`.
+//! Writes keys into a running cluster, for `import` and `restore`. `held` keeps a value in memory or in a
+//! file, `plan` turns it into commands, and `sender` delivers batches of keys over several connections.
+//! `room` slows the load down while a node is nearly full.
 
 pub(crate) mod available;
 mod counts;

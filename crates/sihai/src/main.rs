@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-/// The engine allocates for every key and every batch of replies, which takes a tenth of its time with the
-/// system allocator.
+/// The allocator. The engine allocates for every key and every batch of replies, which would take a tenth of
+/// its time with the system allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

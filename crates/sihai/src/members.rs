@@ -1,4 +1,4 @@
-//! `sihai node`: lists, drains and removes members, and shows what each of those waits for.
+//! `sihai node`: lists, drains and removes members, and shows the progress of a drain or a removal.
 
 mod remove;
 
@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval at which unchanged progress is printed again.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longer than a node's `request-timeout`, so that its own error arrives first.
+/// The timeout for SHUTDOWN. It exceeds a node's `request-timeout`, so that the node's error arrives first.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The subcommands of `sihai node`.
@@ -114,14 +114,14 @@ fn drain(id: Option<u32>, force: bool, wait: &Wait, credentials: &Credentials) -
     let mut has_left_service = false;
     let mut progress = |id: u32, address: &str| match fetch_report(address, credentials) {
         Ok(other) if other.cluster != report.cluster => None,
-        // A load balancer has turned away from it, which it does before the node stops.
+        // Another node answers: a load balancer turns away from a draining node before that node stops.
         Ok(other) if other.node != id => {
             let node = member(&other, id).ok().filter(|node| node.linked)?;
             let is_back = has_left_service && node.is_serving();
             has_left_service |= !node.is_serving();
             (!is_back).then(|| format!("node {id} is draining"))
         }
-        // A supervisor has restarted it already.
+        // A supervisor has already restarted the node.
         Ok(report) if !report.draining && report.uptime_ms < there.uptime_ms => None,
         Ok(report) => Some(match member(&report, id).map_or(0, |node| node.leads) {
             _ if !report.draining => format!("node {id} hasn't begun to drain"),
@@ -140,8 +140,8 @@ fn drain(id: Option<u32>, force: bool, wait: &Wait, credentials: &Credentials) -
     Ok(())
 }
 
-/// Tells a node to stop. The check before it can't see another drain that begins at the same time, so the
-/// node also asks the catalog, unless forced.
+/// Tells a node to stop. The caller's check can't see another drain that begins at the same time. So unless
+/// `force` is set, SHUTDOWN SAFE makes the node ask the catalog too.
 fn request_stop(endpoint: &Endpoint, credentials: &Credentials, force: bool) -> Result<(), String> {
     let (address, mut connection) = (&endpoint.address, endpoint.connect(credentials, STOP_TIMEOUT)?);
     // SHUTDOWN replies only if it fails.
@@ -161,7 +161,8 @@ fn is_listening(address: &str) -> bool {
 }
 
 impl Wait {
-    /// Prints what `progress` returns, until that is `None`.
+    /// Polls `progress` and prints its lines, until it returns `None`. Fails if a line stays the same for the
+    /// whole timeout.
     pub(crate) fn follow(&self, mut progress: impl FnMut() -> Option<String>) -> Result<(), String> {
         let (mut last, mut changed_at, mut printed_at) = (String::new(), Instant::now(), Instant::now());
         while let Some(line) = progress() {

@@ -98,8 +98,8 @@ impl Origin {
         // An older Redis may reject some of these, which is harmless.
         connection.call(&[b"REPLCONF", b"listening-port", b"0"]).map_err(broke)?;
         connection.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]).map_err(broke)?;
-        // Valkey sends the format that the replica's version reads, and drops one that names none if fields
-        // of hashes expire.
+        // Valkey sends the RDB format that the replica's version reads. If hash fields expire, it drops a
+        // replica that names no version.
         if self.version.is_none() {
             connection.call(&[b"REPLCONF", b"version", VALKEY_VERSION]).map_err(broke)?;
         }
@@ -143,7 +143,7 @@ impl Origin {
     }
 
     /// Requests a full sync on a connection from [`Origin::connect`]. With `follow`, the replication stream
-    /// comes after it.
+    /// comes after the RDB data.
     pub fn sync(&self, mut connection: Connection, follow: bool) -> Result<FullSync, Failure> {
         let address = &self.address;
         let broke = |error: io::Error| Failure::broken(address, &error);

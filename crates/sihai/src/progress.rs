@@ -9,7 +9,7 @@ const LINE_EVERY: Duration = Duration::from_millis(200);
 /// How often a progress line is printed when stderr isn't a terminal.
 const LOG_EVERY: Duration = Duration::from_secs(5);
 
-/// Narrow, so that the line fits a terminal of 80 columns as often as possible.
+/// The width of the progress bar. It is narrow, so that the line usually fits a terminal of 80 columns.
 const BAR_WIDTH: usize = 10;
 
 /// A progress display: one redrawn line on a terminal, a periodic line otherwise.
@@ -18,7 +18,7 @@ pub struct Progress {
     began: Instant,
     shown: Option<Instant>,
     terminal: bool,
-    /// The byte position at which this pass over the data has started, and when it has.
+    /// The byte position at which the current pass over the data has started. `pass_began` is its start time.
     first: u64,
     pass_began: Instant,
     total: Option<u64>,
@@ -28,7 +28,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// From `first` to `total` bytes, if that is known.
+    /// A display for work that starts at the byte position `first`, and ends at `total` if that is known.
     pub fn new(first: u64, total: Option<u64>) -> Self {
         let terminal = std::io::stderr().is_terminal();
         let (began, prefix) = (Instant::now(), String::new());

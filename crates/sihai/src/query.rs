@@ -19,13 +19,13 @@ pub(crate) fn fetch_report(address: &str, credentials: &Credentials) -> Result<R
     parse(address, &fetch_json(address, credentials)?)
 }
 
-/// The same as JSON.
+/// The report of the node at `address`, as unparsed JSON.
 pub(crate) fn fetch_json(address: &str, credentials: &Credentials) -> Result<String, String> {
     Ok(fetch_status(address, credentials, TIMEOUT)?)
 }
 
-/// Like [`fetch_report`], with each group as its leader reports it, if that answers. A node without a replica
-/// knows only the desired placement.
+/// Like [`fetch_report`], with each group as its leader reports it, if the leader answers. A node without a
+/// replica of a group knows only the desired placement.
 pub(crate) fn fetch_leaders_view(address: &str, credentials: &Credentials) -> Result<Report, String> {
     let report = fetch_report(address, credentials)?;
     let peers = gather_peer_reports(address, &report, credentials);
@@ -83,8 +83,8 @@ pub(crate) fn fetch_peer_reports(report: &Report, credentials: &Credentials) -> 
     })
 }
 
-/// Like [`fetch_peer_reports`], but the node at `address` relays the reports of those that this machine
-/// doesn't reach, if its release and the user's rights allow that.
+/// Like [`fetch_peer_reports`], but the node at `address` relays the reports of the nodes that this machine
+/// can't reach, if the user may send SIHAI GATHER.
 pub(crate) fn gather_peer_reports(address: &str, report: &Report, credentials: &Credentials) -> PeerReports {
     let mut peers = fetch_peer_reports(report, credentials);
     if peers.failed.is_empty() {
@@ -103,7 +103,7 @@ pub(crate) fn gather_peer_reports(address: &str, report: &Report, credentials: &
     peers
 }
 
-/// The reports of all nodes that answer, directly or through this one.
+/// The reports of all nodes that answer, directly or through `endpoint`.
 pub(crate) fn gather_reports(endpoint: &Endpoint, credentials: &Credentials) -> Vec<Report> {
     let Ok(report) = endpoint.report(credentials) else { return Vec::new() };
     let mut reports = gather_peer_reports(&endpoint.address, &report, credentials).reports;

@@ -23,8 +23,8 @@ pub struct Rebuild {
     /// The node whose replica is right. It becomes the shard's leader.
     #[arg(long, value_name = "ID", required_unless_present = "local")]
     from: Option<u32>,
-    /// Replaces the node's damaged local and available databases. Its local ones are then empty, and the
-    /// other nodes restore the available ones.
+    /// Replaces the node's damaged local and available databases. Its local databases are then empty, and the
+    /// other nodes restore its available databases.
     #[arg(long, conflicts_with_all = ["shard", "from"])]
     local: bool,
     #[command(flatten)]

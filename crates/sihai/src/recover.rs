@@ -39,7 +39,8 @@ pub fn run(arguments: &Recover) -> Result<(), String> {
         }
     }
     let (survivors, mut plan) = read(dirs, sources).map_err(|why| format!("{why}\nNothing was changed."))?;
-    // A node that has run since may be an old copy, and needs a new cluster id and higher revisions.
+    // A recovered node that has run since may be an old copy. It is recovered again, to get a new cluster id
+    // and higher revisions.
     if sources.survivor.is_empty() && is_recovered(&plan) && !survivors.has_run() {
         println!("This node was recovered already, and is whole. Nothing was changed.");
         println!("{}", report::next_steps(&[], Some(&plan)));
@@ -69,7 +70,8 @@ pub fn run(arguments: &Recover) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether the plan is of a recovery's result. Another recovery would hide what the first has lost.
+/// Whether the directory is the intact result of an earlier recovery. A second recovery would hide the losses
+/// of the first.
 fn is_recovered(plan: &Plan) -> bool {
     !plan.catalog.former_clusters().is_empty()
         && plan.catalog.hosts().engines.len() == 1
@@ -182,7 +184,7 @@ fn build(
             Err(Error::Write(WriteError::Full(_))) => return Err(full()),
             result => result.map_err(|error| error.to_string())?,
         };
-    // The store goes on without a mirror that fails.
+    // The store continues silently without a mirror that fails, so check for a degraded mirror here.
     match store.write(&[]).map_err(|error| error.to_string())?.degraded.first() {
         Some(mirror) => Err(format!("{mirror} can't be written; repair that disk, or leave its --dir out")),
         None => Ok(node),

@@ -1,5 +1,5 @@
-//! Starts a copy of a whole cluster again if a node fails or replicas move under it. A copy is of one moment,
-//! so it can't be resumed.
+//! Restarts a backup or an export if a node fails or replicas move meanwhile. Such a copy shows one moment of
+//! the cluster, so it can't be resumed.
 
 use crate::endpoint::Endpoint;
 use crate::gateways::Gateways;
@@ -8,12 +8,12 @@ use client::retry::{Failure, retry};
 use resp::ErrorKind;
 use std::time::{Duration, Instant};
 
-/// An attempt that has lasted this long counts as progress, so that a long copy is repeated too.
+/// An attempt that has lasted this long renews the deadline for retries, so that a long copy is retried too.
 const LONG_ATTEMPT: Duration = Duration::from_secs(20);
-/// How often that happens.
+/// How many long attempts may renew the deadline for retries.
 const LONG_ATTEMPTS_MAX: u32 = 3;
 
-/// Calls `copy` with one node after the other, for as long as its failure may pass.
+/// Calls `copy` with one node after the other, for as long as its failures are transient.
 pub(crate) fn with_restarts<T>(
     gateways: &Gateways,
     mut copy: impl FnMut(&Endpoint) -> Result<T, Failure>,
@@ -26,7 +26,7 @@ pub(crate) fn with_restarts<T>(
             result => return result,
         };
         gateways.pass_over(&endpoint.address);
-        // The cluster itself hasn't survived that.
+        // Every node has been tried and the cluster has no quorum, so another attempt won't help.
         if failure.is(ErrorKind::NoQuorum) && gateways.have_all_failed() {
             return Err(Failure::permanent(failure.message));
         }

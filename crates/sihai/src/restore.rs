@@ -1,9 +1,10 @@
 //! `sihai restore`: reads one moment of a backup, and writes it into a running cluster as an ordinary client.
-//! So that cluster may have any size and number of shards.
+//! The target cluster may therefore have any size and any number of shards.
 //!
-//! Everything that can be checked is checked before the first change. Then revisions are raised, and the
-//! `keys` are written part by part, with a `record` in each database from which an interrupted restore
-//! resumes. They are counted at the end. The `metadata` comes last, because users may change who can connect.
+//! Everything that can be checked is checked before the first change. Then the revisions are raised, and
+//! `writer` sends the keys part by part, and counts them at the end. Each database holds a `record`, from
+//! which an interrupted restore resumes. The `metadata` comes last, because restoring the users may change
+//! who can connect.
 
 /// The command line.
 pub mod arguments;
@@ -46,7 +47,7 @@ use catalog::state::databases::Mode;
 use client::human::{self, duration, printable};
 use server::archive::store::Store;
 
-/// Runs the restore. An exception is that it has left out what it has reported.
+/// Runs the restore. Returns `Exit::WithExceptions` if it has reported items that it has left out.
 pub fn run(arguments: &Arguments) -> Result<Exit, String> {
     let location = arguments.store.location()?;
     let store = Store::open(&location)?;
@@ -74,7 +75,8 @@ pub fn run(arguments: &Arguments) -> Result<Exit, String> {
             databases::declare(&mut destinations, &mut cluster)?;
             metadata::fail_jobs(&destinations, &mut cluster)?;
         }
-        // Before the keys: a later build would take its memory unchecked, and could evict them.
+        // Indexes are created before the keys are written. A later build of an index would take its memory
+        // unchecked, and could evict the restored keys.
         archive.progress.borrow_mut().end();
         let has_indexes = indexes::restore(&catalog, &destinations, arguments.dry_run, &mut cluster);
         let totals = match arguments.dry_run {
@@ -133,7 +135,8 @@ fn report_keys(
     }
 }
 
-/// Names the databases that aren't of the restored moment. Returns whether all have their data.
+/// Prints the databases that are missing, or are of another time than the restored moment. Returns whether
+/// all databases have their data.
 fn report_databases(
     restore: &Restore<'_>,
     destinations: &[Destination],

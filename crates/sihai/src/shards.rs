@@ -143,7 +143,8 @@ fn unsettled(report: &Report) -> Option<String> {
     crate::members::moves(report, |group| !group.slots.is_empty() && !group.settled)
 }
 
-/// The next shard to split and where, on the way to `count` ranges that are as equal as they can be.
+/// Chooses the next shard to split and the slot to split at, so that the final `count` ranges are as equal as
+/// possible.
 fn next_cut(ranges: &[(u32, (u16, u16))], count: usize) -> Option<(u32, u16)> {
     let width = |at: usize| f64::from(ranges[at].1.1 - ranges[at].1.0 + 1);
     let mut pieces = vec![1.0; ranges.len()];

@@ -35,12 +35,12 @@ pub fn run(arguments: &Status) -> Result<Exit, String> {
     })
 }
 
-/// Only a group's leader knows the lag of its replicas, so missing values are taken from the other reports.
+/// Fills in the lag of replicas from the peers' reports, because only a group's leader knows that lag.
 fn merge_lags(report: &mut Report, peers: &[Report]) {
     for group in &mut report.groups {
         let id = group.group;
         let elsewhere = || peers.iter().flat_map(|other| &other.groups).filter(|it| it.group == id);
-        // A node without a replica knows only where the catalog wants them.
+        // A node without a replica of the group knows only where the catalog wants the replicas.
         let best = elsewhere()
             .filter(|it| it.knows_replicas())
             .max_by_key(|it| it.own.as_ref().map(|own| own.applied));
@@ -110,7 +110,7 @@ fn value_caches(reports: &[&Report]) -> String {
     if rows.is_empty() { String::new() } else { table(titles, rows.into_iter()) + "\n" }
 }
 
-/// Which zones may be lost.
+/// The table of zones, which says whether each zone may be lost.
 pub(crate) fn zones(report: &Report) -> String {
     let rows = report.zones.iter().map(|zone| {
         let nodes = report.nodes.iter().filter(|node| node.zone.as_ref() == Some(&zone.name));
@@ -199,7 +199,7 @@ pub(crate) fn nodes(report: &Report, peers: &PeerReports) -> String {
     table(["NODE", "STATE", "CLIENTS", "LEADS", "COPIES", "LAG", "CLOCK", "VERSION", "DATA", "RTT"], rows)
 }
 
-/// Shards with the same leader and placement share a row.
+/// The table of shards. Shards with the same leader and placement share a row.
 fn shards(report: &Report) -> String {
     type Placement = (Option<u32>, Vec<u32>, Vec<u32>, bool);
     let is_member = |id| report.nodes.iter().any(|node| node.id == id);

@@ -1,4 +1,4 @@
-//! Temporary files. They have no name, so they go with the process.
+//! Temporary files. They are unlinked at once, so they disappear when the process ends.
 
 use node::api::ValueCache;
 use server::disk::RealFile;
@@ -16,7 +16,8 @@ pub(crate) fn file() -> io::Result<File> {
     Ok(file)
 }
 
-/// Keeps a shard's values within an eighth of the memory, since a node may run beside this process.
+/// The cache for reading a shard offline. It takes an eighth of the memory, since a node may run beside this
+/// process.
 pub(crate) fn value_cache() -> OfflineCache {
     let ValueCache { bytes, value_bytes_min, .. } =
         ValueCache::of(machine::memory_cap(1).unwrap_or_else(machine::total_bytes) / 8);
@@ -27,7 +28,7 @@ pub(crate) fn value_cache() -> OfflineCache {
     OfflineCache { bytes, value_bytes_min, create_file }
 }
 
-/// The message for a failure to store `what` in one.
+/// The message for a failure to store `what` in a temporary file.
 pub(crate) fn failed(what: &str, error: &io::Error) -> String {
     format!(
         "{what} can't be kept in {}: {error}. TMPDIR chooses another directory",

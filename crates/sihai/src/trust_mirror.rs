@@ -22,7 +22,7 @@ pub struct TrustMirror {
     dir: Vec<PathBuf>,
 }
 
-/// Records in the log of every engine that these are its only mirrors.
+/// Records in the log of every engine that the given directories are its only mirrors.
 pub(crate) fn run(TrustMirror { dir: dirs }: &TrustMirror) -> Result<(), String> {
     install::refuse_if_pending(dirs)?;
     recover::prepare(dirs)?;

@@ -1,4 +1,4 @@
-//! `sihai verify`: has the cluster compare the replicas of all shards, and follows that to its result.
+//! `sihai verify`: asks the cluster to compare the replicas of all shards, and waits for the result.
 
 use crate::Exit;
 use crate::cli::NodeArgs;
@@ -21,7 +21,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const ADVICE: &str = "The majority may be the wrong side, so choose the right replica yourself. 'sihai rebuild --shard S \
                       --node WRONG --from RIGHT' copies it, and sets the wrong one's files aside";
 
-/// Runs the comparison. An exception is that it has left out replicas.
+/// Runs the comparison. Returns `Exit::WithExceptions` if some replicas couldn't be compared.
 pub(crate) fn run(node: &NodeArgs) -> Result<Exit, String> {
     let credentials = node.credentials()?;
     let mut connection = Connection::to_node(&node.addr, &credentials, REPLY_TIMEOUT)?;

@@ -24,8 +24,8 @@ pub enum Backup {
     },
     /// Starts a continuous backup, from which any moment can be restored.
     ///
-    /// The nodes write to URL. So a directory must be shared by all of them, and the files that the flags
-    /// name are read on each node. Given again with the same URL, it changes only the given intervals.
+    /// The nodes write to URL. So a directory must be shared by all nodes, and the files that the flags name
+    /// are read on each node. Repeating this command with the same URL changes only the given intervals.
     Start(Start),
     /// Stops the continuous backup.
     Stop {
@@ -35,7 +35,7 @@ pub enum Backup {
     },
     /// Shows the continuous backup's state and settings.
     ///
-    /// It exits with 3 if there is none, or if it is behind or has another fault.
+    /// It exits with 3 if no continuous backup is running, or if the backup is behind or has another fault.
     Status {
         /// The node to connect to, and the credentials.
         #[command(flatten)]
@@ -43,23 +43,24 @@ pub enum Backup {
     },
     /// Lists the moments that can be restored.
     ///
-    /// It exits with 3 if objects are missing, and names them. Only `verify` reads them all.
+    /// It exits with 3 if objects are missing, and names them. Only `verify` checks the objects' contents.
     List {
         /// The location.
         #[command(flatten)]
         store: StoreArgs,
     },
-    /// Reads every object, and names those that are missing or damaged.
+    /// Reads every object, and names the objects that are missing or damaged.
     ///
-    /// It exits with 1 if there are any, and with 3 if all are sound but a backup is incomplete.
+    /// It exits with 1 if it names an object, and with 3 if all objects are sound but a backup is incomplete.
     Verify {
         /// The location.
         #[command(flatten)]
         store: StoreArgs,
     },
-    /// Deletes old and interrupted backups. The newest sound one of each cluster always stays.
+    /// Deletes old and interrupted backups. The newest sound backup of each cluster always stays.
     ///
-    /// It reads those first. It exits with 3 if it has found a backup that is damaged, or can't be judged.
+    /// It verifies each cluster's newest backup before it deletes anything. It exits with 3 if it has found a
+    /// backup that is damaged, or that can't be checked without its key.
     Prune {
         /// The location.
         #[command(flatten)]
@@ -79,7 +80,7 @@ pub struct Start {
     /// The location.
     #[command(flatten)]
     pub store: StoreArgs,
-    /// The time between two full backups. Available and local databases are only in those [default: as
+    /// The time between two full backups. Local databases are restored as of a full backup [default: as
     /// before at this URL, or 6h].
     #[arg(long, value_name = "TIME", value_parser = interval)]
     pub full_every: Option<Span>,
@@ -120,13 +121,14 @@ pub struct StoreArgs {
     /// The CAs that sign the server's certificate [default: AWS_CA_BUNDLE, or the system's].
     #[arg(long, value_name = "FILE", help_heading = "S3")]
     s3_ca_file: Option<PathBuf>,
-    /// Put the bucket's name into the host name, not the path. Alibaba OSS and Tencent COS get that anyway.
+    /// Put the bucket's name into the host name, not the path. This is automatic for Alibaba OSS and Tencent
+    /// COS.
     #[arg(long, help_heading = "S3")]
     virtual_hosted: bool,
 }
 
 impl StoreArgs {
-    /// The location, with absolute paths: a node has another working directory.
+    /// The backup location. Its paths are made absolute, because a node has another working directory.
     pub(crate) fn location(&self) -> Result<Location, String> {
         let url = parse_url(self.url.trim())?;
         let options = [
@@ -144,7 +146,8 @@ impl StoreArgs {
     }
 }
 
-/// Refuses what was meant as a URL or a remote path, and would become a local directory.
+/// Normalizes the URL argument. A mistyped URL or remote path is refused, because it would otherwise be taken
+/// for a local directory.
 fn parse_url(url: &str) -> Result<String, String> {
     let first = url.split('/').next().unwrap_or_default();
     match url.split_once("://").map(|(scheme, rest)| (scheme.to_lowercase(), rest)) {

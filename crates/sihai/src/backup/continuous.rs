@@ -23,7 +23,7 @@ const FULL_EVERY_MS: u64 = 6 * 3_600_000;
 const KEEP_MS: u64 = 7 * 86_400_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Starts the backup, or changes its intervals.
+/// Starts the continuous backup, or changes its intervals.
 pub(super) fn start(arguments: &Start) -> Result<(), String> {
     let Start { store, node, nodes_only, .. } = arguments;
     let (location, credentials) = (store.location()?, node.credentials()?);
@@ -77,7 +77,7 @@ pub(super) fn start(arguments: &Start) -> Result<(), String> {
     Ok(())
 }
 
-/// Stops the backup, once it has the writes so far, unless that takes longer than it should.
+/// Stops the continuous backup. First waits up to `LAG_MS_MAX` for the backup to store all earlier writes.
 pub(super) fn stop(node: &NodeArgs) -> Result<(), String> {
     let (credentials, began) = (node.credentials()?, Instant::now());
     let mut report = query::fetch_report(&node.addr, &credentials)?;
@@ -99,7 +99,8 @@ pub(super) fn stop(node: &NodeArgs) -> Result<(), String> {
     Ok(())
 }
 
-/// Prints the backup's state. An exception is that there is none, or that it has a fault.
+/// Prints the continuous backup's state. Returns `Exit::WithExceptions` if no backup runs, or the backup has
+/// a fault.
 pub(super) fn status(node: &NodeArgs) -> Result<Exit, String> {
     let report = query::fetch_report(&node.addr, &node.credentials()?)?;
     if report.loading {
@@ -128,7 +129,7 @@ pub(super) fn status(node: &NodeArgs) -> Result<Exit, String> {
 pub(crate) fn describe(backup: &BackupStatus) -> String {
     let age = duration(Duration::from_millis(backup.lag_ms));
     let state = match backup.restorable_ms.map(|at| moment::format(UnixMillis(at))) {
-        // Nobody has seen what is stored since then.
+        // The backup is failing, so nobody has confirmed since then that its stored objects still exist.
         Some(at) if backup.behind && backup.error.is_some() => format!("last confirmed at {at} ({age} ago)"),
         Some(at) => format!("restorable up to {at} ({age} ago)"),
         None if backup.behind => "NOTHING can be restored".into(),
@@ -156,7 +157,7 @@ pub(crate) fn describe(backup: &BackupStatus) -> String {
     lines.map(|line| format!("{}\n", printable(&line))).collect()
 }
 
-/// The command line that starts a plan.
+/// The `sihai backup start` command line that would start this plan.
 pub(crate) fn start_command(BackupPlan { location, full_every_ms, keep_ms, .. }: &BackupPlan) -> String {
     let quoted = |word: &str| match word.chars().all(|it| it.is_alphanumeric() || "/:._-".contains(it)) {
         true => word.to_string(),
@@ -173,8 +174,8 @@ pub(crate) fn start_command(BackupPlan { location, full_every_ms, keep_ms, .. }:
     format!("sihai backup start {url} --full-every {full_every} --keep {keep}{}", flags.collect::<String>())
 }
 
-/// The intervals that are given, or else those of the running or the last backup at this URL. A default in
-/// their place would delete what an operator meant to keep.
+/// The values of `--full-every` and `--keep`. A missing flag keeps the value of the running or the last
+/// backup at this URL, because the default could delete backups that an operator meant to keep.
 fn intervals(arguments: &Start, location: &Location, report: &Report) -> Result<(Span, Keep), String> {
     let running = report.backup.as_ref().map(|backup| (&backup.url, backup.settings));
     let last = running.or(report.stopped_backup.as_ref().map(|stopped| (&stopped.url, stopped.settings)));
@@ -195,7 +196,8 @@ fn settings_line(is_encrypted: bool, full_every: Span, keep: Keep) -> String {
     )
 }
 
-/// The objects that starts have left in a directory; `None` for a bucket, or if this user may not look.
+/// The names of the plan objects in a backup directory, which the nodes write when a backup is started.
+/// `None` for a bucket, or if this user may not list the directory.
 fn plans_at(url: &str) -> Option<BTreeSet<OsString>> {
     match std::fs::read_dir(Path::new(url).join(backup::format::PLANS)) {
         _ if url.starts_with("s3://") => None,
@@ -204,7 +206,7 @@ fn plans_at(url: &str) -> Option<BTreeSet<OsString>> {
     }
 }
 
-/// Only this machine's own addresses can be bound.
+/// Whether `address` belongs to this machine. The test is that only a local address can be bound.
 fn is_this_machine(address: &str) -> bool {
     address.to_socket_addrs().into_iter().flatten().any(|found| UdpSocket::bind((found.ip(), 0)).is_ok())
 }

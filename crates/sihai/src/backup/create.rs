@@ -24,13 +24,14 @@ use std::time::Duration;
 
 /// How many objects are compressed and stored at a time.
 const UPLOADS_MAX: usize = 4;
-/// The pause while the node has nothing to read.
+/// The pause before asking again, when the node has no object ready.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Takes the backup. An exception is that it lacks the databases that were reported.
+/// Takes a full backup. Returns `Exit::WithExceptions` if the backup lacks databases, whose names are
+/// printed.
 pub(super) fn run(location: &Location, node: &NodeArgs) -> Result<Exit, String> {
     let credentials = node.credentials()?;
-    // A wrong address or password doesn't pass.
+    // Connect before the retry loop, so that a wrong address or password fails at once.
     let mut first = Some(Connection::to_node(&node.addr, &credentials, TIMEOUT)?);
     let gateways = Gateways::of_cluster(&Endpoint::unchecked(&node.addr), &credentials);
     let store = Store::create(location)?;
@@ -46,7 +47,7 @@ pub(super) fn run(location: &Location, node: &NodeArgs) -> Result<Exit, String> 
         });
         progress.end();
         if matches!(copied, Err(Failure { is_transient: true, .. })) {
-            // If this fails, `prune` deletes them.
+            // If this deletion fails, `sihai backup prune` deletes the objects later.
             let _ = store.delete(names.iter().map(String::as_str));
         }
         last = names.pop().or(last.take());
@@ -73,7 +74,7 @@ pub(super) fn run(location: &Location, node: &NodeArgs) -> Result<Exit, String> 
     Ok(Exit::complete_if(manifest.omitted.is_empty()))
 }
 
-/// Fails if the location has lost an object of the backup meanwhile. `name` is that of its manifest.
+/// Fails if an object of the new backup has disappeared from the location. `name` is the manifest's name.
 fn check(store: &Store, name: &str, manifest: &Manifest) -> Result<(), String> {
     let series = name.split('/').next().unwrap_or_default().into();
     match audit(store, &Extent { series, full_at: Some(manifest.mark.time), segments: 0 }) {
@@ -90,7 +91,7 @@ fn check(store: &Store, name: &str, manifest: &Manifest) -> Result<(), String> {
     }
 }
 
-/// Stores objects up to the manifest. Returns that, and the stored size.
+/// Stores the objects that `next` yields, up to the manifest. Returns the manifest and the stored size.
 fn copy(
     store: &Store,
     next: &mut dyn FnMut() -> Result<Object, Failure>,
@@ -131,7 +132,8 @@ fn read_object(
     let mut pieces = Vec::new();
     loop {
         let unexpected = || Failure::permanent(format!("{address} sent an unexpected reply"));
-        // The backup was opened, so a node has failed or a replica has moved.
+        // The backup was opened successfully, so an error now means that a node has failed or a replica has
+        // moved. Another attempt may succeed.
         let reply = connection
             .execute(&[b"SIHAI", b"BACKUP", b"READ"])
             .map_err(|it| Failure { is_transient: true, ..it })?;

@@ -9,7 +9,7 @@ use catalog::backup::Location;
 use client::human::{bytes, printable, table};
 use server::archive::store::Store;
 
-/// Prints the table. An exception is that objects are missing.
+/// Prints the table of backups. Returns `Exit::WithExceptions` if objects are missing.
 pub(super) fn run(location: &Location) -> Result<Exit, String> {
     let inventory = Store::open(location)?.inventory()?;
     let fulls =
@@ -31,7 +31,7 @@ pub(super) fn run(location: &Location) -> Result<Exit, String> {
     Ok(Exit::complete_if(faults.is_empty()))
 }
 
-/// The time up to which a full backup is the base of restores.
+/// The last time for which a restore starts from `full`, which is just before the next usable full backup.
 fn end_of(series: &Series, full: &StoredFull) -> UnixMillis {
     let next = series.fulls.iter().find(|next| next.is_usable() && next.time > full.time);
     UnixMillis(next.map_or(u64::MAX, |next| next.time.0 - 1))

@@ -10,14 +10,14 @@ use std::time::Duration;
 /// The value of `--at`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// This time.
+    /// An absolute time.
     At(UnixMillis),
-    /// This long ago.
+    /// A time that lies this long before now.
     Ago(Duration),
 }
 
 impl Moment {
-    /// Its time.
+    /// Converts the moment to an absolute time.
     pub fn resolve(self, now: UnixMillis) -> UnixMillis {
         match self {
             Self::At(time) => time,
@@ -32,7 +32,8 @@ impl FromStr for Moment {
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
         if let Some(ago) = text.strip_prefix('-').or_else(|| text.strip_suffix("ago")) {
-            // Here a capital M has always meant minutes, and the moment is printed.
+            // `Span` refuses a capital M, which might mean months. Here M means minutes: the restore prints
+            // the moment, so a mistake is visible.
             return ago.to_lowercase().parse().map(|Span(ms)| Self::Ago(Duration::from_millis(ms)));
         }
         let time = parse_unix(text).or_else(|| parse_date(text)).ok_or(
@@ -43,7 +44,8 @@ impl FromStr for Moment {
     }
 }
 
-/// Only as many digits as a present time has: others may be a date without separators.
+/// Parses a Unix time in seconds (10 digits) or milliseconds (13 digits), and returns milliseconds. Other
+/// lengths are refused, because they may be dates without separators.
 fn parse_unix(text: &str) -> Option<i64> {
     let text = text.trim_start_matches('@');
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
@@ -55,7 +57,7 @@ fn parse_unix(text: &str) -> Option<i64> {
     }
 }
 
-/// A date and a time of day, with or without seconds, and a zone.
+/// Parses a date, a time of day with or without seconds, and a zone. Returns Unix milliseconds.
 fn parse_date(text: &str) -> Option<i64> {
     let text = text.to_uppercase();
     let (date, rest) = text.split_once(['T', ' '])?;

@@ -1,4 +1,5 @@
-//! `sihai backup prune`. It reads each cluster's newest full backup before it deletes older ones for it.
+//! `sihai backup prune`: deletes old backups. Each cluster's newest full backup is verified before any older
+//! backup is deleted.
 
 use super::moment::format;
 use super::size_of_all;
@@ -13,7 +14,8 @@ use server::archive::store::Store;
 use server::clock;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Deletes what retention doesn't keep. An exception is a backup that is damaged, or can't be judged.
+/// Deletes the objects that `keep` doesn't require. Returns `Exit::WithExceptions` if a backup is damaged, or
+/// can't be checked without its key.
 pub(super) fn run(location: &Location, keep: Keep, is_dry_run: bool) -> Result<Exit, String> {
     let (store, now) = (Store::open(location)?, clock::wall());
     let cutoff = UnixMillis(now.0.saturating_sub(keep.millis()));
@@ -65,8 +67,8 @@ fn amount(objects: &[&Listed]) -> String {
     format!("{} objects ({})", grouped(objects.len() as u64), bytes(size_of_all(objects.iter().copied())))
 }
 
-/// Reads the newest single and the newest continuous full backup of each cluster, down to the first whose
-/// checksums are right, and marks the others as faulty.
+/// Reads each cluster's full backups from the newest down, until one has the right checksums, and marks the
+/// damaged backups as faulty. Single and continuous backups are checked separately.
 fn check_newest(store: &Store, inventory: &mut Inventory, now: UnixMillis) -> Result<(), String> {
     let mut fulls = Vec::new();
     for series in inventory.series.iter_mut().filter(|series| !series.is_ahead_of(now)) {

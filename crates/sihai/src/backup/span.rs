@@ -26,13 +26,13 @@ pub struct Span(pub u64);
 pub struct Keep(pub Option<Span>);
 
 impl Span {
-    /// As a flag takes it.
+    /// Formats the span as the value of a flag, such as `6h`.
     pub(super) fn short(self) -> String {
         let (count, (_, short, ..)) = self.in_unit();
         format!("{count}{short}")
     }
 
-    /// Its count of the longest unit that divides it. Weeks are shown as days.
+    /// The span as a count of the longest unit that divides it, and that unit. Weeks are shown as days.
     fn in_unit(self) -> (u64, (u64, &'static str, &'static str, &'static str)) {
         let fits = |(ms, short, ..): &(u64, &str, &str, &str)| {
             *short != "w" && *ms <= self.0 && self.0.is_multiple_of(*ms)
@@ -43,7 +43,7 @@ impl Span {
 }
 
 impl Keep {
-    /// As a plan has it.
+    /// The retention in milliseconds, as `BackupPlan` stores it.
     pub(super) fn millis(self) -> u64 {
         self.0.map_or(BackupSettings::FOREVER_MS, |span| span.0)
     }

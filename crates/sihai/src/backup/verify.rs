@@ -11,7 +11,8 @@ use catalog::backup::Location;
 use client::human::{bytes, printable};
 use server::archive::store::Store;
 
-/// Reads everything. An exception is that all is sound, but a backup is incomplete or has another key.
+/// Reads and checks every object. Returns `Exit::WithExceptions` if no object is damaged, but a backup is
+/// incomplete or needs another key.
 pub(super) fn run(location: &Location) -> Result<Exit, String> {
     let store = Store::open(location)?;
     let inventory = store.inventory()?;
@@ -53,7 +54,7 @@ struct Verifier<'a> {
     read_bytes: u64,
     total_bytes: u64,
     faults: u64,
-    /// The full backups that need another key.
+    /// The number of full backups that need another key.
     with_other_key: usize,
 }
 
@@ -74,7 +75,7 @@ impl<'a> Verifier<'a> {
         }
     }
 
-    /// Verifies a full backup, and the log up to where the next one's begins.
+    /// Verifies a full backup, and the log segments from there to the next full backup.
     fn full(&mut self, series: &Series, full: &StoredFull) -> Result<(), String> {
         let manifest = read_manifest(self.store, &full.name);
         if let Err(why) = &manifest
@@ -94,7 +95,8 @@ impl<'a> Verifier<'a> {
             self.count(full.objects.iter().find(|object| object.name == name), content.err());
             Ok(())
         })?;
-        // The marks before the next full backup may lie in segments after its first.
+        // A mark from before the next full backup may lie in a later segment than that backup's first
+        // segment.
         let next = series.fulls.iter().find(|next| next.is_complete() && next.time > full.time);
         let log = series.log_of(full);
         let is_needed = |segment: &StoredSegment| {
@@ -113,12 +115,13 @@ impl<'a> Verifier<'a> {
                 Some(reader) => reader.read(segment, content, |_, _| Ok(())).map(drop),
                 None => Ok(()),
             });
-            // After a gap, only the envelopes can be verified.
+            // After an unreadable segment, the log can't be followed. Only the envelopes of the later
+            // segments can be verified.
             reader.take_if(|_| read.is_err());
             self.count(Some(&segment.object), read.err());
             Ok(())
         })?;
-        // A restore asks for every number, also for that of a first segment which has nothing that it needs.
+        // A restore requires every segment number, even if the first segment has no entry that it needs.
         let gap = series.gap_after(full).filter(|gap| log.last().is_some_and(|last| *gap < last.number));
         gap.filter(|_| self.faults == faults)
             .iter()

@@ -59,7 +59,7 @@ struct Flags {
     /// A client certificate, for a node that requires one.
     #[arg(long, value_name = "FILE", env = "SIHAI_TLS_CERT_FILE")]
     tls_cert_file: Option<PathBuf>,
-    /// Its private key, unless the same file has it.
+    /// The client certificate's private key, unless the certificate's file has it.
     #[arg(
         long,
         value_name = "FILE",
@@ -68,7 +68,7 @@ struct Flags {
         requires = "tls_cert_file"
     )]
     tls_key_file: Option<PathBuf>,
-    /// Accept a certificate of that CA whichever host it names.
+    /// Accept a certificate from the CA of --tls-ca-file, whichever host it names.
     #[arg(long, requires = "tls_ca_file")]
     tls_any_name: bool,
     #[command(flatten)]
@@ -104,7 +104,8 @@ impl FromArgMatches for NodeArgs {
             |why| Error::raw(ErrorKind::ValueValidation, format!("invalid value for '--addr': {why}"));
         let (addr, mut given, is_tls) = parse_address(flags.addr.trim()).map_err(invalid)?;
         given.user = flags.user.map(|user| user.trim().to_string()).or(given.user);
-        // The variables may be meant for a node in the same environment, so only flags contradict the URL.
+        // `SIHAI_TLS_*` variables may be meant for a node in the same environment. So only TLS flags on the
+        // command line conflict with a `redis://` URL.
         let is_typed = |flag| matches.value_source(flag) == Some(ValueSource::CommandLine);
         if is_tls == Some(false) && ["tls_ca_file", "tls_cert_file", "tls_any_name"].into_iter().any(is_typed)
         {
@@ -125,7 +126,8 @@ impl FromArgMatches for NodeArgs {
     }
 }
 
-/// `HOST:PORT`, or `redis://[[USER][:PASSWORD]@]HOST[:PORT][/0]`. Only a URL says whether TLS is wanted.
+/// Parses `HOST:PORT` or `redis://[[USER][:PASSWORD]@]HOST[:PORT][/0]`. Returns the address, the credentials
+/// and, for a URL, whether TLS is wanted.
 fn parse_address(text: &str) -> Result<(String, Credentials, Option<bool>), &'static str> {
     if !text.contains("://") {
         return Ok((with_port(text)?, Credentials::default(), None));

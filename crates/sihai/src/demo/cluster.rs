@@ -1,7 +1,7 @@
 //! The demo's nodes and the faults between them, as the console controls them.
 //!
-//! A link is cut by `DEBUG DROP` at both ends. An end that is paused or killed can't be told, and a restart
-//! forgets what it was told, so each node has a set of links that it has yet to learn about.
+//! A link is cut by sending `DEBUG DROP` to the nodes at both ends. A paused or killed node can't receive
+//! that command, and a restarted node has forgotten it. So each node has a set of unsent link changes.
 
 use super::process::{NodeProcess, State};
 use super::{NODES, name};
@@ -32,11 +32,11 @@ pub(super) struct Cluster {
     binary: PathBuf,
     folder: PathBuf,
     nodes: Vec<Node>,
-    /// Each fifth node that was started. Only the last may still run.
+    /// Every fifth node that has been added to the demo's four. Only the last one may still be running.
     guests: Mutex<Vec<Arc<Node>>>,
     /// The links that are cut, each with the lower id first.
     cuts: Mutex<BTreeSet<(u32, u32)>>,
-    /// The nodes that were moved away.
+    /// The nodes that were moved far away, which `DEBUG DELAY` simulates.
     far: Mutex<BTreeSet<u32>>,
 }
 
@@ -44,8 +44,8 @@ struct Node {
     id: u32,
     port: u16,
     process: Mutex<NodeProcess>,
-    /// The peers whose links have changed since the process was last told. Held while it is being told, so
-    /// that commands arrive in order.
+    /// The peers whose link changes haven't been sent to this node yet. The lock is held while they are sent,
+    /// so that the commands arrive in order.
     unsent: tokio::sync::Mutex<BTreeSet<u32>>,
 }
 
@@ -98,7 +98,7 @@ impl Cluster {
         self.nodes.iter().find(|node| node.id == id).ok_or_else(|| format!("The demo has no node {id}."))
     }
 
-    /// Resumes or restarts a node, and waits until it has its cuts and serves.
+    /// Resumes or restarts a node, sends it the links that are cut, and waits until it serves.
     async fn start(&self, node: &Node) -> Result<(), String> {
         let deadline = Instant::now() + ACTION_TIMEOUT;
         let before = node.state();
@@ -140,7 +140,8 @@ impl Cluster {
         self.start(&guest).await
     }
 
-    /// Removes the member that has the fifth node's port. If that runs, it exits once it is needed no longer.
+    /// Removes the member that has the fifth node's port. A running node exits by itself once the cluster no
+    /// longer needs it.
     async fn remove_guest(&self) -> Result<(), String> {
         let Some(guest) = lock(&self.guests).last().cloned() else { return Ok(()) };
         let (report, port) = (self.status(1).await?, format!(":{}", guest.port));
@@ -168,7 +169,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Cuts or heals a link. If a running end refuses, the link stays as it was.
+    /// Cuts or heals a link. If a running node at either end refuses, the link stays as it was.
     async fn set_link(&self, a: u32, b: u32, is_cut: bool) -> Result<(), String> {
         let (a, b) = (self.node(a.min(b))?, self.node(a.max(b))?);
         if a.id == b.id {
@@ -177,7 +178,7 @@ impl Cluster {
         let (was_cut, deadline) = (self.is_cut(a.id, b.id), Instant::now() + ACTION_TIMEOUT);
         let result = self.change_link(a, b, is_cut, deadline).await;
         if result.is_err() {
-            // The first error is the one that explains.
+            // Undo the change. An error here is ignored, because the first error explains the failure.
             let _ = self.change_link(a, b, was_cut, deadline).await;
         }
         result
@@ -255,11 +256,13 @@ impl Supervisor for Cluster {
 }
 
 impl Connector for Cluster {
-    /// The console is served on loopback only, so a node sees the browser for what it is.
+    /// Connects to a node without passing on the browser's address. The console is served on loopback only,
+    /// so the node sees a local client either way.
     fn connect(&self, node: Option<u32>, _: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
             let node = self.node(node.unwrap_or(1)).map_err(io::Error::other)?;
-            // The kernel would accept for a paused node, and the request would wait for its timeout.
+            // The kernel accepts connections for a paused process, so the request would hang until its
+            // timeout.
             match node.state() {
                 State::Paused => Err(io::Error::other(format!("{} is paused", name(node.id)))),
                 State::Ended => Err(io::Error::other(format!("{} isn't running", name(node.id)))),
@@ -326,7 +329,7 @@ impl Node {
     }
 }
 
-/// No invariant spans a panic, so poisoning means nothing.
+/// Locks a mutex, and ignores poisoning: a panic can't leave the demo's data inconsistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

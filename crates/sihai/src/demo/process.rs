@@ -8,9 +8,10 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// Segments are preallocated, and the temporary folder may be in memory.
+/// The size of a WAL segment. It is small, because segments are preallocated and the temporary folder may be
+/// in memory.
 const SEGMENT_BYTES: &str = "8mb";
-/// The scenes show leaders on every node, and transactions over several shards.
+/// The number of shards. The scenes need leaders on every node, and transactions over several shards.
 const SHARDS: &str = "16";
 /// How many of a log's last lines an error quotes.
 const LOG_LINES_SHOWN: usize = 5;
@@ -18,7 +19,7 @@ const LOG_LINES_SHOWN: usize = 5;
 /// The state of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// It runs, but doesn't serve yet.
+    /// The process runs, but the node doesn't serve yet.
     Starting,
     Running,
     Paused,
@@ -71,7 +72,7 @@ impl NodeProcess {
         Ok(())
     }
 
-    /// Records that the start is over.
+    /// Changes the state from `Starting` to `Running`.
     pub(super) fn mark_started(&mut self) {
         if self.state == State::Starting {
             self.state = State::Running;
@@ -89,14 +90,14 @@ impl NodeProcess {
     /// Sends SIGKILL, which also ends a paused process, and waits until its ports are free.
     pub(super) fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // Both fail only if it has ended already.
+            // Both calls fail only if the process has ended already.
             let _ = child.kill();
             let _ = child.wait();
         }
         self.state = State::Ended;
     }
 
-    /// The last lines of its log.
+    /// The last lines of the node's log.
     pub(super) fn log_tail(&self) -> String {
         let log = std::fs::read(&self.log).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);

@@ -9,12 +9,12 @@ use tokio::time::{Instant, sleep};
 
 /// How long the nodes may take to share the shards.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(120);
-/// How often a long wait says what it waits for.
+/// How often the reason for a long wait is printed.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Starts all nodes, and returns when each is ready and leads its share of the shards.
 pub(super) async fn form(cluster: &Cluster) -> Result<(), String> {
-    // One after the other, because ids are assigned in the order of joining.
+    // The nodes start one at a time, because ids are assigned in the order of joining.
     for node in cluster.nodes() {
         cluster.apply(Action::Start(node.id)).await?;
         say(&format!("  {} is up, as node {}", name(node.id), node.id));
@@ -36,7 +36,7 @@ pub(super) async fn form(cluster: &Cluster) -> Result<(), String> {
     Ok(())
 }
 
-/// Why the cluster isn't ready, as the first node that finds a reason sees it.
+/// Asks the nodes in turn why the cluster isn't ready, and returns the first reason.
 async fn first_obstacle(cluster: &Cluster) -> Result<Option<String>, String> {
     for node in cluster.nodes() {
         if let Some(obstacle) = obstacle(&cluster.status(node.id).await?) {

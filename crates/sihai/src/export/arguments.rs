@@ -19,7 +19,7 @@ Examples:
 /// entirely or not at all. Available and local databases are exported as the connected node has them. The
 /// file appears under its name only when it is complete and synced.
 ///
-/// With --dir, it reads the files of a stopped node instead, even damaged ones, and connects to nobody.
+/// With --dir, it reads the files of a stopped node instead, even damaged files, and connects to no node.
 ///
 /// The exit status is 0 if the file holds everything, 3 if it lacks local databases of other nodes or data
 /// that is unreadable, which are listed, and 1 if no file was written.
@@ -40,11 +40,12 @@ pub struct Export {
     /// Replaces the file if it exists.
     #[arg(long)]
     pub overwrite: bool,
-    /// Reads this directory of a stopped node, and changes nothing in it; all of them, if it keeps mirrors.
-    // Not from SIHAI_DIR, which is set where a node runs, and must not turn its backups into failures.
+    /// Reads this directory of a stopped node, and changes nothing in it. If the node has mirrors, name all.
+    // This flag doesn't read SIHAI_DIR. That variable is set where a node runs, and would turn an export of
+    // the running node into an offline export, which fails.
     #[arg(long, value_name = "DIR", value_delimiter = ',')]
     pub dir: Vec<PathBuf>,
-    /// What else is read, and how.
+    /// The other nodes' directories, and the handling of corrupt entries.
     #[command(flatten)]
     pub sources: Sources,
 }

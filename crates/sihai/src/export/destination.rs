@@ -14,8 +14,8 @@ pub(super) struct Destination {
     path: PathBuf,
     /// The temporary name of a regular file.
     partial: Option<PathBuf>,
-    /// A regular file is created at the first write, so that an export that is interrupted while it waits
-    /// leaves nothing behind.
+    /// The open file. A regular file is created only at the first write, so that an export that is
+    /// interrupted while it waits for the snapshots leaves nothing behind.
     file: Option<File>,
 }
 
@@ -55,7 +55,7 @@ impl Destination {
         Ok(destination)
     }
 
-    /// Its name in messages.
+    /// The destination's name in messages.
     pub fn name(&self) -> String {
         match self.path == Path::new(STANDARD_OUTPUT) {
             true => "standard output".into(),
@@ -63,7 +63,8 @@ impl Destination {
         }
     }
 
-    /// Whether it is written directly; then it may be standard output, which must carry nothing else.
+    /// Whether the destination is written directly, without a temporary file. It may then be standard output,
+    /// which must carry nothing but the data.
     pub fn is_stream(&self) -> bool {
         self.partial.is_none()
     }
@@ -114,7 +115,7 @@ impl Destination {
 impl Drop for Destination {
     fn drop(&mut self) {
         if let Some(partial) = self.partial.as_ref().filter(|_| self.file.is_some()) {
-            // It is gone already if it was renamed.
+            // The temporary file no longer exists if `finish` has renamed it.
             let _ = std::fs::remove_file(partial);
         }
     }

@@ -1,4 +1,5 @@
-//! `sihai export --dir`: writes what a recovery of a stopped node would hold as an RDB file.
+//! `sihai export --dir`: writes a stopped node's keys as an RDB file. They are the keys that `sihai recover`
+//! would keep.
 
 use super::arguments::Export;
 use super::destination::Destination;
@@ -8,7 +9,7 @@ use client::human::{bytes, keys, printable};
 use keyspace::rdb::file::Writer;
 use keyspace::rdb::{VERSION, VERSION_FIELD_EXPIRY};
 
-/// Runs the export. An exception is that the file was written, but lacks what was reported.
+/// Runs the export. Returns `Exit::WithExceptions` if the file was written, but lacks data.
 pub(super) fn export(arguments: &Export, mut destination: Destination) -> Result<Exit, String> {
     let (survivors, plan) = recover::read(&arguments.dir, &arguments.sources)?;
     let version = match arguments.rdb_version {

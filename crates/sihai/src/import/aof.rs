@@ -1,7 +1,8 @@
 //! Append-only files: an optional RDB snapshot, then commands.
 //!
-//! The commands are replayed in memory and only the result is imported. Sent to the target, a logged FLUSHALL
-//! would delete the target's own keys, and a key would expire there before the command that extends its life.
+//! The commands are replayed in memory, and only the result is imported. If the commands were sent to the
+//! target, a logged FLUSHALL would delete the target's own keys, and a key could expire there before the
+//! command that extends its TTL.
 
 /// The list of files in an append-only directory.
 pub mod manifest;
@@ -30,11 +31,11 @@ const LINE_BYTES_MAX: u64 = 1024;
 
 /// One file of an append-only directory, or a whole append-only file.
 pub struct Part {
-    /// Its name in messages.
+    /// The file's name in messages.
     pub name: String,
-    /// Its decompressed bytes.
+    /// The file's decompressed bytes.
     pub bytes: Box<dyn Read>,
-    /// When it was last written, if that is known.
+    /// The file's modification time, if it is known.
     pub modified: Option<SystemTime>,
 }
 
@@ -90,12 +91,12 @@ struct Replay {
     libraries: BTreeMap<Vec<u8>, Vec<u8>>,
     dialect: Dialect,
     database: u64,
-    /// The time that streams record. It comes from the files, so that a resumed import computes the same
-    /// result.
+    /// The time at which commands are replayed, which Redis streams store. It is the file's modification
+    /// time, so that a resumed import computes the same result.
     stream_time: UnixMillis,
     /// Messages about skipped items, each with its database.
     skipped: Vec<(Option<u64>, String)>,
-    /// Whether keys changed databases, so that a skipped one may belong to any.
+    /// Whether keys have moved between databases, so that a skipped key may belong to any database.
     crossed_databases: bool,
     progress: Progress,
     /// The size of the parts that are done.
@@ -153,7 +154,7 @@ impl Replay {
         Ok(())
     }
 
-    /// Loads an RDB snapshot; returns whether it calls itself the base file of a directory.
+    /// Loads an RDB snapshot. Returns whether its `aof-base` field marks it as the base file of a directory.
     fn read_snapshot(&mut self, reader: &mut Reader, source: &mut impl BufRead) -> Result<bool, String> {
         let mut is_base = false;
         loop {
@@ -322,7 +323,7 @@ impl<R: BufRead> Commands<R> {
         length.filter(|length| *length <= STRING_BYTES_MAX as u64).ok_or(Unreadable::Malformed)
     }
 
-    /// A line that begins with `prefix`, without that and its end.
+    /// Reads a line that begins with `prefix`, and returns the text between the prefix and CRLF.
     fn line(&mut self, prefix: u8) -> Result<Vec<u8>, Unreadable> {
         let mut line = Vec::new();
         let read = self.source.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
@@ -339,7 +340,7 @@ impl<R: BufRead> Commands<R> {
 /// Keys as the bytes of an RDB file, encoded as they are read.
 struct Encoded<I> {
     keys: I,
-    /// `None` once the end of the file is in `ready`.
+    /// The RDB encoder. `None` once the end of the file is in `ready`.
     writer: Option<Writer>,
     ready: Cursor<Vec<u8>>,
 }

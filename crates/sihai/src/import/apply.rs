@@ -38,15 +38,15 @@ pub struct Tracking {
     /// failed within its batch, an abandoned attempt of the initial copy may have overwritten a later change,
     /// and SORT may have broken ties in another order.
     pub unconfirmed: BTreeSet<Vec<u8>>,
-    /// The database that is selected when the origin's stream begins. A replica passes its master's stream
-    /// on, and sends no SELECT of its own.
+    /// The database that is selected when the origin's stream begins. An origin that is a replica passes its
+    /// master's stream on, and sends no SELECT of its own.
     pub first_database: u64,
     /// How far the target's clock is ahead of this machine's.
     ahead_ms: u64,
 }
 
 impl Tracking {
-    /// Asks the target for its time, by which keys expire there.
+    /// Creates an empty state, and measures the target's clock, by which the imported keys will expire.
     pub fn new(target: &Target) -> Result<Self, String> {
         let reply = target.connect()?.call(&[b"TIME"]).map_err(|error| target.failed(&error))?;
         let seconds = reply.elements().and_then(|parts| number(parts.first()?.as_bytes()?));
@@ -126,14 +126,14 @@ impl<'a> Applier<'a> {
         self.transaction.is_some()
     }
 
-    /// Advances the running pass over the expiry times.
+    /// Advances the running pass over the expiry times, which the module `deadlines` describes.
     pub fn step_pass(&mut self) -> Result<(), String> {
         self.change_times()?;
         self.check_lapse()
     }
 
-    /// Names the databases of the target that have fewer keys than the origin. `counts` are the least numbers
-    /// of keys that the origin's databases have.
+    /// Returns a message for each database of the target that has fewer keys than the origin. `counts` has a
+    /// lower bound on the number of keys in each of the origin's databases.
     pub fn report_missing_keys(&mut self, counts: &BTreeMap<u64, u64>) -> Result<Vec<String>, String> {
         let mut wanted = BTreeMap::<u64, u64>::new();
         for (database, count) in counts {
@@ -180,7 +180,7 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    /// Takes the origin's next command. That of a transaction is kept until its EXEC.
+    /// Handles the origin's next command. A command inside a transaction is buffered until the EXEC.
     fn receive(&mut self, command: Command) -> Result<(), String> {
         let is = |name: &[u8]| command.first().is_some_and(|first| first.eq_ignore_ascii_case(name));
         match &mut self.transaction {
@@ -192,7 +192,7 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    /// Queues the target's commands for one of the origin.
+    /// Translates one command of the origin, and queues the resulting commands for the target.
     fn translate(&mut self, command: Command) -> Result<(), String> {
         let Some(name) = command.first() else { return Ok(()) };
         match (&name.to_ascii_uppercase()[..], self.master) {
@@ -244,7 +244,8 @@ impl<'a> Applier<'a> {
                     .extend(names.map(|name| (database, to_command(&[b"FUNCTION", b"DELETE", &name]))));
                 return Ok(());
             }
-            // Every master gets its own copy of these, and the target has one set of libraries.
+            // Every master of a Redis Cluster sends its own FUNCTION LOAD, but the target has only one set of
+            // libraries.
             (b"FUNCTION", [load, source], Some(_)) if load == b"LOAD" => {
                 command = to_command(&[b"FUNCTION", b"LOAD", b"REPLACE", source]);
             }
@@ -258,8 +259,8 @@ impl<'a> Applier<'a> {
             (b"SORT", options, _) if options.iter().any(|option| option.eq_ignore_ascii_case(b"by")) => {
                 self.confirm_later(&command)
             }
-            // The condition held at the origin, or the command wouldn't have been sent. The target has other
-            // times to compare.
+            // Drop the condition. It held at the origin, or the command wouldn't have been sent, and the
+            // target's postponed time might not satisfy it.
             (b"PEXPIREAT", ..) => command.truncate(3),
             (b"HPEXPIREAT", ..) => match self.resolve_condition(database, command)? {
                 Some(resolved) => command = resolved,
@@ -272,7 +273,8 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    /// A dump may hold expiry times of fields, and be larger than one write.
+    /// Queues a RESTORE. Its dump is decoded, because it may hold expiry times of fields, which must be
+    /// postponed, and may be too large for one write.
     fn queue_restore(&mut self, database: u64, mut command: Command, now: UnixMillis) -> Result<(), String> {
         let value = keyspace::rdb::read_any_dump(&command[3])
             .map_err(|error| inexact(format!("RESTORE {} can't be read: {error}", quoted(&command[1]))))?;
@@ -319,7 +321,8 @@ impl<'a> Applier<'a> {
         Ok((!fields.is_empty()).then(|| [command, fields].concat()))
     }
 
-    /// Applies a flush. It must leave the target's own keys, and those of a Redis Cluster's other masters.
+    /// Applies a flush by deleting only the keys that this origin has sent. The target's own keys must stay,
+    /// and so must the keys from a Redis Cluster's other masters.
     fn delete_imported_keys(&mut self, database: u64) -> Result<(), String> {
         self.flush()?;
         let (imported, mut keys) = (&self.tracking.keys, Vec::new());
@@ -360,7 +363,7 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    /// Has the keys of a command compared with the origin at the end.
+    /// Records the keys of a command, which will be compared with the origin when following ends.
     fn confirm_later(&mut self, command: &Command) {
         let args = Vec::from_iter(command.iter().map(Vec::as_slice));
         let keys = command::resolve(&args).ok().into_iter().flat_map(|spec| spec.keys(&args));
@@ -368,7 +371,7 @@ impl<'a> Applier<'a> {
     }
 }
 
-/// The command that makes a change, unless the key or field has lost its expiry time.
+/// The command that sets a change's expiry time, unless the key or field no longer has an expiry time.
 fn expiry_command(change: &Change) -> Command {
     let at = change.to.0.max(1).to_string();
     match &change.field {

@@ -39,20 +39,20 @@ pub struct Import {
     /// The password for the Redis of --from, in a file.
     #[arg(long, value_name = "FILE", requires = "from")]
     pub from_password_file: Option<PathBuf>,
-    /// The CA of that Redis's certificate [default: the system's CAs].
+    /// The CA of the certificate of the Redis of --from [default: the system's CAs].
     #[arg(long, value_name = "FILE", requires = "from")]
     pub from_tls_ca_file: Option<PathBuf>,
-    /// A client certificate for that Redis, which by default requires one.
+    /// A client certificate for the Redis of --from. By default, a Redis with TLS requires one.
     #[arg(long, value_name = "FILE", requires = "from")]
     pub from_tls_cert_file: Option<PathBuf>,
-    /// Its private key, unless the same file has it.
+    /// The client certificate's private key, unless the certificate's file has it.
     #[arg(long, value_name = "FILE", requires = "from_tls_cert_file")]
     pub from_tls_key_file: Option<PathBuf>,
-    /// Accept a certificate of that CA whichever host it names, as redis-cli does.
+    /// Accept a certificate from the CA of --from-tls-ca-file, whichever host it names, as redis-cli does.
     #[arg(long, requires = "from_tls_ca_file")]
     pub from_tls_any_name: bool,
-    /// Then applies the origin's changes until Ctrl-C. Meanwhile the origin decides when keys expire, so a
-    /// short TTL reads as a few minutes; the true times are set at the end.
+    /// After the copy, apply the origin's changes until Ctrl-C. Meanwhile the origin decides when keys
+    /// expire, so a short TTL reads as a few minutes; the true times are set at the end.
     #[arg(long, requires = "from", conflicts_with = "dry_run")]
     pub follow: bool,
     /// Copy nothing, but compare the keys of the origin and the target while both serve. The exit status is 3

@@ -1,8 +1,8 @@
 //! The masters of a Redis Cluster, found through any of its nodes.
 //!
-//! Masters are copied independently, which is exact only while no slot moves: a migrating key could be missed
-//! by both copies, or be deleted by its old master's stream after the new one's has restored it. So the slots
-//! are checked until the import ends.
+//! Masters are copied independently, which is exact only while no slot moves. Both copies could miss a
+//! migrating key, or the old master's stream could delete the key after the new master's stream has restored
+//! it. So the slots are checked until the import ends.
 
 use crate::origin::Origin;
 use base::Slot;
@@ -25,9 +25,9 @@ impl Slots {
 /// A master that owns slots.
 #[derive(Clone, Debug)]
 pub struct Master {
-    /// Its address and credentials.
+    /// The master's address and credentials.
     pub origin: Origin,
-    /// Its slots when the import began.
+    /// The master's slots when the import began.
     pub slots: Slots,
     id: String,
 }
@@ -46,8 +46,8 @@ struct Line {
 /// The masters of the cluster that `origin` belongs to, each checked to be reachable; `None` if it is no
 /// cluster node.
 pub fn masters(origin: &Origin, connection: &mut Connection) -> Result<Option<Vec<Master>>, String> {
-    // Every user may send HELLO. It is asked first because a Sihai node, which has all keys, answers CLUSTER
-    // NODES too.
+    // Ask HELLO first, which every user may send. CLUSTER NODES alone would mislead: a Sihai node answers it
+    // too, although it serves all keys.
     let hello = connection.call(&[b"HELLO", b"2"]).map_err(|error| origin.connection_error(&error))?;
     let mut fields = hello.elements().unwrap_or_default().as_chunks::<2>().0.iter();
     let mode = fields.find(|pair| pair[0].as_bytes() == Some(b"mode")).and_then(|pair| pair[1].as_bytes());
@@ -127,7 +127,7 @@ fn nodes(origin: &Origin, connection: &mut Connection) -> Result<Result<Vec<Line
     Ok(lines.ok_or_else(|| "its reply to CLUSTER NODES has an unknown form".into()))
 }
 
-/// `id ip:port@bus[,hostname] flags master ping pong epoch link slot…`
+/// Parses a line of CLUSTER NODES: `id ip:port@bus[,hostname] flags master ping pong epoch link slot…`
 fn parse(line: &str) -> Option<Line> {
     let fields: Vec<&str> = line.split_ascii_whitespace().collect();
     let [id, address, flags, _, _, _, _, _, slots @ ..] = &fields[..] else { return None };

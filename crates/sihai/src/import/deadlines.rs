@@ -1,12 +1,14 @@
 //! Expiry times at the target while an origin is followed.
 //!
-//! The origin decides when a key or hash field expires, and then sends DEL or HDEL. Until then it may extend
-//! the time, and the follower may lag. So no expiry time at the target may come near: a near one is postponed
-//! and recorded here, periodic passes postpone it again, and a last pass sets the origin's time when
-//! following ends. If the importer is killed, keys outlive their time by no more than the postponement.
+//! The origin decides when a key or hash field expires, and then sends DEL or HDEL. Until then the origin may
+//! extend the TTL, and the import may lag behind. So the target must never expire a key by itself.
 //!
-//! Every command that sets a time passes through here. Commands that clear one needn't: a pass changes only
-//! a time that still exists, and otherwise drops its record.
+//! An expiry time that is near is therefore postponed at the target, and recorded here. Periodic *passes*
+//! over the records postpone it again. When following ends, a last pass sets the origin's times. If the
+//! importer is killed, keys outlive their time by no more than the postponement.
+//!
+//! Every command that sets an expiry time goes through this module. A command that clears an expiry time
+//! needn't: a pass changes only a time that still exists, and otherwise drops its record.
 
 use super::dialect::{field_args, pair_args, time_index};
 use super::remap::number;
@@ -20,10 +22,11 @@ use std::ops::Bound;
 
 /// How far expiry times are postponed during the initial copy, when no pass runs.
 pub const COPY_POSTPONE_MS: u64 = 24 * 3_600_000;
-/// How far they are postponed at least while changes are followed. Two thirds of this outlast a pause between
-/// passes and a reconnection. A longer time would leave more keys for the last pass, which delays the switch.
+/// The minimum postponement of expiry times while changes are followed. Two thirds of it outlast the pause
+/// between passes plus a reconnection. A longer time would leave more keys for the last pass, which delays
+/// the switch to the target.
 const POSTPONE_MS: u64 = 3 * 60_000;
-/// A pass takes longer with more keys, so the postponement grows by a millisecond for this many.
+/// A pass takes longer with more keys, so the postponement grows by a millisecond for this many keys.
 const KEYS_PER_POSTPONED_MS: u64 = 50;
 /// The pause between passes.
 pub const PASS_EVERY_MS: u64 = 20_000;
@@ -37,9 +40,9 @@ type DbKey = (u64, Vec<u8>);
 /// The two expiry times of a key or field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deadline {
-    /// The true time.
+    /// The expiry time at the origin.
     pub origin: UnixMillis,
-    /// The time that the target was given.
+    /// The expiry time at the target, which may be postponed.
     pub target: UnixMillis,
 }
 
@@ -50,9 +53,9 @@ pub struct Change {
     pub database: u64,
     /// The key.
     pub key: Vec<u8>,
-    /// The hash field, unless it is the key's own time.
+    /// The hash field that expires, or `None` for the key's own expiry time.
     pub field: Option<Vec<u8>>,
-    /// The time to give it.
+    /// The new expiry time.
     pub to: UnixMillis,
 }
 
@@ -85,9 +88,9 @@ pub struct Deadlines {
     postpone_ms: u64,
     /// The running pass, and the last key that it has visited.
     pass: Option<(Pass, Bound<DbKey>)>,
-    /// No time at the target is earlier than this.
+    /// A lower bound on all expiry times at the target.
     earliest: UnixMillis,
-    /// The same for the times that were visited or set since the running pass began.
+    /// A lower bound on the expiry times that were visited or set since the running pass began.
     earliest_in_pass: UnixMillis,
 }
 
@@ -101,7 +104,7 @@ impl Default for Deadlines {
 }
 
 impl Deadlines {
-    /// The initial copy is done, and passes will run from now on.
+    /// Switches to the short postponement, because the initial copy is done and passes will run from now on.
     pub fn begin_following(&mut self) {
         self.postpone_ms = self.needed_postponement_ms();
     }
@@ -129,8 +132,8 @@ impl Deadlines {
         Ok(key)
     }
 
-    /// The same for a translated command whose conditions on the time are resolved. Also tracks moved and
-    /// deleted keys.
+    /// Records the expiry time in a translated command, and postpones the time if it is near. Conditions such
+    /// as GT must be resolved already. Also tracks the keys that a command moves or deletes.
     pub fn postpone_command(&mut self, now: UnixMillis, database: u64, command: &mut [Vec<u8>]) {
         let time = time_index(command).and_then(|index| Some((index, UnixMillis(number(&command[index])?))));
         let Some((index, at)) = time else { return self.track(database, command) };

@@ -2,8 +2,8 @@
 //! executes.
 //!
 //! In that form the name is in upper case, every expiry time is absolute and in milliseconds, and options
-//! stand before `FIELDS`. A write to a type that Sihai lacks is dropped and its key is named. Only an
-//! LMOVEM may remain that the caller must resolve, with `ListMove`.
+//! stand before `FIELDS`. A write to a type that Sihai lacks is dropped, and its key is reported. LMOVEM is
+//! the exception: it may remain, and the caller must then resolve it with `ListMove`.
 
 use super::list_move::ListMove;
 use super::remap::number;
@@ -41,7 +41,7 @@ pub struct Dialect {
     skipped: BTreeSet<Vec<u8>>,
     /// The databases and keys of the filters whose changes are skipped.
     named_filters: BTreeSet<(u64, Vec<u8>)>,
-    /// Whether the user has been told that the messages of IDMPAUTO aren't remembered.
+    /// Whether the user has been told that the target won't deduplicate the origin's IDMPAUTO messages.
     has_warned_of_digests: bool,
 }
 
@@ -81,8 +81,8 @@ impl Dialect {
                 let reason = format!("written by {}, a command that Sihai lacks", quoted(name));
                 return Ok(Translated { commands: Vec::new(), skipped: self.skip(database, key, &reason) });
             }
-            // Valkey's filters hash differently, and it doesn't pass on the items that one seems to have. A
-            // copy would lack those.
+            // Valkey's Bloom filters hash differently, and Valkey doesn't replicate an item that its filter
+            // already seems to have. A copy of the filter would lack those items.
             (name, [key, options @ ..])
                 if name.starts_with(b"BF.")
                     && (self.skipped.contains(key) || is_seeded_insert(name, options)) =>
@@ -106,8 +106,8 @@ impl Dialect {
                 let skipped = self.skip(database, key, reason);
                 return Ok(Translated { commands: vec![to_command(&[b"DEL", key])], skipped });
             }
-            // The source may be missing in the copy: RENAME would fail, and COPY would leave the old value in
-            // place.
+            // The source key was skipped, so it may be missing in the copy. RENAME would then fail, and COPY
+            // would leave the old value in place.
             (name @ (b"RENAME" | b"RENAMENX" | b"COPY"), [from, to] | [from, to, _])
                 if self.skipped.contains(from) =>
             {
@@ -227,7 +227,7 @@ fn with_absolute_time(mut command: Command, now: UnixMillis) -> Command {
     command
 }
 
-/// `unit` is the option of SET that would give this time.
+/// Converts `time` to Unix milliseconds. `unit` is its form, named as an option of SET: EX, PX, EXAT or PXAT.
 fn make_absolute(time: &mut Vec<u8>, unit: &[u8], now: UnixMillis, is_of_field: bool) {
     let Some(value) = rdb::integer(time) else { return };
     let millis = value.saturating_mul(if unit.starts_with(b"E") { 1000 } else { 1 });
@@ -278,8 +278,9 @@ fn function(mut command: Command) -> Result<Vec<Command>, String> {
     Ok(flushes.then(|| to_command(&[b"FUNCTION", b"FLUSH"])).into_iter().chain(loads).collect())
 }
 
-/// XADD or XTRIM without the options that only a master may combine in this way. An idempotent XADD
-/// becomes an ordinary one, XIDMPRECORD, and then its trimming. Also returns whether its producer is dropped.
+/// Rewrites XADD or XTRIM without the combinations of options that Redis accepts only from its master. An
+/// idempotent XADD becomes an ordinary XADD, an XIDMPRECORD and, if it trims, an XTRIM. Also returns whether
+/// the XADD's producer is dropped.
 fn stream_write(mut command: Command) -> (Vec<Command>, bool) {
     let (mut trimming, mut message, mut is_approximate) = (to_command(&[b"XTRIM"]), None, false);
     let mut is_idempotent = false;
@@ -300,14 +301,15 @@ fn stream_write(mut command: Command) -> (Vec<Command>, bool) {
         is_idempotent |= option.starts_with(b"IDMP");
         match &option[..] {
             b"IDMP" => message = Some(words),
-            // Redis replaces `~` by the exact result and leaves the LIMIT, which is refused without `~`. The
-            // digest of IDMPAUTO is another here.
+            // Redis replaces `~` by the exact result and leaves the LIMIT, which is refused without `~`.
+            // IDMPAUTO is dropped, because Sihai computes other digests.
             b"NOMKSTREAM" | b"KEEPREF" | b"IDMPAUTO" => {}
             b"LIMIT" if !is_approximate => {}
             _ => trimming.extend(words),
         }
     }
-    // A new entry has its id by now. Redis sends a duplicate too, as it came.
+    // Redis replicates a new entry with its id. An id that is still `*` shows a duplicate, which added
+    // nothing.
     if is_idempotent && command.get(2).is_some_and(|id| id == b"*") {
         return (Vec::new(), false);
     }

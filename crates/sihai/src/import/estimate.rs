@@ -137,7 +137,7 @@ fn verdict(demand: &Demand, target: &Target) -> Result<(String, bool), Failure> 
     Ok(("The keys fit.".into(), true))
 }
 
-/// The part of an addition that a node would hold.
+/// The bytes of an addition that `node` would hold.
 fn bytes_on(node: u32, addition: &Addition, report: &Report) -> u64 {
     let held = report.groups.iter().filter(|group| group.copies.iter().any(|copy| copy.node == node));
     let ranges = Vec::from_iter(held.flat_map(|group| &group.slots).map(|(first, last)| *first..=*last));

@@ -2,8 +2,8 @@
 //!
 //! After a broken link, the origin is asked to continue where the stream has stopped.
 //!
-//! After a signal, the changes that the origin had made by then are still applied: one of them may extend a
-//! TTL.
+//! After a signal, the changes that the origin had made by then are still applied, because a change may
+//! extend a TTL.
 
 use super::apply::Applier;
 use super::deadlines::{PASS_EVERY_MS, Pass};
@@ -36,7 +36,7 @@ const BACKLOG_BYTES_MIN: u64 = 32 << 10;
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// After a signal, a broken link is tried again for only this long.
 const RECONNECT_TIMEOUT_WHEN_STOPPING: Duration = Duration::from_secs(5);
-/// The creation of a key takes at least this many bytes of the stream.
+/// The creation of a key takes at least this many bytes of the replication stream.
 const NEW_KEY_BYTES_MIN: u64 = 12;
 /// The read buffer size. The commands of one read are applied together.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -125,7 +125,7 @@ struct Stream<'a, 'b> {
     /// Received bytes of an incomplete command.
     input: Vec<u8>,
     chunk: Vec<u8>,
-    /// Everything before this is applied.
+    /// The replication offset up to which the stream is applied.
     offset: u64,
     received_at: Instant,
 }
@@ -197,8 +197,9 @@ impl Stream<'_, '_> {
         Ok(())
     }
 
-    /// Reports keys that were lost beside the stream: by a flush of the target, by merging databases, or by
-    /// writes to an origin that is a replica. The target hasn't expired any key yet.
+    /// Compares the numbers of keys, to report losses that the stream doesn't show: a flush of the target,
+    /// merged databases, or writes to an origin that is a replica. The target must not have expired a key
+    /// yet.
     fn check_key_counts(&mut self) -> Result<(), String> {
         let Some((offset, mut counts)) = self.origin.key_counts(&self.sync.replid) else {
             self.progress
@@ -207,7 +208,7 @@ impl Stream<'_, '_> {
         };
         let newer_keys_max = offset.abs_diff(self.offset) / NEW_KEY_BYTES_MIN;
         counts.values_mut().for_each(|count| *count = count.saturating_sub(newer_keys_max));
-        // Skipped keys are missing too, and have been named.
+        // Skipped keys would count as missing, and they have been reported already.
         if !self.shared.is_incomplete() {
             for line in self.applier.report_missing_keys(&counts)? {
                 self.progress.print_line(&line);
@@ -221,7 +222,8 @@ impl Stream<'_, '_> {
     /// offset before.
     fn drain(&mut self, reports_offset: bool) -> Result<(), String> {
         let began = Instant::now();
-        // A read finds a broken link, whose origin may continue under another replication id.
+        // Read first, to notice a broken link. After a reconnection the origin may have another replication
+        // id.
         self.advance()?;
         let goal = self.origin.offset(&self.sync.replid);
         if let Some(behind) = goal.and_then(|goal| goal.checked_sub(self.offset)).filter(|behind| *behind > 0)

@@ -20,13 +20,13 @@ const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 
 /// The bytes of an RDB file.
 pub struct Input {
-    /// The bytes.
+    /// The RDB data.
     pub bytes: Box<dyn Read>,
-    /// Their length, if it is known in advance.
+    /// The length of `bytes`, if it is known in advance.
     pub total_bytes: Option<u64>,
     /// The size on disk, by which a state file recognizes its input; 0 for a pipe.
     pub stored_bytes: u64,
-    /// Whether it is an RDB file on disk, which is cheap to open again.
+    /// Whether the input is an RDB file on disk, which is cheap to open again.
     pub is_stored_rdb: bool,
     /// Where progress is saved; nowhere for a pipe, unless `--state` names a place.
     pub state_path: Option<PathBuf>,
@@ -46,7 +46,8 @@ impl Input {
             }
             None => vec![path.to_path_buf()],
         };
-        // All are opened first: a running Redis deletes them when it rewrites its log.
+        // All files are opened before any is read, because a running Redis deletes them when it rewrites its
+        // log.
         let mut files = paths.iter().map(|path| Opened::new(path)).collect::<Result<Vec<_>, _>>()?;
         let stored_bytes: Option<u64> = files.iter().map(|file| file.stored_bytes).sum();
         let own_state =
@@ -72,7 +73,8 @@ impl Input {
         Ok(Self { bytes, total_bytes: None, stored_bytes, is_stored_rdb: false, state_path, skipped })
     }
 
-    /// Lets `read` have the bytes first. They are kept in a temporary file for that.
+    /// Lets `read` see the whole input before the import does. The input is copied to a temporary file for
+    /// that.
     pub fn preview(&mut self, read: impl FnOnce(&mut dyn Read) -> Result<(), String>) -> Result<(), String> {
         let failed = |error| temporary::failed("a copy of the input", &error);
         let mut copy = temporary::file().map_err(failed)?;
@@ -83,8 +85,8 @@ impl Input {
         Ok(())
     }
 
-    /// A reader that starts at the beginning, or resumes at `state` once the bytes before that are checked to
-    /// be the same.
+    /// An RDB parser that starts at the beginning, or resumes at `state`. Resuming fails unless the input's
+    /// earlier bytes are those that the interrupted import has read.
     pub fn reader(&mut self, state: Option<&State>) -> Result<Reader, String> {
         let (Some(state), Some(path)) = (state, &self.state_path) else { return Ok(Reader::new()) };
         let resumed = state.resume(&mut self.bytes, self.stored_bytes);
@@ -105,9 +107,9 @@ fn is_standard_input(path: &Path) -> bool {
 /// One file or pipe, decompressed.
 struct Opened {
     part: Part,
-    /// A copy of its first bytes.
+    /// A copy of the first decompressed bytes.
     head: Vec<u8>,
-    /// `None` for a pipe.
+    /// The size on disk, or `None` for a pipe.
     stored_bytes: Option<u64>,
     is_compressed: bool,
 }

@@ -6,13 +6,14 @@ use crate::query::field;
 use resp::Frame;
 use shard::limits::{SPLIT_WRITE_BYTES_MAX, WRITE_BYTES_MAX};
 
-/// What a command needs besides the element.
+/// The room that a command needs besides the element.
 const MARGIN_BYTES: usize = 1 << 20;
 
 /// Every release takes an element of this size, in every kind of database.
 pub const ELEMENT_BYTES_SAFE: usize = WRITE_BYTES_MAX - MARGIN_BYTES;
 
-/// The limit in a database of `target`, or without one the highest that a node can have.
+/// The size limit of an element in a database of `target`. Without a target, the highest limit that a node
+/// can have.
 pub fn element_bytes_max(target: Option<&Target>, database: u64) -> Result<usize, String> {
     let Some(target) = target else { return Ok(SPLIT_WRITE_BYTES_MAX - MARGIN_BYTES) };
     let mut connection = target.connect()?;
@@ -22,7 +23,8 @@ pub fn element_bytes_max(target: Option<&Target>, database: u64) -> Result<usize
     Ok(limit_of(&config, &info))
 }
 
-/// A user who may not ask gets the limit that always holds.
+/// The size limit of an element, from the replies to CONFIG GET and DATABASE INFO. If the user may not send
+/// those commands, the limit is `ELEMENT_BYTES_SAFE`.
 fn limit_of(config: &Frame, info: &Frame) -> usize {
     let is_split = text(info, "mode").is_some_and(|mode| mode != "available");
     let write_bytes_max = text(config, "write-bytes-max").and_then(|bytes| bytes.parse::<usize>().ok());

@@ -5,8 +5,8 @@
 //! a broken connection, the marker shows whether the batch took effect. The link watches the marker before it
 //! sends a batch, so a delayed attempt can't commit after a later attempt has.
 //!
-//! Some writes can't share a transaction with the marker: those to available and local databases, SWAPDB and
-//! FUNCTION. If the connection breaks during one of those, following ends.
+//! Some writes can't share a transaction with the marker: writes to available and local databases, SWAPDB and
+//! FUNCTION. If the connection breaks during such a write, following ends.
 
 use super::marker::Marker;
 use crate::load::plan::{Command, to_command};
@@ -54,7 +54,8 @@ impl<'a> Link<'a> {
         }
     }
 
-    /// Writes the marker, and uses it for all later writes. Fails if the target's user may not do that.
+    /// Writes the marker, and uses it for all later writes. Fails if the target's user may not write the
+    /// marker.
     pub fn set_marker(&mut self, marker: Marker, not_consistent: BTreeSet<u64>) -> Result<(), Failure> {
         self.read(marker.database, marker.set_command(0))?;
         self.write_batch(&marker, &[])?;
@@ -165,7 +166,8 @@ impl<'a> Link<'a> {
         Ok(without_selects(&queued, replies).take(writes.len()).collect())
     }
 
-    /// Executes writes as a pipeline. A refused write is repeated unless a later one has taken effect.
+    /// Executes writes as a pipeline, without the marker. A refused write is repeated, unless a later write
+    /// has taken effect.
     fn write_unmarked(&mut self, writes: &[Write]) -> Result<Vec<Option<Frame>>, Failure> {
         // SWAPDB would take the marker to another database.
         let moved = self.marker.clone().filter(|_| writes.iter().any(|(_, command)| command[0] == b"SWAPDB"));
@@ -174,7 +176,8 @@ impl<'a> Link<'a> {
         }
         let mut done = Vec::with_capacity(writes.len());
         self.retry(|link| {
-            // This finds a connection that has broken while it was idle.
+            // The SELECT detects a connection that has broken while it was idle, before any write is in
+            // doubt.
             link.exchange_checked(&[select(writes[done.len()].0)])?;
             let commands = with_selects(&writes[done.len()..]);
             let in_doubt = |failure: Failure| Failure::permanent(failure.message);
@@ -261,7 +264,7 @@ fn without_selects(commands: &[Command], replies: Vec<Frame>) -> impl Iterator<I
     commands.iter().zip(replies).filter(|(command, _)| command[0] != b"SELECT").map(|(_, reply)| Some(reply))
 }
 
-/// Whether a reply is an error that leaves the copy different from what the command would have made it.
+/// Whether a reply is an error that makes the copy inexact. Two kinds of error are harmless.
 fn is_failure(command: &[Vec<u8>], reply: &Frame) -> bool {
     let Some(kind) = reply.error_kind() else { return false };
     let word = |index: usize| command.get(index).map_or(&[][..], Vec::as_slice);

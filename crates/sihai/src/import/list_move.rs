@@ -6,7 +6,8 @@ use super::remap::number;
 use crate::load::plan::{Command, to_command};
 use resp::Frame;
 
-/// A longer block is read first, since COUNT may far exceed the list's length.
+/// The longest block that is moved by single LMOVEs. A longer block is read first, because COUNT may far
+/// exceed the list's length.
 const SINGLE_MOVES_MAX: u64 = 64;
 /// A push has at most this size, unless one element is larger.
 const PUSH_BYTES_MAX: usize = 256 << 10;
@@ -25,7 +26,8 @@ pub struct ListMove<'a> {
 }
 
 impl<'a> ListMove<'a> {
-    /// `None` for another command, or an unknown form, which is then refused on execution.
+    /// Parses an LMOVEM. Returns `None` for another command, or for an unknown form, which fails on
+    /// execution.
     pub fn parse(command: &'a [Vec<u8>]) -> Option<Self> {
         let [name, source, destination, from, to, options @ ..] = command else { return None };
         let (count, is_bulk) = match options {
@@ -41,8 +43,8 @@ impl<'a> ListMove<'a> {
         Some(Self { source, destination, is_from_left: from?, is_to_left: to?, count, is_bulk })
     }
 
-    /// A few LMOVEs with the same effect on any lists, if there are such. They spare the round trip of
-    /// `query`.
+    /// A few LMOVEs that have the same effect whatever the lists hold, if such commands exist. They spare the
+    /// round trip of `query`.
     pub fn single_moves(&self) -> Option<Vec<Command>> {
         let is_alike =
             self.source != self.destination && !(self.is_bulk && self.is_from_left == self.is_to_left);
@@ -104,7 +106,7 @@ impl<'a> ListMove<'a> {
     }
 }
 
-/// `None` if `arg` is neither of the words.
+/// Whether `arg` is the first of two words. `None` if it is neither.
 fn is_first_of(arg: &[u8], words: [&str; 2]) -> Option<bool> {
     words.iter().position(|word| arg.eq_ignore_ascii_case(word.as_bytes())).map(|index| index == 0)
 }

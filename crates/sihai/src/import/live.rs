@@ -77,7 +77,8 @@ impl Shared {
         self.libraries.lock().unwrap_or_else(PoisonError::into_inner).insert(source.to_vec())
     }
 
-    /// Records that one origin is caught up with. Returns whether all are.
+    /// Records that the import has caught up with one origin. Returns whether it has caught up with all
+    /// origins.
     pub fn mark_caught_up(&self) -> bool {
         self.caught_up.fetch_add(1, Ordering::Relaxed) + 1 == self.origins
     }
@@ -92,7 +93,7 @@ impl Shared {
         self.is_incomplete.load(Ordering::Relaxed)
     }
 
-    /// Adds one origin's counts, and prints the sum after the last. Returns whether this was the last.
+    /// Adds one origin's counts, and prints the sum after the last origin. Returns whether this was the last.
     fn add_copied(&self, counts: &Counts, dry_run: bool) -> bool {
         let (origins, sum) = &mut *self.copied.lock().unwrap_or_else(PoisonError::into_inner);
         *origins += 1;
@@ -133,7 +134,7 @@ pub(super) fn import(context: &Context<'_>, origin: &Origin) -> Result<Exit, Str
             let total_bytes = sync.total_bytes();
             available.check(&mut sync, total_bytes)?;
         }
-        // The origin may have closed the idle one.
+        // The origin may have closed the first connection, which was idle during the check.
         connection = origin.connect()?;
     }
     let markers = if arguments.dry_run {
@@ -205,7 +206,7 @@ pub(super) fn origin_of(arguments: &Import, url: &str) -> Result<Origin, String>
 #[derive(Clone, Copy)]
 struct LiveImport<'a> {
     context: &'a Context<'a>,
-    /// One for each origin, or none.
+    /// One marker for each origin. Empty in a dry run, or if the user may not list the databases.
     markers: &'a [Marker],
     shared: &'a Shared,
     own: &'a OwnKeys,
@@ -251,7 +252,8 @@ impl<'a> LiveImport<'a> {
         }
     }
 
-    /// The link for the changes of the origin with this number, once its marker is in the target.
+    /// Opens the link that applies the changes of the origin with this number, and writes its marker to the
+    /// target.
     fn open_link(self, number: usize) -> Link<'a> {
         let Context { arguments, target, databases, .. } = self.context;
         let mut link = Link::new(target);
@@ -353,7 +355,7 @@ impl<'a> LiveImport<'a> {
 }
 
 /// Sets `stop` at the first signal, so that following ends in order and keys get their true expiry times. A
-/// second ends the process.
+/// second signal ends the process.
 fn stop_at_signal(stop: Arc<AtomicBool>) -> Result<(), String> {
     let failed = |error| format!("signal handlers can't be installed: {error}");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;

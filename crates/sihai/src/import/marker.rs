@@ -20,11 +20,12 @@ const TTL_MS: &[u8] = b"2592000000";
 /// The marker of the import from one server.
 #[derive(Clone, Debug)]
 pub struct Marker {
-    /// The last consistent database of the first sixteen, which an origin is least likely to use.
+    /// The marker's database: the last consistent one of the first sixteen, which an origin is least likely
+    /// to use.
     pub database: u64,
     /// The key, which names the origin and the selected databases.
     pub key: Vec<u8>,
-    /// Tells this import from an earlier or a concurrent one.
+    /// An id that distinguishes this import from an earlier or a concurrent import.
     run: String,
 }
 

@@ -1,5 +1,5 @@
-//! The modes of the target's databases. An import looks for a key that its available database can't hold
-//! before any key is sent, which takes a pass of its own over the source.
+//! The modes of the target's databases. An available database can't hold every type of value. So before any
+//! key is sent to such a database, an import checks the source's keys in a separate pass.
 
 use super::DbMapping;
 use crate::load::available;
@@ -27,7 +27,7 @@ pub struct Databases {
 }
 
 impl Databases {
-    /// Asks the target. Fails if that is another server than Sihai.
+    /// Fetches the target's databases. Fails if the target isn't a Sihai node.
     pub fn of(target: &Target) -> Result<Self, String> {
         let entry = |database: &Frame| {
             let text = |name| Some(String::from_utf8_lossy(field(database, name)?.as_bytes()?).into_owned());
@@ -63,7 +63,8 @@ impl Databases {
         named.map_or_else(|| BTreeSet::from_iter(all).into_iter().collect(), |index| vec![index])
     }
 
-    /// Whether every node would take the writes of an import alike, so that it may go on through any of them.
+    /// Whether the import may continue through any node, because all databases that it may write are
+    /// consistent.
     pub fn allow_any_node(&self, mapping: DbMapping) -> bool {
         let others = self.not_consistent();
         self.listed.is_some() && self.written_by(mapping).iter().all(|index| !others.contains(index))
@@ -73,12 +74,13 @@ impl Databases {
 /// The available databases that an import may write to.
 pub(super) struct AvailableTargets {
     mapping: DbMapping,
-    /// Their names, by number.
+    /// The databases' names, by number.
     names: BTreeMap<u64, String>,
 }
 
 impl AvailableTargets {
-    /// `None` if there are none, or if the user may not list them.
+    /// Finds the available databases that `mapping` may write to. `None` if there are none, or if the user
+    /// may not list the databases.
     pub(super) fn of(databases: &Databases, mapping: DbMapping) -> Option<Self> {
         let written = databases.written_by(mapping);
         let all = databases.listed.iter().flatten();
@@ -88,8 +90,8 @@ impl AvailableTargets {
         (!names.is_empty()).then_some(Self { mapping, names })
     }
 
-    /// Whether one was named, or has a number that Redis has by default. Only then is the pass worth a second
-    /// full sync, or a copy of a pipe.
+    /// Whether the import is likely to write to an available database: the flags name it, or its number is
+    /// one that Redis has by default. Only then is the check worth a second full sync, or a copy of a pipe.
     pub(super) fn are_likely(&self) -> bool {
         self.mapping != DbMapping::default() || self.names.keys().any(|index| *index < DATABASES.into())
     }
@@ -120,7 +122,7 @@ impl AvailableTargets {
     }
 
     fn check_key(&self, key: &Key) -> Result<(), String> {
-        // The import leaves out expired keys, and those whose only fault is a long element.
+        // Expired keys and long elements need no check here, because the import skips them.
         let is_due = !key.value.kind().is_mergeable() && key.expires_at.is_none_or(|at| at > clock::wall());
         match self.mapping.target_of(key.database).and_then(|index| self.names.get(&index)) {
             Some(name) if is_due => available::check(name, &key.key, &key.value),

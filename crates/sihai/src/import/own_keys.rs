@@ -1,6 +1,6 @@
-//! The keys that the target has before the import of a running server begins. The origin's changes assume
-//! that the copy has no other keys than the origin, so a change of such a key follows the policy for existing
-//! keys.
+//! The target's *own keys*: the keys that it had before the import of a running server began. The origin's
+//! changes assume that the target has only the origin's keys. So a change to an own key follows the policy
+//! for existing keys (`Existing`).
 
 use super::imported_keys::ImportedKeys;
 use super::link::Link;
@@ -19,7 +19,7 @@ use std::sync::{Mutex, PoisonError};
 pub struct OwnKeys {
     /// The own keys that haven't been replaced.
     keys: Mutex<ImportedKeys>,
-    /// For each database that has any: their number, and how many of them the initial copy has met.
+    /// For each database with own keys: their number, and how many of them the initial copy has too.
     counts: BTreeMap<u64, (u64, AtomicU64)>,
     policy: Existing,
 }
@@ -51,16 +51,16 @@ impl OwnKeys {
         is_own && self.policy == Existing::Keep
     }
 
-    /// The number of own keys that stay in the databases where the initial copy has replaced others. They are
-    /// probably left from an earlier copy.
+    /// The number of own keys that remain in databases where the initial copy has replaced other own keys.
+    /// They are probably left from an earlier import.
     pub fn left_beside_replaced(&self) -> u64 {
         let counts = self.counts.values().map(|(count, met)| (*count, met.load(Ordering::Relaxed)));
         let replaced = counts.filter(|(_, met)| *met > 0 && self.policy == Existing::Replace);
         replaced.map(|(count, met)| count.saturating_sub(met)).sum()
     }
 
-    /// The commands that apply one of the origin's changes beside the own keys. The error says why no
-    /// commands do.
+    /// Rewrites one of the origin's changes so that it follows the policy for the target's own keys. Fails
+    /// with the reason if no rewrite is possible.
     pub fn guard(&self, database: u64, mut command: Command) -> Result<Vec<Command>, String> {
         if self.counts.is_empty() {
             return Ok(vec![command]);

@@ -1,4 +1,4 @@
-//! Messages about what an import can't take, or what behaves differently afterwards.
+//! Messages about the items that an import skips, and about behaviour that differs at the target.
 
 use crate::load::sender::Target;
 use client::human::quoted;
@@ -60,8 +60,7 @@ pub fn unreadable(error: &BadValue, position: u64) -> String {
     }
 }
 
-/// Tells the user of a standalone source about `cluster-emulation`, unless the target is known to have it
-/// off.
+/// Advises once to set `cluster-emulation no` for a standalone source, unless the target has that setting.
 pub fn warn_of_cluster_detection(target: Option<&Target>) {
     static ONCE: std::sync::Once = std::sync::Once::new();
     ONCE.call_once(|| warn_unless_disabled(target));

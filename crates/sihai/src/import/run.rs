@@ -50,7 +50,7 @@ struct StateFile {
     saved_at: Instant,
 }
 
-/// A batch that is unacknowledged, or follows an unacknowledged one.
+/// A batch that is unacknowledged, or that follows an unacknowledged batch.
 struct Pending {
     number: u64,
     mark: Option<Checkpoint>,
@@ -63,12 +63,12 @@ struct Pending {
 pub struct Run<'a> {
     target: &'a Target,
     mapping: DbMapping,
-    /// `None` in a dry run.
+    /// The connections to the target. `None` in a dry run.
     pool: Option<SenderPool>,
-    /// Gets the keys in a dry run.
+    /// The estimate that gets the keys in a dry run.
     estimate: Option<&'a Estimate>,
     keys: Vec<Key<HeldValue>>,
-    /// The pieces so far of a large value.
+    /// The pieces of a large value that have been read so far.
     incomplete: Option<HeldValue>,
     database: u64,
     /// The source position at which the open batch starts.
@@ -77,7 +77,7 @@ pub struct Run<'a> {
     found: Counts,
     next: u64,
     pending: VecDeque<Pending>,
-    /// Everything before this mark is acknowledged.
+    /// The checkpoint in the source before which all keys are acknowledged.
     acknowledged: Option<Checkpoint>,
     /// The outcome of the keys that are acknowledged without a gap.
     pub counts: Counts,
@@ -85,13 +85,13 @@ pub struct Run<'a> {
     skipped_lines: u64,
     /// Whether an available database has rejected a key.
     needs_consistency: bool,
-    /// Whether the source's own bytes are at fault, so that another attempt would end at the same place.
+    /// Whether the source is corrupt, so that another attempt would fail at the same place.
     is_source_bad: bool,
     progress: Progress,
     state_file: Option<StateFile>,
-    /// Set if the origin's changes will be followed.
+    /// The state for following the origin's changes. Set only with `--follow`.
     pub tracking: Option<Tracking>,
-    /// Set if the source is a running server.
+    /// The state that all origins share. Set only if the source is a running server.
     pub shared: Option<&'a Shared>,
     /// The target's own keys, if they were scanned.
     pub own: Option<&'a OwnKeys>,
@@ -167,7 +167,8 @@ impl<'a> Run<'a> {
     fn read_all(&mut self, source: &mut dyn Read, reader: &mut Reader) -> Result<(), Failure> {
         let mut chunk = vec![0; CHUNK_BYTES];
         let mut mark = reader.checkpoint();
-        // A pipe or a connection that has ended early may deliver everything the next time.
+        // Truncation is permanent only in a stored file. A pipe or a connection may deliver everything next
+        // time.
         let is_stored = self.state_file.as_ref().is_some_and(|file| file.file_bytes > 0);
         self.first_byte = reader.position();
         loop {
@@ -212,7 +213,7 @@ impl<'a> Run<'a> {
                 Ok(count) => reader.feed(&chunk[..count]),
                 Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
                 Err(error) => {
-                    // An error that isn't the system's comes from decompression.
+                    // An error without an OS error code comes from decompression.
                     self.is_source_bad = is_stored && error.raw_os_error().is_none();
                     let position = reader.position();
                     let message = format!("the source can't be read after byte {position}: {error}");
@@ -223,7 +224,7 @@ impl<'a> Run<'a> {
         self.send(mark).map_err(Failure::Target)
     }
 
-    /// `mark` is the position before the piece's item.
+    /// Handles one piece of an RDB item. `mark` is the position before the item.
     fn handle_piece(&mut self, piece: Piece<Item>, mark: Option<Checkpoint>) -> Result<(), String> {
         match piece.item {
             Item::Aux { name, value } if name == keyspace::rdb::file::WITHOUT_PRODUCERS_FIELD => eprintln!(
@@ -270,7 +271,7 @@ impl<'a> Run<'a> {
             self.found.unwanted += 1;
             return Ok(());
         };
-        // A file doesn't say whether its server was standalone. This key of JuiceFS does.
+        // An RDB file doesn't say whether its server was standalone. This key of JuiceFS shows that it was.
         if key.key == b"nextinode" {
             super::report::warn_of_cluster_detection(self.pool.is_some().then_some(self.target));
         }
@@ -331,7 +332,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Returns whether the target has taken the library.
+    /// Sends a function library to the target. Returns whether the target has the library afterwards.
     fn send_library(&mut self, source: &[u8]) -> Result<bool, String> {
         let mut args: Vec<&[u8]> = vec![b"FUNCTION", b"LOAD"];
         if self.target.existing == Existing::Replace {

@@ -1,5 +1,6 @@
-//! Names the origin's settings and users that the target lacks. An import copies neither, and applications
-//! depend on both: a cache that isn't told to evict refuses writes once it is full.
+//! Prints the origin's settings and users that the target lacks. An import copies neither, although
+//! applications depend on both. For example, a cache without its eviction policy refuses writes once it is
+//! full.
 
 use super::remap::number;
 use crate::load::sender::Target;
@@ -55,7 +56,8 @@ pub struct MemoryLimit {
 }
 
 impl MemoryLimit {
-    /// The limit of a server, if it reports one. It stands for this many `masters` of a Redis Cluster.
+    /// Reads a server's `maxmemory`, if it has one. For a Redis Cluster, the figures are multiplied by
+    /// `masters`.
     pub fn of(connection: &mut Connection, masters: usize) -> Option<Self> {
         let reply = connection.call(&[b"INFO", b"memory"]).ok()?;
         let info = String::from_utf8_lossy(reply.as_bytes()?);
@@ -66,8 +68,8 @@ impl MemoryLimit {
         Some(Self { limit_bytes: read("maxmemory")?, used_bytes: read("used_memory")? })
     }
 
-    /// Prints the command that lets the target hold as many keys as the origin can. The same keys take
-    /// another amount of memory there: `copy_bytes` on the fullest node.
+    /// Prints the command that lets the target hold as many keys as the origin can. The same keys take a
+    /// different amount of memory in the target: `copy_bytes` on its fullest node.
     pub fn report(self, copy_bytes: u64, target: Option<&Target>) {
         let scaled = u128::from(copy_bytes) * u128::from(self.limit_bytes)
             / u128::from(self.used_bytes.min(self.limit_bytes));

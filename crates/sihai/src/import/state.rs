@@ -38,7 +38,7 @@ pub struct State {
     checksum: u64,
     /// The counts so far.
     pub counts: Counts,
-    /// Identifies the target.
+    /// The fingerprint of the target.
     #[serde(default)]
     pub traces: Fingerprint,
 }
@@ -176,7 +176,8 @@ impl State {
             checksum.update(&chunk[..wanted]);
             if self.mark().depends_on_prefix() {
                 prefix.feed(&chunk[..wanted]);
-                // The earlier import has read these bytes, so an error shows that they are others.
+                // The earlier import has parsed this prefix without an error, so an error shows that this is
+                // another file.
                 if std::iter::from_fn(|| prefix.next_piece().transpose()).any(|item| item.is_err()) {
                     return Ok(None);
                 }

@@ -1,8 +1,8 @@
 //! `--verify`: compares a running origin with the target, key by key, while both serve.
 //!
-//! One pass scans the origin and compares each key. Another scans the target for keys that the origin lacks.
-//! A key that differs may only be waiting for `--follow`, so it is compared again in later rounds. It counts
-//! as different once neither side has changed it for a while.
+//! One pass scans the origin and compares each key. A second pass scans the target for keys that the origin
+//! lacks. A key that differs may only be waiting for `--follow`, so it becomes a *suspect*, which is compared
+//! again in later rounds. A suspect counts as different once neither side has changed it for a while.
 
 /// One side's connection, and its keys as they are read.
 mod side;
@@ -26,13 +26,13 @@ use values::Verdict;
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 /// A key is different once both of its versions have stayed the same for this long.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
-/// A key that keeps changing is given up after this long.
+/// A key that keeps changing is reported as not compared after this long.
 const ROUNDS_TIME_MAX: Duration = Duration::from_secs(10);
 /// The rounds begin early once this many keys wait for them, which bounds the memory.
 const SUSPECTS_MAX: usize = 100_000;
 /// The number of keys that are read in one round trip.
 const BATCH_KEYS: usize = 100;
-/// The number of differences that are named.
+/// The maximum number of differences that are printed.
 const LINES_MAX: u64 = 50;
 
 /// Why a key whose DUMP was refused isn't compared.
@@ -40,7 +40,7 @@ const TOO_LARGE: &str = "whose DUMP doesn't fit under a node's memory cap";
 
 /// A key whose two versions have differed.
 struct Suspect {
-    /// A checksum of both versions, and since when they have had it.
+    /// A checksum of both versions. `since` is the time when this checksum was first seen.
     checksum: u32,
     since: Instant,
 }
@@ -48,7 +48,7 @@ struct Suspect {
 /// A server that has a part of the origin's keys.
 struct Master {
     side: Side,
-    /// Its slots, if it belongs to a Redis Cluster.
+    /// The server's slots, if it belongs to a Redis Cluster.
     slots: Option<cluster::Slots>,
 }
 
@@ -136,8 +136,8 @@ impl Comparison {
         })
     }
 
-    /// Compares the origin's function libraries with the target's, until a change has had time to be
-    /// followed.
+    /// Compares the origin's function libraries with the target's. A difference is reported only after
+    /// `SETTLE_TIME`, because `--follow` may be about to apply it.
     fn compare_libraries(&mut self, origin: &mut Connection, target: &Target) -> Result<(), String> {
         let (began, mut copy) = (Instant::now(), target.connect()?);
         loop {

@@ -106,7 +106,7 @@ impl Run {
     /// Refuses a flag or an option after ARGS. The cluster refuses options too, but its error names no flag.
     pub(super) fn check_words(&self) -> Result<(), String> {
         let is_option = |word: &&String| {
-            // Documents turn two hyphens into a dash.
+            // A flag that was copied from a document may begin with a dash instead of two hyphens.
             let flag = ["--", "–", "—"].into_iter().find_map(|dash| word.strip_prefix(dash));
             flag.is_some_and(|flag| flag.starts_with(char::is_alphabetic)) || looks_like_option(word)
         };
@@ -119,13 +119,14 @@ impl Run {
         }
     }
 
-    /// The job's name. A dry run doesn't take that of the real one.
+    /// The job's name. The default name of a dry run has a suffix, so that the real job's name stays free.
     pub(super) fn name(&self) -> String {
         let suffix = if self.is_dry_run() { "-dry-run" } else { "" };
         self.name.clone().unwrap_or_else(|| format!("{}{suffix}", self.function))
     }
 
-    /// The JOB START command. A dry run keeps the library to itself; any other job also loads it.
+    /// The JOB START command. A dry run uses the library privately. Any other job also loads it into the
+    /// cluster.
     pub(super) fn start_command(&self, library: &str) -> Vec<String> {
         let options = [
             ("MATCH", self.pattern.clone()),

@@ -46,7 +46,7 @@ impl Status {
         parts.join(", ") + if self.number("dry_run") > 0 { " (dry run)" } else { "" }
     }
 
-    /// The job with a table of its shards.
+    /// Formats the job's status, with a table of its shards.
     pub(super) fn render(&self) -> String {
         let error = Some(self.text("error")).filter(|error| !error.is_empty()).map(|error| error + "\n");
         let rows = each(self.get("shards").unwrap_or(&Frame::Null)).map(|shard| {
@@ -97,7 +97,7 @@ impl ProgressBar {
     }
 }
 
-/// The reply of JOB LIST.
+/// Formats the reply of JOB LIST as a table.
 pub(super) fn list(jobs: &Frame) -> String {
     let rows = each(jobs).map(|job| {
         let [name, state, function, database] =
@@ -108,7 +108,7 @@ pub(super) fn list(jobs: &Frame) -> String {
     table(["NAME", "STATE", "FUNCTION", "DATABASE", "PROGRESS", "SEEN", "CHANGED"], rows)
 }
 
-/// The reply of JOB ERRORS.
+/// Formats the reply of JOB ERRORS, with a line for each key.
 pub(super) fn errors(failures: &Frame) -> String {
     let line = |failure: Status| {
         let action = if failure.number("skipped") > 0 { "skipped" } else { "paused at" };

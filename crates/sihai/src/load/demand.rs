@@ -1,4 +1,4 @@
-//! The memory that keys will take in a cluster, in the form in which the cluster is asked whether they fit.
+//! Measures the memory that keys will take in a cluster, and builds the commands that ask whether they fit.
 
 use super::held::HeldValue;
 use super::plan::{Command, to_command};
@@ -20,7 +20,7 @@ const MARGIN_SHARE: u64 = 10;
 #[derive(Debug)]
 pub(crate) struct Demand {
     sizer: Sizer,
-    /// By the databases' ids in the source. The sizes include the margin.
+    /// The size that each database gains, by its id in the source. The sizes include the margin.
     pub(crate) additions: BTreeMap<DatabaseId, Addition>,
     pub(crate) keys: u64,
     /// The size of all keys, without the margin.
@@ -32,9 +32,9 @@ pub(crate) struct Demand {
 /// The longest element that one request can write into a database under the nodes' memory caps.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ElementLimits {
-    /// The limit on a node without data. No order of the keys gets a longer element in.
+    /// The limit on a node without data. A longer element can't be written in any order of the keys.
     pub(crate) when_empty: u64,
-    /// The limit once the nodes have the additions that the question has named.
+    /// The limit once the nodes hold the additions that were passed to `element_limits_command`.
     pub(crate) afterwards: u64,
 }
 
@@ -65,7 +65,7 @@ impl Demand {
         Ok(())
     }
 
-    /// The command that asks whether one part in `parts` of the keys fits.
+    /// The command that asks whether the fraction `1 / parts` of the keys fits.
     pub(crate) fn fit_command(&self, parts: u64) -> Command {
         let mut additions = Vec::from_iter(self.additions.values().cloned());
         for bytes in additions.iter_mut().flat_map(|addition| addition.slot_bytes.values_mut()) {
@@ -74,7 +74,7 @@ impl Demand {
         to_command(&[b"SIHAI", b"RESTORE", b"FIT", &additions.to_bytes()])
     }
 
-    /// The memory of a key. That of a spooled value is the sum of its pieces.
+    /// Measures the memory of a key. A value in a temporary file counts as the sum of its pieces.
     fn measure(&mut self, mode: Mode, key: AssembledKey<HeldValue>) -> Result<u64, String> {
         let AssembledKey { database, key, value, expires_at } = key;
         let bytes_of = |sizer: &mut Sizer, key, value| match mode {

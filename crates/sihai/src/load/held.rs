@@ -11,7 +11,8 @@ use std::os::unix::fs::FileExt;
 
 /// The pieces of a value stay in memory up to this size. A larger value is also too large for one command.
 pub(crate) const WHOLE_BYTES_MAX: usize = 1 << 20;
-/// What an element counts besides its bytes. A node with a memory cap limits the elements of a request too.
+/// The bytes that each element counts for besides its data. A node with a memory cap also limits the number
+/// of elements in a request.
 pub(super) const ELEMENT_BYTES: usize = 96;
 /// The approximate size of a stream's pending entry.
 pub(super) const PENDING_BYTES: usize = 64;
@@ -25,7 +26,7 @@ pub enum HeldValue {
     Spooled(Box<SpooledValue>),
 }
 
-/// The pieces of a value, and what is known about all of them.
+/// The pieces of a large value in a temporary file, and measurements of the whole value.
 #[derive(Debug)]
 pub struct SpooledValue {
     file: Option<File>,
@@ -43,7 +44,7 @@ enum SpooledPiece {
         offset: u64,
         length: usize,
     },
-    /// The file couldn't take the piece. The value may well fit into memory.
+    /// A piece that couldn't be written to the file. It stays in memory, where the value may well fit.
     InMemory(Box<Value>),
 }
 
@@ -53,7 +54,7 @@ impl HeldValue {
         let mut spooled = match earlier {
             None => return Self::Whole(piece),
             Some(Self::Spooled(spooled)) => spooled,
-            // The commands for a document are planned from all of it.
+            // A JSON document stays in memory, because its commands are planned from the whole document.
             Some(Self::Whole(mut whole))
                 if whole.kind() == Kind::Json
                     || approximate_bytes(&whole) + approximate_bytes(&piece) <= WHOLE_BYTES_MAX =>

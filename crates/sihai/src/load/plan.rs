@@ -125,7 +125,8 @@ impl<'a> RestorePlan<'a> {
             HeldValue::Whole(Value::Json(document)) => (Value::Json(documents::first_chunk(document)), None),
             value => (first_chunk(value.first_piece()?, chunk_bytes), None),
         };
-        // Under a memory cap, RESTORE takes shorter elements than the command that wrote them, such as HSET.
+        // Under a memory cap, RESTORE has a lower limit on elements than commands such as HSET. So a first
+        // chunk with a long element isn't sent by RESTORE.
         let has_first_chunk = first.kind() == Kind::Json || longest_element(&first) <= chunk_bytes;
         let command = if has_first_chunk {
             let restore = to_command(&[b"RESTORE", &name, STAGING_TTL_MS, &write_dump(&first), b"REPLACE"]);
@@ -156,8 +157,9 @@ impl<'a> Assembly<'a> {
 
     /// Emits the commands that add everything after the first chunk, and returns the check of the result.
     ///
-    /// A staging key that is evicted or deleted meanwhile would begin anew with the next command. Only the
-    /// check notices that. Filters and documents need none, since their commands fail without the key.
+    /// If the staging key is evicted or deleted meanwhile, the next command creates it again, and only the
+    /// length check notices the loss. Filters and documents need no check, since their commands fail without
+    /// the key.
     pub fn emit_chunks<E: From<String>>(&self, emit: Emit<'_, E>) -> Result<Option<LengthCheck>, E> {
         let (mut outline, mut expiring, mut skipped) =
             (Outline::default(), 0, usize::from(self.has_first_chunk));

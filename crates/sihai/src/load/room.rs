@@ -6,19 +6,21 @@ use status::json::{Node, Report};
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The balancer is taken to be done once nothing has moved for this long. It pauses for less after a join.
+/// The balancer counts as done once nothing has moved for this long. Its pause after a join is shorter.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(8);
-/// A move is awaited for this long.
+/// How long the load waits for one move of a replica.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The load waits from this share of a node's memory on, if that is so much above the mean. Before it, the
-/// balancer may still leave the node as it is.
+/// The load waits once a node has used this share of its memory, and at least `UNEVEN_FACTOR` times the mean
+/// share. Below this share, the balancer may leave the node as it is.
 const FULL_SHARE: f64 = catalog::balance::URGENT_PERCENT as f64 / 100.0;
 const UNEVEN_FACTOR: f64 = 1.1;
-/// After waiting in vain, it waits again when the share has grown by this. The new keys may allow a split.
+/// After waiting in vain, the load waits again when the fullest node's share has grown by this much. The new
+/// keys may allow a split.
 const RETRY_SHARE: f64 = 0.08;
 
-/// Keys take a multiple of their encoded size, so only this part of the free memory is sent unchecked.
+/// Between two checks, the load sends at most one part in this many of the free memory, because keys take a
+/// multiple of their encoded size.
 const UNCHECKED_SHARE: u64 = 16;
 
 /// The bytes that the connections of one load may still send.
@@ -33,13 +35,14 @@ pub(super) struct Room {
 struct Fill {
     fullest: u32,
     share: f64,
-    /// That share, divided by the mean.
+    /// `share`, divided by the mean share of all nodes.
     unevenness: f64,
     free_bytes: u64,
 }
 
 impl Room {
-    /// Waits until a batch may be sent. Returns whether others may be in flight beside it.
+    /// Waits until a batch of this size may be sent. Returns whether other batches may be in flight beside
+    /// it.
     pub(super) fn reserve(&mut self, target: &Target, bytes: u64) -> bool {
         if bytes > self.unchecked_bytes {
             self.unchecked_bytes = self.wait(target).map_or(u64::MAX, |free| free / UNCHECKED_SHARE);
@@ -54,7 +57,8 @@ impl Room {
             && fill.unevenness >= UNEVEN_FACTOR
     }
 
-    /// Returns the fullest node's free memory, unless the balancer can never add to it.
+    /// Waits while the balancer makes room, and returns the least free memory of any node. Returns `None` if
+    /// the balancer can never add to that memory, or the status can't be read.
     fn wait(&mut self, target: &Target) -> Option<u64> {
         let mut changed: Option<(u64, Instant)> = None;
         loop {
@@ -86,7 +90,7 @@ impl Room {
 
 impl Fill {
     fn of(report: &Report) -> Option<Self> {
-        // The limit already counts a replica that is on its way.
+        // The cluster's memory limit already counts a replica that is moving to the node.
         let used = |node: &Node| node.data_bytes.max(node.planned_bytes);
         let nodes = report.nodes.iter().filter_map(|it| Some((it.id, used(it)?, it.capacity_bytes?.max(1))));
         let shares = nodes.clone().map(|(id, used, all)| (id, used as f64 / all as f64));

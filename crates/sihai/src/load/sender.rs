@@ -40,10 +40,10 @@ pub enum Existing {
     Fail,
     /// Keep the existing key.
     Keep,
-    /// Overwrite it.
+    /// Overwrite the existing key.
     Replace,
-    /// Overwrite it, and delete it before a large value is assembled, so that the node needs no room for
-    /// both.
+    /// Overwrite the existing key, and delete it before a large value is assembled, so that the node needs no
+    /// room for both values.
     Discard,
 }
 
@@ -83,7 +83,8 @@ pub struct Batch {
     pub database: u64,
     /// The keys.
     pub keys: Vec<Key<HeldValue>>,
-    /// Whether all are small strings without a TTL that replace existing keys, so that one MSET writes them.
+    /// Whether all keys are small strings without a TTL that may replace existing keys, so that one MSET
+    /// writes them.
     pub as_mset: bool,
 }
 
@@ -268,7 +269,8 @@ impl Worker {
         delivered.map(|()| counts)
     }
 
-    /// Retries until the pool is stopped.
+    /// Repeats `attempt` after a transient failure, through the next gateway. A stop of the pool ends the
+    /// retries.
     fn retry<T>(
         &mut self,
         mut attempt: impl FnMut(&mut Self, &mut Deadline) -> Result<T, Failure>,
@@ -408,7 +410,8 @@ impl Worker {
         self.compare(key, item.maybe_sent)
     }
 
-    /// Whether an existing key equals the one that was sent.
+    /// Whether the existing key equals the key that was sent. Always false unless an earlier attempt may have
+    /// created it (`maybe_sent`).
     fn compare(&mut self, key: &Key<HeldValue>, maybe_sent: bool) -> Result<bool, Failure> {
         if !maybe_sent {
             return Ok(false);

@@ -1,5 +1,5 @@
-//! `sihai node remove`. Its success means that the node may be switched off, so it believes only the
-//! groups' own accounts of their replicas, and never the placement that the catalog wants.
+//! `sihai node remove`. Success means that the node may be switched off. So the command trusts only each
+//! group's own report of its replicas, and never the placement that the catalog wants.
 
 use super::{Wait, has_removed_voter, is_listening, member, moves};
 use crate::endpoint::Endpoint;
@@ -42,7 +42,7 @@ pub(super) fn run(
     let has_available = before.databases.iter().any(|database| database.mode == Mode::Available.name());
     let endpoint = |node: &Node| Endpoint::member(asked, &before, node);
     let own = member(&before, id).ok().filter(|node| has_available && node.linked).map(endpoint);
-    // The inner `None` is from a node that hasn't loaded its available databases.
+    // The inner `None` means that the node hasn't loaded its available databases.
     let handed_over = |own: &Endpoint| own.report(credentials).ok().map(|it| Some(it.available?.handed_over));
     let first_report = own.as_ref().and_then(handed_over);
     let (own, mut has_handed_over) = (own.filter(|_| first_report.is_some()), first_report.flatten());
@@ -78,7 +78,7 @@ pub(super) fn run(
             false => String::new(),
         };
         moves(&report, is_moving).map(|line| line + &advice).or_else(|| {
-            // The node exits once another has its writes. It stays in the meta group until it is silent.
+            // The node exits once a peer has its writes. It stays in the meta group until it is silent.
             let is_running = || {
                 let is_in_meta =
                     report.groups.first().is_some_and(|meta| meta.copies.iter().any(|it| it.node == id));
@@ -107,8 +107,8 @@ pub(super) fn run(
     Ok(())
 }
 
-/// The groups that have no leader already, and of which the leaving nodes themselves say that they have no
-/// replica.
+/// The groups whose outage has nothing to do with this removal: they had no leader before it, and every
+/// leaving node reports that it has no replica of them.
 fn unrelated_outages(report: &Report, leaving: &[&Node], ask: impl Fn(&Node) -> Option<Report>) -> Vec<u32> {
     let leaderless = report.groups.iter().filter(|group| group.leader.is_none() && !leaving.is_empty());
     let mut groups: Vec<u32> = leaderless.map(|group| group.group).collect();
@@ -132,14 +132,15 @@ fn local_keys(report: &Report, leaving: &[&Node]) -> Vec<String> {
     copies
 }
 
-/// The leaders' view, through a member that has started.
+/// The report of `observer`, with each group as its leader reports it. `None` unless the observer is a member
+/// that has started.
 fn observe(observer: &Endpoint, credentials: &Credentials) -> Option<Report> {
     let report = observer.report(credentials).ok().filter(|it| !it.loading && member(it, it.node).is_ok())?;
     let peers = gather_peer_reports(&observer.address, &report, credentials);
     Some(leaders_view(report, &peers))
 }
 
-/// False only if the group is known to do without all removed nodes.
+/// Whether a group may still need a removed node. False only if the group is known to need none.
 fn may_need_removed_node(report: &Report, group: &Group) -> bool {
     // A new replica may be replaying old configurations, even one in which an earlier replica voted here.
     let votes_here = !group.arriving.contains(&report.node)
@@ -151,6 +152,6 @@ fn may_need_removed_node(report: &Report, group: &Group) -> bool {
     !is_known
         || has_removed_voter(report, group)
         || involved.any(|node| member(report, node).is_err())
-        // The new shard begins on the nodes that this one had, and isn't listed yet.
+        // During a split, the child shard begins on the parent's nodes, and isn't listed yet.
         || group.splits_into.is_some()
 }

@@ -19,7 +19,7 @@ pub struct Recover {
     /// The node's directories; all of them, if it keeps mirrors.
     #[arg(long, value_name = "DIR", required = true, env = "SIHAI_DIR", value_delimiter = ',')]
     pub dir: Vec<PathBuf>,
-    /// What else is read, and how.
+    /// The other nodes' directories, and the handling of corrupt entries.
     #[command(flatten)]
     pub sources: Sources,
     /// Carries out the plan. Acknowledged writes may be lost.

@@ -31,7 +31,7 @@ impl Disk for ReadOnlyDisk {
 
     fn lock(&mut self) -> Result<(), LockError> {
         let file = match File::open(self.path.join(LOCK)) {
-            // A running node has a lock file.
+            // Without a lock file, no node is running in this directory.
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             opened => opened.map_err(LockError::Io)?,
         };

@@ -7,7 +7,7 @@ use recovery::{Plan, ReplicaReport, TornTransaction, Unchecked};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Follows a plan that wasn't carried out.
+/// The advice that is printed after a plan that wasn't carried out.
 pub const HOW_TO_PROCEED: &str = "\
 Nothing was changed. If the missing nodes can come back with their directories, start them instead: then nothing is lost.
 Otherwise make sure that no node of this cluster runs, and repeat this command with --accept-data-loss.
@@ -20,7 +20,7 @@ If this is a COPY of a cluster that still runs, none of the addresses above is f
 /// The most keys that are shown of one transaction.
 const KEYS_SHOWN_MAX: usize = 100;
 
-/// The whole plan.
+/// Formats the whole recovery plan.
 pub fn plan(plan: &Plan) -> String {
     let mut lines = vec![format!("Recovery plan for cluster {:032x}", plan.catalog.cluster()), String::new()];
     lines.extend(table(plan));
@@ -42,7 +42,7 @@ pub fn plan(plan: &Plan) -> String {
     lines.join("\n") + "\n"
 }
 
-/// What to do after a recovery that has moved the old files into `kept`.
+/// The instructions for the operator after a recovery that has moved the old files into `kept`.
 pub fn next_steps(kept: &[PathBuf], plan: Option<&Plan>) -> String {
     let kept: Vec<String> = kept.iter().map(|dir| dir.display().to_string()).collect();
     let kept = if kept.is_empty() { "its subdirectory before-recovery".into() } else { kept.join(", ") };
@@ -168,7 +168,7 @@ pub fn torn_transactions(plan: &Plan) -> Vec<String> {
     plan.torn.iter().map(line).collect()
 }
 
-/// The last entry of every group.
+/// The lines of a table with the last entry of every group.
 fn table(plan: &Plan) -> Vec<String> {
     let mut rows =
         vec![["shard", "slots", "from", "last entry", "term", "written at", "keys"].map(String::from)];
@@ -195,7 +195,7 @@ fn table(plan: &Plan) -> Vec<String> {
     rows.iter().map(line).collect()
 }
 
-/// What is unreadable of one replica.
+/// Describes the unreadable parts of one replica, with a sentence for each loss.
 fn damage(plan: &Plan, name: &str, report: &ReplicaReport) -> Vec<String> {
     let (mut lost, snapshot, last) = (Vec::new(), &report.snapshot, report.last.1.0);
     if snapshot.lost.contains(&0) {
@@ -240,7 +240,7 @@ fn damage(plan: &Plan, name: &str, report: &ReplicaReport) -> Vec<String> {
     lost.into_iter().map(|what| format!("{name}: {what}.")).collect()
 }
 
-/// The transactions that can't be named, by cause.
+/// Describes the transactions that may be torn but can't be listed one by one, with a line for each cause.
 fn unchecked(plan: &Plan) -> Vec<String> {
     let mut by_cause: BTreeMap<String, Vec<GroupId>> = BTreeMap::new();
     let periods = plan.unchecked.values().filter_map(|cause| match cause {
@@ -322,7 +322,7 @@ fn database(plan: &Plan, id: DatabaseId) -> String {
     }
 }
 
-/// A key, with its database unless that is number 0. `None` is all of them.
+/// Formats a key, with its database unless that is number 0. A `key` of `None` means the whole database.
 fn key_name(plan: &Plan, id: DatabaseId, key: Option<&[u8]>) -> String {
     let is_first = plan.catalog.database_by_id(id).is_some_and(|(index, _)| index.0 == 0);
     match key {

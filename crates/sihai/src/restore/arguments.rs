@@ -28,7 +28,7 @@ pub struct Arguments {
     /// Restore only the keys of this database of the backup, by name or number.
     #[arg(long, value_name = "DATABASE")]
     pub db: Option<String>,
-    /// Put them into this empty database. One that doesn't exist is created.
+    /// Put the keys of --db into this empty database. The database is created if it doesn't exist.
     #[arg(long, value_name = "DATABASE", requires = "db")]
     pub into: Option<String>,
     /// The node of the backup whose copy to restore, for each local database that several nodes had.

@@ -1,4 +1,5 @@
-//! Chooses the cluster and the moment to restore. It never settles for another than the one that was meant.
+//! Chooses the cluster and the moment to restore. If the request is ambiguous or its moment is damaged, the
+//! restore fails instead of choosing a substitute.
 
 use super::arguments::Arguments;
 use super::databases::Contents;
@@ -10,8 +11,8 @@ use client::human::duration;
 use server::clock;
 use std::time::Duration;
 
-/// Drops the backups of other clusters. Which of several is meant, only the operator knows: the newest may be
-/// an empty replacement.
+/// Keeps only the chosen cluster's backups in `inventory`. If there are several clusters, the operator must
+/// name one, because the newest may be an empty replacement.
 pub(super) fn select_cluster(
     arguments: &Arguments,
     inventory: &mut Inventory,
@@ -43,7 +44,8 @@ pub(super) fn select_cluster(
     Err(format!("{problem}. Choose one with --cluster ID:{}", rows.collect::<String>()))
 }
 
-/// The moment of an interrupted restore whose keys are there, or else the one that was asked for.
+/// Chooses the moment to restore: the moment of an interrupted restore whose keys are in the cluster, or else
+/// the moment that the arguments ask for.
 pub(super) fn choose<'a>(
     arguments: &Arguments,
     inventory: &'a Inventory,
@@ -52,7 +54,7 @@ pub(super) fn choose<'a>(
 ) -> Result<Point<'a>, String> {
     let wanted = arguments.at.map_or(UnixMillis(u64::MAX), |at| at.resolve(clock::wall()));
     let point = inventory.point(wanted);
-    // The newest moment, or one before now, has moved on since the first attempt.
+    // Without an absolute `--at`, the arguments now mean a later moment than at the first attempt.
     if !matches!(arguments.at, Some(Moment::At(_)))
         && let Some(resumed) =
             contents.iter().filter_map(Contents::source).find_map(|it| it.find(arguments, inventory))
@@ -80,7 +82,7 @@ pub(super) fn choose<'a>(
     }
 }
 
-/// Fails if a wrong clock has left it open which series is the newest.
+/// Fails if a wrong clock makes it unclear which series is the newest.
 fn check_dates(inventory: &Inventory, now: UnixMillis) -> Result<(), String> {
     let Some(moments) = inventory.ambiguous_newest(now) else { return Ok(()) };
     let [future, past] = moments.map(moment::format);

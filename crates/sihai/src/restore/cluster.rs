@@ -1,5 +1,5 @@
-//! The commands that a restore sends to its cluster, other than the keys. All may be repeated, so they are
-//! retried, also through other nodes, while one is down or a shard elects a leader.
+//! The commands that a restore sends to its cluster, other than the keys. All of them are safe to repeat. So
+//! they are retried, also through other nodes, while a node is down or a shard elects a leader.
 
 use super::databases::{Contents, Destination};
 use crate::cli::NodeArgs;
@@ -23,16 +23,16 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The cluster that is restored into.
 pub(super) struct Cluster {
-    /// The node that was named.
+    /// The address that the user has named.
     address: String,
     gateways: Gateways,
     credentials: Credentials,
-    /// Its state before the restore, and when that was.
+    /// The cluster's status before the restore. `reported_at` is the time when it was fetched.
     report: Report,
     reported_at: Instant,
-    /// The keys that each node had evicted by then.
+    /// The number of keys that each node had evicted before the restore.
     evictions: Evictions,
-    /// They stay logged in when the users are restored.
+    /// The open connections. They are kept, because they stay logged in when the users are restored.
     connections: BTreeMap<Endpoint, Connection>,
 }
 
@@ -69,7 +69,7 @@ impl Cluster {
         self.report.cluster == format!("{id:032x}")
     }
 
-    /// The time by which its keys expire, whatever this machine's clock says.
+    /// The cluster's current time, by which its keys expire. It doesn't depend on this machine's wall clock.
     pub(super) fn now(&self) -> UnixMillis {
         UnixMillis(self.report.wall_ms).plus(self.reported_at.elapsed().as_millis() as u64)
     }
@@ -79,8 +79,8 @@ impl Cluster {
         &self.report.databases
     }
 
-    /// The nodes through which a database is written. Unless it is consistent, only one sees all writes at
-    /// once: its `home`, or the node that was named.
+    /// The nodes through which a database is written. A database that isn't consistent gets a single node,
+    /// because no other node sees all writes at once: its `home`, or else the node that the user has named.
     pub(super) fn gateways_of(&self, is_consistent: bool, home: Option<u32>) -> Gateways {
         if is_consistent {
             return self.gateways.clone();
@@ -127,7 +127,7 @@ impl Cluster {
         databases.any(|database| database.keys > 0 && !is_restored(database))
     }
 
-    /// The mode that a destination has in this cluster. A local one names the node that gets the keys.
+    /// The mode that a destination has in this cluster. `Mode::Local` names the node that gets the keys.
     pub(super) fn mode_of(&self, destination: &Destination) -> Mode {
         match destination {
             Destination { is_consistent: true, .. } => Mode::Consistent,
@@ -148,7 +148,8 @@ impl Cluster {
         for local in destinations.iter().filter(|it| !it.is_consistent) {
             raise(self, &local.gateways, 0)?;
         }
-        // A shard that was split off before its parent's turn has the old revisions.
+        // Repeat until no new shard appears: a child that was split off before its parent was raised has the
+        // old revisions.
         let mut raised = BTreeSet::new();
         loop {
             let shards = Vec::from_iter(self.current_shards()?.into_iter().filter(|it| raised.insert(*it)));

@@ -1,5 +1,5 @@
-//! Maps the databases of a backup to those of the cluster, and declares the missing ones. Conflicts are found
-//! before anything is changed.
+//! Maps the databases of a backup to the databases of the cluster, and creates the missing ones. Conflicts
+//! are found before anything is changed.
 
 use super::arguments::Arguments;
 use super::cluster::Cluster;
@@ -19,19 +19,19 @@ const OTHER_COPIES: &str = "The others can be restored one at a time, with --db"
 /// A database of the backup, and where its keys go.
 #[derive(Debug)]
 pub(super) struct Destination {
-    /// Its id and mode in the backup. A local one names the node whose keys are restored.
+    /// The database's id and mode in the backup. `Mode::Local` names the node whose keys are restored.
     pub(super) id: DatabaseId,
     pub(super) mode: Mode,
-    /// Its name and number in the cluster. [`declare`] gives it a number if it has none.
+    /// The database's name and number in the cluster. [`declare`] assigns a number if there is none.
     pub(super) name: String,
     pub(super) index: Option<u32>,
-    /// Whether it is consistent there.
+    /// Whether the database is consistent in the cluster.
     pub(super) is_consistent: bool,
-    /// Whether it is available there.
+    /// Whether the database is available in the cluster.
     pub(super) is_available: bool,
-    /// The node whose copy gets the keys, if it is a local database that exists there.
+    /// The node whose copy gets the keys, if the cluster already has this database as a local database.
     pub(super) home: Option<u32>,
-    /// The nodes through which it is reached.
+    /// The nodes through which the database is written.
     pub(super) gateways: Gateways,
     is_new: bool,
 }
@@ -42,26 +42,26 @@ pub(super) struct Contents {
     pub(super) index: u32,
     pub(super) gateways: Gateways,
     pub(super) record: Option<Record>,
-    /// Without the record.
+    /// The number of keys, without the key of the restore's record.
     pub(super) keys: u64,
     is_consistent: bool,
 }
 
 impl Destination {
-    /// Its number, once it is declared.
+    /// The database's number in the cluster. Panics if `declare` hasn't assigned it yet.
     pub(super) fn number(&self) -> u32 {
         self.index.expect("keys are written only after the databases are declared")
     }
 }
 
 impl Contents {
-    /// The interrupted restore that its keys come from.
+    /// The interrupted restore that the database's keys come from, if there is one.
     pub(super) fn source(&self) -> Option<&Source> {
         self.record.as_ref().filter(|_| self.keys > 0).map(|record| &record.source)
     }
 }
 
-/// The databases that the restore may write to, unless they are empty.
+/// Finds the non-empty databases among those that the restore may write to.
 pub(super) fn survey(arguments: &Arguments, cluster: &mut Cluster) -> Result<Vec<Contents>, String> {
     let beyond =
         cluster.databases().iter().map(|database| database.index).filter(|index| *index >= DATABASES);
@@ -90,8 +90,9 @@ pub(super) fn survey(arguments: &Arguments, cluster: &mut Cluster) -> Result<Vec
     Ok(all)
 }
 
-/// Fails if the restore would mix its keys with others. If the backup `is_own`, it leaves available and local
-/// databases with keys alone instead, since FLUSHALL does; their numbers are returned.
+/// Fails if the restore would mix its keys with other keys. In the backup's own cluster (`is_own`), available
+/// and local databases that have keys are skipped instead, because a FLUSHALL of the consistent databases
+/// doesn't empty them. Returns the numbers of the skipped databases.
 pub(super) fn check_empty(
     arguments: &Arguments,
     contents: &[Contents],
@@ -169,7 +170,8 @@ pub(super) fn plan(
     Ok(destinations)
 }
 
-/// Gives the databases their limits, after their keys. In the backup's own cluster, only new ones get them.
+/// Sets the databases' memory limits, once their keys are written. In the backup's own cluster, only newly
+/// created databases get their limits.
 pub(super) fn restore_limits(
     catalog: &Catalog,
     destinations: &[Destination],
@@ -246,7 +248,8 @@ pub(super) fn declare(destinations: &mut [Destination], cluster: &mut Cluster) -
     Ok(())
 }
 
-/// The name under which a database must be declared. SWAPDB can move an unnamed one beyond number 15.
+/// The name under which a database must be created. An unnamed database needs a name if SWAPDB has moved it
+/// beyond number 15.
 fn name_of(index: u32, record: &DatabaseRecord) -> Option<String> {
     record.name.clone().or_else(|| (index >= DATABASES).then(|| format!("restored-{index}")))
 }
@@ -264,7 +267,7 @@ fn declared(cluster: &Cluster, index: u32) -> Option<&Database> {
     cluster.databases().iter().find(|database| database.index == index && !database.name.is_empty())
 }
 
-/// Fails if the cluster has a database that stands in the way of one of the backup.
+/// Fails if a database of the cluster conflicts with this database of the backup by number, name or mode.
 fn check(cluster: &Cluster, index: u32, record: &DatabaseRecord) -> Result<(), String> {
     let is_in_the_way = |other: &&Database| match (other.index == index, &record.name) {
         (true, name) => {
@@ -285,7 +288,8 @@ fn check(cluster: &Cluster, index: u32, record: &DatabaseRecord) -> Result<(), S
     }
 }
 
-/// The destination at `index`, or at a free number. With a `name`, it is to be declared unless it is already.
+/// The destination at `index`, or at a free number. With a `name`, the database will be created unless it
+/// exists.
 fn destination(
     cluster: &Cluster,
     record: &DatabaseRecord,

@@ -1,9 +1,9 @@
 //! Keeps a restore from pushing live data out of memory. At its limit, a cache would evict live keys for the
 //! restored ones, and a store would refuse its applications' writes.
 //!
-//! The restore measures all its keys first, and asks the cluster whether they fit. While it writes, it asks
-//! again before each slice of them, since clients may fill the memory meanwhile, and the destination may have
-//! indexes that the backup lacks.
+//! The restore measures all its keys first, and asks the cluster whether they fit. It asks again before each
+//! slice of the keys, because clients may fill the memory meanwhile, and the destination may have indexes
+//! that the backup lacks.
 
 use super::cluster::Cluster;
 use super::databases::Destination;
@@ -18,8 +18,8 @@ use shard::sizing::Sizer;
 const SLICES: u64 = 256;
 /// A slice has at least this many bytes, so that a small restore isn't slowed by its checks.
 const SLICE_BYTES_MIN: u64 = 4 << 10;
-/// Before each slice, one part in this many of all keys must still fit. That is less than the margin, so a
-/// restore that was measured right never stops, and it is far more than a slice.
+/// Before each slice, one part in this many of all keys must still fit. That is less than the margin in
+/// `Demand`, so a correctly measured restore never stops. It is also far more than a slice.
 const RESERVE_SHARE: u64 = 12;
 
 const OVERRIDE: &str = "With --overcommit the restore goes ahead, and full nodes evict keys or refuse writes";
@@ -76,7 +76,8 @@ impl Fit {
         })
     }
 
-    /// Describes the limits that one part in `parts` of the keys would exceed.
+    /// Describes the limits that the fraction `1 / parts` of the keys would exceed. `None` if that fraction
+    /// fits.
     fn shortage(&self, parts: u64, cluster: &mut Cluster) -> Result<Option<String>, String> {
         let command = self.demand.fit_command(parts);
         Ok(shortage_in(&cluster.call(&Vec::from_iter(command.iter().map(Vec::as_slice)))?))

@@ -38,7 +38,8 @@ pub(super) fn restore(
         let command = with_basic_tokenizer(&command).unwrap_or(command);
         match cluster.call_in(&destination.gateways, destination.number(), &[&command]) {
             Ok(_) => println!("The {what} is restored."),
-            // An application may have created it at its start, or changed it for a reason.
+            // The existing index stays: an application may have created it at its start, or changed it on
+            // purpose.
             Err(why) if why.is(ErrorKind::IndexExists) => println!("The {what} exists, and stays as it is."),
             Err(why) => {
                 eprintln!("NOT restored: the {what}: {}", printable(&why.message));
@@ -49,8 +50,8 @@ pub(super) fn restore(
     is_complete
 }
 
-/// A stored definition without a tokenizer has the basic one, and must go on finding the same documents. If
-/// it names one further on, that counts.
+/// Puts `TOKENIZER basic` first in an FT.CREATE. A stored definition that names no tokenizer uses the basic
+/// one, and must keep finding the same documents. A later TOKENIZER in the definition overrides this one.
 fn with_basic_tokenizer<'a>(command: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
     let needs_it = command[0] == b"FT.CREATE" && command[2] != b"TOKENIZER";
     needs_it.then(|| [&command[..2], &[b"TOKENIZER", b"basic"], &command[2..]].concat())

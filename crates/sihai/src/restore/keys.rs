@@ -1,5 +1,5 @@
-//! Sends the keys of one part in batches, over the connections of `import`. Keys replace what is there, so
-//! a batch or a whole part may be sent again.
+//! Sends the keys of one part of a backup in batches, through `load::sender`. The keys replace existing keys,
+//! so a batch or a whole part may be sent again.
 
 use super::databases::Destination;
 use crate::endpoint::Endpoint;
@@ -23,7 +23,8 @@ const ENDED: &str = "the connections have ended";
 /// The sender of one part's keys.
 pub(super) struct KeySender<'a> {
     credentials: Credentials,
-    /// By the one node that they must use, if there is one. Each has the number of its unanswered batches.
+    /// The connection pools, each with the number of its unanswered batches. The map's key is the node that a
+    /// pool must use, or `None` for consistent databases, which may use any node.
     pools: BTreeMap<Option<&'a Endpoint>, (SenderPool, usize)>,
     /// The keys that wait, by database and by whether MSET can write them.
     batches: BTreeMap<(u32, bool), Pending<'a>>,
@@ -43,7 +44,7 @@ impl<'a> KeySender<'a> {
         Self { credentials, pools: BTreeMap::new(), batches: BTreeMap::new(), was_too_large: false }
     }
 
-    /// Sends a key soon.
+    /// Adds a key to its batch, and sends the batch once it is full.
     pub(super) fn push(
         &mut self,
         destination: &'a Destination,

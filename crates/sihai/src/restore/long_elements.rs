@@ -14,10 +14,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The limit of a request on a full node is above one part in this many of the limit on an empty node.
 const LIMIT_RANGE: usize = 8;
 
-/// The lengths within one round differ by at most the root of this degree of 2, which is about a fifth.
+/// Keys are sent in *rounds*, by the length of their longest element. There are this many rounds for each
+/// doubling of that length, so the lengths within a round differ by at most about a fifth.
 const ROUNDS_PER_DOUBLING: f64 = 4.0;
 
-/// Where the long elements of a backup are.
+/// The parts of a backup that have long elements, and the longest element of each database.
 #[derive(Debug, Default)]
 pub(super) struct LongElements {
     /// For each round, the parts of the backup that have a key of that round.

@@ -1,7 +1,8 @@
 //! Restores functions, scripts, jobs, settings and users.
 //!
-//! A cluster's own backup is restored to get keys back. Its users and settings may have been changed for a
-//! reason since, so they are restored only on request. The operator's own login is never taken away.
+//! A cluster's own backup is usually restored to get keys back. The cluster's users and settings may have
+//! been changed on purpose since, so they are restored only on request. The operator's own login is never
+//! taken away.
 
 use super::arguments::Arguments;
 use super::cluster::Cluster;
@@ -32,7 +33,7 @@ pub(super) struct Remarks {
 }
 
 impl Remarks {
-    /// Prints them, and returns whether nothing was left out.
+    /// Prints the notes and the omissions. Returns true if nothing was left out.
     pub(super) fn print(&self) -> bool {
         self.notes.iter().for_each(|note| println!("{}", printable(note)));
         self.omissions.iter().for_each(|omission| eprintln!("NOT restored: {}", printable(omission)));
@@ -59,7 +60,7 @@ pub(super) fn fail_jobs(destinations: &[Destination], cluster: &mut Cluster) -> 
             }
         }
         for name in names {
-            // `FailJobs` ends those on all copies of a local database.
+            // `FailJobs` would also end the jobs on the other nodes' copies of a local database.
             match !spares_some {
                 true => cluster.change(&BackupChange::FailJobs(DatabaseIndex(destination.number())))?,
                 false => _ = cluster.call(&[b"JOB", b"CANCEL", name])?,
@@ -77,7 +78,8 @@ pub(super) fn fail_jobs(destinations: &[Destination], cluster: &mut Cluster) -> 
     Ok(())
 }
 
-/// Restores what the arguments ask for, except in a dry run. `is_own` if the backup is the cluster's.
+/// Restores the metadata that the arguments ask for, except in a dry run. `is_own` is true if the backup was
+/// taken from this cluster.
 pub(super) fn restore(
     arguments: &Arguments,
     catalog: &Catalog,
@@ -103,7 +105,7 @@ pub(super) fn restore(
     }));
     let chosen =
         catalog::backup::PLACEMENT_SETTINGS.into_iter().filter_map(|key| Some((key, catalog.setting(key)?)));
-    // Most clusters have `auto-split yes` from their start.
+    // The value `yes` isn't worth a remark: most clusters have `auto-split yes` from their start.
     let chosen: Vec<String> = chosen
         .chain(catalog.setting(setting::CHANGED_ELECTION_TIMEOUT).map(|it| (setting::ELECTION_TIMEOUT, it)))
         .filter(|(_, value)| !["yes", ""].contains(value))
@@ -131,7 +133,7 @@ pub(super) fn restore(
         restore_programs(catalog, cluster)?;
     }
     let mut settings = if has_settings { catalog.portable_settings() } else { BTreeMap::new() };
-    // With fewer nodes than the original, each holds more.
+    // A cluster with fewer nodes than the original has more data on each node, so `maxmemory` may be too low.
     let limit =
         settings.get(MAXMEMORY).and_then(|bytes| bytes.parse::<u64>().ok()).filter(|bytes| *bytes > 0);
     if let Some((limit, used)) =
@@ -144,7 +146,7 @@ pub(super) fn restore(
             human::bytes(used)
         ));
     }
-    // Both end the note of a restore by release 0.2.0.
+    // Both changes clear the note that an interrupted restore by release 0.2.0 may have left in the catalog.
     match has_settings || has_users {
         true => cluster.change(&BackupChange::RestoreAccess(settings, users))?,
         false => cluster.change(&BackupChange::RestoreNote(None))?,
@@ -152,7 +154,7 @@ pub(super) fn restore(
     Ok(remarks)
 }
 
-/// Whether a job runs on another node's copy of a local database than the one that is restored.
+/// Whether a job runs on a copy of a local database other than the copy that is being restored.
 fn is_on_other_copy(job: &[u8], destination: &Destination, cluster: &mut Cluster) -> Result<bool, String> {
     let Some(home) = destination.home else { return Ok(false) };
     let status = cluster.call(&[b"JOB", b"STATUS", job])?;
@@ -175,7 +177,7 @@ fn restore_programs(catalog: &Catalog, cluster: &mut Cluster) -> Result<(), Stri
     Ok(())
 }
 
-/// The backup's users, without the operator's if that would lock the operator out.
+/// The backup's users. The operator's user is left out if restoring it would lock the operator out.
 fn users_of(catalog: &Catalog, operator: &Credentials, remarks: &mut Remarks) -> BTreeMap<Bytes, User> {
     let mut users = catalog.users().clone();
     let name = Bytes::copy_from_slice(operator.user.as_deref().map_or(DEFAULT, str::as_bytes));

@@ -8,7 +8,7 @@ use server::archive::store::Store;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 
-/// With memory for this many objects, the store may read ahead as far as it likes.
+/// If the memory holds this many objects, the store's reading ahead isn't limited.
 const AMPLE_READS: usize = 6;
 
 /// A store that shows how much of a moment has been read.

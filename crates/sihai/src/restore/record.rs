@@ -1,5 +1,5 @@
-//! The record of a restore in progress. Each database holds its own, as the key
-//! [`catalog::backup::RESTORE_KEY`], from before its first key until the restore has ended.
+//! The record of a restore in progress. Each database holds its own record in the key
+//! [`catalog::backup::RESTORE_KEY`], from before its first key is written until the restore has ended.
 
 use super::arguments::Arguments;
 use backup::inventory::{Inventory, Point};
@@ -8,22 +8,22 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-/// A deadline's distance from the start keeps this many bits, which bounds the size of a record.
+/// A `Tally` rounds each TTL down to this many significant bits, which bounds the size of a record.
 const PRECISION_BITS: u32 = 4;
 
-/// How far one database has come.
+/// The progress of a restore in one database.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) source: Source,
     /// The full backup that the parts belong to.
     pub(super) full: String,
-    /// The number of parts whose keys are all in.
+    /// The number of the backup's parts whose keys are all written.
     pub(super) parts: usize,
-    /// Their keys.
+    /// The count of the keys in the written parts.
     pub(super) keys: Tally,
 }
 
-/// What is being restored.
+/// The moment and the databases that are being restored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Source {
     pub(super) series: String,
@@ -32,13 +32,13 @@ pub(super) struct Source {
     selection: (Option<String>, Option<String>),
 }
 
-/// A count of keys that tells how many are left at a later time.
+/// A count of keys by TTL, from which the number of surviving keys at a later time can be estimated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Tally {
     began_ms: u64,
     /// The keys without a TTL.
     lasting: u64,
-    /// The others, by their time to live from `began_ms`, rounded down.
+    /// The number of keys with a TTL, by their rounded-down TTL at `began_ms`.
     expiring: BTreeMap<u64, u64>,
 }
 
@@ -48,7 +48,7 @@ impl Source {
         Self { series: point.series.name.clone(), time_ms: point.time.0, selection }
     }
 
-    /// Its moment, if that is still stored and these arguments select the same databases.
+    /// The restore point of this source, if it is still stored and `arguments` select the same databases.
     pub(super) fn find<'a>(&self, arguments: &Arguments, inventory: &'a Inventory) -> Option<Point<'a>> {
         let series = inventory.series.iter().find(|series| series.name == self.series)?;
         series.point(UnixMillis(self.time_ms)).filter(|point| Self::of(arguments, *point) == *self)
@@ -71,7 +71,7 @@ impl Tally {
         self.lasting + self.expiring.values().sum::<u64>()
     }
 
-    /// The keys that can't have expired by `time`, up to those that may not have.
+    /// The lower and the upper bound on the number of keys that haven't expired by `time`.
     pub(super) fn alive_at(&self, time: UnixMillis) -> RangeInclusive<u64> {
         let elapsed = UnixMillis(self.began_ms).until(time);
         let count = |longest: fn(u64) -> u64| -> u64 {

@@ -35,13 +35,13 @@ const CLOCK_MARGIN_MS: u64 = 2000;
 /// A key of the backup, with all pieces of its value.
 type HeldKey = AssembledKey<HeldValue>;
 
-/// The keys of a restore.
+/// The numbers of keys in a restore.
 #[derive(Debug, Default)]
 pub(super) struct Totals {
     pub(super) keys: u64,
-    /// Those that were left out, because they had expired.
+    /// The number of keys that were left out because they had expired.
     pub(super) expired: u64,
-    /// The keys beyond them that the destinations have.
+    /// The number of additional keys in the destinations, which clients have written meanwhile.
     pub(super) others: u64,
     /// The databases that were being restored when the backup was taken.
     pub(super) unfinished: BTreeSet<DatabaseId>,
@@ -54,12 +54,13 @@ pub(super) struct Writer<'a> {
     source: Source,
     /// This restore's records, by their databases' numbers.
     records: BTreeMap<u32, Record>,
-    /// The databases that hold a record, of this restore or of one that left nothing else.
+    /// The databases that hold a record. The record is this restore's, or is all that an earlier restore has
+    /// left.
     holders: BTreeMap<u32, Gateways>,
     totals: Totals,
     /// The memory that the keys need, if they must fit beside live data.
     fit: Option<Fit>,
-    /// Whether a record has gone, so that the same command would be refused.
+    /// Whether a record has disappeared, so that repeating the command would be refused instead of resuming.
     has_lost_record: bool,
     /// Whether a request has been too large for a node's memory cap.
     was_too_large: bool,
@@ -120,7 +121,7 @@ impl<'a> Writer<'a> {
         cluster: &mut Cluster,
     ) -> Result<(), String> {
         let (archive, mut fit) = (self.archive, Fit::new(catalog));
-        // An interrupted restore has written the first keys of each database, and they take no more memory.
+        // Skip as many keys as an interrupted restore has written to each database: they take no more memory.
         let mut written = BTreeMap::from_iter(contents.iter().map(|it| (Some(it.index), it.keys)));
         archive.extra_pass("checking", || {
             self.read_all(destinations, cluster.now(), |_, destination, key| {
@@ -153,7 +154,7 @@ impl<'a> Writer<'a> {
         Ok(std::mem::take(&mut self.totals))
     }
 
-    /// Deletes the records.
+    /// Ends the restore by deleting its records.
     pub(super) fn finish(self, cluster: &mut Cluster) -> Result<(), String> {
         self.holders.iter().try_for_each(|(index, gateways)| {
             cluster.call_in(gateways, *index, &[&[b"DEL", RESTORE_KEY]]).map(drop).map_err(|why| {
@@ -196,7 +197,7 @@ impl<'a> Writer<'a> {
             let mut sender = KeySender::new(cluster.credentials());
             let read = self.read_part(part, due.clone(), cluster.now(), &mut |writer, destination, key| {
                 if let Some(fit) = writer.fit.as_ref().filter(|it| it.is_slice_end(sent)) {
-                    // The cluster must have the earlier keys, or it wouldn't count them.
+                    // The earlier keys must have arrived, or the cluster wouldn't count their memory.
                     sender.flush()?;
                     fit.check_slice(cluster)?;
                 }
@@ -274,7 +275,8 @@ impl<'a> Writer<'a> {
         })
     }
 
-    /// Stores a database's first record if it has none. Fails if another restore has been faster.
+    /// Stores a database's first record if it has none. Fails if another restore has begun to fill the
+    /// database.
     fn begin(&mut self, destination: &Destination, cluster: &mut Cluster) -> Result<(), String> {
         let (index, gateways) = (destination.number(), &destination.gateways);
         if self.records.contains_key(&index) {
@@ -299,7 +301,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Updates a database's record if it has one, and fails if that has gone.
+    /// Updates a database's record if it has one. Fails if the record has disappeared from the cluster.
     fn save(&mut self, destination: &Destination, cluster: &mut Cluster) -> Result<(), String> {
         let index = destination.number();
         let Some(text) = self.records.get(&index).map(encode) else { return Ok(()) };
@@ -318,7 +320,7 @@ impl<'a> Writer<'a> {
         })
     }
 
-    /// Makes a database's record say that no key is in, so that the next attempt sends everything again.
+    /// Resets a database's record to no keys written, so that the next attempt sends everything again.
     fn reset(&mut self, destination: &Destination, cluster: &mut Cluster) -> Result<(), String> {
         let began = Tally::new(cluster.now());
         self.records
@@ -327,7 +329,8 @@ impl<'a> Writer<'a> {
         self.save(destination, cluster)
     }
 
-    /// Fails if a database has fewer keys than it was sent, beyond those that have expired since.
+    /// Fails if a database has fewer keys than were sent to it, not counting the keys that have expired
+    /// since.
     fn count(&mut self, destination: &Destination, cluster: &mut Cluster) -> Result<(), String> {
         let index = destination.number();
         let Some(sent) = self.records.get(&index).map(|record| record.keys.clone()) else { return Ok(()) };
@@ -360,7 +363,7 @@ fn encode(record: &Record) -> Vec<u8> {
     serde_json::to_vec(record).expect("it has only texts and numbers")
 }
 
-/// When a key ends: by its own TTL, or with the last field of a hash.
+/// The time at which a key expires: by its own TTL, or with the last field of a hash.
 fn deadline_of(key: &HeldKey) -> Option<UnixMillis> {
     key.expires_at.into_iter().chain(key.value.fields_end()).min()
 }

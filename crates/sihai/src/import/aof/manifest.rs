@@ -6,8 +6,7 @@ use std::path::{Path, PathBuf};
 /// Redis's default name for the directory.
 const DIRECTORY: &str = "appendonlydir";
 
-/// The manifest that `path` stands for: itself, the one in that directory, or the one beside it that lists
-/// it.
+/// Finds the manifest for `path`, which may be the manifest itself, its directory, or a file that it lists.
 pub fn find(path: &Path) -> Result<Option<PathBuf>, String> {
     if path.is_dir() {
         let mut found = manifests_in(path);
@@ -55,7 +54,7 @@ pub fn is_name_of_part(name: &str) -> bool {
 enum Kind {
     Base,
     Incremental,
-    /// Replaced by a rewrite, and about to be deleted.
+    /// A file that a rewrite has replaced, and that Redis is about to delete.
     History,
 }
 
@@ -86,7 +85,7 @@ fn entries(manifest: &Path) -> Result<Vec<(Kind, PathBuf)>, String> {
         .collect()
 }
 
-/// A line is pairs of a name and a value, in any order.
+/// Parses one line of a manifest, which consists of pairs of a name and a value in any order.
 fn entry(line: &str) -> Option<(Kind, String)> {
     let words = split(line)?;
     let value =

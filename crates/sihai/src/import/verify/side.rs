@@ -19,14 +19,14 @@ pub struct Side {
 /// A key as one side has it.
 #[derive(Debug, Default)]
 pub struct Version {
-    /// Its DUMP payload, if it exists.
+    /// The key's DUMP payload, if the key exists.
     pub dump: Option<Vec<u8>>,
     /// Whether DUMP was refused for lack of memory.
     pub is_too_large: bool,
-    /// Its expiry time in Unix milliseconds, if it has one. Old servers tell only the time that is left, so
-    /// it is known only as a range.
+    /// The key's expiry time in Unix milliseconds, if it has one. Old servers report only the remaining TTL,
+    /// so the time is known only as a range.
     pub expires_within: Option<RangeInclusive<u64>>,
-    /// The server's time after it was read.
+    /// The server's time in Unix milliseconds, just after the key's TTL was read.
     pub read_at: u64,
 }
 
@@ -63,7 +63,7 @@ impl Side {
         Ok(((next != b"0").then(|| next.clone()), keys))
     }
 
-    /// Those of the keys that don't exist here.
+    /// Returns the `keys` that don't exist on this server.
     pub fn missing_keys(&mut self, database: u64, keys: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, String> {
         let replies = self.query(database, keys.iter().map(|key| to_command(&[b"EXISTS", key])).collect())?;
         Ok(keys
@@ -97,7 +97,7 @@ impl Side {
         Ok(dumps.into_iter().zip(&replies[1..]).map(version).collect())
     }
 
-    /// Sends reads to a database, and repeats them while the server asks for that.
+    /// Sends reads to a database, and repeats them after a transient error reply.
     fn query(&mut self, database: u64, mut commands: Vec<Command>) -> Result<Vec<Frame>, String> {
         commands.insert(0, to_command(&[b"SELECT", database.to_string().as_bytes()]));
         let Self { connection, address } = self;

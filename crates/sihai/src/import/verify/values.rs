@@ -1,8 +1,8 @@
 //! Decides whether the origin's version of a key and the target's are equal.
 //!
-//! Two servers encode one value differently, so the values are compared after parsing. What each server keeps
-//! for itself doesn't count: the order of a hash or set, the times of a stream's consumers, and the cached
-//! estimate of a HyperLogLog.
+//! Two servers encode one value differently, so the values are compared after parsing. Details that each
+//! server keeps for itself are ignored: the order of a hash or set, a stream's consumers and delivery times,
+//! and the cached estimate of a HyperLogLog.
 
 use super::side::Version;
 use crate::import::deadlines::COPY_POSTPONE_MS;
@@ -25,7 +25,7 @@ pub enum Verdict {
     Equal,
     /// A side has refused to give its value.
     TooLarge,
-    /// They differ, for this reason. The checksum changes whenever one of the two values does.
+    /// The versions differ, for this reason. The checksum changes whenever one of the two values does.
     Differs { checksum: u32, reason: &'static str },
 }
 
@@ -94,7 +94,8 @@ fn is_same_time(
     *original.start() <= copy.end() + TOLERANCE_MS && *copy.start() <= latest + TOLERANCE_MS
 }
 
-/// Removes what may differ between equal values. Returns the expiry times of a hash's fields, in their order.
+/// Clears the details that may differ between equal values. Returns the expiry times of a hash's fields, in
+/// the order of the sorted fields.
 fn normalize(value: &mut Value) -> Vec<Option<UnixMillis>> {
     match value {
         Value::String(bytes) if bytes.starts_with(HYPERLOGLOG_MAGIC) => {

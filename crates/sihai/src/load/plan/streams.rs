@@ -14,7 +14,7 @@ use base::database::streams::{Fields, PendingEntry, StreamId, StreamInfo};
 use keyspace::rdb::{ConsumerValue, GroupValue, StreamValue, Value};
 use std::collections::BTreeSet;
 
-/// The approximate size of a frame, at most. That is room for about 130,000 pending entries.
+/// The approximate maximum size of a frame. That is room for about 130,000 pending entries.
 pub(super) const FRAME_BYTES_MAX: usize = 8 << 20;
 /// One XDEL removes at most this many placeholders.
 const DELETED_IDS_MAX: usize = 4096;
@@ -25,7 +25,7 @@ const SOUGHT_IDS_MAX: usize = 1 << 19;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct StreamPlan {
     info: StreamInfo,
-    /// The number of [`GroupItem`]s in the frame, and of all.
+    /// The number of [`GroupItem`]s in the frame. `items` is their number in the whole stream.
     framed_items: usize,
     items: usize,
 }

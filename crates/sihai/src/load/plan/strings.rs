@@ -1,7 +1,7 @@
 //! Writes a large string without APPEND, which an available database sends to its peers as the whole value.
 //!
-//! A string that such a database has held was written by one command, or grown bit by bit. It is restored in
-//! the same ways: by one SET if a node takes that, and otherwise by BITFIELD.
+//! A string that an available database has held was written by one command, or grown bit by bit. It is
+//! restored in the same ways: by one SET if a node accepts the size, and otherwise by BITFIELD.
 
 use super::{Emit, absolute_ttl, to_command};
 use crate::load::held::HeldValue;
@@ -41,7 +41,7 @@ pub(super) fn emit_bits<E>(name: &[u8], offset: u64, chunk: &[u8], emit: Emit<'_
     let fields = words.chain(rest.iter().map(|byte| (1, i64::from(byte.cast_signed()))));
     let (mut command, mut at, end) = (Vec::new(), offset, offset + chunk.len() as u64);
     for (bytes, number) in fields {
-        // Zeros come from the padding, so only the last field must be written in any case.
+        // BITFIELD pads the string with zeros, so a zero field is skipped unless it is the last.
         if number != 0 || at + bytes == end {
             let field = ["SET".into(), format!("i{}", bytes * 8), (at * 8).to_string(), number.to_string()];
             command.extend(field.map(String::into_bytes));

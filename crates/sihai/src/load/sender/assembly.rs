@@ -1,7 +1,7 @@
 //! Sends the chunks of a large value to its staging key, checks the result, and renames it. A key never gets
 //! its name unless it is complete, with one exception. An available database sends a renamed value, or an
-//! appended string, to its peers as a whole, and under a memory cap may refuse that. The value is then sent
-//! again, under its own name.
+//! appended string, to its peers as a whole. Under a memory cap it may refuse to do so, and the value is then
+//! sent again under its own name.
 
 use super::{Existing, Worker};
 use crate::load::plan::{Assembly, Command, LengthCheck, to_command};
@@ -13,7 +13,8 @@ use std::io;
 /// How many bytes of commands are pipelined before their replies are read.
 const PIPELINE_BYTES: usize = 256 << 10;
 
-/// The reason why the chunks have stopped. The value itself may be unreadable, which a plain message reports.
+/// The reason why sending the chunks has stopped. It converts from a `String`, the error of a value that
+/// can't be read from its temporary file.
 struct Stopped(Failure);
 
 impl From<String> for Stopped {
@@ -58,8 +59,8 @@ impl Worker {
         self.run_step(key, assembly.expiry()).map(drop)
     }
 
-    /// Deletes the staging key, and sends the value under its own name. This step repeats itself after a
-    /// transient failure, because another attempt of the whole batch would take its part for an existing key.
+    /// Deletes the staging key, and sends the value under its own name. This function does its own retries,
+    /// because another attempt of the whole batch would mistake the partial value for an existing key.
     fn assemble_in_place(&mut self, staged: &Assembly<'_>, key: &[u8]) -> Result<(), Failure> {
         let (plan, database) = (staged.plan_in_place().map_err(Failure::permanent)?, self.database);
         let deletion = to_command(&[b"DEL", key]);
@@ -78,7 +79,7 @@ impl Worker {
             plan.assembly.iter().try_for_each(|assembly| worker.complete(assembly, key))
         });
         if result.is_err() && has_part {
-            // If this deletion fails too, the TTL of a staging key removes the part.
+            // If this deletion fails too, the partial value expires by the staging TTL.
             _ = self.call(&deletion);
         }
         result.map_err(|failure| Failure { is_transient: false, ..failure })
@@ -88,7 +89,7 @@ impl Worker {
     fn set_whole(&mut self, string: &Assembly<'_>, key: &[u8]) -> Result<(), Failure> {
         let address = self.target.address.clone();
         let broken = |error| Failure::broken(&address, &error);
-        // A connection with a part of a command must not be used again.
+        // Take the connection out, so that it is dropped if only a part of the command gets sent.
         let mut connection =
             self.connection.take().ok_or_else(|| broken(io::ErrorKind::NotConnected.into()))?;
         let sent = string.emit_set(&mut |bytes| connection.send(bytes).map_err(|it| Stopped(broken(it))));

@@ -7,7 +7,7 @@ use crate::restore::keys::KeySender;
 use crate::restore::long_elements::{LongElements, round_of};
 use std::collections::BTreeMap;
 
-/// One DEL has names of about this many bytes.
+/// One DEL has about this many bytes of key names.
 const DELETION_BYTES: usize = 32 << 10;
 
 impl Writer<'_> {

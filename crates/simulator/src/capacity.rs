@@ -1,33 +1,36 @@
-//! Fills a healthy cluster at the end of a run, as a cache or as a store.
+//! Checks the memory limits: at the end of a run, it fills the healthy cluster as a *cache*, which evicts
+//! keys, or as a *store*, which has the policy `noeviction`.
 //!
-//! No node exceeds its limit by more than a tenth. A cache refuses no write, and empties no shard. A store
-//! refuses writes for good only once the nodes together are nine tenths full, and its status then says so.
+//! No node may exceed its limit by more than a tenth. A cache must refuse no write, and empty no shard. A
+//! store may refuse writes for good only once the nodes together are nine tenths full, and its status must
+//! then say so.
 
 use crate::checkers::Violation;
 use crate::commands::is_out_of_memory;
 use crate::world::{MILLI, OWN_DATABASE, Program, SECOND, World};
 use status::Status;
 
-/// The limit lies this far above what remains after a flush: the digests of available databases.
+/// The room for new keys. `maxmemory` is set this far above the memory that remains after FLUSHALL, which is
+/// the digests of available databases.
 const ROOM_BYTES: u64 = 256 << 10;
 const VALUE_BYTES: usize = 1000;
 
-/// The commands in each host's pipeline.
+/// The number of commands in each host's pipeline.
 const PIPELINE: usize = 12;
 const REPLY_MAX: u64 = 60 * SECOND;
 
-/// How long the balancer may take to make room, and how long it must then rest.
+/// How long the balancer may take to make room. `BALANCED` is how long it must then rest.
 const BALANCE_MAX: u64 = 180 * SECOND;
 const BALANCED: u64 = 5 * SECOND;
 
-/// Checks a cache with this policy, or else a store. Deletes all keys first.
+/// Deletes all keys, and checks the cluster as a cache with this `policy`, or with `None` as a store.
 pub fn check<P: Program>(world: &mut World<P>, policy: Option<&str>) {
     let filled = prepare(world, policy)
         .and_then(|limit| if policy.is_some() { fill_cache(world, limit) } else { fill_store(world, limit) });
     filled.unwrap_or_else(|text| world.report(Violation::new("capacity", text)));
 }
 
-/// Returns the limit.
+/// Flushes all keys, and sets `maxmemory` and the policy. Returns the limit.
 fn prepare<P: Program>(world: &mut World<P>, policy: Option<&str>) -> Result<u64, String> {
     world.stop_inspecting_searches();
     (0..world.host_count()).try_for_each(|host| world.call(host, &["FLUSHALL".into()]).map(drop))?;
@@ -41,7 +44,7 @@ fn prepare<P: Program>(world: &mut World<P>, policy: Option<&str>) -> Result<u64
 }
 
 fn fill_cache<P: Program>(world: &mut World<P>, limit: u64) -> Result<(), String> {
-    // Three times what three replicas of each key allow.
+    // Write three times as much as the cluster can hold with three replicas of each key.
     for _ in 0..ROOM_BYTES as usize / (PIPELINE * VALUE_BYTES) {
         if !write(world, limit)? {
             return Err("a cache has refused a write".into());
@@ -70,7 +73,8 @@ fn fill_store<P: Program>(world: &mut World<P>, limit: u64) -> Result<(), String
         }
         if statuses(world).all(refuses) {
             let used = Vec::from_iter(statuses(world).map(|status| used_bytes(&status)));
-            // A zone with few nodes holds as much as the others.
+            // The sum isn't checked with zones: a zone with few nodes must hold as much as the others, and
+            // fills first.
             let is_used = !world.settings().zones.is_empty()
                 || used.iter().sum::<u64>() * 10 >= limit * used.len() as u64 * 9;
             return is_used

@@ -42,7 +42,7 @@ pub mod locks;
 /// Terms, commit indexes and applied indexes never decrease.
 pub mod logs;
 pub mod long_scripts;
-/// What backups and exports must hold.
+/// Checks that a backup or an export holds the state of one moment.
 mod moments;
 /// A rate limiter, sessions, carts, presence and a bitmap work in an available database.
 pub mod patterns;

@@ -1,8 +1,9 @@
-//! Requests that are drawn from the command table, and the model that says what they must return.
+//! Random requests that are drawn from the command table, and the model that says what they must return.
 //!
-//! A round has a few hot keys of one family in two databases. `generator` draws its requests, with
-//! `arguments` from each command's syntax. `model` executes them one at a time, and `replies` removes what
-//! may differ.
+//! Requests come in *rounds*. A round has a few hot keys in two databases, mostly of one *family* (a type of
+//! value). `generator` draws the round's requests, with `arguments` from each command's syntax. `model`
+//! executes them one at a time, and `replies` removes the parts of a reply that may differ between correct
+//! servers.
 
 mod arguments;
 mod families;
@@ -21,29 +22,30 @@ use keyspace::rdb;
 use resp::Frame;
 use std::fmt;
 
-/// Runs the commands in its arguments, each after its number of words, and returns their replies.
+/// A script that runs several commands and returns their replies. In ARGV, each command follows its number of
+/// words.
 const SCRIPT: &str = "local all, at = {}, 1 while ARGV[at] do \
     all[#all + 1] = redis.pcall(unpack(ARGV, at + 1, at + ARGV[at])) at = at + ARGV[at] + 1 end return all";
 
 /// The keys of a round, and the indexes of its databases.
 #[derive(Clone, Debug)]
 pub struct Keys {
-    /// The start of all its keys, which no other round's have.
+    /// The prefix of the round's keys, which no other round uses.
     pub prefix: String,
-    /// The indexes.
+    /// The indexes of the round's two databases.
     pub databases: [u32; 2],
 }
 
 /// One command.
 #[derive(Clone)]
 pub struct Command {
-    /// Its row in the table.
+    /// The command's entry in the command table.
     pub spec: &'static Spec,
-    /// Its words.
+    /// The command's name and arguments.
     pub args: Vec<Vec<u8>>,
 }
 
-/// Something that takes effect at one moment.
+/// A command, script or transaction, which must take effect atomically.
 #[derive(Clone, Debug)]
 pub enum Action {
     /// A command.
@@ -54,17 +56,18 @@ pub enum Action {
     Transaction(Vec<Action>),
 }
 
-/// An action, and the index that is selected before it.
+/// An action, and the database in which it runs.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// The index.
+    /// The index of the database that is selected before the action.
     pub database: u32,
     /// The action.
     pub action: Action,
 }
 
 impl Keys {
-    /// Those of the round with this number. Some have a hash tag, and so are on one shard.
+    /// Draws the keys of the round with this number. In some rounds they have a hash tag, and so are on one
+    /// shard.
     pub fn draw(rng: &mut base::Rng, round: u64, databases: [u32; 2]) -> Self {
         Self {
             prefix: if rng.chance(1, 4) { format!("{{{round}}}") } else { format!("r{round}:") },
@@ -72,7 +75,7 @@ impl Keys {
         }
     }
 
-    /// The names, which both databases may have.
+    /// The names of the round's keys, which both databases may have.
     pub fn names(&self) -> [String; 3] {
         [1, 2, 3].map(|number| format!("{}{number}", self.prefix))
     }
@@ -90,7 +93,7 @@ impl Command {
         self.args.iter().map(Vec::as_slice).collect()
     }
 
-    /// Whether it changes keys that it doesn't name.
+    /// Whether the command changes keys that it doesn't name, as FLUSHDB and SWAPDB do.
     pub fn changes_databases(&self) -> bool {
         self.spec.id == id::SWAPDB || self.spec.scope == Scope::Cluster && self.spec.is_write()
     }
@@ -103,7 +106,7 @@ impl fmt::Debug for Command {
 }
 
 impl Action {
-    /// Whether any of its commands matches.
+    /// Whether any of the action's commands matches.
     pub fn any(&self, matches: &dyn Fn(&Command) -> bool) -> bool {
         match self {
             Self::Plain(command) => matches(command),
@@ -112,17 +115,17 @@ impl Action {
         }
     }
 
-    /// Whether it may change anything.
+    /// Whether the action has a write command.
     pub fn is_write(&self) -> bool {
         self.any(&|command| command.spec.is_write())
     }
 
-    /// Whether it waits if it finds nothing.
+    /// Whether the action is a blocking command.
     pub fn blocks(&self) -> bool {
         matches!(self, Self::Plain(it) if command::blocking::timeout_ms(it.spec, &it.words()).is_some())
     }
 
-    /// Its key, if it is a WATCH.
+    /// The watched key, if the action is a WATCH.
     pub fn watched_key(&self) -> Option<&[u8]> {
         if let Self::Plain(it) = self
             && it.spec.id == id::WATCH
@@ -133,7 +136,7 @@ impl Action {
         }
     }
 
-    /// Its reply without the parts that may differ between correct servers.
+    /// The action's reply, without the parts that may differ between correct servers.
     pub fn normalize(&self, reply: &Frame) -> Frame {
         match (self, reply) {
             (Self::Plain(command), _) => replies::normalize(command.spec, reply),
@@ -153,7 +156,7 @@ impl Action {
             Self::Script(commands) => {
                 let may_write = |it: &Command| !it.spec.is_readonly() || it.spec.name == "pfcount";
                 let name = if self.any(&may_write) { "EVAL" } else { "EVAL_RO" };
-                // The others stay undeclared.
+                // Only the first command's keys are declared. The other keys stay undeclared.
                 let keys = commands[0].spec.keys(&commands[0].words());
                 let mut args = vec![name.into(), SCRIPT.into(), keys.len().to_string().into()];
                 args.extend(keys.iter().map(|key| key.to_vec()));
@@ -173,8 +176,9 @@ impl Action {
 }
 
 impl Request {
-    /// The commands to send, of which the last gets the action's reply. `selected` is the connection's index,
-    /// if that is known: a needless SELECT would keep a pipeline's commands apart.
+    /// The commands to send, of which the last gets the action's reply. `selected` is the connection's
+    /// database, if that is known. A needless SELECT is left out, because it would keep a pipeline's commands
+    /// apart.
     pub fn encode(&self, selected: &mut Option<u32>) -> Vec<Vec<Vec<u8>>> {
         let mut commands = Vec::new();
         if selected.replace(self.database) != Some(self.database) {

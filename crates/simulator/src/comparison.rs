@@ -1,6 +1,6 @@
 //! Sends the rounds of `commands` to real nodes and to a real Redis, and compares the replies. Several
-//! connections take turns in one order that the seed draws, so both must give the same replies. The model
-//! shares its handlers with the nodes, and can't find a fault in those.
+//! connections take turns in one order that the seed draws, so both servers must give the same replies. This
+//! finds bugs in the commands' handlers, which the model can't find because it shares those handlers.
 
 use crate::commands::{Action, Command, Generator, Keys, Request, render};
 use base::Rng;
@@ -35,7 +35,7 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// Connects to servers, which must be empty: the rounds flush and swap databases.
+    /// Connects to the servers, which must be empty: the rounds flush and swap databases.
     pub fn connect(nodes: &[String], redis: &str) -> io::Result<Self> {
         let open = |address: &str| {
             let failed = |error| io::Error::other(format!("{address}: {error}"));
@@ -132,7 +132,7 @@ fn send(connection: &mut Connection, pipeline: &[Request]) -> io::Result<Vec<Fra
     Ok(pipeline.iter().zip(ends).map(|(it, end)| it.action.normalize(&replies[end])).collect())
 }
 
-/// Whether it has a form that Valkey has added, and Redis refuses.
+/// Whether a command has a form that Valkey has added, and that Redis refuses.
 fn is_from_valkey(Command { spec, args }: &Command) -> bool {
     args.iter().any(|arg| matches!(&arg[..], b"BYPOLYGON" | b"NOSCORES"))
         || spec.name == "bitcount" && args.len() == 3

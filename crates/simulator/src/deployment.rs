@@ -17,7 +17,7 @@ pub fn draw(seed: u64) -> Settings {
     (settings.hosts, settings.clients) = (pick(rng, &HOSTS), rng.between(2, 5) as usize);
     (settings.inspects, settings.engines) = (true, [].into());
     if matches!(settings.hosts, 1 | 3) && rng.chance(1, 2) {
-        // Only the times that would outlast a run stay short.
+        // Use the default configuration. Only the times that would outlast a run stay short.
         let Config { delta_lifetime_max, handover_time_max, backup_idle_interval, version, .. } =
             settings.config;
         settings.config = Config {
@@ -57,7 +57,8 @@ pub fn draw(seed: u64) -> Settings {
     if settings.disk_slowness > 1 {
         settings.config.append_bytes_max = settings.config.append_bytes_max.max(4_000);
     }
-    // A gateway's clients share three pieces per round trip. With tiny ones, a write would take a minute.
+    // A gateway's clients share three upload pieces per round trip. With tiny pieces, a write would take a
+    // minute.
     if settings.distance == Distance::REGIONS {
         settings.config.piece_bytes = settings.config.piece_bytes.max(32);
     }
@@ -68,7 +69,7 @@ pub fn draw(seed: u64) -> Settings {
     if settings.workloads.maxmemory {
         settings.clients = 0;
     }
-    // A replaced node would take its local databases along.
+    // Nodes aren't replaced in runs with local databases, which would be lost with their node.
     settings.config.seeds.dead_node_timeout_ms.take_if(|_| settings.workloads.local);
     if settings.config.pipeline_order == PipelineOrder::Shard
         && (settings.workloads.pipelines || settings.workloads.commands)
@@ -80,7 +81,7 @@ pub fn draw(seed: u64) -> Settings {
         value_bytes_min: pick(rng, &[1, 1, 12]),
         queue_bytes: pick(rng, &[16 << 10, 4 << 20]),
     });
-    // The checkers of prompt replies skip lossy runs.
+    // These limits delay replies, so they are set only in lossy runs, which the checkers of reply times skip.
     if settings.lossy && settings.config.value_cache.is_some() {
         settings.config.reserved_value_bytes_max = pick(rng, &[4, 100, u64::MAX]);
     }
@@ -90,7 +91,7 @@ pub fn draw(seed: u64) -> Settings {
     if settings.lossy && rng.chance(1, 3) {
         settings.config.budget_bytes = Some(pick(rng, &[32, 240, 16_000]));
     }
-    // In shard order, a command with others behind it can't be repeated.
+    // Under `pipeline-order shard`, a starved command can't be repeated once later commands follow it.
     settings.config.starves_entries =
         settings.lossy && settings.config.pipeline_order != PipelineOrder::Shard && rng.chance(1, 3);
     settings
@@ -105,9 +106,9 @@ fn with_unusual_settings(mut settings: Settings, rng: &mut Rng) -> Settings {
     let scale = pick(rng, &[1, 8, 16]);
     settings.config.log_bytes_max *= scale;
     settings.segment_bytes *= scale;
-    // Short enough for most faults to outlast it.
+    // The timeout for dead nodes is short enough for most faults to outlast it.
     settings.config.seeds.dead_node_timeout_ms = rng.chance(1, 3).then(|| rng.between(1_000, 2_500));
-    // With none, a group that nothing wakes is never looked at.
+    // With 0, a node never visits an idle group, so a missing wake-up shows.
     if rng.chance(3, 5) {
         settings.config.idle_groups_per_tick = 0;
     }

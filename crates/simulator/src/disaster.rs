@@ -1,5 +1,6 @@
-//! A run that loses a majority for good: transfers over shards, a power failure of all hosts, a recovery from
-//! the disks of some, and then empty hosts that join. The new cluster must serve, and match the plan.
+//! A run that loses a majority for good. Clients send transfers across shards, and the power of all hosts
+//! fails. The cluster is recovered from the disks of some hosts, and empty hosts join it. The new cluster
+//! must serve, and its data must match the recovery's plan.
 
 use crate::checkers::Violation;
 use crate::checkers::recovery::{self, Torn, Transfer, balance_key, receipt_key};
@@ -17,7 +18,7 @@ const WAIT_MAX: u64 = 30 * SECOND;
 /// Within this time, a healthy follower has an acknowledged write on its disk.
 const REPLICATION_MAX: u64 = SECOND;
 
-/// What happens to a cluster.
+/// The scenario of a run that loses a majority.
 #[derive(Clone, Debug)]
 pub struct Disaster {
     /// The cluster, without clients of its own.
@@ -26,7 +27,7 @@ pub struct Disaster {
     pub faults: Vec<PlannedFault>,
     /// When the power fails.
     pub at: u64,
-    /// The hosts whose disks survive. The first is recovered.
+    /// The hosts whose disks survive. The first host becomes the recovered node.
     pub survivors: Vec<Survivor>,
     /// The number of bits that flip on the first survivor's first disk.
     pub flipped_bits: u64,
@@ -39,7 +40,7 @@ pub struct Disaster {
 /// A host whose disks survive.
 #[derive(Clone, Copy, Debug)]
 pub enum Survivor {
-    /// This one.
+    /// The host with this index.
     Host(usize),
     /// The last leader of shard 1.
     Leader,
@@ -59,7 +60,7 @@ pub struct Aftermath {
 }
 
 impl Disaster {
-    /// Runs it. The error says which step has failed, with the last lines of the log.
+    /// Runs the scenario. The error says which step has failed, with the last lines of the log.
     pub fn run(&self) -> Result<Aftermath, String> {
         let mut world = World::<Node>::new(self.settings.clone(), Injector::new(self.faults.clone()));
         self.run_in(&mut world).map_err(|why| {
@@ -167,7 +168,8 @@ fn wait_ready(world: &mut World<Node>) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns the last reply. Only `LOADING`, with which a new node awaits its initial sync, is retried.
+/// Sends commands, and returns the last reply. Only `LOADING` is retried, which a new node answers during its
+/// initial sync.
 fn call(world: &mut World<Node>, host: usize, commands: &[&str]) -> Result<Frame, String> {
     let commands: Vec<String> = commands.iter().map(|command| command.to_string()).collect();
     let (deadline, mut request) = (world.now() + WAIT_MAX, world.request(host, &commands));
@@ -183,7 +185,7 @@ fn call(world: &mut World<Node>, host: usize, commands: &[&str]) -> Result<Frame
     Err(format!("{commands:?} got no reply"))
 }
 
-/// All keys of database 0, with their numbers.
+/// All keys of database 0, with their integer values.
 fn read_all(world: &mut World<Node>, host: usize) -> Result<BTreeMap<String, i64>, String> {
     let texts = |reply: Frame| -> Vec<String> {
         let text =

@@ -1,17 +1,17 @@
-//! Silent divergence is found by the next comparison, and mended by a rebuild. A value changes on its way to
-//! one host, which no checksum of Raft or storage can notice.
+//! Checks that SIHAI VERIFY finds silently diverged replicas, and that SIHAI REBUILD repairs them. The check
+//! changes a value on its way to one host, which no checksum of Raft or storage can notice.
 
 use crate::checkers::Violation;
 use crate::world::{MILLI, OWN_DATABASE, Program, SECOND, World};
 use base::GroupId;
 use resp::Frame;
 
-/// The value, and what it becomes.
+/// The value that is written, and the value that it becomes on its way to the victim.
 const TAMPERING: (&str, &str) = ("sent-as-this", "read-as-that");
 /// The time allowed for each step.
 const STEP_MAX: u64 = 30 * SECOND;
 
-/// Runs on a healthy cluster without load.
+/// Runs the check against the host `victim`. The cluster must be healthy and without load.
 pub fn check<P: Program>(world: &mut World<P>, victim: usize) {
     if let Err(text) = diverge_and_repair(world, victim) {
         world.report(Violation::new("comparison", text));
@@ -21,7 +21,8 @@ pub fn check<P: Program>(world: &mut World<P>, victim: usize) {
 fn diverge_and_repair<P: Program>(world: &mut World<P>, victim: usize) -> Result<(), String> {
     world.set_tampering(Some((victim, TAMPERING)));
     for key in 0..8 {
-        // Through the victim, so that only its followers' entries are changed.
+        // The write goes through the victim, so that only the entries that it receives as a follower are
+        // changed.
         world.call(
             victim,
             &[format!("SELECT {OWN_DATABASE}"), format!("SET tampered{key} {}", TAMPERING.0)],
@@ -54,7 +55,7 @@ fn diverge_and_repair<P: Program>(world: &mut World<P>, victim: usize) -> Result
     }
 }
 
-/// Has the cluster compare its replicas, and checks the result. Returns the groups that really differ.
+/// Runs SIHAI VERIFY, and checks its result. Returns the groups whose replicas really differ.
 fn compare<P: Program>(world: &mut World<P>, host: usize) -> Result<Vec<GroupId>, String> {
     wait(world, "the replicas converge", |world| world.unconverged().is_empty())?;
     let diverged = world.diverged_groups();

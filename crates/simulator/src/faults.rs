@@ -28,7 +28,7 @@ pub enum Fault {
     KillDuringRepair(usize),
     /// This process is shut down gracefully, and restarts when the fault ends.
     ShutDown(usize),
-    /// As `ShutDown`, and it restarts with this release.
+    /// As `ShutDown`, and the process restarts with this release instead of the previous one.
     Upgrade(usize),
     /// These processes are paused until the fault ends. With `true`, the pause falls between a turn and its
     /// effects.
@@ -163,7 +163,7 @@ pub struct Injector {
     last_hit_term: BTreeMap<GroupId, Term>,
     /// When a fault last began or ended.
     changed_at: u64,
-    /// When one last ended.
+    /// When a fault last ended.
     ended_at: Option<u64>,
     stopped: bool,
 }
@@ -205,13 +205,14 @@ impl Injector {
         self.injected
     }
 
-    /// The start of the only active fault, if there is one and no other has preceded it closely.
+    /// The start time of the active fault, if it is the only one and no other fault has ended shortly before
+    /// it.
     pub(crate) fn sole_fault_since(&self) -> Option<u64> {
         let is_apart = self.ended_at.is_none_or(|at| at + DETECTION_TIME <= self.changed_at);
         (self.active.iter().flatten().count() == 1 && is_apart).then_some(self.changed_at)
     }
 
-    /// The time since which the faults have been the same, if they leave every group a quorum.
+    /// The time since which the active faults have been unchanged, if they leave every group a quorum.
     pub(crate) fn quorums_kept_since(&self, hosts: usize) -> Option<u64> {
         let mut active = self.active.iter().flatten();
         let are_kept = match active.next() {

@@ -166,28 +166,28 @@ impl fmt::Debug for Reply {
 pub enum Outcome {
     /// No reply yet.
     Pending,
-    /// It was executed, with this reply.
+    /// The command was executed, with this reply.
     Done(Reply),
-    /// It was not executed: NOQUORUM, TRYAGAIN, LOADING, or it never left the client.
+    /// The command was not executed: NOQUORUM, TRYAGAIN, LOADING, or it never left the client.
     Rejected,
-    /// It may or may not have been executed: UNKNOWN, a broken connection, or a client timeout.
+    /// The command may or may not have been executed: UNKNOWN, a broken connection, or a client timeout.
     Unknown,
 }
 
 /// One command, with its times and outcome.
 #[derive(Clone, Debug)]
 pub struct Operation<A> {
-    /// The client that sent it.
+    /// The client that sent the command.
     pub client: usize,
     /// The command.
     pub action: A,
-    /// When it was sent.
+    /// When the command was sent.
     pub called: u64,
-    /// When its outcome was recorded.
+    /// When the outcome was recorded.
     pub returned: u64,
-    /// Its outcome.
+    /// The command's outcome.
     pub outcome: Outcome,
-    /// The index, in the same list, of its predecessor in the pipeline on the same keys.
+    /// The index, in the same list, of the previous command on the same keys in the same pipeline.
     pub after: Option<usize>,
 }
 
@@ -338,11 +338,11 @@ pub enum MicroOp {
 /// The outcome of a transaction or PUBLISH, without its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// It was executed and acknowledged.
+    /// The request was executed and acknowledged.
     Done,
-    /// It was not executed, or never started.
+    /// The request was not executed, or never started.
     Rejected,
-    /// It may or may not have been executed.
+    /// The request may or may not have been executed.
     Unknown,
 }
 
@@ -432,15 +432,16 @@ pub struct LossWindow {
     pub until: u64,
 }
 
-/// A time in which all wall clocks were wrong.
+/// A period in which all wall clocks were wrong.
 #[derive(Clone, Copy, Debug)]
 pub struct WrongClocks {
-    /// Its end.
+    /// The end of the period.
     pub until: u64,
-    /// Whether they were ahead, or else behind.
+    /// True if the clocks were ahead, false if they were behind.
     pub are_ahead: bool,
-    /// Its start, if they were behind by less than the cluster was once down. That looks like the correction
-    /// of clocks that were ahead since its restart, so shards follow them (decision 4).
+    /// The start of the period, if the shards believed the wrong clocks. They do so if the clocks were behind
+    /// by less than the cluster was once down, because that looks like the correction of clocks that were
+    /// ahead since the restart (decision 4).
     pub believed_since: Option<u64>,
 }
 
@@ -455,7 +456,7 @@ pub struct History {
     pub counter_read: Option<Reply>,
     /// The APPENDs of unique fragments to the key that all clients share.
     pub fragments: Vec<Operation<Vec<u8>>>,
-    /// The final GET of that key.
+    /// The final GET of the key with the fragments.
     pub fragments_read: Option<Reply>,
     /// The write-once keys, indexed by their number.
     pub write_once: Vec<WriteOnceKey>,
@@ -467,8 +468,8 @@ pub struct History {
     pub clock_errors: clock_errors::ClockErrors,
     /// The pauses in which a host's monotonic clock may have stood still, in the order of their beginnings.
     pub still_clocks: Vec<std::ops::Range<u64>>,
-    /// Whether a few bytes fill a node's window for input. Any command that arrives in two segments may then
-    /// wait for other clients' commands.
+    /// Whether a node's budget for input is so small that a few bytes fill it. Any command that arrives in
+    /// two segments may then wait for other clients' commands.
     pub has_tiny_windows: bool,
     /// The completed SCAN and KEYS iterations.
     pub scans: Vec<Scan>,
@@ -497,7 +498,7 @@ pub struct History {
     pub leased: Vec<(u64, usize)>,
     /// The available database.
     pub available: AvailableHistory,
-    /// The everyday patterns in another.
+    /// The everyday patterns in an available database.
     pub patterns: patterns::Patterns,
     /// Pub/sub and client-side caching.
     pub pubsub: PubSubHistory,
@@ -527,7 +528,7 @@ pub struct History {
     pub replication: Option<exports::Replication>,
     /// When a shard last got a new leader.
     pub elected_at: u64,
-    /// The earlier cluster version, while some node still has it.
+    /// The previous release's cluster version, until every node has the current version.
     pub old_version: Option<u32>,
     /// The continuous backup.
     pub backups: backups::Backups,
@@ -535,11 +536,11 @@ pub struct History {
     pub wrong_clocks: Option<WrongClocks>,
     /// The time since which all faults and their after-effects are over.
     pub healthy_since: Option<u64>,
-    /// Wake-ups aren't timed before this, even in a healthy cluster.
+    /// Wake-ups of blocked clients aren't timed before this time, even in a healthy cluster.
     pub wakeups_timed_since: u64,
     /// When shards were split, in order.
     pub split_times: Vec<u64>,
-    /// The first error since then that only faults would excuse.
+    /// The first error since `healthy_since` that only faults would excuse.
     pub unexcused_error: Option<String>,
     /// The number of commands sent.
     pub commands: u64,

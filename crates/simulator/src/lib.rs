@@ -2,6 +2,10 @@
 //! networks, disks and clocks, and injects partitions, torn writes, pauses and clock jumps. All randomness
 //! comes from one seed, so equal seeds give bit-identical runs.
 //!
+//! The entry points are `run::run_world`, for the faults that a seed draws, and `run::run_plan` and
+//! `run::run_script`, for a scenario's own faults. All times are simulated nanoseconds, unless a name says
+//! otherwise. A simulation must never read a real clock or system randomness.
+//!
 //! In reading order:
 //! - [`run`]: the phases of one run, in the [`deployment`] that its seed draws.
 //! - [`world`]: the discrete-event simulation of hosts, links, disks and clocks.

@@ -17,7 +17,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-/// The server's allocator. With the system's, about a tenth fewer seeds would fit into the same time.
+/// The same allocator as the server's. With the system allocator, about a tenth fewer seeds would fit into
+/// the same time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -38,14 +38,15 @@ const READS_MAX: u64 = 20 * SECOND;
 const CONVERGENCE_MAX: u64 = 10 * SECOND;
 /// The time allowed for the replicas of available databases to converge once writes have stopped.
 const AGREEMENT_MAX: u64 = 10 * SECOND;
-/// A leader reports within this time that its shard's time is ahead.
+/// The time within which a leader reports that its shard's time is ahead.
 const STEADY: u64 = 4 * SECOND;
-/// The time allowed for the balancer to stop once the load has, and how long it must then rest.
+/// The time allowed for the balancer to stop after the load. `BALANCED` is how long it must then rest.
 const BALANCE_MAX: u64 = 40 * SECOND;
 const BALANCED: u64 = 4 * SECOND;
-/// Longer than the pause between two transfers of a leadership.
+/// How long the leaders must stay unchanged. It exceeds the pause between two transfers of a leadership.
 const LEADERS_REST: u64 = 4 * SECOND;
-/// After a fault, a group elects a leader, follows the primary, and may have to leave it again.
+/// The most changes of one group's leader after a fault. The group elects a leader, moves the leadership to
+/// the primary, and may have to move it away again.
 const LEADER_CHANGES_MAX: usize = 4;
 /// The time allowed for a continuous backup to catch up.
 const BACKUP_MAX: u64 = 20 * SECOND;
@@ -140,7 +141,7 @@ pub fn settings(seed: u64) -> Settings {
         // Small, so that commands travel to short lists, and short scripts move to a worker.
         round_trip_bytes: if seed % 4 < 2 { 16 } else { 64 << 10 },
         inline_instructions_max: if seed % 5 == 2 { 700 } else { 1_000_000 },
-        // Small, so that all operations are forked, or those on collections.
+        // Small, so that all operations run on forks, or all operations on collections.
         inline_work_bytes_max: match seed % 11 {
             9 => 48,
             10 => 0,
@@ -206,9 +207,9 @@ pub fn with_balancer(mut settings: Settings) -> Settings {
 /// Adapts the settings to what their style of faults needs.
 pub fn for_style(mut settings: Settings) -> Settings {
     match settings.style {
-        // In proportion to the cost of a command under overload.
+        // The admission limits are scaled to the high cost of a command under a simulated overload.
         Style::GreyFailures => settings.config.admission = AdmissionLimits { min: 16, idle: 32, max: 256 },
-        // Their checkers rely on a majority of the clocks.
+        // The checkers of these workloads rely on a majority of correct clocks.
         Style::AllClocks => {
             settings.workloads = WorkloadSet { leases: false, backups: false, ..settings.workloads }
         }
@@ -347,7 +348,7 @@ fn heal_and_check<P: Program>(world: &mut World<P>) {
             check(world).unwrap_or_else(|violation| world.report(violation));
         }
     }
-    // A full node would refuse the value.
+    // This check is skipped under `maxmemory`, because a full node would refuse its value.
     let budget = world.settings().config.budget_bytes.filter(|_| !world.settings().workloads.maxmemory);
     if let Some(bytes) = budget.filter(|_| world.violations().is_empty()) {
         world
@@ -362,7 +363,7 @@ fn heal_and_check<P: Program>(world: &mut World<P>) {
 /// Runs at most one of the checks that leave the cluster unfit for the others.
 fn check_destructively<P: Program>(world: &mut World<P>) {
     let Settings { seed, hosts, workloads, lossy, ref engines, .. } = *world.settings();
-    // A backup could take the changed value from the victim, and a full node would refuse it.
+    // A backup could copy the tampered value from the victim, and a full node would refuse that value.
     if workloads.backups || workloads.maxmemory {
         return;
     }

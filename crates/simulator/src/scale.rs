@@ -11,7 +11,8 @@ use node::{Config, Node};
 const FORMATION_MAX: u64 = 300 * SECOND;
 /// The time over which the traffic is counted.
 const MEASURED_SECONDS: u64 = 2;
-/// One check of a node's invariants walks over all shards.
+/// The number of turns between two checks of a node's invariants. It is high, because a check walks all
+/// shards.
 const CHECKED_TURNS: u64 = 100_000;
 
 /// Runs the cluster. Also returns the messages and bytes that each idle host sends in a second.

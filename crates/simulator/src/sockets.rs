@@ -1,5 +1,5 @@
-//! Runs the simulated clients against real nodes, so that the same checkers judge real processes. Something
-//! else injects the faults, and says when they are over.
+//! Runs the simulated clients against real nodes, so that the same checkers judge real processes. The caller
+//! injects the faults, and says when they are over.
 #![expect(clippy::disallowed_methods, reason = "this driver has real sockets and a real clock")]
 
 use crate::checkers::{self, Violation};
@@ -15,7 +15,7 @@ const BASE_CLIENTS: usize = 8;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 /// The time allowed for every client to succeed after the faults, and for the final reads.
 const PHASE_MAX: u64 = 60 * SECOND;
-/// The time for commands from before the recovery to complete, and that of the load after it.
+/// The time allowed for commands from before the recovery to complete. `HEALTHY_LOAD` is the load after that.
 const DRAIN: u64 = 6 * SECOND;
 const HEALTHY_LOAD: u64 = 3 * SECOND;
 
@@ -27,7 +27,7 @@ pub struct Clients {
     addresses: Vec<SocketAddr>,
     started: Instant,
     open: BTreeMap<usize, TcpStream>,
-    /// Connections that their clients have given up, with what has arrived on them since.
+    /// Connections that their clients have closed, with the bytes that have arrived on them since.
     abandoned: Vec<(usize, TcpStream, Vec<u8>)>,
     /// The time, the client and the token of each timer.
     timers: BTreeSet<(u64, usize, u64)>,
@@ -89,7 +89,7 @@ impl Clients {
         self.started.elapsed().as_nanos() as u64
     }
 
-    /// Returns whether `done` has held within that time.
+    /// Runs the clients until `done` holds. Returns false if that takes longer than `at_most`.
     fn run_until(&mut self, at_most: u64, done: impl Fn(&Workload) -> bool) -> bool {
         let end = self.now().saturating_add(at_most);
         while !done(&self.workload) && self.workload.violations.is_empty() {
@@ -132,8 +132,8 @@ impl Clients {
             for effect in std::mem::take(&mut self.effects) {
                 match effect {
                     ClientEffect::Connect { client, host } => self.connect(client, host),
-                    // Requests fit into the socket's buffer. If one doesn't, or the peer is gone, a read
-                    // notices.
+                    // Requests fit into the socket's buffer. After a failed write, the next read notices the
+                    // shutdown.
                     ClientEffect::Send { client, bytes, .. } => {
                         if let Some(mut stream) = self.open.get(&client)
                             && stream.write_all(&bytes).is_err()

@@ -1,5 +1,6 @@
-//! Takes the status at its word at the end of a run: while it says that a node may fail, one is killed, and
-//! every shard must go on serving. Otherwise a dead node is removed, as an operator would do.
+//! Checks the status's claims of fault tolerance at the end of a run. While the status says that a node may
+//! fail, a node is killed, and every shard must go on serving. Otherwise a dead node is removed, as an
+//! operator would do.
 
 use crate::checkers::Violation;
 use crate::world::{OWN_DATABASE, Program, SECOND, World};
@@ -8,14 +9,14 @@ use status::health::{Assessment, PeerReports};
 use status::json::Report;
 
 const STEPS: usize = 5;
-/// A kill is noticed within this time, and a small replica rebuilt.
+/// Within this time, the cluster notices a kill and rebuilds a small replica.
 const SETTLE: u64 = 3 * SECOND;
 const FAILOVER_MAX: u64 = 20 * SECOND;
 
-/// The words with which the status promises that.
+/// The phrases with which the status promises that a node may fail.
 const PROMISES: [&str; 2] = ["may fail", "could still lose one more"];
 
-/// Leaves some hosts dead.
+/// Runs the check. It leaves some hosts dead.
 pub(crate) fn check<P: Program>(world: &mut World<P>) {
     let rng = &mut Rng::new(world.settings().seed ^ 0x701e);
     let (mut alive, mut dead) = (Vec::from_iter(0..world.host_count()), Vec::new());
@@ -31,7 +32,7 @@ pub(crate) fn check<P: Program>(world: &mut World<P>) {
             let victim = alive.swap_remove(rng.below(alive.len() as u64) as usize);
             world.kill(victim);
             dead.push(victim);
-            // It writes to every shard.
+            // FLUSHDB writes to every shard.
             let commands = [format!("SELECT {OWN_DATABASE}"), "FLUSHDB".into()];
             if !world.wait(FAILOVER_MAX, SECOND, |world| world.call(alive[0], &commands).is_ok()) {
                 let text =
@@ -40,7 +41,7 @@ pub(crate) fn check<P: Program>(world: &mut World<P>) {
             }
         } else {
             let Some(host) = dead.pop() else { return };
-            // It is refused if too few nodes would remain.
+            // The removal is refused if too few nodes would remain.
             let _ = world.call(alive[0], &[format!("SIHAI REMOVE NODE {}", world.node_on(host).0)]);
         }
         world.run_until(world.now() + SETTLE);

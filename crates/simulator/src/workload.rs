@@ -74,7 +74,7 @@ use resp::Frame;
 /// The longest allowed wait for a reply: the 5 s request timeout, plus clock drift and the round trip.
 pub const REPLY_MAX: u64 = 6_000 * MILLI;
 
-/// The same where writes are split into pieces: those don't time out while they make progress.
+/// The longest allowed wait for a reply in runs with uploads, which don't time out while they progress.
 pub const SPLIT_REPLY_MAX: u64 = 30_000 * MILLI;
 
 const MILLI: u64 = 1_000_000;

@@ -2,8 +2,8 @@
 //! `World::run_until` processes one queue of timed events. All randomness derives from the seed, with one
 //! generator per concern, so that a change in one concern doesn't perturb the others.
 //!
-//! It never reads a real clock or system randomness, and inspects a node's state only for checks and to
-//! target faults.
+//! The simulation never reads a real clock or system randomness, and inspects a node's state only for checks
+//! and to target faults.
 
 /// The store of the continuous backup.
 mod archive;
@@ -13,7 +13,7 @@ mod attached;
 pub mod clock;
 /// Client connections.
 mod connections;
-/// The last copy of damaged data.
+/// Checks that a node never destroys the last copy of damaged data.
 mod damage;
 /// A disk that can fake an fsync.
 pub mod disk;
@@ -39,9 +39,9 @@ mod inspection;
 mod joins;
 /// Peer links and partitions.
 mod links;
-/// Commands outside the workload, and recovery.
+/// An operator's commands outside the workload, and recovery from a lost majority.
 mod operator;
-/// The kinds of past, and upgrades.
+/// The events before a run, such as a restore, and rolling upgrades.
 mod past;
 /// The interface of the simulated program.
 pub mod program;
@@ -53,8 +53,9 @@ mod removal;
 mod restore;
 /// A rolling restart under searches.
 mod rollout;
-/// The hash of all node inputs and effects.
+/// Checks a node's memory budget for clients that don't read.
 mod stalled_readers;
+/// The hash of all node inputs and effects.
 mod trace;
 
 use crate::checkers::Violation;
@@ -108,11 +109,12 @@ pub struct Settings {
     pub distance: Distance,
     /// The factor by which the usual write of a healthy disk is slower than on a fast SSD.
     pub disk_slowness: u64,
-    /// A node takes a turn at most this often, in nanoseconds. On a busy machine, many inputs meet in one.
+    /// A node takes a turn at most this often, in nanoseconds. On a busy machine, one turn handles many
+    /// inputs.
     pub turn_period: u64,
     /// Whether the monotonic clock of a paused host stands still, as in a paused virtual machine.
     pub has_still_clocks: bool,
-    /// What has happened to the cluster before.
+    /// The cluster's history before the workloads and faults.
     pub past: Past,
     /// The number of base clients.
     pub clients: usize,
@@ -128,13 +130,14 @@ pub struct Settings {
     pub segment_bytes: u64,
     /// The dominant kind of fault.
     pub style: Style,
-    /// True to check the nodes' verdicts with commands of its own, and to end with a comparison of replicas.
+    /// True to check the nodes' health verdicts with extra commands, and to end with a destructive check,
+    /// such as a diverged replica.
     pub inspects: bool,
     /// The driver bugs to inject.
     pub bugs: Bugs,
     /// True to print the log as the run proceeds.
     pub verbose: bool,
-    /// The share of loads and spills that may outlast a commit.
+    /// The percentage of loads and spills of cold values that may take longer than a commit.
     pub slow_value_tasks_percent: u64,
     /// A client whose traffic is logged.
     pub traced_client: Option<usize>,
@@ -238,7 +241,7 @@ enum Event {
     Compare,
     /// A slow client has read its replies.
     Drained { host: usize, client: ClientId },
-    /// A host polls the link of another, whose copy has dialed it at the time `since`.
+    /// The host `judge` polls its link to `original`, because a copy of `original` has dialed it at `since`.
     Challenge { judge: usize, original: usize, since: u64, challenge: node::challenge::Challenge },
     /// The clients of an overload read and send.
     Flood,
@@ -281,10 +284,10 @@ pub struct World<P: Program> {
     splits: Splits,
     /// The nodes' own invariants are checked at one turn in this many.
     pub checked_turns: u64,
-    /// While it is set, counts the messages and the bytes that each host sends to its peers.
+    /// While this is set, it counts the messages and the bytes that each host sends to its peers.
     pub traffic: Option<Vec<(u64, u64)>>,
     digests: Digests,
-    /// Whether replicas were made to differ, so that their digests may.
+    /// Whether replicas were made to differ on purpose, so that their digests aren't compared.
     is_tampered: bool,
     export: Option<exports::PendingExport>,
     /// The attached Redis.

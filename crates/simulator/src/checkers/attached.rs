@@ -1,5 +1,6 @@
-//! An attached Redis can execute every command that it is sent, and ends with the same data as its node. One
-//! keyspace stands in for it. Like a real replica, it expires nothing by itself.
+//! Checks the change stream: an attached Redis replica can execute every command that it is sent, and ends
+//! with the same data as its node. A `Keyspace` stands in for Redis. Like a real replica, it expires nothing
+//! by itself.
 
 use super::Violation;
 use super::exports::read_keys;
@@ -14,10 +15,11 @@ use keyspace::rdb::{self, Value};
 use resp::{Frame, Protocol, Writer};
 use std::collections::BTreeSet;
 
-/// An earlier deadline may pass between the export and the stream's end, by some clock of the run.
+/// A key with an earlier deadline than this may expire between the export and the end of the stream, by some
+/// clock of the run. Such a key may be missing in the replica.
 const SOON: UnixMillis = UnixMillis(EPOCH_MS + 2 * 86_400_000);
 
-/// Replays the last link, and compares the result with the export.
+/// Replays the stream of the replica's last link, and compares the result with the export.
 pub fn check(history: &History) -> Vec<Violation> {
     let failure = history.replication.as_ref().and_then(|it| compare(it).err());
     failure.map(|text| Violation::new("attached", text)).into_iter().collect()
@@ -54,7 +56,8 @@ fn args_of(command: &Frame) -> Vec<&[u8]> {
 /// A value and its deadline.
 type Content = (Value, Option<UnixMillis>);
 
-/// Whether expiry alone can have made `found` of this content.
+/// Whether expiry alone can have turned the exported content into the content that was `found` in the
+/// replica.
 fn may_expire_to((value, deadline): &Content, found: Option<&Content>) -> bool {
     let is_soon = |deadline: Option<UnixMillis>| deadline.is_some_and(|at| at < SOON);
     match (value, found) {
@@ -116,8 +119,9 @@ impl Redis {
     }
 }
 
-/// Removes the order of hashes, and the times that a replica takes from its own clock. It also removes the
-/// nameless consumer of released entries once that has none: a replica keeps it, but an export lacks it.
+/// Removes the order of sets and hashes, and the times that a replica takes from its own clock. Also removes
+/// the nameless consumer of released stream entries, once it has no entries left: a replica keeps that
+/// consumer, but an export lacks it.
 fn normalize(mut value: Value) -> Value {
     match &mut value {
         Value::Set(members) => members.sort(),

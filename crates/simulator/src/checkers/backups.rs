@@ -1,7 +1,8 @@
 //! Backups: every moment that the store offers can be restored, and is the cluster's state at the instant of
 //! its mark.
 //!
-//! The same must hold for every time that the catalog calls restorable, although its mark may not be stored.
+//! A restore to any time that the catalog calls restorable must also give the state at that time, even if the
+//! mark of that time isn't stored.
 
 use super::Violation;
 use super::moments::{self, Moment};
@@ -36,7 +37,7 @@ fn restore_all(backups: &Backups) -> Result<Vec<Moment>, String> {
     }
     for (claimed, stored) in backups.claims.iter().filter(|(claimed, stored)| Some(**claimed) != **stored) {
         let stored = stored.ok_or(format!("{} was called restorable, and nothing was", claimed.0))?;
-        // Retention may have deleted it since.
+        // Retention may have deleted the stored moment since the claim.
         if let Some((_, mut moment)) = moments.iter().find(|(time, _)| *time == stored).cloned() {
             moment.taken =
                 backups.marks.get(claimed).ok_or("no node has taken a mark that was reported")?.clone();

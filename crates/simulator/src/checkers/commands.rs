@@ -1,4 +1,5 @@
-//! The replies and the final state of each round fit one serial order of its requests, in the model.
+//! Checks the `commands` workload: the replies and the final state of each round must fit one serial order of
+//! its requests, as the model executes them.
 //!
 //! The order respects real time and each pipeline, whose consecutive reads may swap. A request with an
 //! unknown outcome takes effect at any later time, or never. An EXEC may abort needlessly, but never commits
@@ -27,7 +28,8 @@ pub fn check(history: &History) -> Vec<Violation> {
 
 /// Checks one round. The error lists its requests, and the longest order that fits.
 pub fn check_round(round: &Round) -> Result<(), String> {
-    // Such a pop may be undone by a requeue, which the checker of queues knows about.
+    // Skip rounds with a blocking pop whose outcome is unknown. A requeue may undo that pop, which only
+    // `queues` models.
     let may_requeue = |it: &Call| {
         it.outcome == Outcome::Unknown && it.request.action.blocks() && it.request.action.is_write()
     };
@@ -53,8 +55,9 @@ pub fn check_round(round: &Round) -> Result<(), String> {
     }
 }
 
-/// Whether a client may see a reply where the model has another. In a transaction that has committed, a flush
-/// replies UNKNOWN if the end of its search indexes is unconfirmed. Its keys must be gone all the same.
+/// Whether the reply that a client has `seen` is acceptable for the model's reply. They must be equal, with
+/// one exception. In a transaction that has committed, a flush replies UNKNOWN if the drop of its search
+/// indexes is unconfirmed. The flushed keys must be gone all the same.
 fn fits(action: &Action, seen: &Frame, modelled: &Frame) -> bool {
     let fits_part = |((action, seen), modelled): ((&Action, &Frame), &Frame)| {
         seen == modelled
@@ -75,7 +78,7 @@ fn fits(action: &Action, seen: &Frame, modelled: &Frame) -> bool {
 #[derive(Clone)]
 struct State {
     model: Model,
-    /// The calls that are in it, or can't be any more.
+    /// The calls that are in the prefix, or can no longer take effect.
     done: u64,
     /// The watches whose keys haven't changed.
     intact: u64,
@@ -97,7 +100,7 @@ impl Search<'_> {
         self.calls.iter().enumerate().filter(|(at, call)| matches(*at, call)).map(|(at, _)| 1 << at).sum()
     }
 
-    /// Whether the prefix can be completed.
+    /// Whether the prefix can be extended to a complete serial order.
     fn extend(&mut self, mut state: State) -> bool {
         if self.mask(|_, call| matches!(call.outcome, Outcome::Done(..))) & !state.done == 0 {
             return true;
@@ -132,7 +135,7 @@ impl Search<'_> {
         next
     }
 
-    /// The states in which this call is the next.
+    /// The possible states after `state` if the call with index `at` comes next.
     fn successors(&self, state: &State, at: usize) -> Vec<State> {
         let Call { request, outcome, watch, .. } = &self.calls[at];
         let is_watched = |watch: &usize| matches!(self.calls[*watch].outcome, Outcome::Done(..));
@@ -155,7 +158,7 @@ impl Search<'_> {
                 successors.push(State { waited: next.waited | 1 << at, ..next.clone() });
             }
             if seen.is_none_or(|seen| fits(&request.action, seen, &reply)) {
-                // An earlier write of its pipeline can't follow this one.
+                // The calls before this write in its pipeline can no longer take effect.
                 next.done |=
                     1 << at | self.mask(|other, _| request.action.is_write() && self.is_behind(at, other));
                 next.intact |= u64::from(request.action.watched_key().is_some()) << at;
@@ -173,7 +176,7 @@ impl Search<'_> {
         state.done & 1 << at == 0 && self.mask(precedes) & !state.done == 0
     }
 
-    /// Whether a call must follow another of its pipeline.
+    /// Whether the call `at` must follow the call `other`, because both are in one pipeline.
     fn is_behind(&self, at: usize, other: usize) -> bool {
         let [call, earlier] = [at, other].map(|at| &self.calls[at]);
         other < at

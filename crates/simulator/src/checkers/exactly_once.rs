@@ -1,6 +1,7 @@
-//! No command is executed twice, and a rejected one isn't executed at all. All clients APPEND unique
-//! fragments to one key. An acknowledged fragment appears exactly once, one with an unknown outcome at most
-//! once, and a rejected one never. Each acknowledgement must return the offset at which its fragment ends.
+//! No command is executed twice, and a rejected command isn't executed at all. All clients APPEND unique
+//! fragments to one key. An acknowledged fragment appears exactly once, a fragment with an unknown outcome at
+//! most once, and a rejected fragment never. Each acknowledgement must return the offset at which its
+//! fragment ends.
 
 use super::Violation;
 use crate::history::{History, Operation, Outcome, Reply};

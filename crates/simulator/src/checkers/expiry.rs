@@ -3,7 +3,8 @@
 //! further off neither leads nor expires keys, so one clock that is ten years ahead deletes nothing. A key
 //! that was observed as expired never reappears.
 //!
-//! While all clocks are ahead, keys expire at any time. While they are behind, keys only expire late.
+//! While all clocks are ahead, keys may expire at any time. While all clocks are behind, keys may expire
+//! late.
 
 use super::Violation;
 use crate::history::{History, Outcome, TtlKey};
@@ -12,7 +13,7 @@ const MILLI: u64 = 1_000_000;
 /// The allowed error of a shard's time: two leaders' clocks, each within 500 ms of the majority's, plus the
 /// majority's own error.
 const TOLERANCE: u64 = 1_300 * MILLI;
-/// Clocks that differ by more than this may be corrected by an estimate, whose error isn't recorded.
+/// If clocks differ by more than this, the nodes may correct them by an estimate whose error isn't recorded.
 const UNCORRECTED_SPREAD_MAX: u64 = 400 * MILLI;
 /// Clocks count whole milliseconds, both when a TTL begins and when it ends.
 const ROUNDING: u64 = 2 * MILLI;
@@ -24,8 +25,8 @@ pub fn check(history: &History) -> Vec<Violation> {
     keys.filter_map(|(kind, (number, key))| check_key(kind, number, key, history)).collect()
 }
 
-/// How early the clocks allow a key to expire. A clock that was ahead shortly before the key's write may
-/// still be in its shard's time.
+/// How long before its deadline a key may expire, given the recorded clock errors. A clock that was ahead
+/// shortly before the key's write may still affect the shard's time.
 fn early_max(key: &TtlKey, history: &History) -> u64 {
     let (from, until) = (key.called.saturating_sub(TOLERANCE), key.called + key.millis * MILLI);
     let spread = history.clock_errors.spread_ms(from, until).saturating_mul(MILLI);
@@ -46,7 +47,7 @@ fn check_key(kind: &str, number: usize, key: &TtlKey, history: &History) -> Opti
         Some((until, false)) => (early, late.max(until)),
         _ => (early, late),
     };
-    // A TTL that began by the wrong time ends when the clocks are set forward.
+    // A TTL that began while the shards followed the wrong clocks ends when the clocks are set forward.
     let believed = wrong_clocks.filter(|wrong| {
         wrong.believed_since.is_some_and(|since| since < key.returned && key.called < wrong.until + TOLERANCE)
     });

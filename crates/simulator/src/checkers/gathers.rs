@@ -1,5 +1,6 @@
-//! SIHAI GATHER replies in time, with valid JSON. It has the gathering node's own report, and at most one of
-//! any other node. A status is from the node that it is listed under, and no older than it claims.
+//! Checks SIHAI GATHER. It must reply in time, with valid JSON. The reply must have the gathering node's own
+//! report, and at most one report of any other node. A status report must be from the node that it is listed
+//! under, and no older than it claims.
 //!
 //! Wall clocks may be wrong, so ages are checked by uptimes: between two reports of a node, its uptime grows
 //! by the time that has passed, unless it has restarted in that time. Neither an uptime nor an age counts the
@@ -69,7 +70,7 @@ fn parse<T: DeserializeOwned>(gather: &Gather) -> Result<Gathered<T>, String> {
     Ok(all)
 }
 
-/// `newest` has each node's last fresh report.
+/// Checks a reply to SIHAI GATHER STATUS. `newest` has the uptime in each node's last fresh report.
 fn check_status(
     gather: &Gather,
     pauses: &[Range<u64>],
@@ -102,7 +103,7 @@ fn milliseconds(time: u64) -> f64 {
 }
 
 impl Reading {
-    /// Moves the earliest time back by the pauses that the age of a cached report may lack.
+    /// Moves `from_ms` back by the pauses of clocks, which the age of a cached report may not include.
     fn allow_for_pauses_of_its_holder(&mut self, pauses: &[Range<u64>]) {
         for pause in pauses.iter().rev() {
             if milliseconds(pause.start) < self.to_ms && milliseconds(pause.end) > self.from_ms {
@@ -116,7 +117,7 @@ impl Reading {
             (milliseconds(pause.end).min(self.to_ms) - milliseconds(pause.start).max(earlier.from_ms))
                 .max(0.0)
         };
-        // It is negative if this reading may have been the first of the two.
+        // The least time between the readings. It is negative if this reading may have been the earlier one.
         let passed_ms_min = self.from_ms - earlier.to_ms - pauses.iter().map(overlap_ms).sum::<f64>();
         let growth_ms_min = (passed_ms_min / DRIFT).min(passed_ms_min * DRIFT) - ROUNDING_MS;
         let may_have_restarted = self.uptime_ms <= (self.to_ms - earlier.from_ms) * DRIFT + ROUNDING_MS;
@@ -124,7 +125,7 @@ impl Reading {
     }
 }
 
-/// Samples and events stay in order, however the wall clock jumps.
+/// Checks that the samples and events of each node stay in order, however its wall clock jumps.
 fn check_order(all: &Gathered<gather::History>) -> Result<(), String> {
     for gather::NodeReport { node, report, .. } in &all.reports {
         let samples = &report.samples;

@@ -1,10 +1,10 @@
-//! Every job reaches exactly one worker or stays in its queue, and no worker gets an error from a healthy
-//! cluster.
+//! Checks the job queues of the `jobs` workload, which are lists and sorted sets. Every job reaches exactly
+//! one worker or stays in its queue, and no worker gets an error from a healthy cluster.
 //!
-//! Neither `UNKNOWN` nor a worker's disconnect excuses a loss, because the node keeps resolving the pop and
-//! requeues the job. Only the end of that node's process does, for one job per pop whose result no worker
-//! received. Such a pop may already be on its way to the leader, so it can take a job that is pushed just
-//! after the crash.
+//! Neither `UNKNOWN` nor a worker's disconnect excuses a lost job, because the gateway keeps resolving the
+//! pop and requeues the job. Only a crash of the gateway excuses a loss: one job for each pop whose result no
+//! worker received. Such a pop may already be on its way to the leader, so it can take a job that is pushed
+//! just after the crash.
 
 use super::Violation;
 use crate::history::History;
@@ -12,7 +12,8 @@ use crate::history::jobs::{Call, Jobs, Kind, Status};
 use crate::workload::jobs::QUEUES;
 use std::collections::BTreeSet;
 
-/// How long a pop may outlive its gateway: its transit, and the silence after which a leader returns it.
+/// How long a pop may outlive its gateway: its transit time, plus the silence after which the leader returns
+/// the popped job.
 const POP_OUTLIVES_CRASH: u64 = 100_000_000;
 
 /// Checks the job queues.

@@ -1,5 +1,5 @@
-//! A job processes each key exactly once, or at most once if it is cancelled. What it emits takes effect with
-//! the page, and after PAUSE or CANCEL it writes nothing.
+//! Checks JOB START. A job processes each key exactly once, or at most once if it is cancelled. The commands
+//! that it emits take effect together with their page, and after PAUSE or CANCEL it writes nothing.
 
 use super::Violation;
 use crate::history::History;

@@ -37,13 +37,13 @@ pub trait Model {
 /// One command of a history.
 #[derive(Clone, Debug)]
 pub struct Call<A, R> {
-    /// When it was sent.
+    /// When the command was sent.
     pub called: u64,
     /// When its reply arrived; `None` if its outcome is unknown.
     pub returned: Option<u64>,
     /// The command.
     pub action: A,
-    /// Its reply; `None` if its outcome is unknown.
+    /// The command's reply; `None` if its outcome is unknown.
     pub reply: Option<R>,
     /// The index of its predecessor in a pipeline, which must take effect before it.
     pub after: Option<usize>,

@@ -15,7 +15,7 @@ pub struct Logs {
 
 #[derive(Debug)]
 struct Observation {
-    /// The process incarnation in which it was observed.
+    /// The process incarnation in which the replica was observed.
     incarnation: u64,
     probe: Probe,
 }

@@ -1,5 +1,5 @@
-//! No increment is lost to a long script, none brings back an expired hash field, and in a healthy cluster
-//! each finishes within three attempts.
+//! Checks long scripts. No increment is lost to a long script, and no long script brings back an expired hash
+//! field. In a healthy cluster, each long script finishes within three attempts.
 
 use super::Violation;
 use crate::history::History;
@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 const ATTEMPTS_MAX: u32 = 3;
 
-/// Checks all three.
+/// Checks for lost increments, revived hash fields and starved scripts.
 pub fn check(history: &History) -> Vec<Violation> {
     let mut seen = BTreeSet::new();
     let repeated = history.long_scripts.values.iter().find(|value| !seen.insert(**value));

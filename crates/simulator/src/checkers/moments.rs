@@ -1,6 +1,7 @@
-//! A backup or an export holds the cluster's state at one moment. Its pairs of accounts count as reads at
-//! that moment, which must be linearizable, so it splits no transfer. So do the counters of swapped
-//! databases. It has a write-once key if that was acknowledged before, and not if it was sent after.
+//! Checks that a backup or an export holds the cluster's state at one moment. Its pairs of accounts are added
+//! to the history as reads at that moment, which must be linearizable. So the copy can't split a transfer.
+//! The counters of swapped databases are checked in the same way. The copy must have each write-once key that
+//! was acknowledged before the moment, and no key that was sent after it.
 
 use super::linearizability::Call;
 use super::{swaps, transactions};
@@ -18,7 +19,7 @@ const READS_MAX: usize = 16;
 /// The strings of one database.
 type Strings = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The strings of database 0 at one moment, and those of the swapped databases.
+/// The strings of database 0 and of the two swapped databases at one moment.
 #[derive(Clone)]
 pub(super) struct Moment {
     /// The moment lies within this time.
@@ -28,7 +29,7 @@ pub(super) struct Moment {
 }
 
 impl Moment {
-    /// `database_at` tells the database of an index.
+    /// Extracts the strings from `keys`. `database_at` maps a database's number to its id in `keys`.
     pub(super) fn new<D: Copy + Eq>(
         taken: RangeInclusive<u64>,
         keys: &BTreeMap<(D, Vec<u8>), Value>,
@@ -81,7 +82,8 @@ fn check_swapped(history: &History, moments: &[Moment]) -> Result<(), String> {
             }
         };
         let Some(span) = swaps::span_of(&history.swaps, round) else { continue };
-        // A read beyond the round could see swaps that are left out.
+        // Only moments within the round are checked: a later read could see swaps that the round's check
+        // leaves out.
         let is_within = |it: &&Moment| span.contains(it.taken.start()) && span.contains(it.taken.end());
         for moments in moments.iter().filter(is_within).collect::<Vec<_>>().chunks(READS_MAX) {
             let reads: Vec<_> = moments.iter().copied().map(read).collect();

@@ -1,9 +1,10 @@
-//! What the applications of an available database need, beyond convergence. After healing:
+//! Checks the guarantees that applications need of an available database, beyond convergence. After healing:
 //!
-//! - Limiter: every counter has a TTL, if the clients that have counted a first request have set one.
-//! - Sessions, presence, bitmap and tokens: what was removed stays removed, whoever has extended its TTL, and
-//!   what was added and not removed is there.
-//! - Cart: an item that was added well after the cart's deadline is there, through whichever node.
+//! - Limiter: every counter has a TTL, if each client that counted a first request has set one.
+//! - Sessions, presence, bitmap and tokens: a removed item stays removed, even if another client has extended
+//!   its TTL. An item that was added and not removed is present.
+//! - Cart: an item that was added well after the cart's deadline is present, through whichever node it was
+//!   added.
 
 use super::Violation;
 use crate::history::patterns::{CART_TTL_MS, Pattern, PatternOp, Step};
@@ -41,7 +42,8 @@ fn counter_without_ttl(history: &History, ops: &[&PatternOp], left: &BTreeSet<u6
         let count = |step| {
             ops().filter(|op| op.step == step && op.outcome == Outcome::Done(Reply::Integer(1))).count()
         };
-        // A client that has lost its connection in between would lock its user out with Redis too.
+        // A client that loses its connection between INCR and PEXPIRE leaves a counter without a TTL in Redis
+        // too.
         let is_complete = count(Step::Add) == count(Step::Expire) && ops().all(|op| is_durable(history, op));
         is_complete.then(|| format!("counter {key} has no TTL: {:?}", ops().collect::<Vec<_>>()))
     })

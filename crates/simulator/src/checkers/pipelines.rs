@@ -1,6 +1,6 @@
-//! A pipeline takes effect in order: once one of its writes is visible, so are the earlier ones, and none
-//! takes effect behind a command that was rejected. Its reads come after the writes before them, and before
-//! the writes after them, and they take effect in their own order.
+//! A pipeline takes effect in order. Once one of its writes is visible, so are its earlier writes, and no
+//! write takes effect after a command that was rejected. Each read sees the pipeline's earlier writes and
+//! none of its later writes, and the reads take effect in their own order.
 
 use super::Violation;
 use crate::history::History;
@@ -32,8 +32,9 @@ pub fn check(history: &History) -> Vec<Violation> {
     violations
 }
 
-/// Narrows the time of a read by the observations of its own pipeline's writes: it is after any time at which
-/// an earlier, acknowledged write was absent, and before any at which a later one was present.
+/// Narrows the time window of a read, by the observations of the writes in the read's own pipeline. The read
+/// took effect after any time at which an earlier, acknowledged write was absent, and before any time at
+/// which a later write was present.
 fn narrow(mut read: Observation, of_own_writes: &[Observation]) -> Observation {
     // A write whose outcome is unknown may never take effect, although a read behind it was answered.
     let is_acknowledged = |write| of_own_writes.iter().any(|seen| seen.read == write);

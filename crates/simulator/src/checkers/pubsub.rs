@@ -1,7 +1,7 @@
-//! Pub/sub and client-side caching. A message is delivered at most once, in its publisher's order, and never
-//! if it was rejected. Whatever the faults, a subscriber gets no message after missing an earlier one of the
-//! same publisher. If it keeps its connection, it gets all messages and keyspace events, and ends up with no
-//! stale cached value.
+//! Checks pub/sub and client-side caching. A message is delivered at most once, in its publisher's order, and
+//! never if it was rejected. Whatever the faults, a subscriber gets no message after missing an earlier
+//! message of the same publisher. A subscriber that keeps its connection gets all messages and keyspace
+//! events, and ends up with no stale cached value.
 
 use super::Violation;
 use crate::history::{History, PubSubHistory, Published, Status, Subscriber};
@@ -39,7 +39,7 @@ fn misdelivered(pubsub: &PubSubHistory, subscriber: &Subscriber) -> Option<Strin
     })
 }
 
-/// The acknowledged messages that were sent after a subscription, and that it hasn't received.
+/// The acknowledged messages that were sent after `subscriber` had subscribed, and that it hasn't received.
 fn missing<'a>(
     pubsub: &'a PubSubHistory,
     subscriber: &'a Subscriber,

@@ -126,8 +126,8 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// No client waits for long on a queue that has an element. Links that drop frames never heal, and the
-    /// retries that they cause have no bound.
+    /// Checks that no client waits for long on a queue that has an element. Runs with lossy links are
+    /// skipped, because the retries after dropped frames have no time bound.
     fn check_wakeups(&self) -> Result<(), String> {
         let is_bounded = !self.history.pubsub.is_lossy;
         let Some(healthy) = self.history.healthy_since.filter(|_| is_bounded) else {
@@ -154,7 +154,8 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// When a pop that can be served from `since` on must be. A split makes its attempt begin again.
+    /// The time by which a pop must be served, if an element is there from `since` on. A shard's split
+    /// restarts the pop's attempt.
     fn wakeup_deadline(&self, since: u64) -> u64 {
         let restart = |since, split| if (since..since + WAKEUP_MAX).contains(&split) { split } else { since };
         self.history.split_times.iter().copied().fold(since, restart) + WAKEUP_MAX

@@ -13,22 +13,22 @@ const CHECKER: &str = "recovery";
 /// A transfer that was sent before the disaster.
 #[derive(Clone, Debug)]
 pub struct Transfer {
-    /// Its number, which names its receipts.
+    /// The transfer's number, which names its receipts.
     pub number: usize,
-    /// Its two accounts, and the change of each.
+    /// The two accounts, and the change of each balance.
     pub halves: [(u64, i64); 2],
-    /// Its gateway.
+    /// The node that the transfer was sent to.
     pub gateway: NodeId,
-    /// The gateway's time when it was sent, or a little less.
+    /// A lower bound on the gateway's time when the transfer was sent.
     pub sent: UnixMillis,
-    /// Its time once the reply had arrived, or more.
+    /// An upper bound on the gateway's time when the reply arrived, if it did.
     pub answered: Option<UnixMillis>,
-    /// Whether it was acknowledged so early that the survivors must have it.
+    /// Whether the transfer was acknowledged so early that the survivors must have it.
     pub must_survive: bool,
 }
 
 impl Transfer {
-    /// Whether its transaction can have this coordinator and timestamp.
+    /// Whether the transfer's transaction can have this coordinator and timestamp.
     fn may_have_id(&self, coordinator: NodeId, at: UnixMillis) -> bool {
         let is_in_time = self.answered.is_none_or(|answered| at <= answered);
         coordinator == self.gateway && self.sent <= at && is_in_time
@@ -38,9 +38,10 @@ impl Transfer {
 /// The torn transfers that a plan has accounted for.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Torn {
-    /// Those that it names.
+    /// The number of torn transfers that the plan names.
     pub named: usize,
-    /// Those that it says it can't name.
+    /// The number of torn transfers that the plan covers only by a warning about transactions that it can't
+    /// name.
     pub unnamed: usize,
 }
 
@@ -73,7 +74,7 @@ pub fn check(transfers: &[Transfer], found: &BTreeMap<String, i64>, plan: &Plan)
         }
         let (&[(kept, _)], &[(lost, _)]) = (&kept[..], &lost[..]) else { continue };
         let key = Some(receipt_key(kept, *number).into_bytes());
-        // A transaction from before a split names the parent.
+        // A transaction from before a split names the parent shard.
         let is_among = |shards: &[GroupId], account: u64| {
             lineage(plan, shard_of(account)).any(|shard| shards.contains(&shard))
         };
@@ -113,8 +114,8 @@ fn lacks_undo_logs(report: Option<&ReplicaReport>) -> bool {
     report.is_some_and(|report| report.snapshot.lost.contains(&0))
 }
 
-/// A shard and its ancestors. A child takes the upper slots of its parent, and all shards between the two are
-/// younger.
+/// A shard and its ancestors by splits. A child takes the upper slots of its parent, and all shards between
+/// the two in slot order are younger than the child.
 fn lineage(plan: &Plan, shard: GroupId) -> impl Iterator<Item = GroupId> {
     std::iter::successors(Some(shard), |child| {
         let before = plan.catalog.slots().ranges().map(|(_, group)| group).take_while(|group| group != child);

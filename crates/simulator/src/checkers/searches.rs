@@ -32,7 +32,8 @@ pub fn check(history: &History) -> Vec<Violation> {
     reads.iter().filter_map(violation).collect()
 }
 
-/// `before` is what its client's previous search has found, which may be of the same pipeline.
+/// Checks the documents of one writer in a search. `before` has the results of the client's previous search,
+/// which may be in the same pipeline.
 fn check_writer(
     search: &Search,
     before: &[Found],
@@ -65,7 +66,8 @@ fn check_writer(
     }
 }
 
-/// All documents are equally long and have the word once, so its BM25 score depends on their number alone.
+/// Checks the total and the scores of a search. All documents are equally long and have the searched word
+/// once, so the BM25 score depends only on the number of documents.
 fn check_statistics(search: &Search) -> Result<(), String> {
     let count = search.found.len();
     let expected = (1.0 + 0.5 / (count as f64 + 0.5)).ln();

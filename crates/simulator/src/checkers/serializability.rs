@@ -41,13 +41,13 @@ struct Checker<'a> {
 /// The reason why one transaction precedes another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Dependency {
-    /// It appended the previous element of this list.
+    /// The first transaction appended the element of this list that precedes the second's.
     Ww(usize),
-    /// It appended an element of this list that the other read.
+    /// The first transaction appended an element of this list that the second read.
     Wr(usize),
-    /// It read this list without the other's element.
+    /// The first transaction read this list without the second's element.
     Rw(usize),
-    /// It completed before the other was invoked.
+    /// The first transaction completed before the second was invoked.
     Rt,
 }
 

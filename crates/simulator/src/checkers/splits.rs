@@ -1,7 +1,10 @@
-//! Ownership: once a new shard has committed an entry, no replica of its parent serves its slots. Copies: no
-//! replica of the parent compacts the split away before that, since a majority may not have the new shard
-//! yet, or applies a split that a power loss could take from it. The replicas' own invariants add that none
-//! holds a foreign key, or drops a log that a child needs.
+//! Checks the splits of shards:
+//! - Ownership: once a child has committed an entry, no replica of its parent serves the child's slots.
+//! - Copies: until then, no replica of the parent compacts the split's entry out of its log, since a majority
+//!   may not have the child yet. No replica applies a split before that entry is on its own disk.
+//!
+//! The replicas' own invariants add that no replica holds another shard's key, or drops a log that a child
+//! needs.
 
 use super::Violation;
 use crate::world::Probe;
@@ -13,7 +16,7 @@ use std::collections::BTreeMap;
 pub struct Splits {
     /// The first slot of each child, by parent and child.
     cuts: BTreeMap<(GroupId, GroupId), Slot>,
-    /// Each child's origin, and whether it has committed an entry after it.
+    /// For each child: the log index of its split, and whether the child has committed a later entry.
     children: BTreeMap<GroupId, (Index, bool)>,
 }
 

@@ -1,5 +1,5 @@
-//! A stale read misses no write that was acknowledged the bound before it was sent, and a connection's values
-//! of a counter never go back.
+//! Checks reads with bounded staleness. A read must see every write that was acknowledged more than the bound
+//! before the read was sent. The values of a counter on one connection never decrease.
 
 use super::Violation;
 use crate::history::History;

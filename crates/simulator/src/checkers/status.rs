@@ -1,6 +1,6 @@
-//! The status tells the truth. Once a fault has lasted for the detection time, a node with a green probe
-//! serves every shard that has a quorum, and "All is well" implies full redundancy. `super::replicas` holds
-//! those replicas equal at equal indexes.
+//! Checks that the status tells the truth. Once a fault has lasted for the detection time, a node with a
+//! green probe must serve every shard that has a quorum, and "All is well" must imply full redundancy.
+//! `super::replicas` checks that the redundant replicas are equal.
 
 use super::Violation;
 use crate::world::SECOND;
@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 /// The time within which every fault is reported. A stalled disk takes longest.
 pub const DETECTION_TIME: u64 = 10 * SECOND;
 
-/// Checks a report that says "All is well". `committed` is what each group had committed a moment ago, and
-/// `replicas` has the ends of its logs on the hosts that run and can store.
+/// Checks a report that says "All is well". `committed` has each group's commit index of a moment ago.
+/// `replicas` has each group's last log indexes on the hosts that run and whose disks don't hang.
 pub fn check_redundancy(
     report: &Report,
     committed: &BTreeMap<GroupId, Index>,

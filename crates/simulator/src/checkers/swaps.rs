@@ -1,5 +1,5 @@
-//! SWAPDB takes effect at one moment for all nodes, and at its place in a transaction. Each round's counters
-//! are linearizable together with the swaps of that time.
+//! SWAPDB takes effect at one moment for all nodes, and at its place in a transaction. The requests on each
+//! round's counters must be linearizable together with the swaps of that time.
 
 use super::Violation;
 use super::linearizability::{self, Call, Model, Verdict};

@@ -1,4 +1,5 @@
-//! In the end, a node has each user whose creation was acknowledged, and none whose deletion was.
+//! At the end of a run, a node has each ACL user whose creation was acknowledged, and no user whose deletion
+//! was acknowledged.
 
 use super::Violation;
 use crate::history::History;

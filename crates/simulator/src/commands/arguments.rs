@@ -1,4 +1,5 @@
-//! Draws a command's arguments from its syntax. Values come from small sets, so that commands meet.
+//! Draws a command's arguments from its syntax. Values come from small sets, so that commands often touch the
+//! same data.
 
 use super::replies::TIME_STEP_MS;
 use super::{Command, Keys, Model};
@@ -11,7 +12,7 @@ use command::syntax::{self, Argument};
 /// The keywords whose effect depends on the clock.
 const CLOCK_KEYWORDS: [&str; 6] = ["*", "IDMP", "IDMPAUTO", "ABSTTL", "TIME", "CLAIM"];
 
-/// A prime above the number of times that a round draws.
+/// The number of distinct TTLs: a prime above the number of TTLs that one round draws.
 const TIME_STEPS: u64 = 211;
 
 /// The source of a round's arguments.
@@ -19,15 +20,15 @@ const TIME_STEPS: u64 = 211;
 pub(super) struct Arguments {
     pub(super) rng: Rng,
     pub(super) keys: Keys,
-    /// The number of times that were drawn.
+    /// The number of TTLs that have been drawn.
     times: u64,
 }
 
-/// A command in the making.
+/// A command whose arguments are being drawn.
 struct Draft {
     spec: &'static Spec,
     args: Vec<Vec<u8>>,
-    /// The length of all its lists, which often must agree.
+    /// The length of every repeated argument in the command. Lists such as keys and weights must often agree.
     count: u64,
 }
 
@@ -36,19 +37,19 @@ impl Arguments {
         Self { rng, keys, times: 0 }
     }
 
-    /// The command with arguments that fit its arity. Some combinations are errors, as they are for users.
+    /// Draws arguments that fit the command's arity. Some combinations are errors, as they are for users.
     pub(super) fn command(&mut self, spec: &'static Spec) -> Command {
         let args = spec.name.split('|').map(Vec::from).collect();
         let mut draft = Draft { spec, args, count: self.rng.between(1, 4) };
         syntax::arguments(spec).iter().for_each(|argument| self.add(argument, &mut draft));
-        // Members of a set with equal weights would come in the order of their hashes.
+        // With BY and ALPHA, SORT would return a set's members of equal weight in the order of their hashes.
         if draft.args.iter().any(|arg| arg == b"BY") {
             draft.args.retain(|arg| arg != b"ALPHA");
         }
         Command { spec, args: draft.args }
     }
 
-    /// The first key is the hottest.
+    /// Draws one of the round's keys. The first key is the most frequent.
     pub(super) fn key(&mut self) -> String {
         self.keys.prefix.clone() + &self.pick("1 1 2 3")
     }
@@ -57,7 +58,8 @@ impl Arguments {
         self.keys.databases[usize::from(self.rng.chance(1, 5))]
     }
 
-    /// A time to live in milliseconds. No two are equal, or comparing their deadlines would take a clock.
+    /// Draws a TTL in milliseconds. No two are equal, because the order of their deadlines would then depend
+    /// on the clock.
     pub(super) fn lifetime_ms(&mut self) -> u64 {
         self.times += 1;
         (1 + self.times * 89 % TIME_STEPS) * TIME_STEP_MS
@@ -94,7 +96,7 @@ impl Arguments {
             (_, "destination-db") => return self.database().to_string(),
             (_, "seconds") if is_stream => "86400",
             (_, "milliseconds") if is_stream => "20",
-            // It deletes the key, or is an error.
+            // A time of 0 deletes the key, or is an error.
             (_, "seconds" | "milliseconds" | "ttl") if self.rng.chance(1, 6) => "0",
             ("unix-time", _) if self.rng.chance(1, 6) => "1",
             (_, "seconds") => return (self.lifetime_ms() / 1000).to_string(),

@@ -28,7 +28,7 @@ pub(super) struct Family {
     pub(super) group: Group,
     /// Commands that fill the key `@`. `#` is a digit that differs between keys.
     pub(super) fill: &'static [&'static str],
-    /// Commands that show all of it, besides GET and LRANGE.
+    /// The commands that read the whole value of the key `@`, besides GET and LRANGE.
     pub(super) read: &'static [&'static str],
 }
 
@@ -70,7 +70,7 @@ pub fn is_drawn(spec: &Spec) -> bool {
     is_data_command(spec) || matches!(spec.id, id::EVAL | id::EVAL_RO | id::WATCH)
 }
 
-/// The commands of a family, or with `None` those that belong to none.
+/// The commands of a family, or with `None` the commands that belong to no family.
 pub(super) fn commands_of(group: Option<Group>) -> Vec<&'static Spec> {
     let all = command::table::COMMANDS.iter().flat_map(|spec| spec.subcommands.iter().chain([spec]));
     let family_of = |spec: &Spec| FAMILIES.iter().map(|it| it.group).find(|it| *it == spec.group);

@@ -7,7 +7,7 @@ use base::Rng;
 use command::{Flags, Scope, Spec, id};
 use std::collections::VecDeque;
 
-/// What one client sends: pipelines, each after the replies to the one before.
+/// The pipelines that one client sends. Each is sent after the replies to the previous pipeline.
 pub type Program = VecDeque<Vec<Request>>;
 
 /// The generator of one round.
@@ -15,9 +15,9 @@ pub type Program = VecDeque<Vec<Request>>;
 pub struct Generator {
     arguments: Arguments,
     family: &'static Family,
-    /// The commands that show all of the key `@`.
+    /// The commands that read the whole value of the key `@`.
     reads: Vec<&'static str>,
-    /// A few commands, so that the same ones meet in several forms.
+    /// The commands that this round uses. They are few, so that the same commands meet in several forms.
     specs: Vec<&'static Spec>,
     /// A key of the first database that lives only for milliseconds, if the clients treat it as a lease.
     lease: Option<String>,
@@ -46,8 +46,8 @@ impl Generator {
         Self { arguments: Arguments::new(rng, keys), family, reads, specs, lease: None }
     }
 
-    /// Deletes the keys of the round before, and fills most of its own. With `may_expire`, some live only for
-    /// milliseconds.
+    /// The round's first request: it deletes the keys of the round `before`, and fills most of this round's
+    /// keys. With `may_expire`, some keys live only for milliseconds.
     pub fn setup(&mut self, before: Option<&Keys>, may_expire: bool) -> Request {
         self.on_both_databases(|this, commands| {
             let is_first = commands.is_empty();
@@ -140,10 +140,10 @@ impl Generator {
             3 => Action::Plain(Command::parse(&format!("SELECT {}", this.arguments.database()))),
             _ => Action::Plain(this.command(|_| true)),
         });
-        // EXEC refuses commands on keys behind a swap.
+        // EXEC refuses commands on keys after a SWAPDB.
         let swap = actions.iter().position(|action| action.any(&|it| it.spec.id == id::SWAPDB));
         actions.truncate(swap.map_or(usize::MAX, |at| at + 1));
-        // It refuses RANDOMKEY beside a script, or a command that combines keys of several shards.
+        // EXEC refuses RANDOMKEY beside a script, or beside a command that combines keys of several shards.
         if actions.iter().any(|action| action.any(&|it| it.spec.id == id::RANDOMKEY)) {
             let keys =
                 |it: &Command| it.spec.keys(&it.words()).len() + it.spec.key_patterns(&it.words()).len();

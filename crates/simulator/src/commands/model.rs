@@ -1,5 +1,5 @@
-//! One keyspace that executes commands in turn, with no Raft, routing, workspace or Lua. It shares only the
-//! commands' handlers with a node. Its clock stands still.
+//! The reference model: one keyspace that executes commands in turn, with no Raft, routing, workspace or Lua.
+//! It shares only the commands' handlers with a node. Its clock stands still.
 
 use super::replies::{TIME_STEP_MS, is_out_of_memory, normalize, through_lua};
 use super::{Action, Command, Keys, Request};
@@ -13,7 +13,8 @@ use resp::{Frame, Protocol, Writer};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// The seeds that are tried for a random reply. A round's collections are so small that one gives each.
+/// The number of seeds that are tried to reproduce a random reply. A round's collections are so small that
+/// one of these seeds gives each possible reply.
 const SEEDS_MAX: u64 = 400;
 
 /// The state of a round's keys.
@@ -25,7 +26,7 @@ pub struct Model {
     ids: [DatabaseId; 2],
     /// The databases' policy, if their memory is limited.
     policy: Option<EvictionPolicy>,
-    /// Decides the random choices whose replies aren't known.
+    /// The seed of random choices whose replies aren't known.
     pub seed: u64,
     /// Whether a blocking command has waited, and so ignores keys of other types.
     pub has_waited: bool,
@@ -56,7 +57,7 @@ impl Model {
         self.execute_action(&mut { request.database }, &request.action, seen)
     }
 
-    /// Equal for equal states.
+    /// A hash of the state, which is equal for equal states.
     pub fn digest(&self) -> u64 {
         self.keyspace.digest() ^ self.ids[0].0
     }

@@ -1,4 +1,5 @@
-//! Removes from a reply what depends on the clock, the order of hashes, or the way through Lua.
+//! Normalizes replies: removes the parts that depend on the clock, on the order of hashes, or on the
+//! conversion through Lua.
 
 use command::spec::{Group, Spec};
 use resp::Frame;
@@ -38,7 +39,7 @@ pub(super) fn normalize(spec: &Spec, reply: &Frame) -> Frame {
     reply
 }
 
-/// As in Redis, an integer that Lua rounds up to 2^63 leaves a script as the least one.
+/// Converts a reply as Lua would. As in Redis, an integer that Lua rounds up to 2^63 becomes `i64::MIN`.
 pub(super) fn through_lua(reply: &Frame) -> Frame {
     map_integers(reply, &|number| if number as f64 >= i64::MAX as f64 { i64::MIN } else { number })
 }

@@ -115,7 +115,7 @@ pub fn generate(rng: &mut Rng, style: Style, scope: Scope) -> Vec<PlannedFault> 
     plan
 }
 
-/// The fewest hosts on which a fault has an effect, and can be withstood.
+/// The fewest hosts with which a fault has an effect, and the cluster can withstand it.
 fn hosts_needed(fault: &Fault) -> usize {
     match fault {
         _ if super::destroys_replica(fault) => 3,
@@ -133,8 +133,8 @@ fn hosts_needed(fault: &Fault) -> usize {
     }
 }
 
-/// A split, or a change of the placement or the timing. With fewer than three replicas, other faults would
-/// destroy data.
+/// An operator's command: a split, or a change of the placement or the timing. It never lowers the
+/// replication factor below three, because other faults would then destroy data.
 fn operation(rng: &mut Rng, scope: Scope) -> Fault {
     let command = match rng.below(13) {
         10.. => format!("CONFIG SET election-timeout {}", rng.pick(&[220, 300, 400]).unwrap_or(&300)),
@@ -315,7 +315,7 @@ fn power_losses(rng: &mut Rng, scope: Scope) -> Vec<PlannedFault> {
         };
         (fault, rng.between(20, 400))
     });
-    // A slow disk has a batch in flight whenever the power fails. A fast one has just acknowledged one.
+    // A slow disk has a batch in flight whenever the power fails. A fast disk has just acknowledged a batch.
     if rng.chance(1, 2) {
         plan.extend((0..scope.hosts).map(|host| throughout(scope, Fault::SlowDisk(host, 30))));
     }
@@ -360,7 +360,7 @@ fn wrong_clocks(rng: &mut Rng, scope: Scope) -> Vec<PlannedFault> {
 }
 
 fn grey_failures(rng: &mut Rng, scope: Scope) -> Vec<PlannedFault> {
-    // The cluster has formed by then.
+    // The first fault starts once the cluster has formed.
     let (at, duration) = (scope.from + 3 * SECOND, DETECTION_TIME + 3 * SECOND);
     let mut plan = vec![PlannedFault { at, duration, fault: grey_fault(rng, scope.hosts) }];
     let (from, to) = (at + duration, scope.to);
@@ -394,9 +394,9 @@ fn all_clocks(rng: &mut Rng, scope: Scope) -> Vec<PlannedFault> {
     let (error_ms, duration_ms) =
         if rng.chance(2, 3) { (error_ms, rng.between(500, 4_000)) } else { (-error_ms, 14_000) };
     let fault = Fault::AllClocks(error_ms);
-    // By then every shard has a time of its own.
+    // The clocks jump only after every shard has logged a time.
     let mut plan = vec![PlannedFault { at: scope.from + 3 * SECOND, duration: duration_ms * MILLI, fault }];
-    // One group's leaders keep failing, and the others get to step back.
+    // One group's leaders keep failing, while the other groups get the chance to step their time back.
     let failing = group(rng, scope.shards);
     plan.extend(every(rng, scope, 1_800, |rng| {
         let kind = if rng.chance(1, 4) { leader_fault(rng) } else { LeaderFault::Pause(false) };

@@ -14,8 +14,8 @@ pub struct Backups {
     /// When the barrier of each mark was released. That is one instant, unless two nodes have read the same
     /// time from their clocks.
     pub marks: BTreeMap<UnixMillis, RangeInclusive<u64>>,
-    /// Each time that the catalog has called restorable, and the stored moment that a restore would then
-    /// have used. None are added after a loss of objects, which the nodes learn of later.
+    /// Each time that the catalog has called restorable, with the stored moment that a restore would then
+    /// have used. No claims are added after a loss of objects, because the nodes learn of a loss only later.
     pub claims: BTreeMap<UnixMillis, Option<UnixMillis>>,
     /// Whether the store has lost objects.
     pub has_lost_objects: bool,

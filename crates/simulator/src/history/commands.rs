@@ -7,36 +7,36 @@ use resp::Frame;
 /// The requests on one set of keys.
 #[derive(Clone, Debug)]
 pub struct Round {
-    /// Its keys.
+    /// The round's keys.
     pub keys: Keys,
     /// The databases' policy, if their memory is limited.
     pub policy: Option<EvictionPolicy>,
-    /// Its requests, in the order of their sending. The first is the setup.
+    /// The round's requests, in the order in which they were sent. The first is the setup.
     pub calls: Vec<Call>,
 }
 
 /// One request.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// Its client.
+    /// The worker that sent the request.
     pub worker: usize,
     /// The request.
     pub request: Request,
-    /// When it was sent. A worker's calls with the same time are a pipeline.
+    /// When the request was sent. A worker's calls with the same time are a pipeline.
     pub called: u64,
-    /// The position of the WATCH that guards it.
+    /// The index, among the round's calls, of the WATCH that guards the request.
     pub watch: Option<usize>,
-    /// What the client has learned.
+    /// The outcome, as far as the client has learned it.
     pub outcome: Outcome,
 }
 
 /// The result of a request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
-    /// It may have been executed, or may still be.
+    /// The request may have been executed, or may still be.
     Unknown,
-    /// It wasn't executed.
+    /// The request wasn't executed.
     Rejected,
-    /// It was executed, and had this normalized reply at this time.
+    /// The request was executed. The fields are the time of its reply, and the normalized reply.
     Done(u64, Frame),
 }

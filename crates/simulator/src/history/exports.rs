@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 /// One export.
 #[derive(Clone, Debug)]
 pub struct Export {
-    /// From its request until its end.
+    /// The time from the export's request until its end.
     pub taken: RangeInclusive<u64>,
     /// The RDB file.
     pub file: Vec<u8>,
@@ -14,9 +14,9 @@ pub struct Export {
 /// The last link of an attached Redis.
 #[derive(Debug)]
 pub struct Replication {
-    /// The RDB file with which it began.
+    /// The RDB file of the full sync.
     pub snapshot: Vec<u8>,
-    /// The commands since.
+    /// The replication stream after that file.
     pub stream: Vec<u8>,
     /// An export through the same node, after the last write.
     pub export: Vec<u8>,

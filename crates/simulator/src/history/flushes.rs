@@ -9,12 +9,12 @@ pub struct Flushes {
     pub remains: Vec<Remains>,
 }
 
-/// What a database had after a flush. Its index was read first, and then its keys.
+/// The state of a database after a flush. Its index was read first, and then its keys.
 #[derive(Clone, Copy, Debug)]
 pub struct Remains {
     /// The number of the database.
     pub database: usize,
-    /// The time of the reply about its keys.
+    /// The time of the reply to the read of the keys.
     pub read_at: u64,
     /// Whether the flush was acknowledged. Otherwise its outcome is unknown, and the cluster has been healed.
     pub was_acknowledged: bool,

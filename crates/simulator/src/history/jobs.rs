@@ -38,9 +38,9 @@ pub enum Kind {
 /// The outcome of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// It was executed, and its reply contained these jobs.
+    /// The command was executed, and its reply contained these jobs.
     Done(Vec<usize>),
-    /// It was rejected with this error.
+    /// The command was rejected with this error.
     Rejected(String),
     /// The reply was `UNKNOWN`.
     RepliedUnknown,

@@ -21,16 +21,15 @@ pub struct KeyspaceJobs {
 /// One job, as its client has seen it.
 #[derive(Clone, Debug, Default)]
 pub struct Job {
-    /// Whether it only reads.
+    /// Whether the job only reads.
     pub only_reads: bool,
-    /// Whether it fails on [`BAD_KEY`], and skips it.
+    /// Whether the job's function fails on [`BAD_KEY`], which the job then skips.
     pub skips: bool,
-    /// Its result, the number of keys that it has processed, if it is done.
+    /// The job's result if it is done: the number of keys that it has processed.
     pub result: Option<i64>,
-    /// For each time that it was stopped: the numbers of keys that had its mark, as reads found them
-    /// meanwhile.
+    /// For each time that the job was stopped: the number of its marks that each read found during that stop.
     pub stops: Vec<Vec<usize>>,
-    /// Whether the last of those stops is final.
+    /// Whether the job was cancelled, so that its last stop is final.
     pub is_cancelled: bool,
 }
 

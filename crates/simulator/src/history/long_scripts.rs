@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The increments of its counter, and the runs of its scripts.
+/// The increments of the workload's counter, and the runs of its scripts.
 #[derive(Clone, Debug, Default)]
 pub struct LongScripts {
     /// The value that each increment has returned.
     pub values: Vec<i64>,
-    /// The rounds in which a script has kept the field from expiring.
+    /// The rounds in which a script has kept the hash field from expiring.
     pub kept: BTreeSet<Vec<u8>>,
-    /// The rounds in which a reader has missed it.
+    /// The rounds in which a reader has found the hash field expired.
     pub missed: BTreeSet<Vec<u8>>,
-    /// The most keys that it has written.
+    /// The most keys that the workload has written.
     pub keys_max: usize,
     /// How often each call has run on a worker of the healthy cluster, by host and transaction.
     pub runs: BTreeMap<(usize, u64), u32>,

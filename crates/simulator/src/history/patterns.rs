@@ -23,24 +23,24 @@ pub enum Pattern {
 /// What a command does to an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Adds it: an increment, a session, a member, a bit or a field.
+    /// Adds the item: an increment, a session, a member, a bit or a field.
     Add,
-    /// Removes it, through the connection that has added it.
+    /// Removes the item, through the connection that has added it.
     Remove,
-    /// Gives its key a TTL, or changes that of its field.
+    /// Gives the item's key a TTL, or changes the TTL of the item's hash field.
     Expire,
 }
 
 /// One write.
 #[derive(Clone, Debug)]
 pub struct PatternOp {
-    /// Its application.
+    /// The application that sent the write.
     pub pattern: Pattern,
-    /// The number of its key.
+    /// The number of the key.
     pub key: u64,
-    /// The number of its item, which is unique in the run.
+    /// The number of the item, which is unique within its pattern.
     pub item: u64,
-    /// What it does.
+    /// The write's effect on the item.
     pub step: Step,
     /// The host that it was sent to.
     pub host: usize,
@@ -57,7 +57,7 @@ pub struct PatternOp {
 pub struct Patterns {
     /// The writes, in the order in which they were sent.
     pub ops: Vec<PatternOp>,
-    /// The items that each pattern has in the end. The limiter's are its keys without a TTL.
+    /// The items that each pattern has at the end. The limiter's items are its keys without a TTL.
     pub left: BTreeMap<Pattern, BTreeSet<u64>>,
     /// Whether some host's wall clock was wrong at any time.
     pub had_wrong_clock: bool,

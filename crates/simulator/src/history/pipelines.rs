@@ -13,7 +13,7 @@ pub struct Pipelines {
 /// Commands that a client sent at once.
 #[derive(Clone, Debug, Default)]
 pub struct Pipeline {
-    /// When they were sent.
+    /// When the pipeline was sent.
     pub called: u64,
     /// The key of each command that writes, by position.
     pub writes: Vec<Option<usize>>,
@@ -29,7 +29,7 @@ pub type CommandId = (usize, usize);
 pub struct Observation {
     /// The write.
     pub write: CommandId,
-    /// Whether it had.
+    /// Whether the read found that the write had taken effect.
     pub is_present: bool,
     /// The read.
     pub read: CommandId,

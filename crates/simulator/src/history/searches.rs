@@ -2,7 +2,7 @@
 
 /// The number of writers.
 pub const WRITERS: usize = 3;
-/// The documents of each.
+/// The number of documents of each writer.
 pub const DOCUMENTS: usize = 4;
 
 /// All transactions, and the searches that were answered.
@@ -21,28 +21,28 @@ pub struct Searches {
 /// A transaction that gives some of a writer's documents a new version, and deletes the others.
 #[derive(Clone, Debug)]
 pub struct Write {
-    /// Its writer.
+    /// The writer that sent the transaction.
     pub writer: usize,
-    /// The documents that it leaves, in order. There is at least one.
+    /// The documents that exist after the transaction, in order. There is at least one.
     pub documents: Vec<usize>,
     /// When it was sent.
     pub called: u64,
     /// When it was acknowledged.
     pub acknowledged: Option<u64>,
-    /// True if it certainly has no effect.
+    /// True if the transaction certainly has no effect.
     pub is_rejected: bool,
 }
 
 /// A search for all documents.
 #[derive(Clone, Debug, Default)]
 pub struct Search {
-    /// Its worker.
+    /// The worker that sent the search.
     pub client: usize,
     /// When it was sent.
     pub called: u64,
     /// When its reply arrived.
     pub returned: u64,
-    /// The version of the transaction that it was the last command of, if any.
+    /// If the search was the last command of a transaction, the version that this transaction wrote.
     pub follows: Option<usize>,
     /// The total in its reply.
     pub total: usize,
@@ -55,10 +55,10 @@ pub struct Search {
 pub struct Found {
     /// The document's writer.
     pub writer: usize,
-    /// Its number.
+    /// The document's number among its writer's documents.
     pub document: usize,
-    /// The version in its content.
+    /// The version in the document's content.
     pub version: usize,
-    /// Its score for a word that every document has once, if the query has that word.
+    /// The document's score for a word that every document has once, if the query has that word.
     pub score: Option<f64>,
 }

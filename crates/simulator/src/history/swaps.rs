@@ -31,7 +31,7 @@ pub enum Step {
 pub enum Outcome {
     /// No reply yet.
     Pending,
-    /// The time of its reply, and each command's number.
+    /// The time of the reply, and the number that each command has returned.
     Done(u64, Vec<i64>),
     /// Not executed.
     Rejected,
@@ -40,7 +40,7 @@ pub enum Outcome {
 }
 
 impl Request {
-    /// Whether it may have exchanged the databases.
+    /// Whether the request may have exchanged the databases.
     pub fn may_swap(&self) -> bool {
         self.steps.contains(&Step::Swap) && self.outcome != Outcome::Rejected
     }

@@ -3,7 +3,7 @@
 /// What the clients know about the users.
 #[derive(Clone, Debug, Default)]
 pub struct Users {
-    /// For each number, whether that user must exist, unless that is unknown.
+    /// For each user's number: whether that user must exist, or `None` if that is unknown.
     pub exist: Vec<Option<bool>>,
     /// The final ACL USERS of each worker.
     pub listings: std::collections::BTreeMap<usize, Vec<String>>,

@@ -15,7 +15,8 @@ const CALLS: usize = 100;
 /// A pair is retired at this many writes with an unknown outcome, because each doubles the checker's work.
 const UNKNOWN: usize = 7;
 
-/// Transfers its second argument, or only reads if that is 0. It doesn't declare the second account.
+/// A script that transfers the amount in its second argument, or only reads if that is 0. It doesn't declare
+/// the second account.
 const SCRIPT: &[u8] = b"local by = tonumber(ARGV[2]) \
     local first, second = tonumber(redis.call('GET', KEYS[1]) or 0), tonumber(redis.call('GET', ARGV[1]) or 0) \
     if by ~= 0 then redis.call('MSET', KEYS[1], first - by, ARGV[1], second + by) end \

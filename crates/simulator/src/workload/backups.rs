@@ -1,4 +1,4 @@
-//! An operator, who starts a continuous backup and now and then reads a single one beside it.
+//! An operator who starts a continuous backup, and now and then also takes a single full backup.
 
 use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec};
@@ -48,7 +48,8 @@ impl PoolWorkload for Backups {
         out.commands.push(command);
     }
 
-    /// A backup that is left half read would keep the continuous one from taking a full backup.
+    /// Finishes reading a single backup. If it were left half read, the continuous backup couldn't take a
+    /// full backup.
     fn next_final(&mut self, worker: usize, now: u64, history: &mut History, out: &mut Submission) {
         if self.is_reading {
             self.next(worker, now, history, out);

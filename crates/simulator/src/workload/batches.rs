@@ -62,7 +62,7 @@ impl PoolWorkload for Batches {
                 self.put(worker, &[b"MULTI"], Purpose::Change, out);
                 KEYS.iter()
                     .for_each(|key| self.put(worker, &[verb, key, member.as_bytes()], Purpose::Change, out));
-                // The copy needs memory that a starved entry lacks.
+                // COPY needs memory, which an entry lacks under `Config::starves_entries`.
                 self.put(worker, &[b"COPY", one, b"w-copy"], Purpose::Change, out);
                 self.put(worker, &[b"DEL", b"w-copy"], Purpose::Change, out);
                 (Purpose::Exec, vec![&b"EXEC"[..]])

@@ -9,23 +9,23 @@ use std::collections::VecDeque;
 /// A client. `P` records the purpose of a command.
 #[derive(Debug)]
 pub struct Client<P> {
-    /// Its own random number generator.
+    /// The client's own random number generator.
     pub rng: Rng,
-    /// The host that it connects to.
+    /// The host that the client connects to.
     pub host: usize,
-    /// Whether it has a connection.
+    /// Whether the client has a connection.
     pub connected: bool,
     /// Received bytes that aren't a complete reply yet.
     input: Vec<u8>,
     /// The commands in flight, oldest first.
     pub pending: VecDeque<Pending<P>>,
-    /// The token of its current timer. Earlier timers are ignored.
+    /// The token of the client's current timer. Earlier timers are ignored.
     pub timer: u64,
     /// The timeout for the commands in flight.
     pub timeout: u64,
-    /// When it last received a reply.
+    /// When the client last received a reply.
     pub last_reply: u64,
-    /// When it last had a successful command.
+    /// When the client last had a successful command.
     pub succeeded: Option<u64>,
 }
 

@@ -1,5 +1,5 @@
 //! A few clients send commands of all kinds and in all forms, in short bursts on a few hot keys. Each round
-//! has keys of its own: one client fills them, all send their programs, and one reads the result.
+//! has its own keys. One client fills them, all clients send their programs, and one client reads the result.
 
 use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, WorkloadSet};
@@ -16,11 +16,12 @@ const WORKERS: usize = 4;
 /// The clients send at the multiples of this time, so that their commands meet in one log entry.
 const BURST_INTERVAL: u64 = 15 * MILLI;
 
-/// A flush or a swap without a reply may take effect at any time, so the rounds go on in the next pair of
-/// databases. The last but one gets neither, and the last is for the healed cluster.
+/// The pairs of databases that the rounds use. A flush or a swap without a reply may take effect at any time,
+/// so the rounds then move to the next pair. The last pair but one gets no flush or swap, and the last pair
+/// is for the healed cluster.
 const PAIRS: [[u32; 2]; 5] = [[1, 2], [3, 4], [5, 6], [7, 8], [10, 11]];
 
-/// The ids of the commands of a preparation: of its last, and of those before.
+/// The command id of a preparation's last command. Its earlier commands have the id `PREPARING`.
 const PREPARED: usize = usize::MAX;
 const PREPARING: usize = usize::MAX - 1;
 
@@ -32,15 +33,16 @@ pub struct Commands {
     policy: Option<EvictionPolicy>,
     /// Pipelines that must succeed before the next round. Their commands are separated by semicolons.
     preparations: VecDeque<String>,
-    /// That of the current round.
+    /// The generator of the current round.
     generator: Option<Generator>,
     stage: Stage,
-    /// What is left of the burst. Any worker may begin a program.
+    /// The programs of the burst that no worker has begun yet. Any worker may take one.
     programs: Vec<Program>,
     workers: [Worker; WORKERS],
     in_flight: usize,
     pair: usize,
-    /// Whether the databases may have keys of earlier rounds, or get some.
+    /// Whether the databases may have keys of earlier rounds, or may still get such keys from a write in
+    /// doubt.
     has_leftovers: bool,
 }
 
@@ -57,12 +59,12 @@ struct Worker {
     program: Program,
     selected: Option<u32>,
     watch: Option<usize>,
-    /// Whether a command of its current request was refused for a passing cause.
+    /// Whether a command of the worker's current request was refused with a transient error.
     was_refused: bool,
 }
 
 impl Commands {
-    /// In local databases, or in limited ones, if `set` says so.
+    /// The workload. `set` says whether its databases are local, and whether their memory is limited.
     pub fn new(set: WorkloadSet) -> Self {
         Self { set, ..Self::default() }
     }
@@ -99,14 +101,14 @@ impl Commands {
         self.in_flight -= 1;
         match reply.error() {
             Some(error) if ErrorKind::of(&error).is_transient() => Ok(false),
-            // An attempt without a reply may have created the database, or still be at it.
+            // An earlier attempt without a reply may have created the database, or may still be creating it.
             Some(error) if error.contains("is being closed") => Ok(false),
             Some(error) if !error.contains("already") => Err(format!("{} got {error}", self.preparations[0])),
             _ => Ok(self.preparations.pop_front().is_some()),
         }
     }
 
-    /// Begins the next stage, once the last has ended.
+    /// Begins the round's next stage. The previous stage must have ended.
     fn advance(&mut self, history: &mut History, out: &mut Submission) {
         let calls = history.rounds.last_mut().map(|round| &mut round.calls);
         let Some((generator, calls)) = self.generator.as_mut().zip(calls) else {
@@ -144,18 +146,19 @@ impl Commands {
             self.has_leftovers = false;
             self.declare_databases(&mut out.rng);
         }
-        // A full database would refuse the setup, with its deletions.
+        // The old keys are deleted separately, because a full database would refuse the whole setup.
         if let Some(Round { keys, policy: Some(_), .. }) = before {
             let deletions = keys.databases.map(|it| format!("SELECT {it};UNLINK {}", keys.names().join(" ")));
             self.preparations.push_back(deletions.join(";"));
         }
-        // An attached Redis is compared in the end, and a flush or a swap would make it start again.
+        // An attached Redis is compared at the end, and a flush or a swap would force it into a new full
+        // sync.
         let keeps_keys = self.set.attached && history.healthy_since.is_some();
         self.has_leftovers |= keeps_keys;
         let is_allowed = |spec: &Spec| match spec.id {
             id::FLUSHDB | id::SWAPDB if keeps_keys => false,
             id::DBSIZE | id::RANDOMKEY => !self.has_leftovers,
-            // In local databases, a crash may part a swap from its transaction.
+            // In local databases, a crash may separate a swap from the rest of its transaction.
             id::SWAPDB if self.set.local => history.healthy_since.is_some(),
             id::FLUSHDB | id::SWAPDB => pair != PAIRS.len() - 2,
             _ => true,
@@ -168,7 +171,7 @@ impl Commands {
     }
 }
 
-/// A command's id: its call's position, and whether it gets the call's reply.
+/// A command's id, which encodes its call's position and whether it gets the call's reply.
 fn command_id(at: usize, is_last: bool) -> usize {
     2 * at + usize::from(is_last)
 }

@@ -16,7 +16,7 @@ pub enum ClientEffect {
         client: usize,
         /// The bytes.
         bytes: Vec<u8>,
-        /// Whether they may arrive in two segments.
+        /// Whether the bytes may arrive in two segments.
         may_split: bool,
     },
     /// Closes the client's connection.

@@ -1,7 +1,7 @@
 //! A client gives a database a search index and keys on several shards, and flushes it, over and over.
 //!
-//! A command without a reply may take effect at any time. So the client then goes on in a new database, and
-//! returns to one with an unknown flush only when the cluster has been healed.
+//! A command without a reply may take effect at any time. So the client then moves to a new database. It
+//! reads a database whose flush has an unknown outcome only after the cluster has been healed.
 
 use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec};
@@ -9,7 +9,7 @@ use crate::history::History;
 use crate::history::flushes::Remains;
 use resp::Frame;
 
-/// The index of its first database, and the most that it creates.
+/// The index of the workload's first database. `DATABASES_MAX` is the most databases that it creates.
 const FIRST_DATABASE: usize = 100;
 const DATABASES_MAX: usize = 40;
 

@@ -6,7 +6,8 @@ use crate::history::History;
 use crate::history::gathers::{Gather, Topic};
 use resp::Frame;
 
-/// The longest allowed wait for a reply: a starting node's wait for its users, and then that for the peers.
+/// The longest allowed wait for a reply: a starting node first waits for its ACL users, and then for its
+/// peers.
 const REPLY_MAX: u64 = 3_000 * MILLI;
 
 /// The console workload.

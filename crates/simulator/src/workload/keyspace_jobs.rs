@@ -10,8 +10,8 @@ use resp::Frame;
 const OPERATORS: usize = 2;
 const WRITERS: usize = 2;
 
-/// The arguments are the job's number and the key to fail on: in the function, or in an emitted command. The
-/// padding makes accumulators worth a fold.
+/// The jobs' function library. The functions' arguments are the job's number and a key to fail on, either in
+/// the function or in an emitted command. The padding makes the accumulators large enough to be folded.
 const LIBRARY: &str = "#!lua name=marks
 local function read(keys, arguments)
   for _, key in ipairs(keys) do
@@ -52,14 +52,14 @@ pub struct KeyspaceJobs {
 #[derive(Debug, Default)]
 struct Worker {
     has_selected: bool,
-    /// The command that it sends next, or has in flight.
+    /// The step that the worker sends next, or has in flight.
     step: Step,
     job: usize,
-    /// The options of its JOB START, which a retry must repeat.
+    /// The options of the worker's JOB START, which a retry must repeat.
     options: String,
-    /// Whether a RESUME of its job has had no certain outcome, and may still take effect.
+    /// Whether a RESUME of the worker's job has an unknown outcome, and may still take effect.
     is_in_doubt: bool,
-    /// Whether a command of its submission has failed.
+    /// Whether a command of the worker's current submission has failed.
     has_failed: bool,
 }
 
@@ -79,9 +79,9 @@ enum Step {
     Result,
     Delete,
     Append,
-    /// Watches a key and changes it.
+    /// Watches a key and changes it, so that the next transaction aborts.
     Spoil,
-    /// Deletes a key, on condition that the watched one hasn't changed.
+    /// Deletes a key in a transaction, which the changed watched key must abort.
     Abort,
     FinalValues,
     FinalLists,

@@ -152,7 +152,7 @@ impl PoolWorkload for ListAppend {
         }
         if let Some(number) = self.begun[worker].take() {
             history.list_txns[number].called = now;
-            // From here on it may take effect.
+            // From here on the transaction may take effect.
             history.list_txns[number].status = Status::Unknown;
             for op in history.list_txns[number].ops.clone() {
                 self.put_op(worker, &op, Purpose::Queued, out);
@@ -184,7 +184,8 @@ impl PoolWorkload for ListAppend {
             self.put(worker, &[b"DISCARD"], Purpose::Queued, out);
         }
         let unread = self.unread.get_or_insert_with(|| (0..history.lists).collect());
-        // Each read waits for its predecessors, and the last one must be answered in time too.
+        // The pipeline is limited, because each read waits for the earlier reads and must still be answered
+        // in time.
         let some: Vec<usize> = unread.drain(..unread.len().min(FINAL_READS)).collect();
         for key in some {
             let ops = vec![MicroOp::Read { key, seen: Vec::new() }];

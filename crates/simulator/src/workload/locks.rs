@@ -1,7 +1,9 @@
-//! Locks without a TTL. Every second lock is two keys on two shards, acquired with `MSETNX`. Of the others,
-//! half are one key, acquired with `SET … NX`, and half are a key of the holder's own, which a script sets if
-//! `KEYS` finds no other. All are released with `DEL`. The holder reads a count and writes the next one with
-//! two separate commands. If the lock is exclusive, no count is read twice.
+//! Locks without a TTL, of three kinds. Every second lock is two keys on two shards, acquired with `MSETNX`.
+//! A quarter of the locks are one key, acquired with `SET … NX`. The rest are a key of the holder's own,
+//! which a script sets if `KEYS` finds no other worker's key. All are released with `DEL`.
+//!
+//! The holder reads a count and writes the next count with two separate commands. If the lock is exclusive,
+//! no count is read twice.
 
 use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec};
@@ -13,7 +15,8 @@ const WORKERS: usize = 4;
 /// unknown outcome.
 const TRIES: usize = 60;
 
-/// Sets its key unless one matches its argument. No version tells it of another worker's key.
+/// A script that sets its key unless a key matches the pattern in its argument. It reads no other worker's
+/// key, so no key's version can reveal a conflict.
 const CLAIM: &[u8] =
     b"if #redis.call('KEYS', ARGV[1]) > 0 then return 0 end redis.call('SET', KEYS[1], 1) return 1";
 

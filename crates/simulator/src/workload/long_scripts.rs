@@ -1,5 +1,6 @@
-//! Long scripts, plain commands and transactions all increment one counter, and return its new value.
-//! Another script keeps a hash field from expiring, which must fail if a reader has missed that field.
+//! Long scripts, plain commands and transactions all increment one counter, and return its new value. Another
+//! long script keeps a hash field from expiring, which must fail if a reader has already found the field
+//! expired.
 
 use super::MILLI;
 use super::pool::{PoolWorkload, Submission};
@@ -7,18 +8,18 @@ use crate::history::History;
 use resp::{ErrorKind, Frame};
 use shard::scripting::{ExecutionStage, ScriptTask, Work};
 
-/// How long the script takes on a worker.
+/// How long a long script takes on a worker thread, in simulated time.
 pub const SCRIPT_TIME: u64 = 500 * MILLI;
 
-/// It needs too much memory for the engine's thread.
+/// The long script that increments the counter. It needs too much memory to run on the engine's thread.
 const SCRIPT: &str = "local _ = string.rep(string.rep('x', 5000), 1000) \
                       redis.call('INCR', KEYS[2]) return redis.call('INCR', KEYS[1])";
 
-/// Begins a round with a field that expires.
+/// A script that begins a round with a hash field that expires.
 const EXPIRE_FIELD: &str = "redis.call('HINCRBY', KEYS[1], 'round', 1) redis.call('HSET', KEYS[1], 'f', 1) \
                             redis.call('HPEXPIRE', KEYS[1], ARGV[1], 'FIELDS', 1, 'f')";
 
-/// Returns the round if it has kept the field. It is long too.
+/// A long script that removes the field's TTL. It returns the round if the field still existed.
 const KEEP_FIELD: &str = "local _ = string.rep(string.rep('x', 5000), 1000) \
                           return redis.call('HPERSIST', KEYS[1], 'FIELDS', 1, 'f')[1] == 1 \
                           and redis.call('HGET', KEYS[1], 'round')";
@@ -69,7 +70,8 @@ impl PoolWorkload for LongScripts {
             5 => &[&["MULTI"], &["INCR", COUNTER], &["INCR", OTHER], &["EXEC"]],
             6 => &[&["EVAL", EXPIRE_FIELD, "1", HASH, &ttl], &["EVAL", KEEP_FIELD, "1", HASH]],
             7 => &[&["HMGET", HASH, "round", "f"]],
-            // This makes the script take locks, under which an expired field isn't removed.
+            // These conflicting writes make the script take locks, under which an expired field isn't
+            // removed.
             _ => &[&["HINCRBY", HASH, "other", "1"]],
         };
         commands.iter().for_each(|command| resp::push_command(&mut out.bytes, command));

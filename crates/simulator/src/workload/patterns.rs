@@ -15,7 +15,7 @@ const WORKERS: usize = PATTERNS.len() * WORKERS_EACH;
 /// The limiter and the carts move on to another key after this long.
 const KEY_PERIOD: u64 = 3_000 * MILLI;
 const WINDOW_MS: u64 = 400;
-/// Outlasts the run.
+/// A TTL that outlasts the run.
 const LONG_TTL_MS: u64 = 100_000_000;
 
 /// For each pattern, a script that returns the items that are left.
@@ -45,9 +45,9 @@ pub struct Patterns {
 #[derive(Debug, Default)]
 struct Worker {
     is_selected: bool,
-    /// The items that it has added on its current connection, and that its node therefore has.
+    /// The items that the worker has added on its current connection, and that its node therefore has.
     own: Vec<u64>,
-    /// The key that it must give a TTL next.
+    /// The key that the worker must give a TTL next.
     owes_ttl: Option<u64>,
 }
 
@@ -112,7 +112,7 @@ impl Patterns {
         }
         let can_remove = !matches!(PATTERNS[nth], Pattern::Limiter | Pattern::Cart);
         match out.rng.below(8) {
-            // Few are kept, so that the metadata stays small.
+            // Few items are kept, so that the metadata stays small.
             choice if can_remove && own.len() > choice as usize % 4 && choice < 4 => {
                 (Step::Remove, 0, own.remove(0))
             }
@@ -179,7 +179,8 @@ impl PoolWorkload for Patterns {
             Purpose::Select => worker.is_selected = is_done,
             Purpose::Op(number) => {
                 let op = &mut history.patterns.ops[number];
-                // A command on the TTLs of fields has a reply for each.
+                // A command on the TTLs of hash fields replies with an array, which has an element for each
+                // field.
                 let frame = match frame {
                     Frame::Array(mut each) if each.len() == 1 => each.remove(0),
                     frame => frame,
@@ -219,7 +220,7 @@ impl PoolWorkload for Patterns {
     }
 
     fn handle_disconnect(&mut self, worker: usize) {
-        // The next node may not have its items yet.
+        // The next node may not have the worker's items yet.
         self.workers[worker] = Worker::default();
     }
 

@@ -62,7 +62,8 @@ impl PoolWorkload for Pipelines {
 
     fn next(&mut self, worker: usize, now: u64, history: &mut History, out: &mut Submission) {
         history.pipelines.sent.push(Pipeline { called: now, ..Pipeline::default() });
-        // A failure stops only the commands that the node has received.
+        // The pipeline must arrive in one segment: a failure stops only the commands that the node has
+        // received.
         out.may_split = false;
         let is_writer = worker < WRITERS;
         // Some pipelines stay on one shard.
@@ -90,7 +91,7 @@ impl PoolWorkload for Pipelines {
             return;
         }
         history.pipelines.sent.push(Pipeline { called: now, ..Pipeline::default() });
-        // The last write of a pipeline first, so that the earlier ones are read after it was found.
+        // Read a pipeline's last write first. If it is found, the later reads must find the earlier writes.
         self.in_doubt.sort_unstable_by_key(|(_, position)| *position);
         let position = self.in_doubt.last().map(|(_, position)| *position);
         while let Some(write) = self.in_doubt.pop_if(|write| Some(write.1) == position) {
@@ -145,7 +146,7 @@ impl PoolWorkload for Pipelines {
     fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }
 
-/// Adds a command on the member that stands for a write, or a script that calls it.
+/// Adds a command on the set member that stands for a write, either plainly or inside a script.
 fn put(name: &[u8], key: &[u8], (number, position): CommandId, out: &mut Submission) {
     let member = format!("{number}.{position}").into_bytes();
     if number.is_multiple_of(3) && out.rng.chance(1, 2) {

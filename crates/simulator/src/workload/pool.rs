@@ -17,9 +17,9 @@ pub trait PoolWorkload: fmt::Debug {
         false
     }
 
-    /// The number of clients that it needs.
+    /// The number of clients that the workload needs.
     fn workers(&self) -> usize;
-    /// True if a checker bounds the time in which its blocked workers are served.
+    /// True if a checker bounds the time in which the workload's blocked workers are served.
     fn times_wakeups(&self) -> bool {
         false
     }
@@ -30,7 +30,7 @@ pub trait PoolWorkload: fmt::Debug {
         0
     }
 
-    /// Whether all its clients stay with the first host.
+    /// Whether all clients of the workload must stay with the first host.
     fn needs_first_host(&self) -> bool {
         false
     }
@@ -88,7 +88,7 @@ pub struct Submission {
     pub host: usize,
     /// The encoded commands.
     pub bytes: Vec<u8>,
-    /// Whether they may arrive in two segments.
+    /// Whether the bytes may arrive in two segments.
     pub may_split: bool,
     /// The ids of the commands.
     pub commands: Vec<usize>,
@@ -128,7 +128,7 @@ pub struct Context<'a> {
 #[derive(Debug)]
 pub struct Pool {
     workload: Box<dyn PoolWorkload>,
-    /// The number of its first client.
+    /// The number of the pool's first client.
     first: usize,
     hosts: usize,
     workers: Vec<Worker>,
@@ -170,7 +170,7 @@ impl Pool {
         self.workers.len()
     }
 
-    /// True if it has no clients.
+    /// True if the pool has no clients.
     pub fn is_empty(&self) -> bool {
         self.workers.is_empty()
     }

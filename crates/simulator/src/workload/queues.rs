@@ -42,7 +42,8 @@ impl Queues {
         out.commands.push(element);
     }
 
-    /// Pushes a few elements, or more than a leader needs to let new consumers overtake woken ones.
+    /// Pushes a burst: a few elements, or so many that the leader lets new consumers overtake the woken
+    /// consumers.
     fn push_burst(&self, now: u64, history: &mut History, out: &mut Submission) {
         out.think_time = out.rng.between(500, 2_500) * MILLI;
         let count = if out.rng.chance(1, 10) { 80 } else { out.rng.between(2, 7) };

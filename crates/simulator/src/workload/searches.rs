@@ -7,11 +7,11 @@ use crate::history::searches::{DOCUMENTS, Found, Search, WRITERS, Write};
 use crate::history::{History, Outcome};
 use resp::Frame;
 
-/// The prefix of its keys.
+/// The prefix of the workload's keys.
 pub const KEY_PREFIX: &str = "doc.";
 
 const READERS: usize = 2;
-/// Each matches every document. Only the first has a word.
+/// The queries. Each matches every document, and only the first searches for a word.
 const QUERIES: [&str; 6] = [
     "common",
     "*",
@@ -20,7 +20,7 @@ const QUERIES: [&str; 6] = [
     "*=>[KNN\t100\t@v\t$q]",
     "@v:[VECTOR_RANGE,inf,$q]",
 ];
-/// The number of the aggregation, which makes a group of each document.
+/// The query number of FT.AGGREGATE, which makes a group of each document.
 const AGGREGATION: usize = QUERIES.len();
 
 /// The search workload.
@@ -39,9 +39,9 @@ pub struct Searches {
 enum Purpose {
     Define,
     Multi,
-    /// Its reply says nothing that a later one doesn't.
+    /// A command whose reply is ignored, because a later reply has the same information.
     Other,
-    /// The version, and the query that ends its transaction.
+    /// An EXEC, with the version that it writes, and the query that ends its transaction if there is one.
     Exec(usize, Option<usize>),
     Search(usize),
     FinalRead,
@@ -58,7 +58,7 @@ impl Searches {
     }
 
     fn begin(&mut self, writer: usize, now: u64, out: &mut Submission) {
-        // The other shards have made their changes when this key's shard refuses.
+        // Changing the watched key aborts the transaction, after the other shards have made their changes.
         if out.rng.chance(1, 4) {
             self.put(&format!("WATCH {KEY_PREFIX}{writer}"), (writer, Purpose::Other, now), out);
             self.put(&format!("INCR {KEY_PREFIX}{writer}"), (writer, Purpose::Other, now), out);
@@ -207,7 +207,7 @@ fn search(query: usize) -> String {
     }
 }
 
-/// The meaning of an error that faults may cause.
+/// The outcome for an error that faults may cause. Any other reply is a violation.
 fn failure(frame: Frame) -> Result<Outcome, String> {
     match codec::outcome_of(frame) {
         outcome @ (Outcome::Rejected | Outcome::Unknown) => Ok(outcome),
@@ -218,7 +218,7 @@ fn failure(frame: Frame) -> Result<Outcome, String> {
 /// Records a search with the results in its reply.
 fn record(search: Search, query: usize, reply: Frame, history: &mut History) -> Handled {
     let Some([Frame::Integer(total), rows @ ..]) = reply.elements() else {
-        // A stalled worker or a jump of the clock.
+        // A stalled worker thread or a jump of the clock can make a search time out.
         let is_late = reply.error().is_some_and(|error| error.starts_with("ERR Timeout"));
         return if is_late { Ok(false) } else { failure(reply).map(|_| false) };
     };

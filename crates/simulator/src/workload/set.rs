@@ -40,21 +40,23 @@ pub struct WorkloadSet {
     pub pipelines: bool,
     /// Jobs over a database, under conflicting writes.
     pub keyspace_jobs: bool,
-    /// A continuous backup, and single ones.
+    /// A continuous backup, and single full backups.
     pub backups: bool,
     /// Searches of documents that transactions across shards replace.
     pub searches: bool,
     /// Counters in two databases that are swapped.
     pub swaps: bool,
-    /// Flushes of databases with a search index. Each makes an attached Redis start again.
+    /// Flushes of databases with a search index. They are off beside an attached Redis, which each flush
+    /// would force into a new full sync.
     pub flushes: bool,
     /// All commands, in all forms.
     pub commands: bool,
-    /// True if their databases have a small memory limit, with any eviction policy.
+    /// True if the databases of `commands` have a small memory limit, with any eviction policy.
     pub eviction: bool,
-    /// True if the nodes have such a limit instead. No other workload may have keys then.
+    /// True if the nodes have the memory limit, instead of the databases. No other workload may have keys
+    /// then.
     pub maxmemory: bool,
-    /// True if their databases are local.
+    /// True if the databases of `commands` are local.
     pub local: bool,
     /// Exports.
     pub exports: bool,
@@ -71,7 +73,7 @@ pub struct WorkloadSet {
 }
 
 impl WorkloadSet {
-    /// Two or three workloads, so that a run stays cheap.
+    /// Draws two or three workloads, so that a run stays cheap.
     pub fn draw(rng: &mut base::Rng) -> Self {
         let mut set =
             Self { commands: rng.chance(1, 2), cross_shard_queues: rng.chance(1, 2), ..Self::default() };
@@ -109,7 +111,7 @@ impl WorkloadSet {
         Self { available: set.available || set.batches || set.patterns, ..set }
     }
 
-    /// The enabled workloads, each with the cluster version that its commands and guarantees need.
+    /// Creates the enabled workloads.
     pub(super) fn workloads(self, hosts: usize) -> impl Iterator<Item = Box<dyn PoolWorkload>> {
         let kinds: [(bool, Box<dyn PoolWorkload>); 23] = [
             (self.queues, Box::new(queues::Queues { cross_shard: self.cross_shard_queues })),

@@ -109,7 +109,7 @@ impl PoolWorkload for ShortTtls {
             (Purpose::Read { worker, number, called }, Frame::Integer(count @ (0 | 1))) => {
                 let reads = &mut history.short_ttl_keys[number].reads;
                 reads.push((called, now, count == 1));
-                // The later reads would see an expired key come back.
+                // Polling goes on after the first miss, to notice an expired key that comes back.
                 if reads.iter().filter(|(.., exists)| !exists).count() >= 3 {
                     self.polled[worker] = None;
                 }

@@ -18,7 +18,7 @@ pub struct StaleReads {
     commands: Vec<Purpose>,
     has_user: bool,
     is_configured: bool,
-    /// Each worker's connection, once it has logged in. It is named by the id of that command.
+    /// Each worker's connection, once it has logged in. A connection is identified by the id of its AUTH.
     connections: [Option<usize>; WORKERS],
 }
 
@@ -27,7 +27,7 @@ enum Purpose {
     CreateUser,
     Configure,
     LogIn(usize),
-    /// By its position in the history.
+    /// A GET or an INCR, by its position in the history.
     Operation(usize),
 }
 
@@ -56,7 +56,7 @@ impl PoolWorkload for StaleReads {
             return self.put("AUTH reader none", Purpose::LogIn(worker), out);
         };
         for _ in 0..out.rng.between(1, 4) {
-            // Half of them never write, and so go on reading when their node is cut off.
+            // Half of the workers never write, and so go on reading when their node is cut off.
             let (key, writes) =
                 (out.rng.below(KEYS.len() as u64) as usize, worker.is_multiple_of(2) && out.rng.chance(1, 4));
             let command = format!("{} {}", if writes { "INCR" } else { "GET" }, KEYS[key]);
@@ -88,7 +88,7 @@ impl PoolWorkload for StaleReads {
             (Purpose::CreateUser, Frame::Simple(_), _) => self.has_user = true,
             (Purpose::Configure, Frame::Simple(_), _) => self.is_configured = true,
             (Purpose::LogIn(worker), Frame::Simple(_), _) => self.connections[worker] = Some(command),
-            // Its node may not know the user yet.
+            // The worker's node may not know the user yet.
             (Purpose::LogIn(_), ..) => return Ok(false),
             (Purpose::Operation(at), _, Some(value)) => history.stale_reads[at].reply = Some((now, value)),
             (purpose, ..) => return Err(format!("{purpose:?} was answered {frame:?}")),

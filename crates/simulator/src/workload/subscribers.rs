@@ -14,7 +14,7 @@ const IN_USE: u64 = 400 * MILLI;
 /// count the keys of database 0.
 const HANDSHAKE: [&str; 5] =
     ["HELLO 3", "SELECT 7", "CLIENT TRACKING ON", "SUBSCRIBE __keyevent@7__:json.set", "SUBSCRIBE news"];
-/// Enables the events of documents, which few other workloads write.
+/// Enables the keyspace events of JSON documents, which few other workloads write.
 const ENABLE_EVENTS: &str = "CONFIG SET notify-keyspace-events Ed";
 
 /// The pub/sub and tracking workload.
@@ -33,7 +33,7 @@ enum Stage {
     Handshake(usize),
     /// Subscribed, with this index among the history's subscribers.
     Subscribed(usize),
-    /// Its final PING has been answered, so its cache is final.
+    /// The connection's final PING has been answered, so its cache is final.
     Done(usize),
 }
 
@@ -183,7 +183,7 @@ impl PoolWorkload for Subscribers {
         Ok(true)
     }
 
-    // Its status is already unknown.
+    // The status of a published message is `Unknown` from the start.
     fn handle_no_reply(&mut self, _: usize, _: bool, _: u64, _: &mut History) {}
 
     fn handle_disconnect(&mut self, worker: usize) {

@@ -15,7 +15,7 @@ pub const DATABASES: [&str; 2] = ["13", "14"];
 /// The clients send at the multiples of this time.
 pub const BURST_INTERVAL: u64 = 120 * MILLI;
 
-/// A round ends at this many requests. The swaps beside it are as many at most, so that both fit the checker.
+/// A round ends at this many requests. At most as many swaps run beside it, so that both fit the checker.
 const ROUND_REQUESTS: usize = 40;
 
 /// A round ends, or the swaps pause, at this many unknown outcomes: each doubles the checker's work.
@@ -31,14 +31,15 @@ pub struct Swaps {
     commands: Vec<Purpose>,
     round: usize,
     watches: [Option<Watch>; WORKERS],
-    /// The workers that watch another key. That has their next script fetch its keys from their leaders.
+    /// The workers that watch an unrelated key. The watch makes their next script fetch its keys from the
+    /// leaders.
     watch_others: [bool; WORKERS],
     has_raised_revisions: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Purpose {
-    /// Its reply says nothing about the counters.
+    /// A command whose reply says nothing about the counters.
     Other,
     Raise,
     /// A worker's WATCH.
@@ -47,7 +48,7 @@ enum Purpose {
     Request(usize, usize),
 }
 
-/// A watch on the first counter. A read under it, and one in the EXEC that follows, must agree.
+/// A watch on the first counter. A read under the watch must agree with a read in the EXEC that follows.
 #[derive(Clone, Copy, Debug)]
 struct Watch {
     round: usize,
@@ -62,7 +63,7 @@ impl Swaps {
         self.commands.push(purpose);
     }
 
-    /// Sends commands as one request; `in_multi`, or else there is one.
+    /// Sends `commands` as one request: a transaction if `in_multi`, and otherwise the single command.
     fn put_request(
         &mut self,
         commands: &[Vec<&str>],

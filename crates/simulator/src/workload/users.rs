@@ -9,7 +9,8 @@ use resp::{ErrorKind, Frame};
 
 const WORKERS: usize = 3;
 
-/// A node whose own catalog lags acknowledges a change at `request-timeout`, without knowing it yet.
+/// A creation that takes this long is followed by no login. A node whose own catalog lags acknowledges a
+/// change at `request-timeout`, before it knows the change itself.
 const LATE_REPLY: u64 = 4_000 * MILLI;
 
 /// The workload of ACL users. A command's id is its worker.
@@ -110,7 +111,7 @@ impl PoolWorkload for Users {
     fn handle_no_reply(&mut self, _: usize, _: bool, _: u64, _: &mut History) {}
 
     fn handle_disconnect(&mut self, worker: usize) {
-        // Another node may not know the user yet, and must delete it all the same.
+        // The next node may not know the user yet, and must delete it all the same.
         let step = &mut self.workers[worker].0;
         *step = if matches!(step, Step::Create) { Step::Create } else { Step::Delete };
     }

@@ -13,7 +13,7 @@ pub(super) struct Archive {
     rng: Rng,
     is_healthy: bool,
     down_until: u64,
-    /// A host that finds nothing in the store, and until when.
+    /// A host on which the store appears empty, and the time until which it does.
     unmounted: (usize, u64),
 }
 
@@ -28,13 +28,13 @@ impl Archive {
 }
 
 impl<P: Program> World<P> {
-    /// Ends the store's random faults, and has it fail all requests until the given time.
+    /// Ends the store's random faults, and makes it fail all requests until the given time.
     pub fn set_archive_outage(&mut self, until: u64) {
         (self.archive.is_healthy, self.archive.down_until) = (true, until);
         self.archive.unmounted.1 = 0;
     }
 
-    /// Has one host find nothing in the store until the given time.
+    /// Makes the store appear empty to one host until the given time.
     pub fn unmount_archive(&mut self, host: usize, until: u64) {
         self.archive.unmounted = (host, until);
     }
@@ -55,7 +55,7 @@ impl<P: Program> World<P> {
         !self.settings.workloads.backups || taken.any(|taken| *taken.end() > time)
     }
 
-    /// Records when the host's node has released the barriers that it is confirming, and what it calls
+    /// Records when the host's node has released the barrier of each pending mark, and which time it calls
     /// restorable.
     pub(super) fn observe_marks(&mut self, host: usize) {
         let Some(process) = &mut self.hosts[host].process else { return };
@@ -72,7 +72,7 @@ impl<P: Program> World<P> {
         {
             let inventory = backups.inventory();
             let continuous = || inventory.series.iter().filter(|series| series.is_continuous);
-            // A later moment makes the claim true too, and retention may have left only that.
+            // A later stored moment makes the claim true too, and retention may have left only that moment.
             let has_later = continuous().filter_map(Series::newest).any(|point| point.time > time);
             let stored = continuous().filter_map(|series| series.point(time)).map(|point| point.time).max();
             backups.claims.insert(time, if has_later { Some(time) } else { stored });
@@ -115,8 +115,8 @@ impl<P: Program> World<P> {
         }
     }
 
-    /// Loses everything, or one object. Not a segment whose number a deposed leader has stored too or still
-    /// may, since only reading them tells that one from it.
+    /// Deletes all objects, or one object. It spares a segment if a deposed leader has stored another with
+    /// the same number, or still may, because only reading the two segments tells them apart.
     fn lose_at_random(&mut self, wall: UnixMillis) {
         let objects = &self.workload.history.backups.objects;
         let is_unique = |name: &str| match name.split_once("/log/") {

@@ -1,4 +1,5 @@
-//! Keeps a Redis attached to any node. Its link is sometimes cut, and it then asks the same node to continue.
+//! Keeps a simulated Redis replica attached to some node. Its link is sometimes cut, and it then asks the
+//! same node to continue the stream.
 
 use super::exports::{HEALTHY_EXPORT_MAX, parse_file};
 use super::operator::Request;
@@ -6,14 +7,14 @@ use super::{MILLI, Program, World};
 use crate::checkers::Violation;
 use crate::history::exports::Replication;
 
-/// How Redis 8 introduces itself.
+/// The command with which Redis 8 introduces itself.
 const HANDSHAKE: &str = "REPLCONF capa rdb-channel-repl";
 
 /// The stand-in for a Redis replica.
 #[derive(Debug, Default)]
 pub(super) struct Attached {
     pub(super) link: Option<Request>,
-    /// The data that it had when its link was last cut.
+    /// The data that the replica had when its link was last cut.
     copy: Option<Copy>,
     /// Set at the end of a run, when the link must stay up.
     is_finishing: bool,
@@ -68,7 +69,7 @@ impl<P: Program> World<P> {
         self.attached.link = self.is_running(host).then(|| self.request(host, &[HANDSHAKE.into(), command]));
     }
 
-    /// The data that the Redis has with all that this link has received, or the node's refusal. `None` until
+    /// The replica's data, including everything that `link` has received, or the node's refusal. `None` until
     /// the snapshot is complete.
     fn attached_copy(&self, link: Request) -> Option<Result<Copy, String>> {
         let received = self.received(link);
@@ -90,7 +91,8 @@ impl<P: Program> World<P> {
         })
     }
 
-    /// Records what the Redis has received, and an export to compare it with. The cluster must be idle.
+    /// Records the data that the replica has received, and an export to compare it with. The cluster must be
+    /// idle.
     pub(crate) fn finish_replication(&mut self) -> Result<(), Violation> {
         if !self.settings.workloads.attached {
             return Ok(());
@@ -103,7 +105,7 @@ impl<P: Program> World<P> {
         let request = self.request(link.host, &[format!("{HANDSHAKE} rdb-only 1"), "SYNC".into()]);
         let export = |world: &Self| Some(parse_file(world.received(request))?.ok()?.0.to_vec());
         self.wait(HEALTHY_EXPORT_MAX, 50 * MILLI, |world| export(world).is_some());
-        // The export has left out the expired keys, whose deletions follow.
+        // The export has left out expired keys, so wait for their deletions in the stream.
         self.run_until(self.now + 500 * MILLI);
         let copy = self.attached_copy(link).and_then(Result::ok);
         let (Copy { snapshot, stream, .. }, export) =

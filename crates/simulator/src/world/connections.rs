@@ -20,7 +20,7 @@ pub(super) struct Connections {
     closed_by_client: BTreeMap<u64, usize>,
     /// The operator's connections, with the replies so far.
     pub(super) operator: BTreeMap<u64, Vec<u8>>,
-    /// Those of them whose sockets take nothing.
+    /// The operator's connections whose clients don't read their replies.
     pub(super) stalled: BTreeSet<u64>,
 }
 
@@ -28,11 +28,12 @@ pub(super) struct Connections {
 struct Connection {
     client: usize,
     host: usize,
-    /// The incarnation of the process that it leads to.
+    /// The incarnation of the process that the connection leads to.
     incarnation: u64,
     /// The latest scheduled arrival at the host and at the client.
     arrives: [u64; 2],
-    /// When it last waited for its turn. The time for a reply counts from then.
+    /// When the connection last waited for admission or memory. The time allowed for a reply counts from
+    /// then.
     waited_at: u64,
     reading: bool,
     buffered: VecDeque<Bytes>,
@@ -236,8 +237,8 @@ impl<P: Program> World<P> {
         }
     }
 
-    /// Whether these replies have the error for a cold value, on the only disk, which was made to fail. With
-    /// another copy or another cause, that error is left to the checkers, which reject it.
+    /// Whether these replies report an unreadable cold value, and the cluster's only disk was made to fail.
+    /// If there is another copy or another cause, the error is left to the checkers, which reject it.
     fn reports_unreadable_only_copy(&self, host: usize, replies: &[u8]) -> bool {
         (self.hosts.len(), self.hosts[host].disks.len()) == (1, 1)
             && self.hosts[host].disk_state.failing
@@ -245,7 +246,7 @@ impl<P: Program> World<P> {
                 .contains(&format!("can't be read from the disk ({INJECTED_FAULT})"))
     }
 
-    /// Has a client disconnect instead of reading these replies, so that their outcomes are unknown to it.
+    /// Makes a client disconnect instead of reading these replies, so that their outcomes count as unknown.
     fn abandon_connection(&mut self, connection: u64, replies: &[u8]) {
         base::mark!("only_copy_is_unreadable");
         let client = self.connections.open[&connection].client;

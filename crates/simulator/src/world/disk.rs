@@ -39,7 +39,7 @@ impl Cache {
     }
 }
 
-/// The value cache of a restore or a recovery, so small that most values leave it.
+/// The value cache of a restore or a recovery. It is so small that most values are spilled to a file.
 pub(crate) const OFFLINE_CACHE: OfflineCache = OfflineCache {
     bytes: 256,
     value_bytes_min: 4,

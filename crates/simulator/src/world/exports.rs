@@ -1,4 +1,5 @@
-//! Exports through any node, one after the other, until the healed cluster has given one.
+//! Requests exports through random nodes, one after the other, until the healed cluster has delivered an
+//! export.
 
 use super::operator::Request;
 use super::{Program, SECOND, World};
@@ -7,18 +8,18 @@ use crate::history::exports::Export;
 use base::{GroupId, ReplicaId};
 use std::collections::BTreeSet;
 
-/// How long a file is awaited during the faults, and after them.
+/// How long an export's file is awaited during the faults. `HEALTHY_EXPORT_MAX` applies after them.
 const EXPORT_TIMEOUT: u64 = 3 * SECOND;
 pub(super) const HEALTHY_EXPORT_MAX: u64 = 15 * SECOND;
 
-/// The errors of an export from under which the balancer has moved a replica. `sihai export` starts again.
+/// The errors of an export whose replica the balancer has moved meanwhile. `sihai export` would start again.
 const REPLICA_GONE: [&str; 2] = ["has no replica of", "a chunk of a snapshot"];
 
 /// An export in progress.
 pub(super) struct PendingExport {
     request: Request,
     sent: u64,
-    /// The replicas that have existed since then.
+    /// All replicas that have existed since the export was requested.
     replicas: BTreeSet<(GroupId, ReplicaId)>,
 }
 
@@ -30,12 +31,13 @@ impl<P: Program> World<P> {
         self.settings.workloads.exports && last.is_none_or(|(it, since)| *it.taken.start() < since)
     }
 
-    /// Begins an export now and then, or looks whether it has ended.
+    /// Checks whether the running export has ended, or now and then begins a new export.
     pub(super) fn poll_export(&mut self) {
         if let Some(export) = self.export.take() {
             return self.await_export(export);
         }
-        // A split waits for exports, and the recovery waits for the split.
+        // No export begins during the recovery: a split waits for exports, and the recovery waits for the
+        // split.
         let is_recovering = self.injector.is_stopped() && self.workload.history.healthy_since.is_none();
         if self.awaits_export() && !is_recovering && self.rngs.driver.chance(1, 4) {
             let host = self.rngs.driver.below(self.hosts.len() as u64) as usize;
@@ -80,7 +82,8 @@ impl<P: Program> World<P> {
 /// An RDB file, and the bytes behind it.
 type FileAndRest<'a> = (&'a [u8], &'a [u8]);
 
-/// The file or the error, once it has arrived. Newlines come before a file, and no CRLF after it.
+/// Parses the reply to SYNC: the RDB file or the error, once it has arrived. Newlines may precede the file,
+/// and no CRLF follows it.
 pub(super) fn parse_file(replies: &[u8]) -> Option<Result<FileAndRest<'_>, String>> {
     let reply = replies.strip_prefix(b"+OK").unwrap_or(replies).trim_ascii_start();
     let (line, rest) = reply.split_at(reply.iter().position(|byte| *byte == b'\n')? + 1);

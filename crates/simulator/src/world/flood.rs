@@ -1,5 +1,5 @@
-//! Overload: far more clients than a host can serve keep long pipelines in flight, on keys of their own.
-//! Without another fault, none of them may get an error.
+//! Overload: far more clients than a host can serve keep long pipelines in flight, on their own keys. Without
+//! another fault, no client may get an error.
 
 use super::operator::{OWN_DATABASE, Request};
 use super::{Event, MILLI, Program, World};
@@ -24,7 +24,7 @@ pub(super) struct Flood {
 }
 
 impl<P: Program> World<P> {
-    /// Starts or ends the overload of a host. Processing takes long on all of them.
+    /// Starts or ends the overload of a host. During an overload, commands cost much CPU time on all hosts.
     pub(crate) fn set_overloaded(&mut self, host: usize, is_overloaded: bool) {
         for each in &mut self.hosts {
             each.grey.overloads =
@@ -51,7 +51,7 @@ impl<P: Program> World<P> {
                 else {
                     continue;
                 };
-                // The errors behind the first only say that the pipeline has stopped.
+                // Only the first error counts. The later errors only say that the pipeline has stopped.
                 if let Some((reply, error)) =
                     replies.iter().find_map(|reply| Some((reply, reply.error()?))).filter(|_| is_judged)
                     && !(self.settings.workloads.maxmemory && is_out_of_memory(reply))

@@ -7,7 +7,7 @@ use base::NodeId;
 use node::api::{Input, PeerAddress};
 use node::formation::{Answer, Decision, Formation, Query};
 
-/// An empty host's process.
+/// The state of an empty host that asks the initial members whether to create a cluster or to join one.
 pub(super) struct Survey {
     pub formation: Formation,
     answers: Vec<Option<Answer>>,
@@ -67,7 +67,7 @@ impl<P: Program> World<P> {
                     Decision::Refuse(why) => {
                         self.log(|| format!("host {host} refuses to start: {why}"));
                         self.refusals.push((host, why));
-                        // It goes on answering, as under a supervisor that restarts it.
+                        // The host goes on answering queries, as under a supervisor that restarts it.
                         self.schedule_survey(host, 1_000 * MILLI, SurveyStep::Begin);
                     }
                 }
@@ -75,7 +75,7 @@ impl<P: Program> World<P> {
         }
     }
 
-    /// Checks that no other host's disk belongs to another cluster than that of a starting node.
+    /// Checks that the disks of all other hosts belong to the same cluster as the node that is starting.
     pub(super) fn check_one_cluster(&mut self, host: usize, cluster: u128) {
         if let Some(other) =
             self.hosts.iter().position(|other| other.node != NodeId::NONE && other.cluster != cluster)
@@ -87,7 +87,7 @@ impl<P: Program> World<P> {
         }
     }
 
-    /// Tells a node where the names in its list lead now.
+    /// Tells a node the current addresses of the names in its list of initial members.
     pub(super) fn locate_members(&mut self, host: usize) {
         for other in 0..self.settings.config.initial_members.len() {
             let there = &self.hosts[other];

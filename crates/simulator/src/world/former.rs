@@ -1,5 +1,6 @@
-//! A former cluster, from whose disk the run's is recovered, or whose backup it restores. In the end, its
-//! keys must be whole, and a change must give them a higher revision than they had there.
+//! The *former cluster*, which runs before the simulated cluster. The simulated cluster is recovered from its
+//! disk, or restores its backup. At the end of the run, the former cluster's keys must be intact, and a write
+//! must give them a higher revision than they had there.
 
 use super::restore::Restore;
 use super::{MILLI, OWN_DATABASE, Past, Program, SECOND, Settings, World};
@@ -8,7 +9,7 @@ use crate::faults::Injector;
 use crate::workload::WorkloadSet;
 use resp::Frame;
 
-/// How long before the run it has lived.
+/// How long before the run the former cluster has lived.
 const AGE_MS: i64 = 3_600_000;
 
 const WRITES: &str = "SET old:a 1 EX 9000000;RPUSH old:b 1 2;HSET old:c f 1;SADD old:d 1;ZADD old:e 1 m;\
@@ -25,7 +26,7 @@ pub(super) struct FormerKeys {
 }
 
 impl<P: Program> World<P> {
-    /// How long its shards were down before the run.
+    /// How long the cluster's shards were down before the run.
     pub(crate) fn downtime_ms(&self) -> i64 {
         if self.settings.past == Past::Recovered { AGE_MS } else { 0 }
     }
@@ -45,10 +46,10 @@ impl<P: Program> World<P> {
     }
 
     fn inherit_from(&mut self, former: &mut Self, restore_at: Option<u64>) -> Result<(), String> {
-        // Afterwards, neither the shards' nor the databases' ids follow their order.
+        // After the split and the swap, neither the shards' nor the databases' ids follow their order.
         former.call(0, &["SIHAI SPLIT 1".into()])?;
         former.call(0, &[format!("SWAPDB 0 {OWN_DATABASE}")])?;
-        // At `maxmemory`, they could be refused or evicted.
+        // At `maxmemory`, the former cluster's keys could be refused or evicted.
         if !self.settings.workloads.maxmemory {
             former.transact(WRITES)?;
             self.former_keys = Some(former.read_former_keys()?);
@@ -87,7 +88,7 @@ impl<P: Program> World<P> {
         former
     }
 
-    /// Compares the former cluster's keys with this one's.
+    /// Compares the former cluster's keys with the keys in this cluster.
     pub(crate) fn check_former_keys(&mut self) -> Result<(), Violation> {
         let Some(former) = self.former_keys.take() else { return Ok(()) };
         match self.read_former_keys() {

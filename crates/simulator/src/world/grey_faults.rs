@@ -1,5 +1,5 @@
-//! Faults after which a process still runs: too little CPU time, clients that read slowly, and a copy of it
-//! that dials its peers.
+//! Grey faults, under which a process still runs: too little CPU time, clients that read slowly, and a copy
+//! of the process that dials its peers.
 
 use super::{Event, MILLI, Program, World};
 use crate::checkers::Violation;
@@ -16,7 +16,7 @@ const READ_DELAY_MAX: u64 = 300 * MILLI;
 pub(super) struct GreyState {
     pub is_starved: bool,
     pub has_slow_readers: bool,
-    /// The number of overloads, under which processing takes long.
+    /// The number of active overloads, under which processing takes long.
     pub overloads: u32,
 }
 
@@ -52,11 +52,11 @@ impl<P: Program> World<P> {
         at
     }
 
-    /// A copy of the host's process dials every other host. Only their decision is simulated: without links
-    /// a copy can do nothing, and with them it is the member.
+    /// A copy of the host's process dials every other host. Only those hosts' decision is simulated: a
+    /// refused copy can do nothing, and an accepted copy acts as the member itself.
     pub(crate) fn start_copy(&mut self, original: usize) {
         for judge in (0..self.hosts.len()).filter(|judge| *judge != original) {
-            // Without a link there is nobody to ask.
+            // A host without a link to the original can't ask whether the original still runs.
             if self.frames_received(judge, original).is_some() {
                 self.handle_challenge(judge, original, self.now, Challenge::new(&self.settings.config));
             }

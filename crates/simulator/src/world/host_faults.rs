@@ -29,12 +29,12 @@ impl<P: Program> World<P> {
         leaders.map(|(host, probe)| (host, probe.term)).max_by_key(|(_, term)| *term)
     }
 
-    /// Whether the host runs, and has staged ranges that can't be applied yet.
+    /// Whether the host runs, and its anti-entropy has staged ranges that can't be applied yet.
     pub(crate) fn has_partial_repair(&self, host: usize) -> bool {
         self.hosts[host].process.as_ref().is_some_and(|process| process.program.has_partial_repair())
     }
 
-    /// The host that drives a swap which is bound to a transaction.
+    /// The host that is the gateway of a SWAPDB in progress which is part of a transaction.
     pub fn gateway_of_bound_swap(&self) -> Option<usize> {
         self.hosts
             .iter()
@@ -77,7 +77,7 @@ impl<P: Program> World<P> {
 
     /// Kills the process: completed writes stay, and peers see their links break.
     pub(crate) fn kill(&mut self, host: usize) {
-        // It dies in the middle of a batch, or between a batch and its fsync.
+        // The process dies in the middle of a batch, or between a batch and its fsync.
         self.tear_batch(host);
         self.hosts[host].disks.iter().for_each(|device| device.inner.kill());
         self.end_process(host, true);
@@ -103,7 +103,7 @@ impl<P: Program> World<P> {
         let this = &mut self.hosts[host];
         this.paused_until = Some(until);
         this.pause_after_turn = after_turn;
-        // Leases and bounded staleness are documented to need clocks that go on.
+        // Leases and bounded staleness are documented to need clocks that keep running.
         let Settings { has_still_clocks, config, workloads, .. } = &self.settings;
         if *has_still_clocks && !config.lease_reads && !workloads.stale_reads {
             this.still_reading.get_or_insert(this.clock.monotonic(self.now));
@@ -202,7 +202,7 @@ impl<P: Program> World<P> {
     /// Flips one bit of a file, at most `back` bytes before the end of its written part.
     fn flip_bit(&mut self, host: usize, mirror: usize, name: &str, back: u64) -> Option<String> {
         self.hosts[host].disk_state.corrupted = true;
-        // Its local group may be unreadable at any later start.
+        // The host's local group may be unreadable at any later start.
         self.workload.history.available.losses.push(LossWindow { host, from: 0, until: u64::MAX });
         let content = self.disk_of(host, mirror).content(name)?;
         let written = content.iter().rposition(|&byte| byte != 0)? as u64 + 1;

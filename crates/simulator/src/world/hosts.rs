@@ -30,36 +30,36 @@ pub(super) const CHECKED_TURNS: u64 = 100;
 
 /// A machine.
 pub(super) struct Host<P> {
-    /// The addresses of its node.
+    /// The addresses of the host's node.
     pub addresses: Addresses,
     pub clock: Clock,
     pub disks: Vec<SimDisk>,
     /// The node that runs here, or last ran here.
     pub node: NodeId,
-    /// The cluster that it belongs to, or belonged to last.
+    /// The cluster that the host belongs to, or belonged to last.
     pub cluster: u128,
     pub process: Option<Process<P>>,
-    /// Set from its node's removal until its disks are erased.
+    /// Set from the removal of the host's node until its disks are erased.
     pub removal: Option<super::removal::Removal>,
     /// Identifies the current boot or join. Events with an earlier token are ignored.
     pub token: u64,
     /// The nonce of the join in progress.
     pub nonce: Option<u128>,
-    /// The id of its data directory, used as the join nonce. As in the server, it survives restarts.
+    /// The id of the host's data directory, used as the join nonce. As in the server, it survives restarts.
     pub directory_id: Option<u128>,
-    /// The cluster that its empty directory is promised to.
+    /// The cluster that the host's empty directory is promised to.
     pub promise: Option<u128>,
     pub survey: Option<Survey>,
-    /// The host that gets its next join request.
+    /// The host that gets this host's next join request.
     pub next_target: usize,
     pub paused_until: Option<u64>,
     /// Whether the pause falls between a turn and its effects.
     pub pause_after_turn: bool,
-    /// The reading at which its monotonic clock stands still during the pause, if it does.
+    /// The reading at which the host's monotonic clock stands still during the pause, if it does.
     pub still_reading: Option<base::Time>,
-    /// The time until which it was last paused or down.
+    /// The time until which the host was last paused or down.
     pub stalled_until: u64,
-    /// The cluster version of its program, until it is upgraded.
+    /// The cluster version of the previous release, until the host is upgraded.
     pub old_version: Option<u32>,
     pub disk_state: DiskState,
     pub grey: GreyState,
@@ -87,14 +87,14 @@ pub(super) struct Process<P> {
     /// An id that is unique within the run.
     pub incarnation: u64,
     pub program: P,
-    /// The last reading of the wall clock that it has received.
+    /// The last reading of the wall clock that the node has received.
     wall_clock: WallClock,
     pub store: Store<SimDisk>,
     inbox: VecDeque<Input>,
-    /// The time and token of its next scheduled turn.
+    /// The time and token of the next scheduled turn.
     turn: Option<(u64, u64)>,
     busy_until: u64,
-    /// The time that all its turns have taken.
+    /// The time that all turns of the process have taken.
     cpu_time: u64,
     idle_turns: (u64, u32),
     /// The requests that wait for the disk.
@@ -103,14 +103,14 @@ pub(super) struct Process<P> {
     pub batch: Option<(u64, Vec<DiskRequest>)>,
     /// Effects that a pause holds back.
     held_effects: Vec<Effect>,
-    /// The peers that it wants links to, and their hosts.
+    /// The peers that the node wants links to, and their hosts.
     pub peers: BTreeMap<NodeId, usize>,
-    /// The removed nodes, whose connections it rejects.
+    /// The removed nodes, whose connections this node rejects.
     pub removed: Vec<NodeId>,
     pub stopping: bool,
-    /// The times of the marks that it was confirming after its last turn.
+    /// The times of the backup marks that the node was confirming after its last turn.
     pub marks: Vec<UnixMillis>,
-    /// Its replicas' states after that turn. Most turns change few of them.
+    /// The states of the node's replicas after its last turn. Most turns change few of them.
     probes: BTreeMap<GroupId, Probe>,
 }
 
@@ -148,8 +148,8 @@ impl<P> Host<P> {
         }
     }
 
-    /// Lets a monotonic clock that has stood still go on. The wall clock is set at once, because wall clocks
-    /// that stay wrong are a fault of their own.
+    /// Restarts a monotonic clock that has stood still. The wall clock is corrected at once, because a wall
+    /// clock that stays wrong is a separate fault.
     pub(super) fn restart_still_clock(&mut self, now: u64) {
         let Some(reading) = self.still_reading.take() else { return };
         self.clock.resume_from(now, reading);
@@ -269,12 +269,11 @@ impl<P: Program> World<P> {
             zone: self.settings.zone_of(host),
             seed: this.rng.next_u64(),
             cluster_version_max: this.old_version.unwrap_or(self.settings.config.cluster_version_max),
-            // One host keeps all values in memory, so that the digests compare both ways, and one does at
-            // times.
+            // Host 2 never has a value cache, and host 3 only at times, so that digests compare both modes.
             value_cache: self.settings.config.value_cache.filter(|_| {
                 this.old_version.is_none() && host != 2 && (host != 3 || incarnation.is_multiple_of(2))
             }),
-            // One host never forks, so that the replicas' digests compare both ways.
+            // Host 1 never forks, so that the digests compare forked with inline execution.
             inline_work_bytes_max: if host == 1 {
                 u64::MAX
             } else {
@@ -480,7 +479,7 @@ impl<P: Program> World<P> {
         }
     }
 
-    /// Only the workload of long scripts takes time.
+    /// Runs a script task. Only the scripts of the `long_scripts` workload take simulated time.
     fn start_script_task(&mut self, host: usize, mut task: Box<ScriptTask>) {
         let Some(incarnation) = self.hosts[host].process.as_ref().map(|it| it.incarnation) else { return };
         let is_long = long_scripts::is_run_by(&task);
@@ -496,12 +495,13 @@ impl<P: Program> World<P> {
             .schedule(self.now + long_scripts::SCRIPT_TIME, Event::WorkDone { host, incarnation, result });
     }
 
-    /// Most take a moment, and a few long enough for an election or a snapshot to fall between.
+    /// Runs a long operation. Most take a moment, and a few take long enough for an election or a snapshot to
+    /// happen meanwhile.
     fn start_long_operation(&mut self, host: usize, mut operation: Box<LongOperation>) {
         let Some(process) = &self.hosts[host].process else { return };
         let rng = &mut self.rngs.driver;
         let takes_max = match operation.work {
-            // These are so frequent that longer waits would make a healthy cluster slow.
+            // Loads and spills are so frequent that longer waits would make a healthy cluster slow.
             LongWork::Values(..) if rng.chance(self.settings.slow_value_tasks_percent, 100) => 20 * MILLI,
             LongWork::Values(..) => MILLI / 4,
             _ if rng.chance(1, 2_000) => 400 * MILLI,

@@ -1,5 +1,6 @@
-//! Holds the nodes' own verdicts to the truth, once the faults have been the same for the detection time: it
-//! writes and searches through every node whose probe is green, and compares "All is well" with the replicas.
+//! Checks the nodes' health verdicts against the truth, once the faults have been unchanged for the detection
+//! time. It writes and searches through every node whose probe is green, and compares "All is well" with the
+//! replicas.
 
 use super::operator::{OWN_DATABASE, Request};
 use super::{Event, Program, SECOND, World};
@@ -20,7 +21,7 @@ const KEYS: u64 = 12;
 pub(super) struct Inspection {
     /// The commands in flight, each with its host and the time at which it was sent.
     requests: Vec<(usize, u64, Request)>,
-    /// How far each group had committed.
+    /// Each group's commit index at the last inspection.
     committed: BTreeMap<GroupId, Index>,
     /// The number of verdicts that were checked.
     pub checked: u64,
@@ -69,24 +70,25 @@ impl<P: Program> World<P> {
         self.check_health(&statuses);
     }
 
-    /// Ends the searches, so that their index can be dropped.
+    /// Stops the inspection's searches, so that their index can be dropped.
     pub(crate) fn stop_inspecting_searches(&mut self) {
         self.inspection.skips_searches = true;
         self.run_until(self.now + SECOND);
     }
 
-    /// The status of a host's node, if that can be asked.
+    /// The status of a host's node, unless its process is down or paused.
     pub(crate) fn status_of(&self, host: usize) -> Option<Status> {
         let this = &self.hosts[host];
         this.process.as_ref().filter(|_| !this.is_paused())?.program.status(this.clock.monotonic(self.now))
     }
 
-    /// Whether the first host takes another for dead.
+    /// Whether the first host considers another host dead.
     pub(crate) fn has_dead_host(&self) -> bool {
         self.hosts[0].process.as_ref().is_some_and(|it| it.program.knows_dead_host())
     }
 
-    /// Waits until the placement has been the same for the time `rest`. Returns whether it has.
+    /// Waits until the placement has been unchanged for the time `rest`. Returns false if that takes longer
+    /// than `at_most`.
     pub(crate) fn wait_for_placement(&mut self, at_most: u64, rest: u64) -> bool {
         let mut changed = (None, self.now);
         self.wait(at_most, SECOND / 4, |world| {

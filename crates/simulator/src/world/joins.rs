@@ -109,7 +109,7 @@ impl<P: Program> World<P> {
         let hosts = self.hosts.len() as u64;
         let (token, joiner) = (ticket / hosts, (ticket % hosts) as usize);
         if self.is_open(host, joiner) {
-            // Now and then, an admission outlives its cluster.
+            // Some replies are late, so that an admission may arrive after its cluster has gone.
             let is_late = self.hosts[joiner].survey.is_some() && self.rngs.network.chance(1, 2);
             let at = self.now + self.rngs.network.between(1, if is_late { 400 } else { 5 }) * MILLI;
             self.queue.schedule(at, Event::JoinReply { host: joiner, token, reply });

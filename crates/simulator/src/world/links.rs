@@ -8,10 +8,10 @@ use bytes::Bytes;
 use node::api::{Input, PeerAddress};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The properties of a link, beyond those within a rack.
+/// The delay and the bandwidth of a link between zones, in addition to the latency within a rack.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Distance {
-    /// The most that a link adds in each direction. Each has at least half of it.
+    /// The most delay that a link adds in each direction. Each link has at least half of this.
     delay: u64,
     /// The time that it takes to send a byte.
     byte_time: u64,
@@ -32,11 +32,11 @@ pub(super) struct Links {
     hosts: usize,
     lossy: bool,
     pairs: Vec<Link>,
-    /// A host, and a text that becomes another in the frames to it.
+    /// A text that is replaced in all frames to one host.
     tampering: Option<Tampering>,
 }
 
-/// A host, a text, and another of the same length.
+/// A host, a text to find in the frames to that host, and a replacement of the same length.
 type Tampering = (usize, (&'static str, &'static str));
 
 /// The network path between two hosts. Side 0 is the host with the lower index.
@@ -64,7 +64,7 @@ struct Link {
 #[derive(Debug)]
 struct Connection {
     id: u64,
-    /// The incarnations at its ends.
+    /// The incarnations of the processes at the connection's ends.
     incarnations: [u64; 2],
     nodes: [NodeId; 2],
     /// For each side: whether it has been told that the connection is up.
@@ -275,7 +275,8 @@ impl<P: Program> World<P> {
         self.queue.schedule(at, Event::Frame { pair, connection, side: 1 - side, bytes });
     }
 
-    /// Reports when a link has sent its frames. A few reports are late, as behind a stalled reader.
+    /// Schedules `Input::LinkDrained` for when a link has sent its frames. A few of these inputs are late, as
+    /// behind a stalled reader.
     pub(super) fn drain_link(&mut self, host: usize, node: NodeId) {
         let Some(incarnation) = self.hosts[host].process.as_ref().map(|it| it.incarnation) else { return };
         let sent_until = self.host_of.get(&node).map_or(0, |&other| {

@@ -27,7 +27,7 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// Its connection, as its node knows it.
+    /// The request's connection, as the node knows it.
     pub(super) fn client(self) -> ClientId {
         ClientId(self.connection)
     }
@@ -72,7 +72,7 @@ impl<P: Program> World<P> {
         Request { host, connection, commands: commands.len() }
     }
 
-    /// What has arrived so far.
+    /// The bytes that have arrived on the request's connection so far.
     pub(super) fn received(&self, request: Request) -> &[u8] {
         self.connections.operator.get(&request.connection).map_or(&[], Vec::as_slice)
     }
@@ -94,7 +94,7 @@ impl<P: Program> World<P> {
         Some(replies)
     }
 
-    /// Closes the connection, unless it is closed.
+    /// Closes the request's connection, unless it is closed already.
     pub(crate) fn hang_up(&mut self, request: Request) {
         if self.connections.operator.remove(&request.connection).is_some() {
             self.inject(request.host, Input::Closed { client: ClientId(request.connection) });
@@ -106,25 +106,25 @@ impl<P: Program> World<P> {
         self.hosts[host].node
     }
 
-    /// The earliest that a host's node can take the time for. It reads the wall clock about once a second,
-    /// and counts on from there by a monotonic clock that drifts.
+    /// A lower bound on the wall time that a host's node computes. The node reads the wall clock about once a
+    /// second, and counts on from there by a monotonic clock that drifts.
     pub(crate) fn earliest_node_time(&self, host: usize) -> UnixMillis {
         UnixMillis(self.wall_clock(host).0 - DRIFT_PPM_MAX as u64 / 1_000 - 2)
     }
 
-    /// The latest that a host's hybrid clock can show. It follows other hosts' clocks, and never goes back,
+    /// An upper bound on a host's hybrid clock. That clock follows other hosts' clocks and never goes back,
     /// so the lead of a fast monotonic clock adds up.
     pub(crate) fn latest_node_time(&self, host: usize) -> UnixMillis {
         self.wall_clock(host).plus(WALL_SKEW_MS_MAX + self.now / MILLI * DRIFT_PPM_MAX as u64 / 1_000_000)
     }
 
-    /// What a host's wall clock shows.
+    /// The reading of a host's wall clock.
     fn wall_clock(&self, host: usize) -> UnixMillis {
         self.hosts[host].clock.wall(self.now)
     }
 
-    /// Recovers the first of `survivors` from the disks of all, and replaces every other host by an empty
-    /// one. No process may be running.
+    /// Recovers the first of `survivors` from the disks of all survivors, and replaces every other host by an
+    /// empty one. No process may be running.
     pub(crate) fn recover(&mut self, survivors: &[usize], options: Options) -> Result<Plan, String> {
         let disks = |host: &usize| self.hosts[*host].disks.iter().map(SimDisk::handle).collect();
         let found = Survivors::open(survivors.iter().map(disks).collect(), super::OFFLINE_CACHE)
@@ -139,7 +139,7 @@ impl<P: Program> World<P> {
         let node = found.rebuild(&plan, &mut store, (cluster, self.wall_clock(host)), &mut |_, _| {});
         let node = node.map_err(|error| error.to_string())?;
         drop((store, found));
-        // What a recovery has written must be durable when it returns.
+        // Cut the power: the recovery's writes must be durable when it returns.
         new.iter().for_each(|disk| disk.crash(&mut self.rngs.faults));
         self.log(|| format!("host {host} is recovered as node {node}"));
         (self.elections, self.logs, self.splits, self.digests) = Default::default();

@@ -1,4 +1,4 @@
-//! What has happened to a cluster before its workloads and faults.
+//! The history of a cluster before its workloads and faults begin, and rolling upgrades.
 
 use super::{MILLI, Program, SECOND, Settings, World};
 use crate::faults::{Fault, PlannedFault};
@@ -8,22 +8,22 @@ use catalog::CLUSTER_VERSION;
 /// A cluster's past.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Past {
-    /// It is new.
+    /// The cluster is new.
     None,
-    /// It begins with the restore of another cluster's backup.
+    /// The cluster begins with the restore of another cluster's backup.
     Restored,
-    /// That backup is restored later, under load and faults.
+    /// Another cluster's backup is restored during the run, under load and faults.
     RestoredBesideLiveData,
-    /// Its shards are split before the first fault.
+    /// The cluster's shards are split before the first fault.
     Split,
-    /// It was split, has lost its majority, and was recovered from one disk.
+    /// The cluster was split, has lost its majority, and was recovered from one disk.
     Recovered,
-    /// It has this cluster version, and its hosts are upgraded one by one, under load and faults.
+    /// The cluster has this cluster version, and its hosts are upgraded one by one, under load and faults.
     Release(u32),
 }
 
 impl Past {
-    /// The cluster version that the hosts' programs have at first, if not that of their configuration.
+    /// The cluster version that the hosts have at first, if the run begins with the previous release.
     pub(super) fn version(self) -> Option<u32> {
         if let Self::Release(version) = self { Some(version) } else { None }
     }
@@ -49,7 +49,7 @@ impl<P: Program> World<P> {
         self.hosts[host].old_version = None;
     }
 
-    /// Starts the workloads that need this release, once every node has its cluster version.
+    /// Starts the workloads that need this release, once every node has this release's cluster version.
     pub(super) fn observe_upgrade(&mut self) {
         let has_risen = |host| self.status_of(host).is_some_and(|it| it.cluster_version == CLUSTER_VERSION);
         if self.workload.history.old_version.is_some() && (0..self.hosts.len()).all(has_risen) {

@@ -12,7 +12,8 @@ pub use node::{AvailableDigest, Probe};
 
 /// A sans-IO state machine that can be started like a node, and inspected.
 pub trait Program: Core<Input = Input, Effect = Effect> + Sized {
-    /// Whether it has all commands that the clients send. If not, it rejects some also without faults.
+    /// Whether the program has all commands that the clients send. If not, it rejects some even without
+    /// faults.
     const HAS_ALL_COMMANDS: bool = true;
 
     /// The initial storage operations of a node that bootstraps a cluster.
@@ -27,23 +28,23 @@ pub trait Program: Core<Input = Input, Effect = Effect> + Sized {
         now: Time,
         wall: UnixMillis,
     ) -> Self;
-    /// Calls `visit` with the state of each of its replicas.
+    /// Calls `visit` with the state of each of the node's replicas.
     fn probe(&self, visit: &mut dyn FnMut(Probe));
     /// For each replica: its group, its applied index, and a digest of its state.
     fn digests(&self) -> Vec<(GroupId, Index, u64)>;
-    /// The digest of its replica of the available databases, if it has one.
+    /// The digest of the node's replica of the available databases, if it has one.
     fn available_digest(&mut self) -> Option<AvailableDigest>;
     /// Whether anti-entropy has staged ranges that can't be applied yet.
     fn has_partial_repair(&self) -> bool;
-    /// The reasons why it isn't ready; empty if it is.
+    /// The reasons why the node isn't ready; empty if it is.
     fn not_ready(&self, now: Time) -> Vec<String>;
 
-    /// Whether it drives a swap that is bound to a transaction.
+    /// Whether the node is the gateway of a SWAPDB in progress which is part of a transaction.
     fn drives_bound_swap(&self) -> bool {
         false
     }
 
-    /// Whether a host counts as dead, and so gets no replicas.
+    /// Whether the node considers some host dead, which then gets no replicas.
     fn knows_dead_host(&self) -> bool {
         false
     }
@@ -51,11 +52,11 @@ pub trait Program: Core<Input = Input, Effect = Effect> + Sized {
     /// Ends the fault that `Config::starves_entries` injects.
     fn end_starvation(&mut self) {}
 
-    /// Its status.
+    /// The node's status.
     fn status(&self, _now: Time) -> Option<Status> {
         None
     }
-    /// The number of clients' commands that it has processed.
+    /// The number of clients' commands that the node has processed.
     fn commands(&self) -> u64 {
         0
     }
@@ -63,19 +64,19 @@ pub trait Program: Core<Input = Input, Effect = Effect> + Sized {
     fn waiting_clients(&self) -> Vec<ClientId> {
         Vec::new()
     }
-    /// The times of the backups' marks that it is confirming.
+    /// The times of the backup marks that the node is confirming.
     fn pending_marks(&self) -> Vec<UnixMillis> {
         Vec::new()
     }
-    /// The newest time that its catalog calls restorable.
+    /// The newest time that the node's catalog calls restorable.
     fn restorable_at(&self) -> Option<UnixMillis> {
         None
     }
-    /// Its answer to an empty initial member.
+    /// The node's answer to an empty initial member that asks about the cluster.
     fn formation_answer(&self, cluster: u128, _now: Time) -> Answer {
         Answer::Member { cluster, is_cut_off: false }
     }
-    /// Its view of every group, one line each, for diagnostics.
+    /// The node's view of every group, one line each, for diagnostics.
     fn describe(&self, now: Time) -> Vec<String>;
 }
 

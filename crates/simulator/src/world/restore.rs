@@ -1,5 +1,5 @@
 //! Restores a backup as `sihai restore` does: raises every shard's revisions, and then writes the keys as an
-//! ordinary client. After a failure, it begins again through any node.
+//! ordinary client. After a failure, the restore begins again through any node.
 
 use super::operator::Request;
 use super::{OWN_DATABASE, Program, SECOND, World};
@@ -20,7 +20,7 @@ pub(super) struct Restore {
     keys: Vec<Vec<Vec<u8>>>,
     /// When the next attempt is due.
     due: u64,
-    /// The attempt in progress, and the shards that it knows.
+    /// The attempt in progress, and the shards that existed when it began.
     attempt: Option<(Request, Vec<GroupId>)>,
 }
 

@@ -1,5 +1,5 @@
-//! A rolling restart as the manual describes it: each node stops when all are ready. No search may fail
-//! meanwhile, also not one in a transaction, and no node may lead before it has its index.
+//! A rolling restart as the manual describes it: each node stops when all nodes are ready. No search may fail
+//! meanwhile, not even in a transaction, and no node may lead before it has rebuilt its index.
 
 use super::operator::{OWN_DATABASE, Request};
 use super::{MILLI, Program, SECOND, World};
@@ -8,7 +8,7 @@ use crate::faults::Fault;
 use base::GroupId;
 use resp::Frame;
 
-/// With the smallest slices, a busy node takes seconds to index this many.
+/// The number of documents. With the smallest slices, a busy node takes seconds to index this many.
 const DOCUMENTS: i64 = 1000;
 const STEP: u64 = 5 * MILLI;
 const SEARCH_MAX: u64 = SECOND;
@@ -16,7 +16,8 @@ const DOWNTIME: u64 = 2 * SECOND;
 const RESTART_MAX: u64 = 30 * SECOND;
 
 impl<P: Program> World<P> {
-    /// Restarts these hosts of a cluster with one shard in turn, and searches through another one.
+    /// Restarts these hosts of a one-shard cluster in turn, and searches through the host `gateway`
+    /// meanwhile.
     pub fn check_rollout(&mut self, hosts: &[usize], gateway: usize) {
         let writes = (0..DOCUMENTS).map(|n| format!("HSET rollout{n} body common"));
         let first = [format!("SELECT {OWN_DATABASE}"), "FT.CREATE rollout SCHEMA body TEXT".into()];
@@ -44,7 +45,7 @@ impl<P: Program> World<P> {
             if self.now > began + RESTART_MAX {
                 return Err(format!("a restart doesn't end: {:?}", self.not_ready()));
             }
-            // An idle node would build in no time.
+            // Keep the node busy, because an idle node would build its index at once.
             let ping = self.request(host, &["PING".into()]);
             self.run_until(self.now + STEP);
             self.hang_up(ping);

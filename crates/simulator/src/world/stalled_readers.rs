@@ -1,5 +1,5 @@
-//! Checks that a node hands no more than its budget to clients that don't read, and that it answers all their
-//! reads once they do.
+//! Checks that a node hands no more than its memory budget to clients that don't read, and that it answers
+//! all their commands once they read again.
 
 use super::operator::{OWN_DATABASE, Request};
 use super::{MILLI, Program, SECOND, World};
@@ -9,7 +9,7 @@ use resp::Frame;
 const READERS_PER_HOST: usize = 8;
 const READS: usize = 4;
 
-/// The value's size is this part of the budget.
+/// The size of the value is the budget divided by this number.
 const VALUES_PER_BUDGET: u64 = 4;
 
 impl<P: Program> World<P> {

@@ -1,5 +1,59 @@
 //! Command dispatch: checks a parsed command, and sends it to a shard, to the coordinator, or to its handler
-//! on this node. Every node is a gateway for every key.
+//! on this node. Every node is a gateway for every key. The entry point is `process_command`.
+//!
+//! # Execution paths
+//!
+//! `route` finds the shards of a data command. `order` decides whether the command joins its connection's
+//! pending commands or waits for them. The command then takes one of ten paths:
+//!
+//! | path | taken for | why |
+//! |---|---|---|
+//! | local read | a read on a shard that this node leads | no log entry; a pipeline shares one round |
+//! | follower read | a read or search of shards that this node follows | spares the leader |
+//! | quorum read | any other read on one shard | the leader has every acknowledged write |
+//! | plain write | a write or an EXEC on one shard | one log operation is atomic |
+//! | pipeline transaction | small, non-blocking pipelined commands | keeps their order in one quorum round |
+//! | split local read | MGET or EXISTS, if this node leads all their shards | one engine step needs no lock |
+//! | split commit | any other MSET, DEL, MGET or EXEC over shards | the commit makes the parts atomic |
+//! | scatter | SCAN, KEYS, DBSIZE, RANDOMKEY, FLUSHDB, FLUSHALL | no key, so every shard has a part |
+//! | optimistic | a script, or a cross-shard command such as RENAME | its writes depend on its reads |
+//! | blocking attempt | each try of BLPOP and the like | waiting stays out of the log |
+//!
+//! - A local read or a split local read requires that no lock and no pending command of the connection is in
+//!   the way. A follower read of several shards requires that one other node leads them all.
+//! - The leader executes a quorum read at once or at the read's place in the log, so that the read also sees
+//!   its connection's earlier writes.
+//! - A pipeline transaction begins at the first write, cross-shard read, or read of another node's shard.
+//!   Plain commands need no such transaction on the local group, or on the only shard of a single node.
+//! - A cross-shard command takes a split commit if it divides by key, and is optimistic otherwise. An EXEC or
+//!   a pipeline is optimistic if any of its commands is.
+//! - A blocking attempt is one operation on its shard, or an optimistic transaction.
+//!
+//! Three more paths can be added to another path, below the front end:
+//!
+//! | path | taken for | why |
+//! |---|---|---|
+//! | upload | a write or a transaction's part above 1.25 MiB | pieces don't hold up other writes |
+//! | fork | a command that walks over more than 1 MiB of data | on another thread, it stalls no other shard |
+//! | load | a command that needs a cold value | the engine must not wait for a disk |
+//!
+//! The paths are implemented in these files, under `crates/`:
+//!
+//! | path | files |
+//! |---|---|
+//! | local read | `frontend/src/connection/held_replies.rs`, `multiraft/src/confirmations.rs` |
+//! | follower read | `frontend/src/dispatch/read.rs`, `multiraft/src/follower_reads.rs` |
+//! | quorum read | `multiraft/src/replica/read.rs` |
+//! | plain write | `multiraft/src/submit.rs`, `multiraft/src/replica.rs` |
+//! | pipeline transaction | `frontend/src/dispatch/pipeline.rs`, `coordinator/src/commit/pipeline.rs` |
+//! | split local read | `frontend/src/dispatch/split_read.rs` |
+//! | split commit | `coordinator/src/split.rs`, `coordinator/src/commit.rs` |
+//! | scatter | `frontend/src/cross_shard/scatter.rs` |
+//! | optimistic | `coordinator/src/optimistic.rs` |
+//! | blocking attempt | `frontend/src/blocking.rs` |
+//! | upload | `multiraft/src/submit/upload.rs`, `coordinator/src/commit/upload.rs` |
+//! | fork | `multiraft/src/replica/long_operations.rs`, `shard/src/state_machine/fork.rs` |
+//! | load | `multiraft/src/values.rs`, `shard/src/state_machine/cold.rs` |
 
 use crate::connection::{Client, ReplyState};
 use crate::dispatch::order::Path;
@@ -34,8 +88,8 @@ pub(crate) mod route;
 mod split_read;
 
 impl Frontend<'_> {
-    /// Dispatches a command and records its statistics. Returns false if it must wait and be parsed again.
-    /// `has_more`: more input follows it.
+    /// Dispatches a command and records its statistics. Returns false if the command must wait and be parsed
+    /// again. `has_more` says that more input follows the command.
     pub(crate) fn process_command(
         &mut self,
         connection: ConnectionId,
@@ -119,8 +173,8 @@ impl Frontend<'_> {
         None
     }
 
-    /// Checks a command and sends it on by its scope. Returns false if it must wait and be parsed again.
-    /// Unless it `may_wait`, it goes by the catalog that this node has.
+    /// Checks a command and sends it on by its scope. Returns false if the command must wait and be parsed
+    /// again. If `may_wait` is false, this node's catalog is used as it is, even if it may be stale.
     pub(crate) fn dispatch_command(
         &mut self,
         connection: ConnectionId,
@@ -205,7 +259,7 @@ impl Frontend<'_> {
         true
     }
 
-    /// The end of `dispatch_command` for a command without a route, which may need a current catalog.
+    /// Dispatches a command without a route, after a catalog sync if needed. Returns false if it must wait.
     fn sync_and_dispatch_keyless(
         &mut self,
         connection: ConnectionId,
@@ -240,8 +294,8 @@ impl Frontend<'_> {
         true
     }
 
-    /// True if a command must wait for a split, a swap, pending commands that were routed otherwise, or
-    /// its node's first permission to publish.
+    /// True if a command must wait: for a split, for a swap, for pending commands that have another mapping
+    /// epoch or database, or for this node's first permission to publish.
     #[inline]
     fn must_wait_for_route(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
         if !self.record_route(connection, spec) {
@@ -253,7 +307,7 @@ impl Frontend<'_> {
             || self.must_wait_to_publish(connection, spec)
     }
 
-    /// True if a command must wait for a newer catalog, or for a swap. An error is its reply.
+    /// True if a command must wait for a newer catalog, or for a swap. `Err` holds the command's error reply.
     fn must_wait_for_catalog(
         &mut self,
         connection: ConnectionId,
@@ -265,7 +319,7 @@ impl Frontend<'_> {
             || spec.id == id::EXEC && self.must_prepare_exec(connection).map_err(|it| it.to_resp())?)
     }
 
-    /// Rejects a command for which this node's catalog isn't good enough. That ends an EXEC's transaction.
+    /// Rejects a command because this node's catalog may be stale. A rejected EXEC discards its transaction.
     #[cold]
     fn reject_for_catalog(
         &mut self,
@@ -333,7 +387,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Returns false if the command is a read that must wait for its connection's held replies.
+    /// Dispatches a command along its route. Returns false if a read must wait for held replies.
     fn dispatch_keyed(
         &mut self,
         connection: ConnectionId,
@@ -541,7 +595,7 @@ impl Frontend<'_> {
     }
 }
 
-/// The command that a DEBUG JOURNEY traces, or any other itself.
+/// The command that a DEBUG JOURNEY traces. Any other command is returned unchanged.
 fn untraced<'a, 'b>(spec: &'static Spec, args: &'a [&'b [u8]]) -> (&'static Spec, &'a [&'b [u8]]) {
     match args {
         [_, journey, _, ..] if spec.id == id::DEBUG && command::args::is(journey, "journey") => {

@@ -11,13 +11,13 @@
 //!
 //! # Invariants
 //!
-//! - A connection's replies leave in the order of its commands, in whatever order those complete.
-//! - No lower layer calls a feature. It can only answer a reply ticket or suspend a connection, through
-//!   `env::ReplySink`; all other results are queued, and handed over by the node.
-//! - A feature's state is one struct, whose fields are private to its module. That also holds for its
-//!   state in a `Client`, whose other fields only `connection` can change.
+//! - A connection's replies leave in the order of its commands, in whatever order the commands complete.
+//! - No lower layer calls a *feature* (a module of this crate). A lower layer can only answer a reply ticket
+//!   or suspend a connection, through `env::ReplySink`. The node hands over all other results from queues.
+//! - A feature's state is one struct, whose fields are private to its module. The same rule applies to a
+//!   feature's state in a `Client`. Only `connection` can change the other fields of a `Client`.
 //! - [`PubSub`], [`Exporter`] and `Searcher` borrow only their own state and the layers that they use. They
-//!   call no other feature: what concerns one is returned to the [`Frontend`].
+//!   call no other feature, but return any work for other features to the [`Frontend`].
 //! - `commands` calls the features. Its only entry point is `run_node_command`, for `dispatch` and for EXEC.
 //!
 //! # Modules, in the order in which a request travels
@@ -26,6 +26,8 @@
 //! 2. `connection`: parses input, applies backpressure and CLIENT PAUSE, orders replies, and sends output.
 //! 3. `dispatch`: checks and routes a command, and submits it if it concerns one shard. The checks are in
 //!    `startup` (LOADING), `auth` (ACL) and `catalog_sync` (names that this node doesn't know yet).
+//!    `split` and `swap` hold commands back during a shard split or a SWAPDB, and `swap` drives SWAPDB.
+//!    The overview of `dispatch` lists the paths by which a data command is executed.
 //! 4. Commands that take several steps:
 //!    - `cross_shard`: multi-key and scatter-gather commands, and the coordinator's results.
 //!    - `multi`: MULTI, EXEC and WATCH.
@@ -34,6 +36,7 @@
 //!    - `search`: the `FT` commands.
 //! 5. `commands`: handlers of the commands that run on no shard. They use:
 //!    - `catalog_change` and `config`: changes of the catalog, and the parameters of CONFIG.
+//!    - `placement` and `catalog_size`: checks that a catalog change leaves enough room.
 //!    - `broadcast`: requests to all nodes.
 //!    - `wait`: WAIT and WAITAOF.
 //!    - `jobs`: JOB.

@@ -1,8 +1,33 @@
-//! The `FT` commands at their gateway (`docs/decisions/0053-search.md`).
+//! The gateway's side of the `FT` commands (`docs/decisions/0053-search.md`).
 //!
-//! `definitions` changes the catalog, and `rounds` runs the commands that ask the shards, for `driver`. This
-//! file finds a command's index, and checks its user. `shared_cut` combines pipelined searches, and `cursors`
-//! keeps the rows that clients read in pages. `flushes` drops the indexes of a flushed database.
+//! Each replica derives its search indexes from its keyspace. The indexes are copy-on-write, so a search
+//! works on a fork of each shard's index, and holds no lock while it runs. All forks of a search show one
+//! *cut*: one consistent moment of all shards.
+//!
+//! # The steps of a search
+//!
+//! The files are under `crates/`.
+//!
+//! 1. A replica indexes the keys that each log entry changes, and indexes existing keys in slices
+//!    (`keyspace/src/touched.rs`, `search/src/replica.rs`, `multiraft/src/indexes.rs`). During a rebuild,
+//!    readiness and transfers of leadership wait (`multiraft/src/indexes/rebuilds.rs`,
+//!    `multiraft/src/replica/index_probes.rs`).
+//! 2. The gateway finds the index, checks the user, and parses the query (this file,
+//!    `search/src/request.rs`).
+//! 3. The gateway forks all shards at one cut: in one step if it leads them, under their leader's grant if it
+//!    follows them, or else by a cross-shard read (`frontend/src/search/rounds.rs`,
+//!    `shard/src/state_machine/indexes.rs`). A search in a transaction finds its forks even after a change of
+//!    leader (`multiraft/src/indexes/pins.rs`).
+//! 4. The documents are matched, scored by the statistics of all shards, and merged. Long work runs on a
+//!    worker thread (`search/src/task.rs`, `search/src/plan.rs`, `search/src/select.rs`).
+//!
+//! # Modules
+//!
+//! - `definitions`: the commands that change indexes and aliases in the catalog.
+//! - `rounds`: the commands that ask the shards. `driver` connects `rounds` to the rest of the front end.
+//! - `shared_cut`: lets pipelined searches share one cut.
+//! - `cursors`: keeps the rows that clients read in pages.
+//! - `flushes`: drops the indexes of a flushed database.
 
 use crate::catalog_sync::INDEX_UNCONFIRMED;
 use crate::connection::reply::CommandResult;
@@ -42,15 +67,15 @@ type Rejection = Cow<'static, str>;
 pub(crate) struct Prepared {
     spec: &'static Spec,
     args: Vec<Bytes>,
-    /// The selected database.
+    /// The number of the selected database.
     index: DatabaseIndex,
     epoch: MappingEpoch,
-    /// The index's own name, also if the command has an alias.
+    /// The search index's real name, even if the command uses an alias.
     name: Bytes,
     definition: Definition,
-    /// That of `FT.SEARCH` or `FT.AGGREGATE`.
+    /// The parsed request, for a command that searches, such as `FT.SEARCH` or `FT.AGGREGATE`.
     request: Option<Arc<Request>>,
-    /// Names its pins.
+    /// A random number that identifies this command's pins at the shards.
     token: u64,
 }
 
@@ -67,12 +92,12 @@ impl Prepared {
         pin_args(self.definition.id, self.token)
     }
 
-    /// The pin with the arguments from `pin_args`.
+    /// The pin command, which makes a shard keep a fork of the index. `args` come from `pin_args`.
     pub(crate) fn pin<'a>(&self, args: &'a [Vec<u8>]) -> Invocation<'a> {
         self.invocation(id::FT_SEARCH, args)
     }
 
-    /// A command that the gateway makes up, in the index's database.
+    /// A command that the gateway generates itself, in the index's database.
     fn invocation<'a>(&self, id: command::CommandId, args: &'a [impl AsRef<[u8]>]) -> Invocation<'a> {
         let (spec, database) = (command::by_id(id).expect("it is in the table"), self.database());
         Invocation {
@@ -105,7 +130,7 @@ impl Frontend<'_> {
         if spec.id == id::FT_CURSOR {
             return self.cursor_command(connection, &prepared, args);
         }
-        // EXEC has pinned nothing for it, because this node hadn't loaded the index yet.
+        // EXEC has pinned no fork for this search, because this node hadn't loaded the index yet.
         if prepared.request.is_some()
             && self.connections.get(connection).is_some_and(|client| client.is_assembling())
         {
@@ -148,7 +173,8 @@ impl Frontend<'_> {
         Ok(Prepared { spec, args, index, epoch, name, definition, request, token: self.env.rng().next_u64() })
     }
 
-    /// Whether the local catalog can answer a command. It can't know that its list of indexes is complete.
+    /// Whether a command can do without a catalog read barrier. It can't if it lists the indexes, or names an
+    /// index that the local catalog lacks.
     pub(crate) fn knows_index(&self, index: DatabaseIndex, spec: &Spec, args: &[&[u8]]) -> bool {
         let Ok(database) = self.searchable_database(index, spec, args) else { return true };
         let found = || self.index_table().ok()?.find(database, index_name(spec, args)?);
@@ -161,12 +187,12 @@ impl Frontend<'_> {
         Some(self.raft.index_definition(record.id)?.schema.prefixes())
     }
 
-    /// The newest rules of searches that all nodes know.
+    /// The newest edition of the search rules that all nodes support.
     fn search_edition(&self) -> Edition {
         if self.env.supports(Feature::SearchEditions) { Edition::V27 } else { Edition::V26 }
     }
 
-    /// The definitions, unless this node has lost its replica of the catalog and is still catching up.
+    /// The catalog's search indexes. Fails while this node is replacing a lost catalog replica.
     fn index_table(&self) -> Result<&IndexTable, &'static str> {
         let machine = self.raft.replica(GroupId::META).map(|meta| meta.machine());
         let current = machine.filter(|machine| machine.applied() >= self.raft.view_as_of());
@@ -186,7 +212,8 @@ impl Frontend<'_> {
         catalog::modes::rejection(database, spec, args).map_or(Ok(database), |error| Err(error.into()))
     }
 
-    /// As in Redis, a user needs every key that the index could have: totals and scores tell of them all.
+    /// Whether the client's user may use an index. As in Redis, the user needs access to every key that the
+    /// index could cover, because totals and scores reveal information about all of them.
     fn may_use_index(
         &self,
         connection: ConnectionId,
@@ -228,7 +255,8 @@ impl Frontend<'_> {
     }
 }
 
-/// Rejects a transaction whose order couldn't be kept: definitions change after the shards have executed it.
+/// Rejects a transaction whose `FT` commands can't run in their queued order. Changes of indexes take effect
+/// only after the shards have executed the transaction.
 pub(crate) fn check_transaction(commands: &[(&'static Spec, Vec<Bytes>)]) -> Result<(), String> {
     let mut changes: Vec<(&str, &[u8])> = Vec::new();
     for (spec, args) in commands.iter().filter(|(spec, _)| spec.group == Group::Search) {
@@ -238,7 +266,7 @@ pub(crate) fn check_transaction(commands: &[(&'static Spec, Vec<Bytes>)]) -> Res
                     .into(),
             );
         }
-        // The gateway looks an index up before the earlier changes have reached its catalog.
+        // The gateway would look up the index before the earlier change has reached its catalog.
         let used = index_name(spec, &args_of(args)).filter(|_| spec.scope != Scope::Cluster);
         let earlier = changes.iter().find(|(_, name)| used.is_none_or(|used| used == *name));
         if let Some((change, _)) = earlier.filter(|_| spec.id != id::FT_CREATE) {
@@ -259,7 +287,7 @@ fn index_name<'a>(spec: &Spec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
         .copied()
 }
 
-/// Whether it is `FT.DROPINDEX DD`. redis-py 5 sends an empty argument in the place of a missing `DD`.
+/// Whether a command is `FT.DROPINDEX DD`. redis-py 5 sends an empty argument in place of a missing `DD`.
 fn deletes_keys(spec: &Spec, args: &[impl AsRef<[u8]>]) -> bool {
     spec.id == id::FT_DROPINDEX && args.get(2).is_some_and(|option| !option.as_ref().is_empty())
 }

@@ -13,23 +13,23 @@ use coordinator::split::Split;
 use env::api::PipelineOrder;
 use env::request::ConnectionId;
 
-/// The number of commands whose keys tell whether a connection's input is spread.
+/// The number of commands that `look_ahead` examines to see whether the input names several shards.
 const LOOK_AHEAD_MAX: usize = 128;
 
 /// How a command proceeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Path {
-    /// It is parsed again once the pending commands are answered.
+    /// The command is parsed again once the pending commands are answered.
     Wait,
-    /// It is dispatched by itself.
+    /// The command is dispatched by itself.
     Direct,
-    /// It joins the pipeline that is being collected.
+    /// The command joins the pipeline that is being collected.
     Collect,
 }
 
 impl Frontend<'_> {
-    /// Chooses the path of a command outside MULTI. `route` is that of a command with keys. One that may not
-    /// wait is traced by DEBUG JOURNEY, and stays by itself.
+    /// Chooses the path of a command outside MULTI. Only a command with keys has a `route`. `may_wait` is
+    /// false for a command that DEBUG JOURNEY traces, which never joins a pipeline.
     #[inline]
     pub(super) fn choose_path(
         &mut self,
@@ -53,9 +53,9 @@ impl Frontend<'_> {
             return self.choose_path_behind_held_replies(spec, args, route);
         }
         let is_open = !self.state.pipeline.is_empty();
-        // Without a batch, only messages are pending, and they have left.
+        // Without a batch, the only pending commands are messages, which have already been published.
         let is_first = !has_pending || is_ordered && batch.is_none();
-        // No single shard orders these, so they are collected under `pipeline-order shard` too.
+        // No single shard orders these commands, so they are collected under `pipeline-order shard` too.
         let spans_shards = spec.scope == Scope::Script
             || matches!(route, Some(Route::Split(_)))
                 && Split::is_unconditional_write(spec, args)
@@ -67,7 +67,7 @@ impl Frontend<'_> {
             client.record_waiting_message();
             is_open && !self.state.pipeline.is_full() && is_small(args)
         } else if is_ordered && spec.id == id::EXEC {
-            // Even as the only request of a pipeline, one with a script can share a batch with other clients.
+            // Even a lone EXEC with a script opens a pipeline, to share a batch with other clients.
             let opens = has_more || may_wait && client.transaction.contains(|it| it.scope == Scope::Script);
             (is_open || is_first && opens)
                 && !self.state.pipeline.takes_only_reads
@@ -125,14 +125,14 @@ impl Frontend<'_> {
             Route::One(_) if !is_plain || collects || may_await_memory => Batch::Pipeline,
             Route::One(group) if group == self.raft.view().local_group => Batch::Log(group),
             Route::One(group) if !spec.is_write() && current != Some(Batch::Log(group)) => {
-                // Nothing would order the reads of different shards.
+                // A batch of reads has one shard, because nothing would order reads of different shards.
                 Batch::Reads(if base::bug!(self.env.config().bugs.reads.shards_race) {
                     GroupId::META
                 } else {
                     group
                 })
             }
-            // With several shards, the next command might be on another, and would have to wait.
+            // `Batch::Log` is for a sole shard only: a next command on another shard would have to wait.
             Route::One(group) if self.raft.is_sole_shard(self.env, group) => Batch::Log(group),
             _ => Batch::Pipeline,
         };
@@ -166,7 +166,8 @@ impl Frontend<'_> {
         path
     }
 
-    /// Only a read that this node's leaders can execute at once may follow held replies.
+    /// The path of a command that follows held replies. Only a read that this node's leaders can execute at
+    /// once may proceed.
     #[inline]
     fn choose_path_behind_held_replies(&self, spec: &Spec, args: &[&[u8]], route: &Route<'_>) -> Path {
         let is_local = match route {
@@ -177,9 +178,9 @@ impl Frontend<'_> {
         if is_local && !spec.is_write() && is_plain(spec, args) { Path::Direct } else { Path::Wait }
     }
 
-    /// Records whether a connection's next commands name several shards, of which another node leads one.
-    /// Reads would then wait for a round trip at each change of the shard, unless they form one cross-shard
-    /// read.
+    /// Records whether a connection's input is *spread*: its next commands name several shards, and another
+    /// node leads at least one. Such reads form one cross-shard read. Otherwise each change of shard would
+    /// cost a round trip.
     #[inline]
     pub(crate) fn look_ahead(&mut self, connection: ConnectionId, input: &[u8]) {
         let (view, Some(client)) = (self.raft.view(), self.connections.get(connection)) else { return };
@@ -198,7 +199,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Whether a command of spread input should open a cross-shard read.
+    /// Whether a command should open a cross-shard read, given that the input names several shards.
     fn opens_cross_shard_read(&self, client: &Client, spec: &Spec, route: &Route<'_>) -> bool {
         let (Route::One(group), view) = (route, self.raft.view()) else { return false };
         let is_stale =
@@ -209,8 +210,8 @@ impl Frontend<'_> {
             && !base::bug!(self.env.config().bugs.reads.shards_race)
     }
 
-    /// Whether a small command that doesn't block can join the pipeline that is being collected, or open one.
-    /// A script has no route.
+    /// Whether a small, non-blocking command can join the pipeline that is being collected, or open a
+    /// pipeline. `route` is `None` for a script.
     pub(crate) fn joins_pipeline(
         &mut self,
         connection: ConnectionId,
@@ -222,14 +223,14 @@ impl Frontend<'_> {
             return false;
         };
         let (open, local) = (&self.state.pipeline, self.raft.view().local_group);
-        // The local group takes no part in cross-shard transactions. And NOLOOP must know the author of a
-        // change, which those don't record.
+        // The local group takes no part in cross-shard transactions. A NOLOOP client can't use them either,
+        // because they don't record which client made a change.
         let is_confined = open.only_shard() == Some(local)
             || self.state.tracking.of(id).is_some_and(|tracker| tracker.no_loop);
-        // The commands before one that waits for an election needn't wait, or fail with it.
+        // A command on a leaderless shard stays out, so that earlier commands don't wait or fail with it.
         let has_leader =
             |group: GroupId| self.raft.leader_state(group).is_some_and(|hint| hint.missing_since.is_none());
-        // A transaction hides the access times that OBJECT reports, and one that writes reports no misses.
+        // A transaction hides the access times that OBJECT reports, and emits no `keymiss` if it writes.
         let reports_usage = spec.container() == id::OBJECT
             || spec.is_readonly()
                 && !open.takes_only_reads
@@ -253,8 +254,8 @@ impl Frontend<'_> {
             }
     }
 
-    /// Whether a command could remove what the open pipeline adds for a blocked client, across the end of a
-    /// script or an EXEC. In Redis that client is served in between.
+    /// Whether a command could take an element that the open pipeline pushes for a blocked client, with the
+    /// end of a script or an EXEC in between. Redis would serve the blocked client at that point.
     fn may_pass_blocked_client(&self, index: DatabaseIndex, spec: &Spec, args: &[&[u8]]) -> bool {
         let (open, is_script) = (&self.state.pipeline, spec.scope == Scope::Script);
         let may_pass = if is_script { open.has_push() } else { takes_elements(spec) };
@@ -268,8 +269,8 @@ impl Frontend<'_> {
             && if is_script { open.pushes_to(|key| keys.contains(&key)) } else { !open.is_plain() }
     }
 
-    /// Whether a single command has an awaited key in common with a script or an EXEC of the open pipeline.
-    /// It must then see the key after the blocked client's pop.
+    /// Whether a command uses a key that a blocked client awaits, and that a script or an EXEC of the open
+    /// pipeline also uses. The command must then see the key after the blocked client's pop.
     fn follows_wakeup(&self, index: DatabaseIndex, spec: &Spec, args: &[&[u8]]) -> bool {
         let open = &self.state.pipeline;
         let Some(database) = (!open.is_plain()).then(|| self.raft.database(index)).flatten() else {
@@ -280,7 +281,7 @@ impl Frontend<'_> {
             .any(|key| self.is_awaited(database, key) && open.has_script_or_exec_on(key))
     }
 
-    /// Rejects a command that is behind a failed one in its pipeline. Returns whether it did.
+    /// Rejects a command that follows a failed command in its pipeline. Returns whether it was rejected.
     #[cold]
     pub(super) fn reject_behind_failure(&mut self, connection: ConnectionId, spec: &Spec) -> bool {
         if base::bug!(self.env.config().bugs.pipelines_ignore_failures) {
@@ -315,8 +316,8 @@ fn is_plain(spec: &Spec, args: &[&[u8]]) -> bool {
         && !(spec.flags.has(Flags::BLOCKING) && command::blocking::timeout_ms(spec, args).is_some())
 }
 
-/// Whether a command reads or changes anything that other clients see. The others, such as SELECT and MULTI,
-/// are executed behind a failure too: commands that arrive later rely on the connection's state.
+/// Whether a command reads or changes anything that other clients see. Other commands, such as SELECT and
+/// MULTI, are executed even behind a failure, because later commands rely on the connection's state.
 fn depends_on_earlier(spec: &Spec) -> bool {
     matches!(spec.scope, Scope::Keys | Scope::Script | Scope::Cluster)
         || (is_pipeline_barrier(spec)

@@ -1,7 +1,8 @@
-//! Collects the requests that a connection has sent together, submits them as one transaction, and replies
-//! to each.
+//! Pipeline transactions: collects the requests that a connection has sent together, submits them as one
+//! transaction, and replies to each request.
 //!
-//! Invariant: a pipeline is submitted when its connection's input has been parsed, so at most one is open.
+//! Invariant: a pipeline is submitted as soon as its connection's input has been parsed, so the node has at
+//! most one open pipeline.
 
 use super::route::Route;
 use crate::broadcast::message_of;
@@ -90,15 +91,15 @@ impl Frontend<'_> {
         }
     }
 
-    /// Like `finish_pipeline`, given the results of an optimistic transaction.
+    /// Replies to the requests of a pipeline that has committed as an optimistic transaction.
     pub(crate) fn finish_optimistic_pipeline(&mut self, pipeline: Pipeline, results: Vec<StepResult>) {
         let (replies, effects): (Vec<_>, _) = results.into_iter().map(|it| (it.reply, it.effects)).unzip();
         let mut replies = replies.iter();
         self.finish_pipeline(pipeline, |_| replies.next().expect("each part has a result"), effects);
     }
 
-    /// Replies to the requests of a pipeline that has committed, and publishes its messages. `effects` are
-    /// those of its parts, if it was optimistic.
+    /// Replies to the requests of a committed pipeline, and publishes its messages. `effects` has one element
+    /// for each part if the pipeline was optimistic, and is empty otherwise.
     pub(crate) fn finish_pipeline<'a>(
         &mut self,
         pipeline: Pipeline,
@@ -117,7 +118,7 @@ impl Frontend<'_> {
             RequestResult::Reply { reply, command, parts } => {
                 record_if_slow(self, ticket, command);
                 if !is_optimistic {
-                    // No script has made this reply, so it may be one that asks for a repetition.
+                    // No script has produced this reply, so a rejection may cause a new dispatch.
                     return self.connections.reply(ticket, reply);
                 }
                 let own = effects.as_slice().iter().take(parts);

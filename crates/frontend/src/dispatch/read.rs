@@ -1,8 +1,8 @@
 //! Chooses where a read on one shard is served: by the local leader, by the local follower, or by the leader
 //! on another node.
 //!
-//! Invariant: a connection's pending commands on a shard are all at the follower, or the last of them is on
-//! its way to the leader, and the next must follow it.
+//! Invariant: either all of a connection's pending commands on a shard wait at the local follower, or the
+//! last one is on its way to the leader. In the second case, the next command must go to the leader too.
 
 use crate::connection::{Batch, Client};
 use crate::frontend::Frontend;
@@ -15,7 +15,7 @@ use multiraft::{LocalRead, MultiRaft};
 use shard::op::{Invocation, encode_invocation};
 
 impl Frontend<'_> {
-    /// Returns false if the read must wait for its connection's held replies.
+    /// Serves or submits a read on one shard. Returns false if the read must wait for held replies.
     pub(super) fn submit_read(
         &mut self,
         connection: ConnectionId,
@@ -63,8 +63,9 @@ impl Frontend<'_> {
             query.into(),
             ordered,
         );
-        // Later commands must not overtake a read that yields to a woken client. Behind a long one, they
-        // would pile up. And a connection that always awaits a round would never return to the faster path.
+        // Suspend in two cases. Later commands must not overtake a read that yields to a woken client, or
+        // pile up behind a long read. And a connection that always has a read pending would never return to
+        // local reads.
         let is_stuck = ordered
             && self.raft.is_serving(group)
             && !self.raft.is_leased(self.env, group)
@@ -78,7 +79,7 @@ impl Frontend<'_> {
     }
 
     /// Replies to a command that this node's leaders have permitted with `reads`. The reply is held back
-    /// until those and the connection's earlier reads are confirmed.
+    /// until `reads` and the connection's earlier reads are confirmed.
     #[inline]
     pub(crate) fn reply_to_local_read(
         &mut self,
@@ -109,7 +110,8 @@ impl Frontend<'_> {
         }
     }
 
-    /// Returns whether the follower has taken the read. `ordered`: its connection has commands pending there.
+    /// Tries to serve a read at the local follower, and returns whether the follower has taken the read.
+    /// `ordered` says that the connection has commands pending at `group`.
     fn read_at_follower(
         &mut self,
         connection: ConnectionId,
@@ -135,7 +137,7 @@ impl Frontend<'_> {
             return false;
         }
         let follows_forwarded = ordered && !client.reads_at_follower(group);
-        // A connection that always has a read pending would never return to the faster path.
+        // Let the pending reads finish. Otherwise a busy connection would never return to the faster path.
         if (follows_forwarded || stale.is_some())
             && !client.has_more()
             && client.batch() == Some(Batch::Reads(group))

@@ -16,14 +16,14 @@ pub(crate) enum Route<'a> {
     One(GroupId),
     /// To several shards, each with a part of the command.
     Split(Box<Split<'a>>),
-    /// To an optimistic transaction, because it must see keys of several shards at once. It may be
-    /// forwarded to the leader of its first key.
+    /// To an optimistic transaction, because the command must see keys of several shards at once. The
+    /// transaction may be forwarded to the leader of its first key.
     Optimistic,
 }
 
 impl Route<'_> {
-    /// Whether the command can share only an optimistic transaction with others, because one shard's result
-    /// decides another shard's action.
+    /// Whether a transaction with this command must be optimistic, because one shard's result decides another
+    /// shard's action.
     pub(crate) fn is_optimistic(&self, spec: &Spec) -> bool {
         match self {
             Self::One(_) => false,
@@ -34,7 +34,7 @@ impl Route<'_> {
 }
 
 impl Frontend<'_> {
-    /// Like `route`, and also returns the slot of the only key, if there is one.
+    /// Routes a command by its keys. Also returns the key's slot, if the command has exactly one key.
     #[inline]
     pub(super) fn route_with_slot<'a>(
         &self,
@@ -79,8 +79,9 @@ impl Frontend<'_> {
         }
     }
 
-    /// True if a command must wait until its connection's pending commands are answered. Called only if there
-    /// are some, and for a command with keys only if `pipeline-order` isn't `connection`.
+    /// True if a command must wait until its connection's pending commands are answered. Called only if
+    /// commands are pending. Under `pipeline-order connection`, commands with keys use `choose_keyed_path`
+    /// instead.
     #[inline]
     pub(super) fn must_wait_for_pipeline(
         &mut self,
@@ -128,7 +129,7 @@ impl Frontend<'_> {
     /// The group that is certain to have all keys that a `*` pattern can expand to: because of a hash tag
     /// before the `*`, or because there is only one shard.
     fn group_of_pattern(&self, pattern: &[u8]) -> Option<GroupId> {
-        // Only an optimistic transaction finds out which of those keys it must load.
+        // With cold values, only an optimistic transaction can find out which matching keys must be loaded.
         if self.raft.has_value_caches() {
             return None;
         }
@@ -139,8 +140,8 @@ impl Frontend<'_> {
     }
 }
 
-/// True if a command must wait until all earlier commands of its connection are answered, because it
-/// changes state that they depend on, or reports their effects.
+/// True if a command must wait until all earlier commands of its connection are answered. Such a command
+/// changes state that the earlier commands depend on, or reports their effects.
 pub(super) fn is_pipeline_barrier(spec: &Spec) -> bool {
     matches!(
         spec.id,

@@ -48,7 +48,7 @@ impl Frontend<'_> {
             self.raft.run_local_read(self.env, read, &part, &mut output);
             ranges.push((group, start..output.len()));
             self.trace_read(connection, group, Kind::Read, 0);
-            // Each shard meters only its own part.
+            // Each shard meters only its own part of the reply, so the total is checked here.
             if let Err(error) = self.raft.check_reply_size(self.env, output.len()) {
                 self.reply_error(connection, error);
                 return true;

@@ -1,5 +1,5 @@
-//! The open cursors of `FT.AGGREGATE … WITHCURSOR`, and `FT.CURSOR`. A cursor is in the memory of its
-//! gateway, where any connection that may use its index can read it.
+//! The open cursors of `FT.AGGREGATE … WITHCURSOR`, and `FT.CURSOR`. A cursor lives in its gateway's memory.
+//! Any connection of that gateway can read the cursor, if its user may use the index.
 
 use super::Prepared;
 use super::rounds::error_reply;
@@ -17,7 +17,7 @@ use search::cursor::{CursorOptions, Pages};
 use search::limits::{CURSORS_MAX, RESULTS_BYTES_MAX};
 use std::collections::BTreeMap;
 
-/// JavaScript's clients read an id as a double.
+/// The largest cursor id. JavaScript clients read an id as a double, which must represent it exactly.
 const ID_MAX: u64 = 1 << 52;
 
 /// The cursors by their ids.
@@ -26,10 +26,10 @@ pub(super) struct Cursors(BTreeMap<u64, Cursor>);
 
 #[derive(Debug)]
 struct Cursor {
-    /// Its index when it was opened. A new field or a moved alias doesn't end it.
+    /// The index's definition when the cursor was opened. A new field or a moved alias doesn't end a cursor.
     definition: Definition,
     name: Bytes,
-    /// The name or alias by which it was opened.
+    /// The name or alias by which the cursor was opened.
     written: Bytes,
     options: CursorOptions,
     pages: Pages,
@@ -44,24 +44,24 @@ impl Cursor {
 }
 
 impl Cursors {
-    /// The number of those of an index, or of all.
+    /// The number of open cursors of one index, or of all indexes if `index` is `None`.
     pub(super) fn count(&self, index: Option<&Prepared>) -> u64 {
         self.0.values().filter(|it| index.is_none_or(|index| it.is_of(index))).count() as u64
     }
 
-    /// The memory that they take.
+    /// The memory that all cursors take.
     pub(super) fn bytes(&self) -> u64 {
         self.0.values().map(|it| it.bytes as u64).sum()
     }
 
-    /// Drops those that were idle for too long, or whose index is gone.
+    /// Drops the cursors that were idle for too long, or whose index is gone.
     pub(super) fn expire(&mut self, now: Time, is_defined: impl Fn(DatabaseId, &[u8]) -> bool) {
         self.0.retain(|_, it| {
             now.since(it.read_at) <= it.options.idle_max && is_defined(it.definition.database, &it.name)
         });
     }
 
-    /// The reply to a search with this output: its first page if it has a cursor.
+    /// The reply to a search with this `output`. With WITHCURSOR, opens a cursor and returns page one.
     pub(super) fn open(
         &mut self,
         env: &mut Env,
@@ -103,7 +103,7 @@ impl Cursors {
         page.into()
     }
 
-    /// Returns the next page, and keeps the cursor unless that is its last.
+    /// Returns a cursor's next page, and keeps the cursor if more pages remain.
     fn read(&mut self, id: u64, mut cursor: Cursor, protocol: Protocol) -> Vec<u8> {
         let (mut reply, has_more) = (Vec::new(), cursor.pages.outlast(cursor.options.count));
         cursor.pages.write_next(cursor.options.count, id, &mut Writer::new(&mut reply, protocol));

@@ -14,7 +14,7 @@ use search::{Schema, shown};
 use shard::errors::OUT_OF_MEMORY;
 use shard::op::args_of;
 
-/// The error of a command that deletes keys and then indexes, if it fails in between.
+/// The error of `FT.DROPINDEX DD` if it fails after deleting keys, and before dropping the index.
 pub(crate) const INDEXES_REMAIN: &[u8] =
     b"-UNKNOWN keys were deleted, but others and their index may remain, since a shard didn't answer; send the command again\r\n";
 
@@ -61,7 +61,8 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    /// The change for `FT.ALTER`, `FT.ALIASADD` or `FT.ALIASUPDATE`. It fails if its index changes first.
+    /// The catalog change for `FT.ALTER`, `FT.ALIASADD` or `FT.ALIASUPDATE`. The catalog rejects the change
+    /// if another command changes the index first.
     pub(crate) fn change_of_index(
         &mut self,
         connection: ConnectionId,
@@ -72,7 +73,7 @@ impl Frontend<'_> {
         if spec.id == id::FT_ALTER {
             return self.alteration(connection, index, spec, args);
         }
-        // The alias is taken from its present index, which the user must be allowed, too.
+        // The alias is taken away from its current index, so the user needs access to that index too.
         if spec.id == id::FT_ALIASUPDATE && self.knows_index(index, spec, &[args[0], b"", args[1]]) {
             self.prepare_search(connection, index, spec, &[args[0], args[1], args[1]])?;
         }

@@ -1,4 +1,4 @@
-//! Hands the front end's inputs to the `Searcher`, and does what its searches need from other features.
+//! Hands the front end's inputs to the `Searcher`, and performs the `Action` that a finished search returns.
 
 use super::Prepared;
 use super::cursors::Cursors;
@@ -18,7 +18,7 @@ use shard::errors::RequestError;
 use shard::op::args_of;
 use std::collections::BTreeMap;
 
-/// The commands in progress.
+/// The state of all search commands: searches in progress, shared cuts, cursors and flushes.
 #[derive(Debug, Default)]
 pub(crate) struct Searches {
     active: BTreeMap<u64, Search>,
@@ -46,8 +46,8 @@ impl Frontend<'_> {
         }
     }
 
-    /// Continues a search whose cut is its place in a transaction, given each shard's reply to its pin.
-    /// Its timeout counts from `since`.
+    /// Continues a search inside a transaction, given each shard's reply to the search's pin. The search sees
+    /// the data at its place in the transaction. Its timeout counts from `since`.
     pub(crate) fn continue_pinned_search(
         &mut self,
         connection: ConnectionId,
@@ -55,7 +55,7 @@ impl Frontend<'_> {
         replies: BTreeMap<GroupId, Bytes>,
         since: Time,
     ) {
-        // An earlier command of the transaction may have dropped the index, and its pins with it.
+        // An earlier command of the transaction may have dropped the index, and with it the pins.
         if self.index_table().is_ok_and(|table| table.find(prepared.database(), &prepared.name).is_none()) {
             return self.reply_error(connection, unknown_index(&shown(&prepared.name)));
         }
@@ -76,7 +76,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Handles the result of a cut at this node's followers.
+    /// Handles the forks that local replicas have taken for a cut. After `None`, the leaders take the cut.
     pub fn handle_search_forks(&mut self, id: u64, result: Option<CutResult>) {
         let ids = self.state.searches.cuts.take_searches(id);
         let Some(mut forks) = result.map(|it| it.forks.into_values()) else {
@@ -157,7 +157,7 @@ impl Frontend<'_> {
     }
 }
 
-/// Takes the first of each shard's replies.
+/// Removes and returns the first of each shard's concatenated replies.
 fn take_replies(parts: &mut BTreeMap<GroupId, Bytes>) -> BTreeMap<GroupId, Bytes> {
     let take = |(group, all): (&GroupId, &mut Bytes)| {
         let (first, rest) = next_reply(all);

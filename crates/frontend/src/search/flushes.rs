@@ -1,10 +1,11 @@
 //! Drops the search indexes of a database that FLUSHDB or FLUSHALL has emptied, as Redis does.
 //!
-//! The keys are in the shards and the indexes' definitions are in the catalog, so a flush takes two steps.
-//! Its gateway takes the second step before it replies, whether or not the client is still connected.
+//! The keys are in the shards and the indexes' definitions are in the catalog, so a flush takes two steps: it
+//! deletes the keys, and then drops the indexes. The gateway takes the second step before it replies, whether
+//! or not the client is still connected.
 //!
-//! The first step also leaves a flush mark in one shard. That shard's leader drops any index that a mark
-//! still names, once the gateway is gone or has taken too long.
+//! The first step also leaves a flush mark in one shard. If the gateway is gone or takes too long, that
+//! shard's leader drops any index that a mark still names.
 
 use crate::frontend::Frontend;
 use base::codec::Encode;
@@ -19,11 +20,11 @@ use shard::op::Op;
 use shard::state_machine::flush_marks::{FlushMark, shard_of_marks};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long a running gateway has for the second step, and the interval at which a leader repeats that step.
-/// The leader waits at all because an EXEC may use an index in a command before its flush.
+/// How long a running gateway has to drop a flush's indexes before the shard's leader does, and the interval
+/// of the leader's retries. The leader must wait because an EXEC may still use an index before its flush.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// The flushes that this node attends to.
+/// The flushes that this node submits as a gateway, or completes as a leader.
 #[derive(Debug, Default)]
 pub(crate) struct Flushes {
     /// The flush commands whose shards haven't replied yet, each with the database that it was routed to.
@@ -65,7 +66,7 @@ impl Frontend<'_> {
     }
 
     /// The catalog change that must follow a command with this reply, if the command is a successful flush of
-    /// databases with indexes. The catalog read barrier before the flush has brought all indexes here.
+    /// databases with indexes. This node knows all indexes, because a catalog read barrier precedes a flush.
     #[inline]
     pub(crate) fn indexes_flushed_by(
         &self,
@@ -82,8 +83,8 @@ impl Frontend<'_> {
     }
 
     /// The catalog change that must follow a script that has flushed these databases. No read barrier
-    /// precedes a script, so this node's catalog may lack an index, and counts only while the meta group
-    /// can't be asked.
+    /// precedes a script, so this node's catalog may lack an index. The local catalog is therefore trusted
+    /// only while the meta group has no majority.
     #[inline]
     pub(crate) fn indexes_flushed_by_script(&self, flushed: &BTreeSet<DatabaseId>) -> Option<IndexChange> {
         if flushed.is_empty() {
@@ -127,7 +128,7 @@ impl Frontend<'_> {
         self.write(GroupId::META, Waiter::None, &Op::Catalog(&CatalogCommand::Index(change).to_bytes()));
     }
 
-    /// Whether a database has an index. A node that has just lost its catalog must assume so.
+    /// Whether a database may have an index. A node that has just lost its catalog must assume so.
     pub(crate) fn may_have_indexes(&self, database: DatabaseId) -> bool {
         self.index_table().ok().is_none_or(|table| table.all().any(|(of, ..)| of == database))
     }

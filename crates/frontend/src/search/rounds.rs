@@ -1,15 +1,16 @@
-//! The commands that ask all shards of an index, in rounds.
+//! The search commands that ask all shards of an index, in rounds of requests.
 //!
 //! | command | rounds |
 //! |---|---|
-//! | a search, at the leader of all shards | none: it forks them in one step |
-//! | a search, at a follower of that leader | a grant, at whose points it forks them |
-//! | any other search | the cut, which pins them; their statistics, if it has scores; their rows |
-//! | `FT.INFO` | their status |
-//! | `FT.DROPINDEX DD` | some keys of each, and their deletion, until none is left |
+//! | a search, at the leader of all shards | none: the gateway forks the indexes in one step |
+//! | a search, at a follower of that leader | a grant, at whose points the gateway forks the indexes |
+//! | any other search | the cut, which pins forks; the statistics, if the search has scores; the rows |
+//! | `FT.INFO` | each shard's status |
+//! | `FT.DROPINDEX DD` | some keys of each shard, and their deletion, until no key is left |
 //!
-//! A round ends when all shards have answered, so no answer can be taken for a later round's. A command that
-//! meets a new leader, a split or an incomplete index starts again, until `request-timeout`.
+//! A round ends when all shards have answered, so a late answer can't be mistaken for an answer in a later
+//! round. A command that meets a new leader, a split or an incomplete index starts again, until
+//! `request-timeout`.
 
 use super::cursors::Cursors;
 use super::{INDEXES_REMAIN, Prepared};
@@ -42,18 +43,18 @@ use std::sync::Arc;
 
 /// A command that has taken this long no longer counts as load on the engine.
 const LONG_AFTER: Duration = Duration::from_millis(10);
-/// After this long, a client that has closed its input is taken to be gone, as a blocked one is.
+/// After this long, a search whose client has closed its input is abandoned.
 const ABANDONED_AFTER: Duration = Duration::from_secs(1);
-/// `FT.INFO` waits this long for the number of documents in a new index. Then it gives those so far.
+/// `FT.INFO` waits this long for the number of documents in a new index, then reports the count so far.
 const COUNT_WAIT_MAX: Duration = Duration::from_secs(1);
-/// A search that waits for its index starts again this often. Only then does it learn that the build has run
-/// out of memory.
+/// A search that waits for its index to be built starts again at this interval. Only a new attempt finds out
+/// that the build has run out of memory.
 const ATTEMPT_INTERVAL: Duration = Duration::from_secs(1);
 const CHANGED: &str =
     "TRYAGAIN not executed: the index or a shard's leader changed meanwhile, or it is being rebuilt; retry";
 const TIMED_OUT: &[u8] = b"-ERR Timeout limit was reached\r\n";
 
-/// The searches in progress, with the layers that they use. It sees no other feature's state.
+/// A handle on the searches in progress and the layers that they use. It sees no other feature's state.
 pub(super) struct Searcher<'a> {
     pub(super) active: &'a mut BTreeMap<u64, Search>,
     pub(super) cursors: &'a Cursors,
@@ -69,14 +70,14 @@ pub(super) struct Search {
     pub(super) ticket: ReplyTicket,
     pub(super) protocol: Protocol,
     pub(super) prepared: Prepared,
-    /// When its timeout began.
+    /// When the search's timeout began.
     since: Time,
-    /// When its latest attempt began.
+    /// When the search's latest attempt began.
     attempted_at: Time,
-    /// A search in a transaction can't start again: its moment has passed.
+    /// A search in a transaction can't start again, because later commands may have changed the data.
     is_in_transaction: bool,
     has_deleted: bool,
-    /// That of its connection before it, if its user accepts stale reads.
+    /// The connection's `GrantMin` before this search, if the user accepts stale reads.
     grant_min: GrantMin,
     order: Order,
     round: Round,
@@ -88,21 +89,21 @@ pub(super) struct Search {
     failure: Option<RequestError>,
 }
 
-/// A search's place among those that share a cut.
+/// A search's place among the searches that share a cut.
 #[derive(Debug, Default)]
 struct Order {
     next: Option<u64>,
-    /// The one before it has no reply yet.
+    /// The previous search has no reply yet.
     is_behind: bool,
-    /// That one has left the cut for a newer one, and this one must too.
+    /// An earlier search has restarted on a newer cut, so this search must restart too.
     is_stale: bool,
     has_restarted: bool,
 }
 
 #[derive(Debug)]
 enum Round {
-    /// The next tick starts it again. While its index is built, it only asks for the status, which locks
-    /// nothing.
+    /// The next tick starts the search again. While the index is being built, the tick only asks for the
+    /// index's status, which locks nothing.
     Paused {
         is_building: bool,
     },
@@ -114,27 +115,27 @@ enum Round {
     },
     /// The reply is computed on another thread.
     Running(Cancellation),
-    /// Its reply waits for that of the search before it.
+    /// The search's reply waits for the reply of the previous search.
     Held(Bytes),
 }
 
 /// What the front end must do for a search that has left the `Searcher`.
 pub(super) enum Action {
     Reply(Bytes),
-    /// Check the command by its index's present definition, and start it again.
+    /// Check the command against its index's current definition, and start the command again.
     Prepare,
     /// Drop the index, whose keys are deleted.
     DropIndex,
 }
 
-/// `None` while the search waits.
+/// The action that ends a search's step; `None` while the search waits.
 type Next = Option<Action>;
 
-/// A search that no longer waits.
+/// A search that has left the `Searcher`, with the action that the front end must take.
 pub(super) type Ready = Option<(Search, Action)>;
 
 impl Search {
-    /// Puts it behind another search of its connection.
+    /// Orders this search behind an `earlier` search of its connection.
     pub(super) fn follow(&mut self, earlier: &mut Self) {
         (earlier.order.next, self.order.is_behind) = (Some(self.id), true);
     }
@@ -157,7 +158,8 @@ impl Searcher<'_> {
         self.proceed(search, next)
     }
 
-    /// Begins searches with one cut, which has this id. Unless it `may_follow`, the leaders take it.
+    /// Begins searches that share the cut `id`. If `may_follow` is set, the local replicas take the cut if
+    /// they can. Otherwise the shards' leaders take it.
     pub(super) fn begin_together(&mut self, id: u64, mut searches: Vec<Search>, may_follow: bool) {
         if !(may_follow && self.fork_locally(id, &mut searches)) {
             self.take_cut(id, &mut searches);
@@ -172,7 +174,7 @@ impl Searcher<'_> {
         self.proceed(search, next)
     }
 
-    /// Lets the search behind one that has ended reply, or start again.
+    /// Lets the search that follows the `ended` search reply, or start again.
     pub(super) fn release_next(&mut self, ended: &Search, has_failed: bool) -> Ready {
         let mut search = self.active.remove(&ended.order.next?)?;
         search.order.is_behind = false;
@@ -183,7 +185,7 @@ impl Searcher<'_> {
         self.proceed(search, next)
     }
 
-    /// Begins a search whose cut is its place in a transaction, given each shard's reply to its pin.
+    /// Begins a search inside a transaction, given each shard's reply to the search's pin.
     pub(super) fn begin_pinned(
         &mut self,
         search: Search,
@@ -235,8 +237,9 @@ impl Searcher<'_> {
         self.end_round(search)
     }
 
-    /// Fails if a memory cap leaves no room for a shard's answer of this size. The answers of one search
-    /// share an allowance. So do those of all searches, but the oldest search never waits for the others.
+    /// Fails if a memory cap leaves no room for a shard's answer of this size. The answers of one search must
+    /// fit one allowance, and so must the answers of all searches together. The oldest search is exempt from
+    /// the second limit, so that it never waits for newer searches.
     fn check_room(&self, id: u64, bytes: usize) -> Result<(), RequestError> {
         let search = self.active.get(&id).filter(|it| matches!(it.round, Round::Questions));
         let own = search.map_or(0, |it| it.answer_bytes + bytes);
@@ -369,7 +372,7 @@ impl Searcher<'_> {
         Some(fork)
     }
 
-    /// Begins to fork the indexes at this node's leaders or followers. Returns whether it did.
+    /// Begins to fork the indexes at this node's leaders or followers. Returns false if they can't.
     fn fork_locally(&mut self, id: u64, searches: &mut [Search]) -> bool {
         searches.iter_mut().for_each(|search| search.begin_round(Round::Cut, 0));
         let waiter = Waiter::Search { id, group: GroupId::META, since: searches[0].since };
@@ -387,7 +390,8 @@ impl Searcher<'_> {
         self.compute(search, Work::Whole(request, search.protocol, forks.into()))
     }
 
-    /// Starts again, by the present definition. A drop keeps its own: the name may cover other keys by now.
+    /// Starts a command again with the index's current definition. FT.DROPINDEX keeps its original
+    /// definition, because the name may belong to an index on other keys by now.
     fn restart(&mut self, search: &mut Search) -> Next {
         search.begin_round(Round::Paused { is_building: false }, 0);
         if search.order.is_behind {
@@ -432,7 +436,7 @@ impl Searcher<'_> {
         self.coordinator.commit_two_phase(io, self.raft, owner, since, CommitCondition::Always, parts);
     }
 
-    /// Asks every shard, and tells it where this node takes it to end.
+    /// Sends a question to every shard, with the last slot that this node expects the shard to have.
     fn ask_all(&mut self, search: &mut Search, subject: fn(Slot) -> Subject) -> Next {
         let slots = self.raft.view().slots_of(search.prepared.database());
         let subjects = slots.ranges().map(|(slots, group)| (group, subject(slots.last))).collect();
@@ -574,12 +578,12 @@ impl Searcher<'_> {
         }
     }
 
-    /// Has a tick start it again, or ends it with `error` if it is too late for that.
+    /// Pauses a search until a tick starts it again, or ends it with `error` if it can't be retried.
     fn pause(&mut self, search: &mut Search, is_building: bool, error: Bytes) -> Next {
-        // Another attempt would be likely to end in a timeout, whose error says less.
+        // Give up shortly before the timeout, since another attempt would likely end in a less useful error.
         let timeout = self.env.config().request_timeout;
         if search.is_in_transaction {
-            // After TRYAGAIN, a client would send the whole transaction again.
+            // Reply ERR, because after TRYAGAIN a client would send the whole transaction again.
             let error = String::from_utf8_lossy(&error);
             let reason = error
                 .split_once(' ')
@@ -596,7 +600,8 @@ impl Searcher<'_> {
         None
     }
 
-    /// The keys go first, so that an interrupted command can be repeated.
+    /// Deletes one batch of keys for FT.DROPINDEX DD. The index is dropped last, so that an interrupted
+    /// command can be repeated.
     fn delete(&mut self, search: &mut Search, mut keys: Vec<(GroupId, Vec<Bytes>)>) -> Next {
         keys.retain(|(_, keys)| !keys.is_empty());
         if keys.is_empty() {
@@ -607,7 +612,7 @@ impl Searcher<'_> {
         search.has_deleted = true;
         for (group, mut args) in keys {
             args.insert(0, Bytes::from_static(b"unlink"));
-            // The index moves with its keys.
+            // Any epoch will do, because SWAPDB moves an index together with its keys.
             let unlink = Op::Command(Invocation {
                 epoch: base::MappingEpoch::ANY,
                 ..search.prepared.invocation(id::UNLINK, &args)

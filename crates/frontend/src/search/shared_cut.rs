@@ -1,7 +1,7 @@
-//! Consecutive searches of a connection share one cut, and take their other rounds at the same time.
+//! Consecutive searches of a connection share one cut, and run their other rounds concurrently.
 //!
-//! Invariant: none shows an older state than the one before it. So each reply waits for the earlier ones, and
-//! if a search starts again, so do those behind it, one after the other.
+//! Invariant: no search shows an older state than the previous search. So each reply waits for the earlier
+//! replies, and if a search starts again, the searches behind it start again too, one after the other.
 
 use super::rounds::Search;
 use crate::connection::Batch;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 /// The most searches in one cut. All their replies may be held at once.
 const SEARCHES_MAX: usize = 32;
 
-/// The cuts of several searches.
+/// The cuts that several searches share.
 #[derive(Debug, Default)]
 pub(super) struct SharedCuts {
     /// The searches of the connection whose input is being parsed.
@@ -36,14 +36,15 @@ impl SharedCuts {
         self.in_flight.contains_key(&id)
     }
 
-    /// The searches of a cut. One that isn't shared has the id of its search.
+    /// Takes the ids of the searches of cut `id`. A cut that isn't shared has the id of its only search.
     pub(super) fn take_searches(&mut self, id: u64) -> Vec<u64> {
         self.in_flight.remove(&id).unwrap_or_else(|| vec![id])
     }
 }
 
 impl Frontend<'_> {
-    /// Has a search share the cut of those before it, or open one if it `may_open`. Returns whether it will.
+    /// Lets a search share the cut of the preceding searches, or open a new shared cut if `may_open` is set.
+    /// Returns whether the search joins a shared cut.
     pub(crate) fn join_shared_cut(
         &mut self,
         connection: ConnectionId,
@@ -81,7 +82,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Takes one cut for these searches. Unless it `may_follow`, that happens at the leaders.
+    /// Takes one cut for these searches. If `may_follow` is false, the cut is taken at the shards' leaders.
     pub(super) fn begin_cut(&mut self, searches: Vec<Search>, may_follow: bool) {
         let id = match &searches[..] {
             [] => return,

@@ -47,7 +47,7 @@ mod shared_output;
 
 pub(crate) use client::{Batch, Client, ClientOption, GrantMin, ReplyMode, ReplyState};
 
-/// A larger buffer for queued replies isn't kept for the next one.
+/// `Connections::spare`, the scratch buffer for queued replies, is freed once it grows beyond this size.
 const SPARE_BYTES_MAX: usize = 1 << 20;
 
 /// A queued reply. Small ones are stored inline, without an allocation.
@@ -57,12 +57,12 @@ type ReplyBuf = SmallVec<u8, 24>;
 #[derive(Debug)]
 enum QueuedReply {
     Pending {
-        /// The command.
+        /// The command that this entry answers.
         spec: &'static Spec,
         group: Option<GroupId>,
         /// The reply is to be discarded (CLIENT REPLY).
         muted: bool,
-        /// Pushes to send after the reply, such as invalidations of its keys.
+        /// Pushes to send after the reply, such as invalidations of the command's keys.
         pushes: Vec<u8>,
         /// Pushes must not overtake this reply, typically because the client will cache it (CLIENT TRACKING).
         tracked: bool,
@@ -71,9 +71,9 @@ enum QueuedReply {
     },
     Ready {
         reply: ReplyBuf,
-        /// As in `Pending`.
+        /// Pushes must not overtake this reply, typically because the client will cache it (CLIENT TRACKING).
         tracked: bool,
-        /// As in `Pending`.
+        /// The next entry is part of the same multipart reply.
         continues: bool,
     },
 }
@@ -89,7 +89,7 @@ pub struct Connections {
     dirty: Vec<ConnectionId>,
     /// Suspended or throttled clients that may be able to resume.
     resumable: Vec<ConnectionId>,
-    /// The clients whose requests pause before they ask for memory again.
+    /// The clients whose request was rejected for lack of memory, and is pausing before its next attempt.
     backing_off: BTreeSet<ClientId>,
     spare: Vec<u8>,
     /// The number of error replies, by error name.
@@ -100,14 +100,14 @@ pub struct Connections {
     traffic: Traffic,
     /// The time of the current input.
     now: Time,
-    /// How long a command is repeated for lack of memory. A later attempt could time out, and its outcome
-    /// would then be unknown.
+    /// How long a command is retried for lack of memory. A later attempt could time out, and the command's
+    /// outcome would then be unknown.
     memory_timeout: base::Duration,
     /// Converts `now` to wall time.
     clock: WallClock,
-    /// Clients whose output exceeds the soft limit.
+    /// Clients whose output exceeds the soft limit of `client-output-buffer-limit`.
     over_soft: BTreeSet<ConnectionId>,
-    /// The messages whose buffers several clients share, until all have been sent.
+    /// The pub/sub messages whose buffers several clients share. Each is kept until all have sent it.
     shared_messages: Vec<bytes::Bytes>,
     memory: capped_memory::ClientMemory,
     refusals: Refusals,
@@ -161,7 +161,7 @@ impl Connections {
         true
     }
 
-    /// Closes a connection after its pending replies. It must have no tracking.
+    /// Closes a connection after its pending replies. The caller must have turned CLIENT TRACKING off.
     pub(crate) fn close_after_reply(&mut self, connection: ConnectionId) {
         if let Some(client) = self.get(connection) {
             client.closing = true;
@@ -186,7 +186,8 @@ impl Connections {
         }
     }
 
-    /// When the timeout of an optimistic transaction begins: now, unless its command was held back.
+    /// The time at which the timeout of the ticket's optimistic transaction begins. This is now, or the
+    /// command's arrival if the command was held back, as during a split or a swap.
     pub(crate) fn timeout_start(&self, ticket: ReplyTicket) -> Time {
         self.peek(ticket)
             .and_then(|client| client.held_since)
@@ -215,7 +216,7 @@ impl Connections {
         self.clients.get_mut(connection.index())?.as_deref_mut()
     }
 
-    /// Like `get`, but read-only.
+    /// A connection's client, read-only.
     pub(crate) fn at(&self, connection: ConnectionId) -> Option<&Client> {
         self.clients.get(connection.index())?.as_deref()
     }
@@ -230,7 +231,8 @@ impl Connections {
         self.by_id.values().filter_map(|connection| self.clients[connection.index()].as_deref())
     }
 
-    /// Reserves the current command's reply. `group` is the group that will answer it, if known.
+    /// Reserves a place in the reply queue for the current command, and returns the ticket to answer it with.
+    /// `group` is the Raft group that will answer the command, if known.
     pub(crate) fn ticket(&mut self, connection: ConnectionId, group: Option<GroupId>) -> ReplyTicket {
         let client = self.clients[connection.index()].as_deref_mut().expect("the client is connected");
         if let Some(group) = group {
@@ -298,8 +300,8 @@ impl Connections {
         }
     }
 
-    /// Returns whether a reply of this size goes to its client. If the client waits for the reply but has no
-    /// room for it, the reply is dropped, and its command will be repeated.
+    /// Returns whether a reply of this size may be delivered. If the reply is unexpectedly large and the
+    /// output budget has no room, the reply is dropped, and its read will be dispatched again.
     #[inline]
     fn accept_or_drop(&mut self, ticket: ReplyTicket, bytes: usize) -> bool {
         let Some(client) = self.clients[ticket.connection().index()].as_deref_mut() else { return false };
@@ -384,7 +386,7 @@ impl Connections {
         self.admission.record_reply(spec, reply.len());
         self.admission.release(client, now);
         if client.is_suspended() && !failed {
-            // This command succeeded, so those suspended behind it get their full request timeout.
+            // This command succeeded, so the commands suspended behind it get their full request timeout.
             client.restart_timeout(now);
         }
         if client.is_suspended() || client.throttled {
@@ -392,7 +394,7 @@ impl Connections {
         }
     }
 
-    /// Sends bytes that reply to no command. They follow the output so far, and overtake queued replies.
+    /// Sends bytes that answer no command. The bytes follow the output so far, and overtake queued replies.
     pub(crate) fn push(&mut self, connection: ConnectionId, write: impl FnOnce(&mut Vec<u8>)) {
         let Some(client) = self.clients[connection.index()].as_deref_mut() else { return };
         let out = client.held_pushes.as_mut().unwrap_or(&mut client.output);
@@ -402,8 +404,8 @@ impl Connections {
         mark_dirty(&mut self.dirty, client, connection);
     }
 
-    /// Like `Connections::push`, for a message that another client's command has caused. If the memory cap
-    /// leaves no room for the message, its receiver is disconnected.
+    /// Pushes a message that another client's command has caused. If the memory cap leaves no room for the
+    /// message, the receiver is disconnected.
     pub(crate) fn push_message(&mut self, connection: ConnectionId, write: impl FnOnce(&mut Vec<u8>)) {
         if self.get(connection).is_some_and(|client| !client.is_evicted) {
             let before = self.memory.unchecked_bytes;
@@ -421,8 +423,8 @@ impl Connections {
         }
     }
 
-    /// Like `Connections::push_message`, but ordered after all tracked replies in the queue. Otherwise the
-    /// client could cache a stale reply after its invalidation.
+    /// Pushes a message like `Connections::push_message`, but after all tracked replies in the queue.
+    /// Otherwise the client could receive an invalidation first, and then cache the stale reply.
     pub(crate) fn push_after_tracked(&mut self, connection: ConnectionId, write: impl FnOnce(&mut Vec<u8>)) {
         let waits = |client: &&mut Client| client.has_tracked_in_flight() && client.held_pushes.is_none();
         if self.get(connection).filter(waits).is_none() {
@@ -492,13 +494,13 @@ impl Connections {
         &self.stats
     }
 
-    /// Like `stats`, but mutable.
+    /// The call counts and latencies per command, mutable.
     #[inline]
     pub(crate) fn stats_mut(&mut self) -> &mut CommandStats {
         &mut self.stats
     }
 
-    /// Large commands and hot keys.
+    /// The records of large commands (COMMANDLOG) and hot keys (HOTKEYS).
     pub(crate) fn traffic(&mut self) -> &mut Traffic {
         &mut self.traffic
     }
@@ -519,7 +521,7 @@ impl Connections {
         &self.errors
     }
 
-    /// Like `errors`, but mutable.
+    /// The number of error replies by error name, mutable.
     pub(crate) fn errors_mut(&mut self) -> &mut BTreeMap<String, u64> {
         &mut self.errors
     }
@@ -578,7 +580,8 @@ impl ReplySink for Connections {
     }
 }
 
-/// Records an immediate reply, unless the command has a ticket: then it is counted when that is answered.
+/// Records an immediate reply in `state`. A command that has a ticket stays pending, and is counted when its
+/// ticket is answered.
 #[inline]
 fn record_reply(state: &mut ReplyState, reply: &[u8]) {
     if *state != ReplyState::Pending {

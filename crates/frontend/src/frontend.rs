@@ -76,7 +76,7 @@ pub struct FrontendState {
     pub(crate) gathers: Gathers,
     pub(crate) sentinel: Sentinel,
     pub(crate) readiness: Readiness,
-    /// The last id of a scatter, a search, a swap, a migration, an export or a gather.
+    /// The last id that `next_operation_id` has returned.
     last_operation_id: u64,
 }
 
@@ -149,7 +149,7 @@ impl FrontendState {
         self.startup.is_loading()
     }
 
-    /// A new id for a scatter, a search, a swap, a migration, an export or a gather.
+    /// A new id for a scatter, a search, a swap, a migration, an export, a gather or a partial reply.
     pub(crate) fn next_operation_id(&mut self) -> u64 {
         self.last_operation_id += 1;
         self.last_operation_id

@@ -1,12 +1,13 @@
-//! Admission control: a node executes no more commands at once than it can answer soon, and the others wait
-//! unparsed (`docs/decisions/0044-admission.md`).
+//! Admission control: a node executes only as many commands at once as it can answer soon. Further commands
+//! wait unparsed (`docs/decisions/0044-admission.md`).
 //!
-//! Each admitted command adds its cost to the load until it is answered. One that is answered at once, or
-//! that waits by design, counts until the end of the flush, which bounds the work of a flush.
+//! Each admitted command adds its *cost* to the node's *load* until the command is answered. A command that
+//! is answered at once, or that blocks, counts until the end of the flush. This bounds the work of one flush.
 //!
-//! Each resource has a `Budget`. Close to a memory limit, writes also reserve their `growth`. Under a memory
-//! cap, large requests reserve the memory of their `input`, their `writes` and their `output`. Commands on
-//! `available` databases may also wait for the peers.
+//! Each resource has a `Budget`, and each submodule reserves one kind of resource:
+//! - `growth`: the data that writes will add, when a memory limit is close.
+//! - `input`, `writes` and `output`: the memory of large requests and replies, under a memory cap.
+//! - `available`: makes commands on available databases wait for the peers.
 
 use super::{Client, Connections, QueuedReply};
 use crate::frontend::Frontend;
@@ -30,52 +31,55 @@ mod limit;
 mod output;
 mod writes;
 
-/// A connection with at most this much input is in the class of small requests.
+/// A connection with at most this much unparsed input is admitted in `Class::SmallCost`.
 const SMALL_INPUT_BYTES: usize = 512;
-/// Each class of cost may fill one part in this many of the limit, whatever the others do.
+/// Each cost class may always use `1 / RESERVED_SHARE` of the load limit, even if the others fill the limit.
 const RESERVED_SHARE: u64 = 4;
-/// The cost of a script or an EXEC, and the most of any command. A small command costs 1.
+/// The base cost of a script or an EXEC, and the cap on a command's cost. A small command costs 1.
 const SCRIPT_COST: u64 = 8;
 const COST_MAX: u64 = 64;
-/// With many shards, few writes share a log entry and its messages. Their cost grows with each this many.
+/// With many shards, few writes share a log entry and its messages. So a write's cost is multiplied by the
+/// number of shards divided by this value.
 const SHARDS_PER_COST: u64 = 64;
-/// A small write may pause its shard for a large cold value. This cost comes on top of `COST_MAX`.
+/// A small write may pause its shard while a large cold value is loaded. Such a write costs 1 more for each
+/// this many loaded bytes, even beyond `COST_MAX`.
 const LOADED_BYTES_PER_COST: u64 = 2 << 10;
-/// A connection's replies of up to this size, or a 256th of a smaller budget, are never reserved.
+/// A connection's replies need no reservation up to this size, or up to 1/256 of the budget if that is less.
 pub(super) const SMALL_REPLY_BYTES_MAX: u64 = 32 << 10;
-/// A connection that has had no reply for this long waits for something else than load, such as a lock.
+/// After this long without a reply, a connection's commands stop counting as load. They are presumably
+/// waiting for something else, such as a lock.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The load of a node, and the clients that wait.
+/// The state of admission control: the node's load, its budgets, and the clients that wait.
 #[derive(Debug, Default)]
 pub(super) struct Admission {
     limit: Limit,
     budgets: Budgets,
-    /// The cost that ends with this flush, for each of `Class::COSTS`.
+    /// The cost of the commands that count only until this flush ends, for each of `Class::COSTS`.
     flush_costs: [Reservation; 3],
-    /// The connection whose turn it is, and the class in which it has waited, while it is being resumed.
+    /// The connection that is being resumed from an admission queue, and the class of that queue.
     admitted: Option<(ConnectionId, Class)>,
     input_turn: Option<input::InputTurn>,
-    /// Whether such a turn has expired since the last tick.
+    /// Whether an `input_turn` has expired since the last tick.
     has_expired_turn: bool,
-    /// The undispatched input that is too small for `Class::Input`. Nobody waits for this budget.
+    /// The budget for undispatched input that is too small for `Class::Input`. No client queues for it.
     small_input: Budget,
-    /// The clients whose output is large, and the size from which it is. That is `u64::MAX` without a cap.
+    /// The clients whose output exceeds `small_reply_bytes`, which is `u64::MAX` without a memory cap.
     output_holders: BTreeSet<ClientId>,
     small_reply_bytes: u64,
-    /// The size of the last reply to each script command, search and listing, if that was large.
+    /// By command name, the size of the last reply to a script, a search or a listing, if it was large.
     last_large_replies: BTreeMap<&'static str, u64>,
-    /// Whether the output must be counted again. No input follows if the sockets take all that a flush has
-    /// sent.
+    /// Whether `count_output` must run again. If the sockets take all the output of a flush, the driver sends
+    /// no input that would trigger the count.
     is_count_due: bool,
-    /// The time of the last flush, and the load that has counted since.
+    /// The time of the last flush, and the load since that flush.
     last_flush: (Time, u64),
-    /// Planted bugs.
+    /// Planted bugs, which prove that the simulator's checkers can fail.
     drops_replies_of_writes: bool,
     skips_reservation: bool,
 }
 
-/// A connection's part of the load.
+/// A connection's part of the load, and its reservations in the budgets.
 #[derive(Debug, Default)]
 pub(super) struct Share {
     class: Class,
@@ -83,35 +87,35 @@ pub(super) struct Share {
     commands: u64,
     growth: Reservation,
     writes: Reservation,
-    /// How many of its commands, at most, are writes of unknown size.
+    /// An upper bound on the connection's pending writes of unknown size.
     unknown_writes: u64,
-    /// The size of its transaction before the current command.
+    /// The size of the connection's queued transaction before the current command.
     transaction_bytes: usize,
-    /// The data that the commands which it has queued for an EXEC will add.
+    /// The bytes of data that the commands queued for EXEC will add.
     queued_bytes: u64,
-    /// The writes of unknown size among them.
+    /// The number of writes of unknown size that are queued for EXEC.
     queued_unknown: u64,
     replies: expected_replies::ExpectedReplies,
     output: output::Output,
     input: Reservation,
     small_input: Reservation,
-    /// Whether it has had the turn to finish its request, although the budget for input is full.
+    /// Whether the connection is read until its request is complete, even though the input budget is full.
     may_finish_input: bool,
     changed_at: Time,
-    /// Whether one of its commands is a script.
+    /// Whether one of the connection's pending commands is a script.
     has_script: bool,
-    /// Whether its last script has met cold values. The next probably will, even if it declares none.
+    /// Whether the last script needed cold values. The next probably will too, even if it declares none.
     has_met_cold_values: bool,
-    /// Whether the connection is in the queue of its class.
+    /// Whether the connection waits in an admission queue.
     pub(super) is_waiting: bool,
 }
 
-/// The admitted part of a connection's input.
+/// A connection's permission to dispatch commands up to a total cost, in one pass over its input.
 #[derive(Debug, Default)]
 pub(super) struct Turn {
     class: Class,
     cost_left: u64,
-    /// Whether it has passed the writers that wait for the window.
+    /// Whether the connection has reached the front of the queue of `Class::Growth` during this turn.
     may_grow: bool,
 }
 
@@ -119,7 +123,7 @@ impl Admission {
     pub(super) fn new(config: &Config) -> Self {
         let mut budgets = Budgets::default();
         let bytes = config.budget_bytes().unwrap_or(u64::MAX);
-        // Input and writes divide the share for requests.
+        // `Class::Input` and `Class::Writes` each get half of the memory for requests.
         budgets[Class::Input].limit = bytes / 2;
         budgets[Class::Writes].limit = bytes / 2;
         budgets[Class::Output].limit = bytes;
@@ -147,7 +151,7 @@ impl Admission {
         self.small_reply_bytes < u64::MAX
     }
 
-    /// Gives back what one of a client's commands has reserved, now that it is answered.
+    /// Releases the reservations of one of a client's commands, which has just been answered.
     #[inline]
     pub(super) fn release(&mut self, client: &mut Client, now: Time) {
         if self.is_capped() {
@@ -166,14 +170,14 @@ impl Admission {
         self.limit.record_answer(cost);
     }
 
-    /// Gives back a client's whole share.
+    /// Releases all of a client's reservations.
     pub(super) fn release_all(&mut self, client: &mut Client) {
         self.release_cost(client);
         self.release_output(client);
         self.release_input(client);
     }
 
-    /// Gives back a client's share, except for its input and its output, which still take memory.
+    /// Releases a client's reservations, except for its input and output, which still take memory.
     fn release_cost(&mut self, client: &mut Client) {
         let share = &mut client.share;
         (share.commands, share.unknown_writes) = (0, 0);
@@ -182,12 +186,12 @@ impl Admission {
         self.budgets[share.class].resize(&mut share.cost, 0);
     }
 
-    /// Ends the load that counts for one flush.
+    /// Releases the cost of the commands that count for one flush only, and adapts the load limit.
     pub(super) fn end_flush(&mut self, now: Time, has_output: bool) {
         self.is_count_due |= has_output && !self.has_room(Class::SlowOutput);
         let costs = Class::COSTS.into_iter().zip(&mut self.flush_costs);
         let cost = costs.map(|(class, cost)| self.budgets[class].resize(cost, 0)).sum();
-        // Only while clients wait does the next flush follow at once, and tell how long this one took.
+        // Only while clients wait does the time between two flushes measure work, and not idleness.
         let load = self.load() + if self.has_waiting() { cost } else { 0 };
         let (flushed_at, former_load) = std::mem::replace(&mut self.last_flush, (now, load));
         self.limit.record_load(former_load, now.since(flushed_at));
@@ -226,7 +230,7 @@ impl Admission {
         self.has_room(class) && self.is_next(class, connection)
     }
 
-    /// Whether nobody waits before a connection.
+    /// Whether no other client is ahead of `connection` in the queue of `class`.
     #[inline]
     fn is_next(&self, class: Class, connection: ConnectionId) -> bool {
         self.budgets[class].waiting.is_empty() || self.admitted.is_some_and(|(it, _)| it == connection)
@@ -248,7 +252,8 @@ impl Admission {
 }
 
 impl Connections {
-    /// Stops counting the commands that have waited too long to be delayed by load.
+    /// Expires stalled input turns, and stops counting the commands that have had no reply for
+    /// `SHARE_TIMEOUT`.
     pub(crate) fn tick_admission(&mut self) {
         if !self.admission.has_waiting() {
             return;
@@ -262,14 +267,14 @@ impl Connections {
         }
     }
 
-    /// Stops counting a client's commands, which wait for something else than this node's engine.
+    /// Stops counting a client's commands as load, because they wait for something other than this engine.
     pub(crate) fn release_share(&mut self, ticket: ReplyTicket) {
         if let Some((client, admission)) = self.client_and_admission(ticket) {
             admission.release_cost(client);
         }
     }
 
-    /// Moves the share of a client whose script or transaction has met cold values.
+    /// Moves a client's cost to `Class::ColdCost`, because its script or transaction needs cold values.
     pub(super) fn move_to_cold_class(&mut self, ticket: ReplyTicket) {
         let Some((Client { share, .. }, admission)) = self.client_and_admission(ticket) else { return };
         let cost = admission.budgets[share.class].resize(&mut share.cost, 0);
@@ -302,8 +307,8 @@ impl Connections {
 }
 
 impl Frontend<'_> {
-    /// Whether a command may be dispatched now. If not, its client is suspended until its turn.
-    /// `bytes` are those of the command, and `input_bytes` include all behind it.
+    /// Whether a command may be dispatched now. If not, its client is suspended until its turn. `bytes` is
+    /// the size of the command, and `input_bytes` also includes the input behind the command.
     #[inline]
     pub(super) fn admit(
         &mut self,
@@ -330,7 +335,8 @@ impl Frontend<'_> {
         if turn.cost_left > 0 {
             return true;
         }
-        // With room for all classes, `charge` finds that out, without resolving the command again.
+        // Without contention the class doesn't matter here. `charge` then detects a cold command, which saves
+        // resolving the command twice.
         let is_cold = self.raft.has_value_caches()
             && self.connections.admission.is_contended()
             && self.is_of_cold_class(connection, args);
@@ -342,7 +348,7 @@ impl Frontend<'_> {
         let admission = &mut self.connections.admission;
         let is_open = admission.budgets[class].waiting.is_empty() && admission.has_room(class);
         if admission.admitted.take().is_some_and(|(it, _)| it == connection) || is_open {
-            // A long pipeline stays one transaction on a node that has nothing else to do.
+            // An idle node grants a larger turn, so that a long pipeline stays one transaction.
             let factor = if admission.load() == 0 && !admission.has_waiting() { 4 } else { 1 };
             (turn.class, turn.cost_left) = (class, admission.limit.value() * factor);
             return true;
@@ -365,7 +371,7 @@ impl Frontend<'_> {
         let Some(client) = clients[connection.index()].as_deref_mut() else { return false };
         base::mark!("command_waits_for_admission");
         client.suspend();
-        // With commands pending, it asks again when they are answered.
+        // A client with pending commands doesn't queue. It asks again when those commands are answered.
         if client.pending() == 0 && !std::mem::replace(&mut client.share.is_waiting, true) {
             admission.budgets[class].waiting.push_back((client.id, *now));
         }
@@ -448,8 +454,8 @@ impl Frontend<'_> {
     }
 }
 
-/// The additional cost of a command, if it is of `Class::ColdCost`. A cold read isn't: it gives its share
-/// back.
+/// The additional cost of a command that belongs to `Class::ColdCost`, or `None` for any other command. A
+/// read of a cold value isn't in that class, because it releases its share while it waits for the disk.
 #[inline]
 fn load_cost(raft: &MultiRaft, database: DatabaseId, spec: &Spec, args: &[&[u8]]) -> Option<u64> {
     let bytes = if spec.is_readonly() { 0 } else { raft.estimate_loaded_bytes(database, spec, args) };
@@ -466,7 +472,8 @@ fn blocks(spec: &Spec, args: &[&[u8]]) -> bool {
     spec.flags.has(Flags::BLOCKING) && command::blocking::timeout_ms(spec, args).is_some()
 }
 
-/// Whether a command reads or changes data. The others are cheap, and some must get through an overload.
+/// Whether a command reads or changes data, or publishes. Other commands skip admission: they are cheap, and
+/// some must get through during an overload.
 #[inline]
 fn needs_admission(spec: &Spec) -> bool {
     matches!(spec.scope, Scope::Keys | Scope::Script | Scope::Cluster)

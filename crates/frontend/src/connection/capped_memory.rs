@@ -1,14 +1,14 @@
 //! Keeps the clients' memory within a memory cap. This is the last resort against input and output that
-//! admission control couldn't make wait (`docs/decisions/0060-memory.md`).
+//! admission control couldn't delay (`docs/decisions/0060-memory.md`).
 //!
 //! There are two limits, and both fall while the resident memory is close to the cap:
-//! - Beyond the *soft limit*, requests that haven't been executed and the replies of large reads are refused
-//!   with OOM. Their clients stay connected.
-//! - Beyond the *hard limit*, clients are disconnected, and those that don't read go first. CLIENT NO-EVICT
-//!   exempts nobody.
+//! - Beyond the *soft limit*, unexecuted requests and the replies of large reads are refused with OOM. Their
+//!   clients stay connected.
+//! - Beyond the *hard limit*, clients are disconnected, starting with clients that don't read their replies.
+//!   CLIENT NO-EVICT exempts nobody.
 //!
-//! The hard limit never falls below the memory that it has *promised*: what the clients that keep up have
-//! taken within the soft limit. So one client's large request never costs another client its connection.
+//! The *promised memory* is the memory that promptly reading clients have taken within the soft limit. The
+//! hard limit never falls below it, so one client's large request never costs another client its connection.
 
 use super::admission::SMALL_REPLY_BYTES_MAX;
 use super::{Client, Connections, QueuedReply};
@@ -35,39 +35,39 @@ const HARMLESS_BYTES_MAX: u64 = 2 << 10;
 const NO_ROOM: &[u8] = b"-OOM the reply was discarded, and nothing was changed: replies to other clients are using \
     the memory that the node's memory cap leaves. Retry, send fewer large reads at once, or raise the cap\r\n";
 
-/// The clients' memory, between two checks of its limits.
+/// The estimate of the clients' memory and its limits, between two checks.
 #[derive(Debug, Default)]
 pub(super) struct ClientMemory {
-    /// The input and output since the last check.
+    /// The bytes of input and output since the last check.
     pub(super) unchecked_bytes: u64,
     /// The clients' memory at the last check.
     checked_bytes: u64,
-    /// The room that the last measurement of the resident memory has shown, and the clients' memory then.
+    /// The free room at the last measurement of the resident memory, and the clients' memory at that time.
     measured: Option<(i64, u64)>,
     /// The soft limit and the promised memory at the last check.
     soft_bytes: u64,
     promised_bytes: u64,
-    /// Many replies can arrive between two checks. These are the limits for a large one as it arrives.
+    /// The limits that each large reply must pass on arrival, since many can arrive between two checks.
     reply_limits: Option<ReplyLimits>,
-    /// The bytes of messages that may be copied before the clients' memory is measured again.
+    /// The bytes of pushed messages that may be copied before the clients' memory is measured again.
     message_room_bytes: u64,
-    /// Whether such a measurement has found no room since the last check.
+    /// Whether a measurement since the last check has found no room for messages.
     refuses_messages: bool,
-    /// The clients that were disconnected for a reply or a message since the last check.
+    /// The number of clients that were disconnected for a reply or a message since the last check.
     refused_clients: u64,
 }
 
-/// The clients' memory beyond which a large reply is refused.
+/// The totals of the clients' memory above which a large reply or a message is refused.
 #[derive(Clone, Copy, Debug)]
 struct ReplyLimits {
     of_reads: u64,
-    /// This limit is higher, because the client of a write must be disconnected.
+    /// The limit for the replies of writes. It is higher, because a refusal disconnects the client.
     of_writes: u64,
-    /// The limit for the copies of a message, whose receivers must be disconnected too.
+    /// The limit for the copies of a message. Refusing a copy disconnects its receiver.
     of_messages: u64,
 }
 
-/// A client that may be disconnected. The greatest goes first.
+/// A client that may be disconnected. The greatest candidate in the derived order is disconnected first.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
     is_behind: bool,
@@ -90,14 +90,14 @@ impl Client {
         self.memory_bytes().saturating_sub(self.shared.message_bytes()) as u64
     }
 
-    /// Whether the client has taken all its replies, or is taking a large one.
+    /// Whether the client has read all its replies, or is making progress on a large reply.
     fn keeps_up(&self) -> bool {
         self.backlog == 0 || self.share.has_reserved_output()
     }
 }
 
 impl Connections {
-    /// The size of all clients' unanswered requests, and that of their unsent output.
+    /// The total size of all clients' unanswered requests, and the total size of their unsent output.
     pub(crate) fn request_and_output_bytes(&self) -> (u64, u64) {
         self.iter().fold((0, self.shared_message_bytes()), |(requests, output), client| {
             let own_output = client.unsent_bytes().saturating_sub(client.shared.message_bytes());
@@ -111,8 +111,8 @@ impl Connections {
         self.shared_message_bytes() + self.iter().map(Client::own_bytes).sum::<u64>()
     }
 
-    /// The memory that the clients may use until the next measurement of the resident memory: what they had
-    /// at the last one, and a part of the `room` that it has shown. Their memory now is `total`.
+    /// The memory that the clients may use until the next measurement of the resident memory. This is their
+    /// memory at the last measurement, plus a part of the measured free `room`. `total` is their memory now.
     fn limit_beside_resident(&mut self, total: u64, room: i64, share: u64) -> u64 {
         if self.memory.measured.is_none_or(|(known, _)| known != room) {
             self.memory.measured =
@@ -125,8 +125,8 @@ impl Connections {
             .max(share / 2 + (self.len() * IDLE_BYTES) as u64)
     }
 
-    /// The hard limit that belongs to a `soft` one. It leaves room for the promised memory, and for one
-    /// further request or reply.
+    /// Updates the promised memory, and returns the hard limit for this `soft` limit. The hard limit leaves
+    /// room for the promised memory and for one further request or reply.
     fn renew_promise(&mut self, soft: u64, share: u64) -> u64 {
         let sizes = self.iter().filter(|client| client.keeps_up()).map(Client::own_bytes);
         let (sum, largest) = sizes.fold((0, 0), |(sum, largest), bytes| (sum + bytes, bytes.max(largest)));
@@ -134,8 +134,8 @@ impl Connections {
         soft.max(self.memory.promised_bytes + largest.max(share / 8))
     }
 
-    /// Counts a reply to a pending command, and returns what replaces it if it has no room. A read gets an
-    /// error. Any other command may have had an effect, so its client is disconnected.
+    /// Counts a reply to a pending command. If the reply has no room, returns the bytes to send instead. A
+    /// read gets an error. Any other command may have had an effect, so its client is disconnected.
     #[inline]
     pub(super) fn refuse_reply(&mut self, ticket: ReplyTicket, bytes: usize) -> Option<&'static [u8]> {
         let memory = &mut self.memory;
@@ -161,8 +161,8 @@ impl Connections {
         Some(b"")
     }
 
-    /// Counts a copy of a message, and disconnects its receiver if it has no room. One command can cause any
-    /// number of such copies before the next check, and a message can't be refused in any other way.
+    /// Counts a copy of a message, and disconnects the receiver if the copy has no room. One command can
+    /// cause any number of copies before the next check, and a message can't be refused in any other way.
     #[inline]
     pub(crate) fn count_message(&mut self, connection: ConnectionId, bytes: usize) {
         let Some(limits) = self.memory.reply_limits else { return };
@@ -175,7 +175,7 @@ impl Connections {
             let room = limits.of_messages.saturating_sub(self.memory_bytes() + bytes as u64) / 2;
             (self.memory.message_room_bytes, self.memory.refuses_messages) =
                 (room, room < SMALL_REPLY_BYTES_MAX);
-            // Only a check ends the refusals, so the next one is due.
+            // Only a check of the limits clears `refuses_messages`, so make the next check due.
             self.memory.unchecked_bytes += UNCHECKED_BYTES_MAX;
         }
         let is_harmful = |client: &Client| (client.unsent_bytes() + bytes) as u64 > HARMLESS_BYTES_MAX;
@@ -195,7 +195,7 @@ impl Connections {
 }
 
 impl Frontend<'_> {
-    /// Enforces `maxmemory-clients` and the memory cap, if there has been much traffic since the last time.
+    /// Enforces `maxmemory-clients` and the memory cap, after each `UNCHECKED_BYTES_MAX` of traffic.
     #[inline]
     pub(super) fn evict_clients_after_traffic(&mut self) {
         if self.connections.memory.unchecked_bytes >= UNCHECKED_BYTES_MAX {
@@ -218,13 +218,14 @@ impl Frontend<'_> {
                 self.connections.clients.iter_mut().flatten().filter(|client| client.output.is_empty());
             idle.for_each(|client| client.output = Vec::new());
         }
-        // While memory is plentiful, the limits lie above the shares in which requests and replies take
-        // turns, and leave room for the largest request beside them.
+        // While memory is plentiful, the limits exceed the admission budgets for requests and replies, and
+        // also leave room for the largest request.
         let usual = (2 * share + 2 * allowance.work_bytes as u64).max(CAPPED_BYTES_MIN);
         let (mut total, room) = (self.connections.memory_bytes(), self.raft.resident_room_bytes(self.env));
         let soft =
             room.map_or(usual, |room| self.connections.limit_beside_resident(total, room, share).min(usual));
-        // Refusals begin before disconnections, also if both limits are equal.
+        // Refuse requests at 7/8 of the soft limit, so that refusals come before disconnections even if the
+        // hard limit is no higher.
         if total > soft / 8 * 7 {
             self.refuse_requests(total - soft / 8 * 7, share.min(soft / 2));
             total = self.connections.memory_bytes();
@@ -251,8 +252,8 @@ impl Frontend<'_> {
         }
     }
 
-    /// Refuses incomplete commands and queued transactions to free `excess` bytes, but leaves them their
-    /// `share`. The smallest of the large ones go first, because they are the furthest from being served.
+    /// Refuses incomplete commands and queued transactions to free `excess` bytes, but lets them keep `share`
+    /// bytes together. The smallest of the large requests go first, being the furthest from being served.
     fn refuse_requests(&mut self, excess: u64, share: u64) {
         let requests = self.connections.iter().map(|client| (client.unexecuted_bytes() as u64, client.id));
         let mut requests = Vec::from_iter(requests.filter(|(bytes, _)| *bytes > HARMLESS_BYTES_MAX));
@@ -266,14 +267,14 @@ impl Frontend<'_> {
         }
     }
 
-    /// Disconnects clients until their `total` memory fits the limit, and returns what is left of it. As in
+    /// Disconnects clients until their `total` memory fits the limit, and returns the remaining total. As in
     /// Redis, replicas and SYNC clients are exempt.
     fn disconnect_beyond(&mut self, mut total: u64, limit: u64) -> u64 {
         let mut candidates = Vec::new();
         for client in self.connections.iter() {
             let waiting_bytes =
                 (client.unsent_bytes() + client.input.len() + client.transaction.bytes()) as u64;
-            // Any client's small reply waits a moment for its socket.
+            // A small reply may briefly wait for any socket, so it doesn't show that the client is behind.
             let is_behind = !client.keeps_up() && waiting_bytes > HARMLESS_BYTES_MAX;
             let bytes = client.memory_bytes() as u64;
             match self.state.sync.serves(client.id) {

@@ -28,10 +28,10 @@ pub(crate) use access::ClientOption;
 pub(crate) use grants::GrantMin;
 pub(crate) use order::Batch;
 
-/// A client that still reads, such as `nc`, closes its sending side right after its last command.
+/// A client that half-closes and still reads, such as `nc`, does so within this time of its last command.
 const HALF_CLOSE_WITHIN: Duration = Duration::from_millis(10);
 
-/// One connection. A field that the whole crate sees is a feature's state, with private contents.
+/// One connection. Each `pub(crate)` field is a feature's state, whose contents are private to the feature.
 #[derive(Debug)]
 pub(crate) struct Client {
     /// The driver's id for the connection.
@@ -40,13 +40,13 @@ pub(crate) struct Client {
     pub(super) address: String,
     /// The address isn't a loopback address.
     pub(super) is_remote: bool,
-    /// It came to the Sentinel port.
+    /// The client has connected to the Sentinel port.
     pub(super) is_sentinel: bool,
-    /// When it connected.
+    /// When the client connected.
     pub(super) since: Time,
-    /// When it last sent a command.
+    /// When the client last sent a command.
     pub(super) last_command_at: Time,
-    /// The command it sent last, for CLIENT LIST.
+    /// The name of the last command, for CLIENT LIST.
     pub(super) last_command: &'static str,
     /// The RESP version.
     pub(super) protocol: Protocol,
@@ -71,31 +71,31 @@ pub(crate) struct Client {
     pub(super) no_touch: bool,
     /// CLIENT CAPA REDIRECT. Only the filters of CLIENT LIST and KILL look at it.
     pub(super) can_redirect: bool,
-    /// The keys of its pending commands, for COMMANDLOG and HOTKEYS.
+    /// The keys of the pending commands, for COMMANDLOG and HOTKEYS.
     pub(crate) observed: Observed,
     /// The connection closes after its last reply, and no more input is parsed.
     pub(super) closing: bool,
-    /// One of its replies has had no room, so it is disconnected without any further output.
+    /// A reply or a message had no room under the memory cap, so the connection closes without output.
     pub(super) is_evicted: bool,
     /// The client has closed its sending side. The connection closes once all its commands are answered.
     pub(super) input_closed: bool,
-    /// It had waited for a reply before it did that, so it has probably closed both sides.
+    /// The client closed its input only after waiting for a reply, so it has probably closed both directions.
     pub(super) has_given_up: bool,
-    /// It has waited while it wasn't read, so the end of its input may be older than it seems.
+    /// The client has waited while its socket wasn't read, so it may have closed its input long ago.
     has_waited_unread: bool,
-    /// Parsing waits for the pending commands. Only `order` changes this field and the next five.
+    /// Parsing waits for the pending commands. Only the module `order` changes this field and the next five.
     suspended: bool,
-    /// The batch that orders all pending commands, if their shards don't.
+    /// The batch that orders the pending commands. `None` if their shards alone order them.
     batch: Option<Batch>,
     /// More input follows the command being dispatched.
     has_more: bool,
-    /// Its last pipeline had commands that `Batch::Log` can't take.
+    /// The client has recently sent commands that `Batch::Log` can't take, so writes should open a pipeline.
     prefers_pipeline: bool,
-    /// A message has had to wait behind reads since its last pipeline.
+    /// Since the last pipeline, a PUBLISH has had to wait behind reads, so reads should open a pipeline.
     collects_reads: bool,
-    /// Since its last pipeline, its input has named several shards that no single step can read.
+    /// Since the last pipeline, the input has named several shards that this node can't read in one step.
     is_input_spread: bool,
-    /// The sequence number of its last write.
+    /// The sequence number of the connection's last write.
     pub(super) last_write: u64,
     pub(super) failure: Option<Box<Failure>>,
     pub(crate) reroute: Reroute,
@@ -104,12 +104,12 @@ pub(crate) struct Client {
     pub(super) throttled: bool,
     /// The total size of the commands accepted since the reply queue was last empty.
     pub(super) pending_bytes: usize,
-    /// Its part of the node's load.
+    /// The connection's part of the node's load, and its reservations for admission control.
     pub(super) share: Share,
-    /// Received and not yet parsed.
+    /// The bytes that have been received and not yet parsed.
     pub(super) input: Vec<u8>,
-    /// The start time of the command being parsed: its admission, or the completion of the last command that
-    /// it waited for.
+    /// When the timeout of the command being parsed began: at the command's admission, or at the completion
+    /// of the last command that it waited for.
     pub(super) arrived: Time,
     /// The value of `arrived` when a split or a swap last held a command back.
     pub(super) held_since: Option<Time>,
@@ -117,7 +117,7 @@ pub(crate) struct Client {
     pub(super) reader: Reader,
     /// Bytes that the driver could not yet hand to the socket.
     pub(super) backlog: usize,
-    /// The size of a reply in the backlog that by itself exceeds the output limit. It is added to the limit.
+    /// The size of a reply in the backlog that alone exceeds the output limit. The limit grows by as much.
     pub(super) oversized_bytes: usize,
     /// The options sent with REPLCONF.
     pub(crate) replconf: ReplConf,
@@ -142,9 +142,9 @@ pub(crate) struct Client {
     /// A multipart reply is being assembled, and nothing is sent until it is complete.
     pub(super) assembling: bool,
     pub(super) queue: VecDeque<QueuedReply>,
-    /// The entries of `queue` whose replies wait for a confirmation.
+    /// The runs of reads whose replies are held until leadership is confirmed. Each has an entry in `queue`.
     pub(super) runs: VecDeque<Run>,
-    /// The total size of the ready replies in `queue`, and of the held ones.
+    /// The total size of the ready replies in `queue` and of the held replies in `runs`.
     pub(super) queued_bytes: usize,
     /// The sequence number of the first entry in `queue`.
     pub(super) first: u64,
@@ -275,7 +275,7 @@ impl Client {
         self.first + self.queue.len() as u64
     }
 
-    /// The sequence number of the last pending command that `is_wanted` accepts, given its group if known.
+    /// The sequence number of the last pending command for which `is_wanted(spec, group)` is true.
     pub(crate) fn last_pending(&self, is_wanted: impl Fn(&Spec, Option<GroupId>) -> bool) -> Option<u64> {
         let is_it = |entry: &QueuedReply| matches!(entry, QueuedReply::Pending { spec, group, .. } if is_wanted(spec, *group));
         self.queue.iter().rposition(is_it).map(|at| self.first + at as u64)
@@ -292,7 +292,7 @@ impl Client {
         !self.queue.is_empty() && self.pending_by_group.iter().any(|it| it.group == group && it.count > 0)
     }
 
-    /// Whether a tracked reply hasn't been sent. One may wait behind a command that is dispatched again.
+    /// Whether a tracked reply may be unsent. Such a reply may also wait behind a command that is repeated.
     pub(crate) fn has_tracked_in_flight(&self) -> bool {
         self.tracked > 0 || self.reroute.has_backlog()
     }
@@ -327,14 +327,14 @@ impl Client {
         self.output_bytes() + self.queued_bytes
     }
 
-    /// Ends a wait that doesn't count against the timeout of the command being parsed.
+    /// Restarts the timeout of the command being parsed, after a wait that must not count against it.
     #[inline]
     pub(crate) fn restart_timeout(&mut self, now: Time) {
         self.has_waited_unread |= self.throttled && now.since(self.arrived) > HALF_CLOSE_WITHIN;
         self.arrived = now;
     }
 
-    /// Records that it has closed its sending side.
+    /// Records that the client has closed its sending side.
     pub(super) fn close_input(&mut self, now: Time) {
         self.input_closed = true;
         self.has_given_up = self.has_waited_unread || now.since(self.arrived) > HALF_CLOSE_WITHIN;
@@ -345,15 +345,15 @@ impl Client {
         self.input_closed
     }
 
-    /// Whether it has closed its input only after waiting for a reply.
+    /// Whether the client closed its input only after waiting for a reply, and so has probably disconnected.
     pub(crate) fn has_given_up(&self) -> bool {
         self.has_given_up
     }
 
     /// True if nothing more will be sent, so the connection can close.
     pub(super) fn is_done(&self) -> bool {
-        // A suspended or throttled client may have more commands to parse. Any other has at most an
-        // incomplete one.
+        // A suspended or throttled client may have more commands to parse. Any other client has at most one
+        // incomplete command.
         let parsed = self.input_closed && !self.suspended && !self.throttled;
         self.queue.is_empty() && !self.reroute.has_backlog() && (self.closing || parsed)
     }

@@ -1,5 +1,5 @@
-//! Closes the connections of a node that is about to exit. The commands that it has read are answered first,
-//! and no others are executed, so clients may resend whatever has no reply.
+//! Closes the connections of a node that is about to exit. The node first answers the commands that it has
+//! read, and executes no others. So a client may safely resend every command that got no reply.
 
 use super::Connections;
 use crate::frontend::Frontend;
@@ -22,10 +22,11 @@ impl Connections {
 }
 
 impl Frontend<'_> {
-    /// Stops taking input, and closes each connection after its last reply. Called until the node exits.
+    /// Stops taking input, and closes each connection after its last reply. Called repeatedly until the exit.
     pub fn close_connections(&mut self) {
         self.connections.is_closing = true;
-        // A pop in flight is delivered. It would be requeued for a client that counts as gone.
+        // Skip clients with a blocking attempt in flight. Closing their input would make them count as gone,
+        // and the popped element would be requeued instead of delivered.
         let open = self
             .connections
             .iter()

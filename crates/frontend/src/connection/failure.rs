@@ -1,6 +1,6 @@
-//! Stops a pipeline at TRYAGAIN, NOQUORUM, UNKNOWN or a starting node's LOADING. The commands that this node
-//! has read by the time it sends the error were written without knowledge of it, and must not take effect
-//! without the failed one.
+//! Stops a pipeline after a *failure*: TRYAGAIN, NOQUORUM, UNKNOWN, or a starting node's LOADING. The client
+//! sent the following commands before it could see the error, so they must not take effect without the failed
+//! command. They are rejected, up to the end of the input that this node has read when it sends the error.
 
 use super::{Batch, Client};
 use bytes::Bytes;
@@ -10,10 +10,10 @@ use shard::errors::RequestError;
 const BEHIND_LOADING: &[u8] =
     b"-LOADING not executed: an earlier command of its pipeline found this node starting; retry them in order\r\n";
 
-/// A connection's last such error, while commands behind it remain to be rejected.
+/// A connection's last error that stops a pipeline, while commands behind the error remain to be rejected.
 #[derive(Debug)]
 pub(super) struct Failure {
-    /// The reply to those commands.
+    /// The error for the commands behind the failure.
     error: RequestError,
     extent: Extent,
 }
@@ -21,9 +21,9 @@ pub(super) struct Failure {
 /// The commands that are behind a failure.
 #[derive(Clone, Copy, Debug)]
 enum Extent {
-    /// All that arrive until the replies before this sequence number have been sent.
+    /// All commands that arrive until the replies before this sequence number have been sent.
     UntilSent(u64),
-    /// Those that begin within this many bytes of unparsed input.
+    /// The commands that begin within this many bytes of unparsed input.
     Bytes(usize),
 }
 
@@ -46,12 +46,13 @@ impl Client {
         };
         self.failure =
             Some(Box::new(Failure { error: error_behind(reply), extent: Extent::UntilSent(sent) }));
-        // A read that waits for a hung disk keeps its place in the log, and so do the writes behind it.
+        // A failed read keeps its place in the log, for example while the disk hangs. So do the writes behind
+        // the read, which may still take effect. The client must therefore get UNKNOWN.
         let is_in_log = matches!(self.batch(), Some(Batch::Log(_))) && sequence < self.last_write;
         is_in_log.then_some(RequestError::Unknown)
     }
 
-    /// Records that the current command gets LOADING. A search's LOADING, during a build, stops nothing.
+    /// Records that the current command gets LOADING, which stops its pipeline.
     #[cold]
     pub(crate) fn record_loading(&mut self) {
         let error = RequestError::Other(Bytes::from_static(BEHIND_LOADING));
@@ -89,7 +90,7 @@ impl Client {
 }
 
 impl Failure {
-    /// The failure, if any, that an immediate reply stands for. `sequence` is that of the next reply.
+    /// The failure that an immediate reply causes, if any. `sequence` is the next reply's sequence number.
     #[inline]
     pub(super) fn of_immediate(reply: &[u8], sequence: u64) -> Option<Box<Self>> {
         stops_pipeline(reply)

@@ -2,25 +2,25 @@
 //! (`docs/decisions/0061-reads-without-clocks.md`).
 //!
 //! Consecutive reads of a connection form a *run*. A run takes one entry of the reply queue, however many
-//! reads it has, so that a pipeline costs little more than under a lease. If a leader is deposed before its
-//! round ends, the replies are discarded and `reroute` dispatches the reads again.
+//! reads it has, so that a pipeline costs little more than with lease reads. If a leader is deposed before
+//! its round of heartbeats ends, the replies are discarded and `reroute` dispatches the reads again.
 //!
-//! Invariant: only further runs read behind a run, and runs are released in order. So when a run is repeated,
-//! no later read has shown its client an older state.
+//! Invariant: a read that follows a run is held too, and runs are released in order. So when a run is
+//! repeated, no later read has shown the client an older state.
 
 use super::{Batch, Client, Connections, QueuedReply, ReplyBuf, ReplyMode, ReplyState, mark_dirty};
 use env::request::{ConnectionId, ReplyTicket};
 use shard::error_counts::count_error;
 use shard::errors::RequestError;
 
-/// The first capacity of a run's replies, which spares a short pipeline any reallocation.
+/// The initial capacity of a run's reply buffer, which spares a short pipeline any reallocation.
 const RUN_BYTES: usize = 512;
 
 /// Consecutive reads whose replies are held.
 #[derive(Debug)]
 pub(super) struct Run {
     ticket: ReplyTicket,
-    /// The number of rounds that haven't been confirmed yet.
+    /// The number of heartbeat rounds that the run still waits for.
     rounds_left: u32,
     reads: usize,
     replies: Vec<u8>,
@@ -33,8 +33,8 @@ impl Client {
         !self.runs.is_empty()
     }
 
-    /// Whether the reply to the current command can be held. That of a traced command can't, nor can a part
-    /// of a larger reply.
+    /// Whether the reply to the current command can be held. The reply to a traced command can't be held, nor
+    /// can a part of a multipart reply.
     #[inline]
     pub(crate) fn can_hold_reply(&self) -> bool {
         (self.has_held_replies() || self.pending() == 0) && self.held_pushes.is_none()
@@ -45,7 +45,7 @@ impl Client {
         self.runs.iter().map(|run| run.replies.capacity()).sum()
     }
 
-    /// Discards the run behind `ticket`, if there is one. Returns the number of its reads.
+    /// Discards the run that has this `ticket`, if there is one. Returns the number of reads in the run.
     pub(super) fn discard_run(&mut self, ticket: ReplyTicket) -> Option<usize> {
         let run = self.runs.remove(self.runs.iter().position(|run| run.ticket == ticket)?)?;
         self.queued_bytes -= run.replies.len();
@@ -54,8 +54,9 @@ impl Client {
 }
 
 impl Connections {
-    /// Replies to the current read, but holds the reply back. Returns the ticket of its run, for which the
-    /// caller must call `await_round` once for each round. Returns `None` if the client gets no replies.
+    /// Replies to the current read, but holds the reply back. Returns the ticket of the read's run, or `None`
+    /// if the client has turned replies off. The caller must call `await_round` once for each round to wait
+    /// for.
     #[inline]
     pub(crate) fn hold_reply(
         &mut self,
@@ -68,7 +69,7 @@ impl Connections {
             self.reply_now(connection, write);
             return None;
         }
-        // A run that took later input too might never be confirmed.
+        // Only input that arrived together shares a run. A run that kept growing might never be confirmed.
         let continues_run = client.runs.back().is_some_and(|Run { ticket, .. }| {
             ticket.sequence() + 1 == client.next_sequence() && ticket.since() == client.arrived
         });
@@ -111,7 +112,7 @@ impl Connections {
         }
     }
 
-    /// Sends the replies of a connection's first runs, as far as they are confirmed.
+    /// Sends the replies of the confirmed runs at the front of a connection's queue.
     pub(super) fn release_runs(&mut self, connection: ConnectionId) {
         let Some(client) = self.clients[connection.index()].as_deref_mut() else { return };
         while let Some(Run { ticket, mut replies, .. }) = client.runs.pop_front_if(|run| run.rounds_left == 0)
@@ -141,8 +142,8 @@ impl Connections {
         }
     }
 
-    /// Has a read or a run dispatched again, together with the reads that must follow it. A read fails
-    /// instead if a later write of its connection is on its way to the same shard.
+    /// Schedules a read or a run to be dispatched again, together with the reads that must follow. The read
+    /// fails instead if a later write of its connection is on its way to the same shard.
     pub(super) fn repeat_from(&mut self, ticket: ReplyTicket) {
         let Some(client) = self.of(ticket).filter(|client| !client.has_answered(ticket.sequence())) else {
             return;

@@ -8,7 +8,7 @@ use env::api::ClientId;
 use resp::Protocol;
 use std::fmt::Write;
 
-/// An id that is unique in the cluster is the node's id times this, plus the connection's.
+/// A cluster-wide client id is `node id * IDS_PER_NODE + the node's own id for the connection`.
 const IDS_PER_NODE: u64 = 1_000_000_000_000;
 
 impl Frontend<'_> {
@@ -17,13 +17,13 @@ impl Frontend<'_> {
         self.raft.view().failover.emulation == ClusterEmulation::No
     }
 
-    /// A connection's id for clients.
+    /// The id by which clients know a connection, as in CLIENT ID.
     pub(crate) fn public_id(&self, id: ClientId) -> u64 {
         if self.is_one_server() { id.0.saturating_add(self.first_id()) } else { id.0 }
     }
 
-    /// The connection of this node that a client's id may name. One that is unique in the cluster stays valid
-    /// when the setting changes.
+    /// Converts an id that a client has given to this node's own id for a connection. `None` if the id can't
+    /// belong to this node. A cluster-wide id stays valid when the cluster emulation setting changes.
     pub(crate) fn local_id(&self, id: u64) -> Option<ClientId> {
         let first = if id < IDS_PER_NODE && !self.is_one_server() { 0 } else { self.first_id() };
         id.checked_sub(first).filter(|id| *id < IDS_PER_NODE).map(ClientId)
@@ -42,8 +42,8 @@ pub(crate) fn describe_client(frontend: &Frontend<'_>, id: ClientId) -> String {
     })
 }
 
-/// One line of CLIENT LIST, with those of Redis's fields that apply here. `fd` is always -1: a node is
-/// sans-IO and has no file descriptors.
+/// One line of CLIENT LIST, with the fields of Redis that apply here. `fd` is always -1: a node is sans-IO
+/// and has no file descriptors.
 pub(crate) fn describe(client: &Client, frontend: &Frontend<'_>, now: Time) -> String {
     let (flags, local) = (flags_of(client, frontend), &frontend.env.config().addresses.client);
     let [channels, patterns, sharded] = frontend.state.subscriptions.counts(client.id);
@@ -86,7 +86,7 @@ pub(crate) fn describe(client: &Client, frontend: &Frontend<'_>, now: Time) -> S
     line
 }
 
-/// The letters of the `flags` field.
+/// The letters of the `flags` field of CLIENT LIST.
 pub(crate) fn flags_of(client: &Client, frontend: &Frontend<'_>) -> String {
     let mut flags = String::new();
     let is_blocked =

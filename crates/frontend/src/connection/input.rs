@@ -1,5 +1,5 @@
-//! A connection's life and input: admits and closes it, parses its bytes into commands, and applies
-//! backpressure when too many are pending.
+//! Accepts and closes connections, parses their input into commands, and applies backpressure when too many
+//! commands are pending.
 
 use super::admission::Turn;
 use crate::auth::PROTECTED_MODE_ERROR;
@@ -14,7 +14,7 @@ use shard::op::Args;
 
 /// The input that is buffered for a suspended client before reading from its socket stops.
 const SUSPENDED_BYTES_MAX: usize = 1 << 20;
-/// The same for one that waits for admission, as all clients may at once.
+/// The input that is buffered for a client in an admission queue. It is small, since all clients may queue.
 const WAITING_BYTES_MAX: usize = 16 << 10;
 
 const TOO_MUCH_BEHIND_BLOCKED: &[u8] =
@@ -94,9 +94,10 @@ impl Frontend<'_> {
         self.evict_clients_after_traffic();
     }
 
-    /// Whether a suspended client with this much input is blocked, and there is room for more. Its
-    /// disconnection is behind that input, and an element that it got after it would be lost. So a blocked
-    /// client that can't be read any further gets an error instead of an element.
+    /// Whether to keep reading a suspended client that has `bytes` of input. Only a blocked client is read
+    /// on, because its disconnection shows only at the end of its input, and an element sent after the
+    /// disconnection would be lost. If there is no room for more input, the blocking command ends with an
+    /// error.
     fn read_on_if_blocked(&mut self, id: ClientId, bytes: usize) -> bool {
         if !self.state.blocked.is_blocked(id) {
             return false;
@@ -141,14 +142,13 @@ impl Frontend<'_> {
         // The client may have connected before the users were known.
         reader
             .set_limits(Limits { unauthenticated: !authenticated && !is_passwordless, ..Limits::default() });
-        // A command that arrives in many fragments isn't scanned repeatedly.
+        // Look ahead only at the start of a command, so that a fragmented command isn't scanned repeatedly.
         if !reader.is_mid_command() {
             self.look_ahead(connection, data);
         }
         let (mut at, mut prefetched, mut turn) = (0, 0, Turn::default());
         loop {
-            // Prefetch only at the start of a command, so that one that arrives in many fragments isn't
-            // scanned repeatedly.
+            // Prefetch only at the start of a command, so that a fragmented command isn't scanned repeatedly.
             if at >= prefetched && !reader.is_mid_command() {
                 prefetched = at + self.prefetch_pipeline(connection, &data[at..]);
             }
@@ -225,7 +225,7 @@ impl Frontend<'_> {
     /// Replies with a protocol error, and closes the connection.
     #[cold]
     fn reject_malformed_input(&mut self, connection: ConnectionId, error: ProtocolError) {
-        // The client may turn out to need no password, so it should try again.
+        // The client may turn out to need no password once the users are known, so it should retry.
         let is_early = !self.state.startup.knows_users()
             && matches!(
                 error,
@@ -341,7 +341,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// A client has closed its input. If it is blocked, it is treated as gone.
+    /// Handles the end of a client's input. A blocked client is then treated as disconnected.
     pub fn handle_input_closed(&mut self, client: ClientId) {
         self.blocked_client_gone(client);
         self.end_replica_wait(client, None);

@@ -1,23 +1,24 @@
-//! Spaces out the attempts of a request that several shards have had no memory for
+//! Exponential backoff for a cross-shard request that was rejected for lack of memory
 //! (`docs/decisions/0060-memory.md`).
 //!
-//! A cross-shard transaction needs its memory on all its shards at once. If many of them retry without a
-//! pause, each takes the room of some shards, and none succeeds. So the gateway pauses for a random, growing
-//! time. Attempts come in pairs, because the shards reserve memory only after an attempt has lacked it.
+//! A cross-shard transaction needs its memory on all its shards at once. If many transactions retry without a
+//! pause, each takes the room on some shards, and none succeeds. So the gateway pauses for a random, growing
+//! time. It pauses only after every second attempt, because a shard reserves memory for a request only after
+//! the request has failed there.
 
 use super::Connections;
 use base::{Duration, Rng, Time};
 
-/// The longest first pause. Each further pause may be twice as long as the one before.
+/// The upper bound of the first pause. The bound doubles with each further pause.
 const FIRST_PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// No pause is longer than one part in this many of the request timeout.
+/// No pause is longer than `1 / TIMEOUT_PARTS` of the request timeout.
 const TIMEOUT_PARTS: u32 = 10;
 
 /// The attempts of a connection's request that waits for memory.
 #[derive(Debug, Default)]
 pub(super) struct MemoryBackoff {
-    /// When the timeout of that request began. It tells the request from the connection's earlier ones.
+    /// When the request's timeout began. This time distinguishes the request from earlier requests.
     since: Time,
     failures: u32,
     /// The end of the running pause.
@@ -25,8 +26,8 @@ pub(super) struct MemoryBackoff {
 }
 
 impl MemoryBackoff {
-    /// Whether a request that has failed must wait before its next attempt. Call it again until it returns
-    /// false. The request's `timeout` has begun at `since`.
+    /// Whether a failed request must wait before its next attempt. Call this until it returns false. The
+    /// request's `timeout` began at `since`.
     pub(super) fn must_wait(&mut self, (since, timeout): (Time, Duration), now: Time, rng: &mut Rng) -> bool {
         if self.until.is_none() {
             self.failures = if self.since == since { self.failures + 1 } else { 1 };

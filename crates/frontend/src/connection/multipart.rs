@@ -15,7 +15,7 @@ pub(crate) struct MultipartReply {
     connection: ConnectionId,
     /// The command that the whole reply answers.
     spec: &'static Spec,
-    /// That command's latency.
+    /// The latency of the whole command.
     took: Duration,
     muted: bool,
     tracked: bool,
@@ -24,7 +24,7 @@ pub(crate) struct MultipartReply {
 }
 
 impl MultipartReply {
-    /// Prepares for a reply that ends after its command's dispatch, by when CLIENT REPLY SKIP is used up.
+    /// Ends a CLIENT REPLY SKIP, for a reply that is completed after its command's dispatch.
     pub(crate) fn outlive_command(&mut self) {
         if self.mode == ReplyMode::SkipThis {
             self.mode = ReplyMode::On;
@@ -33,8 +33,9 @@ impl MultipartReply {
 }
 
 impl Connections {
-    /// Begins a multipart reply with the header `first`, in the ticket's entry, which must be the last of its
-    /// queue. Returns `None` if the client has disconnected, or an outage has answered for the command.
+    /// Begins a multipart reply with the header `first`. The ticket's entry must be the last in the reply
+    /// queue. Returns `None` if the client has disconnected, or the command has already failed because of an
+    /// outage.
     pub(crate) fn begin_parts(&mut self, ticket: ReplyTicket, first: &[u8]) -> Option<MultipartReply> {
         let (clock, now) = (self.clock, self.now);
         let client = self.clients[ticket.connection().index()]
@@ -75,8 +76,8 @@ impl Connections {
         client.push_ready(reply, true);
     }
 
-    /// Until `Connections::end_part`, any reply or ticket for the client becomes a part. Returns the queue
-    /// position for `end_part`.
+    /// Begins a part. Until `Connections::end_part`, any reply or ticket for the client belongs to this part.
+    /// Returns the queue position for `end_part`.
     pub(crate) fn begin_part(&mut self, parts: &MultipartReply, spec: &'static Spec) -> usize {
         let Some(client) = self.get(parts.connection) else { return 0 };
         client.current = spec;
@@ -95,7 +96,7 @@ impl Connections {
         }
     }
 
-    /// Like `Connections::end_part`, for a command that was rejected without being called.
+    /// Ends a part whose command was rejected without being called. `from` is the result of `begin_part`.
     pub(crate) fn reject_part(&mut self, parts: &MultipartReply, from: usize) {
         let Some(client) = self.get(parts.connection) else { return };
         client.join(from);
@@ -103,7 +104,7 @@ impl Connections {
         self.stats.record_rejected(spec);
     }
 
-    /// Counts a command of an EXEC whose reply is built in one piece.
+    /// Records the statistics of one command of an EXEC whose reply is built in one piece.
     pub(crate) fn record_queued(&mut self, exec: ReplyTicket, spec: &'static Spec, reply: &[u8]) {
         let (clock, now) = (self.clock, self.now);
         count_error(&mut self.errors, reply);
@@ -265,7 +266,7 @@ impl QueuedReply {
     /// Appends pushes to the reply. Returns the growth of `queued_bytes`, which is 0 for a pending reply.
     pub(super) fn append(&mut self, bytes: &[u8]) -> usize {
         match self {
-            // One FLUSHDB causes the same invalidation for each shard. Equal messages all count.
+            // One FLUSHDB causes this invalidation once for each shard. No other push may be deduplicated.
             QueuedReply::Pending { pushes, .. } if pushes == bytes && bytes == INVALIDATE_ALL => 0,
             QueuedReply::Pending { pushes, .. } => {
                 pushes.extend_from_slice(bytes);

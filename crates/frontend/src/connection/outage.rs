@@ -1,8 +1,8 @@
-//! Connections during an outage (`on-no-quorum`). Client libraries look for another node when a connection
-//! breaks, but not after an error reply, so a node that is cut off closes theirs.
+//! Closes connections during an outage (`on-no-quorum`). Client libraries look for another node when a
+//! connection breaks, but not after an error reply. So a node that is cut off closes its connections.
 //!
-//! Under `auto`, a command that is executed has its reply before its connection closes, so a library that
-//! resends unanswered commands repeats none. Under `disconnect` it may.
+//! Under `auto`, every executed command gets its reply before the connection closes. A library that resends
+//! unanswered commands therefore executes none twice. Under `disconnect`, a command may be executed twice.
 
 use super::{Client, QueuedReply, ReplyMode};
 use crate::frontend::Frontend;
@@ -18,24 +18,24 @@ use multiraft::Outage;
 use shard::errors::RequestError;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long a refused connection is left for its next command to find it broken. A pool replaces one that it
-/// finds closed without telling its caller, who would stay with this node.
+/// How long a refused connection stays open, so that its next command is what finds it broken. A pool
+/// silently replaces an idle connection that was closed, and the application would stay with this node.
 const CLOSE_DELAY: Duration = Duration::from_millis(500);
 
-/// The connections that an outage has failed.
+/// The *refused* connections: those that have had an error because of an outage, and are about to be closed.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     policy: OnNoQuorum,
-    /// Those that wait for their other replies.
+    /// The refused clients that still wait for other replies.
     refused: BTreeSet<ClientId>,
-    /// Those that are closed at their next input, or at this time.
+    /// The refused clients that are closed at their next input, or else at the given time.
     close_at: BTreeMap<ClientId, Time>,
-    /// Whether a client that keeps its map was refused in the current outage.
+    /// Whether a client for which `keeps_its_map` is true has been refused in the current outage.
     refuses_handshakes: bool,
 }
 
 impl Refusals {
-    /// Notes a reply. Returns whether the connection must close in its place.
+    /// Checks a reply for an outage error. Returns whether the connection must close instead of getting it.
     #[inline]
     pub(super) fn observe(&mut self, client: &Client, reply: &[u8]) -> bool {
         reply.first() == Some(&b'-') && self.observe_error(client, reply)
@@ -60,8 +60,8 @@ impl Refusals {
 }
 
 impl Client {
-    /// Closes the connection after the replies before position `at` of its queue. Later ones are dropped,
-    /// since the client would take them for the missing one.
+    /// Closes the connection after the replies before position `at` of its queue. Later replies are dropped,
+    /// since the client would match them with the wrong commands.
     pub(crate) fn disconnect_at(&mut self, at: usize) {
         (self.closing, self.reply_mode) = (true, ReplyMode::Off);
         for entry in self.queue.iter_mut().skip(at) {
@@ -79,12 +79,13 @@ impl Frontend<'_> {
         self.connections.refusals.policy = self.raft.view().failover.on_no_quorum;
     }
 
-    /// Whether a client is in a consistent database. The others don't suffer from an outage.
+    /// Whether a client has selected a consistent database. An outage doesn't affect the other databases.
     pub(crate) fn needs_quorum(&self, client: &Client) -> bool {
         self.raft.database(client.database()).is_none_or(is_consistent)
     }
 
-    /// Closes a connection that has just named its library, if only a failed handshake makes that fail over.
+    /// During an outage, closes a connection that has just named its library, if that library fails over only
+    /// after a failed handshake.
     pub(crate) fn refuse_reconnection(&mut self, connection: ConnectionId) {
         let must_fail = |client: &Client| match client.keeps_its_map() {
             true => self.connections.refusals.refuses_handshakes,
@@ -129,7 +130,7 @@ impl Frontend<'_> {
         for (id, _) in due.collect::<Vec<_>>() {
             self.connections.find(id).into_iter().for_each(|connection| self.close_after_reply(connection));
         }
-        // By then, the commands that can't have been executed have had NOQUORUM.
+        // After this grace period, the commands that certainly weren't executed have already got NOQUORUM.
         let grace = self.env.silence_timeout();
         let Some(outage) = self.raft.outage().filter(|outage| now.since(outage.since) >= grace) else {
             return;
@@ -153,13 +154,13 @@ impl Frontend<'_> {
         reconnects && self.needs_quorum(client)
     }
 
-    /// Answers a client's commands in flight as their timeout would, only sooner.
+    /// Fails a client's commands in flight now, with the errors that they would get at their timeout.
     fn end_wait(&mut self, id: ClientId, outage: Outage) {
         let Some(connection) = self.connections.find(id) else { return };
         let Some(client) = self.connections.at(connection) else { return };
         let no_quorum = RequestError::NoQuorum(outage.shard);
         if client.subscribed && self.connections.refusals.policy == OnNoQuorum::Disconnect {
-            // It misses the other nodes' messages, and sends no command that could fail.
+            // A subscriber misses the other nodes' messages, and sends no command that could fail.
             return self.close_after_reply(connection);
         }
         let is_blocked = self.state.blocked.is_blocked(id);

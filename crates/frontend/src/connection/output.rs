@@ -8,7 +8,8 @@ use env::api::{Effect, OutputLimits};
 /// An output buffer with less content than this is reused for the next replies.
 const OUTPUT_REUSE_BYTES_MAX: usize = 64 << 10;
 
-/// One flush copies at most this much output. Copies for thousands of clients would double their memory.
+/// One flush copies at most this much output, and moves the remaining buffers. Copying the output of
+/// thousands of clients would double its memory.
 const COPIED_BYTES_MAX: u64 = 2 << 20;
 
 impl Connections {

@@ -1,6 +1,6 @@
-//! Refuses a request that is too large for a memory cap. The parser decides at an argument's length, and
-//! discards the rest of the request as it arrives, so the node never holds it. If very many large requests
-//! arrive at once, some of them are discarded in the same way, and so are queued transactions.
+//! Refuses a request that is too large for a memory cap. The parser decides as soon as it reads an argument's
+//! length, and discards the rest of the request as it arrives, so the node never holds the request. If very
+//! many large requests or queued transactions arrive at once, some are discarded in the same way.
 
 use super::Client;
 use crate::frontend::Frontend;
@@ -9,10 +9,10 @@ use env::request::ConnectionId;
 use resp::request::{Progress, Reader};
 use shard::errors::RequestError;
 
-/// The memory of an argument besides its bytes: its place in the parser, and in the lists of arguments.
+/// The overhead of an argument in bytes: its entries in the parser and in the lists of arguments.
 const ARGUMENT_BYTES: usize = 16;
 
-/// What an argument counts in an available database, where it may become an element that the peers merge.
+/// The overhead of an argument in an available database, where each may become a CRDT element.
 const MERGED_ARGUMENT_BYTES: usize = 112;
 
 /// A request of up to this size fits under any cap.
@@ -29,8 +29,7 @@ impl Client {
 }
 
 impl Frontend<'_> {
-    /// The error for a request with this many bytes and arguments, if a node that it may pass through can't
-    /// hold it.
+    /// Fails if a request with this many bytes and arguments is too large for any node that may handle it.
     #[inline]
     pub(crate) fn check_request_size(
         &self,
@@ -70,8 +69,8 @@ impl Frontend<'_> {
         true
     }
 
-    /// Refuses the incomplete command at the start of `input` if it is too large with the `needed` bytes that
-    /// it has announced. Returns whether it did.
+    /// Refuses the incomplete command at the start of `input` if the command is too large, counting the
+    /// `needed` bytes that it has announced. Returns whether the command was refused.
     #[inline]
     pub(super) fn refuse_if_oversized(
         &mut self,
@@ -123,8 +122,8 @@ impl Frontend<'_> {
         is_refused
     }
 
-    /// Answers the incomplete command at the start of `input` with an error, and makes the reader skip it.
-    /// Returns false if the reader can't.
+    /// Answers the incomplete command at the start of `input` with an error, and makes the reader skip the
+    /// command. Returns false if the reader can't skip it.
     fn discard_request(
         &mut self,
         connection: ConnectionId,
@@ -141,7 +140,7 @@ impl Frontend<'_> {
         true
     }
 
-    /// Answers the command of this name with the error for its size.
+    /// Rejects the command called `name` with `error`, because of its size.
     #[cold]
     fn reject_oversized(
         &mut self,

@@ -11,7 +11,7 @@ use env::api::ClientId;
 use env::request::ConnectionId;
 use std::collections::BTreeSet;
 
-/// The pause state, and the clients that wait for its end.
+/// The state of CLIENT PAUSE, and the clients that wait for the end of the pause.
 #[derive(Debug, Default)]
 pub(crate) struct Pause {
     /// The end of the pause; `None` if there is none.
@@ -38,7 +38,7 @@ impl Pause {
         self.waiting.contains(&client)
     }
 
-    /// Removes a client from the waiting ones.
+    /// Forgets a waiting client that has disconnected.
     pub(crate) fn forget(&mut self, client: ClientId) {
         self.waiting.remove(&client);
     }
@@ -51,7 +51,7 @@ impl Pause {
 }
 
 impl Frontend<'_> {
-    /// True if a command must wait for the pause to end. It is then parsed again.
+    /// True if a command must wait for the pause to end. The command is then parsed again.
     pub(crate) fn must_pause(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
         let Some(client) = self.connections.get(connection) else { return false };
         let id = client.id;
@@ -74,8 +74,8 @@ impl Frontend<'_> {
         true
     }
 
-    /// True if a write pause delays the command. As in Redis, these are the commands that may be propagated
-    /// to replicas, including scripts that aren't declared read-only.
+    /// True if CLIENT PAUSE WRITE delays the command. As in Redis, it delays the commands that may be
+    /// propagated to replicas, including scripts that aren't declared read-only.
     fn may_replicate(&mut self, spec: &Spec, args: &[Bytes]) -> bool {
         match spec.scope {
             Scope::Script if spec.is_readonly() => false,

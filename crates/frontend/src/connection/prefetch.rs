@@ -38,7 +38,7 @@ impl Frontend<'_> {
         consumed
     }
 
-    /// Prefetches the first of `keys`.
+    /// Prefetches the first `PREFETCH_BATCH_MAX` of `keys` into the CPU cache.
     pub(crate) fn prefetch_keys(&self, database: DatabaseId, keys: &[&[u8]]) {
         let prefetches = std::array::from_fn(|index| {
             let key = keys.get(index).filter(|key| !key.is_empty())?;

@@ -9,16 +9,16 @@ use std::borrow::Cow;
 /// A handler's result: `Ok` if the command was accepted, otherwise the error reply without its leading dash.
 pub(crate) type CommandResult = Result<(), Cow<'static, str>>;
 
-/// A reply of up to this size is never refused, because its command may have had an effect.
+/// A reply of up to this size is never refused for lack of memory: its command may have had an effect.
 pub(crate) const SHORT_REPLY_BYTES_MAX: usize = 512;
 
 impl Frontend<'_> {
     /// Replies at once, in the client's protocol version. A reply that exceeds the allowance of a memory cap
-    /// becomes an error, so a command with effects must have a short one.
+    /// becomes an error, so a command with effects must have a short reply.
     pub(crate) fn reply(&mut self, connection: ConnectionId, write: impl FnOnce(&mut Writer<'_>)) {
         let Some(client) = self.connections.get(connection) else { return };
         let (protocol, mut allowance) = (client.protocol, self.raft.allowance(self.env));
-        // The commands of a transaction are one request, whose reply is sent only when it is whole.
+        // The commands of a transaction share one allowance, because their replies are sent together.
         let earlier_bytes = client.is_assembling().then_some(client.queued_bytes);
         if let Some(earlier_bytes) = earlier_bytes {
             allowance = self.raft.fit_to_resident(self.env, allowance).map(|all| Allowance {
@@ -42,8 +42,8 @@ impl Frontend<'_> {
         });
     }
 
-    /// Like `reply`, for a long reply that the command has consumed, such as the page of a cursor. That reply
-    /// is never refused, because the client can't ask for it again.
+    /// Replies at once with data that the command has consumed, such as the page of a cursor. Unlike in
+    /// `reply`, a long reply is never refused, because the client can't ask for the data again.
     pub(crate) fn reply_consumed(&mut self, connection: ConnectionId, write: impl FnOnce(&mut Writer<'_>)) {
         let Some(protocol) = self.connections.at(connection).map(|client| client.protocol) else { return };
         self.connections.reply_now(connection, |out| write(&mut Writer::new(out, protocol)));

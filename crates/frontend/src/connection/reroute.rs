@@ -1,12 +1,14 @@
-//! Dispatches a command again that a shard has rejected because its database was swapped or memory was
-//! in use, a read whose reply admission has dropped, or a read whose leader was deposed. All of them count as
-//! rejected.
+//! Dispatches *rejected* commands again. A command counts as rejected in these cases:
+//! - A shard has refused the command because its database was swapped, or because memory was in use.
+//! - Admission control has dropped the reply of a read.
+//! - The leader that executed a read was deposed.
 //!
-//! A connection keeps its pending commands. A rejected one stays pending until the others are answered and
-//! this node has the new mapping. Then the reply queue is rebuilt in order, before more input is parsed.
+//! A connection *keeps* a copy of its pending commands. A rejected command stays pending until the other
+//! commands are answered and, after a swap, until this node has the new mapping. Then the reply queue moves
+//! to the *backlog*, and is rebuilt from there in order, before more input is parsed.
 //!
-//! Invariant: nothing behind a rejected command has taken effect, unless the two may run concurrently.
-//! Pending commands have one epoch, and one database unless they succeed or fail together.
+//! Invariant: no command behind a rejected command has taken effect, unless the two may run concurrently. All
+//! pending commands have the same mapping epoch, and the same database unless they succeed or fail together.
 
 use super::memory_backoff::MemoryBackoff;
 use super::{Batch, Client, QueuedReply, ReplyMode, ReplyState};
@@ -23,18 +25,18 @@ use shard::op::Args;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-/// A larger command isn't kept, and gets the rejection as its reply.
+/// A command above this size isn't kept. If a shard rejects such a command, its client gets the error.
 const COMMAND_BYTES_MAX: usize = 16 << 20;
 
-/// A larger buffer is freed once all commands are answered.
+/// Once all commands are answered, the buffers of kept commands are freed if they exceed this size.
 const IDLE_BYTES_MAX: usize = 8 << 10;
 
-/// The reply to a command that can't wait for the memory that others use.
+/// The reply to a command that lacks memory and can't be repeated.
 const MEMORY_IN_USE: &[u8] =
     b"-OOM not executed: other requests are using the memory that the node's memory cap \
     leaves for it. Retry, send fewer large requests at once, or raise the cap\r\n";
 
-/// The reply to a command that has waited for such memory until its timeout was near.
+/// The reply to a command that has waited for memory until shortly before its timeout.
 const MEMORY_WAIT_ENDED: &[u8] =
     b"-OOM not executed: it has waited too long for memory that other requests, or its own \
     parts on other shards, are using. Retry, send fewer or smaller large requests, or raise the node's memory cap\r\n";
@@ -42,20 +44,20 @@ const MEMORY_WAIT_ENDED: &[u8] =
 /// A connection's state for routing commands again.
 #[derive(Debug, Default)]
 pub(crate) struct Reroute {
-    /// The epoch and the selected database of the last command on keys.
+    /// The mapping epoch and the selected database of the last command on keys.
     route: (MappingEpoch, Option<DatabaseId>),
-    /// The commands since the reply queue was last empty, and their arguments.
+    /// The commands dispatched since the reply queue was last empty, and their encoded arguments.
     kept: Vec<Kept>,
     args: Vec<u8>,
-    /// The transactions of those that are an EXEC, by sequence number.
+    /// The transaction of each kept EXEC, by sequence number.
     transactions: BTreeMap<u64, KeptTransaction>,
-    /// Those that were rejected, by sequence number, and when each has arrived.
+    /// The arrival time of each rejected command, by sequence number.
     rejected: BTreeMap<u64, Time>,
-    /// Whether a shard has rejected one of them.
+    /// Whether a shard has rejected a command because its database was swapped.
     is_swapped: bool,
-    /// Whether their timeout goes on. It begins anew after a wait for memory.
+    /// Whether the rejected commands' timeout keeps running. Otherwise it restarts, as after a dropped reply.
     keeps_timeout: bool,
-    /// Whether one of them may need memory on several shards at once, and has lacked it.
+    /// Whether a rejected command may need memory on several shards at once, and so must back off.
     backs_off: bool,
     backoff: MemoryBackoff,
     /// The part of the old reply queue that isn't rebuilt yet.
@@ -128,13 +130,13 @@ impl Reroute {
         std::mem::take(&mut self.rejected)
     }
 
-    /// Puts a push behind all commands that are dispatched again, and the replies that wait for them.
+    /// Queues a push behind the whole backlog: the commands to dispatch again, and the replies behind them.
     pub(super) fn push_behind_backlog(&mut self, push: Vec<u8>) {
         let push = QueuedReply::Ready { reply: push.into(), tracked: true, continues: false };
         self.backlog.push_back(Step::Reply(push));
     }
 
-    /// The commands of an entry of the reply queue. Only a run of held replies has several.
+    /// The kept commands of one entry of the reply queue. Only a run of held replies has several commands.
     fn find(&self, sequence: u64) -> &[Kept] {
         let rest = &self.kept[self.kept.partition_point(|kept| kept.sequence < sequence)..];
         &rest[..rest.partition_point(|kept| kept.sequence == sequence)]
@@ -145,7 +147,7 @@ impl Client {
     /// Keeps the command that was just dispatched, if it is pending.
     #[inline]
     pub(crate) fn keep_command(&mut self, sequence: u64, args: &[&[u8]]) {
-        // DEBUG JOURNEY has sent a part of its reply.
+        // DEBUG JOURNEY can't be repeated, because it has already sent a part of its reply.
         if self.reply_state != ReplyState::Pending
             || self.has_answered(sequence)
             || args[0].eq_ignore_ascii_case(b"debug")
@@ -168,7 +170,8 @@ impl Client {
         });
     }
 
-    /// Takes an error reply to a pending command if it asks for a new route. Returns whether it did.
+    /// If `reply` says that the pending command's database was swapped, marks the command for another
+    /// dispatch. Returns whether the reply was consumed in this way.
     #[cold]
     pub(super) fn take_rejection(&mut self, ticket: ReplyTicket, reply: &[u8]) -> bool {
         let entry = self.queue.get((ticket.sequence() - self.first) as usize);
@@ -182,8 +185,8 @@ impl Client {
         is_taken
     }
 
-    /// Has a command that a shard had no memory for dispatched again. The error is its reply instead, if it
-    /// can't be repeated or has waited for most of `timeout`.
+    /// Marks a command that a shard had no memory for, so that the command is dispatched again. Returns the
+    /// error reply instead if the command can't be repeated, or has waited for most of `timeout`.
     #[cold]
     pub(super) fn await_memory(
         &mut self,
@@ -193,8 +196,9 @@ impl Client {
     ) -> Result<(), Bytes> {
         let sequence = ticket.sequence();
         let entry = self.queue.get((sequence - self.first) as usize);
-        // The later commands of a pipeline get the same rejection. Any others may have taken effect.
-        // A push that has waited behind an earlier attempt is no command.
+        // Only the last command can be repeated, since later commands may have taken effect. The commands of
+        // a pipeline transaction are the exception, because all get the same rejection. A queued push is no
+        // command.
         let is_push = |entry: &QueuedReply| matches!(entry, QueuedReply::Ready { reply, .. } if reply.starts_with(b">"));
         let mut later = self.queue.iter().skip((sequence + 1 - self.first) as usize);
         let is_last = self.batch() == Some(Batch::Pipeline) || later.all(is_push);
@@ -202,7 +206,7 @@ impl Client {
         {
             return Err(Bytes::from_static(MEMORY_IN_USE));
         }
-        // The timeout begins anew if an earlier command has been served, or waits too.
+        // The timeout restarts if an earlier command has been served, or is waiting too.
         let is_first = self.reroute.kept.first().is_some_and(|first| first.sequence == sequence);
         let since = if is_first { ticket.since() } else { now };
         if self.failure.is_some() {
@@ -218,14 +222,15 @@ impl Client {
         Ok(())
     }
 
-    /// Has a pending command that is kept dispatched again, instead of taking its reply.
+    /// Marks a pending command, which must be kept, for another dispatch instead of accepting its reply.
     #[cold]
     pub(super) fn reject(&mut self, ticket: ReplyTicket) {
         self.reroute.rejected.insert(ticket.sequence(), ticket.since());
         self.suspend();
     }
 
-    /// Has the pending commands with these sequence numbers dispatched again. They have arrived at `since`.
+    /// Marks the pending commands with these sequence numbers for another dispatch. Their timeout keeps
+    /// running from `since`.
     #[cold]
     pub(super) fn repeat_within_timeout(&mut self, sequences: &[u64], since: Time) {
         self.reroute.rejected.extend(sequences.iter().map(|sequence| (*sequence, since)));
@@ -233,8 +238,9 @@ impl Client {
         self.suspend();
     }
 
-    /// Exchanges its transaction with that of the backlog's first command, behind which a MULTI may have
-    /// begun. A WATCH was the last to be dispatched, and adds to the connection's own.
+    /// Exchanges the connection's MULTI state with the state kept for the backlog's first command, since the
+    /// client may have begun another MULTI meanwhile. WATCH needs no exchange: nothing was dispatched behind
+    /// it, and it adds to the connection's current state.
     fn exchange_transactions(&mut self) {
         if let Some(Step::Command { spec, transaction, .. }) = self.reroute.backlog.front_mut()
             && spec.id != id::WATCH
@@ -243,7 +249,7 @@ impl Client {
         }
     }
 
-    /// Moves the reply queue to the front of the backlog. Its pending commands are all rejected.
+    /// Moves the reply queue to the front of the backlog. All pending commands must have been rejected.
     fn detach_queue(&mut self) {
         let end = self.next_sequence();
         while let Some(entry) = self.queue.pop_back() {
@@ -253,7 +259,7 @@ impl Client {
             };
             if !pushes.is_empty() {
                 self.queued_bytes += pushes.len();
-                // As tracked, they keep later pushes behind them.
+                // Marking these pushes as tracked keeps later pushes behind them.
                 let pushes = QueuedReply::Ready { reply: pushes.into(), tracked: true, continues: false };
                 self.reroute.backlog.push_front(Step::Reply(pushes));
             }
@@ -275,13 +281,13 @@ impl Client {
 }
 
 impl Frontend<'_> {
-    /// Records the route of a command. Returns false instead if it must wait for the pending ones, so that
-    /// those can still be repeated.
+    /// Records the mapping epoch and the database of a command. Returns false instead if the command must
+    /// wait for the pending commands, which could otherwise no longer be repeated safely.
     #[inline]
     pub(crate) fn record_route(&mut self, connection: ConnectionId, spec: &Spec) -> bool {
         let Some(client) = self.connections.get(connection) else { return true };
         if spec.scope == Scope::Connection && !matches!(spec.id, id::EXEC | id::WATCH) {
-            // A repeated command has the connection's present user and protocol.
+            // A repeated command runs with the connection's current user and protocol, so neither may change.
             return client.pending() == 0 || !matches!(spec.id, id::AUTH | id::HELLO | id::RESET);
         }
         let route = (self.raft.view().swaps.epoch(), self.raft.database(client.database()));
@@ -298,7 +304,8 @@ impl Frontend<'_> {
         true
     }
 
-    /// Keeps a request that has committed from being repeated for its reply. A script may return any error.
+    /// Keeps a committed request from being repeated because its reply looks like a rejection. A script may
+    /// return any error.
     #[inline]
     pub(crate) fn prevent_reroute(&mut self, ticket: ReplyTicket, reply: &[u8]) {
         if reply.starts_with(b"-TRYAGAIN")
@@ -308,7 +315,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Routes a connection's rejected commands again. Returns whether none is left.
+    /// Dispatches a connection's rejected commands again. Returns whether all have been dealt with.
     #[inline]
     pub(super) fn reroute_commands(&mut self, connection: ConnectionId) -> bool {
         let Some(client) = self.connections.at(connection) else { return false };
@@ -318,7 +325,7 @@ impl Frontend<'_> {
         self.settle_rejections(connection) && self.dispatch_backlog(connection)
     }
 
-    /// Moves the rejected commands to the backlog, or gives them up. Returns false if they must wait.
+    /// Moves the rejected commands to the backlog, or fails them. Returns false if they must wait.
     fn settle_rejections(&mut self, connection: ConnectionId) -> bool {
         let Some(client) = self.connections.clients[connection.index()].as_deref_mut() else { return false };
         let Some(since) = client.reroute.rejected.values().next().copied() else { return true };
@@ -381,15 +388,15 @@ impl Frontend<'_> {
         !client.reroute.has_backlog()
     }
 
-    /// If the backlog begins with a command, dispatches it in the state that its connection had then. Returns
-    /// false if it must wait.
+    /// If the backlog begins with a command, dispatches the command with its original database, reply mode
+    /// and transaction. Returns false if the command must wait.
     fn dispatch_next_step(&mut self, connection: ConnectionId) -> bool {
         let Some(client) = self.connections.get(connection) else { return false };
         let Some(Step::Command { index, args, spec, muted, .. }) = client.reroute.backlog.front() else {
             return true;
         };
         let (args, mode) = (args.clone(), if *muted { ReplyMode::Off } else { ReplyMode::On });
-        // An EXEC may change the selection, but then nothing was dispatched behind it.
+        // An EXEC may change the selected database. No command is dispatched behind such an EXEC.
         let keeps_selection = matches!(spec.id, id::EXEC | id::WATCH) && *index == client.database();
         let later =
             (!keeps_selection).then(|| std::mem::replace(&mut client.selection, Selection::new(*index)));

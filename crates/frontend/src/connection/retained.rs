@@ -1,26 +1,26 @@
-//! Refuses the commands that leave state besides data, such as watches, subscriptions and definitions of
-//! indexes, while a node is close to its memory cap. That state belongs to no share, so resident memory is
-//! its only limit (`docs/decisions/0060-memory.md`).
+//! Refuses commands that retain state other than data, such as watches, subscriptions and index definitions,
+//! while a node is close to its memory cap. No budget covers this state, so the resident memory is its only
+//! limit (`docs/decisions/0060-memory.md`).
 
 use crate::frontend::Frontend;
 use command::{Flags, Scope, Spec, id};
 use env::request::ConnectionId;
 
-/// A retained argument takes about twice its length, and this much in the tables that find it.
+/// A retained argument takes about twice its length, plus this many bytes in lookup tables.
 const ARGUMENT_BYTES: usize = 256;
 
-/// The key of a blocking command takes this many times as much, since its shard has a queue for it too.
+/// A blocking command's key takes this many times the usual memory, since its shard also keeps a wait queue.
 const BLOCKING_FACTOR: usize = 5;
 
-/// A connection has only one name and one blocked command, and an operator must be able to change a user. Up
-/// to this size, those commands are never refused.
+/// Up to this size, commands that replace earlier state are never refused. A connection has only one name and
+/// one blocked command, and an operator must be able to change a user.
 const REPLACED_BYTES_MAX: usize = 4 << 10;
 
 const NO_ROOM: &str = "OOM not executed: a node is close to its memory cap, and has no room for what this command \
                        would keep. End watches and subscriptions, delete keys, or raise the cap";
 
 impl Frontend<'_> {
-    /// Refuses a command if there is no room for the state that it leaves. Returns whether it did.
+    /// Refuses a command if there is no room for the state that it would retain. Returns true if refused.
     #[inline]
     pub(crate) fn refuse_if_retaining(
         &mut self,
@@ -38,8 +38,8 @@ impl Frontend<'_> {
         (is_added || is_replaced) && self.refuse_without_room(connection, spec, args, is_replaced)
     }
 
-    /// Refuses a command that leaves state, unless that state fits. Returns whether it did. `is_replaced`
-    /// says that the state takes the place of the earlier one.
+    /// Refuses a command that retains state, unless the state fits. Returns whether the command was refused.
+    /// `is_replaced` says that the new state replaces earlier state.
     fn refuse_without_room(
         &mut self,
         connection: ConnectionId,

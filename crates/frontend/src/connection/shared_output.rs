@@ -1,13 +1,13 @@
-//! A message for many subscribers. All of them get the same buffer, so its memory doesn't grow with their
-//! number.
+//! Output of a message to many subscribers. All subscribers share one buffer, so the message's memory doesn't
+//! grow with their number.
 
 use super::{Connections, mark_dirty};
 use bytes::Bytes;
 use env::request::ConnectionId;
 use std::collections::VecDeque;
 
-/// A client's output that comes before its own buffer, and the shared messages that the driver may still
-/// hold.
+/// A client's output that precedes `Client::output`, and the accounts of the buffers that the driver still
+/// holds.
 #[derive(Debug, Default)]
 pub(super) struct SharedOutput {
     /// The pieces for the next flush, and their total size.
@@ -36,7 +36,7 @@ impl SharedOutput {
         self.message_bytes
     }
 
-    /// Takes the pieces for the driver. `own_bytes` of the client's buffer follow them.
+    /// Takes the pieces for the driver. `own_bytes` is the size of `Client::output`, which follows them.
     #[inline]
     pub(super) fn take_pieces(&mut self, own_bytes: usize) -> Vec<Bytes> {
         self.flushed_bytes += (std::mem::take(&mut self.piece_bytes) + own_bytes) as u64;
@@ -54,7 +54,7 @@ impl SharedOutput {
         if backlog == 0 { 0 } else { backlog.max(self.buffer_bytes + self.message_bytes) }
     }
 
-    /// Forgets the messages and buffers that precede the last `backlog` bytes that have gone to the driver.
+    /// Forgets the messages and buffers that the socket has taken, given `backlog` unsent bytes.
     pub(super) fn forget_sent(&mut self, backlog: usize) {
         let sent = self.flushed_bytes.saturating_sub(backlog as u64);
         while let Some((_, bytes)) = self.messages.pop_front_if(|(end, _)| *end <= sent) {
@@ -76,7 +76,7 @@ impl Connections {
     pub(crate) fn share_message(&mut self, encoded: Vec<u8>) -> Bytes {
         let message = Bytes::from(encoded.into_boxed_slice());
         self.memory.unchecked_bytes += message.len() as u64;
-        // This frees what was sent, at a constant cost for each message.
+        // Freeing sent messages only when the vector is full takes amortized constant time per message.
         if self.shared_messages.len() == self.shared_messages.capacity() {
             self.free_sent_messages();
             self.shared_messages.reserve(self.shared_messages.len());
@@ -85,7 +85,7 @@ impl Connections {
         message
     }
 
-    /// Frees the shared messages that all their clients have got.
+    /// Frees the shared messages that have been sent to all their receivers.
     pub(super) fn free_sent_messages(&mut self) {
         self.shared_messages.retain(|message| !message.is_unique());
     }
@@ -95,7 +95,7 @@ impl Connections {
         self.shared_messages.iter().map(|message| message.len() as u64).sum()
     }
 
-    /// Like `Connections::push_after_tracked`, without a copy unless the message has to wait for a reply.
+    /// Pushes a shared message after all tracked replies. The message is copied only if it must wait.
     pub(crate) fn push_shared(&mut self, connection: ConnectionId, message: &Bytes) {
         let Some(client) = self.clients[connection.index()].as_deref_mut() else { return };
         if client.has_tracked_in_flight() || client.held_pushes.is_some() {

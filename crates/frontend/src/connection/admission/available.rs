@@ -1,6 +1,7 @@
-//! Commands on available databases wait briefly for two reasons. Under a memory cap, writes wait while too
-//! many of this node's deltas are on their way to its peers. After this node's wall clock has jumped forward,
-//! all commands wait until the peers' clocks show which time is right.
+//! Admission of commands on available databases, which wait briefly in two cases:
+//! - Under a memory cap, writes wait while too many of this node's deltas are on their way to its peers.
+//! - After this node's wall clock has jumped forward, all data commands wait until the peers' clocks show
+//!   which time is right.
 
 use super::growth::may_grow;
 use super::{Class, needs_admission};
@@ -39,7 +40,8 @@ impl Frontend<'_> {
         }
     }
 
-    /// Opens or closes the two classes. Nobody reserves anything in them, so their limit is their room.
+    /// Opens or closes `Class::Deltas` and `Class::Clock`. Nothing is reserved in these budgets, so each is
+    /// open exactly while its limit is above 0.
     #[inline]
     pub(in crate::connection) fn update_available_classes(&mut self) {
         let budgets = &mut self.connections.admission.budgets;

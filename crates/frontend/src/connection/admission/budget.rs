@@ -1,17 +1,18 @@
-//! A budget limits how much of one resource a gateway's clients hold together, and queues those that wait.
+//! Budgets. A budget limits how much of one resource a gateway's clients hold together, and queues the
+//! clients that wait for the resource.
 
 use base::Time;
 use env::api::ClientId;
 use std::collections::VecDeque;
 use std::ops::{Index, IndexMut};
 
-/// What a client may have to wait for. Each class has one [`Budget`].
+/// A resource that a client may have to wait for. Each class has one [`Budget`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Class {
-    /// The cost of the commands of connections with little input.
+    /// The cost of commands from connections with at most `SMALL_INPUT_BYTES` of input.
     #[default]
     SmallCost,
-    /// The cost of the commands of the other connections.
+    /// The cost of commands from connections with more input.
     OtherCost,
     /// The cost of writes and scripts that need cold values, which go at the pace of the disk.
     ColdCost,
@@ -39,8 +40,8 @@ impl Class {
     };
 }
 
-/// One resource of a gateway. A request is admitted while the budget has any room, so even the largest one
-/// gets its turn.
+/// One resource of a gateway. A request is admitted while the budget has any room at all, so even a request
+/// that is larger than the budget gets its turn.
 #[derive(Debug, Default)]
 pub(super) struct Budget {
     pub(super) limit: u64,
@@ -49,7 +50,7 @@ pub(super) struct Budget {
     pub(super) waiting: VecDeque<(ClientId, Time)>,
 }
 
-/// The part of a [`Budget`] that one holder has. The holder must resize it to 0 before dropping it.
+/// One holder's part of a [`Budget`]. The holder must resize a reservation to 0 before dropping it.
 #[derive(Debug, Default)]
 pub(super) struct Reservation(u64);
 
@@ -84,7 +85,7 @@ impl Budget {
         self.resize(reservation, reservation.0 + amount);
     }
 
-    /// Gives back one of this many equal `parts` of a reservation, and returns its amount.
+    /// Divides a reservation into `parts` equal parts, releases one part, and returns the released amount.
     #[inline]
     pub(super) fn release_part(&mut self, reservation: &mut Reservation, parts: u64) -> u64 {
         // The usual amounts need no division.

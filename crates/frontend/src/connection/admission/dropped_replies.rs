@@ -1,10 +1,10 @@
-//! A gateway guesses the size of a value that it lacks, and its own replica may be behind. If a reply is far
-//! above what it has expected and has no room, the gateway drops it, and repeats its read in its turn
-//! (`docs/decisions/0060-memory.md`).
+//! Drops an unexpectedly large reply that has no room, and repeats its read later
+//! (`docs/decisions/0060-memory.md`). Replies can be unexpected because a gateway must guess the size of a
+//! value that it has no replica of, and because its own replica may be behind.
 //!
-//! Invariant: a shard's commands keep their order, and so do those of a pipeline transaction. So a reply is
-//! dropped only if all later ones of its shard are pending reads, which are then dropped too. The next guess
-//! is at least its size.
+//! Invariant: the commands on one shard keep their order, and so do the commands of a pipeline transaction.
+//! So a reply is dropped only if all later commands on its shard are pending reads, whose replies are then
+//! dropped too. The next estimate is at least the size of the dropped reply.
 
 use super::Admission;
 use crate::connection::{Client, QueuedReply};
@@ -12,11 +12,12 @@ use base::GroupId;
 use command::Scope;
 use env::request::ReplyTicket;
 
-/// The shards of a connection's pending reads.
+/// The shards at which a connection has pending replies of estimated size.
 #[derive(Debug, Default)]
 pub(super) struct GuessedShards(Vec<GuessedShard>);
 
-/// The sequence numbers of one shard's replies. Those of transactions have no group.
+/// The sequence numbers of one shard's last accepted and first dropped reply. `group` is `None` for the
+/// replies of transactions.
 #[derive(Clone, Copy, Debug)]
 struct GuessedShard {
     group: Option<GroupId>,
@@ -37,7 +38,7 @@ impl GuessedShards {
 }
 
 impl Client {
-    /// Whether the commands from `first` on can be repeated, as far as they are ordered with `shard`.
+    /// Whether all commands from `first` on that are ordered with `shard` are repeatable reads.
     fn has_only_reads_from(&self, first: u64, shard: Option<GroupId>) -> bool {
         let entries = self.queue.range((first - self.first) as usize..);
         entries.zip(first..).all(|(entry, sequence)| match entry {
@@ -52,7 +53,7 @@ impl Client {
 }
 
 impl Admission {
-    /// Drops a reply of this size to a pending command, if that must be repeated. Returns whether it has.
+    /// Drops a pending command's reply of this size if the command must be repeated. Returns whether it did.
     #[inline]
     pub(in crate::connection) fn drop_reply(
         &self,
@@ -64,7 +65,7 @@ impl Admission {
             && self.drop_guessed_reply(client, ticket, bytes as u64).unwrap_or(false)
     }
 
-    /// Returns `None` if no size was expected of the reply.
+    /// Returns whether the reply was dropped, or `None` if the reply's size was never estimated.
     fn drop_guessed_reply(&self, client: &mut Client, ticket: ReplyTicket, bytes: u64) -> Option<bool> {
         let sequence = ticket.sequence();
         let QueuedReply::Pending { group, .. } = *client.queue.get((sequence - client.first) as usize)?

@@ -1,5 +1,5 @@
-//! The size that a gateway expects of a connection's pending replies. Its local replicas tell the size of the
-//! values that they have. Any other reply is guessed to resemble the connection's last ones.
+//! Estimates the size of a connection's pending replies. The gateway's local replicas give the size of the
+//! values that they hold. Any other reply is assumed to resemble the connection's previous replies.
 
 use super::dropped_replies::GuessedShards;
 use crate::connection::{Client, QueuedReply};
@@ -9,31 +9,31 @@ use command::{Scope, Spec};
 use env::request::ConnectionId;
 use multiraft::{ReadSize, returns_values};
 
-/// One round of replies divides the guess by at most this, because they may have been errors.
+/// One round of replies lowers the guess by at most this factor, because the replies may have been errors.
 const GUESS_DECAY_MAX: u64 = 8;
 
 /// What a gateway knows about the sizes of one connection's replies.
 #[derive(Debug, Default)]
 pub(super) struct ExpectedReplies {
-    /// The replies of the commands that are queued for an EXEC.
+    /// The estimated replies of the commands that are queued for EXEC.
     pub(super) queued: ReadSize,
     pub(super) pending: Option<Pending>,
-    /// The number of values in the pending or the last replies, and the bytes that have arrived of them.
+    /// The number of values in the pending replies (or in the last ones), and the bytes received for them.
     values: u64,
     arrived_bytes: u64,
-    /// The guess for each of those values. Before any reply, callers pass the `first` guess.
+    /// The guessed size of a value whose size is unknown. While this is `None`, the caller's `first` is used.
     guess_bytes: Option<u64>,
-    /// The size of the reply that was dropped last, until a read is dispatched again.
+    /// The size of the largest dropped reply, until the next read is dispatched.
     dropped_bytes: u64,
 }
 
-/// A connection's pending replies whose size its arguments don't limit.
+/// A connection's pending replies whose size isn't bounded by their commands' arguments.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     pub(super) bytes: u64,
-    /// Whether one of them waits for the disk.
+    /// Whether one of the replies waits for the disk.
     pub(super) is_cold: bool,
-    /// When the last of them was dispatched, and the sequence number behind it.
+    /// When the last of the commands was dispatched, and the sequence number that follows that command.
     pub(super) since: Time,
     end: u64,
     pub(super) guessed: GuessedShards,
@@ -45,19 +45,19 @@ impl ExpectedReplies {
         self.pending.as_ref().map_or(0, |pending| pending.bytes)
     }
 
-    /// The expected size of a further reply. Unknown values probably resemble its known ones.
+    /// The expected size of one more reply. Its unknown values are assumed to resemble its known values.
     pub(super) fn bytes_of(&self, size: ReadSize, first: u64) -> u64 {
         let guess = self.guess_bytes(first);
         let each = size.bytes.checked_div(size.known_keys).unwrap_or(guess);
         (size.bytes + size.range_bytes_beyond(guess) + size.unknown_keys * each).max(self.dropped_bytes)
     }
 
-    /// Whether a reply of this size takes the pending ones to twice their expected size, and `margin` beyond.
+    /// Whether a reply of this size takes the pending replies beyond twice their expected size plus `margin`.
     pub(super) fn is_unexpected(&self, bytes: u64, margin: u64) -> bool {
         self.arrived_bytes + bytes > 2 * self.pending_bytes() + margin
     }
 
-    /// Expects at least this size of the next reply, so that it isn't dropped again, and of the next guess.
+    /// Records a dropped reply, and raises the next estimates to its size so that it isn't dropped again.
     pub(super) fn record_dropped(&mut self, bytes: u64) {
         self.dropped_bytes = self.dropped_bytes.max(bytes);
         self.arrived_bytes = self.arrived_bytes.max(bytes * self.values);
@@ -88,7 +88,7 @@ impl Client {
         }
     }
 
-    /// Counts a reply that has come after its command's dispatch, or a part of one.
+    /// Counts a reply, or a part of a reply, that has arrived after its command's dispatch.
     #[inline]
     pub(in crate::connection) fn count_late_reply(&mut self, bytes: usize) {
         self.share.replies.arrived_bytes += bytes as u64;
@@ -105,8 +105,9 @@ impl Client {
 }
 
 impl Frontend<'_> {
-    /// The values that a command returns, as far as this node knows them. Any other command whose arguments
-    /// don't limit its reply, such as a script, a search or `LPOP`, counts as one unknown value.
+    /// Estimates the values that a command returns, from this node's replicas. Any other command whose
+    /// arguments don't bound its reply, such as a script, a search or `LPOP`, counts as one value of unknown
+    /// size.
     #[inline]
     pub(super) fn estimate_reply(
         &mut self,

@@ -1,5 +1,5 @@
-//! Bounds the bytes of a gateway's writes in flight by its share of the free memory. Otherwise a burst could
-//! take a node far above its limit, or make a small shard evict all its keys.
+//! Bounds the bytes of a gateway's writes in flight by the *write window*, the gateway's share of the free
+//! memory. Otherwise a burst could take a node far above its limit, or make a small shard evict all its keys.
 
 use super::{Class, Turn};
 use crate::connection::Connections;
@@ -9,21 +9,22 @@ use command::{Flags, Scope, Spec, id};
 use env::request::ConnectionId;
 use multiraft::Growth;
 
-/// The limit of the budget. The free memory differs between databases and changes, so a write reserves the
-/// fraction of this limit that it takes of its own window.
+/// The limit of `Class::Growth`. The write window differs between databases and changes over time. So a write
+/// that takes some fraction of its own window reserves the same fraction of this limit.
 pub(super) const FULL_WINDOW: u64 = 1 << 30;
 
-/// The guess for a script or a copy. It is at most half of the window, so that a slow one stops nobody.
+/// The assumed growth by a script or a copy. The guess is capped at half of the write window, so that one
+/// slow command doesn't block all other writes.
 const GUESSED_BYTES: u64 = 16 << 10;
 
-/// The same for a copy of keys that this node lacks.
+/// The assumed growth by a copy of keys that this node has no replica of, also capped at half of the window.
 const UNKNOWN_BYTES: u64 = 1 << 20;
 
-/// The writes of unknown size that a connection may have in flight.
+/// The maximum number of writes of unknown size that a connection may have in flight.
 const UNKNOWN_WRITES_MAX: u64 = 8;
 
 impl Frontend<'_> {
-    /// Whether a command may add data, and it isn't its turn yet.
+    /// Whether a command may add data, and must wait for room in the write window.
     pub(super) fn must_await_window(
         &self,
         connection: ConnectionId,
@@ -38,7 +39,7 @@ impl Frontend<'_> {
             && self.window_of(connection).is_some()
     }
 
-    /// Counts the command that was just dispatched.
+    /// Reserves a part of the write window for the command that was just dispatched.
     pub(super) fn charge_window(
         &mut self,
         connection: ConnectionId,

@@ -1,11 +1,12 @@
-//! Under a memory cap, a gateway reserves the large requests that it hasn't dispatched: incomplete commands,
-//! queued transactions, and the input of suspended clients. What doesn't fit stays in the clients' sockets
-//! (`docs/decisions/0060-memory.md`).
+//! Under a memory cap, a gateway reserves memory for large requests that it hasn't dispatched: incomplete
+//! commands, queued transactions, and the input of suspended clients. Input that doesn't fit stays in the
+//! clients' sockets (`docs/decisions/0060-memory.md`).
 //!
-//! Thousands of smaller requests can take as much memory. They have a budget of their own, so that they never
-//! wait behind large ones while they are few. Beyond that budget, a smaller request counts as a large one.
+//! Thousands of small requests can take as much memory as a large request. Small requests have their own
+//! budget, so that they don't wait behind large requests. Once that budget is full, they count as large.
 //!
-//! Incomplete requests may fill the budget, so one connection at a time has the turn to finish its own.
+//! Incomplete requests could fill the budget and deadlock. So one connection at a time gets the *input turn*,
+//! and is read until its request is complete.
 
 use super::{Admission, Class, SHARE_TIMEOUT};
 use crate::connection::{Client, Connections};
@@ -14,16 +15,16 @@ use base::{Duration, Time};
 use env::api::ClientId;
 use env::request::ConnectionId;
 
-/// Blocked clients are read on until the input takes this many times its budget.
+/// The sockets of blocked clients are still read until all input takes this multiple of its budget.
 const BLOCKED_BUDGETS_MAX: u64 = 4;
 
-/// Input of up to this size is never reserved. It takes about as much memory as its connection.
+/// Input of up to this size needs no reservation, since the connection itself takes about as much memory.
 const UNRESERVED_BYTES_MAX: u64 = 1 << 10;
 
-/// A client that sends more slowly than the node reads keeps the next one waiting for this long.
+/// The input turn of a client that sends more slowly than the node reads expires after this time.
 const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The connection that the others wait for while the budget is full.
+/// The one connection that may complete its request while the input budget is full.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InputTurn {
     client: ClientId,
@@ -31,7 +32,7 @@ pub(super) struct InputTurn {
 }
 
 impl Admission {
-    /// Gives a client the turn if the budget is full. It is then read until its request is complete.
+    /// Gives a client the input turn if the budget is full. The client is read until its request is complete.
     pub(super) fn begin_input_turn(&mut self, client: &mut Client, now: Time) {
         if !self.budgets[Class::Input].has_room() {
             client.share.may_finish_input = true;
@@ -39,7 +40,7 @@ impl Admission {
         }
     }
 
-    /// Call when a client's request has left.
+    /// Ends a client's input turn. Call this when the client's request has been dispatched or discarded.
     #[inline]
     pub(super) fn end_input_turn(&mut self, client: &mut Client) {
         if std::mem::take(&mut client.share.may_finish_input) {
@@ -47,19 +48,19 @@ impl Admission {
         }
     }
 
-    /// Gives back a client's reservation for input.
+    /// Releases a client's reservations for input.
     pub(super) fn release_input(&mut self, client: &mut Client) {
         self.budgets[Class::Input].resize(&mut client.share.input, 0);
         self.small_input.resize(&mut client.share.small_input, 0);
         self.end_input_turn(client);
     }
 
-    /// Ends the others' wait for a client that doesn't complete its request.
+    /// Ends the input turn of a client that takes too long to complete its request, so that others can go on.
     pub(super) fn expire_input_turn(&mut self, client: &Client, now: Time) {
         let Some(turn) = self.input_turn.as_mut().filter(|turn| turn.client == client.id) else { return };
         let is_sending = client.arrived >= self.last_flush.0;
         if client.share.is_waiting {
-            // Further requests would only wait too.
+            // The next client's request would wait for admission too, so keep the turn.
             turn.since = now;
         } else if now.since(turn.since) >= if is_sending { SHARE_TIMEOUT } else { SLOW_CLIENT_TIMEOUT } {
             base::mark!("input_turn_expired");
@@ -70,7 +71,7 @@ impl Admission {
 }
 
 impl Connections {
-    /// Lets a client go on whose incomplete request was discarded. The rest of that request takes no memory.
+    /// Resumes a client whose incomplete request was discarded. The rest of that request takes no memory.
     pub(in crate::connection) fn end_wait_for_input(&mut self, connection: ConnectionId) {
         let Some(client) = self.clients[connection.index()].as_deref_mut() else { return };
         let waiting = &mut self.admission.budgets[Class::Input].waiting;
@@ -84,8 +85,8 @@ impl Connections {
 }
 
 impl Frontend<'_> {
-    /// After a client has wasted its turn, refuses the smaller requests that have waited for the request
-    /// timeout. Thousands of them may have stalled too, and each would keep all later ones waiting.
+    /// After an input turn has expired, refuses the small requests that have waited for the whole request
+    /// timeout. Thousands of them may have stalled too, and each would hold up the queue for another turn.
     pub(crate) fn refuse_overdue_input(&mut self) {
         if !std::mem::take(&mut self.connections.admission.has_expired_turn) {
             return;
@@ -108,7 +109,7 @@ impl Frontend<'_> {
         bytes as u64 <= budget.limit && budget.used() / BLOCKED_BUDGETS_MAX < budget.limit
     }
 
-    /// Reserves what a connection holds. Returns whether that is large, and the budget is full.
+    /// Reserves memory for a connection's input. Returns whether the input is large and the budget is full.
     #[inline]
     fn reserve_input(&mut self, connection: ConnectionId) -> bool {
         let Connections { clients, admission, .. } = &mut *self.connections;
@@ -122,8 +123,8 @@ impl Frontend<'_> {
         }
         let bytes = (client.input.len() + client.transaction.bytes()) as u64;
         admission.small_input.resize(&mut client.share.small_input, 0);
-        // A smaller request that has begun to wait keeps its place. Otherwise all would be read in pieces,
-        // and none be completed.
+        // A small request that has overflowed into `Class::Input` stays there. Otherwise all requests would
+        // be read in pieces, and none would be completed.
         let reserved = client.share.input.amount();
         let has_overflowed = reserved > 0 && !self.env.is_large_read(reserved);
         let has_room = admission.small_input.has_room() && !has_overflowed;
@@ -138,7 +139,8 @@ impl Frontend<'_> {
         !admission.budgets[Class::Input].has_room()
     }
 
-    /// Call when a connection's input has grown or was parsed. Stops reading it if the budget is full.
+    /// Stops reading a connection if its input is large and the input budget is full. Call this whenever the
+    /// connection's input has grown or was parsed.
     #[inline]
     pub(in crate::connection) fn limit_input(&mut self, connection: ConnectionId) {
         if !self.reserve_input(connection) {
@@ -146,7 +148,7 @@ impl Frontend<'_> {
         }
         let Connections { clients, admission, now, .. } = &mut *self.connections;
         let Some(client) = clients[connection.index()].as_deref_mut() else { return };
-        // A blocked client has a limit of its own, so that its disconnection is noticed.
+        // A blocked client must still be read, so that its disconnection is noticed. It has its own limit.
         if client.throttled || client.closing || self.state.blocked.is_blocked(client.id) {
             return;
         }

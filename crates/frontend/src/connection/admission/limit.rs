@@ -1,16 +1,16 @@
-//! The load that a node admits, adapted so that admitted commands are answered within a target time.
+//! The limit on a node's load, which adapts so that admitted commands are answered within a target time.
 //!
-//! The mean latency is the mean load divided by the throughput (Little's law). Unlike the latencies of
-//! answered commands, that includes those which are stuck. Under overload it grows with the load, so the
-//! limit is scaled by the ratio of the target to it.
+//! The mean latency is the mean load divided by the throughput (Little's law). Unlike the measured latency of
+//! answered commands, this figure includes commands that are stuck. Under overload the latency grows with the
+//! load, so the limit is multiplied by `target / latency`.
 
 use base::{Duration, Time};
 use env::api::AdmissionLimits;
 
-/// The target is this much more than twice the latency at rest.
+/// The target latency is this delay plus twice the latency at rest.
 const QUEUEING_DELAY: Duration = Duration::from_millis(60);
 const TARGET_MAX: Duration = Duration::from_millis(800);
-/// The range of the interval between two changes.
+/// The range of the interval between two adaptations of the limit.
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
 const INTERVAL_MAX: Duration = Duration::from_secs(1);
 
@@ -19,7 +19,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(1);
 pub(super) struct Limit {
     range: AdmissionLimits,
     value: u64,
-    /// What the network and the disks take without load.
+    /// The latency of the network and the disks without load.
     rest_latency: Duration,
     adapted_at: Time,
     peak_load: u64,
@@ -48,7 +48,7 @@ impl Limit {
         self.answered_cost += cost;
     }
 
-    /// Adapts the limit, if about as much has been answered as was in flight.
+    /// Adapts the limit once the answered cost has reached the peak load, or after `INTERVAL_MAX`.
     pub(super) fn adapt(&mut self, now: Time) {
         let elapsed = now.since(self.adapted_at);
         if elapsed < INTERVAL_MIN || (self.answered_cost < self.peak_load && elapsed < INTERVAL_MAX) {
@@ -64,9 +64,9 @@ impl Limit {
         }
         let target = (QUEUEING_DELAY + self.rest_latency * 2).min(TARGET_MAX);
         let wanted = match peak < self.value / 2 {
-            // The next commands may cost more than the last.
+            // An unused limit shrinks, because the next commands may cost more than the last commands.
             true => idle.max(peak * 2),
-            // The constant lets the gateways of one cluster converge to equal limits.
+            // The additive term lets the gateways of one cluster converge to equal limits.
             false => self.value * target.as_micros() as u64 / latency_us + min / 4,
         };
         self.value = wanted.clamp(self.value / 2, self.value * 2).clamp(min, max);

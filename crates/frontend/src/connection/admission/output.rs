@@ -1,8 +1,9 @@
-//! Under a memory cap, a large reply is reserved from its command's dispatch until its socket has taken it
-//! (`docs/decisions/0060-memory.md`).
+//! Under a memory cap, memory for a large reply is reserved from the command's dispatch until the socket has
+//! taken the reply (`docs/decisions/0060-memory.md`).
 //!
-//! Slow clients and cold values may fill two thirds of the budget, so that the other reads go on. A
-//! connection that already has large replies waits for its own socket before it queues with the others.
+//! Replies for slow clients and replies with cold values may fill only two thirds of the budget, so that
+//! other reads go on. A connection that already has large replies first waits for its own socket to take
+//! them, and only then joins the admission queue.
 
 use super::budget::Reservation;
 use super::{Admission, Class, SHARE_TIMEOUT, Share};
@@ -13,20 +14,21 @@ use command::{Scope, Spec, id};
 use env::REPLY_COPIES;
 use env::request::ConnectionId;
 
-/// A new client counts as slow only for a reply of more than one part in this many of the budget.
+/// A client of unknown pace is treated as slow only for a reply above `1 / NEW_CLIENTS_PART` of the budget.
 const NEW_CLIENTS_PART: u64 = 128;
 
-/// The budget holds the replies of this many long pipelines.
+/// The output budget holds the replies of this many long pipelines.
 const PIPELINES_PER_BUDGET: u64 = 8;
 
 /// A client is slow if a reply waits this long for its socket.
 const SLOW_AFTER: Duration = Duration::from_millis(500);
 
-/// A slow client counts as slow for this long, since an empty socket takes megabytes at once.
+/// A slow client keeps that status for this long. An empty socket takes megabytes at once, so one quickly
+/// sent reply proves nothing.
 const SLOW_FOR: Duration = Duration::from_secs(60);
 
-/// A client whose socket has taken nothing for this long stops nobody. If such clients hold too much, the
-/// node disconnects the largest.
+/// When a client's socket has taken nothing for this long, its output no longer counts against the budget. If
+/// stalled clients hold too much memory, `capped_memory` disconnects the largest.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One connection's part of the budgets for output.
@@ -45,12 +47,12 @@ pub(super) struct Output {
 struct Unsent {
     bytes: u64,
     changed_at: Time,
-    /// Its size when it last grew. That counts to the end, since a buffer is freed only as a whole.
+    /// The output's size when it last grew. It stays reserved, since a buffer is freed only as a whole.
     held_bytes: u64,
     grown_at: Time,
 }
 
-/// How a client has taken its large replies.
+/// How fast a client has been reading its large replies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Pace {
     #[default]
@@ -61,7 +63,7 @@ enum Pace {
 }
 
 impl Output {
-    /// Follows the size of the unsent output, and learns the client's pace from it.
+    /// Records the size of the unsent output, and derives the client's pace from its changes.
     fn observe(&mut self, bytes: u64, now: Time) {
         let Some(unsent) = self.unsent.as_mut() else { return };
         if bytes > unsent.bytes {
@@ -82,34 +84,34 @@ impl Output {
 }
 
 impl Share {
-    /// Whether the connection expects or is taking large replies, and hasn't stalled.
+    /// Whether the connection expects or is reading large replies, and hasn't stalled.
     pub(in crate::connection) fn has_reserved_output(&self) -> bool {
         self.output.all.amount() > 0
     }
 }
 
 impl Client {
-    /// The size of the replies that can leave before its next command. Those behind a command that is being
-    /// repeated can't, and must not keep that command waiting.
+    /// The size of the replies that can be sent before the client's next command runs. Replies that are
+    /// queued behind a repeated command don't count, or that command would wait for them for ever.
     #[inline]
     fn sendable_bytes(&self) -> u64 {
         (if self.reroute.has_backlog() { self.output_bytes() } else { self.unsent_bytes() }) as u64
     }
 
-    /// The size of the sendable replies and of those that are expected.
+    /// The size of the sendable replies plus the expected size of the pending replies.
     #[inline]
     fn earlier_reply_bytes(&self) -> u64 {
         self.sendable_bytes() + self.share.replies.pending_bytes()
     }
 
-    /// The class of its replies, with a further one that may be cold. Replies leave in order, so resident
-    /// values behind a cold one wait for the disk too.
+    /// The class of the client's replies, including a further reply that `is_cold` describes. Replies leave
+    /// in order, so resident values behind a cold value wait for the disk too.
     fn output_class(&self, is_cold: bool) -> Class {
         let is_cold = is_cold || self.share.replies.pending.as_ref().is_some_and(|it| it.is_cold);
         if is_cold || self.share.output.pace != Pace::Fast { Class::SlowOutput } else { Class::Output }
     }
 
-    /// Whether this connection was stopped for its own output, and must still wait.
+    /// Whether reading was stopped until this connection's own output shrinks, and the wait isn't over.
     #[inline]
     pub(in crate::connection) fn awaits_output(&mut self) -> bool {
         let bytes = self.earlier_reply_bytes();
@@ -119,26 +121,26 @@ impl Client {
 }
 
 impl Admission {
-    /// The most that one connection may hold. One slow client therefore stops nobody.
+    /// The most that one connection may reserve: half of the budget, so one slow client can't block the rest.
     #[inline]
     fn client_bytes_max(&self) -> u64 {
         self.budgets[Class::Output].limit / 2
     }
 
-    /// A connection's further reads wait while its replies exceed this. The replies of one pipeline share a
-    /// buffer, and a long one would be copied each time that it doubles.
+    /// A connection's further reads wait while its replies exceed this size. The replies of one pipeline
+    /// share a buffer, and a large buffer would be copied each time it doubles.
     #[inline]
     fn pipelined_bytes_max(&self) -> u64 {
         self.budgets[Class::Output].limit / PIPELINES_PER_BUDGET
     }
 
-    /// The guess for a reply until its connection has had others. It is small, so that a new connection's
-    /// first read never waits, unless the same command has just returned much to another client.
+    /// The guessed size of a connection's first reply. The guess is small, so that a new connection's first
+    /// read doesn't wait, unless the same command has just returned a large reply to any client.
     fn first_guess_bytes(&self, spec: &Spec) -> u64 {
         self.last_large_replies.get(spec.name).copied().unwrap_or(self.small_reply_bytes / 2)
     }
 
-    /// Learns the size of a command's replies, if no key tells it.
+    /// Remembers the size of a large reply to a command whose replies can't be estimated from its keys.
     #[inline]
     pub(in crate::connection) fn record_reply(&mut self, spec: &'static Spec, bytes: usize) {
         if spec.scope == Scope::Keys || spec.id == id::EXEC {
@@ -150,8 +152,8 @@ impl Admission {
         };
     }
 
-    /// Whether fast clients have room. Slow clients exceed their part when fast ones turn slow. That excess
-    /// counts half, so that it stops the others only if it keeps growing.
+    /// Whether the output budget has room for fast clients. `Class::SlowOutput` exceeds its limit when fast
+    /// clients turn slow. The excess counts half, so that it blocks fast clients only if it keeps growing.
     #[inline]
     pub(super) fn has_room_for_output(&self) -> bool {
         let (all, slow) = (&self.budgets[Class::Output], &self.budgets[Class::SlowOutput]);
@@ -163,7 +165,7 @@ impl Admission {
         self.has_room(client.output_class(false)) && client.sendable_bytes() <= self.client_bytes_max()
     }
 
-    /// Updates a client's reservations for output, if they or its replies are large.
+    /// Updates a client's reservations for output, if the client has a reservation or large replies.
     #[inline]
     pub(super) fn reserve_output(&mut self, client: &mut Client, now: Time) {
         let is_large =
@@ -174,7 +176,7 @@ impl Admission {
         }
     }
 
-    /// Returns whether the client has anything left that must be counted again.
+    /// Recomputes a client's reservations for output. Returns whether the client must be counted again later.
     fn resize_output(&mut self, client: &mut Client, now: Time) -> bool {
         let (bytes, output) = (client.sendable_bytes(), &mut client.share.output);
         if bytes > self.small_reply_bytes {
@@ -182,7 +184,7 @@ impl Admission {
         }
         output.observe(bytes, now);
         let moving = output.unsent.filter(|unsent| now.since(unsent.changed_at) < STALL_TIMEOUT);
-        // A late reply waits for something else than memory, such as a lock.
+        // An overdue reply reserves nothing. It waits for something other than memory, such as a lock.
         let timely = client.share.replies.pending.as_ref().filter(|it| now.since(it.since) < SHARE_TIMEOUT);
         let reserved = moving.map_or(0, |unsent| unsent.held_bytes.min(self.client_bytes_max()))
             + timely.filter(|it| it.bytes > self.small_reply_bytes).map_or(0, |it| it.bytes * REPLY_COPIES);
@@ -193,8 +195,9 @@ impl Admission {
         reserved > 0 || output.unsent.is_some()
     }
 
-    /// Gives back a client's reservations for output, and forgets its pending replies. A wait for those
-    /// replies ends too, or it would count as progress, and renew the timeout of a command at each attempt.
+    /// Releases a client's reservations for output, and forgets its expected replies. Any wait for those
+    /// replies is cancelled too. Otherwise the end of the wait would restart a command's timeout at each
+    /// attempt.
     pub(super) fn release_output(&mut self, client: &mut Client) {
         (client.share.replies.pending, client.share.output.awaited_bytes) = (None, None);
         self.budgets[Class::Output].resize(&mut client.share.output.all, 0);
@@ -203,7 +206,7 @@ impl Admission {
 }
 
 impl Connections {
-    /// Gives back the memory of the replies that their sockets have taken.
+    /// Releases the reservations of the replies that the sockets have taken.
     pub(in crate::connection) fn count_output(&mut self) {
         let Connections { clients, by_id, admission, now, .. } = self;
         let mut holders = std::mem::take(&mut admission.output_holders);
@@ -227,7 +230,7 @@ impl Frontend<'_> {
             || self.admit_contended_reply(connection, args).unwrap_or(true)
     }
 
-    /// Returns `None` for a command whose reply is small.
+    /// Decides whether there is room for a command's reply. Returns `None` if the reply needs no reservation.
     fn admit_contended_reply(&mut self, connection: ConnectionId, args: &[&[u8]]) -> Option<bool> {
         let (client, spec) = self.connections.at(connection).zip(command::resolve(args).ok())?;
         let size = match client.transaction.in_multi() {
@@ -249,7 +252,7 @@ impl Frontend<'_> {
             self.stop_reading(connection);
             return Some(false);
         }
-        // Only its execution tells how much of a large value a range returns.
+        // The size of a range's reply is known only after execution, so a range always waits for room.
         if !is_open && (bytes > bytes_max || size.range_keys > 0) {
             base::mark!("large_read_waits_for_admission");
             return Some(self.await_admission(connection, class));
@@ -257,7 +260,7 @@ impl Frontend<'_> {
         Some(true)
     }
 
-    /// Reserves the reply of the command that was just dispatched.
+    /// Reserves memory for the reply of the command that was just dispatched.
     #[inline]
     pub(super) fn reserve_reply(&mut self, connection: ConnectionId, args: &[&[u8]], is_pending: bool) {
         let Some(client) = self.connections.get(connection) else { return };
@@ -276,8 +279,8 @@ impl Frontend<'_> {
         admission.reserve_output(client, *now);
     }
 
-    /// Like `admit`, for a command that is dispatched again. It waits only for the memory of its reply, and
-    /// for what an available database needs.
+    /// Whether a command may be dispatched again now. A repeated command waits only for the memory of its
+    /// reply, and for the classes of available databases.
     pub(in crate::connection) fn admit_repeated(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
         if let Some(client) = self.connections.get(connection)
             && client.share.output.awaited_bytes.take().is_some()
@@ -290,11 +293,11 @@ impl Frontend<'_> {
         !self.connections.admission.is_capped() || self.admit_reply(connection, args)
     }
 
-    /// Like `reserve_reply`, for a command that has been dispatched again.
+    /// Reserves memory for the reply of a command that has been dispatched again.
     pub(in crate::connection) fn reserve_repeated(&mut self, connection: ConnectionId, args: &[&[u8]]) {
         let is_capped = self.connections.admission.is_capped();
         let Some(client) = self.connections.get(connection).filter(|_| is_capped) else { return };
-        // What is queued belongs to a later MULTI.
+        // The estimate for queued commands belongs to a later MULTI, and must survive this command.
         let queued = std::mem::take(&mut client.share.replies.queued);
         let is_pending = client.reply_state == ReplyState::Pending && !super::blocks(client.current, args);
         self.reserve_reply(connection, args, is_pending);

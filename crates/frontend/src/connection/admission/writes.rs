@@ -1,5 +1,5 @@
 //! Under a memory cap, a gateway's large writes reserve their memory until they are answered
-//! (`docs/decisions/0060-memory.md`). The cost of admission bounds the smaller ones.
+//! (`docs/decisions/0060-memory.md`). Small writes are bounded by the load limit.
 
 use super::{COST_MAX, Class};
 use crate::connection::Connections;
@@ -8,10 +8,10 @@ use command::{Scope, Spec, id};
 use env::WRITE_COPIES;
 use env::request::ConnectionId;
 
-/// A write is large if it, or its transaction, has more bytes.
+/// A write or a transaction counts as large above this size.
 const SMALL_BYTES_MAX: usize = (COST_MAX as usize) << 10;
 
-/// The size of a command of `bytes`, if it is a large write. That of an EXEC is `transaction_bytes`.
+/// The size of a large write, or `None` for any other command. EXEC has the size `transaction_bytes`.
 #[inline]
 fn large_write_bytes(spec: &Spec, bytes: usize, transaction_bytes: usize) -> Option<u64> {
     let bytes = if spec.id == id::EXEC { transaction_bytes } else { bytes };
@@ -24,7 +24,8 @@ impl Frontend<'_> {
     #[inline]
     pub(super) fn must_await_writes(&self, connection: ConnectionId, args: &[&[u8]], bytes: usize) -> bool {
         let admission = &self.connections.admission;
-        // A transaction that has waited for its reply's memory would starve if it needed both at once.
+        // A transaction that is resumed from an output queue was already admitted as a write. If it had to
+        // win both budgets at the same moment, it could starve.
         if admission.is_open_to(Class::Writes, connection)
             || matches!(admission.admitted, Some((it, Class::Output | Class::SlowOutput)) if it == connection)
         {

@@ -1,4 +1,4 @@
-//! What the features may read of a connection, and the changes that they may make.
+//! The accessors through which the features read and change a connection.
 
 use super::{Client, ReplyMode, ReplyState};
 use crate::swap::selection::Selection;
@@ -9,7 +9,7 @@ use env::api::ClientId;
 use resp::Protocol;
 use std::sync::Arc;
 
-/// Defines methods that return the fields of the same names, or with `&` references to them.
+/// Defines a getter for each named field. The getter of a field marked `&` returns a reference.
 macro_rules! getters {
     ($($name:ident: $type:ty),+; $(&$borrowed:ident: $target:ty),+) => {
         $(pub(crate) fn $name(&self) -> $type { self.$name })+
@@ -42,7 +42,7 @@ impl Client {
         self.selection.index()
     }
 
-    /// The size of its input and output buffers.
+    /// The size of the client's input and output buffers.
     pub(crate) fn buffer_bytes(&self) -> usize {
         self.input.capacity() + self.output_bytes()
     }
@@ -67,7 +67,7 @@ impl Client {
         self.authenticated = authenticated;
     }
 
-    /// RESET, except for the user.
+    /// Resets the connection as RESET does, except for its user.
     pub(crate) fn reset(&mut self) {
         (self.protocol, self.reply_mode) = (Protocol::Resp2, ReplyMode::On);
         (self.selection, self.name) = (Selection::new(DatabaseIndex(0)), Vec::new());

@@ -1,16 +1,19 @@
 //! A connection's state for reads at followers.
 //!
-//! Invariant: a stale read sees what every earlier reply of its connection has shown. So after any reply that
-//! the local replicas haven't given, it needs a grant that was requested since.
+//! Invariant: a stale read sees everything that earlier replies on its connection have shown. So after any
+//! reply that didn't come from the local replicas, a stale read needs a grant that was requested after that
+//! reply.
 
 use super::Client;
 use base::GroupId;
 
-/// The first request whose grant a connection may use. `None` until such a reply has been given.
+/// The number of the oldest grant request that a connection's stale reads may use. `None` while the
+/// connection waits for a reply that doesn't come from the local replicas.
 pub(crate) type GrantMin = Option<u64>;
 
 impl Client {
-    /// Its `GrantMin`, given the number of its node's next request.
+    /// The connection's `GrantMin`. Once no command is pending, an unset value becomes `next_request`, the
+    /// number of the node's next grant request.
     #[inline]
     pub(crate) fn grant_min(&mut self, next_request: u64) -> GrantMin {
         if self.pending() == 0 {
@@ -19,19 +22,19 @@ impl Client {
         self.grant_min
     }
 
-    /// Records that the last command is a local one after all. `before` is the value from before it.
+    /// Restores the `GrantMin` from `before` the last command, because a local replica serves that command.
     #[inline]
     pub(crate) fn keep_grant_min(&mut self, before: GrantMin) {
         self.grant_min = before;
     }
 
-    /// Whether it has commands pending at a group, and all are reads at the local follower.
+    /// Whether the connection has commands pending at `group`, and all are reads at the local follower.
     #[inline]
     pub(crate) fn reads_at_follower(&self, group: GroupId) -> bool {
         self.pending_by_group.iter().any(|it| it.group == group && it.count > 0 && it.are_at_follower)
     }
 
-    /// Records whether they are.
+    /// Records whether all of the connection's pending commands at `group` are reads at the local follower.
     #[inline]
     pub(crate) fn set_reads_at_follower(&mut self, group: GroupId, value: bool) {
         if let Some(pending) = self.pending_by_group.iter_mut().find(|it| it.group == group) {

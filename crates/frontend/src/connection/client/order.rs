@@ -1,13 +1,13 @@
-//! The state that keeps a connection's commands in order. `dispatch::order` decides by it.
+//! The state that keeps a connection's commands in order. `dispatch::order` makes the decisions.
 //!
-//! Invariant: no command overtakes a pending one of its connection. Whatever leaves a command pending
-//! ensures that in one of two ways:
+//! Invariant: no command overtakes a pending command of its connection. Code that leaves a command pending
+//! must do one of two things:
 //!
-//! - It suspends the connection, and nothing more is parsed until all pending commands are answered.
-//! - It names the `Batch` that orders the pending commands. The next data command joins that batch, or waits
-//!   until they are answered, and is rejected if one has failed.
+//! - Suspend the connection. Nothing more is parsed until all pending commands are answered.
+//! - Name the `Batch` that orders the pending commands. The next data command joins that batch, or waits
+//!   until the batch is answered. The command is rejected if an earlier command has failed.
 //!
-//! With `pipeline-order shard`, commands on one shard need neither: only that shard orders them.
+//! With `pipeline-order shard`, single-shard commands need neither, because only their shard orders them.
 //! `has_more`, `prefers_pipeline`, `collects_reads` and `is_input_spread` choose among batches, and affect
 //! only speed.
 
@@ -17,7 +17,7 @@ use base::GroupId;
 /// The batch in which a connection's commands are in flight together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Batch {
-    /// One transaction, or a single command.
+    /// One pipeline transaction, or a single command.
     Pipeline,
     /// Reads on one shard.
     Reads(GroupId),
@@ -25,7 +25,7 @@ pub(crate) enum Batch {
     Held,
     /// Searches that share a cut.
     Searches,
-    /// Commands on a group that has no other member, and so takes them in order.
+    /// Commands on a group with no other member, whose log therefore takes them in the order of dispatch.
     Log(GroupId),
 }
 
@@ -36,25 +36,25 @@ impl Client {
         self.suspended
     }
 
-    /// Suspends parsing until the pending commands are answered. If there are none, the caller must later
-    /// call `Connections::resume`.
+    /// Suspends parsing until the pending commands are answered. If no command is pending, the caller must
+    /// later call `Connections::resume`.
     #[inline]
     pub(crate) fn suspend(&mut self) {
         self.suspended = true;
     }
 
-    /// Like `suspend`, for a wait that counts against the timeout of the command being parsed.
+    /// Suspends parsing for a wait that counts against the timeout of the command being parsed.
     pub(crate) fn hold(&mut self) {
         (self.suspended, self.held_since) = (true, Some(self.arrived));
     }
 
-    /// Leaves parsing suspended exactly if a command is pending: the last may have been answered at once.
+    /// Leaves parsing suspended only if a command is pending. The last command may be answered already.
     #[inline]
     pub(crate) fn suspend_while_pending(&mut self) {
         self.suspended = self.pending() > 0;
     }
 
-    /// Suspends parsing for a command that no other may join, whatever batch was chosen for it.
+    /// Suspends parsing, and clears the chosen batch, for a command that no other command may join.
     #[inline]
     pub(crate) fn suspend_without_batch(&mut self) {
         (self.suspended, self.batch) = (true, None);
@@ -79,7 +79,7 @@ impl Client {
         self.batch = Some(batch);
     }
 
-    /// Lets parsing continue, because `batch` orders the current command and those that will join it.
+    /// Lets parsing continue, because `batch` orders the current command and the commands that follow.
     #[inline]
     pub(crate) fn continue_in_batch(&mut self, batch: Batch) {
         (self.suspended, self.batch) = (false, Some(batch));
@@ -98,7 +98,7 @@ impl Client {
         }
     }
 
-    /// Whether more input follows the command being dispatched, so that it may open a pipeline.
+    /// Whether more input follows the command being dispatched. Only then is it worth opening a pipeline.
     #[inline]
     pub(crate) fn has_more(&self) -> bool {
         self.has_more
@@ -110,43 +110,44 @@ impl Client {
         (self.reply_state, self.has_more) = (ReplyState::Unanswered, has_more);
     }
 
-    /// Keeps a command that the current one dispatches (DEBUG JOURNEY) from opening a pipeline.
+    /// Prevents a nested command, such as the command that DEBUG JOURNEY traces, from opening a pipeline.
     #[inline]
     pub(crate) fn isolate_nested_command(&mut self) {
         self.has_more = false;
     }
 
-    /// Whether a write or a read should open a pipeline, even where another batch could take it.
+    /// Whether a write or a read should open a pipeline, even where another batch could take the command.
     #[inline]
     pub(crate) fn prefers_pipeline(&self, is_write: bool) -> bool {
         if is_write { self.prefers_pipeline } else { self.collects_reads }
     }
 
-    /// Records a message behind pending commands. Only a pipeline orders it behind reads without a wait.
+    /// Records that a PUBLISH follows pending commands. If those are reads, the next reads open a pipeline,
+    /// since only a pipeline can order a message behind reads without waiting.
     #[inline]
     pub(crate) fn record_waiting_message(&mut self) {
         self.collects_reads |= matches!(self.batch, Some(Batch::Reads(_) | Batch::Held));
     }
 
-    /// Whether its next reads should form one cross-shard read.
+    /// Whether the connection's next reads should form one cross-shard read.
     #[inline]
     pub(crate) fn is_input_spread(&self) -> bool {
         self.is_input_spread
     }
 
-    /// Records that its next reads should form one cross-shard read.
+    /// Records that the connection's next reads should form one cross-shard read.
     #[inline]
     pub(crate) fn record_spread_input(&mut self) {
         self.is_input_spread = true;
     }
 
-    /// Records that a command had to wait behind `Batch::Log`, where a pipeline would have taken it.
+    /// Records that a command had to wait, although a pipeline could have taken it at once.
     #[inline]
     pub(crate) fn prefer_pipeline(&mut self) {
         self.prefers_pipeline = true;
     }
 
-    /// Records a submitted pipeline. `is_plain`: `Batch::Log` could have taken all its commands.
+    /// Records a submitted pipeline. `is_plain` says that `Batch::Log` could have taken all its commands.
     #[inline]
     pub(crate) fn record_pipeline(&mut self, is_plain: bool) {
         (self.prefers_pipeline, self.collects_reads, self.is_input_spread) = (!is_plain, false, false);

@@ -5,8 +5,9 @@
 //! (`handle_wakeup`) starts another attempt, which has its own request id and is executed at most once. This
 //! goes on until an attempt returns data (`handle_attempt_result`) or the command times out.
 //!
-//! If other clients of this node wait for the same key, a new pop most likely has to queue behind them. It
-//! then begins with a *probe*: a query that asks the leader just that, and needs no log entry.
+//! If other clients of this node wait for the same key, a new pop most likely has to queue behind them. Such
+//! a pop begins with a *probe*: a query that asks the leader whether the pop must queue, and needs no log
+//! entry.
 //!
 //! A client can't read back an element that an attempt has popped. So an attempt in flight is awaited until
 //! its outcome is known, even past the command's timeout, and an attempt that wasn't executed because of
@@ -45,7 +46,7 @@ mod waiting;
 pub(crate) struct BlockedClients {
     commands: BTreeMap<u64, BlockedCommand>,
     by_client: BTreeMap<ClientId, u64>,
-    /// Keyed by ids from the same counter as `commands`, so the two never share an id.
+    /// The popped elements that are being put back. Their ids come from the same counter as in `commands`.
     requeues: BTreeMap<u64, Requeue>,
     /// The commands that timed out most recently, for wake-ups that were already in flight.
     timed_out: VecDeque<(u64, BlockedCommand)>,
@@ -63,7 +64,7 @@ struct BlockedCommand {
     ticket: ReplyTicket,
     /// The distinct groups of the awaited keys.
     groups: Vec<GroupId>,
-    /// Whether it is registered with those groups.
+    /// Whether the command is registered in the wait queues of the leaders of `groups`.
     registered: bool,
     /// The keys span several shards, so every attempt is an optimistic transaction.
     cross_shard: bool,
@@ -85,7 +86,7 @@ struct BlockedCommand {
     attempt_database: DatabaseId,
     /// The optimistic transaction of the last attempt, if the command is cross-shard.
     attempt_id: Option<u64>,
-    /// The keys that had an expiry just before the last attempt.
+    /// The keys that had an expiry just before the last attempt, with those expiry times.
     expiries: Vec<(Bytes, UnixMillis)>,
     /// The client got `UNKNOWN` and has moved on; only the attempt's outcome is still awaited.
     abandoned: bool,
@@ -95,7 +96,7 @@ struct BlockedCommand {
     woken: bool,
     /// At least one attempt has returned nil.
     waited: bool,
-    /// The last one did so only because other consumers came first.
+    /// The last attempt returned nil only because other consumers were ahead in the queue.
     has_yielded: bool,
     /// The reply that ends the command once the attempt in flight is over. Empty if the client has
     /// disconnected.
@@ -103,8 +104,8 @@ struct BlockedCommand {
 }
 
 impl BlockedCommand {
-    /// True if no client will read the reply. A client that has closed its input counts as gone once it or
-    /// the command has waited.
+    /// True if no client will read the reply. A client that has closed its input counts as gone if it waited
+    /// for a reply before closing, or once an attempt has returned nil.
     fn client_is_gone(&self, clients: &mut Connections) -> bool {
         self.abandoned
             || clients.of(self.ticket).is_none_or(|client| {
@@ -112,8 +113,8 @@ impl BlockedCommand {
             })
     }
 
-    /// True if popped elements exist only in the reply. A move keeps them in a list, and XREADGROUP as
-    /// pending entries.
+    /// True if popped elements exist only in the reply. BLMOVE keeps them in a list, and XREADGROUP keeps
+    /// them as pending entries.
     fn pops(&self) -> bool {
         matches!(self.spec.id, id::BLPOP | id::BRPOP | id::BLMPOP | id::BZPOPMIN | id::BZPOPMAX | id::BZMPOP)
     }
@@ -122,8 +123,8 @@ impl BlockedCommand {
     fn timeout_reply(&self) -> Bytes {
         Bytes::from_static(match self.protocol {
             Protocol::Resp3 => b"_\r\n",
-            // Also for BLMOVE and BRPOPLPUSH, although they reply with a null bulk string inside a
-            // transaction.
+            // BLMOVE and BRPOPLPUSH time out with this reply too. Only inside MULTI do they return a null
+            // string.
             Protocol::Resp2 => NIL_REPLY,
         })
     }
@@ -149,8 +150,8 @@ impl BlockedClients {
             .is_some_and(|command| command.attempt_since.is_some())
     }
 
-    /// The number of keys with blocked clients, and of those among them with a client that also wakes when
-    /// the key is deleted.
+    /// The number of keys with blocked clients, and the number of keys whose deletion would also wake a
+    /// client.
     pub(crate) fn keys(&self) -> [u64; 2] {
         self.waiting.key_counts()
     }
@@ -197,8 +198,8 @@ impl Frontend<'_> {
         keys.iter().map(|key| self.raft.view().group_of(invocation.database, key)).collect()
     }
 
-    /// Starts a command that may block on keys of these groups. Returns false if its arguments make it
-    /// non-blocking. `cross_shard`: it must see keys of several shards at once.
+    /// Starts a command that may block on keys of these groups. Returns false if its arguments make the
+    /// command non-blocking. `cross_shard` says that the command must see keys of several shards at once.
     pub(crate) fn block(
         &mut self,
         connection: ConnectionId,
@@ -265,7 +266,8 @@ impl Frontend<'_> {
         true
     }
 
-    /// Whether this node knows of a client that is blocked on a key: its own, or any if it leads the shard.
+    /// Whether this node knows of a client that is blocked on a key. A node knows its own clients, and a
+    /// shard's leader knows all clients that wait for the shard's keys.
     pub(crate) fn is_awaited(&self, database: DatabaseId, key: &[u8]) -> bool {
         let replica = self.raft.replica(self.raft.view().group_of(database, key));
         self.state.blocked.waiting.has_key(database, key)
@@ -293,7 +295,7 @@ impl Frontend<'_> {
         self.read(group, waiter, &Op::Wakeup { token, invocation });
     }
 
-    /// For the slow log only the successful attempt counts: the waiting was intended.
+    /// Adds a command to the slow log if its successful attempt was slow. Time spent blocked doesn't count.
     fn record_slow_attempt(&mut self, id: u64, since: Time) {
         if !self.is_slow(self.env.now().since(since)) {
             return;
@@ -326,7 +328,7 @@ impl Frontend<'_> {
         // The time that a probe has taken counts towards the request timeout.
         let since = command.attempt_since.take().unwrap_or(self.env.now());
         if self.connections.is_closing() && command.spec.is_write() {
-            // The process may exit before the reply is sent.
+            // Start no pop while the node is closing: the process may exit before the reply is sent.
             return;
         }
         if is_held {
@@ -378,8 +380,8 @@ impl Frontend<'_> {
         if pops { self.write_recoverably(group, waiter, &op) } else { self.write(group, waiter, &op) }
     }
 
-    /// Writes so that the outcome can always be recovered: through the forwarding session, unless this
-    /// replica is the shard's only member and so can't lose its log to another leader.
+    /// Submits a write whose outcome can always be recovered, by sending it through the forwarding session. A
+    /// shard's only member writes directly, since no other leader can overwrite its log.
     fn write_recoverably(&mut self, group: GroupId, waiter: Waiter, op: &Op<'_>) {
         let replica = self.raft.replica(group);
         if replica.is_some_and(|replica| replica.is_serving() && replica.raft().progress().count() == 1) {
@@ -439,8 +441,8 @@ impl Frontend<'_> {
         }
     }
 
-    /// Defers the command to the next tick, since the contention may persist. It then registers again, or
-    /// repeats its first attempt.
+    /// Defers a command to the next tick, since the contention may persist. The tick registers the command
+    /// again, or repeats its first attempt.
     fn retry_attempt_later(&mut self, id: u64) {
         base::mark!("blocking_attempt_retried");
         let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
@@ -455,7 +457,7 @@ impl Frontend<'_> {
         {
             return self.finish_blocked(id, &RequestError::NoLeader.to_resp());
         }
-        // Lets the leader that sent the wake-up move on to its next waiter.
+        // Deregistering lets the leader that sent the wake-up move on to its next waiter.
         self.deregister_blocked(id);
     }
 
@@ -553,8 +555,8 @@ impl Frontend<'_> {
         self.release_blocked_client(client, Bytes::new());
     }
 
-    /// Unblocks a client with `reply`, or with its timeout reply if that is `None`. Returns whether it was
-    /// blocked.
+    /// Unblocks a client with `reply`, or with its command's timeout reply if `reply` is `None`. Returns
+    /// whether the client was blocked.
     pub(crate) fn unblock_client(&mut self, client: ClientId, reply: Option<Bytes>) -> bool {
         let Some(id) = self.state.blocked.by_client.get(&client) else {
             return self.cancel_sync_wait(client, reply.as_ref()) || self.end_replica_wait(client, reply);

@@ -1,5 +1,5 @@
 //! Commands that change the catalog. A client gets its reply once this node and its responsive peers have
-//! applied the change, so that its next command sees it.
+//! applied the change, so that the client's next command sees the change.
 
 use crate::catalog_size::{CatalogSize, NO_ROOM};
 use crate::frontend::Frontend;
@@ -16,7 +16,7 @@ use env::request::{ConnectionId, ReplyTicket, Waiter};
 use shard::errors::RequestError;
 use shard::op::Op;
 
-/// The error of a flush whose second step, the change of the catalog, has failed.
+/// The error of a flush that has deleted the keys, but has failed to drop their indexes from the catalog.
 const INDEXES_UNCONFIRMED: &[u8] =
     b"-UNKNOWN the keys were deleted, but the catalog didn't confirm that the search indexes are dropped; check FT._LIST before you create an index\r\n";
 
@@ -27,21 +27,22 @@ pub(crate) struct CatalogChanges {
     requests: Vec<(ReplyTicket, &'static Spec, Vec<Bytes>)>,
     /// Replies other than OK, to be sent when their change commits.
     replies: Vec<(ReplyTicket, Bytes)>,
-    /// The commands that have deleted keys, and now drop their indexes, each with its error if that fails.
+    /// The commands that have deleted keys and now drop indexes, each with the error to send on failure.
     deletions: Vec<(ReplyTicket, &'static [u8])>,
-    /// Those whose search index another command has changed first, at this index of the catalog.
+    /// The index commands that lost a race with another change of the same search index. Each is retried once
+    /// this node has applied the catalog up to the given log index.
     overtaken: Vec<(ReplyTicket, Index)>,
     committed: Vec<CommittedChange>,
     drop_waiters: Vec<DropWaiter>,
     size: CatalogSize,
 }
 
-/// A committed catalog change. Its client is answered once this node, and then the others, have applied it,
-/// so that the client's next command sees it.
+/// A committed catalog change. Its client is answered once this node, and then the other nodes, have applied
+/// the change.
 #[derive(Debug)]
 struct CommittedChange {
     as_of: Index,
-    /// When it is answered even though this node hasn't applied it.
+    /// When to stop waiting for this node to apply the change.
     deadline: Time,
     ticket: ReplyTicket,
     reply: Bytes,
@@ -117,14 +118,14 @@ impl Frontend<'_> {
         self.write(GroupId::META, Waiter::Catalog(ticket), &Op::Catalog(&encoded));
     }
 
-    /// Drops indexes for a command that has deleted their keys, and then sends `reply`, or else OK.
+    /// Drops indexes for a command that has deleted their keys, and then sends `reply` (by default OK).
     pub(crate) fn drop_after_deletion(
         &mut self,
         ticket: ReplyTicket,
         change: IndexChange,
         reply: Option<Bytes>,
     ) {
-        // The deletion, or a script around it, may have used up the request's timeout.
+        // The deletion, or the script that contained it, may have used up the request's timeout.
         let since = self.env.final_step_start(ticket.since());
         let ticket = ReplyTicket::new(ticket.connection(), ticket.client(), ticket.sequence(), since);
         let is_flush = matches!(change, IndexChange::Clear(_));
@@ -150,7 +151,7 @@ impl Frontend<'_> {
         let reply = match outcome {
             Ok(Ok((CatalogOutcome::Rejected(reason), as_of))) => Bytes::from(match reason {
                 Rejection::IndexExists => format!("-{}\r\n", reason.text()),
-                // To a drop, libraries expect Redis's error, although the index may well exist.
+                // For a drop, libraries expect Redis's error, although the index may exist.
                 Rejection::IndexChanged
                     if request.is_some_and(|(_, spec, _)| spec.id == id::FT_DROPINDEX) =>
                 {
@@ -235,8 +236,8 @@ impl Frontend<'_> {
             .extract_if(.., |change| change.as_of <= known || now >= change.deadline)
             .collect();
         for CommittedChange { as_of, ticket, reply, .. } in ready {
-            // SCRIPT LOAD needn't wait for the other nodes: one that meets an unknown script syncs its
-            // catalog. For other changes a node can't tell that it is behind.
+            // SCRIPT LOAD needn't wait for the other nodes, because a node that meets an unknown script syncs
+            // its catalog. For other changes, a node can't tell that it is behind.
             let request = self.state.catalog_changes.requests.iter().find(|(request, ..)| *request == ticket);
             if request.is_some_and(|(_, spec, _)| spec.id == id::SCRIPT_LOAD) {
                 self.reply_to_catalog_change(ticket, &reply);
@@ -246,7 +247,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Derives an overtaken change from the newer definition, once this node has that.
+    /// Retries an index command that lost a race, once this node has the newer definition of the index.
     #[cold]
     fn retry_index_change(&mut self, ticket: ReplyTicket, as_of: Index) {
         let request = self.state.catalog_changes.requests.iter().find(|(request, ..)| *request == ticket);

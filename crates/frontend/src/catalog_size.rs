@@ -7,13 +7,13 @@ use catalog::command::CatalogCommand;
 use catalog::jobs::JobChange;
 use catalog::state::indexes::IndexChange;
 
-/// A smaller change is never refused, so that a password can be changed or a user be disabled on a full node.
+/// A change of up to this size is never refused, so that a full node can still change a password or a user.
 const SMALL_BYTES_MAX: usize = 1 << 10;
 
-/// A measurement encodes the whole catalog, so it is repeated only after changes of this size.
+/// Measuring the size encodes the whole catalog, so it is repeated only after this many bytes of changes.
 const UNMEASURED_BYTES_MAX: usize = 256 << 10;
 
-/// The error of a change that has no room.
+/// The error for a change that would make the catalog too large.
 pub(crate) const NO_ROOM: &[u8] = b"-OOM nothing was changed: the cluster's users, libraries, jobs and definitions of \
     indexes would exceed what a node's memory cap allows. Delete some, for example with JOB DELETE, or raise the cap\r\n";
 
@@ -22,7 +22,7 @@ pub(crate) const NO_ROOM: &[u8] = b"-OOM nothing was changed: the cluster's user
 pub(crate) struct CatalogSize {
     /// The size at the last measurement, if there was one.
     measured_bytes: Option<usize>,
-    /// The size of the changes that this node has proposed since.
+    /// The size of the changes that this node has proposed since the last measurement.
     added_bytes: usize,
 }
 
@@ -36,7 +36,7 @@ impl CatalogSize {
         bytes_max: usize,
     ) -> bool {
         match change {
-            // A job keeps a copy of a loaded library, which its change doesn't contain.
+            // A job copies a loaded library into the catalog, which the change's own size doesn't show.
             CatalogCommand::Job(JobChange::Start { .. } | JobChange::LoadAndStart { .. }) => {
                 self.measured_bytes = None
             }

@@ -1,11 +1,12 @@
-//! The catalog read barrier.
+//! The catalog read barrier: this node asks the meta group's leader for the catalog's log index, and waits
+//! until it has applied that index. A command passes the barrier in two cases:
+//! - The command names a script, function, search index or database that this node doesn't know. The name may
+//!   just have been created through another node.
+//! - The command depends on the current catalog, and no shard would notice a stale catalog. An example is
+//!   SELECT by name after a swap.
 //!
-//! A script, function, index or database that this node doesn't know may just have been created through
-//! another node. Before a client is told that it doesn't exist, this node reads the catalog's index from the
-//! meta group's leader, and waits until it has applied that index. So it does before it maps a database's
-//! number or name for a command that no shard would reject after a swap.
-//!
-//! Without that leader, any shard confirms a name: no database is swapped or dropped before all have a fence.
+//! If the meta group has no majority, any shard can confirm a database's name instead. No database is swapped
+//! or dropped before every shard has logged a fence.
 
 use crate::frontend::Frontend;
 use crate::scripts::map_reduce::is_map_reduce;
@@ -31,7 +32,7 @@ const CATALOG_LAGS: &str =
 pub(crate) const INDEX_UNCONFIRMED: &str =
     "TRYAGAIN not executed: this node can't confirm that its list of indexes is current; use another node";
 
-/// The keys that are tried in search of one whose shard has a majority.
+/// The number of keys that `probe_mapping` tries, to find a key whose shard has a majority.
 const PROBE_KEYS: u16 = 1_000;
 
 /// The clients whose command waits for a catalog read barrier.
@@ -52,9 +53,10 @@ impl CatalogSyncs {
 enum CatalogSync {
     /// Asking the meta group's leader for its index.
     Querying,
-    /// Asking a shard whether it accepts this node's mapping.
+    /// Asking a shard whether it accepts this node's mapping epoch.
     Probing,
-    /// Waiting until the local catalog has applied the leader's index, if any, at most until this time.
+    /// Waiting, at most until this time, for the local catalog to reach the leader's index. The index is
+    /// `None` if the request has failed.
     Applying(Option<Index>, Time),
     /// The local catalog doesn't advance, as on a stalled disk.
     TimedOut,
@@ -71,8 +73,8 @@ impl Frontend<'_> {
         self.read(GroupId::META, Waiter::CatalogSync(id), &Op::Catalog(b""));
     }
 
-    /// Reads from a shard in each database that a command selects by name. Returns false if no shard has a
-    /// majority.
+    /// Confirms the databases that a command selects by name, by a read that a shard rejects if the mapping
+    /// is stale. Returns false if no shard has a majority.
     #[cold]
     fn probe_mapping(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
         let view = self.raft.view();
@@ -93,8 +95,8 @@ impl Frontend<'_> {
         true
     }
 
-    /// True if a command must wait until the names and numbers that it uses are current. It is then parsed
-    /// again. An error is its reply.
+    /// True if a command must wait until the names and database numbers that it uses are known to be current.
+    /// The command is then parsed again. `Err` holds the command's error reply.
     pub(crate) fn must_wait_for_mapping(
         &mut self,
         connection: ConnectionId,
@@ -134,7 +136,7 @@ impl Frontend<'_> {
             lacks_index = !searches.iter().all(|(spec, name)| self.knows_index(index, spec, &[b"", name]));
             !lacks_index && others.iter().all(|(spec, name)| self.knows_script(spec, name))
         } else {
-            // A job's state changes by itself, so only the meta group's leader knows it.
+            // A job's state changes without any command, so only the meta group's leader is sure to know it.
             spec.container() != id::JOB || matches!(spec.id, id::JOB | id::JOB_START | id::JOB_HELP)
         };
         if knows && !lacks_database && !needs_current {
@@ -145,8 +147,9 @@ impl Frontend<'_> {
         match self.state.catalog_syncs.clients.get(&id).copied() {
             Some(ended @ (CatalogSync::Done | CatalogSync::TimedOut | CatalogSync::Failed)) => {
                 self.state.catalog_syncs.forget(id);
-                // An unknown script is an error anyway. But an old state of a job would pass for true,
-                // programs create an index that they are told is missing, and a pipeline goes on after ERR.
+                // If the barrier has failed, an unknown script just gets its usual error. Other cases need a
+                // retryable error: a job's stale state would look current, a program would create an index
+                // that is reported missing, and ERR wouldn't stop a pipeline.
                 let error = match ended {
                     CatalogSync::Done => return Ok(false),
                     _ if lacks_index => INDEX_UNCONFIRMED,
@@ -173,26 +176,28 @@ impl Frontend<'_> {
         Ok(true)
     }
 
-    /// Whether an old catalog would give a command the wrong database, function or indexes, unnoticed by any
-    /// shard.
+    /// Whether a stale catalog could give a command the wrong database, function or search indexes without
+    /// any shard noticing.
     fn needs_current(&self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
         let Some(client) = self.connections.at(connection) else { return false };
         let needs_current = |spec: &Spec, args: &[&[u8]]| {
             let uses_selected = match spec.scope {
-                // A change of a function doesn't wait for a stalled node.
+                // A change of a function doesn't wait for a stalled node, so such a node may have missed one.
                 Scope::Script => {
                     is_map_reduce(spec, args)
                         || matches!(spec.id, id::FCALL | id::FCALL_RO) && self.env.just_resumed()
                 }
                 Scope::Node => spec.group == Group::Search || spec.id == id::JOB_START,
-                // It must know all indexes, to drop them.
+                // A flush must know all search indexes, to drop them.
                 _ => matches!(spec.id, id::FLUSHDB | id::FLUSHALL),
             };
             let named = self.index_selected_by_name(spec, args).and_then(|index| self.raft.database(index));
             let takes_number = matches!(spec.id, id::DATABASE_DROP | id::DATABASE_MODE | id::DATABASE_SET)
                 || matches!(spec.id, id::DATABASE_INFO | id::DATABASE_LIST) && self.env.just_resumed()
                 || uses_selected && self.needs_quorum(client);
-            // Without the catalog's quorum, a change fails by itself, and a read must not. A selection lasts.
+            // Without the catalog's quorum, skip the barrier for numbers: a catalog change fails anyway, and
+            // a read must still work. A selection by name is always confirmed, because it outlasts its
+            // command.
             named.is_some_and(is_consistent)
                 || takes_number && !self.raft.lacks_majority(self.env, GroupId::META)
         };
@@ -221,7 +226,7 @@ impl Frontend<'_> {
         self.database_index_of(arg).is_some_and(|index| self.has_database(index))
     }
 
-    /// Also if it is closing, or local to another node.
+    /// Whether the catalog has a database at `index`, even one that is closing or is local to another node.
     fn has_database(&self, index: DatabaseIndex) -> bool {
         self.raft.database(index).is_some()
             || self.raft.catalog().is_some_and(|meta| meta.databases().contains_key(&index))
@@ -268,7 +273,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Returns an index if this node has its database, and otherwise the error for the client.
+    /// Returns `index` if this node can serve the database there, and otherwise the error for the client.
     pub(crate) fn check_database(&self, index: DatabaseIndex) -> Result<DatabaseIndex, Cow<'static, str>> {
         if self.raft.database(index).is_some() {
             Ok(index)
@@ -291,7 +296,7 @@ pub(crate) fn index_in(meta: &Catalog, arg: &[u8]) -> Option<DatabaseIndex> {
     by_number.or_else(|| meta.database_by_name(arg).map(|(index, _)| index))
 }
 
-/// Whether a command's first argument names a script, a function or an index that it uses.
+/// Whether a command's first argument names a script, a function or a search index.
 fn names_catalog_entry(spec: &Spec) -> bool {
     spec.scope == Scope::Script || (spec.group, spec.scope) == (Group::Search, Scope::Cluster)
 }

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 mod events;
 pub(crate) mod scatter;
 
-/// A script with longer arguments isn't batched.
+/// A script whose arguments exceed this size isn't batched with other scripts.
 const ARGS_BYTES_MAX: usize = 64 << 10;
 
 impl Frontend<'_> {
@@ -100,7 +100,8 @@ impl Frontend<'_> {
         }
     }
 
-    /// Whether a client's script may be batched: not if tracking or MONITOR must attribute effects to it.
+    /// Whether a client's script may share a batch. It may not if it is large or a map-reduce, or if CLIENT
+    /// TRACKING or MONITOR must attribute effects to the script.
     pub(crate) fn can_batch_script(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
         self.connections.get(connection).is_some_and(|client| self.state.tracking.of(client.id()).is_none())
             && self.state.monitors.is_empty()

@@ -6,10 +6,11 @@
 //! - Otherwise each shard gets its commands, and the coordinator commits them by two-phase commit.
 //! - If a command is a script or must see keys of several shards at once, all commands run on the gateway as
 //!   one optimistic transaction.
-//! - A small one without WATCH may instead be a part of its connection's pipeline (`collect`).
+//! - A small transaction without WATCH may instead be a part of its connection's pipeline (`collect`).
 //!
-//! Commands that need no shard (PING, CLIENT …) run on the gateway after the transaction has committed, one
-//! after the other. `order` refuses a transaction for which that isn't the same as the queued order.
+//! *Gateway commands*, which need no shard (PING, CLIENT …), run on the gateway after the commands on keys
+//! have committed, one after the other. `order` refuses a transaction if this reordering would change its
+//! result.
 
 use crate::connection::Client;
 use crate::connection::reply::SHORT_REPLY_BYTES_MAX;
@@ -40,8 +41,8 @@ mod watch;
 
 pub(crate) use reply::{ClosedInExec, exec_error};
 
-/// The most commands that a transaction can queue. It keeps short commands, which take far more memory than
-/// their arguments, from evading the limit on a transaction's size.
+/// The most commands that a transaction can queue. Short commands take far more memory than their arguments,
+/// so the limit on a transaction's bytes isn't enough.
 pub(crate) const COMMANDS_MAX: usize = 2 << 20;
 
 /// The memory that a queued command takes besides its arguments.
@@ -63,7 +64,7 @@ pub(crate) struct MultiState {
     paused: Option<Box<reply::PausedReply>>,
 }
 
-/// The state with which an EXEC can be dispatched again.
+/// A copy of a transaction's commands and watched keys, with which its EXEC can be dispatched again.
 #[derive(Debug, Default)]
 pub(crate) struct KeptTransaction {
     commands: Option<QueuedCommands>,
@@ -84,10 +85,9 @@ struct QueuedCommands {
     bytes: usize,
     /// The number of all arguments.
     args: usize,
-    /// The number of commands that this node answers itself. Each may get a short reply, whatever the others
-    /// have taken.
+    /// The number of commands that this node answers itself. Each is guaranteed memory for a short reply.
     node_commands: usize,
-    /// One of them selects an available database.
+    /// Whether a queued SELECT names an available database.
     selects_available: bool,
     /// A command was rejected, so EXEC will abort.
     aborted: bool,
@@ -104,7 +104,7 @@ impl QueuedCommands {
 
 #[derive(Debug)]
 struct WatchedKey {
-    /// The index selected at WATCH; `database` is the database that was behind it then.
+    /// The database number that was selected at WATCH. `database` is the database that had this number then.
     index: DatabaseIndex,
     database: DatabaseId,
     epoch: MappingEpoch,
@@ -112,7 +112,7 @@ struct WatchedKey {
     group: GroupId,
     key: Bytes,
     version: Revision,
-    /// The ticket of the WATCH that added it.
+    /// The ticket of the WATCH that added this key.
     ticket: ReplyTicket,
 }
 
@@ -122,7 +122,7 @@ struct PendingExec {
     parts: Vec<ReplyPart>,
     queued: QueuedCommands,
     watched: Vec<WatchedKey>,
-    /// The scripts that it has put into the cache ahead of their commands.
+    /// The scripts that the transaction has cached early. Each is uncached until its command's turn.
     new_scripts: Vec<script::Sha>,
 }
 
@@ -134,7 +134,7 @@ enum ReplyPart {
     Search(Box<crate::search::Prepared>, Vec<GroupId>),
     /// A command that runs on this node.
     Node(&'static Spec, Vec<Bytes>),
-    /// A SWAPDB of the transaction's prepared swap, and the number of pairs that are exchanged after it.
+    /// A SWAPDB of the transaction's prepared swap, and the number of pairs exchanged once it has run.
     Swap(&'static Spec, Vec<Bytes>, usize),
     /// A command that was answered before the commit.
     Ready(&'static Spec, Bytes),
@@ -164,7 +164,7 @@ impl MultiState {
         self.commands.iter().flat_map(|queued| &queued.commands).any(|(spec, _)| predicate(spec))
     }
 
-    /// Whether a command satisfies a predicate, or for EXEC any queued one but the plain commands on keys.
+    /// Whether a command satisfies `predicate`. For EXEC, tests the queued commands outside `Scope::Keys`.
     pub(crate) fn runs_any(
         &self,
         spec: &Spec,
@@ -208,7 +208,7 @@ impl MultiState {
         self.executing.is_some() || self.paused.is_some()
     }
 
-    /// Exchanges the queued commands and the watched keys with kept ones.
+    /// Exchanges the queued commands and the watched keys with the contents of `kept`.
     pub(crate) fn exchange(&mut self, kept: &mut KeptTransaction) {
         std::mem::swap(&mut self.commands, &mut kept.commands);
         std::mem::swap(&mut self.watched, &mut kept.watched);
@@ -281,7 +281,7 @@ impl Frontend<'_> {
         {
             queued.selects_available = true;
         }
-        // EXEC detects a shortage of memory on other nodes.
+        // Only this node's memory is checked here. EXEC detects a shortage on other nodes.
         self.raft.free_memory(&mut Io::new(self.env, self.connections));
         let full = self.raft.is_out_of_memory()
             && (spec.flags.has(command::Flags::DENYOOM)

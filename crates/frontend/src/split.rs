@@ -1,10 +1,12 @@
 //! A gateway's side of a split (`docs/decisions/0046-splits.md`).
 //!
 //! A command that was routed by the old slot map must not reach the shard after the split. So the gateway
-//! holds back the commands on the slots that move, tells the leader once its earlier ones are answered, and
-//! parses them again when it has the new map. Scripts and blocking commands route themselves again.
+//! holds back new commands on the slots that move, and tells the leader once its earlier commands are
+//! answered. It parses the held commands again when it has the new map. Scripts and blocking commands reroute
+//! themselves.
 //!
-//! Only the absence of errors depends on this. A shard rejects what a gateway sends by an old map.
+//! The hold only spares clients an error, and safety doesn't depend on it: a shard rejects any command that
+//! was routed by an old map.
 
 use crate::connection::Client;
 use crate::frontend::Frontend;
@@ -19,11 +21,11 @@ use std::collections::BTreeMap;
 /// The commands that wait for a split.
 #[derive(Debug, Default)]
 pub(crate) struct SplitHold {
-    /// The split, and when the commands go on without it.
+    /// The split, and the time at which the hold ends even if the split isn't finished.
     split: Option<(OpenSplit, Time)>,
-    /// The clients that wait, each with the time at which it goes on in any case.
+    /// The held clients, each with the time at which its command proceeds in any case.
     held: BTreeMap<ClientId, Time>,
-    /// The clients with commands from before the hold, and the sequence number of the last of those.
+    /// The clients with commands pending from before the hold, each with its last such sequence number.
     draining: Vec<(ClientId, u64)>,
 }
 
@@ -35,8 +37,8 @@ impl SplitHold {
 }
 
 impl Frontend<'_> {
-    /// Holds back the commands that a split concerns. Returns false, and holds none, while it would abort an
-    /// export.
+    /// Holds back the commands that a split affects. Returns false, and holds nothing, while the split would
+    /// abort an export.
     pub fn hold_for_split(&mut self, split: OpenSplit) -> bool {
         if self.exporter().has_export_snapshots() {
             return false;
@@ -61,7 +63,7 @@ impl Frontend<'_> {
     pub fn is_drained_for_split(&mut self) -> bool {
         let is_pending = |&(id, sequence): &(ClientId, u64)| {
             let client = self.connections.find(id).and_then(|connection| self.connections.at(connection));
-            // A database is closed only after the split, so the two would wait for each other.
+            // Don't wait for a database drop. The drop completes only after the split, so both would wait.
             let last = sequence.checked_sub(self.state.catalog_changes.awaits_drop(id).into());
             client.zip(last).is_some_and(|(client, last)| !client.has_answered(last))
         };
@@ -75,7 +77,7 @@ impl Frontend<'_> {
         self.resume_held(held.into_keys());
     }
 
-    /// Routes by the new slot map.
+    /// Adopts a new slot map: regroups the blocked commands, and ends the hold if its split is finished.
     pub fn handle_new_shards(&mut self) {
         self.regroup_blocked();
         self.tick_split_hold();
@@ -89,13 +91,13 @@ impl Frontend<'_> {
         if self.state.split_hold.split.is_none_or(is_over) {
             self.release_split_hold();
         }
-        // Every new attempt renews the hold, but must not keep one command beyond its timeout.
+        // Each new attempt to split renews the hold, which must not keep a command beyond its timeout.
         let late = self.state.split_hold.held.extract_if(.., |_, until| self.env.now() >= *until);
         let late: Vec<ClientId> = late.map(|(client, _)| client).collect();
         self.resume_held(late);
     }
 
-    /// True if a command must wait for the split. It is then parsed again.
+    /// True if a command must wait for the split. The command is then parsed again.
     #[cold]
     pub(crate) fn must_wait_for_split(
         &mut self,
@@ -136,7 +138,7 @@ fn is_routed_once(spec: &Spec) -> bool {
         || matches!(spec.name, "clusterscan" | "database|create" | "database|drop" | "database|mode")
 }
 
-/// The end of a hold that began at `since`. It leaves the command some of its time.
+/// The end of a hold that began at `since`. The command keeps two fifths of its timeout for its execution.
 fn hold_end(env: &Env, since: Time) -> Time {
     since + env.config().request_timeout * 3 / 5
 }

@@ -1,11 +1,13 @@
-//! Drives the SWAPDB of this node's clients (`docs/decisions/0054-swaps.md`): opens it in the catalog, fences
-//! its databases in every shard, and commits it. A transaction runs between the last two steps.
+//! Drives the SWAPDB of this node's clients (`docs/decisions/0054-swaps.md`) in three steps: open the swap in
+//! the catalog, fence its databases in every shard, and commit the swap. If the SWAPDB is in a transaction,
+//! the transaction's commands on keys run between the last two steps.
 //!
-//! `hold` has the other commands wait meanwhile, `connection::reroute` repeats those that a fence has
-//! rejected, and `abandoned` ends a swap that its gateway doesn't.
+//! Meanwhile `hold` makes other commands wait, and `connection::reroute` repeats the commands that a fence
+//! has rejected. `abandoned` ends a swap that its gateway doesn't finish.
 //!
 //! Invariants: a swap is committed only after every shard has logged its fence. A transaction on consistent
-//! databases runs only once its swap is bound to it.
+//! databases runs only once its swap is *bound* to it: the swap then commits if and only if the transaction
+//! does.
 
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
@@ -48,16 +50,16 @@ pub(crate) struct Swaps {
 struct Swap {
     kind: Kind,
     pairs: Vec<Pair>,
-    /// The number of pairs that are exchanged.
+    /// The number of pairs that have been exchanged so far.
     committed: usize,
     /// The SWAPDB that awaits its reply, and the number of pairs up to which it commits.
     request: Option<(ReplyTicket, usize)>,
-    /// The fence under which its transaction has begun.
+    /// The fence under which the swap's transaction has begun.
     began_at: Option<MappingEpoch>,
-    /// Whether the other clients of this node's local databases wait for it.
+    /// Whether the other clients of this node's local databases wait for this swap.
     holds_local: bool,
     since: Time,
-    /// Names the requests of the current stage.
+    /// The operation id of the current stage's requests.
     id: u64,
     stage: Stage,
 }
@@ -67,9 +69,9 @@ struct Swap {
 enum Kind {
     /// A SWAPDB outside a transaction.
     Alone,
-    /// A transaction on keys of consistent databases. Its receipt decides the swap.
+    /// A transaction on keys of consistent databases. Its receipt decides whether the swap commits.
     Bound,
-    /// A transaction on keys of local databases. Only this node could read its receipt.
+    /// A transaction on keys of local databases. It isn't bound, since no other node could read its receipt.
     Local,
     /// Any other transaction.
     Unbound,
@@ -77,16 +79,16 @@ enum Kind {
 
 #[derive(Debug)]
 enum Stage {
-    /// Until the view has reached this catalog index, and no other swap is open.
+    /// Waiting until this node has applied this catalog index, and no other swap is open.
     Waiting(Index),
     Opening,
     Fencing(Fencing),
     Binding(MappingEpoch),
-    /// Its transaction may run. The swap is renewed at this time.
+    /// The fences are logged, and the transaction may run. The swap is next renewed at the given time.
     Fenced(MappingEpoch, Time),
     Committing(MappingEpoch),
     Done,
-    /// The error for its transaction's remaining SWAPDB commands.
+    /// The swap has failed. The transaction's remaining SWAPDB commands get this error.
     Failed(RequestError),
 }
 
@@ -100,7 +102,7 @@ struct Fencing {
 }
 
 impl Frontend<'_> {
-    /// Parses and checks the arguments of SWAPDB. `None` if they name the same database.
+    /// Parses and checks the arguments of SWAPDB. Returns `None` if both name the same database.
     pub(crate) fn parse_swap(&self, args: &[&[u8]]) -> Result<Option<Pair>, Cow<'static, str>> {
         let number = |arg: &[u8]| parse_integer(arg).and_then(|number| i32::try_from(number).ok());
         let a = number(args[1]).ok_or("ERR invalid first DB index")?;
@@ -122,7 +124,7 @@ impl Frontend<'_> {
         let Some(pair) = self.parse_swap(args)? else { return self.reply_ok(connection) };
         let Some(ticket) = self.await_catalog_change(connection, args) else { return Ok(()) };
         if self.has_swap(ticket.client()) {
-            // Its database has appeared during its transaction, whose own swap is still open.
+            // A database of this SWAPDB appeared during its transaction, whose prepared swap is still open.
             self.reply_to_catalog_change(ticket, &RequestError::Interrupted.to_resp());
             return Ok(());
         }
@@ -155,7 +157,7 @@ impl Frontend<'_> {
                 fencing.asked.remove(&group);
             }
             (Stage::Waiting(_) | Stage::Fenced(..) | Stage::Done | Stage::Failed(_), ..) => {}
-            // Another node may have committed it first.
+            // Another node may have committed the swap first.
             (&mut Stage::Committing(fence), Some((outcome, as_of)), _)
                 if is_decided || outcome == CatalogOutcome::Done =>
             {
@@ -174,7 +176,7 @@ impl Frontend<'_> {
             (_, Some((CatalogOutcome::Rejected(reason), _)), _) => {
                 self.fail_swap(client, RequestError::Other(format!("-ERR {}\r\n", reason.text()).into()));
             }
-            // Even if it was opened, nobody will commit it.
+            // Even if the swap was opened, nobody will commit it, so the outcome is known.
             (_, _, Err(error)) if error.is_unknown() => self.fail_swap(client, RequestError::TimedOut),
             (_, _, reply) => self.fail_swap(client, reply.err().unwrap_or(RequestError::UnknownReply)),
         }
@@ -188,7 +190,7 @@ impl Frontend<'_> {
         }
         // Clients wait for the next change of the catalog.
         self.raft.subscribe_to_commits(self.env);
-        // The oldest goes first, or a client that keeps swapping would starve the others.
+        // The oldest swap goes first, or a client that keeps swapping would starve the others.
         let by_age: BTreeSet<_> =
             self.state.swaps.by_client.iter().map(|(id, swap)| (swap.since, *id)).collect();
         for (_, client) in by_age {
@@ -212,7 +214,7 @@ impl Frontend<'_> {
             Stage::Waiting(as_of) if *as_of <= view.as_of && view.swaps.open().is_none() => {
                 return self.open_swap(swap);
             }
-            // It was cancelled.
+            // The swap was cancelled, and must be opened again.
             Stage::Fencing(fencing) if view.swaps.epoch() > fencing.fence => {
                 swap.stage = Stage::Waiting(view.as_of)
             }
@@ -241,11 +243,11 @@ impl Frontend<'_> {
     }
 
     fn open_swap(&mut self, swap: &mut Swap) -> Result<(), RequestError> {
-        // A local transaction whose swap was cancelled has yet to complete.
+        // Wait for a local transaction that is still running although its swap was cancelled.
         if self.state.swaps.by_client.values().any(|other| other.holds_local && other.began_at.is_some()) {
             return Ok(());
         }
-        // Its fences would stop the other shards' clients in vain.
+        // If a shard has no majority, the fences would only stop the other shards' clients in vain.
         let needs_shards = swap.pairs.iter().any(|pair| self.raft.local_group_at(pair.0).is_none());
         let mut shards = self.raft.view().shards.iter().filter(|_| needs_shards);
         if let Some(shard) = shards.find(|shard| self.raft.lacks_majority(self.env, **shard)) {
@@ -256,7 +258,7 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    /// Sends the fences that are due. Returns whether all groups have theirs.
+    /// Sends the fences that are due. Returns whether all groups have logged their fence.
     fn fence_groups(&mut self, swap: &mut Swap) -> Result<bool, RequestError> {
         let Stage::Fencing(fencing) = &mut swap.stage else { return Ok(false) };
         let view = self.raft.view();
@@ -307,8 +309,8 @@ impl Frontend<'_> {
         self.reply_once_applied(ticket, as_of, Bytes::from_static(b"+OK\r\n"));
     }
 
-    /// Gives up committing a swap that another node will commit. If fences hide the old mapping until then,
-    /// it has taken effect already.
+    /// Stops trying to commit a swap that another node will commit. If all its databases are fenced, no
+    /// client can see the old mapping any more, so the client gets OK.
     fn leave_swap_to_others(&mut self, client: ClientId) {
         let Some(swap) = self.state.swaps.by_client.get_mut(&client) else { return };
         let is_fenced = |pair: &Pair| self.raft.database(pair.0).is_some_and(is_consistent);
@@ -350,7 +352,7 @@ impl Swap {
         }
     }
 
-    /// Whether it takes effect even without this node, given that its transaction has reached a SWAPDB.
+    /// Whether the swap takes effect even without this node, once its transaction has reached a SWAPDB.
     fn is_decided(&self) -> bool {
         self.kind == Kind::Bound || self.committed > 0
     }

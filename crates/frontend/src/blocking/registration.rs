@@ -1,7 +1,7 @@
 //! The registrations of this node's blocked commands in the wait queues of their keys' leaders.
 //!
-//! A command is registered once, and again with each new leader. After that it costs nothing: one digest per
-//! group renews all registrations, and shows the leader if a message was lost.
+//! A command is registered once, and again with each new leader. A registered command causes no further
+//! traffic: one digest per group renews all registrations, and shows the leader whether a message was lost.
 
 use super::BlockedCommand;
 use crate::frontend::Frontend;
@@ -15,13 +15,13 @@ use std::collections::BTreeSet;
 /// How often the registrations with a group are renewed.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The first renewal with a new leader comes this early, since it drops what arrives before it serves.
+/// The first renewal with a new leader comes early, since a leader drops registrations until it serves.
 const FIRST_RENEWAL_AFTER: Duration = Duration::from_millis(100);
 
 /// The commands that are registered with one group.
 #[derive(Debug, Default)]
 pub(super) struct GroupWaits {
-    /// The leader that they were sent to.
+    /// The leader that the registrations were sent to.
     leader: Option<NodeId>,
 
     ids: BTreeSet<u64>,
@@ -46,8 +46,8 @@ impl Frontend<'_> {
         }
     }
 
-    /// Registers a command for its new database, if it is registered. It keeps its position, and the leader
-    /// wakes it if there is data.
+    /// Moves a registered command's registration to its new database. The command keeps its queue position,
+    /// and the leader wakes it if there is data.
     pub(super) fn replace_registration(&mut self, id: u64) {
         let Some(command) = self.state.blocked.commands.get(&id).filter(|it| it.registered) else { return };
         command.groups.clone().into_iter().for_each(|group| self.send_registration(id, group));
@@ -70,8 +70,8 @@ impl Frontend<'_> {
         }
     }
 
-    /// Moves the commands whose keys a split has given to a new shard. They keep their age, and so their
-    /// order.
+    /// Registers commands with the new shard if a split has moved their keys. The commands keep their age,
+    /// and so their order.
     pub(crate) fn regroup_blocked(&mut self) {
         let view = self.raft.view();
         let regrouped = |(id, command): (&u64, &BlockedCommand)| {
@@ -93,7 +93,7 @@ impl Frontend<'_> {
             self.deregister_blocked(id);
             let Some(command) = self.state.blocked.commands.get_mut(&id) else { continue };
             (command.groups, command.cross_shard) = (groups, cross_shard);
-            // The leader wakes it if data has arrived meanwhile.
+            // The leader wakes the command if data has arrived meanwhile.
             if command.waited && command.attempt_since.is_none() {
                 self.register_blocked(id);
             }
@@ -101,7 +101,7 @@ impl Frontend<'_> {
     }
 
     /// Tells the leaders that a woken cross-shard attempt returned nil, so that they wake their next waiters.
-    /// They can't see this in their logs.
+    /// An attempt that writes nothing doesn't appear in their logs.
     pub(super) fn report_empty_attempt(&mut self, id: u64) {
         let token = WaitToken { session: self.env.session(), id };
         let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
@@ -181,7 +181,7 @@ impl Frontend<'_> {
 }
 
 impl BlockedCommand {
-    /// The registration for one group, with the keys that belong to it.
+    /// The registration for one group, with the awaited keys that belong to the group.
     fn registration(&self, is_of_group: impl Fn(&[u8]) -> bool) -> (WaitRequest, Demand) {
         let args = args_of(&self.args);
         let keys = awaited_keys(self.spec, &args).into_iter().zip(wait_conditions(self.spec, &args));

@@ -26,11 +26,11 @@ const LOGGED_KEY_BYTES_MAX: usize = 128;
 /// Popped elements that are being requeued.
 #[derive(Debug)]
 pub(super) struct Requeue {
-    /// The command that popped them.
+    /// The name of the command that popped the elements.
     name: &'static str,
     database: DatabaseId,
     key: Bytes,
-    /// The command that adds them back.
+    /// The command that adds the elements back.
     args: Vec<Vec<u8>>,
     /// The key's expiry at the pop. Cleared if the key turns out to exist, since it then keeps its current
     /// expiry.
@@ -73,8 +73,9 @@ fn invocation<'a>(database: DatabaseId, args: Args<'a>) -> Option<Invocation<'a>
 }
 
 impl Frontend<'_> {
-    /// Proposes a lookup of the keys' expiries right before a pop, which may delete a key. Going through the
-    /// log, it sees the same state as the pop, and its reply is equally recoverable after a partition.
+    /// Proposes a lookup of the keys' expiries right before a pop, which may delete a key. The lookup goes
+    /// through the log, so it sees the same state as the pop, and its reply is equally recoverable after a
+    /// partition.
     pub(super) fn look_up_expiries(&mut self, id: u64, group: GroupId, pop: &Invocation<'_>) {
         let keys = pop.spec.keys(&pop.args);
         let lookup = |key: &_| invocation(pop.database, Args::from_iter([&b"pexpiretime"[..], *key]));
@@ -125,8 +126,8 @@ impl Frontend<'_> {
         }
     }
 
-    /// Both forms of the write are exempt from memory limits: the elements were stored before, and must not
-    /// be lost when memory is short.
+    /// Writes popped elements back, and restores the key's expiry if the key is gone. The write is exempt
+    /// from memory limits: the elements were stored before, and must not be lost when memory is short.
     fn send_requeue(&mut self, id: u64, mut requeue: Requeue) {
         let (group, waiter) =
             (self.raft.view().group_of(requeue.database, &requeue.key), Waiter::Requeue(id));
@@ -156,7 +157,7 @@ impl Frontend<'_> {
         Workspace::create_key(layout, (database, key.clone()), &commands)
     }
 
-    /// Handles the reply to a requeue or, if `id` is a blocked command's, to the lookup of its expiries.
+    /// Handles the reply to a requeue. If `id` names a blocked command, the reply answers `look_up_expiries`.
     pub fn handle_requeue_reply(&mut self, id: u64, result: Result<Bytes, RequestError>) {
         let Some(mut requeue) = self.state.blocked.requeues.remove(&id) else {
             return self.handle_expiries_reply(id, &result.unwrap_or_else(|error| error.to_resp()));
@@ -184,7 +185,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Logs a warning if a failed attempt may have popped elements, and there is no client to report that to.
+    /// Logs a warning if a failed attempt may have popped elements for a client that is gone.
     pub(super) fn log_unknown_outcome(&mut self, id: u64, error: &RequestError) {
         if let Some(command) = self.state.blocked.commands.get(&id)
             && error.is_unknown()

@@ -16,8 +16,8 @@ use std::collections::BTreeSet;
 const TIMED_OUT_MAX: usize = 4096;
 
 impl BlockedCommand {
-    /// A command that has never seen its keys empty gets at least `request-timeout`, since nil could be a
-    /// wrong reply.
+    /// Whether the command should end with nil. A command that has never seen its keys empty waits for at
+    /// least `request-timeout`, since nil could be a wrong reply.
     pub(super) fn has_timed_out(&self, now: Time, request_timeout: Duration) -> bool {
         let has_seen_empty = self.waited && !self.has_yielded;
         self.is_overdue(now) && (has_seen_empty || now.since(self.began) >= request_timeout)
@@ -56,7 +56,7 @@ impl Frontend<'_> {
             } else if command.has_timed_out(now, limit) {
                 self.time_out_blocked(id);
             } else if command.has_yielded && command.is_overdue(now) && !command.cross_shard {
-                // It keeps its place until it is woken, or the consumers before it have taken everything.
+                // The pop keeps its place until it is woken, or the consumers ahead have taken everything.
                 base::mark!("queued_pop_probes_at_timeout");
                 self.probe_blocked(id);
             } else if command.waited {
@@ -156,9 +156,9 @@ impl Frontend<'_> {
         }
     }
 
-    /// Passes a wake-up for a timed-out command to the next matching one on this node. A leader wakes its
-    /// oldest waiter, which among many workers is always about to time out: over a slow link, no wake-up
-    /// would ever arrive in time.
+    /// Passes a wake-up for a timed-out command to the next matching command on this node. A leader wakes its
+    /// oldest waiter, and among many workers the oldest is always about to time out. Over a slow link, no
+    /// wake-up would otherwise arrive in time.
     pub(super) fn pass_wakeup_on(&mut self, id: u64) {
         let place = self.state.blocked.timed_out.iter().rposition(|(late, _)| *late == id);
         let Some((_, late)) = place.and_then(|place| self.state.blocked.timed_out.remove(place)) else {

@@ -1,5 +1,5 @@
-//! The index of the commands that have found nothing and whose clients still wait: by deadline and by key.
-//! With it, neither a tick nor a status report visits every blocked command.
+//! An index, by deadline and by key, of the blocked commands that have found no data and are still waiting.
+//! The index spares ticks and status reports a visit to every blocked command.
 
 use super::BlockedCommand;
 use base::{DatabaseId, Time};
@@ -9,7 +9,7 @@ use shard::op::args_of;
 use shard::wait::awaited_keys;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A command must be removed with the database and keys that it was inserted with.
+/// The waiting commands. A command must be removed with the database and keys that it was inserted with.
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     count: usize,
@@ -51,7 +51,7 @@ impl Waiting {
         self.count
     }
 
-    /// The number of awaited keys, and of those among them whose deletion wakes a command.
+    /// The number of awaited keys, and the number of keys whose deletion wakes a command.
     pub(super) fn key_counts(&self) -> [u64; 2] {
         [&self.keys, &self.stream_keys].map(|keys| keys.0.values().map(|keys| keys.len() as u64).sum())
     }

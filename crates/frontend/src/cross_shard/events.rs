@@ -8,7 +8,7 @@ use shard::op::args_of;
 use shard::scripting::step::StepResult;
 
 impl Frontend<'_> {
-    /// Handles the coordinator's results, and those that handling them produces.
+    /// Handles the coordinator's queued events, including any events that the handlers cause.
     #[inline]
     pub fn handle_coordinator_events(&mut self) {
         while let Some(event) = self.coordinator.poll_event() {
@@ -67,7 +67,7 @@ impl Frontend<'_> {
                 return self.handle_attempt_result(id, Err(error.clone()));
             }
         };
-        // After the reply, as in Redis: the client may receive the messages that it published itself.
+        // Effects follow the reply, as in Redis. The client may receive messages that it has published.
         for result in result.into_iter().flatten() {
             self.emit_script_effects(Some(ticket), result.effects);
         }

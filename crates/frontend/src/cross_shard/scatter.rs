@@ -78,12 +78,12 @@ enum Stage {
     /// CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT: pages of one slot.
     OfSlot {
         slot: Slot,
-        /// The keys found. A set, since a page may repeat keys of the previous one.
+        /// The keys found so far. This is a set because a page may repeat keys of the previous page.
         keys: BTreeSet<Vec<u8>>,
         /// The number of keys to return; `None` to return only their count.
         wanted: Option<usize>,
     },
-    /// CLUSTER SLOT-STATS, over the slots of these shards. Its parts aren't read atomically.
+    /// CLUSTER SLOT-STATS, over the slots of these shards. The parts aren't read atomically.
     CountingSlots(SlotStats, Vec<GroupId>),
     /// Counting a database's keys before this catalog change ends its incarnation.
     CheckingEmpty(DatabaseIndex, CatalogCommand),
@@ -94,9 +94,9 @@ struct Scanning {
     keys: Vec<Vec<u8>>,
     wanted: usize,
     slots: RangeInclusive<Slot>,
-    /// The shards to visit, unless all.
+    /// The shards to visit; `None` for all.
     shards: Option<Vec<GroupId>>,
-    /// Whether the reply has a cursor of CLUSTERSCAN.
+    /// Whether the reply's cursor has the format of CLUSTERSCAN.
     is_cluster_scan: bool,
 }
 
@@ -122,9 +122,9 @@ impl Frontend<'_> {
         }
     }
 
-    /// The shards that this node leads, if the command is limited to them: under `cluster-emulation yes`,
-    /// clients add up the replies of all nodes. A shard without a leader would be in none, so that is an
-    /// error.
+    /// The shards that this node leads, if the command is limited to them. Under `cluster-emulation yes`,
+    /// clients add up the replies of all nodes. A leaderless shard would be in no node's reply, so it causes
+    /// an error.
     fn own_shards(
         &self,
         connection: ConnectionId,
@@ -151,7 +151,7 @@ impl Frontend<'_> {
         Ok(Some(shards))
     }
 
-    /// The first position from `from` on that is in one of `shards`, if a scan is limited to those.
+    /// The first scan position at or after `from` that lies in one of `shards` (`None` means all).
     fn next_in(&self, shards: Option<&[GroupId]>, from: Option<ScanPosition>) -> Option<ScanPosition> {
         let view = self.raft.view();
         let mut positions =
@@ -292,7 +292,7 @@ impl Frontend<'_> {
             self.env.tracer_mut().alias(TraceKey::Client(ticket.client()), TraceKey::Scatter(id));
         }
         let (waiting, parts, failed) = (0, BTreeMap::new(), None);
-        // These two don't depend on the databases' indexes.
+        // FLUSHALL and the check for an empty database don't depend on the mapping of database numbers.
         let epoch = match spec.id == id::FLUSHALL || matches!(stage, Stage::CheckingEmpty(..)) {
             true => base::MappingEpoch::ANY,
             false => self.client_epoch(ticket.connection(), database),
@@ -362,7 +362,7 @@ impl Frontend<'_> {
             return self.commit_on_all_shards(ticket, &invocation, &databases);
         }
         let Some(scatter) = self.state.scatter.active.get(&id) else { return };
-        // Only a transaction can state the slots that it expects.
+        // A split may have moved keys, and only a transaction can check that a shard still has its slots.
         let may_have_moved = scatter.has_slots() && self.raft.view().slots.has_splits();
         let is_atomic = match scatter.stage {
             Stage::All => groups.len() > 1 || may_have_moved,

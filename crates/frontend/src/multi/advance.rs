@@ -1,5 +1,6 @@
-//! Key counts and the script cache in a transaction. The gateway's commands run after the commit, and would
-//! see the effects of later ones. So key counts are read in advance, and the script cache is rolled back.
+//! Key counts and the script cache in a transaction. Commands that need no shard run after the commit, and so
+//! would see the effects of later commands. To prevent that, key counts are read before the commit, and the
+//! script cache is rolled back after the commit.
 
 use super::QueuedCommands;
 use crate::frontend::Frontend;
@@ -21,7 +22,7 @@ pub(super) fn cached_source<'a>(spec: &Spec, args: &'a [Bytes]) -> Option<&'a By
 }
 
 impl QueuedCommands {
-    /// Whether a command reads or empties the script cache.
+    /// Whether any queued command reads or empties the script cache.
     pub(super) fn inspects_scripts(&self) -> bool {
         let mut ids = self.commands.iter().map(|(spec, _)| spec.id);
         ids.any(|id| matches!(id, id::SCRIPT_EXISTS | id::SCRIPT_SHOW | id::SCRIPT_FLUSH))
@@ -29,7 +30,7 @@ impl QueuedCommands {
 }
 
 impl Frontend<'_> {
-    /// The scripts that a transaction will add to the cache, if one of its commands could tell.
+    /// The scripts that a transaction will add to the cache. Empty if no command inspects the cache.
     pub(super) fn new_scripts(&mut self, queued: &QueuedCommands) -> Vec<Sha> {
         if !queued.inspects_scripts() {
             return Vec::new();

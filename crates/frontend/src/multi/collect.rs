@@ -1,5 +1,5 @@
-//! An EXEC as one request of its connection's pipeline. It has only commands on keys, and either scripts or
-//! messages. It watches nothing, so the connection can go on while it is pending.
+//! An EXEC as one request of its connection's pipeline. Such a transaction has only commands on keys, plus
+//! either scripts or PUBLISH commands. It watches no keys, so the connection can go on while it is pending.
 
 use super::plan::ExecPlan;
 use super::{KeptTransaction, QueuedCommands, ReplyPart};
@@ -27,7 +27,7 @@ impl Frontend<'_> {
         };
         let Some(queued) = client.transaction.commands.take_if(fits) else { return false };
         let index = client.database();
-        // Its messages would be out of order with those of a script, or with its own reply.
+        // A PUBLISH could get out of order with a script's messages, or with a subscriber's reply.
         let may_publish =
             !client.subscribed() && queued.commands.iter().all(|(spec, _)| spec.scope != Scope::Script);
         let joins = queued.commands.iter().all(|(spec, args)| {
@@ -47,7 +47,7 @@ impl Frontend<'_> {
         joins
     }
 
-    /// Adds such an EXEC to the open pipeline.
+    /// Adds an EXEC that `exec_joins_pipeline` has accepted to the open pipeline.
     pub(crate) fn collect_exec(&mut self, connection: ConnectionId) {
         let Some(client) = self.connections.get(connection) else { return };
         let Some(queued) = client.transaction.commands.take() else { return };
@@ -65,7 +65,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// The error is the client's reply.
+    /// Plans a transaction and adds it to the open pipeline. The error is the client's reply.
     fn push_exec(
         &mut self,
         connection: ConnectionId,

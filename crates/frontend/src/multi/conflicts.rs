@@ -1,5 +1,6 @@
-//! Tells whether a command on keys depends on an earlier command of the gateway in its transaction. `effects`
-//! collects the facts. A script's commands are checked as it runs, which is still before the commit.
+//! Finds out whether a command on keys depends on an earlier gateway command (a command that needs no shard)
+//! in its transaction. `effects` collects the facts. A script's calls are checked while the script runs,
+//! which is still before the commit.
 
 use super::advance::counts_keys;
 use super::plan::exec_abort;
@@ -12,14 +13,14 @@ use shard::scripting::step::CallGuard;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The name of the gateway's command that another depends on.
+/// The name of the gateway command that a later command depends on.
 pub(super) type Cause = &'static str;
 
-/// The keys that the gateway's commands use, each with the position of the first such command.
+/// The keys that a transaction's gateway commands use, each with the position and name of the first user.
 #[derive(Debug, Default)]
 pub(super) struct UsedKeys(BTreeMap<(DatabaseId, Use), (usize, Cause)>);
 
-/// Later commands must not write these keys, nor read one that is moved.
+/// Keys that a gateway command uses. Later commands must not write these keys, nor read a `Moved` key.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Use {
     Moved(Vec<u8>),
@@ -28,19 +29,19 @@ pub(super) enum Use {
     Prefix(Vec<u8>),
 }
 
-/// The changes that the gateway's commands have made before one position of a transaction.
+/// The changes that gateway commands have made before one position of a transaction.
 #[derive(Debug)]
 pub(super) struct Changes {
     pub(super) position: usize,
-    /// Set if the selected database isn't the one in the transaction's plan.
+    /// Set if a gateway command has made the selected database differ from the database in the plan.
     pub(super) selection: Option<Cause>,
-    /// The databases that have left their index.
+    /// The databases that no longer have their original number.
     pub(super) replaced: BTreeMap<DatabaseId, Cause>,
     pub(super) events: Option<Cause>,
     pub(super) encodings: Option<Cause>,
 }
 
-/// Checks the commands of one script.
+/// Checks that a script's calls don't depend on an earlier gateway command of its transaction.
 #[derive(Debug)]
 pub(super) struct ScriptGuard {
     pub(super) changes: Changes,
@@ -48,7 +49,7 @@ pub(super) struct ScriptGuard {
     pub(super) used: Arc<UsedKeys>,
 }
 
-/// The reason for refusing a transaction.
+/// The error text for a transaction in which the command `spec` depends on the gateway command `cause`.
 pub(super) fn refusal(spec: &Spec, cause: Cause) -> String {
     format!(
         "'{}' can't follow '{cause}' in this transaction: commands on keys take effect first, and here the order \
@@ -93,8 +94,8 @@ impl UsedKeys {
 }
 
 impl Changes {
-    /// The cause, if a command depends on a change. `selection` is that of its own database; `target` is the
-    /// other one, for MOVE and COPY.
+    /// The earlier gateway command that a command on keys depends on, if any. `selection` is the command that
+    /// changed the selected database, if any. `target` is the second database of MOVE and COPY.
     pub(super) fn conflict(
         &self,
         used: &UsedKeys,

@@ -1,4 +1,4 @@
-//! Works out the effects that the gateway's commands in a transaction will have, without running them.
+//! Predicts the effects of a transaction's gateway commands, which need no shard, without running them.
 
 use super::conflicts::{Cause, Changes, Use, UsedKeys};
 use super::subscriptions::ChangedSubscriptions;
@@ -20,36 +20,36 @@ use script::{Header, Sha};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The effects of the gateway's commands so far.
+/// The predicted effects of the gateway commands up to the current position of a transaction.
 #[derive(Default)]
 pub(super) struct Earlier<'a> {
-    /// The selected index, and the database that the transaction's plan takes for it.
+    /// The selected database number, and the database that the transaction's plan uses for that number.
     pub(super) selected: (DatabaseIndex, Option<DatabaseId>),
-    /// The indexes that have changed, each with its database if that exists already.
+    /// The database numbers that were remapped, each with its new database if that already exists.
     pub(super) mapping: BTreeMap<DatabaseIndex, (Option<DatabaseId>, Cause)>,
     /// Set once a SWAPDB has followed the creation or replacement of one of its databases.
     pub(super) has_late_swap: bool,
-    /// The first of the SWAPDB commands that commit together.
+    /// The position in `Ordered::swaps` of the first SWAPDB in the current group, which commits together.
     pub(super) swap_group: usize,
     pub(super) creation: Option<Cause>,
-    /// Whether a command may have changed what another counts.
+    /// Whether an earlier command may have changed the key counts that INFO or DATABASE would report.
     pub(super) has_changes: bool,
-    /// Set while the selected database may be one that was just created.
+    /// Set while the selected database may have been created by this transaction.
     pub(super) new_selection: Option<Cause>,
-    /// The users that have changed, and the connection's, if that has.
+    /// The ACL users that have changed, and the connection's user if that has changed.
     pub(super) users: BTreeMap<&'a [u8], User>,
     pub(super) user: Option<(Arc<Access>, Cause)>,
     pub(super) protocol: Option<Protocol>,
-    /// The scripts that were loaded since the last flush.
+    /// The scripts that the transaction has loaded since its last SCRIPT FLUSH.
     pub(super) scripts: BTreeMap<Sha, &'a Bytes>,
-    /// Those of them that an EVALSHA has called.
+    /// The sources in `scripts` that an EVALSHA has called.
     pub(super) called_scripts: Vec<Bytes>,
     pub(super) script_flush: Option<Cause>,
-    /// The libraries that have changed, each with its source, and the last command that has added any.
+    /// The changed libraries with their new source (`None` if deleted), and the last command that added one.
     pub(super) libraries: BTreeMap<String, (Option<Bytes>, Cause)>,
     pub(super) library_load: Option<Cause>,
     pub(super) used: UsedKeys,
-    /// The changes before each script that follows a command of the gateway.
+    /// The changes that precede each script that follows a gateway command.
     pub(super) guarded: Vec<(Changes, ChangedSubscriptions)>,
     pub(super) events: Option<Cause>,
     pub(super) encodings: Option<Cause>,
@@ -176,7 +176,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Returns the indexes of a valid SWAPDB.
+    /// Records how a command changes the selection or the mapping. Returns the pair of a valid SWAPDB.
     pub(super) fn record_database_effect(
         &self,
         earlier: &mut Earlier<'_>,
@@ -233,7 +233,7 @@ impl Frontend<'_> {
 }
 
 impl Earlier<'_> {
-    /// The changes so far. `planned` gives the database that the transaction's plan takes for an index.
+    /// The changes so far. `planned` maps a database number to the database that the transaction's plan uses.
     pub(super) fn changes(
         &self,
         position: usize,

@@ -26,8 +26,8 @@ use std::sync::Arc;
 type Guards = BTreeMap<usize, Arc<dyn CallGuard>>;
 
 impl Frontend<'_> {
-    /// True if a client's EXEC must wait until the databases that it swaps are fenced, so that nobody comes
-    /// between its other commands and the swap. It is then parsed again. An error is its reply.
+    /// True if a client's EXEC must wait until the databases that it swaps are fenced, so that no other
+    /// client's command comes between the transaction's commands and the swap. The EXEC is then parsed again.
     pub(crate) fn must_prepare_exec(&mut self, connection: ConnectionId) -> Result<bool, RequestError> {
         let Some(client) = self.connections.get(connection) else { return Ok(false) };
         let swaps = client.transaction.contains(|spec| spec.id == id::SWAPDB);
@@ -63,7 +63,7 @@ impl Frontend<'_> {
         if let Some(why) = self.shortage(&queued) {
             return self.reply_error(connection, why);
         }
-        // A swap counts as a change of the watched keys, also if another has undone it.
+        // A swap counts as a change of the watched keys, even if a second swap has undone it.
         let is_same_database = |key: &WatchedKey| {
             self.raft.database(key.index) == Some(key.database)
                 && !self.raft.view().swaps.has_moved(key.database, key.epoch)
@@ -119,7 +119,7 @@ impl Frontend<'_> {
             part.epoch = epoch;
             part.commands.iter_mut().for_each(|command| command.epoch = epoch);
         }
-        // Its result comes in a later step.
+        // The result arrives in a later step, so `executing` can be set after the submission.
         self.submit_exec(ticket, shards, only, tracked, guards_by_request(ordered.guards, &parts));
         drop(routes);
         if let Some(client) = self.connections.get(connection) {
@@ -127,8 +127,8 @@ impl Frontend<'_> {
         }
     }
 
-    /// The error if a transaction lacks replicas, or memory for a script. Its shards check the memory for its
-    /// other commands.
+    /// The error for a transaction that lacks replicas for a write, or memory for a script. The shards check
+    /// the memory for all other commands.
     pub(super) fn shortage(&mut self, queued: &QueuedCommands) -> Option<String> {
         let abort = |why| format!("EXECABORT Transaction discarded because of: {why}");
         if self.raft.lacks_replicas() && queued.commands.iter().any(|(spec, _)| spec.is_write()) {
@@ -142,7 +142,7 @@ impl Frontend<'_> {
         is_refused.then(|| abort(OUT_OF_MEMORY))
     }
 
-    /// Replaces the parts of those commands of the gateway that don't simply run at their turn.
+    /// Replaces the reply parts of prepared SWAPDB commands, and of key counts read before the commit.
     fn place_ordered_parts(
         &mut self,
         connection: ConnectionId,
@@ -211,7 +211,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Does the client tracking for the transaction that is being submitted.
+    /// Applies CLIENT TRACKING to the reads and writes of the transaction that is being submitted.
     fn track_transaction(&mut self, connection: ConnectionId, index: DatabaseIndex, queued: &QueuedCommands) {
         if queued.commands.iter().any(|(spec, _)| spec.scope == Scope::Script) {
             self.track_script_reply(connection);

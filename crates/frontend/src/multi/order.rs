@@ -1,9 +1,10 @@
-//! Keeps a transaction's effect that of its commands in their order.
+//! Ensures that a transaction has the same effect as if its commands ran in the queued order.
 //!
-//! Its commands on keys commit first, and those of the gateway run afterwards. That is the same as the queued
-//! order, unless a command on keys depends on an earlier one of the gateway. A user, a protocol or a loaded
-//! script is then worked out in advance. In any other case the transaction is refused: a shard and the
-//! catalog can't commit together, and a crash must not leave a command in effect without one before it.
+//! The commands on keys commit first, and the *gateway commands*, which need no shard, run afterwards. This
+//! matches the queued order unless a command on keys depends on an earlier gateway command. If the dependency
+//! is a user, a protocol version or a loaded script, its value is worked out in advance. Otherwise the
+//! transaction is refused: a shard and the catalog can't commit together, and a crash must not leave a
+//! command in effect without an earlier command that it depends on.
 
 use super::QueuedCommands;
 use super::advance::counts_keys;
@@ -24,26 +25,27 @@ use shard::scripting::step::CallGuard;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The state that each command of a transaction would meet if they ran in order.
+/// The state that each command of a transaction would see if the commands ran in the queued order.
 #[derive(Debug, Default)]
 pub(super) struct Ordered {
     pub(super) denied: Vec<Option<Denied>>,
     pub(super) protocols: Vec<Protocol>,
     /// The pairs of the SWAPDB commands that can be prepared together.
     pub(super) pairs: Vec<Pair>,
-    /// The positions of those commands, each with the number of pairs that it commits: also the later ones,
-    /// up to a command that would see them too early.
+    /// The position of each SWAPDB in `pairs`, with the number of pairs that are committed at that position.
+    /// The number includes later pairs, up to the first command that would see them too early.
     pub(super) swaps: Vec<(usize, usize)>,
-    /// The positions of the commands that count keys before a write, if no earlier command has an effect.
+    /// The positions of the key-counting commands that are answered before the commit: those that precede a
+    /// write, and follow no command with an effect.
     pub(super) in_advance: Vec<usize>,
     /// The scripts that an EVALSHA needs before their SCRIPT LOAD has run.
     pub(super) loaded_scripts: Vec<Bytes>,
-    /// The guards of the scripts that follow a command of the gateway, by position.
+    /// The guards of the scripts that follow a gateway command, by position.
     pub(super) guards: BTreeMap<usize, Arc<dyn CallGuard>>,
 }
 
 impl Frontend<'_> {
-    /// Goes through a client's transaction in order. The error is the reason to refuse it.
+    /// Predicts the state at each command of a client's transaction. The error is the reason to refuse it.
     pub(super) fn check_order(
         &mut self,
         connection: ConnectionId,
@@ -100,7 +102,7 @@ impl Frontend<'_> {
         Ok(ordered)
     }
 
-    /// The earlier command whose order with a command on keys matters, if there is one.
+    /// The earlier gateway command that a command on keys depends on, if any.
     fn dependency<'a>(
         &mut self,
         earlier: &mut Earlier<'a>,
@@ -118,7 +120,7 @@ impl Frontend<'_> {
             let target = spec.target(&args).ok().flatten().and_then(|index| self.raft.database(index));
             changes.conflict(&earlier.used, changes.selection, [earlier.selected.1, target], spec, &args)
         };
-        // These check their user themselves.
+        // Scripts and searches check ACL rules while they run, and would use the rules from before EXEC.
         let by_user = earlier.user.as_ref().filter(|(new, _)| {
             (is_script || spec.group == Group::Search)
                 && (&new.user().root, &new.user().selectors) != (&user.user().root, &user.user().selectors)
@@ -126,7 +128,7 @@ impl Frontend<'_> {
         cause.or(by_user.map(|(_, cause)| *cause))
     }
 
-    /// The earlier command that gives a script command another source, if there is one.
+    /// The earlier command that changes which source a script command would run, if any.
     fn source_change<'a>(
         &mut self,
         earlier: &mut Earlier<'a>,
@@ -156,8 +158,8 @@ impl Frontend<'_> {
         }
     }
 
-    /// Has a command that counts keys answered in advance if that is possible. Otherwise no write may follow
-    /// it, unless it is an INFO that only includes the count among its other sections.
+    /// Arranges for a command that counts keys to be answered before the commit, if possible. Otherwise no
+    /// write may follow the command, unless it is an INFO that doesn't name the `keyspace` section.
     fn record_count(
         &self,
         earlier: &mut Earlier<'_>,
@@ -190,7 +192,7 @@ fn may_write(spec: &Spec) -> bool {
     }
 }
 
-/// Whether a command of the gateway may depend on which database an index has.
+/// Whether a gateway command may depend on the mapping from numbers to databases.
 pub(super) fn may_read_mapping(spec: &Spec, args: &[&[u8]]) -> bool {
     match spec.id {
         id::SWAPDB => false,
@@ -208,7 +210,7 @@ pub(super) fn may_read_mapping(spec: &Spec, args: &[&[u8]]) -> bool {
 }
 
 impl Ordered {
-    /// Records a command of the gateway, and its pair if it is a SWAPDB of databases that exist already.
+    /// Records a gateway command, and its pair if the command is a SWAPDB of databases that already exist.
     fn record_swap(
         &mut self,
         earlier: &mut Earlier<'_>,

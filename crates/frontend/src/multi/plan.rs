@@ -41,11 +41,11 @@ pub(super) enum ExecRoute<'a> {
     Split(Box<Split<'a>>),
     /// To these shards, all with the same arguments.
     All(Vec<GroupId>, Merge),
-    /// A search, whose pin with these arguments goes to all shards.
+    /// A search. All shards get a pin command with these arguments, which keeps a fork of the index.
     Search(Box<Prepared>, Vec<Vec<u8>>),
     /// To an optimistic transaction on this node, with all other commands of its transaction.
     Optimistic,
-    /// To no shard: this node answers it, or it is denied.
+    /// To no shard: this node answers the command, or the ACL denies it.
     Node,
 }
 
@@ -73,7 +73,7 @@ impl Frontend<'_> {
             Scope::Connection | Scope::Node => Ok(ExecRoute::Node),
             Scope::Script if is_map_reduce(spec, args) => Err(NOT_IN_MULTI.into()),
             Scope::Script => Ok(ExecRoute::Optimistic),
-            // `prepare_searches` routes it, unless it fails. This node then replies with the error.
+            // `prepare_searches` routes a valid search. For an invalid search, this node gives the error.
             Scope::Cluster if spec.group == command::spec::Group::Search => Ok(ExecRoute::Node),
             Scope::Cluster if let Some(alone) = alone => Ok(ExecRoute::One(alone)),
             Scope::Cluster => check_args(spec, args)
@@ -113,7 +113,7 @@ impl Frontend<'_> {
         Ok(routes)
     }
 
-    /// Routes the searches that can run.
+    /// Replaces the routes of a transaction's valid searches with `ExecRoute::Search`.
     pub(super) fn prepare_searches(
         &mut self,
         connection: ConnectionId,

@@ -1,5 +1,5 @@
-//! Assembles EXEC's reply from the shards' replies, and runs the commands that need no shard. One that takes
-//! effect later, such as a change of the catalog, is awaited before the next begins.
+//! Assembles EXEC's reply from the shards' replies, and runs the commands that need no shard. If such a
+//! command completes asynchronously, as a catalog change does, the next command waits for it.
 
 use super::advance::cached_source;
 use super::order::may_read_mapping;
@@ -23,7 +23,7 @@ use shard::scripting::step::StepResult;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A reply that waits for one of its parts, and the shards' replies for the later ones.
+/// An EXEC reply that waits for one of its parts, and the shards' replies for the later parts.
 #[derive(Debug)]
 pub(super) struct PausedReply(Assembly, BTreeMap<GroupId, Bytes>);
 
@@ -41,13 +41,12 @@ struct Assembly {
     effects: std::vec::IntoIter<ScriptEffects>,
     /// Whether EVAL must cache its script at its turn, because the transaction inspects the cache.
     caches_scripts: bool,
-    /// When the timeout of its searches begins.
+    /// When the timeout of the transaction's searches begins.
     since: Time,
 }
 
 impl Frontend<'_> {
-    /// Handles the result of an optimistic transaction: that of each command, or none if a watched key had
-    /// changed.
+    /// Handles the results of an optimistic EXEC: one for each command, or none if a watched key had changed.
     pub(crate) fn handle_exec_optimistic(
         &mut self,
         ticket: ReplyTicket,
@@ -88,8 +87,8 @@ impl Frontend<'_> {
         self.finish_exec_with(ticket, replies, Vec::new());
     }
 
-    /// Keeps the state of a closed connection while its EXEC has commands left for this node, so that the
-    /// transaction takes effect whole. Returns whether it did.
+    /// Keeps the state of a closed connection while its EXEC still has commands to run on this node, so that
+    /// the whole transaction takes effect. Returns whether the state is kept.
     pub(crate) fn keep_for_exec(&mut self, id: ClientId) -> bool {
         let Some(client) = self.connections.find(id).and_then(|it| self.connections.get(it)) else {
             return false;
@@ -108,14 +107,14 @@ impl Frontend<'_> {
         is_kept
     }
 
-    /// Drops those connections whose EXEC has ended.
+    /// Removes the closed connections that `keep_for_exec` has kept, once their EXEC has ended.
     pub(crate) fn tick_closed_in_exec(&mut self) {
         std::mem::take(&mut self.state.closed_in_exec.0)
             .into_iter()
             .for_each(|id| self.handle_client_closed(id));
     }
 
-    /// Goes on with a reply whose awaited part is answered.
+    /// Continues a paused EXEC reply once the part that it waits for is answered.
     #[inline]
     pub(crate) fn continue_exec_reply(&mut self, connection: ConnectionId) {
         let client = self.connections.get(connection).filter(|client| !client.awaits_part());
@@ -172,7 +171,7 @@ impl Frontend<'_> {
         };
         match replies {
             Ok(Some(replies)) => {
-                // The changes that are left get their full timeout.
+                // The commands that still run on this node get their full timeout.
                 client.restart_timeout(self.env.now());
                 self.reply_to_exec(ticket, executing, replies, effects);
             }
@@ -198,7 +197,8 @@ impl Frontend<'_> {
     fn assemble(&mut self, mut assembly: Assembly, mut replies: Replies<'_>) {
         let ticket = assembly.ticket;
         while let Some(part) = assembly.rest.next() {
-            // A node's messages stay in order by themselves, and a search has its pins.
+            // The next part needn't wait for a PUBLISH, since a node's messages stay in order, nor for a
+            // search, which reads its pinned forks.
             let may_overlap = matches!(part, ReplyPart::Search(..))
                 || matches!(part, ReplyPart::Node(spec, _) if spec.is_publish());
             let own_effects = matches!(part, ReplyPart::Shard(..)).then(|| assembly.effects.next()).flatten();
@@ -280,8 +280,8 @@ impl Frontend<'_> {
         }
     }
 
-    /// Adds the shards' reply to a command. The reply to a flush, or to a script with these `effects`
-    /// that has flushed, waits until the indexes are dropped.
+    /// Adds the shards' reply to one command as a part. If the command is a flush, or a script whose
+    /// `effects` include a flush, the part waits until the search indexes are dropped.
     #[inline]
     fn add_shard_part(
         &mut self,
@@ -301,7 +301,8 @@ impl Frontend<'_> {
         self.connections.end_part(&assembly.reply, from);
     }
 
-    /// Reads behind CLIENT TRACKING or CACHING were executed before it, so their replies can't be cached.
+    /// Invalidates the reads that follow CLIENT TRACKING or CLIENT CACHING in a transaction. They were
+    /// executed before that command and weren't tracked, so their replies must not be cached.
     fn invalidate_untracked_reads(&mut self, connection: ConnectionId, queued: &QueuedCommands) {
         let behind = queued
             .commands

@@ -1,5 +1,5 @@
-//! Follows the changes that a transaction makes to its connection's subscriptions. They take effect after its
-//! scripts, which therefore must not count them.
+//! Tracks the changes that a transaction makes to its connection's subscriptions. These changes take effect
+//! after the transaction's scripts, so a script's PUBLISH or PUBSUB must not depend on them.
 
 use super::conflicts::Cause;
 use crate::commands::pubsub::{introspection_request, subscription_action};
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 pub(super) struct ChangedSubscriptions(BTreeMap<(Kind, Bytes), Cause>);
 
 impl ChangedSubscriptions {
-    /// Records a command of the gateway. `before` is the state at the start of the transaction.
+    /// Records a gateway command. `before` holds the subscriptions at the start of the transaction.
     pub(super) fn record(&mut self, before: &Subscriptions, client: ClientId, spec: &Spec, args: &[Bytes]) {
         let Some((kind, subscribes)) = subscription_action(spec) else { return };
         let mut names = args[1..].to_vec();
@@ -33,7 +33,7 @@ impl ChangedSubscriptions {
         }
     }
 
-    /// The cause, if a script's PUBLISH or PUBSUB covers one of them.
+    /// The command that changed a subscription which a script's PUBLISH or PUBSUB would count, if any.
     pub(super) fn conflict(&self, call: &Invocation<'_>) -> Option<Cause> {
         let exact = |kind, name: &[u8]| self.0.get(&(kind, Bytes::copy_from_slice(name))).copied();
         match call.spec.id {

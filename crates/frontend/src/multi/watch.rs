@@ -1,5 +1,5 @@
-//! WATCH: reads the versions of keys from their shards. EXEC commits only if they are unchanged. A missing
-//! key gets its version from a second request, which is logged.
+//! WATCH: reads the versions of keys from their shards. EXEC commits only if the versions are unchanged. A
+//! missing key has no version, so a second, logged request gives it one.
 
 use super::{WATCHED_MAX, WatchedKey};
 use crate::frontend::Frontend;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 /// The version of a watched key until its shard has replied. No key ever has it.
 const VERSION_PENDING: Revision = Revision(u64::MAX - 1);
 
-/// The same during that second request.
+/// The version of a missing watched key while its watch is being logged. No key ever has this version.
 const VERSION_LOGGING: Revision = Revision(u64::MAX - 2);
 
 impl Frontend<'_> {
@@ -68,7 +68,7 @@ impl Frontend<'_> {
             Ok(versions) => versions,
             Err(error) => {
                 watched.retain(|key| key.ticket != ticket);
-                // A logged watch that nobody uses has no effect.
+                // Whether the watch was logged doesn't matter, since an unused watch has no effect.
                 let error = if error.is_unknown() { RequestError::TimedOut } else { error };
                 return self.connections.reply(ticket, &error.to_resp());
             }

@@ -1,8 +1,8 @@
-//! Ends the catalog's open swap if its gateway has given it up, is lost, or keeps the other clients waiting
-//! without a renewal. The gateway does that itself, and so does the meta group's leader.
+//! Ends the catalog's open swap if its gateway has given it up, is unreachable, or has stopped renewing it.
+//! Both the gateway and the meta group's leader watch for this.
 //!
-//! Invariant: a bound swap is committed if its transaction's receipt exists, and aborted only after the shard
-//! has promised never to record it.
+//! Invariant: a bound swap is committed if its transaction's receipt exists, and is aborted only after the
+//! shard has promised never to record the receipt.
 
 use super::{RESEND_INTERVAL, Stage, Swap};
 use crate::frontend::Frontend;
@@ -17,21 +17,21 @@ use shard::op::Op;
 use shard::state_machine::mapping::{swap_receipt, swap_receipt_slot};
 use shard::state_machine::receipts::Settlement;
 
-/// The interval at which the receipt of a prepared transaction is asked for.
+/// The interval at which the shard is asked for the receipt while the transaction is still prepared.
 const PREPARED_INTERVAL: Duration = Duration::from_millis(20);
 
 /// This node's view of the open swap.
 #[derive(Debug, Default)]
 pub(super) struct Watchdog {
     fence: MappingEpoch,
-    /// Whether it is bound, and its number of renewals.
+    /// Whether the swap is bound, and the number of its renewals.
     progress: (bool, u32),
-    /// When this node first saw that.
+    /// When this node first saw the current `progress`.
     progressed_at: Time,
-    /// Names the requests for its receipt.
+    /// The operation id of the requests for the swap's receipt.
     id: u64,
     next_attempt: Time,
-    /// The last swap that this node has committed. The view may still show it as open.
+    /// The fence of the last swap that this node has committed. The view may still show that swap as open.
     ended: MappingEpoch,
 }
 
@@ -88,7 +88,8 @@ impl Frontend<'_> {
         }
     }
 
-    /// Ends a bound swap as its transaction has ended. After any other reply, the shard is asked again.
+    /// Commits or aborts a bound swap according to its transaction's outcome. While the outcome is unknown,
+    /// the shard is asked again.
     pub(super) fn handle_swap_settlement(&mut self, id: u64, reply: Result<Bytes, RequestError>) {
         let Watchdog { fence, id: awaited, .. } = self.state.swaps.watchdog;
         let step = match reply.ok().filter(|_| id == awaited).map(Settlement::from_bytes) {
@@ -100,7 +101,7 @@ impl Frontend<'_> {
                 base::mark!("swap_aborted_by_receipt");
                 SwapStep::Abort(fence)
             }
-            // Its outcome is probably on its way, and other clients wait.
+            // The transaction will probably end soon, and other clients are waiting, so ask again early.
             Some(Ok(Settlement::Prepared)) => {
                 self.state.swaps.watchdog.next_attempt = self.env.now() + PREPARED_INTERVAL;
                 return;

@@ -1,7 +1,7 @@
 //! Holds back the commands on databases that are being swapped, and fences swapped local databases.
 //!
-//! A local database has no gateway but its own node. So its fence can follow the swap, provided that commands
-//! wait for it. They also wait for a transaction of this node that swaps.
+//! A local database has no gateway but its own node. So its fence can be logged after the swap, provided that
+//! commands wait for the fence. Commands on local databases also wait while a transaction of this node swaps.
 
 use super::RESEND_INTERVAL;
 use crate::connection::Client;
@@ -28,7 +28,7 @@ pub(crate) struct SwapHold {
 }
 
 impl Frontend<'_> {
-    /// True if a command must wait for a swap. It is then parsed again.
+    /// True if a command must wait for a swap. The command is then parsed again.
     #[inline]
     pub(crate) fn must_wait_for_swap(&mut self, connection: ConnectionId, spec: &Spec) -> bool {
         let (swaps, hold) = (&self.raft.view().swaps, &self.state.swap_hold);
@@ -52,8 +52,9 @@ impl Frontend<'_> {
         is_concerned && !is_own && self.hold_for_swap(connection, since)
     }
 
-    /// True if a command must wait for a bound swap, which may have been acknowledged already. That is so
-    /// if no fence would reject it. An error is its reply.
+    /// True if a command must wait for a swap whose transaction may already have been acknowledged. This
+    /// applies to commands that reach no shard, and so can't be rejected by a fence. `Err` is the command's
+    /// reply.
     pub(crate) fn must_wait_for_bound_swap(
         &mut self,
         connection: ConnectionId,
@@ -107,7 +108,7 @@ impl Frontend<'_> {
         true
     }
 
-    /// Lets the held commands look again, at a tick or a change of the catalog.
+    /// Fences swapped local databases, and retries the held commands. Called at a tick or a catalog change.
     pub fn refresh_swap_hold(&mut self) {
         let (view, now) = (self.raft.view(), self.env.now());
         let is_unfenced = |(id, at): &(DatabaseId, MappingEpoch)| {

@@ -1,9 +1,10 @@
-//! Confirms a SELECT by name for which this node couldn't read the current catalog: a swap that it has missed
-//! may have given the name another number.
+//! Confirms a SELECT by name that this node has served without reading the current catalog. A swap that the
+//! node has missed may have given the name another number.
 //!
-//! Such a SELECT succeeds, because a client that ignored its error would go on in the previous database. No
-//! command uses the selection until it is confirmed. If its database has moved by then, it never is: a swap
-//! before the SELECT and one after it can't be told apart, and they lead to different databases.
+//! Such a SELECT succeeds, because a client that ignored its error would go on in the previous database. But
+//! no command uses the selection until it is confirmed. If the database has been swapped by then, the
+//! selection stays unusable: a swap before the SELECT and a swap after it can't be told apart, and they lead
+//! to different databases.
 
 use super::hold::uses_selected;
 use crate::frontend::Frontend;
@@ -16,7 +17,7 @@ const MOVED: &[u8] =
     b"-ERR not executed: this connection selected its database by name while this node was cut \
       off, and that database has been swapped or dropped. Send SELECT again\r\n";
 
-/// A connection's database.
+/// A connection's selected database.
 #[derive(Debug)]
 pub(crate) struct Selection {
     index: DatabaseIndex,
@@ -37,7 +38,7 @@ impl Selection {
     }
 }
 
-/// A selection by a catalog that may have been stale.
+/// A selection by name that used a catalog which may have been stale.
 #[derive(Clone, Debug)]
 struct UnconfirmedSelection {
     name: Bytes,
@@ -54,7 +55,7 @@ impl Frontend<'_> {
         client.selection.unconfirmed = Some(Box::new(UnconfirmedSelection { name, database, epoch }));
     }
 
-    /// True if a command must wait until its connection's selection is confirmed. An error is its reply.
+    /// True if a command must wait until the connection's selection is confirmed. `Err` is its reply.
     #[cold]
     pub(crate) fn must_confirm_selection(
         &mut self,
@@ -66,11 +67,11 @@ impl Frontend<'_> {
                 spec.id,
                 id::CLUSTER_COUNTKEYSINSLOT | id::CLUSTER_GETKEYSINSLOT | id::CLUSTER_SLOT_STATS
             );
-        // A command that is routed again came before the SELECT.
+        // A command that is dispatched again was sent before the SELECT.
         let Some(client) = self.connections.at(connection).filter(|it| !it.reroute.has_backlog()) else {
             return Ok(false);
         };
-        // After the connection's own swap it would be too late.
+        // Confirm before a SWAPDB too, since the selection couldn't be confirmed after the swap.
         let Some(selection) =
             client.selection.unconfirmed.clone().filter(|_| is_used || spec.id == id::SWAPDB)
         else {

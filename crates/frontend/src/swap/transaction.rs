@@ -1,5 +1,5 @@
-//! The swap of a transaction, as EXEC sees it: `prepare_swap` before its commands on keys, `commit_swap` at
-//! each of its SWAPDB commands, and `release_swap` at its end.
+//! The swap of a transaction, as EXEC sees it. EXEC calls `prepare_swap` before the commands on keys,
+//! `commit_swap` at each SWAPDB, and `release_swap` at the end.
 
 use super::{Kind, Stage, Swap};
 use crate::frontend::Frontend;
@@ -13,13 +13,14 @@ use shard::op::Receipt;
 use shard::state_machine::mapping::swap_receipt;
 use std::collections::btree_map::Entry;
 
-/// The error of a command that would meet other databases than those at its place in its transaction.
+/// The error of a command in an interrupted EXEC, which might now see a different mapping of databases than
+/// the mapping at its place in the transaction.
 pub(super) const OVERTAKEN: &str = "-TRYAGAIN this command was not executed: EXEC was interrupted, and it might now reach \
                                     the wrong database. The transaction's commands on keys were executed\r\n";
 
 impl Frontend<'_> {
-    /// Fences the databases that a client's EXEC will swap. Returns false until that is done; the client is
-    /// then resumed. `has_keys`: the transaction uses or watches keys.
+    /// Fences the databases that a client's EXEC will swap. Returns false until the fences are logged, and
+    /// then resumes the client. `has_keys` says that the transaction uses or watches keys.
     pub(crate) fn prepare_swap(
         &mut self,
         connection: ConnectionId,
@@ -56,7 +57,7 @@ impl Frontend<'_> {
         self.own_swap(connection).is_some_and(|swap| swap.began_at.is_some())
     }
 
-    /// The receipt that a client's transaction must record, with its shard, if a swap is bound to it.
+    /// If a swap is bound to a client's transaction, the receipt to record and the receipt's shard.
     pub(crate) fn swap_receipt_of(&self, connection: ConnectionId) -> Option<(GroupId, Receipt<'static>)> {
         let fence = self.own_swap(connection).filter(|swap| swap.kind == Kind::Bound)?.began_at?;
         Some((self.swap_receipt_shard(), swap_receipt(fence)))
@@ -72,12 +73,12 @@ impl Frontend<'_> {
         }
     }
 
-    /// Runs a transaction's SWAPDB, which needs the prepared pairs exchanged up to `count`.
+    /// Runs a transaction's SWAPDB, by committing the first `count` of the prepared pairs.
     pub(crate) fn commit_swap(&mut self, connection: ConnectionId, args: &[&[u8]], count: usize) {
         let reply = match self.own_swap(connection) {
             Some(swap) if swap.committed >= count => "+OK\r\n".into(),
             Some(Swap { stage: Stage::Failed(error), .. }) => error.to_resp(),
-            // An outage has answered for an earlier SWAPDB.
+            // An earlier SWAPDB is unresolved, although an outage has already given it an error reply.
             Some(Swap { request: Some(_), .. }) => RequestError::Unknown.to_resp(),
             Some(_) => {
                 let Some(ticket) = self.await_catalog_change(connection, args) else { return };
@@ -91,8 +92,8 @@ impl Frontend<'_> {
         self.connections.reply_now(connection, |out| out.extend_from_slice(&reply));
     }
 
-    /// The error for a command of an EXEC if its databases may not be those at its place: an earlier SWAPDB
-    /// has failed, or another node has committed a later one.
+    /// The error for a command of an EXEC that may see the wrong mapping of databases: an earlier SWAPDB has
+    /// failed, or another node has already committed a later SWAPDB.
     pub(crate) fn swap_order_error(&self, connection: ConnectionId) -> Option<&'static str> {
         let swap = self.own_swap(connection)?;
         let is_lost = match swap.stage {
@@ -104,7 +105,7 @@ impl Frontend<'_> {
         is_lost.then_some(OVERTAKEN)
     }
 
-    /// Like `release_swap`, unless the client's EXEC is still in progress.
+    /// Releases the swap of a client's EXEC, unless the EXEC is still in progress.
     #[inline]
     pub(crate) fn release_unused_swap(&mut self, connection: ConnectionId) {
         if !self.state.swaps.by_client.is_empty()
@@ -115,7 +116,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Forgets the swap of a client's EXEC, if there is one, and gives it up unless it is committed.
+    /// Forgets the swap of a client's EXEC, if there is one. A swap that isn't committed is abandoned.
     #[inline]
     pub(crate) fn release_swap(&mut self, client: ClientId) {
         let Entry::Occupied(entry) = self.state.swaps.by_client.entry(client) else { return };

@@ -62,7 +62,8 @@ impl Frontend<'_> {
         self.state.users.default().user().is_open()
     }
 
-    /// True if remote clients are rejected. False until the users are known: no command is served before.
+    /// True if protected mode rejects remote clients. False until the users are known, since no command is
+    /// served before then.
     pub(crate) fn is_protected(&self) -> bool {
         self.env.config().protected_mode && self.state.startup.knows_users() && self.is_passwordless()
     }
@@ -196,7 +197,8 @@ impl Frontend<'_> {
         }
     }
 
-    /// Gives a connection its user's current rules, and ends the activity that they deny.
+    /// Gives a connection its user's current rules. A denied subscription closes the connection, and a denied
+    /// blocked command ends with an error.
     fn refresh_client_user(&mut self, id: ClientId) {
         let Some(connection) = self.connections.find(id) else { return };
         let Some(client) = self.connections.get(connection) else { return };
@@ -228,8 +230,8 @@ impl Frontend<'_> {
         }
     }
 
-    /// Closes a connection that has lost its permissions: after its pending replies, or at once if it is
-    /// blocked, which could last for ever.
+    /// Closes a connection that has lost its permissions, after its pending replies. A blocked client is
+    /// closed at once, because its command could wait for ever.
     fn revoke_client(&mut self, id: ClientId) {
         let Some(connection) = self.connections.find(id) else { return };
         let is_blocked = self.state.blocked.is_blocked(id);

@@ -23,7 +23,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long to wait for the other nodes' responses.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A script waits less, because the others in its batch wait too, and few scripts use the answer.
+/// The response timeout for a script's query. It is short because the script's whole batch waits, and few
+/// scripts use the answer.
 const SCRIPT_RESPONSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Broadcasts in flight.
@@ -44,14 +45,14 @@ struct PendingBroadcast {
     until: Time,
 }
 
-/// The reply once the broadcast is complete.
+/// The reply to give once a broadcast is complete.
 #[derive(Debug)]
 enum PendingReply {
-    /// Built from the merged responses.
+    /// A reply that is built from the merged responses.
     Merged(Asker, Protocol, BroadcastRequest, BroadcastResponse),
     /// The prepared reply to a client's catalog change.
     CatalogChange(ReplyTicket, Bytes),
-    /// None: a drain waits for it.
+    /// No reply. The broadcast announces this node's exit, and the drain waits for the responses.
     End,
 }
 
@@ -60,16 +61,16 @@ enum PendingReply {
 enum Asker {
     Client(ReplyTicket),
     Script(QuestionId),
-    /// A partial reply, and the index among its counts.
+    /// The id of a `PartialReply`, and an index into its `counts`.
     Part(u64, usize),
 }
 
-/// A reply that lacks the numbers of its messages' receivers.
+/// The reply to a request that has published messages, while the numbers of receivers are still unknown.
 #[derive(Debug)]
 struct PartialReply {
     ticket: ReplyTicket,
     rest: Vec<u8>,
-    /// Each number's position in `rest`, and its encoding once it is known.
+    /// For each number of receivers, its position in `rest`, and its encoding once the number is known.
     counts: Vec<(usize, Vec<u8>)>,
     missing: usize,
 }
@@ -122,8 +123,8 @@ impl Frontend<'_> {
         );
     }
 
-    /// Publishes the messages of a request that already has its ticket. Each comes with the position in
-    /// `reply` at which the number of its receivers belongs.
+    /// Publishes the messages of a request that already has its ticket. Each message comes with the position
+    /// in `reply` at which the number of its receivers belongs.
     pub(crate) fn publish_for(
         &mut self,
         ticket: ReplyTicket,
@@ -170,7 +171,7 @@ impl Frontend<'_> {
 
     fn await_peers(&mut self, request: BroadcastRequest, reply: PendingReply) {
         let linked = self.env.peers().iter().filter(|(_, peer)| peer.is_up()).map(|(node, _)| *node);
-        // A silent node fetches a message later, so it needn't hold up the publisher.
+        // A silent node will fetch the message later, so the publisher needn't wait for that node.
         let waits_for: BTreeSet<NodeId> = match is_message(&request) {
             true => self.env.active_peers().collect(),
             false => linked.collect(),
@@ -201,8 +202,8 @@ impl Frontend<'_> {
         }
     }
 
-    /// Tells the other nodes that this one has published everything, so that its exit closes none of their
-    /// subscribers. Returns whether they have answered, or their time is up.
+    /// Tells the other nodes that this node has published its last message, so that they don't close their
+    /// subscribers when it exits. Returns whether all have answered or timed out.
     pub fn end_publishing(&mut self) -> bool {
         if self.with_pubsub(|it| it.must_announce_end()) {
             self.await_peers(BroadcastRequest::End, PendingReply::End);

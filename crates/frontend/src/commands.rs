@@ -1,7 +1,7 @@
-//! Handlers of the commands that run on no shard: those about the connection, this node, and its view of the
-//! cluster.
+//! Handlers of the commands that run on no shard: commands about the connection, this node, and its view of
+//! the cluster.
 //!
-//! `run_node_command` is the entry point. Most handlers reply at once, in pipeline order; catalog changes and
+//! `run_node_command` is the entry point. Most handlers reply at once, in pipeline order. Catalog changes and
 //! requests to shards or peers reply later.
 //!
 //! Replies and errors follow Redis. A field that has no true value in Sihai is omitted, never invented.

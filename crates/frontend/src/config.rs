@@ -1,8 +1,8 @@
-//! The parameters of CONFIG: their table, their parsers, and the application of node-local ones.
+//! The parameters of CONFIG: their table, their parsers, and the application of node-local changes.
 //!
-//! A parameter is listed only if it has a true value here. It is either fixed, node-local (kept until
-//! restart), or cluster-wide (stored in the catalog). Because tools insist on it, a fixed parameter may be
-//! set to its current value, and Redis parameters that have no effect here are accepted and stored.
+//! A parameter is listed only if it has a true value in Sihai. A parameter is either fixed, node-local (kept
+//! until restart), or cluster-wide (stored in the catalog). Two concessions keep existing tools working: a
+//! fixed parameter may be set to its current value, and some Redis parameters are stored but have no effect.
 
 use crate::frontend::Frontend;
 use crate::multi::{COMMANDS_MAX, WATCHED_MAX};
@@ -93,7 +93,7 @@ pub(crate) enum ConfigChange {
     },
     /// `requirepass`, of the cluster; `None` removes the password.
     Password(Option<PasswordDigest>),
-    /// `overcommit yes`, which is no parameter: the other changes are made even if the replicas don't fit.
+    /// `overcommit yes`, which isn't stored. It allows the other changes even if the replicas don't fit.
     Overcommit,
 }
 
@@ -156,7 +156,7 @@ impl Frontend<'_> {
             (config.large_requests, config.large_replies);
     }
 
-    /// Applies the node-local settings of a CONFIG SET whose cluster-wide ones have been committed.
+    /// Applies the node-local settings of a CONFIG SET, once its cluster-wide settings have been committed.
     pub(crate) fn finish_config_set(&mut self, args: &[Bytes]) {
         let Some(meta) = self.raft.catalog() else { return };
         if let Ok(ConfigCommand::Set(changes)) = ConfigCommand::parse(&args[1..], self.env.config(), meta) {
@@ -228,7 +228,8 @@ fn read_busy_threshold(value: &str) -> Result<ConfigChange, String> {
         .map(|millis| ConfigChange::BusyThreshold(Duration::from_millis(millis)))
 }
 
-/// Durations are in milliseconds, sizes in bytes.
+/// The parameters that aren't defined in `catalog::settings`. Durations are in milliseconds (`timeout` is in
+/// seconds, the slow log's threshold in microseconds), and sizes in bytes.
 const PARAMETERS: [Parameter; 55] = [
     fixed("acl-pubsub-default", |_, _| "resetchannels".to_string()),
     settable(
@@ -274,11 +275,11 @@ const PARAMETERS: [Parameter; 55] = [
     ),
     settable("commandlog-slow-execution-max-len", show_slow_entries_max, read_slow_entries_max),
     fixed("daemonize", |_, _| "no".to_string()),
-    // Some libraries refuse the numbers from this one on.
+    // Some client libraries refuse to select a number at or above this value.
     fixed("databases", |_, meta| {
         meta.databases().keys().map(|index| index.0 + 1).fold(DATABASES, u32::max).to_string()
     }),
-    // From cluster version 26 on, `election_timeout` parses a new value.
+    // Settable although listed as fixed: `parse_set` passes a new value to `election_timeout`.
     fixed(setting::ELECTION_TIMEOUT, |_, meta| meta.election_timeout().as_millis().to_string()),
     fixed("heartbeat-interval", |config, _| config.heartbeat_interval.as_millis().to_string()),
     fixed("hll-sparse-max-bytes", |_, _| SPARSE_BYTES_MAX.to_string()),
@@ -290,7 +291,7 @@ const PARAMETERS: [Parameter; 55] = [
                 .map(|millis| ConfigChange::LatencyThreshold(Duration::from_millis(millis)))
         },
     ),
-    // `lease_reads` parses a new value.
+    // Settable although listed as fixed: `parse_set` passes a new value to `lease_reads`.
     fixed(setting::LEASE_READS, |_, meta| yes_no(settings::reads::from_catalog(meta).uses_leases)),
     fixed("log-bytes-max", |config, _| config.log_bytes_max.to_string()),
     fixed("value-cache-bytes", |config, _| config.value_cache.map_or(0, |it| it.bytes).to_string()),
@@ -424,7 +425,7 @@ fn parse_output_limits(value: &str) -> Result<Vec<(OutputClass, OutputLimit)>, S
     classes.iter().map(parse).collect()
 }
 
-/// Whether pipelined commands are ordered per shard, or across all shards.
+/// The value of `pipeline-order`, which says how strictly pipelined commands are ordered.
 fn pipeline_order(config: &Config, _: &Catalog) -> String {
     config.pipeline_order.name().to_string()
 }

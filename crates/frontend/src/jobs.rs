@@ -21,7 +21,7 @@ mod start;
 #[derive(Debug, Default)]
 pub(crate) struct JobWaiters {
     waiters: Vec<JobWaiter>,
-    /// The catalog index at which they were last checked.
+    /// The catalog's log index when the waiters were last checked.
     checked: Index,
 }
 
@@ -30,7 +30,7 @@ struct JobWaiter {
     ticket: ReplyTicket,
     job: JobId,
     deadline: Option<Time>,
-    /// For PAUSE and CANCEL: the catalog index of the change, whose fences the client waits for.
+    /// For JOB PAUSE and JOB CANCEL, the change's log index. The client waits until all shards have a fence.
     stop: Option<Index>,
 }
 
@@ -110,7 +110,7 @@ impl Frontend<'_> {
     fn wait_for_job(&mut self, connection: ConnectionId, name: &[u8], seconds: &[u8]) -> CommandResult {
         let millis = command::args::block_seconds(seconds).map_err(|error| error.text().into_owned())?;
         let job = self.find_job(connection, name)?;
-        // Any longer wait is as good as endless.
+        // Cap the timeout at about 35 years, so that the deadline can't overflow.
         let deadline = millis.map(|millis| self.env.now() + Duration::from_millis(millis.min(1 << 40)));
         let ticket = self.connections.ticket(connection, None);
         self.connections.suspend(connection);
@@ -140,7 +140,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Answers the clients whose job has stopped or whose time is up, and forgets those that have left.
+    /// Answers the clients whose job has stopped or whose time is up, and forgets disconnected clients.
     pub(crate) fn tick_job_waiters(&mut self) {
         self.state.job_waiters.checked = self.raft.view_as_of();
         for waiter in std::mem::take(&mut self.state.job_waiters.waiters) {
@@ -161,7 +161,7 @@ impl Frontend<'_> {
         let mut reply = Vec::new();
         let mut to = Writer::new(&mut reply, resp::Protocol::Resp2);
         match (waiter.stop, job) {
-            // A job leaves the stopping phases only with its fences, even if it has been resumed since.
+            // A job leaves a stopping phase only after all fences are logged, even if it was resumed since.
             (Some(as_of), _) if as_of <= self.raft.view_as_of() && job.is_none_or(|job| !job.phase.is_stopping()) => to.ok(),
             (Some(_), _) if is_late => to.error(
                 "UNKNOWN the job is being stopped, but not all its shards have confirmed that, so it may still \

@@ -1,8 +1,8 @@
 //! MIGRATE: moves or copies keys to another server.
 //!
-//! This node reads the keys from their shards, sends them to the target with RESTORE (the driver does the
-//! I/O), and then deletes those that the target accepted and that are unchanged since they were read. A key
-//! that has changed stays, and the client gets an error, so no acknowledged write is lost.
+//! This node reads the keys from their shards, and sends them to the target with RESTORE (the driver does the
+//! I/O). It then deletes the keys that the target has accepted and that are unchanged since they were read. A
+//! changed key stays, and the client gets an error, so no acknowledged write is lost.
 
 use crate::frontend::Frontend;
 use base::{DatabaseId, Duration, GroupId, MappingEpoch, Revision};
@@ -50,11 +50,11 @@ struct Migration {
 enum Stage {
     /// Reading the keys' versions.
     Versions,
-    /// Reading their TTLs and values.
+    /// Reading the keys' TTLs and values.
     Values,
-    /// Sending them to the target.
+    /// Sending the keys to the target.
     Transfer,
-    /// Deleting them here.
+    /// Deleting the keys from this cluster.
     Deletion,
 }
 
@@ -235,7 +235,7 @@ impl Frontend<'_> {
                         _ => {}
                     }
                 }
-                // The values of all shards meet here.
+                // Each shard has checked only its own values, so the total size is checked here.
                 let values = migration.keys.iter().filter_map(|entry| entry.value.as_ref());
                 if let Err(error) = self.raft.check_reply_size(self.env, values.map(|(_, it)| it.len()).sum())
                 {
@@ -260,7 +260,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Starts a migration's next stage, once all replies of the current one have arrived.
+    /// Starts a migration's next stage, once all replies of the current stage have arrived.
     fn advance_migration(&mut self, migration_id: u64) {
         let Some(migration) = self.state.migrations.active.get_mut(&migration_id) else { return };
         match migration.stage {

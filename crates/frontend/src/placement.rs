@@ -1,5 +1,6 @@
-//! Checks an operator's change of the placement against what the catalog doesn't know: which nodes are down,
-//! and whether the others have room. It is checked again if another change is logged first.
+//! Checks an operator's change of the placement against facts that the catalog doesn't have: which nodes are
+//! down, and whether the other nodes have room. If another placement change is logged first, the change is
+//! *overtaken*, and is checked again.
 
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
@@ -12,16 +13,16 @@ use shard::errors::RequestError;
 use shard::op::Op;
 use std::borrow::Cow;
 
-/// The changes that may need another check.
+/// The placement changes in flight, which are checked again if another change is logged first.
 #[derive(Debug, Default)]
 pub(crate) struct PlacementChanges {
     proposed: Vec<(ReplyTicket, CatalogCommand)>,
-    /// Each waits until this node has applied the catalog up to an index.
+    /// The changes to check again, each once this node has applied the catalog up to the given index.
     overtaken: Vec<(ReplyTicket, CatalogCommand, Index)>,
 }
 
 impl PlacementChanges {
-    /// Records the outcome of any catalog change. Returns whether it will be checked again.
+    /// Records the outcome of any catalog change. Returns whether the change will be proposed again.
     pub(crate) fn retries(&mut self, ticket: ReplyTicket, overtaken_at: Option<Index>) -> bool {
         let proposed = self.proposed.extract_if(.., |(it, _)| *it == ticket).next();
         let Some(((_, change), as_of)) = proposed.zip(overtaken_at) else { return false };
@@ -31,7 +32,7 @@ impl PlacementChanges {
 }
 
 impl Frontend<'_> {
-    /// Like `change_catalog`, but refuses a change that doesn't fit, unless `overcommits`.
+    /// Proposes a placement change. Unless `overcommits` is set, the change is refused if replicas won't fit.
     pub(crate) fn change_placement(
         &mut self,
         connection: ConnectionId,
@@ -66,7 +67,8 @@ impl Frontend<'_> {
         }
     }
 
-    /// Returns the command to log. What must precede the change is in it, or has been submitted.
+    /// Checks a placement change, and returns the command to log. Preparatory commands, such as marking dead
+    /// hosts, are either included in the returned command or have already been submitted.
     fn prepare_placement(
         &mut self,
         change: &CatalogCommand,
@@ -81,14 +83,14 @@ impl Frontend<'_> {
         let leaving = if let CatalogCommand::RemoveNode { node, .. } = change { Some(*node) } else { None };
         let is_dead = leaving.is_some_and(|node| node != self.env.me() && !self.env.is_in_contact(node));
         let must_fit = !overcommits && !is_dead;
-        // The catalog gives its own reason.
+        // Nothing to check if the change moves no replica, or if the catalog will reject the change.
         if matches!(changed.apply(change.clone()), CatalogOutcome::Rejected(_))
             || changed.placement() == catalog.placement()
         {
             return Ok(if must_fit { catalog.at_this_epoch(change.clone()) } else { change.clone() });
         }
         let is_down = |node: &NodeId| !self.raft.serves_clients(self.env, *node);
-        // These hosts get no new replica, and are the first to give one up.
+        // Hosts that are down get no new replica, and are the first to give up a replica.
         let mut hosts = Vec::from_iter(catalog.hosts().engines.into_keys().filter(is_down));
         hosts.retain(|host| Some(*host) != leaving && !matches!(change, CatalogCommand::MoveReplica(_)));
 
@@ -126,7 +128,7 @@ impl Frontend<'_> {
         Ok(change.clone())
     }
 
-    /// Refuses the removal of a replica while it may be the right one.
+    /// Refuses to remove a replica while replicas differ, because the removed replica may be the correct one.
     pub(crate) fn require_agreement(&self) -> Result<(), Cow<'static, str>> {
         match self.raft.catalog().is_some_and(|catalog| self.env.has_disputed_replica(catalog)) {
             true => Err(

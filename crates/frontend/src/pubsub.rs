@@ -38,7 +38,7 @@ const ALLOWED_WHILE_SUBSCRIBED: &[CommandId] = &[
     id::RESET,
 ];
 
-/// Pub/sub, with the layers that it uses. It sees no other feature's state, and no replica.
+/// A handle on the pub/sub state and the layers that it uses. It sees no other feature, and no replica.
 #[derive(Debug)]
 pub struct PubSub<'a> {
     subscriptions: &'a mut Subscriptions,
@@ -48,7 +48,7 @@ pub struct PubSub<'a> {
     view: &'a CatalogView,
     /// When this node started.
     started: Time,
-    /// The first of its earlier incarnations that have all published nothing.
+    /// This node's earlier incarnations from this number on have published nothing.
     silent_since: Option<u64>,
     events: SmallVec<Event, 1>,
 }
@@ -61,8 +61,9 @@ enum Event {
 }
 
 impl Frontend<'_> {
-    /// True if a command that may publish must wait until the disk says that this node does. It is then
-    /// parsed again.
+    /// True if a command that may publish must wait for a disk write. The node keeps a record that it has
+    /// published nothing, and must remove that record before its first message. The command is then parsed
+    /// again.
     #[inline]
     pub(crate) fn must_wait_to_publish(&mut self, connection: ConnectionId, spec: &Spec) -> bool {
         if self.raft.may_publish() || !spec.is_publish() && spec.scope != Scope::Script {
@@ -70,7 +71,7 @@ impl Frontend<'_> {
         }
         self.raft.end_silence(self.env);
         let Some(client) = self.connections.get(connection) else { return false };
-        // Pub/sub must go on without a disk.
+        // Don't wait for a disk that hangs: pub/sub must work without a disk.
         let waits =
             !self.raft.may_publish() && self.env.disk().is_responsive(self.env.now(), MESSAGE_TIMEOUT / 5);
         if waits {
@@ -80,13 +81,13 @@ impl Frontend<'_> {
         waits
     }
 
-    /// Lets those commands look again.
+    /// Resumes the clients that `must_wait_to_publish` has held, so that their commands are checked again.
     pub(crate) fn resume_publishers(&mut self) {
         let held = std::mem::take(&mut self.state.streams.held);
         self.resume_held(held);
     }
 
-    /// Lends pub/sub to `act`, and then passes its events on.
+    /// Calls `act` with a `PubSub` handle, and then passes the resulting events on to the other features.
     pub fn with_pubsub<T>(&mut self, act: impl FnOnce(&mut PubSub<'_>) -> T) -> T {
         let Self { state, connections, env, raft, .. } = self;
         let FrontendState { subscriptions, streams, startup, .. } = state;

@@ -28,8 +28,9 @@ mod questions;
 pub(crate) struct ScriptLoads {
     pending: BTreeMap<u64, PendingLoad>,
     last_id: u64,
-    /// The tasks that the driver hasn't got yet. Under a memory cap, it gets one at a time, because each may
-    /// use the allowance of a request. Their sources may fill half of the budget for requests.
+    /// The tasks that the driver hasn't received yet. Under a memory cap, the driver gets one task at a time,
+    /// because each may use a request's whole allowance. The waiting sources may fill half of the request
+    /// budget.
     waiting: VecDeque<ScriptTask>,
 }
 
@@ -41,21 +42,21 @@ struct PendingLoad {
     killed: Arc<AtomicBool>,
 }
 
-/// What becomes of a source that is valid.
+/// What to do with a source once it has been validated.
 #[derive(Debug)]
 pub(crate) enum Purpose {
-    /// It is stored as a script.
+    /// Store the source as a script.
     Script,
-    /// It is stored as libraries.
+    /// Store the sources as libraries.
     Libraries {
-        /// How to treat those that already exist.
+        /// How to treat libraries that already exist.
         policy: RestorePolicy,
         /// Whether the reply is the library's name instead of OK.
         replies_name: bool,
     },
-    /// It is the library of this job alone.
+    /// Start this job, with the source as its private library.
     Job { name: String, spec: Box<JobSpec> },
-    /// It replaces the library of its name, if this job starts.
+    /// Start this job and, if it starts, load the source in place of any library of the same name.
     LoadForJob { name: String, spec: Box<JobSpec> },
 }
 
@@ -80,7 +81,7 @@ impl Frontend<'_> {
         self.coordinator.handle_run_request(self.env, self.raft, request, user);
     }
 
-    /// Kills load tasks at the request timeout: they belong to no transaction that would.
+    /// Kills load tasks at the request timeout. Unlike executions, they have no transaction to do so.
     pub(crate) fn tick_script_loads(&mut self) {
         let is_late =
             |load: &&PendingLoad| self.env.now().since(load.since) >= self.env.config().request_timeout;
@@ -124,7 +125,7 @@ impl Frontend<'_> {
             return self.reply_error(connection, NO_ROOM);
         }
         let ticket = self.connections.ticket(connection, None);
-        // The client's later commands depend on it.
+        // The client's later commands depend on the loaded source.
         self.connections.suspend(connection);
         self.state.script_loads.last_id += 1;
         let task = ScriptTask { work: work(self.state.script_loads.last_id), killed: Arc::default() };
@@ -134,7 +135,7 @@ impl Frontend<'_> {
         self.start_script_load();
     }
 
-    /// Gives the driver the next waiting task with the present allowance, unless that task must wait on.
+    /// Gives the driver the next waiting task with the current allowance, unless a memory cap makes it wait.
     fn start_script_load(&mut self) {
         let ScriptLoads { pending, waiting, .. } = &mut self.state.script_loads;
         let is_next = self.env.config().memory_cap_bytes.is_none() || pending.len() == waiting.len();

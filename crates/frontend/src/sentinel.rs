@@ -1,9 +1,10 @@
 //! SENTINEL and its messages, which lead standalone clients to a healthy node.
 //!
-//! Every name stands for the whole cluster. MASTERS and the messages must spell names out, so they use those
-//! of `sentinel-names` and those that this node's clients have asked for.
+//! Any master name stands for the whole cluster. SENTINEL MASTERS and the messages must list names, so they
+//! use the names in `sentinel-names` and the names that this node's clients have asked for.
 //!
-//! The client port is a Sentinel too. `--sentinel-port` is nothing else, for clients that check that.
+//! The client port answers SENTINEL too. `--sentinel-port` opens a port that is only a Sentinel, for clients
+//! that check the role of a port.
 
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
@@ -15,7 +16,7 @@ use status::sentinel::{self, Port};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
-/// How many of the names that clients have asked for are remembered, and how long one may be.
+/// The most master names that are remembered from clients' requests, and the longest such name.
 const NAMES_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 256;
 
@@ -25,9 +26,9 @@ const COMMANDS: &str = "auth client command hello info ping psubscribe punsubscr
 /// This node's state as a sentinel.
 #[derive(Debug, Default)]
 pub(crate) struct Sentinel {
-    /// The most recently used name comes last.
+    /// The master names that clients have asked for. The most recently used name comes last.
     names: VecDeque<String>,
-    /// The primary's address that subscribers know of; empty before the first.
+    /// The primary's address that subscribers were last told; empty until a primary is known.
     announced: String,
     /// Whether any client has sent SENTINEL.
     is_used: bool,
@@ -50,8 +51,7 @@ impl Sentinel {
 }
 
 impl Frontend<'_> {
-    /// The error for a command that the Sentinel port lacks, or for a message that would pass for a
-    /// Sentinel's.
+    /// The error for a command that the Sentinel port lacks, or for a PUBLISH that imitates a Sentinel event.
     #[inline]
     pub(crate) fn sentinel_rejection(
         &self,
@@ -108,7 +108,7 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    /// The port to which a client has come.
+    /// The port to which a client has connected.
     pub(crate) fn port_of(&self, connection: ConnectionId) -> Port {
         match self.connections.at(connection).is_some_and(|client| client.is_sentinel()) {
             true => Port::Sentinel,
@@ -150,7 +150,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// The names that MASTERS and the messages spell out.
+    /// The master names for SENTINEL MASTERS and for Sentinel's messages.
     pub(crate) fn sentinel_names(&self) -> Vec<String> {
         let configured = &self.raft.view().failover.sentinel_names;
         let asked = self.state.sentinel.names.iter().filter(|name| !configured.contains(name));

@@ -1,14 +1,14 @@
 //! Decides when a starting node stops answering `LOADING`.
 //!
-//! Commands that set up a connection need no shard, and are served sooner. But no command is served before
-//! the catalog is current, since its stored users and passwords may have been replaced. Nor is one served
-//! before a new or changed password file is applied.
+//! *Setup commands*, which set up a connection, need no shard, and are served sooner than other commands. But
+//! no command is served before the catalog is current, since the stored users and passwords may have been
+//! replaced. No command is served before a new or changed password file is applied, either.
 //!
 //! Data of a release before the previous one is served only after the cluster version has risen. Until then,
 //! the node also serves the few commands by which an operator removes the obstacles to that rise.
 //!
-//! Invariant: no such command is refused on a connection that stays open. Libraries ignore that error, and
-//! would go on in the wrong database, or outside their transaction.
+//! Invariant: no setup command is refused on a connection that stays open. Libraries ignore such an error,
+//! and would go on in the wrong database, or outside their transaction.
 
 use crate::connection::Client;
 use crate::frontend::{Frontend, FrontendState};
@@ -22,13 +22,13 @@ use env::api::{ClientId, Level};
 use env::request::ConnectionId;
 use std::collections::BTreeMap;
 
-/// How long a starting node holds a command that sets up a connection, before it closes that.
+/// How long a starting node holds a command that sets up a connection. Then it closes the connection.
 pub const HOLD_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The error of a node that doesn't serve yet.
 pub(crate) const LOADING: &str = "LOADING Sihai is starting: its shards don't serve yet. Retry in a moment";
 
-/// The error of a node that can't even tell its status, because it doesn't know its users.
+/// The error of a node whose catalog is damaged. Without its users, the node can't even report its status.
 const AWAITS_CATALOG: &str =
     "LOADING this node's catalog is damaged on its disk: start the other nodes, which rebuild it";
 
@@ -40,7 +40,7 @@ const AWAITS_UPGRADE: &str =
 pub(crate) const AWAITS_PASSWORD: &str =
     "--requirepass-file is new or has changed: this node serves once the cluster has stored that password";
 
-/// The commands that change a connection's state, and INFO, by which libraries wait for the end of loading.
+/// The commands that change a connection's state, and INFO, which libraries poll until loading ends.
 const SETUP_COMMANDS: &str = "auth client hello info monitor multi psubscribe punsubscribe quit readonly readwrite reset \
                               select ssubscribe subscribe sunsubscribe unsubscribe watch";
 
@@ -53,7 +53,7 @@ pub(crate) struct Startup {
     loading: bool,
     knows_users: bool,
     awaits_password: bool,
-    /// The clients whose command is held, and since when.
+    /// The clients whose command is held, each with the time at which the hold began.
     held: BTreeMap<ClientId, Time>,
 }
 
@@ -123,12 +123,12 @@ impl Frontend<'_> {
         is_served
     }
 
-    /// Holds a command or replies LOADING. Returns false if it is held, and must be parsed again.
+    /// Holds a command or replies LOADING. Returns false if the command is held, and must be parsed again.
     pub(crate) fn hold_or_reject_while_loading(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
         let Some(client) = self.connections.get(connection) else { return true };
         let (now, is_setup) = (self.env.now(), sets_up_connection(args));
         let since = self.state.startup.held.remove(&client.id()).unwrap_or(now);
-        // Longer than the wait for leaders, after which a node without a quorum serves.
+        // This period exceeds the wait for leaders, after which even a node without a quorum serves.
         let is_early = now.since(self.state.startup.started) <= self.env.silence_timeout() * 3;
         if (is_setup && now.since(since) < HOLD_TIMEOUT) || (is_early && is_diagnostic(args)) {
             client.suspend();
@@ -137,7 +137,7 @@ impl Frontend<'_> {
         }
         self.env.counters_mut().commands += 1;
         if command::resolve(args).is_ok_and(|spec| spec.id == id::SENTINEL_GET_MASTER_ADDR_BY_NAME) {
-            // After an error, some clients ask no other sentinel.
+            // Reply nil, because some clients ask no other Sentinel after an error.
             self.reply(connection, |reply| reply.null_array());
         } else {
             let error = if self.raft.is_damaged(GroupId::META) {
@@ -163,7 +163,7 @@ impl Frontend<'_> {
         let now = self.env.now();
         self.state.startup.held.retain(|id, _| {
             let Some(connection) = self.connections.find(*id) else { return false };
-            // The commands behind it get their full request timeout.
+            // The commands behind the held command get their full request timeout.
             self.connections.get(connection).into_iter().for_each(|client| client.restart_timeout(now));
             self.connections.resume(connection);
             true
@@ -171,8 +171,8 @@ impl Frontend<'_> {
         if !self.state.startup.is_loading() || !self.raft.view().known {
             return;
         }
-        // A voter's embargo lasts one election timeout; it may then wait up to two more and lose one
-        // election.
+        // A restarted voter grants no vote for one election timeout. An election may then take two more
+        // timeouts to begin, and may be lost once.
         let (startup, awaits_upgrade) = (&mut self.state.startup, self.env.awaits_upgrade());
         if awaits_upgrade {
             startup.elections_began = now;
@@ -206,7 +206,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Returns whether the password file has yet to be applied, and logs the beginning of that wait.
+    /// Returns whether the password file has yet to be applied. Logs a line when that wait begins.
     fn wait_for_password_file(&mut self) -> bool {
         let config = self.env.config();
         let host = config.host.as_ref().map_or(self.env.me(), |first_engine| first_engine.node);
@@ -219,7 +219,7 @@ impl Frontend<'_> {
     }
 }
 
-/// Whether a starting node holds this command instead of refusing it.
+/// Whether a command sets up a connection. A starting node holds such a command instead of refusing it.
 pub fn sets_up_connection(args: &[&[u8]]) -> bool {
     command::resolve(args).is_ok_and(is_setup)
 }
@@ -237,7 +237,7 @@ fn is_diagnostic(args: &[&[u8]]) -> bool {
 }
 
 /// Whether an operator needs this command to see or remove an obstacle to the rise of the cluster version.
-/// Every release applies the changes that these commands make to the catalog alike.
+/// Every release applies these commands' catalog changes in the same way.
 fn completes_upgrade(args: &[&[u8]]) -> bool {
     command::resolve(args).is_ok_and(|spec| match spec.id {
         id::CONFIG_SET => args.len() == 4 && args[2].eq_ignore_ascii_case(VERSION_HOLD.as_bytes()),

@@ -1,5 +1,5 @@
 //! `SYNC` and `PSYNC`: an RDB file of all shards (`rdb`), followed by the replication stream (`stream`).
-//! `replconf` is the handshake before them, and `needs` decides whether a server can take them.
+//! `replconf` is the preceding handshake, and `needs` decides whether a Redis replica supports the data.
 
 use crate::connection::Connections;
 use crate::connection::reply::CommandResult;
@@ -20,14 +20,14 @@ mod stream;
 
 pub(crate) use replconf::ReplConf;
 
-/// The exports in progress, and the stream.
+/// The exports in progress, and the replication stream.
 #[derive(Debug, Default)]
 pub(crate) struct SyncState {
     exports: BTreeMap<u64, rdb::Export>,
     stream: ReplicationStream,
 }
 
-/// Exports and the replication stream, with the layers that they use. It sees no other feature's state.
+/// A handle on the exports, the replication stream and the layers that they use. It sees no other feature.
 #[derive(Debug)]
 pub struct Exporter<'a> {
     exports: &'a mut BTreeMap<u64, rdb::Export>,
@@ -43,7 +43,7 @@ impl SyncState {
         &self.stream
     }
 
-    /// Whether a client is a follower or is being sent a snapshot.
+    /// Whether a client follows the replication stream, or is being sent an RDB file.
     pub(crate) fn serves(&self, client: ClientId) -> bool {
         self.stream.has(client) || self.exports.values().any(|export| export.client() == client)
     }

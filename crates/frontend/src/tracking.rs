@@ -1,8 +1,8 @@
 //! The tracking table for client-side caching (CLIENT TRACKING): the tracking clients, and the keys that they
 //! may have cached.
 //!
-//! In the default mode, a client gets one invalidation for a key that it has read. In broadcast mode, it gets
-//! one for every change of a key under its prefixes.
+//! In the default mode, a client gets one invalidation for a key that it has read. In broadcast mode, a
+//! client gets an invalidation for every change of a key under its prefixes.
 //!
 //! As in Redis, keys are tracked by name, regardless of the database. Invariant: an entry may outlive the
 //! cached value (its client has disconnected, or has dropped the value), but a cached value never outlives
@@ -54,7 +54,7 @@ pub(crate) struct TrackingTable {
     keys: BTreeMap<Bytes, BTreeSet<ClientId>>,
     /// The number of (key, client) pairs in `keys`.
     items: usize,
-    /// The total length of those keys.
+    /// The total length of the names in `keys`.
     key_bytes: usize,
     /// By prefix, the clients in broadcast mode.
     prefixes: BTreeMap<Bytes, BTreeSet<ClientId>>,
@@ -62,8 +62,8 @@ pub(crate) struct TrackingTable {
     eviction_cursor: Bytes,
     /// The groups whose changes this node doesn't see, or not promptly.
     unobserved: BTreeSet<GroupId>,
-    /// When the clients in broadcast mode last had nothing stale: all was observed, or they were told to
-    /// flush.
+    /// When the caches of broadcast clients were last known to be fresh: all shards were observed, or the
+    /// clients were told to flush.
     flushed_at: Time,
 }
 
@@ -96,7 +96,7 @@ impl TrackingTable {
         self.clients.get(&client)
     }
 
-    /// Like `TrackingTable::of`, but mutable. The prefixes must not be changed.
+    /// A client's tracker, mutable. The caller must not change the prefixes.
     pub(crate) fn of_mut(&mut self, client: ClientId) -> Option<&mut Tracker> {
         self.clients.get_mut(&client)
     }
@@ -133,7 +133,7 @@ impl TrackingTable {
         }
     }
 
-    /// Records that a client reads a key. Call it before the reply is known.
+    /// Records that a client reads a key. Call this before the reply is known.
     pub(crate) fn mark(&mut self, client: ClientId, key: &[u8]) {
         if let Some(tracker) = self.clients.get_mut(&client) {
             tracker.flushed = false;
@@ -148,7 +148,7 @@ impl TrackingTable {
         self.items += usize::from(added);
     }
 
-    /// Removes a key's entry, and returns those of its clients that still track in the default mode.
+    /// Removes a key's entry, and returns the key's readers that still track in the default mode.
     pub(crate) fn take(&mut self, key: &[u8]) -> BTreeSet<ClientId> {
         let mut clients = self.keys.remove(key).inspect(|_| self.key_bytes -= key.len()).unwrap_or_default();
         self.items -= clients.len();
@@ -162,8 +162,8 @@ impl TrackingTable {
         (self.items, self.key_bytes) = (0, 0);
     }
 
-    /// Records that a client is told to flush its cache. Returns false if that is unnecessary, because it has
-    /// read nothing since the last flush.
+    /// Records that a client is told to flush its cache. Returns false if the flush is unnecessary, because
+    /// the client has read nothing since the last flush.
     fn mark_flushed(&mut self, client: ClientId) -> bool {
         let Some(tracker) = self.clients.get_mut(&client) else { return false };
         let had = tracker.broadcast || !tracker.flushed;

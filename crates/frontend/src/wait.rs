@@ -15,14 +15,14 @@ const QUERY_INTERVAL: Duration = Duration::from_millis(20);
 /// The WAITAOF reply when only this node is known to have synced the writes.
 const WAITAOF_SYNCED: &[u8] = b"*2\r\n:1\r\n:0\r\n";
 
-/// The WAITAOF reply when no node is known to have synced them.
+/// The WAITAOF reply when no node is known to have synced the writes.
 const WAITAOF_UNSYNCED: &[u8] = b"*2\r\n:0\r\n:0\r\n";
 
 /// The clients in WAIT or WAITAOF.
 #[derive(Debug, Default)]
 pub(crate) struct Waits {
     replicas: Vec<Wait>,
-    /// When the peers are next asked what they have.
+    /// When the peers are next asked for their version vectors.
     next_query: Time,
     /// Clients in WAITAOF, with their deadlines.
     syncs: Vec<(ReplyTicket, Option<Time>)>,
@@ -34,7 +34,7 @@ struct Wait {
     ticket: ReplyTicket,
     replicas: usize,
     until: Option<Time>,
-    /// The last write that it waits for; sequence 0 if there is none.
+    /// The last write that the client waits for. Its sequence number is 0 if there is no such write.
     through: Dot,
 }
 
@@ -98,7 +98,7 @@ impl Frontend<'_> {
             return;
         };
         for mut wait in std::mem::take(&mut self.state.waits.replicas) {
-            // An incarnation that had to change its origin has rewritten all its writes under the new one.
+            // After a change of its CRDT origin, this node has rewritten all its writes under the new one.
             if wait.through.origin != newest.origin {
                 wait.through = newest;
             }
@@ -115,7 +115,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Replies to a client's WAITAOF once all earlier writes are synced, or negatively at the deadline
+    /// Replies to a client's WAITAOF once all earlier writes are synced, or with zeros at the deadline
     /// `until`.
     pub(crate) fn wait_for_local_sync(&mut self, ticket: ReplyTicket, until: Option<Time>) {
         self.state.waits.syncs.push((ticket, until));

@@ -20,7 +20,7 @@ impl Frontend<'_> {
     /// Logs the command if it is audited, and for EXEC the audited commands of its transaction.
     pub(crate) fn audit(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) {
         if is_audited(spec) {
-            // A job's pattern and arguments are user data.
+            // Log only four arguments, since a job's pattern and arguments are user data.
             self.log_submitted(connection, &quoted(&args[..args.len().min(4)]));
         } else if spec.id == id::EXEC
             && let Some(client) = self.connections.get(connection)

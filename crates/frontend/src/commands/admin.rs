@@ -73,8 +73,8 @@ impl Frontend<'_> {
         }
     }
 
-    /// Drains and stops the node, as on SIGTERM. As in Redis, the caller gets no reply and sees its
-    /// connection close. With SAFE, the catalog must allow it first.
+    /// SHUTDOWN: drains and stops the node, as on SIGTERM. As in Redis, the caller gets no reply and sees its
+    /// connection close. With SAFE, the node stops only if every group keeps a majority without it.
     fn shutdown_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let options = &args[1..];
         let known = ["nosave", "save", "now", "force", "abort", "safe", "failover"];
@@ -94,7 +94,7 @@ impl Frontend<'_> {
             _ => {}
         }
         let me = self.env.me();
-        // No majority counts on a node that is cut off, or that is stopping already.
+        // SAFE needs no check if the node is cut off or already draining, since no majority relies on it.
         let is_checked =
             has("safe") && !has("force") && self.raft.outage().is_none() && !self.raft.is_draining();
         if let Some(catalog) = self.raft.catalog().filter(|catalog| is_checked && catalog.host_count() > 1) {
@@ -105,7 +105,8 @@ impl Frontend<'_> {
             };
             let down: Vec<NodeId> =
                 catalog.active().map(|(node, _)| node).filter(|node| !is_up(*node)).collect();
-            // A node whose fault sends its clients away may still vote, but may never apply the answer.
+            // A node that refuses clients because of a fault may still vote, but may never apply the
+            // catalog's answer. Such a node checks the majorities by itself.
             let asks_catalog = self.raft.serves_clients(self.env, me);
             self.check_majorities(catalog, &down, asks_catalog)?;
             if asks_catalog {
@@ -121,8 +122,9 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    /// Fails if a group has no majority without this node. If the node `asks_catalog`, only groups whose
-    /// replicas are moving are checked here: the catalog knows the voters that it wants, not those they have.
+    /// Fails if a group would have no majority without this node. With `asks_catalog`, the catalog checks
+    /// most groups. It knows only the intended voters, so groups whose replicas are moving are still checked
+    /// here.
     fn check_majorities(&self, catalog: &Catalog, down: &[NodeId], asks_catalog: bool) -> CommandResult {
         let me = self.env.me();
         let is_here = |voter: &ReplicaId| catalog.host_of(voter.node) == catalog.host_of(me);

@@ -17,7 +17,7 @@ use std::borrow::Cow;
 
 /// The limit on the total size of a location's URL and options.
 const LOCATION_BYTES_MAX: usize = 16 << 10;
-/// No restore adds more data, so sums of sizes don't overflow.
+/// An upper bound on the data that a restore adds, which keeps sums of sizes from overflowing.
 const ADDED_BYTES_MAX: u64 = 1 << 56;
 
 impl Frontend<'_> {
@@ -112,7 +112,7 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    /// Ends the backups of clients that have gone, and starts a continuous one whose check has passed.
+    /// Ends disconnected clients' downloads, and starts a continuous backup once its location is checked.
     pub(crate) fn tick_backups(&mut self) {
         self.backups.retain_downloads(|client| self.connections.find(client).is_some());
         if let Some((ticket, checked)) = self.backups.poll_check(self.env.now()) {
@@ -135,7 +135,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Whether a location is the running one, with some of its options left out.
+    /// Whether the `given` location equals the `running` backup's location, except for omitted options.
     fn asks_for(&self, given: &Location, running: &Location) -> bool {
         let uses_own_key = running.options.contains_key(option::NODE_KEY);
         let own_key = self.env.config().backup_key_file.as_ref().filter(|_| uses_own_key);

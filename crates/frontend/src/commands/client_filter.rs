@@ -9,17 +9,17 @@ use resp::number::parse_integer;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-/// A connection must meet all conditions.
+/// The conditions that a connection must all meet to be listed or killed.
 #[derive(Debug, Default)]
 pub(super) struct ClientFilter<'a> {
-    /// Each with the wanted result: false after `NOT-`.
+    /// Each condition with the result that it must have, which is false after `NOT-`.
     conditions: Vec<(Condition<'a>, bool)>,
     skips_caller: bool,
 }
 
 #[derive(Debug)]
 enum Condition<'a> {
-    /// Those of the ids that belong to this node.
+    /// The given client ids that belong to this node.
     Ids(BTreeSet<ClientId>),
     Kind(ClientKind),
     Address(&'a [u8]),
@@ -126,7 +126,7 @@ impl<'a> ClientFilter<'a> {
         if rest.is_empty() { Ok(filter) } else { Err(syntax()) }
     }
 
-    /// This node's connections that match. `caller` is the one that asks, if it is among them.
+    /// This node's connections that match the filter. `caller` is the asking client, if it is on this node.
     pub(super) fn select<'f>(&self, frontend: &'f Frontend<'_>, caller: Option<ClientId>) -> Vec<&'f Client> {
         let matches = |client: &&Client| {
             !(self.skips_caller && caller == Some(client.id()))

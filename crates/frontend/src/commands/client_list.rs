@@ -25,7 +25,7 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    /// Other connections close at once, and the caller's after its reply.
+    /// CLIENT KILL. Other connections close at once, and the caller's connection closes after its reply.
     pub(super) fn kill_clients(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let caller = self.connections.at(connection).map(|client| client.id());
         let found = self.find_clients(&ClientFilter::parse(args, self)?, caller);
@@ -42,7 +42,7 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    /// Runs a CLIENT LIST or CLIENT KILL for a peer's client, whose permission that peer has checked.
+    /// Runs a CLIENT LIST or CLIENT KILL for a peer's client. The peer has checked the client's permissions.
     pub fn handle_client_command(&mut self, from: NodeId, request: GatherRequest, args: &[Bytes]) {
         let args = args_of(args);
         let report = match args.get(1).map(|name| (name, ClientFilter::parse(&args, self))) {
@@ -67,7 +67,7 @@ impl Frontend<'_> {
         filter.select(self, caller).into_iter().map(|client| client.id()).collect()
     }
 
-    /// Replies with this node's report and, if the cluster is one server, with those of its peers.
+    /// Replies with this node's report. Under `cluster-emulation no`, the peers' reports are merged in.
     fn reply_with_peers(&mut self, connection: ConnectionId, args: &[&[u8]], report: Bytes, merge: Merge) {
         if self.is_one_server() {
             self.gather_client_command(connection, args, report, merge);

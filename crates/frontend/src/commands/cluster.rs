@@ -27,14 +27,14 @@ impl Frontend<'_> {
         if spec.id == id::CLUSTER_SLOT_STATS {
             return self.scatter_slot_stats(connection, spec, args);
         }
-        // Such a node would claim the leaderless slots before its outage is certain.
+        // A cut-off node would list the leaderless slots as its own until its outage is certain.
         let lacks_leader = |shard: &base::GroupId| self.raft.leader_of(self.env, *shard).is_none();
         let is_cut_off = self.raft.is_cut_off(self.env)
             && self.raft.view().shards.iter().any(lacks_leader)
             && self.connections.at(connection).is_some_and(|client| self.needs_quorum(client));
         let command = ClusterCommand::parse(&args[1..])?;
         match command {
-            // Its map would keep cluster clients here. After an error, they ask another node.
+            // That slot map would keep cluster clients on this node. After an error, they ask another node.
             ClusterCommand::Slots | ClusterCommand::Shards | ClusterCommand::Nodes if is_cut_off => {
                 return Err("CLUSTERDOWN this node reaches no majority of its cluster; ask another".into());
             }

@@ -52,7 +52,7 @@ impl Frontend<'_> {
         self.log_command(connection, spec, log, args[2])
     }
 
-    /// Runs LEN, RESET, or GET with this count.
+    /// Runs the subcommand LEN, RESET or GET on one log. Only GET uses `count`.
     fn log_command(
         &mut self,
         connection: ConnectionId,

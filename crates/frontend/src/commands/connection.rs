@@ -17,7 +17,7 @@ const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user i
 
 const BAD_NAME: &str = "ERR Client names cannot contain spaces, newlines or special characters.";
 
-/// `client-name-bytes-max`.
+/// The longest client name, library name or library version (`client-name-bytes-max`).
 const NAME_BYTES_MAX: usize = 1 << 10;
 
 const HELLO_UNAUTHENTICATED: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
@@ -42,7 +42,7 @@ pub(super) fn check_name_length(text: &[u8]) -> Result<(), String> {
 /// The options of HELLO.
 pub(crate) struct Hello<'a> {
     pub(crate) protocol: Option<Protocol>,
-    /// A user and a password.
+    /// The user name and the password of the AUTH option.
     pub(crate) credentials: Option<(&'a [u8], &'a [u8])>,
     name: Option<&'a [u8]>,
 }

@@ -114,9 +114,10 @@ impl Frontend<'_> {
         self.change_databases(connection, args, replaced, CatalogCommand::DropDatabase { id, force })
     }
 
-    /// Submits a catalog change. If it ends the database incarnation `replaced`, that database is first
-    /// checked to be empty. Fencing it on all nodes only to find keys then would reject all its users
-    /// meanwhile, and leave it fenced on any node that is partitioned in between.
+    /// Submits a catalog change. If the change ends the database incarnation `replaced`, that database is
+    /// first checked to be empty. Without this check, a non-empty database would be fenced on all nodes for
+    /// nothing. Its clients would be rejected meanwhile, and a node that is partitioned in between would stay
+    /// fenced.
     fn change_databases(
         &mut self,
         connection: ConnectionId,
@@ -157,7 +158,7 @@ impl Frontend<'_> {
         found.ok_or_else(|| format!("ERR there is no database '{}': DATABASE LIST shows all", lossy(arg)))
     }
 
-    /// Sends the reply that `write` makes from this node's state, unless it fails.
+    /// Sends the reply that `write` builds from this node's state. If `write` fails, nothing is sent.
     fn reply_with(
         &mut self,
         connection: ConnectionId,
@@ -229,7 +230,7 @@ fn parse_option(pair: &[&[u8]]) -> Result<OptionChange, String> {
     }
 }
 
-/// The hosts of a database that haven't yet acknowledged its fence.
+/// The shards or nodes that hold a closing database, and haven't acknowledged its fence yet.
 fn unacknowledged(meta: &Catalog, record: &DatabaseRecord) -> Vec<Holder> {
     let holders = meta.holders(record);
     record.closing().map_or_else(Vec::new, |closing| holders.difference(&closing.acked).copied().collect())

@@ -86,7 +86,7 @@ impl Frontend<'_> {
         self.reply_ok(connection)
     }
 
-    /// Stops the session if its duration has passed.
+    /// Stops the HOTKEYS session if its duration has passed.
     pub(crate) fn tick_hot_keys(&mut self) {
         if self.connections.traffic().hot_keys.as_ref().is_some_and(|session| session.is_due(self.env.now()))
         {
@@ -105,7 +105,7 @@ impl Frontend<'_> {
     }
 }
 
-/// The numeric fields that follow `selected-slots`, as Redis selects them.
+/// The numeric fields of HOTKEYS GET that follow `selected-slots`. Which fields appear follows Redis.
 fn totals(session: &HotKeys, now: Moment) -> Vec<(&'static str, u64)> {
     let (options, start, end) = (&session.options, session.start, session.end.unwrap_or(now));
     let [sampled, selected, all] = session.totals;
@@ -157,7 +157,7 @@ fn write_session(session: &HotKeys, now: Moment, reply: &mut Writer<'_>) {
     }
 }
 
-/// Writes each range of slots as its first and last, or as its only one. No slots stand for all.
+/// Writes each range of slots as `[first, last]`, or as `[slot]` for one slot. An empty set means all slots.
 fn write_ranges(slots: &BTreeSet<Slot>, reply: &mut Writer<'_>) {
     let mut numbers: Vec<u16> = slots.iter().map(|slot| slot.number()).collect();
     if numbers.is_empty() {

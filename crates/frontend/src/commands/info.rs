@@ -34,7 +34,7 @@ impl Frontend<'_> {
         self.reply(connection, |reply| reply.verbatim(*b"txt", text.as_bytes()));
     }
 
-    /// The text of these sections. Without `counts`, the keys of this node's replicas are counted.
+    /// The text of these INFO sections. Without `counts`, the keys of this node's replicas are counted.
     pub(crate) fn info_text(
         &self,
         mut status: Status,

@@ -12,7 +12,7 @@ use resp::number::parse_integer;
 use std::borrow::Cow;
 
 impl Frontend<'_> {
-    /// SIHAI SPLIT shard, perhaps with AT slot.
+    /// `SIHAI SPLIT shard [AT slot]`.
     pub(super) fn split_shard(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let at = match &args[3..] {
             [] => None,
@@ -31,7 +31,7 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    /// SIHAI MOVE shard from to, perhaps with OVERCOMMIT.
+    /// `SIHAI MOVE shard from to [OVERCOMMIT]`.
     pub(super) fn move_replica(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let (shard, from, to) =
             (self.parse_group(args[2])?, parse_node_id(args[3])?, parse_node_id(args[4])?);
@@ -54,7 +54,7 @@ impl Frontend<'_> {
         self.change_placement(connection, args, change, overcommits)
     }
 
-    /// SIHAI LEADER shard node.
+    /// `SIHAI LEADER shard node`.
     pub(super) fn prefer_leader(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let (group, node) = (self.parse_group(args[2])?, parse_node_id(args[3])?);
         let is_member = self.raft.catalog().is_some_and(|catalog| catalog.active_member(node).is_some());
@@ -66,7 +66,7 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    /// SIHAI REBUILD shard, or SIHAI REBUILD LOCAL.
+    /// `SIHAI REBUILD shard`, or `SIHAI REBUILD LOCAL`.
     pub(super) fn rebuild_replica(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         if args[2].eq_ignore_ascii_case(b"local") {
             return self.rebuild_local_group(connection, args);
@@ -90,7 +90,7 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    /// Continues SIHAI REBUILD once the files are in `path`.
+    /// Continues SIHAI REBUILD once the driver has set the damaged files aside in `path`.
     pub fn handle_set_aside(&mut self, group: GroupId, ticket: ReplyTicket, path: Result<String, String>) {
         if let Err(why) = path.and_then(|path| self.replace_set_aside(group, ticket, &path)) {
             let why = format!("-ERR nothing is rebuilt: {}\r\n", why.replace(['\r', '\n'], " "));

@@ -166,7 +166,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Fails with OOM if memory is full after eviction: libraries take memory too.
+    /// Fails with OOM if memory is still full after eviction, since libraries take memory too.
     pub(crate) fn check_library_memory(&mut self) -> Result<(), std::borrow::Cow<'static, str>> {
         self.raft.free_memory(&mut Io::new(self.env, self.connections));
         if self.raft.is_out_of_memory() { Err(OUT_OF_MEMORY.into()) } else { Ok(()) }
@@ -274,8 +274,8 @@ fn describe(library: &LibraryRecord, with_code: bool, reply: &mut Writer<'_>) {
     }
 }
 
-/// Extracts the libraries' sources from a FUNCTION DUMP payload. They may be compressed there, and must fit
-/// into one request of the `allowance` when they aren't.
+/// Extracts the libraries' sources from a FUNCTION DUMP payload. The payload may be compressed. The
+/// decompressed sources must fit the size limit of one request under `allowance`.
 pub(crate) fn libraries_in_dump(
     payload: &[u8],
     allowance: Option<Allowance>,

@@ -76,8 +76,8 @@ impl Frontend<'_> {
     }
 
     /// WAIT. All earlier commands of the connection are acknowledged by now, so in a consistent database they
-    /// are durable on a quorum. When the other replicas get them isn't known, so this replies at once with
-    /// the guaranteed count. Only an available database really waits.
+    /// are durable on a quorum. The gateway doesn't learn when the other replicas get them, so it replies at
+    /// once with the guaranteed count. WAIT really waits only in an available database.
     fn wait_command(&mut self, connection: ConnectionId, replicas: &[u8], timeout: &[u8]) -> CommandResult {
         let replicas = parse_integer(replicas).ok_or_else(|| Error::NotAnInteger.text().into_owned())?;
         let deadline = parse_deadline(self.env.now(), timeout)?;

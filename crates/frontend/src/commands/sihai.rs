@@ -46,7 +46,7 @@ impl Frontend<'_> {
 
     fn request_comparison(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let last = self.raft.catalog().map_or(0, |catalog| catalog.comparison_request());
-        // The clock keeps the number above those that this node's catalog hasn't applied yet.
+        // Using the clock keeps the number above earlier requests that this node hasn't applied yet.
         let request = (last + 1).max(self.env.agreed_wall().0);
         let change =
             CatalogCommand::Set { key: setting::COMPARISON_REQUEST.into(), value: request.to_string() };
@@ -91,7 +91,7 @@ impl Frontend<'_> {
         status_json(&status)
     }
 
-    /// Whether the client's user may run this command together with reading any key.
+    /// Whether the client's user may run this command, and may read all keys.
     fn reads_all_keys(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
         (self.connections.get(connection))
             .is_some_and(|client| client.user().covers_prefixes(spec, args, &[Vec::new()], false))

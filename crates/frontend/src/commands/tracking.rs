@@ -60,7 +60,7 @@ impl TrackingOptions {
         Ok(options)
     }
 
-    /// Checks that the options are compatible with each other and with the current ones, `before`.
+    /// Checks that the options are compatible with each other and with the current options, `before`.
     fn check(&self, before: Option<&Tracker>) -> Result<(), Cow<'static, str>> {
         let Tracker { broadcast, opt_in, opt_out, .. } = self.tracker;
         if !broadcast && !self.prefixes.is_empty() {
@@ -91,7 +91,7 @@ impl TrackingOptions {
     }
 }
 
-/// Whether one is a prefix of the other.
+/// Whether either argument is a prefix of the other.
 fn overlap(one: &[u8], other: &[u8]) -> bool {
     one.starts_with(other) || other.starts_with(one)
 }
@@ -115,7 +115,7 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(connection) else { return Ok(()) };
         let id = client.id();
         let mut options = TrackingOptions::parse(args)?;
-        // No connection has the id 0.
+        // An id that doesn't belong to this node becomes 0, which no connection has.
         options.tracker.redirect =
             options.tracker.redirect.map(|id| self.local_id(id.0).unwrap_or(ClientId(0)));
         if let Some(target) = options.tracker.redirect

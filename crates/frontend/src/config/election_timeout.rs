@@ -1,4 +1,4 @@
-//! Checks a new election timeout against the node's other times.
+//! Checks a new election timeout against the node's heartbeat interval and request timeout.
 
 use super::ConfigChange;
 use base::Duration;
@@ -7,7 +7,7 @@ use catalog::settings::parse::integer;
 use catalog::state::setting;
 use env::api::{Config, HEARTBEATS_PER_TIMEOUT_MIN};
 
-/// Parses a new election timeout. The present value is always accepted, whatever this node's other timeouts.
+/// Parses a new election timeout. The current value is always accepted, whatever this node's other timeouts.
 pub(super) fn parse(value: &str, config: &Config, catalog: &Catalog) -> Result<ConfigChange, String> {
     let millis = integer(value, 0, u32::MAX.into())?;
     let is_new = Duration::from_millis(millis) != catalog.election_timeout();

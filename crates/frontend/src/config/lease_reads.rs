@@ -5,8 +5,8 @@ use catalog::settings::parse::{boolean, yes_no};
 use catalog::state::setting;
 use catalog::{Catalog, Feature};
 
-/// Returns no change for `no` in a cluster that can't turn leases on yet. Nodes of earlier releases may not
-/// keep the promises on which a lease rests.
+/// Parses a new value of `lease-reads`. While the cluster version is too low for this setting, `yes` fails
+/// and `no` yields no change. Nodes of the previous release may not keep the promises that a lease needs.
 pub(super) fn parse(value: &str, catalog: &Catalog) -> Result<Option<ConfigChange>, String> {
     let (is_on, can_change) = (boolean(value)?, catalog.supports(Feature::ClocklessReads));
     if is_on && !can_change {

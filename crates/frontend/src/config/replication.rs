@@ -6,7 +6,7 @@ use catalog::settings::replication::{self, FACTOR, LEADER_ZONE};
 use std::borrow::Cow;
 
 impl Frontend<'_> {
-    /// Refuses settings that can't work. Returns whether they concern the placement.
+    /// Refuses replication settings that can't work. Returns whether the settings affect the placement.
     pub(crate) fn check_replication(&self, settings: &[Setting]) -> Result<bool, Cow<'static, str>> {
         let is_concerned = settings.iter().any(|setting| [FACTOR, LEADER_ZONE].contains(&&*setting.key));
         let Some(catalog) = self.raft.catalog().filter(|_| is_concerned) else { return Ok(false) };

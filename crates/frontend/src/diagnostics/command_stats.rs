@@ -39,7 +39,7 @@ impl CallStats {
         self.script_calls + self.latency.as_ref().map_or(0, |latency| latency.count())
     }
 
-    /// Their total latency, in microseconds.
+    /// The total latency of all executions, in microseconds.
     pub(crate) fn took_us(&self) -> u64 {
         self.latency.as_ref().map_or(0, |latency| latency.sum_us())
     }
@@ -156,7 +156,7 @@ impl CommandStats {
         found
     }
 
-    /// The latency of clients' commands, without blocking and administrative ones.
+    /// The latency histogram of clients' commands, except blocking and administrative commands.
     pub(crate) fn latency(&self) -> Histogram {
         let mut total = Histogram::default();
         for (id, calls) in (0..).zip(&self.calls) {
@@ -175,7 +175,7 @@ impl CommandStats {
         self.calls.fill(CallStats::default());
     }
 
-    /// The events, by name.
+    /// The spikes of each latency event, by the event's name.
     pub(crate) fn spikes(&self) -> &BTreeMap<&'static str, Spikes> {
         &self.spikes
     }

@@ -1,9 +1,9 @@
-//! SIHAI GATHER: collects every node's report on one topic, over the peer links. CLIENT LIST and CLIENT
-//! KILL reach the other nodes in the same way, and so do the commands that count keys (`key_counts`).
+//! SIHAI GATHER: collects every node's report on one topic, over the peer links. CLIENT LIST, CLIENT KILL and
+//! the commands that count keys (`key_counts`) reach the other nodes in the same way.
 //!
-//! It needs no quorum and logs nothing. A peer that is out of contact isn't asked, and one that doesn't reply
-//! in time is left out; for the status, its last report stands in, with its age. Peers' reports are spliced
-//! into the reply without being parsed.
+//! A gather needs no quorum and logs nothing. A peer that is out of contact isn't asked, and a peer that
+//! doesn't reply in time is left out. For the status topic, such a peer's last report is used, marked with
+//! its age. Peers' reports are spliced into the reply without being parsed.
 
 use super::key_counts::CountingCommand;
 use crate::frontend::Frontend;
@@ -26,7 +26,7 @@ const GATHER_TIMEOUT: Duration = Duration::from_millis(300);
 #[derive(Debug, Default)]
 pub(crate) struct Gathers {
     pending: BTreeMap<u64, Gather>,
-    /// Each report with the time at which it was requested.
+    /// Each peer's last status report, with the time at which it was requested.
     last_status: BTreeMap<NodeId, (Time, Bytes)>,
     /// The lag of the peers in available databases isn't refreshed again before this time.
     next_lag_refresh: Time,
@@ -52,7 +52,7 @@ enum GatherCommand {
     Keys(CountingCommand),
 }
 
-/// Writes a reply from the nodes' reports, which are in the order of their ids.
+/// Writes a reply from the nodes' reports, which are ordered by node id.
 pub(crate) type Merge = fn(&[Bytes], &mut Writer<'_>);
 
 impl Frontend<'_> {
@@ -63,7 +63,7 @@ impl Frontend<'_> {
         self.advance_gather(gather);
     }
 
-    /// Has the peers run a CLIENT LIST or CLIENT KILL, whose result on this node is `report`.
+    /// Asks the peers to run a CLIENT LIST or CLIENT KILL. `report` is the command's result on this node.
     pub(crate) fn gather_client_command(
         &mut self,
         connection: ConnectionId,
@@ -78,8 +78,8 @@ impl Frontend<'_> {
         self.advance_gather(Gather { command: GatherCommand::Clients(merge, protocol), ..gather });
     }
 
-    /// Asks some peers for their numbers of keys. The connection's later commands wait, so that they aren't
-    /// counted.
+    /// Asks the peers that `is_asked` selects for their key counts. The connection's later commands wait, so
+    /// that the counts don't include their effects.
     pub(super) fn gather_keys(
         &mut self,
         connection: ConnectionId,
@@ -120,7 +120,7 @@ impl Frontend<'_> {
         self.env.send(from, &PeerMessage::GatherReply { request, report });
     }
 
-    /// Handles a peer's report. A status that comes too late for its command is kept for the next one.
+    /// Handles a peer's report. A status report that arrives too late is kept for the next gather.
     pub fn handle_gather_reply(&mut self, from: NodeId, request: GatherRequest, report: &[u8]) {
         if request.incarnation != self.env.session().incarnation {
             return;

@@ -1,7 +1,7 @@
 //! This node's recent past, for SIHAI GATHER HISTORY: `samples` of its measurements, and a log of `events`.
 //!
-//! Both are bounded, and kept in memory only. Their times are on the current wall clock: when it jumps, the
-//! whole history is moved with it, and so keeps its order and its true age.
+//! Both are bounded, and kept in memory only. Their times refer to the current wall clock. When that clock
+//! jumps, the whole history is shifted by the same amount, and so keeps its order and its true age.
 
 use crate::frontend::{Frontend, FrontendState};
 use base::{Slot, Time, UnixMillis};
@@ -14,7 +14,7 @@ use status::gather::{self, EventKind};
 mod events;
 mod samples;
 
-/// A smaller change of the wall clock is an ordinary correction, which moves nothing.
+/// The least change of the wall clock that shifts the history. A smaller change is an ordinary correction.
 const CLOCK_JUMP_MS_MIN: u64 = 1_000;
 
 /// The samples and events.
@@ -22,7 +22,7 @@ const CLOCK_JUMP_MS_MIN: u64 = 1_000;
 pub(crate) struct History {
     sampler: Sampler,
     events: EventLog,
-    /// Both clocks at the last tick.
+    /// The monotonic time and the wall time at the last tick.
     clocks: (Time, UnixMillis),
 }
 
@@ -55,7 +55,7 @@ impl History {
 }
 
 impl FrontendState {
-    /// The clients' recent key accesses in equal ranges of all slots; empty if there were none.
+    /// The clients' recent key accesses per second, for each of several equal slot ranges. Empty if none.
     pub fn accesses_per_second(&self) -> Vec<u32> {
         self.history.sampler.accesses_per_second()
     }
@@ -94,7 +94,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Saves what the counters hold for the current sample. Call it just before they are reset.
+    /// Adds the counters' values to the current sample. Call this just before the counters are reset.
     pub(crate) fn save_counters_for_history(&mut self) {
         let totals = self.totals();
         self.state.history.sampler.handle_reset(totals);

@@ -1,5 +1,6 @@
 //! A session of HOTKEYS: the keys on which this node's clients spend the most time and bytes. A command's
-//! time is its latency, as in the slow log: a core has no clock for its own work.
+//! time is its latency, as in the slow log, because a sans-IO node can't measure its own CPU time per
+//! command.
 
 use super::traffic::request_bytes;
 use base::{Duration, Rng, Slot, Time, UnixMillis, slot_of};
@@ -7,10 +8,10 @@ use command::Spec;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// When twice this many keys are counted, all but this many are forgotten. So a count may be too low, but a
-/// key that stays hot keeps its own.
+/// When twice this many keys are counted, only this many of the hottest are kept. So a count may be too low,
+/// but a key that stays hot keeps its count.
 const KEPT_KEYS: usize = 1024;
-/// Longer keys are counted by their start.
+/// A longer key is counted by its prefix of this length.
 const KEY_BYTES_MAX: usize = 1024;
 
 /// The index of each metric: microseconds, and bytes of requests and replies.
@@ -27,7 +28,7 @@ pub(crate) struct Options {
     pub(crate) duration: Option<Duration>,
     /// One in this many commands is counted by key.
     pub(crate) sample_ratio: u64,
-    /// Only these slots are; all if there are none.
+    /// Only keys in these slots are counted. An empty set means all slots.
     pub(crate) slots: BTreeSet<Slot>,
 }
 
@@ -44,7 +45,8 @@ pub(crate) struct HotKeys {
     pub(crate) options: Options,
     pub(crate) start: Moment,
     pub(crate) end: Option<Moment>,
-    /// Both metrics for the sampled commands of the selected slots, for all of those slots, and for all.
+    /// Both metrics for three sets of commands: the sampled commands on the selected slots, all commands on
+    /// the selected slots, and all commands.
     pub(crate) totals: [[u64; 2]; 3],
     by_key: [BTreeMap<Vec<u8>, u64>; 2],
     rng: Rng,
@@ -53,7 +55,7 @@ pub(crate) struct HotKeys {
 /// A command's keys and request size, kept until its reply.
 #[derive(Debug)]
 pub(crate) struct Sample {
-    /// Its keys in the selected slots, if it is sampled.
+    /// The command's keys in the selected slots; empty if the command isn't sampled.
     keys: Vec<Vec<u8>>,
     is_selected: bool,
     request_bytes: usize,
@@ -75,7 +77,7 @@ impl HotKeys {
         self.end.is_none()
     }
 
-    /// Whether its duration has passed, and it hasn't been stopped yet.
+    /// Whether the session is still active although its duration has passed.
     pub(crate) fn is_due(&self, now: Time) -> bool {
         self.is_active()
             && self.options.duration.is_some_and(|duration| now.since(self.start.time) >= duration)

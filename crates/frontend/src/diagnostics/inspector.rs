@@ -146,7 +146,7 @@ impl<'a> Inspector<'a> {
         status
     }
 
-    /// Names the databases of a swap that can't end, although their shards may serve.
+    /// A warning that names the databases of a SWAPDB that is stuck without the meta group's majority.
     fn stuck_swap_warning(&self) -> Option<String> {
         let swaps = &self.raft.view().swaps;
         let is_stuck =
@@ -160,7 +160,8 @@ impl<'a> Inspector<'a> {
         ))
     }
 
-    /// Whether a local replica holds the record of a restore, or release 0.2.0 has left one.
+    /// Whether a restore is unfinished: a local replica holds the restore's record, or the catalog holds the
+    /// note that a restore by release 0.2.0 wrote instead.
     fn has_unfinished_restore(&self, meta: &Catalog) -> bool {
         let has_record = |database| {
             let replica = self.raft.replica(self.raft.view().group_of(database, RESTORE_KEY));
@@ -247,7 +248,7 @@ impl<'a> Inspector<'a> {
 
     fn group_status(&self, meta: &Catalog, group: GroupId) -> GroupStatus {
         let splits_into = meta.open_split().filter(|open| open.parent == group).map(|open| open.child);
-        // A leader that doesn't serve reports no leader either.
+        // A shard whose leader can't serve yet is reported as having no leader.
         let is_outage = matches!(self.raft.find_backlog(self.env, group), Some((_, true)));
         let leader = self.raft.leader_of(self.env, group).filter(|_| !is_outage);
         let mut status = GroupStatus { group, leader, splits_into, ..Default::default() };
@@ -321,7 +322,7 @@ impl<'a> Inspector<'a> {
                     silent_ms: peer.map_or(0, |peer| now.since(peer.last_received()).as_millis() as u64),
                     leads: groups.iter().filter(|group| group.leader == Some(id)).count(),
                     replicas: meta.replicas_on(id).count(),
-                    // Leaders treat a disk that is gone like a full one.
+                    // A missing data directory also sets `disk_full`, but is reported as a fault of its own.
                     health: Health {
                         disk_full: health.disk_full && !faults.contains(&Fault::DirectoryGone),
                         ..health
@@ -338,8 +339,8 @@ impl<'a> Inspector<'a> {
             .collect()
     }
 
-    /// The status of all databases or, unless `all`, only of those that have keys, have a name or are being
-    /// dropped.
+    /// The status of the databases. Unless `all` is set, only databases that have keys, a name or options, or
+    /// that are closing, are listed.
     pub(crate) fn database_statuses(&self, meta: &Catalog, all: bool) -> Vec<DatabaseStatus> {
         let mut sums = BTreeMap::new();
         for machine in self.raft.replicas().map(|replica| replica.machine()) {
@@ -355,7 +356,7 @@ impl<'a> Inspector<'a> {
             .iter()
             .filter_map(|(index, record)| {
                 let (keys, volatile) = sums.get(&record.id).copied().unwrap_or_default();
-                // An available database without keys may keep expired ones.
+                // An available database without visible keys may still hold expired keys.
                 let has_data = sums.contains_key(&record.id) || is_available(record.id);
                 let replicas = self.raft.replicas().take_while(|_| has_data);
                 let memory_bytes = replicas.map(|replica| replica.machine().memory_bytes_of(record.id)).sum();
@@ -398,7 +399,7 @@ impl<'a> Inspector<'a> {
 }
 
 impl Frontend<'_> {
-    /// The status, in which `not_serving` is that of the client's database.
+    /// The node's status for one client, with `not_serving` set for the mode of the client's database.
     pub(crate) fn status_for(&self, connection: ConnectionId) -> Status {
         let mut status = self.inspector().status(self.env.now());
         if self.connections.at(connection).is_some_and(|client| !self.needs_quorum(client)) {

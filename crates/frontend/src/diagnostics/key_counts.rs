@@ -21,9 +21,9 @@ use std::collections::BTreeMap;
 #[derive(Debug)]
 pub(crate) struct ShardKeys {
     shard: GroupId,
-    /// The replica's last applied entry. Of several reports on one shard, the most recent counts.
+    /// The replica's applied index. Of several reports on one shard, the most advanced report counts.
     applied: Index,
-    /// The number of keys in each database, and the number of those with a TTL.
+    /// For each database, the number of keys and the number of keys with a TTL.
     databases: BTreeMap<DatabaseId, (u64, u64)>,
 }
 
@@ -38,8 +38,8 @@ pub(super) struct CountingCommand {
 }
 
 impl Frontend<'_> {
-    /// Asks other nodes for the counts of the shards that this node lacks, and replies to the command once
-    /// they have arrived. Returns false if there is nothing to ask for, and the caller must reply.
+    /// Asks other nodes for the key counts of the shards that this node lacks, and replies to the command
+    /// once the counts have arrived. Returns false if there is nothing to ask for, and the caller must reply.
     pub(crate) fn gather_key_counts(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
         let is_lacking =
             |shard: &&GroupId| self.raft.replica(**shard).is_none_or(|it| it.machine().keyspace().is_none());
@@ -51,7 +51,7 @@ impl Frontend<'_> {
         let Some(client) = self.connections.at(connection).filter(|_| is_needed) else { return false };
         let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         let command = CountingCommand { protocol: client.protocol(), spec: client.current(), args };
-        // Any node may have a replica of a shard that has no leader.
+        // If a shard has no known leader, ask all nodes, since any of them may have a replica.
         let asks_all = leaders.contains(&None);
         self.gather_keys(connection, command, |node| asks_all || leaders.contains(&Some(node)));
         true
@@ -116,7 +116,7 @@ impl Frontend<'_> {
         reply.into()
     }
 
-    /// Like `Inspector::database_statuses`, but with `counts`, if given, for the consistent databases.
+    /// The status of the databases. `counts`, if given, supplies the key counts of consistent databases.
     pub(crate) fn counted_databases(&self, all: bool, counts: Option<&[ShardKeys]>) -> Vec<DatabaseStatus> {
         let Some(catalog) = self.raft.catalog() else { return Vec::new() };
         let listed = self.inspector().database_statuses(catalog, all);

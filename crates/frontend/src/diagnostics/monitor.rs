@@ -11,8 +11,8 @@ use std::fmt::Write;
 /// The placeholder for a secret.
 const REDACTED: &[u8] = b"(redacted)";
 
-/// Under a memory cap, a line shows only this fraction of a request's allowance. An escaped byte takes four,
-/// and is copied twice.
+/// Under a memory cap, a line shows at most `1 / WORK_PER_SHOWN_BYTE` of a request's allowance. An escaped
+/// byte takes four bytes, and is copied twice.
 const WORK_PER_SHOWN_BYTE: usize = 16;
 
 /// CONFIG parameters whose values are secrets.
@@ -106,7 +106,7 @@ impl Frontend<'_> {
     }
 }
 
-/// Appends the quoted arguments to a line. Beyond `bytes_max` of them, it only says how much is missing.
+/// Appends the quoted arguments to a line. After `bytes_max` bytes, only the number of omitted bytes follows.
 fn write_arguments(line: &mut String, args: &[&[u8]], mut bytes_max: usize) {
     for (at, arg) in args.iter().enumerate() {
         let shown = &arg[..arg.len().min(bytes_max)];

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 /// The bytes that an entry takes besides its texts: its own fields, and the allocator's rounding.
 const ENTRY_BYTES: usize = 256;
 
-/// Under a memory cap, one list takes at most one part in this many of a share.
+/// Under a memory cap, one list takes at most `1 / LISTS_PER_SHARE` of `Config::share_bytes`.
 const LISTS_PER_SHARE: u64 = 16;
 
 /// An entry of a [`Recent`] list.
@@ -40,8 +40,9 @@ impl<T: Measured> Recent<T> {
         Self { bytes_max, ..Self::default() }
     }
 
-    /// Adds an entry, and drops the oldest ones beyond `entries_max` or beyond the limit in bytes. An entry
-    /// that exceeds that limit by itself is left out, so that it doesn't push out all others.
+    /// Adds an entry, and drops the oldest entries beyond `entries_max` or beyond the limit in bytes. An
+    /// entry that exceeds the byte limit by itself is left out, so that it doesn't push out all other
+    /// entries.
     pub(crate) fn push(&mut self, entry: T, entries_max: usize) {
         let bytes = ENTRY_BYTES + entry.heap_bytes();
         if bytes > self.bytes_max {
@@ -54,7 +55,7 @@ impl<T: Measured> Recent<T> {
         }
     }
 
-    /// Removes the entry at this position. The newest one is at 0.
+    /// Removes the entry at this position. The newest entry is at 0.
     pub(crate) fn remove(&mut self, at: usize) -> Option<T> {
         self.entries.remove(at).inspect(|entry| self.bytes -= ENTRY_BYTES + entry.heap_bytes())
     }

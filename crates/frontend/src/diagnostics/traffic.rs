@@ -1,7 +1,7 @@
 //! Observes the size of this node's requests and replies, for COMMANDLOG and HOTKEYS.
 //!
 //! A command's arguments are gone when a late reply arrives. So a connection keeps the key of its last
-//! pending command and, while hot keys are tracked, the keys of all sampled ones.
+//! pending command and, while hot keys are tracked, the keys of all sampled commands.
 
 use super::hot_keys::{HotKeys, Sample};
 use super::monitor::redacted;
@@ -48,7 +48,7 @@ pub(crate) struct LogEntry {
 /// The keys of a connection's pending commands, by sequence number.
 #[derive(Debug, Default)]
 pub(crate) struct Observed {
-    /// The last one that has a single key, and the start of that key.
+    /// The sequence number of the last pending command that has a single key, and a prefix of that key.
     last: (Option<u64>, Vec<u8>),
     samples: BTreeMap<u64, Sample>,
 }
@@ -94,7 +94,7 @@ impl Traffic {
         }
     }
 
-    /// Takes a command that was just dispatched. `sequence` is that of the last pending reply.
+    /// Records a command that was just dispatched. `sequence` is the sequence number of its pending reply.
     #[inline]
     pub(crate) fn record_command(
         &mut self,
@@ -105,7 +105,7 @@ impl Traffic {
     ) {
         let spec = client.current();
         let (reply_bytes, sequence) = match client.reply_state() {
-            // It was rejected or queued, and `current` may be an earlier command.
+            // The command was rejected or queued, and `current` may be an earlier command.
             ReplyState::Unanswered => return,
             ReplyState::Replied { bytes, .. } => (bytes, None),
             ReplyState::Pending => (0, sequence),
@@ -137,7 +137,7 @@ impl Traffic {
         self.hot_keys.is_some() || self.large_replies.is_large(bytes)
     }
 
-    /// Takes the reply to a pending command.
+    /// Records the reply to a pending command.
     pub(crate) fn record_late_reply(
         &mut self,
         client: &mut Client,

@@ -8,7 +8,7 @@ use resp::Frame;
 
 type Fields = Vec<(Frame, Frame)>;
 
-/// A job without its shards.
+/// The fields that describe a job as a whole, without its progress by shard.
 pub(super) fn summary(catalog: &Catalog, job: &Job) -> Fields {
     let (spec, counts) = (&job.definition.spec, job.counts());
     let reports = || job.reports.values().filter(|_| job.phase == Phase::Running);
@@ -20,7 +20,7 @@ pub(super) fn summary(catalog: &Catalog, job: &Job) -> Fields {
         rate if rate > 0.0 && has_all_reports => Some((keys_left as f64 / rate).ceil() as u64),
         _ => None,
     };
-    // A shard that hasn't reported counts as one of the average size.
+    // A shard that hasn't reported yet counts as an unscanned shard of average size.
     let reported = job.reports.len() as f64 / catalog.group_count_of(job) as f64;
     let percent = percent(counts.scanned, keys_left) * reported;
     let database = catalog.database_by_id(spec.database).map(|(index, _)| u64::from(index.0));
@@ -43,7 +43,7 @@ pub(super) fn summary(catalog: &Catalog, job: &Job) -> Fields {
     fields
 }
 
-/// A job with its progress by shard.
+/// The reply to JOB STATUS: a job's summary and its progress by shard.
 pub(super) fn status(env: &Env, raft: &MultiRaft, catalog: &Catalog, job: &Job) -> Frame {
     let shard = |group| {
         let report = job.reports.get(&group);
@@ -66,7 +66,7 @@ pub(super) fn status(env: &Env, raft: &MultiRaft, catalog: &Catalog, job: &Job) 
     Frame::Map(fields)
 }
 
-/// The skipped keys, and then the one that has paused the job.
+/// The reply to JOB ERRORS: the skipped keys, and then the key whose error has paused the job.
 pub(super) fn errors(job: &Job) -> Frame {
     let describe = |failure: &KeyFailure, is_skipped: bool| {
         Frame::Map(vec![
@@ -90,7 +90,7 @@ fn count_fields(Counts { seen, changed, skipped, emitted, conflicts, .. }: Count
     .map(|(name, count)| field(name, integer(count)))
 }
 
-/// An estimate: keys come and go while the job runs.
+/// An estimate of the keys that a shard has yet to scan. Keys come and go while the job runs.
 fn keys_left(report: &Report) -> u64 {
     if report.is_done { 0 } else { report.counts.total.saturating_sub(report.counts.scanned) }
 }

@@ -11,14 +11,14 @@ use catalog::state::databases::is_available;
 use command::args::is;
 use env::request::ConnectionId;
 
-/// No function has a longer name, so a longer argument needn't be logged to be rejected.
+/// A function name is cut to this length, which no function exceeds, so that a huge argument isn't logged.
 const FUNCTION_BYTES_MAX: usize = 4096;
 
-/// The source of a library that comes with the command.
+/// The source of a library that comes with JOB START.
 enum Library {
-    /// LIBRARY: it is the job's alone.
+    /// From the LIBRARY option. Only this job uses the library.
     Own(Bytes),
-    /// LOAD: it is loaded too.
+    /// From the LOAD option. The library is also loaded for everyone, as by FUNCTION LOAD.
     Loaded(Bytes),
 }
 
@@ -29,7 +29,8 @@ impl Frontend<'_> {
             self.check_library_memory()?;
         }
         let Some(client) = self.connections.get(connection) else { return Ok(()) };
-        // A job shows its function the names of all keys, and runs it: that is what the first two allow.
+        // A job sees all key names and runs a function, so its user needs SCAN and FCALL. A job that brings
+        // its own library also needs FUNCTION LOAD.
         let needs = [&[&b"scan"[..], b"0"][..], &[b"fcall", args[3], b"0"], &[b"function", b"load", b""]];
         for needed in needs.into_iter().take(if library.is_some() { 3 } else { 2 }) {
             let command = command::resolve(needed).expect("all are in the table");
@@ -60,8 +61,8 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    /// The copies of a local database share an id, so the catalog would take a job on one for a repetition of
-    /// that on another.
+    /// Fails if a job of this name exists for another node's copy of a local database. All copies share one
+    /// id, so the catalog would mistake the new job for a repeated start of the existing job.
     fn check_same_copy(&self, name: &str, spec: &JobSpec) -> Result<(), String> {
         let known = self.raft.catalog().and_then(|catalog| catalog.jobs().named(name.as_bytes()));
         let known =
@@ -84,7 +85,7 @@ fn name(arg: &[u8]) -> Result<String, String> {
     })
 }
 
-/// Returns the job, and the library that comes with it.
+/// Parses the options of JOB START. Returns the job's specification, and its library if one is given.
 fn parse(function: &[u8], mut options: &[&[u8]]) -> Result<(JobSpec, Option<Library>), String> {
     let text = |arg: &[u8]| String::from_utf8_lossy(&arg[..arg.len().min(FUNCTION_BYTES_MAX)]).into_owned();
     let mut spec = JobSpec { function: text(function), ..JobSpec::default() };

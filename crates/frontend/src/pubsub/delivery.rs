@@ -9,10 +9,10 @@ use env::wire::PeerMessage;
 use env::wire::broadcast::{BroadcastRequest, BroadcastResponse, BroadcastSerial};
 use resp::{Protocol, Writer};
 
-/// A shorter message is copied for each subscriber, which costs less than a buffer of its own.
+/// A message below this size is copied for each subscriber, which costs less than sharing a buffer.
 const SHARED_BYTES_MIN: usize = 2 << 10;
 
-/// Whether a request belongs to its sender's stream, unlike a query.
+/// Whether a request is a numbered message of its sender's stream, as opposed to a query.
 pub(crate) fn is_message(request: &BroadcastRequest) -> bool {
     matches!(request, BroadcastRequest::Publish { .. } | BroadcastRequest::EventsLost | BroadcastRequest::End)
 }
@@ -24,7 +24,7 @@ impl PubSub<'_> {
         self.send_broadcast(0, message);
     }
 
-    /// A message is numbered and kept also if no link is up.
+    /// Sends a request to all peers. A message is numbered and kept, even if no link is up.
     pub(crate) fn send_broadcast(&mut self, id: u64, request: BroadcastRequest) {
         let serial = is_message(&request).then(|| self.append_to_own_stream(&request));
         self.env.send_to_all(&PeerMessage::Broadcast { serial, id, request });
@@ -35,7 +35,8 @@ impl PubSub<'_> {
         if is_message(request) { self.deliver(request) } else { self.subscriptions.query(request) }
     }
 
-    /// Executes a peer's request. A message out of sequence is counted now, and delivered in its turn.
+    /// Executes a peer's request. For a message that is out of sequence, the response counts the receivers
+    /// now, but delivery waits for the message's turn.
     pub(crate) fn receive(
         &mut self,
         from: NodeId,
@@ -48,7 +49,7 @@ impl PubSub<'_> {
         }
     }
 
-    /// Acts on the next message of a stream. The response counts its recipients.
+    /// Delivers the next message of a stream to this node's subscribers. The response counts the recipients.
     pub(super) fn deliver(&mut self, request: &BroadcastRequest) -> BroadcastResponse {
         let BroadcastRequest::Publish { sharded, channel, message } = request else {
             if *request == BroadcastRequest::EventsLost {
@@ -77,8 +78,8 @@ impl PubSub<'_> {
         BroadcastResponse { names: Vec::new(), counts: vec![recipients.len() as u64] }
     }
 
-    /// Sends a sentinel's message to this node's subscribers. Those of all channels get it only if
-    /// `is_expected`: an application that doesn't use Sentinel takes every message for its own.
+    /// Sends a Sentinel event to this node's subscribers. A client that has subscribed to `*` on the client
+    /// port gets the event only if `is_expected`, since it may take every message for an application message.
     pub(crate) fn publish_sentinel_event(&mut self, channel: &[u8], message: &[u8], is_expected: bool) {
         for (client, pattern) in self.subscriptions.matching(false, channel) {
             if is_expected || self.subscriptions.is_sentinel(client) || pattern.as_deref() != Some(b"*") {
@@ -105,7 +106,7 @@ impl PubSub<'_> {
         });
     }
 
-    /// Gives each recipient its own head of a message, and all of them one buffer with its body.
+    /// Pushes a message to many recipients. Each gets its own header, and all share one buffer with the body.
     fn push_shared(
         &mut self,
         recipients: &[(ClientId, Option<Bytes>)],

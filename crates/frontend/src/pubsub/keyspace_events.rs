@@ -13,8 +13,8 @@ impl PubSub<'_> {
         let found = self.view.databases.iter().position(|database| *database == Some(event.database));
         let Some(index) = found else { return };
         let is_removal = matches!(&*event.event, "expired" | "evicted" | "hexpired");
-        // Every node sees these in an available database. Nodes that disagree on who is reachable would
-        // disagree on which of them reports it, so each tells its own subscribers.
+        // In an available database, every node sees expirations and evictions. Nodes could disagree on which
+        // node should publish the event, so each node tells only its own subscribers.
         let is_seen_by_all = is_removal
             && is_available(event.database)
             && self.view.failover.events_scope == EventsScope::Cluster;

@@ -1,5 +1,5 @@
 //! Closes the subscribers that may have missed a message (`on-missed-message`). Applications reload their
-//! state after a reconnect, and otherwise trust that they have heard everything.
+//! state after a reconnect, but assume that an open connection has received every message.
 
 use super::stream::{EVENTS, Missed};
 use super::subscriptions::ClientSubscriptions;
@@ -10,7 +10,7 @@ use env::api::{ClientId, Level};
 use shard::keyspace_events::CHANNEL_PREFIXES;
 
 impl ClientSubscriptions {
-    /// Whether it can get other nodes' messages from PUBLISH, and their keyspace events.
+    /// Whether the subscriptions can match other nodes' PUBLISH messages, and other nodes' keyspace events.
     fn kinds(&self) -> [bool; 2] {
         let is_event = |name: &[u8]| CHANNEL_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
         let is_local = |name: &[u8]| is_sentinel_channel(name) || name == INVALIDATE_CHANNEL.as_bytes();
@@ -34,7 +34,7 @@ impl ClientSubscriptions {
 }
 
 impl PubSub<'_> {
-    /// Closes the subscribers that `missed` concerns, and logs why.
+    /// Closes the subscribers that may have missed a message according to `missed`, and logs why.
     pub(super) fn close_subscribers(&mut self, missed: Missed, why: std::fmt::Arguments<'_>) {
         if missed == [None; 2] || !self.view.failover.reports_missed_messages() {
             return;
@@ -42,7 +42,7 @@ impl PubSub<'_> {
         let affected = self.subscriptions.by_client.iter().filter(|(_, own)| own.may_have_missed(missed));
         let affected: Vec<ClientId> = affected.map(|(id, _)| *id).collect();
         for id in &affected {
-            // It must not get the messages after the missing one either.
+            // The subscriber must not get any message after the missing message either.
             self.subscriptions.forget(*id);
             self.events.push(Event::SubscriberClosed(*id));
         }

@@ -1,10 +1,13 @@
-//! Gets every published message to this node, or closes the subscribers that may lack one
+//! Gets every published message to this node, or closes the subscribers that may have missed a message
 //! (`docs/decisions/0049-subscribers.md`).
 //!
-//! A node numbers what it publishes, and tells the others its position. A node that sees a hole, or doesn't
-//! hear an origin, fetches from it or from a node that does. If it can't confirm for `MESSAGE_TIMEOUT` that
-//! it has everything, there is a gap: its subscribers are closed. When the gap ends, so are the new ones that
-//! have missed something.
+//! Each node, as an *origin*, numbers the messages that it publishes, and tells the other nodes its
+//! *position* in that stream. A node that sees a missing number, or doesn't hear from an origin, fetches the
+//! messages from the origin or from a node that hears the origin.
+//!
+//! If a node can't confirm for `MESSAGE_TIMEOUT` that it has all messages of an origin, a *gap* begins, and
+//! the node closes its subscribers. When the gap ends, it also closes newer subscribers that have missed a
+//! message.
 
 use super::PubSub;
 use super::stream::{Missed, Stream, latest_time};
@@ -16,26 +19,26 @@ use env::wire::broadcast::{BroadcastRequest, BroadcastSerial};
 use env::wire::relay::{Batch, Fetch, MESSAGE_TIMEOUT, Position, RelayMessage};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The interval at which a node tells its position.
+/// The interval at which a node sends the position of its own stream to its peers.
 const POSITION_INTERVAL: Duration = Duration::from_millis(200);
 
-/// After this silence of an origin, other nodes are asked for its messages.
+/// After an origin has been silent for this long, other nodes are asked for its messages.
 const RELAY_AFTER: Duration = Duration::from_millis(500);
 
-/// After this time without a reply, the next node is asked.
+/// If a fetch gets no reply for this long, the next node is asked.
 const FETCH_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The memory for the messages of all streams, in equal parts. Under a memory cap, it is at most half a
+/// The memory for kept messages, divided equally among all streams. A memory cap may lower it to half a
 /// share.
 const KEPT_BYTES_MAX: usize = 64 << 20;
 
-/// This node's own stream, and what it has of the others'.
+/// This node's own stream of messages, and its copies of the other nodes' streams.
 #[derive(Debug, Default)]
 pub(crate) struct Streams {
     own: Option<Stream>,
     origins: BTreeMap<NodeId, Origin>,
     position_sent_at: Time,
-    /// The clients that wait to publish until the next tick.
+    /// The clients that wait to publish. Their commands are checked again at the next tick.
     pub(super) held: BTreeSet<ClientId>,
 }
 
@@ -43,15 +46,15 @@ pub(crate) struct Streams {
 #[derive(Debug)]
 struct Origin {
     stream: Option<Stream>,
-    /// This node has all that the origin had published by then.
+    /// This node has all messages that the origin had published by this time.
     confirmed_at: Time,
-    /// When the origin itself last confirmed that, with nothing missing since.
+    /// When the origin itself last confirmed that this node is up to date. `None` once a message is missing.
     in_step_at: Option<Time>,
     /// Whether subscribers were closed, and nothing has been confirmed since.
     is_in_gap: bool,
     /// When the fetch in flight was sent.
     asked_at: Option<Time>,
-    /// How many fetches have failed. It selects the node to ask.
+    /// The number of failed fetches, which selects the next node to ask.
     failures: usize,
 }
 
@@ -73,15 +76,15 @@ impl Origin {
         self.stream.as_ref().is_some_and(Stream::has_ended)
     }
 
-    /// Replaces the stream by that of another incarnation, and returns who may have missed a message from
-    /// before it. This node has run since `started`.
+    /// Replaces the stream with the stream of another incarnation. Returns which subscribers may have missed
+    /// a message from before the new stream. This node has been running since `started`.
     fn begin_stream(&mut self, now: Time, started: Time, position: &Position) -> Missed {
         let began = latest_time(now, position.age);
         let mut stream = Stream::new(position.id, position.incarnation, began);
         stream.silent_since = position.silent_since;
         let silent = position.silent_since.unwrap_or(position.incarnation)..=position.incarnation;
         let missed = match self.stream.take().filter(|old| old.incarnation > 0) {
-            // This node has all that was published before those incarnations.
+            // This node has the whole old stream, and any incarnations in between have published nothing.
             Some(old)
                 if old.incarnation < position.incarnation
                     && silent.contains(&(old.incarnation + u64::from(old.has_ended()))) =>
@@ -90,7 +93,7 @@ impl Origin {
             }
             None if position.age > now.since(started) => stream.skip_to(now, position),
             None if silent.contains(&1) => [None; 2],
-            // What an earlier incarnation has published last, nobody may know.
+            // The last messages of an earlier incarnation may be unknown to every node.
             _ => [Some(began); 2],
         };
         (self.stream, self.confirmed_at) = (Some(stream), self.confirmed_at.max(began));
@@ -108,7 +111,7 @@ impl PubSub<'_> {
         if self.env.peers().is_empty() { 0 } else { bytes / (self.env.peers().len() + 1) }
     }
 
-    /// Whether the others would take this node's exit for a gap.
+    /// Whether this node has yet to announce the end of its stream. Without that, peers would see a gap.
     pub(crate) fn must_announce_end(&mut self) -> bool {
         !self.own_stream().has_ended()
     }
@@ -131,7 +134,7 @@ impl PubSub<'_> {
         BroadcastSerial { incarnation: stream.id, number: stream.last() }
     }
 
-    /// Records a message that came from its origin, and returns whether it is the next to deliver.
+    /// Records a message that came directly from its origin. Returns whether it is the next to deliver.
     pub(super) fn accept_message(
         &mut self,
         from: NodeId,
@@ -195,7 +198,7 @@ impl PubSub<'_> {
         let mut has_progressed = false;
         for (number, message) in (fetch.after.saturating_add(1)..).zip(&messages) {
             let origin = self.streams.origin(node, now);
-            // After a gap, the messages are older than the subscribers.
+            // During a gap, fetched messages are older than the current subscribers, and aren't delivered.
             let Some(stream) = origin.stream.as_mut().filter(|_| !origin.is_in_gap) else { break };
             let Ok(message) = BroadcastRequest::from_bytes(message.clone()) else { break };
             if number == stream.last() + 1 {
@@ -224,7 +227,7 @@ impl PubSub<'_> {
         }
     }
 
-    /// Makes the stream of `position` the one that this node follows.
+    /// Switches this node's copy of `node`'s stream to the stream that `position` names.
     fn adopt_stream(&mut self, node: NodeId, position: &Position) {
         let (now, started) = (self.env.now(), self.started);
         let origin = self.streams.origin(node, now);
@@ -240,7 +243,7 @@ impl PubSub<'_> {
         }
     }
 
-    /// Records that `position` was the origin's own at `at`. Returns whether this node has come as far.
+    /// Records that the origin was at `position` at time `at`. Returns whether this node has reached it.
     fn confirm_position(
         &mut self,
         node: NodeId,
@@ -265,14 +268,14 @@ impl PubSub<'_> {
         is_complete
     }
 
-    /// Asks for the next messages of `node`: itself, or in turn the peers that hear it.
+    /// Asks for the next messages of `node`: first `node` itself, and then in turn the peers that hear it.
     fn fetch_messages(&mut self, node: NodeId) {
         let now = self.env.now();
         let origin = self.streams.origin(node, now);
         let mut sources: Vec<NodeId> =
             self.env.active_peers().filter(|peer| *peer == node || reaches(self.env, *peer, node)).collect();
         if sources.is_empty() && !origin.is_in_gap {
-            // They may have the last messages of a node that has stopped, or hear it through a third.
+            // Any peer may have the last messages of a stopped node, or hear it through a third node.
             sources = self.env.active_peers().collect();
         }
         sources.sort_by_key(|source| *source != node);
@@ -288,7 +291,7 @@ impl PubSub<'_> {
         self.env.send(*source, &PeerMessage::Relay(Box::new(RelayMessage::Fetch(fetch))));
     }
 
-    /// Tells this node's position, fetches what may be missing, and detects gaps.
+    /// Sends this node's position to its peers, fetches messages that may be missing, and detects gaps.
     pub(crate) fn tick_streams(&mut self) {
         let (now, bytes_max) = (self.env.now(), self.kept_bytes_max());
         let streams = &mut *self.streams;
@@ -329,7 +332,7 @@ impl PubSub<'_> {
             origin.failures = 0;
             return;
         }
-        // After its end, only a new incarnation matters.
+        // Once a stream has ended, there is nothing to fetch until a new incarnation appears.
         if origin.has_ended()
             && !is_connected
             && !self.env.active_peers().any(|peer| reaches(self.env, peer, node))
@@ -352,7 +355,7 @@ impl PubSub<'_> {
         }
     }
 
-    /// Closes subscribers although it is unknown whether anything was published.
+    /// Closes the subscribers that `missed` selects, although it is unknown whether anything was published.
     fn close_for_gap(&mut self, missed: Missed, why: std::fmt::Arguments<'_>) {
         if base::bug!(self.env.config().bugs.subscribers_outlive_gaps) {
             return;

@@ -1,5 +1,5 @@
-//! The stream of the messages that one incarnation of a node has published, as far as this node has it. The
-//! newest messages are kept, so that they can be sent to a node that lacks them.
+//! The stream of messages that one incarnation of a node has published, as far as this node has received it.
+//! The newest messages are kept, so that they can be sent to a node that lacks them.
 
 use base::codec::Encode;
 use base::{Duration, Time};
@@ -9,7 +9,7 @@ use env::wire::relay::{MESSAGE_TIMEOUT, Position};
 use shard::keyspace_events::CHANNEL_PREFIXES;
 use std::collections::VecDeque;
 
-/// A message is kept for longer than anybody waits for it.
+/// How long a message is kept: longer than any node waits for a message.
 const KEPT_FOR: Duration = MESSAGE_TIMEOUT.saturating_mul(2);
 
 /// The memory that a kept message takes besides its bytes.
@@ -18,21 +18,21 @@ const MESSAGE_OVERHEAD_BYTES: usize = 64;
 /// A batch ends with the message that brings it to this size.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// For messages from PUBLISH and for keyspace events: those who subscribed before this time may have missed
-/// one.
+/// Which subscribers may have missed a message: those that subscribed at or before the given time. The first
+/// element applies to PUBLISH messages, and the second to keyspace events.
 pub(super) type Missed = [Option<Time>; 2];
 
 /// The index of keyspace events in `Missed` and in `Position::newest`.
 pub(super) const EVENTS: usize = 1;
 
-/// One stream.
+/// The messages of one incarnation of one node.
 #[derive(Debug)]
 pub(super) struct Stream {
-    /// Random, because a node that starts from an old copy of its directory repeats an incarnation.
+    /// The stream's id. It is random, since a node that starts from an old directory repeats an incarnation.
     pub(super) id: u64,
-    /// Its origin's incarnation; 0 until a position has named it.
+    /// The origin's incarnation; 0 until a `Position` has named it.
     pub(super) incarnation: u64,
-    /// As in `Position`.
+    /// The origin's incarnations from this number up to `incarnation`, exclusive, have published nothing.
     pub(super) silent_since: Option<u64>,
     began: Time,
     last: u64,
@@ -43,7 +43,7 @@ pub(super) struct Stream {
     kept_bytes: usize,
 }
 
-/// The latest time at which something of this age, by another node's clock, can have happened.
+/// The latest local time at which an event can have happened, given its `age` by another node's clock.
 pub(super) fn latest_time(now: Time, age: Duration) -> Time {
     // The clocks may run at different rates.
     now - (age - age / 8)
@@ -70,12 +70,12 @@ impl Stream {
         self.last
     }
 
-    /// Whether its origin has said that nothing follows.
+    /// Whether the origin has announced that no message follows.
     pub(super) fn has_ended(&self) -> bool {
         self.has_ended
     }
 
-    /// Appends message `number`, and keeps it within `bytes_max`.
+    /// Appends message `number`, and drops the oldest messages beyond `bytes_max`.
     pub(super) fn push(&mut self, now: Time, number: u64, message: &BroadcastRequest, bytes_max: usize) {
         let (kind, bytes) = match message {
             BroadcastRequest::Publish { sharded, channel, message } => {
@@ -102,7 +102,7 @@ impl Stream {
         }
     }
 
-    /// Drops the messages that are too old, and the oldest ones beyond `bytes_max`.
+    /// Drops the messages that are too old, and the oldest messages beyond `bytes_max`.
     pub(super) fn trim(&mut self, now: Time, bytes_max: usize) {
         while let Some((at, message)) = self.kept.front()
             && (self.kept_bytes > bytes_max || now.since(*at) > KEPT_FOR)
@@ -115,7 +115,7 @@ impl Stream {
         }
     }
 
-    /// A batch of the messages that follow number `after`. Empty if the first isn't kept.
+    /// A batch of the messages that follow number `after`. Empty if message `after + 1` is no longer kept.
     pub(super) fn messages_after(&self, after: u64) -> Vec<Bytes> {
         let count = usize::try_from(self.last.saturating_sub(after)).unwrap_or(usize::MAX);
         let Some(first) = self.kept.len().checked_sub(count) else { return Vec::new() };
@@ -128,7 +128,7 @@ impl Stream {
         self.kept.range(first..).map(|(_, message)| message.clone()).take_while(fits).collect()
     }
 
-    /// How far it has come.
+    /// The stream's current position, as it is sent to peers.
     pub(super) fn position(&self, now: Time) -> Position {
         Position {
             id: self.id,
@@ -141,7 +141,7 @@ impl Stream {
         }
     }
 
-    /// Gives up on the messages before `position`, and returns who may have missed one of them.
+    /// Skips the missing messages up to `position`, and returns which subscribers may have missed one.
     pub(super) fn skip_to(&mut self, now: Time, position: &Position) -> Missed {
         if position.last <= self.last {
             return [None; 2];

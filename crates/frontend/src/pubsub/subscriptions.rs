@@ -24,7 +24,7 @@ pub(super) struct ClientSubscriptions {
     pub(super) channels: BTreeSet<Bytes>,
     pub(super) patterns: BTreeSet<Bytes>,
     pub(super) sharded: BTreeSet<Bytes>,
-    /// When the first was made.
+    /// When the client made its first subscription.
     pub(super) since: Time,
     /// Whether the client is on the Sentinel port, where it gets only Sentinel's messages.
     pub(super) is_sentinel: bool,
@@ -59,7 +59,7 @@ impl Subscriptions {
         }
     }
 
-    /// Describes a client before its first `add`.
+    /// Records when a client subscribed, and on which port. Call this before the client's first `add`.
     pub(crate) fn begin(&mut self, client: ClientId, since: Time, is_sentinel: bool) {
         self.by_client.entry(client).or_insert(ClientSubscriptions {
             since,
@@ -192,7 +192,7 @@ impl Subscriptions {
         recipients
     }
 
-    /// Like `recipients`, with those on the Sentinel port.
+    /// The subscribers that match a channel, including the clients on the Sentinel port.
     pub(super) fn matching(&self, sharded: bool, channel: &[u8]) -> Vec<(ClientId, Option<Bytes>)> {
         let by_name = if sharded { &self.sharded } else { &self.channels };
         let mut recipients: Vec<(ClientId, Option<Bytes>)> =

@@ -1,6 +1,6 @@
-//! The side effects of scripts: published messages, log lines, and the commands that they call, for MONITOR
-//! and the statistics. These are emitted only after the commit. CLIENT TRACKING alone sees a script's reads
-//! before it.
+//! The side effects of scripts: published messages, log lines, and the called commands for MONITOR and the
+//! statistics. These effects are emitted only after the commit. Only CLIENT TRACKING sees a script's reads
+//! before the commit.
 
 use crate::auth::log::Context;
 use crate::frontend::Frontend;
@@ -62,10 +62,10 @@ impl Frontend<'_> {
         }
     }
 
-    /// Emits a script's side effects after its commit. `ticket` is that of its client.
+    /// Emits a script's side effects after its commit. `ticket` identifies the script's client, if any.
     pub(crate) fn emit_script_effects(&mut self, ticket: Option<ReplyTicket>, effects: ScriptEffects) {
         self.report_script_calls(effects.calls);
-        // If the client has left, its connection id may belong to another by now.
+        // If the client has disconnected, its connection id may belong to another client by now.
         if let Some(ticket) = ticket.filter(|ticket| self.connections.of(*ticket).is_some()) {
             for (spec, args, denied) in effects.denied {
                 self.log_acl_denial(ticket.connection(), spec, &args_of(&args), denied, Context::Script);

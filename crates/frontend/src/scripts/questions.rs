@@ -1,5 +1,5 @@
-//! Answers the commands about this node or the cluster's subscribers that scripts call: INFO, PUBSUB, and the
-//! number of receivers for a PUBLISH.
+//! Answers a script's *questions*: calls that need this node's state or the cluster's subscribers. These are
+//! INFO, PUBSUB, and the number of receivers for a PUBLISH.
 
 use crate::commands::pubsub::introspection_request;
 use crate::frontend::Frontend;
@@ -12,7 +12,7 @@ use resp::{Protocol, Writer};
 use shard::op::args_of;
 
 impl Frontend<'_> {
-    /// Answers a script's question, at once or after the other nodes have.
+    /// Answers a script's question, at once or after the other nodes have responded.
     pub(crate) fn handle_script_question(&mut self, id: QuestionId, owned: &[Bytes], protocol: Protocol) {
         let (args, mut answer) = (args_of(owned), Vec::new());
         let mut writer = Writer::new(&mut answer, protocol);

@@ -18,7 +18,7 @@ pub(super) struct Needs {
 }
 
 impl Needs {
-    /// Adds a key or a command of this database.
+    /// Records the needs of one key or command: its database, and its optional feature if it has one.
     pub(super) fn add(&mut self, database: usize, extension: Option<Extension>) {
         self.database_max = self.database_max.max(database);
         self.extensions.extend(extension.filter(|extension| !self.extensions.contains(extension)));
@@ -31,7 +31,7 @@ impl Needs {
 
     /// Checks that a client can follow. The error says why it can't, and names the remedy.
     pub(super) fn check(&self, replconf: ReplConf, settings: &AttachedReplicas) -> Result<(), String> {
-        // Other clients are programs that read the stream.
+        // A client that isn't a server is a program that reads the stream, and is assumed to cope.
         let is_server = replconf.is_server();
         for extension in &self.extensions {
             let (data, servers) = match (extension, replconf.version) {

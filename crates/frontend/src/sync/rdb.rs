@@ -48,8 +48,8 @@ const READ_AHEAD_BYTES: usize = 2 << 20;
 /// A client that reads nothing for this long is disconnected.
 const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The largest file for a client without `capa eof`. It needs the length first, so the whole file is
-/// buffered.
+/// The largest file for a client without `capa eof`. Such a client needs the length first, so the whole file
+/// is buffered.
 const SIZED_BYTES_MAX: usize = 64 << 20;
 
 /// How often a waiting client gets a newline as a keepalive.
@@ -77,7 +77,7 @@ pub(super) struct Export {
     /// The optional features in the file so far.
     needs: Needs,
     barrier: Barrier,
-    /// How often it has begun again, because a snapshot was lost.
+    /// How often the export has started again because a snapshot was lost.
     restarts: u32,
     stall: Stall,
     parts: Vec<ExportPart>,
@@ -101,7 +101,7 @@ struct ExportPart {
     /// The snapshot comes from another node, `source`.
     is_remote: bool,
     source: Option<SnapshotSource>,
-    /// Whether hash fields expire in its snapshot.
+    /// Whether the part's snapshot has hash fields with a TTL.
     fields_expire: bool,
 }
 
@@ -204,8 +204,8 @@ impl Export {
 
     /// Converts a chunk of a snapshot, and leaves the result in the writer.
     fn convert(&mut self, chunk: &[u8], now: UnixMillis) -> Result<(), String> {
-        // The keys of available databases are in ordinary chunks too; these chunks hold only their CRDT
-        // metadata, or writes that haven't been executed.
+        // CRDT chunks hold only metadata, since the keys of available databases are in ordinary chunks.
+        // Upload chunks hold writes that haven't been executed.
         let has_keys = !matches!(chunk.first(), Some(&(CRDT_CHUNK | UPLOAD_CHUNK)));
         let Some(writer) = self.writer.as_mut().filter(|_| has_keys) else {
             self.converter.skip_chunk();
@@ -261,7 +261,7 @@ impl Exporter<'_> {
         if self.env.faults_of(self.env.me()).contains(&Fault::LocalGroupDamaged) {
             return Err(LOCAL_GROUP_DAMAGED.into());
         }
-        // A replica retries every second, so a foreseeable failure must cost no snapshots.
+        // A replica retries every second, so check for foreseeable failures before taking any snapshot.
         if replconf.rdb_only {
             let fields_expire = self.raft.replicas().any(Replica::fields_expire);
             self.held_obstacle()
@@ -318,7 +318,7 @@ impl Exporter<'_> {
     pub fn advance_exports(&mut self) {
         let ids: Vec<u64> = self.exports.keys().copied().collect();
         for export_id in ids {
-            // A follower's backlog must be complete when its snapshot begins.
+            // A follower must have collected all applied changes when its snapshot begins.
             self.flush_replication_stream();
             if let Err(why) = self.step_export(export_id) {
                 self.fail_export(export_id, &sync_error(&why));
@@ -372,7 +372,7 @@ impl Exporter<'_> {
         if !is_readable || export.reading || waiting >= READ_AHEAD_BYTES {
             return Ok(());
         }
-        // A replica deletes its data only once it has received the whole file.
+        // A replica deletes its data only after receiving the whole file, so stopping it now is harmless.
         let (client, has_begun, mut needs) = (export.client(), export.has_begun(), export.needs.clone());
         needs.add(0, export.parts.iter().any(|part| part.fields_expire).then_some(Extension::FieldExpiry));
         if self.stop_unless_supported(client, &needs) {
@@ -468,7 +468,7 @@ impl Exporter<'_> {
         let Some(meta) = self.raft.catalog() else { return Vec::new() };
         let is_member = |home: &NodeId| meta.active_member(*home).is_some();
         let copies = meta.databases().iter().flat_map(|(index, record)| {
-            // A removed node has left a database that others still have.
+            // A removed node's copy is reported only if no member has a copy of the database.
             let has_member = record.homes().any(|home| is_member(&home));
             record
                 .homes()
@@ -554,7 +554,7 @@ impl Exporter<'_> {
         Some(export)
     }
 
-    /// Ends an export with this error reply. Once data have been sent, only the log can give the reason.
+    /// Ends an export with this error reply. If file data has been sent, the reason is logged instead.
     fn fail_export(&mut self, export_id: u64, error: &[u8]) {
         if self.exports.get(&export_id).is_some_and(|export| export.has_begun() && export.buffered.is_none())
         {
@@ -564,7 +564,7 @@ impl Exporter<'_> {
         self.abort_export(export_id, error);
     }
 
-    /// Replies with this error or, if data have been sent already, disconnects in the middle of them.
+    /// Replies with this error or, if file data has already been sent, disconnects in the middle of the file.
     pub(super) fn abort_export(&mut self, export_id: u64, error: &[u8]) {
         let Some(export) = self.drop_export(export_id) else { return };
         if self.connections.of(export.ticket).is_none() {
@@ -579,8 +579,8 @@ impl Exporter<'_> {
     }
 }
 
-/// The RDB version for a client: the one that it has requested or is known to read, or else the oldest that
-/// suits.
+/// The RDB version for a client: the version that the client has requested or is known to read, or else a
+/// default that can hold the data.
 fn choose_version(replconf: ReplConf, fields_expire: bool) -> Result<u16, String> {
     match replconf.version {
         Some(version) if fields_expire && version < VERSION_FIELD_EXPIRY => Err(format!(

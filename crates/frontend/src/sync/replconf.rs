@@ -11,20 +11,20 @@ use resp::number::parse_integer;
 /// The options that a SYNC or PSYNC client has sent with REPLCONF.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReplConf {
-    /// `capa eof`: it accepts an RDB file that ends with a mark, in place of a length prefix.
+    /// `capa eof`: the client accepts an RDB file that ends with a mark, in place of a length prefix.
     pub(super) capa_eof: bool,
-    /// `rdb-only`: it wants no replication stream after the snapshot.
+    /// `rdb-only`: the client wants no replication stream after the snapshot.
     pub(super) rdb_only: bool,
-    /// `rdb-filter-only functions`: it wants the function libraries, and no keys.
+    /// `rdb-filter-only functions`: the client wants the function libraries, and no keys.
     pub(super) functions_only: bool,
     /// `listening-port`, if announced.
     pub(super) port: Option<u16>,
-    /// The RDB version that it has requested or is known to read.
+    /// The RDB version that the client has requested or is known to read.
     pub(super) version: Option<u16>,
 }
 
 impl ReplConf {
-    /// Whether the client is a Redis or Valkey server. Only those announce a listening port.
+    /// Whether the client is a Redis or Valkey server. Only servers announce a listening port.
     pub(super) fn is_server(self) -> bool {
         self.port.is_some_and(|port| port != 0)
     }
@@ -48,13 +48,13 @@ impl Frontend<'_> {
                 client.replconf.port = parse_integer(value).and_then(|port| u16::try_from(port).ok());
             } else if is(option, "capa") {
                 client.replconf.capa_eof |= is(value, "eof");
-                // Redis doesn't announce its version, but only 8.0 and later announce this.
+                // Redis doesn't announce its version, but only 8.0 and later announce this capability.
                 if is(value, "rdb-channel-repl") {
                     client.replconf.version.get_or_insert(rdb::VERSION_FIELD_EXPIRY);
                 }
             } else if is(option, "version") {
-                // `sihai import` and `sihai export` also send this, for compatibility with Valkey, but
-                // announce no port.
+                // `sihai import` and `sihai export` also send `version`, for Valkey's sake, but announce no
+                // port.
                 if client.replconf.is_server() {
                     client.replconf.version = client.replconf.version.or(rdb_version_of_valkey(value));
                 }

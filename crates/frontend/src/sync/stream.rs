@@ -50,7 +50,7 @@ pub(crate) struct ReplicationStream {
     base_offset: Option<u64>,
     /// Bytes streamed since the node started.
     streamed_bytes: u64,
-    /// The database that the stream selected last.
+    /// The database of the last SELECT in the stream.
     selected: Option<usize>,
     streamed_at: Time,
     /// The function libraries as last streamed; `libraries_index` is the catalog index that they reflect.
@@ -105,14 +105,14 @@ impl Exporter<'_> {
             // The snapshot will contain the libraries, so only record them.
             self.library_changes();
         }
-        // Forces a SELECT, so that the stream from here on is at least as long as the new follower's own
-        // changes, whose length is subtracted from the offset.
+        // Force a SELECT, so that the shared stream from here on is at least as long as the new follower's
+        // private changes. Their length is later subtracted from the stream's offset.
         self.stream.selected = None;
         self.stream.followers.insert(client, Follower::new(address, replconf, id, self.env.now()));
         self.raft.set_streaming(true);
     }
 
-    /// Answers `PSYNC id offset` with the rest of the stream, if the backlog has it. Returns whether it did.
+    /// Answers `PSYNC id offset` with the rest of the stream. Returns false if the backlog doesn't have it.
     pub(super) fn continue_follower(
         &mut self,
         client: ClientId,
@@ -141,9 +141,9 @@ impl Exporter<'_> {
         true
     }
 
-    /// Called before a follower's snapshot is sent, with each shard's log index. Returns the snapshot's
-    /// stream offset, or `None` if the follower was stopped. `flush_replication_stream` must have been called
-    /// since the last entry was applied.
+    /// Prepares the changes that follow a follower's snapshot, given each shard's log index in that snapshot.
+    /// Returns the snapshot's stream offset, or `None` if the follower was stopped.
+    /// `flush_replication_stream` must have been called since the last entry was applied.
     pub(super) fn start_follower_snapshot(
         &mut self,
         client: ClientId,
@@ -151,7 +151,7 @@ impl Exporter<'_> {
     ) -> Result<Option<u64>, &'static str> {
         let Some(follower) = self.stream.followers.get_mut(&client) else { return Ok(Some(0)) };
         let is_newer = |change: &&AppliedChange| {
-            // A shard without a part was split off since.
+            // A shard without a part was split off after the snapshot, so all its changes are newer.
             parts
                 .iter()
                 .find(|(group, _)| *group == change.group)
@@ -177,7 +177,7 @@ impl Exporter<'_> {
         Ok(Some(offset))
     }
 
-    /// A follower has been sent its whole snapshot.
+    /// Records that a follower has been sent its whole snapshot.
     pub(super) fn finish_follower_snapshot(&mut self, client: ClientId) {
         let Some(follower) = self.stream.followers.get_mut(&client) else { return };
         follower.state = State::Loading;
@@ -228,14 +228,16 @@ impl Exporter<'_> {
         let applied = self.raft.take_stream_changes();
         let failures = applied.iter().filter_map(|change| self.encode_change(change, &mut output).err());
         if let Some(why) = failures.reduce(|first, _| first) {
-            // A snapshot that hasn't begun may contain the change of a shard, but not that of the whole node.
+            // A follower that still awaits its snapshot may get one shard's change in that snapshot. A
+            // failure that concerns the whole node ends such followers too.
             let is_of_node = applied.iter().any(|change| change.records.is_err());
             self.break_stream(why, is_of_node);
         }
         self.append_to_stream(&output, &applied);
     }
 
-    /// Makes the followers resynchronize in full. Unless `drops_all`, those without a snapshot go on.
+    /// Makes the followers resynchronize in full. Followers that still await their snapshot continue, unless
+    /// `drops_all` is set.
     fn break_stream(&mut self, why: &str, drops_all: bool) {
         self.stream.backlog = Backlog::default();
         let affected = self.stream.followers.iter().filter(|(_, it)| drops_all || !it.awaits_snapshot());
@@ -245,7 +247,7 @@ impl Exporter<'_> {
         self.end_unless_needed();
     }
 
-    /// Streams a published message. Keyspace events are left out, since a follower makes its own.
+    /// Streams a published message. Keyspace events are left out, since a follower generates its own events.
     pub(crate) fn stream_published(&mut self, sharded: bool, channel: &Bytes, message: &Bytes) {
         let is_event = channel.starts_with(b"__keyspace@") || channel.starts_with(b"__keyevent@");
         if !is_event && self.stream.base_offset.is_some() {

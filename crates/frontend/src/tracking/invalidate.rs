@@ -67,9 +67,9 @@ impl Frontend<'_> {
         }
     }
 
-    /// Orders a tracking client's invalidations after the reply of its write, since it may cache the written
-    /// values. If the keys' groups aren't `observed`, a BCAST client gets their invalidation right after the
-    /// reply.
+    /// Orders a tracking client's invalidations after the reply of its write, since the client may cache the
+    /// written values. If the keys' groups aren't `observed`, a BCAST client gets the keys' invalidation
+    /// right after the reply.
     pub(crate) fn track_write(
         &mut self,
         connection: ConnectionId,
@@ -87,7 +87,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Does the tracking for a cross-shard command that was just submitted. `tracked` is the result of
+    /// Applies CLIENT TRACKING to a cross-shard command that was just submitted. `tracked` is the result of
     /// `track_read`.
     pub(crate) fn track_cross_shard(
         &mut self,
@@ -342,8 +342,8 @@ impl Frontend<'_> {
         }
     }
 
-    /// The id of the client that receives this one's invalidations: 0 without redirection, -1 if tracking is
-    /// off.
+    /// The id of the client that receives the invalidations for `id`: 0 without redirection, -1 if tracking
+    /// is off.
     pub(crate) fn redirection(&self, id: ClientId) -> i64 {
         let Some(tracker) = self.state.tracking.of(id) else { return -1 };
         tracker.redirect.map_or(0, |target| self.public_id(target) as i64)

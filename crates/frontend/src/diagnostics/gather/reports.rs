@@ -35,8 +35,9 @@ impl Frontend<'_> {
         })
     }
 
-    /// Anti-entropy hears from only one peer per second, so others seem to lag long after they have a write.
-    /// They are asked now, for the next report.
+    /// This node's status as JSON. Anti-entropy hears from only one peer per second, so the other peers seem
+    /// to lag long after they have received a write. If any seems to lag, all are queried for the next
+    /// report.
     fn status_report(&mut self) -> String {
         let now = self.env.now();
         let status = self.inspector().status(now);
@@ -114,7 +115,7 @@ fn short_name(name: &[u8]) -> String {
     escaped(&name[..name.len().min(NAME_BYTES_MAX)])
 }
 
-/// The bytes as text, with `\xNN` for those that aren't UTF-8.
+/// The bytes as text, with `\xNN` for each byte that isn't valid UTF-8.
 fn escaped(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {

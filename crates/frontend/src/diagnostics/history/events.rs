@@ -1,5 +1,5 @@
-//! The ring of events. Changes of members and links are found here, by comparing them at every tick with what
-//! they were; the layers report all others.
+//! A ring buffer of the node's events. This module detects changes of members and links, by comparing them at
+//! every tick with their previous state. The other layers report all other events.
 
 use base::{GroupId, Index, NodeId, UnixMillis};
 use env::Env;
@@ -7,7 +7,8 @@ use multiraft::MultiRaft;
 use status::gather::{EVENTS_MAX, Event, EventKind};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// A shard's recoveries are recorded once in this time: a dead coordinator may leave thousands at once.
+/// At most one transaction recovery per shard is recorded in this interval. A dead coordinator may leave
+/// thousands of transactions at once.
 const RECOVERY_INTERVAL_MS: u64 = 1_000;
 
 /// The events, oldest first.
@@ -17,7 +18,7 @@ pub(super) struct EventLog {
     members: BTreeSet<NodeId>,
     /// The catalog index that `members` reflects.
     members_as_of: Index,
-    /// The end of the catalog's log at startup. Entries up to it are replayed, and are no news.
+    /// The end of the catalog's log at startup. Entries up to this index are replayed, and cause no events.
     replay_end: Option<Index>,
     /// Whether each member is in contact, from the first contact on.
     links: BTreeMap<NodeId, bool>,
@@ -58,7 +59,7 @@ impl EventLog {
         let members: BTreeSet<NodeId> = catalog.active().map(|(node, _)| node).collect();
         let before = std::mem::replace(&mut self.members, members.clone());
         self.links.retain(|node, _| members.contains(node));
-        // A new node, which replays the catalog from its peers, isn't a member in its early states.
+        // A new node replays the catalog's history from its peers. States before it joined cause no events.
         if is_loading || was_as_of < replay_end || !before.contains(&env.me()) {
             return;
         }
@@ -89,7 +90,7 @@ impl EventLog {
         }
     }
 
-    /// Follows a jump of the wall clock.
+    /// Shifts all events by a jump of the wall clock.
     pub(super) fn shift(&mut self, jump_ms: i64) {
         for event in &mut self.events {
             event.at_ms = event.at_ms.saturating_add_signed(jump_ms);

@@ -1,5 +1,5 @@
-//! The ring of samples. A sample is the growth of the node's counters during one interval, so that commands
-//! pay nothing for it but the count of their slot range.
+//! A ring buffer of samples. A sample is the growth of the node's existing counters during one interval. The
+//! only extra work per command is to count the access to its slot range.
 
 use base::{Slot, UnixMillis};
 use env::histogram::Histogram;
@@ -15,7 +15,7 @@ pub(super) struct Totals {
     pub(super) fsync: Histogram,
 }
 
-/// The values that a sample takes at its end.
+/// The measurements that are read at the end of a sample.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Gauges {
     pub(super) memory_bytes: u64,
@@ -23,7 +23,7 @@ pub(super) struct Gauges {
     pub(super) disk_free_bytes: u64,
 }
 
-/// The finished samples, oldest first, and the counts of the current one.
+/// The finished samples, oldest first, and the counts of the current sample.
 #[derive(Debug)]
 pub(super) struct Sampler {
     samples: VecDeque<Sample>,
@@ -65,7 +65,7 @@ impl Sampler {
         self.excluded_commands += 1;
     }
 
-    /// The counters are about to fall from `totals` to zero.
+    /// Keeps the growth so far, because the counters are about to be reset from `totals` to zero.
     pub(super) fn handle_reset(&mut self, totals: Totals) {
         self.add_growth(totals);
         self.baseline = Totals::default();
@@ -75,7 +75,7 @@ impl Sampler {
         wall.0 >= self.ends_at_ms
     }
 
-    /// Ends the current sample. Intervals that the process has slept through get none.
+    /// Ends the current sample. Intervals during which the process was stalled get no sample.
     pub(super) fn end_sample(&mut self, wall: UnixMillis, totals: Totals, gauges: Gauges) {
         self.add_growth(totals);
         let growth = std::mem::take(&mut self.growth);
@@ -97,7 +97,7 @@ impl Sampler {
         });
     }
 
-    /// Follows a jump of the wall clock, to the nearest whole interval.
+    /// Shifts all samples by a jump of the wall clock, rounded to whole intervals.
     pub(super) fn shift(&mut self, jump_ms: i64) {
         let interval = SAMPLE_INTERVAL_MS as i64;
         let jump_ms = jump_ms.saturating_add(interval / 2).div_euclid(interval).saturating_mul(interval);

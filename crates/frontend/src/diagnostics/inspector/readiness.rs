@@ -1,9 +1,11 @@
 //! The verdicts of the probes: whether clients should use this node (`/servez`), and whether a rollout may go
-//! on to the next (`/readyz`).
+//! on to the next node (`/readyz`).
 //!
-//! A starting node is ready once its own replicas and their search indexes are in place. From then on, only
-//! a loss of service or of redundancy counts. Replicas that are being added or moved are reported as changes:
-//! they concern all nodes at once, for as long as the slowest takes.
+//! A starting node is ready once its own replicas and their search indexes are in place. From then on, only a
+//! loss of service or of redundancy makes it unready. Replicas that are being added or moved are only
+//! reported as *changes*, since they would otherwise make all nodes unready until the slowest has finished.
+//!
+//! Each `check_*` method returns a *finding*: a description, and whether it makes the node unready.
 
 use super::Inspector;
 use crate::frontend::Frontend;
@@ -26,7 +28,7 @@ const INITIAL_SYNC: &str = "the initial sync of the available databases isn't co
 const CATCHING_UP: &str =
     "this node is catching up with the writes to available databases that it has missed";
 
-/// The history that readiness depends on.
+/// Whether the node has been ready since it started. A starting node is judged more strictly.
 #[derive(Debug, Default)]
 pub(crate) struct Readiness {
     was_ready: bool,
@@ -44,20 +46,21 @@ impl Frontend<'_> {
 }
 
 impl Inspector<'_> {
-    /// Why clients of consistent databases should use another node.
+    /// The reason why clients of consistent databases should use another node, if there is one.
     pub(super) fn not_serving(&self) -> Option<&'static str> {
         let outage = self.raft.outage().map(|_| CUT_OFF);
         self.starting_or_draining().or(outage).or(self.env.refusal()).or(self.catching_up())
     }
 
-    /// The same for available databases.
+    /// The reason why clients of available databases should use another node, if there is one.
     pub(super) fn not_serving_available(&self) -> Option<&'static str> {
         let fault = self.env.refusal().filter(|_| self.env.has_disk_fault());
         self.starting_or_draining().or(fault).or_else(|| self.available_reasons().next())
     }
 
-    /// Why this node isn't ready, and the changes in progress that don't affect that. `sihai status` shows
-    /// equal changes once, so one that concerns only this node must name it.
+    /// The reasons why this node isn't ready, and the changes in progress that don't affect readiness.
+    /// `sihai status` merges equal texts from all nodes, so a change that concerns only this node must name
+    /// it.
     pub(super) fn assess_readiness(&self, meta: &Catalog) -> (Vec<String>, Vec<String>) {
         let (mut reasons, mut changes) = self.assess_replicas(meta);
         if let count @ 1.. = self.raft.count_rebuilds() {
@@ -167,13 +170,14 @@ impl Inspector<'_> {
         hold.into_iter().chain(members).map(explain).collect()
     }
 
-    /// Describes the faults with which this node isn't ready.
+    /// Describes this node's faults that make it unready.
     pub(super) fn grave_faults(&self) -> impl Iterator<Item = String> {
         let me = self.env.me();
         self.env.faults_of(me).iter().filter(|fault| fault.is_grave()).map(move |fault| fault.describe(me))
     }
 
-    /// A missing leader, and whether it has been missing for longer than a transfer or an election takes.
+    /// Reports a missing leader. This makes the node unready during startup, or once the leader has been
+    /// missing for longer than a transfer or an election takes.
     fn check_leader(&self, group: GroupId) -> Option<(String, bool)> {
         self.raft.leader_of(self.env, group).is_none().then(|| {
             let since = self.raft.leader_state(group).and_then(|hint| hint.missing_since);
@@ -185,7 +189,7 @@ impl Inspector<'_> {
         })
     }
 
-    /// A replica that its disk holds back, and whether that is a reason not to be ready.
+    /// Reports a replica that is slow to apply its log. The node is unready in an outage or at startup.
     fn check_backlog(&self, group: GroupId) -> Option<(String, bool)> {
         let (node, is_outage) = self.raft.find_backlog(self.env, group)?;
         let finding = format!("the replica of {group} on node {node} is still applying its log");
@@ -199,7 +203,7 @@ impl Inspector<'_> {
             .then(|| (format!("the replica of {group} on node {me} hasn't caught up yet"), true))
     }
 
-    /// The open split, at its shard's leader.
+    /// Reports a split in progress, if this node leads the parent shard. A split never makes a node unready.
     fn check_split(&self, meta: &Catalog, group: GroupId) -> Option<(String, bool)> {
         let open = meta.open_split().filter(|open| open.parent == group && self.raft.is_serving(group))?;
         Some((
@@ -211,7 +215,7 @@ impl Inspector<'_> {
         ))
     }
 
-    /// The settings of placement that can't be met. They are no fault.
+    /// Notes on placement settings that can't be met, and on distant nodes. These notes aren't faults.
     pub(super) fn placement_notes(&self, meta: &Catalog) -> Vec<String> {
         let (wanted, mut notes) = (replication::from_catalog(meta), Vec::new());
         if wanted.factor > meta.replicas_wanted().max(replication::DEFAULT_FACTOR) {
@@ -234,7 +238,7 @@ impl Inspector<'_> {
         notes
     }
 
-    /// Warns of a round trip that leaves little of a lease.
+    /// Warns if the longest round trip between two nodes exceeds two thirds of the election timeout.
     fn distance_warning(&self, meta: &Catalog) -> Option<String> {
         let pairs = meta.active().flat_map(|(one, _)| meta.active().map(move |(other, _)| (one, other)));
         let known =
@@ -251,7 +255,7 @@ impl Inspector<'_> {
         })
     }
 
-    /// How the local replica differs from its placement, and whether that is a reason not to be ready.
+    /// Reports how the local replica differs from its placement, and whether that makes the node unready.
     fn check_replica(&self, meta: &Catalog, group: GroupId, wanted: &Placement) -> Option<(String, bool)> {
         if self.raft.is_quarantined(group) {
             return Some((format!("this node's replica of {group} is contradicted"), true));
@@ -278,7 +282,7 @@ impl Inspector<'_> {
         let is_joining = is_starting && self.awaits_own_vote(own, wanted);
         let mut removed = voters.iter().filter(|voter| meta.is_removed(voter.node));
         if let Some(first) = removed.clone().next() {
-            // While a removed node runs, its vote is as good as any.
+            // A removed node's vote still counts while that node runs.
             let is_gone = removed.any(|voter| !self.env.is_in_contact(voter.node));
             return Some((
                 format!("{group} still has a voter on {}, which is no longer a member", first.node),
@@ -289,7 +293,7 @@ impl Inspector<'_> {
             return Some((format!("{group} is changing its voters"), false));
         }
         if voters.len() < count || membership.is_joint() {
-            // A group grows from one odd size to the next, so an even one has lost a voter.
+            // A group grows from one odd size to the next, so a group of even size has lost a voter.
             let has_lost = voters.len().is_multiple_of(2);
             return Some((
                 format!("{group} has {} of {count} voting replicas", voters.len()),
@@ -304,7 +308,7 @@ impl Inspector<'_> {
         Some((format!("a replica of {group} is being built on node {}", awaited.node), is_joining))
     }
 
-    /// A voter or placed replica that lacks committed entries: this node's own, or one that it leads.
+    /// Reports a replica that lacks committed entries: the local replica, or a follower that this node leads.
     fn check_lag(&self, group: GroupId, own: &Replica, wanted: &Placement) -> Option<String> {
         if own.awaits_snapshot() {
             let me = self.env.me();
@@ -313,7 +317,7 @@ impl Inspector<'_> {
         if base::bug!(self.env.config().bugs.overlooks_disk_stall) {
             return None;
         }
-        // A node that is down is reported as that.
+        // A node that is down is reported as down, and not as lagging.
         let mut lagging = own.lagging_replicas(self.env.now());
         let counts =
             |it: &ReplicaId| wanted.on_node(it.node).is_some() || own.raft().membership().is_voter(*it);
@@ -321,8 +325,8 @@ impl Inspector<'_> {
         Some(format!("the replica of {group} on node {node} is behind by about a second or more"))
     }
 
-    /// Whether this node should vote in a group, and only has itself to wait for. New voters are promoted
-    /// together, so a silent one holds up the others.
+    /// Whether this node should become a voter of a group, and no other node delays that. New voters are
+    /// promoted together, so a silent new voter holds up the others.
     fn awaits_own_vote(&self, own: &Replica, wanted: &Placement) -> bool {
         let membership = own.raft().membership();
         let mut awaited =

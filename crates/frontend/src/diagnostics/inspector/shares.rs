@@ -1,10 +1,11 @@
-//! The use of each share of a memory cap.
+//! Reports how much of each share of a memory cap is in use.
 
 use super::Inspector;
 use status::model::MemoryShare;
 
 impl Inspector<'_> {
-    /// The shares, if the node has a cap. Work has no figure of its own, since it ends within a request.
+    /// The use and the limit of each share, if the node has a memory cap. Working memory has no figure of its
+    /// own, since it is freed within a request.
     pub(super) fn memory_shares(&self) -> Option<Vec<MemoryShare>> {
         let config = self.env.config();
         let (cap, share) = config.memory_cap_bytes.zip(config.share_bytes())?;

@@ -1,9 +1,10 @@
 //! The snapshot barrier, which makes an export a point-in-time snapshot of all shards while clients write.
 //!
-//! The barrier is a transaction over all shards that locks every database and changes nothing. While a
-//! replica has it prepared, its state is that of the instant at which all shards had prepared it. The replica
-//! then begins its snapshot, which takes constant time. The barrier is released once a replica of every shard
-//! has begun, typically after tens of milliseconds. If a replica is too late, the export retries.
+//! The barrier is a transaction over all shards that locks every database and changes nothing. While the
+//! transaction is prepared on a replica, that replica holds the state of the instant at which all shards had
+//! prepared. The replica then begins its snapshot, which takes constant time. The barrier is released once a
+//! replica of every shard has begun, typically after tens of milliseconds. If a replica is too late, the
+//! export retries.
 
 use super::{Export, ExportPart, Stage, database_numbers};
 use crate::sync::Exporter;
@@ -15,7 +16,7 @@ use twophase::{Lock, Locks, Mode, TxId};
 /// The delay between two attempts, so that writers make progress.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// An export fails once it has lost this many snapshots, as to flushes that come faster than one is written.
+/// An export fails after losing this many snapshots, for example to a rapid series of flushes.
 const RESTARTS_MAX: u32 = 8;
 
 /// The longest that the barrier blocks writers for a lagging replica.
@@ -90,7 +91,7 @@ impl Exporter<'_> {
         })
     }
 
-    /// Whether an export has requested or taken snapshots, which those of another would replace.
+    /// Whether an export has requested or taken snapshots, which another export's snapshots would replace.
     fn has_export_past_waiting(&self) -> bool {
         self.exports.values().any(|it| !matches!(it.barrier, Barrier::Waiting { .. } | Barrier::Diskless))
     }
@@ -209,7 +210,7 @@ impl Exporter<'_> {
         }
     }
 
-    /// Begins an export again that has lost a snapshot before its first byte. Otherwise fails with `why`.
+    /// Restarts an export that has lost a snapshot before sending its first byte. Otherwise fails with `why`.
     pub(super) fn restart_export(&mut self, export_id: u64, why: String) -> Result<(), String> {
         let may_restart = |export: &&mut Export| {
             matches!(export.barrier, Barrier::Requested { .. } | Barrier::Held { .. } | Barrier::Released(_))
@@ -228,7 +229,7 @@ impl Exporter<'_> {
         let Some(export) = self.exports.get_mut(&export_id) else { return };
         let barrier = std::mem::replace(&mut export.barrier, next);
         for part in &mut export.parts {
-            // The snapshot may have existed before, and the replica may be writing another by now.
+            // Abort by id: the snapshot may predate the export, and the replica may be writing a newer one.
             if let Stage::Writing(id) = part.stage {
                 self.raft.abort_snapshot(self.env, part.group, id);
             }

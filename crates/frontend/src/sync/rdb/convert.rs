@@ -1,9 +1,9 @@
 //! Converts the chunks of one snapshot to keys of an RDB file.
 //!
-//! A file gives the number of a value's elements before the elements, and a snapshot doesn't. So a large
-//! value takes two passes. The first only counts its pieces. Once that pass has reached the value's end, the
-//! chunks of the value are read again, and each piece is written as it arrives. The first pass then
-//! continues.
+//! An RDB file gives the number of a value's elements before the elements, and a snapshot doesn't. So a large
+//! value takes two passes. The first pass only counts the value's pieces. Once that pass has reached the
+//! value's end, the chunks of the value are read again, and each piece is written as it arrives. The first
+//! pass then continues.
 
 use base::DatabaseId;
 use keyspace::rdb::file::{Key, Writer};
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 /// An incomplete value is held in memory up to this size, which spares it the second pass.
 const HELD_BYTES_MAX: usize = 512 << 10;
 
-/// The first chunk with keys. The one before it is the snapshot's header.
+/// The first chunk with keys. Chunk 0 is the snapshot's header.
 const FIRST_CHUNK: u32 = 1;
 
 /// Returns the number of a key's database in the file, or `None` to leave the key out.
@@ -29,7 +29,7 @@ pub(super) struct Converter {
     next_chunk: u32,
     reader: PieceReader,
     incomplete: BTreeMap<Name, Incomplete>,
-    /// The values that await their second pass. The first pass pauses while there is one.
+    /// The values that await their second pass. The first pass pauses until this queue is empty.
     counted: VecDeque<Counted>,
 }
 
@@ -42,10 +42,10 @@ struct Incomplete {
     held_bytes: usize,
 }
 
-/// A value whose outline is known.
+/// A large value that the first pass has counted, and that awaits its second pass.
 struct Counted {
     name: Name,
-    /// The number of its database in the file.
+    /// The number of the value's database in the file.
     database: u64,
     outline: Outline,
     next_chunk: u32,
@@ -81,7 +81,7 @@ impl Converter {
         self.incomplete.is_empty() && self.counted.is_empty()
     }
 
-    /// The memory that waits for later chunks, and the key that has the most of it.
+    /// The bytes held for incomplete values, and the key that holds the most bytes.
     pub(super) fn held(&self) -> Option<(usize, &[u8])> {
         let writing = self.counted.front().and_then(|it| Some((it.encoder.as_ref()?.held_bytes(), &it.name)));
         let held = self.incomplete.iter().map(|(name, value)| (value.held_bytes, name)).chain(writing);
@@ -121,7 +121,7 @@ impl Converter {
         Ok(())
     }
 
-    /// Takes a piece in the first pass. Returns its key if the piece completes a value that was held.
+    /// Counts a piece in the first pass. Returns the whole key if the piece completes a value held in memory.
     fn count(&mut self, piece: Piece<AssembledKey>, select: Select<'_>) -> Option<AssembledKey> {
         let Piece { item: mut key, is_first, is_last } = piece;
         let name = (key.database, key.key.clone());
@@ -154,7 +154,7 @@ impl Converter {
 }
 
 impl Counted {
-    /// Writes this value's pieces in its next chunk. Returns whether the value is complete.
+    /// Writes the pieces of this value that `chunk` contains. Returns whether the value is complete.
     fn write_chunk(&mut self, chunk: &[u8], writer: &mut Writer) -> Result<bool, String> {
         self.next_chunk += 1;
         let is_wanted = |database, key: &[u8]| (database, key) == (self.name.0, &self.name.1);

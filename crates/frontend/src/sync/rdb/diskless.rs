@@ -2,9 +2,11 @@
 //!
 //! The node is the only voter of every shard, so its applied state is a consistent cut whenever no
 //! transaction is half applied. At such an instant every keyspace begins a snapshot, whose chunks go to the
-//! client in place of the disk. Until a shard has been sent, it takes no ordinary snapshot and keeps the old
-//! values of overwritten keys in memory. A chunk can't be read again, so each large value is held whole. That
-//! is why this is only the fallback.
+//! client instead of the disk.
+//!
+//! This is only a fallback, because it costs memory. Until a shard has been sent, the shard takes no ordinary
+//! snapshot and keeps the old values of overwritten keys. A chunk can't be read twice, so each large value is
+//! held whole.
 
 use super::barrier::Barrier;
 use super::convert::Converter;
@@ -52,7 +54,8 @@ impl Exporter<'_> {
         Ok(())
     }
 
-    /// Whether a part's replica has no transaction in flight, and none whose swap the catalog lacks.
+    /// Whether a part's replica has no transaction in flight, and no executed transaction whose swap this
+    /// node's catalog still lacks.
     pub(super) fn is_settled(&self, part: &ExportPart) -> bool {
         let epoch = self.raft.view().swaps.epoch();
         self.raft
@@ -61,7 +64,7 @@ impl Exporter<'_> {
     }
 
     fn capture_in_memory(&mut self, export_id: u64) {
-        // The view lacks the new shard of an unfinished split.
+        // Wait for an unfinished split, whose new shard isn't in the view yet.
         let is_split = |open: catalog::state::splits::OpenSplit| self.raft.replica(open.child).is_some();
         let is_busy = self.is_exporting() || self.raft.view().split.is_some_and(is_split);
         let is_ready =

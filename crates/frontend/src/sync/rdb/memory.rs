@@ -1,12 +1,12 @@
-//! Keeps an export within the node's memory cap. An export writes a large value in pieces, but it holds the
-//! consumers and pending ids of one group of a stream, and a stream's producers. A diskless export holds each
-//! value whole.
+//! Keeps an export within the node's memory cap. An export writes a large value in pieces, but must hold some
+//! parts of a stream whole: one consumer group's consumers and pending ids, and the stream's producers. A
+//! diskless export holds each value whole.
 
 use super::sync_error;
 use crate::sync::Exporter;
 
 impl Exporter<'_> {
-    /// Ends an export that holds more of its incomplete values than the allowance of one request.
+    /// Fails an export whose incomplete values take more memory than the allowance of one request.
     pub(super) fn check_memory(&mut self, export_id: u64) {
         let (Some(export), Some(allowance)) = (self.exports.get(&export_id), self.raft.allowance(self.env))
         else {
@@ -16,7 +16,7 @@ impl Exporter<'_> {
         if bytes <= allowance.work_bytes {
             return;
         }
-        // The status shows the reason to users who may not read the key.
+        // The reason omits the key's name, because the status shows it to users who may not read the key.
         let reason = format!(
             "a value has more than {} bytes, which is all that the node's memory cap leaves for one request. \
              The node's log names its key. Raise the cap, or export from a stopped node. This node \

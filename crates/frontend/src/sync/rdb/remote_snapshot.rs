@@ -1,10 +1,10 @@
 //! Snapshot leases: export of shards that have no replica on the exporting node.
 //!
 //! The shard's leader takes a snapshot at the export's barrier, and keeps it for as long as the lease is
-//! renewed. Its chunks are fetched with the same messages that a lagging replica uses.
+//! renewed. The chunks are fetched with the same messages that a lagging replica uses.
 //!
-//! Every request is repeated until the export has no more use for it, so any message may be lost. A late
-//! message can end a lease and fail the export. It can't put another point in time into the file, because
+//! Every request is repeated for as long as the export needs the answer, so any message may be lost. A late
+//! message can end a lease and fail the export. But it can't put another point in time into the file, because
 //! grants name the barrier's transaction.
 
 use super::Stage;
@@ -73,7 +73,7 @@ impl Exporter<'_> {
             return;
         }
         part.source = Some(SnapshotSource { node, last_contact: self.env.now() });
-        // A grant describes the replica's current state, so only the first one after the snapshot began
+        // A grant describes the replica's current state, so only the first grant after the snapshot began
         // describes the snapshot.
         if matches!(part.stage, Stage::Pending) {
             part.fields_expire = grant.fields_expire;

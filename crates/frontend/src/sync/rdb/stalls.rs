@@ -1,7 +1,7 @@
 //! Timeouts of an export that hasn't begun to send. Its client gets keepalives meanwhile, and would otherwise
 //! wait for ever.
 //!
-//! Time doesn't count while this node works on another export or writes a snapshot: those end by themselves,
+//! Time doesn't count while this node works on another export or writes a snapshot. Both end by themselves,
 //! and their duration grows with the data.
 
 use super::barrier::Barrier;
@@ -9,7 +9,7 @@ use super::{Export, ExportPart};
 use crate::sync::Exporter;
 use base::{Duration, Time};
 
-/// How many request timeouts a shard may fail to serve, or this node's disk may hang.
+/// An export waits this many request timeouts for a shard that doesn't serve, or for a disk that hangs.
 const REQUEST_TIMEOUTS_MAX: u64 = 3;
 
 /// How long a shard's leader on another node may decline to begin a snapshot, as it does while it serves

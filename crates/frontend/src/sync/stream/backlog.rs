@@ -1,9 +1,9 @@
 //! The backlog: the last bytes of the replication stream, from which a follower continues after its link was
 //! interrupted (partial resynchronization).
 //!
-//! Every snapshot has its own replication id. A follower first gets the changes since its snapshot, which no
-//! other follower gets in that form, and then the shared stream. So the backlog records for each id the
-//! offset at which the follower joined the shared stream.
+//! Every snapshot has its own replication id. A follower first gets a private encoding of the changes since
+//! its snapshot, and then the shared stream. So the backlog records for each id the offset at which the
+//! follower joined the shared stream.
 //!
 //! Invariant: an id is known only while the stream has carried every change since the id's snapshot.
 
@@ -20,7 +20,7 @@ pub(in crate::sync) type ReplicationId = Vec<u8>;
 
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// The bytes before the stream's offset.
+    /// The most recent bytes of the stream. They end at the stream's current offset.
     bytes: VecDeque<u8>,
     histories: BTreeMap<ReplicationId, History>,
 }
@@ -28,9 +28,9 @@ pub(super) struct Backlog {
 /// The stream after one snapshot.
 #[derive(Debug)]
 struct History {
-    /// The offset from which its bytes are those of the shared stream.
+    /// The offset at which the follower joined the shared stream.
     shared_from: u64,
-    /// The features in the bytes that a follower may still lack.
+    /// The optional features that the stream has used since the follower completed its snapshot.
     needs: Needs,
     /// The last time at which a follower was attached, and the stream's offset then.
     attached: (Time, u64),

@@ -35,8 +35,8 @@ impl std::fmt::Display for Address {
 /// The steps of a synchronization.
 #[derive(Debug)]
 pub(super) enum State {
-    /// The snapshot is being taken. Changes are kept by log entry, since it isn't known yet which of them it
-    /// will contain.
+    /// The snapshot is being taken. Changes are kept by log entry, since it isn't known yet which entries the
+    /// snapshot will contain.
     AwaitingSnapshot { changes: Vec<AppliedChange>, bytes: usize },
     /// The snapshot is being sent.
     Sending,
@@ -51,7 +51,7 @@ pub(super) struct Follower {
     pub(super) state: State,
     pub(super) address: Address,
     pub(super) replconf: ReplConf,
-    /// The id that PSYNC was answered with. A client of SYNC has none.
+    /// The replication id in the reply to PSYNC. A SYNC client has no id.
     pub(super) id: Option<ReplicationId>,
     /// The stream's offset when the follower's snapshot began to be sent.
     pub(super) shared_from: u64,
@@ -118,7 +118,7 @@ impl Follower {
         Ok(())
     }
 
-    /// The changes since it attached.
+    /// Takes the changes since the follower attached, and moves on to `State::Sending`.
     pub(super) fn take_changes(&mut self) -> Vec<AppliedChange> {
         match std::mem::replace(&mut self.state, State::Sending) {
             State::AwaitingSnapshot { changes, .. } => changes,
@@ -131,7 +131,7 @@ impl Follower {
         (self.buffer, self.shared_from) = (bytes, shared_from);
     }
 
-    /// Returns the buffered stream.
+    /// Marks the follower as online, and returns the stream that was buffered for it.
     pub(super) fn put_online(&mut self, now: Time) -> Vec<u8> {
         (self.state, self.acked_at) = (State::Online, now);
         std::mem::take(&mut self.buffer)

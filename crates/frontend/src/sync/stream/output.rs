@@ -8,7 +8,7 @@ use std::borrow::Borrow;
 #[derive(Debug)]
 pub(super) struct Output {
     pub(super) bytes: Vec<u8>,
-    /// The database that is selected at its end.
+    /// The database that is selected at the end of the segment.
     pub(super) selected: Option<usize>,
     pub(super) needs: Needs,
 }

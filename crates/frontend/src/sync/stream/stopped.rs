@@ -1,6 +1,7 @@
-//! Replicas that are stopped: the data has a feature that they aren't known to support, this node lacks a
-//! shard, or a value is too large for this node's memory cap. A stopped replica keeps its data and asks again
-//! every second, and the node's status names the reason.
+//! *Stopped* Redis replicas, which this node refuses to serve for one of three reasons: the data has a
+//! feature that the replica isn't known to support, this node lacks a shard, or a value is too large for this
+//! node's memory cap. A stopped replica keeps its data and asks again every second. The node's status names
+//! the reason.
 
 use super::follower::Address;
 use crate::sync::needs::Needs;
@@ -10,8 +11,8 @@ use base::{Duration, Time};
 use env::api::{ClientId, Level};
 use multiraft::replica::Replica;
 
-/// Only a snapshot shows whether documents or filters are gone, so one is tried this often. A replica that
-/// hasn't asked for this long is no longer reported.
+/// The interval at which a stopped replica gets a new snapshot, since only a snapshot shows whether the
+/// unsupported data is gone. A replica that hasn't asked for this long is no longer reported.
 const RETRY_PERIOD: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
@@ -31,7 +32,7 @@ impl Stopped {
 }
 
 impl Exporter<'_> {
-    /// Refuses a snapshot to a replica that is known not to be able to load it, with the error reply.
+    /// Fails, with the error reply, if a replica is known to be unable to follow this node.
     pub(in crate::sync) fn admit_follower(
         &mut self,
         address: &Address,
@@ -45,14 +46,14 @@ impl Exporter<'_> {
         needs.add(0, self.raft.replicas().any(Replica::fields_expire).then_some(Extension::FieldExpiry));
         let obstacle = self.held_obstacle().or_else(|| self.missing_shard());
         obstacle.map_or_else(|| needs.check(replconf, &self.raft.view().attached), Err).map_err(|reason| {
-            // After any other error, Redis forgets its replication id.
+            // The error must be NOMASTERLINK. After other errors, Redis forgets its replication id.
             let error = format!("NOMASTERLINK this replica can't follow: {reason}");
             self.record_stop(address.clone(), Stopped { reason, needs, found_at, asked_at: now });
             error
         })
     }
 
-    /// Ends the link of a follower that isn't known to support these features. Returns whether it did.
+    /// Ends the link of a follower that isn't known to support these features. Returns true if it was ended.
     pub(in crate::sync) fn stop_unless_supported(&mut self, client: ClientId, needs: &Needs) -> bool {
         let Some(follower) = self.stream.followers.get(&client) else { return false };
         let Err(reason) = needs.check(follower.replconf, &self.raft.view().attached) else { return false };
@@ -62,8 +63,8 @@ impl Exporter<'_> {
         true
     }
 
-    /// Refuses all snapshots for `RETRY_PERIOD`, for a reason that only another snapshot could show to be
-    /// gone. The client whose snapshot has found the reason is stopped, if it is a follower.
+    /// Refuses all snapshots for `RETRY_PERIOD`, because only another snapshot could show that `reason` no
+    /// longer applies. If `client`, whose snapshot has found the reason, is a follower, it is stopped.
     pub(in crate::sync) fn hold_obstacle(&mut self, client: ClientId, reason: &str) {
         self.stream.obstacle = Some((self.env.now(), reason.into()));
         let Some(address) = self.stream.followers.get(&client).map(|it| it.address.clone()) else { return };
@@ -72,7 +73,7 @@ impl Exporter<'_> {
         self.record_stop(address, Stopped { reason: reason.into(), needs, found_at: now, asked_at: now });
     }
 
-    /// The reason of the last [`Exporter::hold_obstacle`], while it holds.
+    /// The reason given to the last [`Exporter::hold_obstacle`], until `RETRY_PERIOD` has passed.
     pub(in crate::sync) fn held_obstacle(&self) -> Option<String> {
         self.stream
             .obstacle

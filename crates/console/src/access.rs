@@ -1,4 +1,4 @@
-//! Access control.
+//! Access control: decides which requests the console serves, and as which ACL user.
 //!
 //! - [`guard`] refuses requests that another site has caused, and sets the security headers.
 //! - [`login`] is the form, and [`basic`] the login of programs. Both ask the node's ACL, under the
@@ -46,7 +46,8 @@ impl Access {
         Self { hosts, cookie_name, sessions: Mutex::default(), failures: Mutex::default() }
     }
 
-    /// The name of the session cookie. Under HTTPS, its prefix keeps a plain page from setting it.
+    /// The name of the session cookie. Under HTTPS, the prefix `__Host-` keeps a plain HTTP page from setting
+    /// it.
     pub(crate) fn cookie_name(&self, is_https: bool) -> String {
         format!("{}{}", if is_https { "__Host-" } else { "" }, self.cookie_name)
     }
@@ -62,7 +63,7 @@ impl Access {
         credentials: &Credentials,
     ) -> Result<Connection, Rejection> {
         let address = viewer.remote.ip();
-        // Charged in advance, so that concurrent guesses count too.
+        // The attempt counts as a failure in advance, so that concurrent guesses count too.
         lock(&self.failures).charge(address, Instant::now()).map_err(Rejection::TooManyFailures)?;
         let result = async {
             let mut connection = viewer.open(viewer.node).await?;
@@ -71,7 +72,7 @@ impl Access {
         };
         match result.await {
             Err(Error::LoginRequired) => {
-                // The rate limit bounds these lines.
+                // The rate limit bounds the number of these log lines.
                 let user: String = credentials.user.chars().take(LOGGED_CHARS_MAX).collect();
                 tracing::warn!("a login as {user:?} from {address} on the HTTP port has failed");
                 Err(Rejection::WrongPassword)

@@ -1,6 +1,6 @@
 //! The files of `web/`, embedded in the binary.
 //!
-//! Their URLs contain a hash of all of them, so browsers keep them until the node is upgraded.
+//! The files' URLs contain a hash of all files, so browsers may cache them until the node is upgraded.
 
 use crate::routes::Console;
 use axum::Router;
@@ -24,7 +24,7 @@ macro_rules! script {
 const STYLES: &str =
     styles!("base", "map", "cluster", "terminal", "trace", "keys", "search", "databases", "jobs", "demo");
 
-/// Name, media type and content.
+/// The name, the media type and the content of each file.
 const FILES: &[(&str, &str, &str)] = &[
     ("console.css", "text/css; charset=utf-8", STYLES),
     ("logo.svg", "image/svg+xml", include_str!("../web/logo.svg")),
@@ -62,7 +62,7 @@ async fn file(Path((version, name)): Path<(String, String)>) -> Response {
     let Some((_, kind, content)) = FILES.iter().find(|file| file.0 == name) else {
         return StatusCode::NOT_FOUND.into_response();
     };
-    // A page of another release may ask, through a load balancer.
+    // A page of another release may ask through a load balancer. It must not cache this release's file.
     let caching = if version == *VERSION { "max-age=31536000, immutable" } else { "no-store" };
     ([(header::CONTENT_TYPE, *kind), (header::CACHE_CONTROL, caching)], *content).into_response()
 }

@@ -12,9 +12,9 @@ use tokio::time::timeout;
 
 /// The largest reply that the console reads.
 pub(crate) const REPLY_BYTES_MAX: usize = 16 << 20;
-/// A node replies within five seconds, even without a quorum.
+/// The timeout for one reply. A node replies within five seconds, even without a quorum.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(6);
-/// The least room for one read.
+/// The least room in the input buffer for one read.
 const READ_BYTES: usize = 64 << 10;
 
 /// A client's connection to a node.
@@ -102,7 +102,8 @@ impl Connection {
         timeout(REPLY_TIMEOUT, self.receive()).await.unwrap_or(Err(Error::NoReply))
     }
 
-    /// A write fails if the node has rejected the connection. Its reason is then waiting to be read.
+    /// Writes a request. Only a timeout is an error: a write fails if the node has rejected the connection,
+    /// and the next read then gets the node's reason.
     async fn write(&mut self, request: &[u8]) -> Result<(), Error> {
         timeout(REPLY_TIMEOUT, self.stream.write_all(request)).await.map(drop).map_err(|_| Error::NoReply)
     }

@@ -1,8 +1,9 @@
-//! The Databases view: each database's mode and size, the convergence of available ones, and what clients are
-//! doing.
+//! The Databases view: each database's mode and size, the convergence of available databases, and the
+//! clients' activity.
 //!
-//! All of it comes from the nodes' reports, so it takes no locks and needs no quorum. `inventory` and `lag`
-//! merge the status reports, and `topic` fetches the others. The remaining modules render one region each.
+//! All data comes from the nodes' reports, so the view takes no locks and needs no quorum. `inventory` and
+//! `lag` merge the status reports, and `topic` fetches the other reports. The remaining modules render one
+//! region each.
 
 mod clients;
 mod convergence;
@@ -29,7 +30,7 @@ use std::time::Duration;
 use topic::Topic;
 
 const STREAM: &str = "/databases/live";
-/// How often the long lists are fetched. A node visits all its clients to make one of them.
+/// How often the slow logs and the clients are fetched. A node visits all its clients to list them.
 const LIST_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) fn routes() -> Router<Console> {
@@ -70,7 +71,7 @@ impl DatabasesView {
 impl LiveView for DatabasesView {
     async fn render(&mut self, viewer: &Viewer) -> Result<Vec<Markup>, Error> {
         let cluster = self.observer.cluster(viewer).await?;
-        // Only in the demo, whose console outlives its nodes.
+        // No node answers only in the demo, whose console outlives its nodes.
         if cluster.base().is_none() {
             let language = viewer.language;
             return Err(Error::Unreachable(tr!(language, "no node answers", "没有节点响应")));

@@ -28,13 +28,13 @@ use maud::{Markup, html};
 use player::Player;
 use std::sync::Arc;
 
-/// The names of nodes 1 to 4, in English and in Chinese.
+/// The names of nodes 1 to 4, in English and in Chinese. The demo's story calls its nodes brothers.
 pub const BROTHERS: [(&str, &str); 4] =
     [("Zhang San", "张三"), ("Li Si", "李四"), ("Wang Wu", "王五"), ("Zhao Liu", "赵六")];
-/// The fifth brother, who joins for one scene. He gets a new id each time.
+/// The name of the fifth node, which joins for one scene. That node gets a new id each time.
 pub const GUEST: (&str, &str) = ("Sun Qi", "孙七");
 
-/// The added round-trip time of a brother who is far away.
+/// The round-trip time that is added to a node which is moved far away.
 pub const FAR_ROUND_TRIP: std::time::Duration = std::time::Duration::from_millis(150);
 
 const ZHANG: u32 = 1;
@@ -68,7 +68,7 @@ impl Demo {
         nodes.iter().filter(|node| node.process == Process::Running).map(|node| node.id).collect()
     }
 
-    /// The node that a user talks to: the chosen one if it runs, or else the first that does.
+    /// The node that a user talks to: the chosen node if it runs, or else the first running node.
     pub(crate) fn gateway(&self, chosen: Option<u32>) -> u32 {
         let running = self.running();
         chosen.filter(|node| running.contains(node)).or(running.first().copied()).unwrap_or(1)
@@ -85,7 +85,7 @@ pub(crate) fn brother(node: u32, language: Language) -> Option<&'static str> {
     Some(language.pick(english, chinese))
 }
 
-/// The choice of the node to talk to; nothing outside the demo.
+/// The menu for choosing the node to talk to. It is empty outside the demo.
 pub(crate) fn gateway_picker(viewer: &Viewer) -> Markup {
     html! {
         @if let Some(demo) = &viewer.console.demo {

@@ -61,7 +61,7 @@ impl Error {
     }
 }
 
-/// The result of a handler. Other errors are part of the page, where they occurred.
+/// The result of a handler. Every error but `LoginRequired` is shown in the page, where it occurred.
 pub(crate) type Handled = Result<Response, LoginRequired>;
 
 /// Tells a script that its user must log in. The script reloads the page, which shows the form.

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::fmt::Write;
 
-/// `1,234,567`.
+/// Formats a count with separators: `1,234,567`.
 pub(crate) fn count(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
@@ -18,22 +18,22 @@ pub(crate) fn count(number: u64) -> String {
     text
 }
 
-/// `1 shard`, `2 shards`, for English texts.
+/// Formats a count with its noun, for English texts: `1 shard`, `2 shards`.
 pub(crate) fn plural(number: u64, noun: &str) -> String {
     format!("{} {noun}{}", count(number), if number == 1 { "" } else { "s" })
 }
 
-/// `0.4`, `12`, `3.4k`, `1.2M`.
+/// Formats a number briefly: `0.4`, `12`, `3.4k`, `1.2M`.
 pub(crate) fn compact(number: f64) -> String {
     scaled(number, 1000.0, &["", "k", "M", "G"])
 }
 
-/// `512 B`, `1.5 MiB`.
+/// Formats a size: `512 B`, `1.5 MiB`.
 pub(crate) fn bytes(bytes: u64) -> String {
     scaled(bytes as f64, 1024.0, &[" B", " KiB", " MiB", " GiB", " TiB"])
 }
 
-/// `120 µs`, `1.5 ms`.
+/// Formats a time in microseconds: `120 µs`, `1.5 ms`.
 pub(crate) fn micros(micros: u64) -> String {
     scaled(micros as f64, 1000.0, &[" µs", " ms", " s"])
 }
@@ -48,7 +48,7 @@ fn scaled(mut number: f64, step: f64, units: &[&str]) -> String {
     format!("{}{}", digits.trim_end_matches(".0"), units[unit])
 }
 
-/// `5 s`, `3 min`, `2 h`, `4 d`.
+/// Formats a time in milliseconds: `5 s`, `3 min`, `2 h`, `4 d`.
 pub(crate) fn duration(language: Language, millis: u64) -> String {
     match millis / 1000 {
         0 => tr!(language, "{millis} ms", "{millis} 毫秒"),
@@ -106,7 +106,7 @@ pub(crate) fn escaped(bytes: &[u8]) -> String {
     text
 }
 
-/// Control characters, and those that reorder the text around them.
+/// Whether a character is a control character or a byte order mark, or reorders the text around it.
 pub(crate) fn is_invisible(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')

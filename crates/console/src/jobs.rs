@@ -49,7 +49,7 @@ enum Verb {
     Delete,
 }
 
-/// The live view shows the outcome.
+/// Sends a button's JOB command. The response has only errors, because the live view shows the outcome.
 async fn control(viewer: Viewer, Form(Control { name, verb }): Form<Control>) -> Handled {
     let done = async { viewer.connect().await?.call(&["JOB", &format!("{verb:?}"), &name]).await };
     viewer.fragments(done.await.map(|_| html! {}))

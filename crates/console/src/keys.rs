@@ -105,7 +105,7 @@ async fn edit_key(viewer: Viewer, Query(address): Query<Address>, Form(input): F
 async fn edit_and_render(viewer: &Viewer, address: &Address, input: &Input) -> Result<Markup, Error> {
     let mut session = Session::open(viewer, &address.db).await?;
     let Outcome { next, message } = edit::execute(&mut session, address, input).await?;
-    // The change is made, so nothing below may report it as failed.
+    // The edit has taken effect, so nothing below may report it as failed.
     Ok(html! {
         (list::changes(&mut session, address, &next).await.unwrap_or_default())
         (detail::render(&mut session, &next).await)

@@ -30,12 +30,12 @@ impl Language {
         })
     }
 
-    /// Its BCP 47 tag.
+    /// The language's BCP 47 tag.
     pub(crate) fn tag(self) -> &'static str {
         self.pick("en", "zh-CN")
     }
 
-    /// One of two fixed texts.
+    /// Chooses the text in this language from two fixed texts.
     pub(crate) fn pick(self, english: &'static str, chinese: &'static str) -> &'static str {
         match self {
             Self::English => english,

@@ -50,7 +50,7 @@ impl Tab {
     }
 }
 
-/// How good a piece of news is.
+/// The severity of a message or a state, which decides its colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tone {
     Neutral,
@@ -71,7 +71,7 @@ impl Tone {
     }
 }
 
-/// A view's page. In place of its content it may show the login form, or an error and retry.
+/// Renders a view's page. If `content` is an error, the page shows the login form or the error instead.
 pub(crate) fn page(viewer: &Viewer, tab: Tab, content: Result<Markup, Error>) -> Response {
     let language = viewer.language;
     let content = match content {

@@ -1,11 +1,12 @@
 //! The web console, which every node serves at `/` of its HTTP port.
 //!
-//! The console is an ordinary client. All that it shows or changes goes through commands, on connections that
-//! are authenticated as the browser's user, so ACLs and protected mode hold. Pages are rendered here, by a
-//! template macro that escapes all text. The scripts in `web/` only insert rendered fragments and animate
-//! them.
+//! The console is an ordinary client. Everything that it shows or changes goes through commands, on
+//! connections that are authenticated as the browser's user, so ACLs and protected mode hold. Pages are
+//! rendered in this crate, by a template macro that escapes all text. The scripts in `web/` only insert
+//! rendered fragments and animate them.
 //!
-//! In the order in which a request meets them:
+//! A server builds a `Console` from a `Config`, and serves its `router`. The modules, in the order in which a
+//! request meets them:
 //!
 //! 1. `routes`: the [`Console`] and its router.
 //! 2. `access`: the checks of Host and Origin, and the login.

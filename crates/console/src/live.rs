@@ -54,14 +54,15 @@ pub(crate) fn stream<V: LiveView>(viewer: Viewer, view: V) -> Response {
 struct Subscription<V> {
     viewer: Viewer,
     view: V,
-    /// The regions as the browser has them.
+    /// The HTML of each region, as it was last sent to the browser.
     sent: Vec<String>,
     due: Instant,
     login_checked: Instant,
 }
 
 impl<V: LiveView> Subscription<V> {
-    /// The next changes, which may be none. `None` if the user has to log in.
+    /// Waits for the next rendering, and returns the regions that have changed, which may be none. `None` if
+    /// the user has to log in.
     async fn next(&mut self) -> Option<String> {
         sleep_until(self.due).await;
         self.due = Instant::now() + V::INTERVAL;
@@ -90,7 +91,7 @@ impl<V: LiveView> Subscription<V> {
     }
 
     async fn render(&mut self) -> Result<Vec<Markup>, Error> {
-        // An authenticated connection outlives a logout or a new password; the page must not.
+        // An authenticated connection outlives a logout or a new password, but the live view must end then.
         if self.login_checked.elapsed() >= LOGIN_CHECK_INTERVAL {
             self.login_checked = Instant::now();
             if let Err(Error::LoginRequired) = self.viewer.connect().await {

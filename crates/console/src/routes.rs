@@ -34,14 +34,14 @@ pub struct Https;
 
 /// A console's configuration.
 pub struct Config {
-    /// The way to the node.
+    /// Opens connections to the node.
     pub connector: Arc<dyn Connector>,
     /// The host names that browsers may use, besides IP literals and `localhost`.
     pub hosts: Vec<String>,
     /// The HTTP port. It is part of the session cookie's name, since cookies are shared by all ports of a
     /// host.
     pub port: u16,
-    /// The demo's nodes. Without it, no route can stop a node or cut a link.
+    /// The supervisor of the demo's nodes. Without it, no route can stop a node or cut a link.
     pub demo: Option<Arc<dyn Supervisor>>,
 }
 

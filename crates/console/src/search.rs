@@ -1,7 +1,7 @@
 //! The Search view: a database's [`indexes`] beside a [`query`] on one of them.
 //!
 //! The URL holds the whole state, so each query and each page of results is a page load. Only the list of
-//! indexes is live. Commands go through the Keys view's [`Session`].
+//! indexes is live. Commands go through a [`Session`], as in the Keys view.
 
 mod indexes;
 mod query;
@@ -47,7 +47,7 @@ struct Address {
 }
 
 impl Address {
-    /// The same database, with this index chosen and no query.
+    /// The state with the same database, this index chosen, and no query.
     fn with_index(&self, index: Option<String>) -> Self {
         Self { db: self.db.clone(), index, ..Self::default() }
     }

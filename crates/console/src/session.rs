@@ -20,7 +20,7 @@ pub(crate) struct Session<'a> {
     pub(crate) viewer: &'a Viewer,
     pub(crate) language: Language,
     db: &'a str,
-    /// `None` after a failed or cancelled command. The next command connects again.
+    /// The connection, or `None` after a failed or cancelled command. The next command connects again.
     connection: Option<Connection>,
     is_selected: bool,
 }
@@ -50,7 +50,8 @@ impl<'a> Session<'a> {
             if !self.uses(0, "") {
                 self.call_node(command!["SELECT", self.db]).await?;
             }
-            // Browsing shouldn't change which keys are evicted, but works without the right to prevent that.
+            // Browsing shouldn't change which keys are evicted. The reply is ignored, as the user may lack
+            // this right.
             self.exchange(&[command!["CLIENT", "NO-TOUCH", "ON"]]).await?;
             self.is_selected = true;
         }
@@ -91,7 +92,7 @@ pub(crate) fn is_key_denied(reply: &Frame) -> bool {
     reply.error().is_some_and(|text| ErrorKind::of(&text) == ErrorKind::AccessDenied)
 }
 
-/// Says in the user's language what a refusal by the ACL means. Other errors stay.
+/// Rewords an ACL error in the user's language. Other errors are returned unchanged.
 pub(crate) fn explain(language: Language, error: Error) -> Error {
     if !error.is_denied() {
         return error;

@@ -1,8 +1,8 @@
 //! The command line: any command, with its trace on the map and as a waterfall.
 //!
-//! Each open page has a [`session`]: one connection, so SELECT, MULTI and WATCH work as in redis-cli. No
-//! request waits long. While a command blocks or the session is subscribed, the page keeps asking for more;
-//! [`requests`] answers it.
+//! Each open page has a [`session`]: one connection, so SELECT, MULTI and WATCH work as in redis-cli. No HTTP
+//! request waits long. While a command blocks or the session is subscribed, the page keeps polling for more
+//! replies. [`requests`] handles the page's requests.
 
 mod attempts;
 mod help;

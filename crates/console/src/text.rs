@@ -1,5 +1,5 @@
-//! Conversions between bytes and text. Browsers rewrite CR, NUL and invalid UTF-8 in forms, so those travel
-//! as the escapes of `format::escaped`.
+//! Conversions between bytes and text. Browsers rewrite CR, NUL and invalid UTF-8 in forms, so such bytes
+//! travel as the escapes of `format::escaped`.
 
 use crate::error::Error;
 use crate::format;
@@ -51,7 +51,8 @@ fn escape_at(text: &[u8]) -> Option<(u8, usize)> {
     }
 }
 
-/// A pattern for MATCH. An escape matches its byte literally, and the glob's own, such as `\*`, stay.
+/// Converts the user's pattern into a pattern for MATCH. An escape such as `
+/// ` matches its byte literally. The glob's own escapes, such as `\*`, are kept.
 pub(crate) fn glob(pattern: &str) -> Vec<u8> {
     let (mut bytes, mut rest) = (Vec::new(), pattern.as_bytes());
     while let Some(&first) = rest.first() {
@@ -150,7 +151,7 @@ pub(crate) fn digest(value: impl Hash) -> String {
     format!("{:016x}", hasher.finish())
 }
 
-/// A text that no other call returns.
+/// A random text, which differs in each call.
 pub(crate) fn nonce() -> String {
     format!("{:016x}", std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ()))
 }

@@ -18,7 +18,7 @@ pub(crate) struct Trace {
     pub(crate) gateway: u32,
     /// From the command's arrival to its reply.
     pub(crate) total_us: u64,
-    /// In the order of the trace, which within one group is the order of time.
+    /// The events in the order of the trace, which within one group is the order of time.
     pub(crate) events: Vec<Event>,
     /// The trace as the node wrote it.
     lines: Vec<String>,
@@ -28,12 +28,12 @@ pub(crate) struct Trace {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Event {
     pub(crate) at_us: u64,
-    /// The node that recorded it.
+    /// The node that recorded the event.
     pub(crate) node: u32,
     pub(crate) group: Option<u32>,
     /// The stable one-word name, such as `proposed`.
     pub(crate) kind: String,
-    /// The first number in its description: a node for `asked`, `replied` and `stored`.
+    /// The first number in the event's description. It is a node's id for `asked`, `replied` and `stored`.
     pub(crate) number: u32,
 }
 
@@ -106,8 +106,9 @@ impl Event {
     }
 }
 
-/// Moves the events of other nodes onto the gateway's clock. Their times count from the request's arrival
-/// there, which is placed by assuming, as NTP does, that the request and the reply took equally long.
+/// Moves the events of other nodes onto the gateway's clock. Their times count from the request's arrival at
+/// that node. The arrival is estimated by assuming, as NTP does, that the request and the reply took equally
+/// long.
 fn align(events: &mut [Event], gateway: u32) {
     #[derive(Default)]
     struct Request {

@@ -1,4 +1,4 @@
-//! The user behind a request: its preferences, its session, and its connections to the node.
+//! The user behind a request: the user's preferences, login session, and connections to the node.
 
 use crate::connection::Connection;
 use crate::error::{Error, Handled, LoginRequired};
@@ -81,8 +81,8 @@ impl Viewer {
         stream.map(Connection::new).map_err(|error| Error::Unreachable(error.to_string()))
     }
 
-    /// Authenticates a connection as this user. Without a session that is the default user, provided that it
-    /// needs no password and that there is no other.
+    /// Authenticates a connection as this user. Without a session, the user is the default user, provided
+    /// that the default user needs no password and is the only ACL user.
     async fn authenticate(&self, connection: &mut Connection) -> Result<(), Error> {
         let session = self.token.as_ref().and_then(|token| self.console.access.sessions().resume(token));
         if let Some(credentials) = session {
@@ -105,8 +105,8 @@ impl Viewer {
         }
     }
 
-    /// The response to a script's request: elements that replace those with the same ids. An error is shown
-    /// as a message, and leaves the page and the user's input as they are.
+    /// The response to a script's request: elements that replace the page's elements with the same ids. An
+    /// error is shown as a message, and leaves the page and the user's input as they are.
     pub(crate) fn fragments(&self, result: Result<Markup, Error>) -> Handled {
         match result {
             Ok(markup) => Ok(layout::respond(markup)),
@@ -126,7 +126,8 @@ impl Viewer {
 
 /// The values of the cookies of this name.
 pub(crate) fn cookies<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a str> {
-    // Not `to_str`: another application's cookie on this host may hold any bytes.
+    // The header isn't read with `to_str`, because another application's cookie on this host may hold any
+    // bytes.
     let pairs =
         headers.get_all(header::COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
     pairs

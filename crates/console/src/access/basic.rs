@@ -24,7 +24,8 @@ pub(crate) async fn check(
     let access = &console.0.access;
     let connection = match credentials(&parts.headers) {
         Some(credentials) => access.authenticate(&viewer, &credentials).await,
-        // Without a password to prove it, the request may come from a rebound name.
+        // A request without a password may come from a page that uses DNS rebinding, so its host must be
+        // known.
         None if !guard::is_known_host(&parts.headers, &access.hosts) => Err(Rejection::WrongPassword),
         None => viewer.connect().await.map_err(Rejection::Failed),
     };

@@ -64,13 +64,15 @@ pub(super) fn is_known_host(headers: &HeaderMap, names: &[String]) -> bool {
     host.parse::<Ipv4Addr>().is_ok() || is_host("localhost") || names.iter().any(|name| is_host(name))
 }
 
-/// Browsers send `Sec-Fetch-Site` only over HTTPS and to loopback, and `Origin` with every POST.
+/// Whether a request comes from the console's own pages. Browsers send `Sec-Fetch-Site` only over HTTPS and
+/// to loopback, and `Origin` with every POST.
 fn is_same_origin(headers: &HeaderMap, is_https: bool) -> bool {
     if let Some(site) = text(headers, "sec-fetch-site") {
         return site == "same-origin";
     }
     let origin = text(headers, header::ORIGIN).and_then(|origin| origin.split_once("://"));
-    // One port may serve both schemes. The reverse case is a proxy that ends TLS.
+    // One port may serve both schemes, so an HTTPS request needs an HTTPS origin. A plain request may have an
+    // HTTPS origin, because a proxy may end TLS.
     origin
         .filter(|(scheme, _)| !is_https || *scheme == "https")
         .zip(text(headers, header::HOST))

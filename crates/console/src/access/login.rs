@@ -79,7 +79,8 @@ fn end_sessions(viewer: &Viewer, headers: &HeaderMap) {
     }
 }
 
-/// Whether the browser uses TLS, perhaps only up to a proxy. It names its scheme in every POST's `Origin`.
+/// Whether the browser uses TLS, perhaps only up to a proxy. A browser names its scheme in every POST's
+/// `Origin`.
 fn uses_tls(viewer: &Viewer, headers: &HeaderMap) -> bool {
     let is_https = |name| headers.get(name).is_some_and(|value| value.as_bytes().starts_with(b"https"));
     viewer.is_https || is_https("origin") || is_https("x-forwarded-proto")
@@ -96,7 +97,7 @@ fn local_path(path: &str) -> &str {
     if is_plain && path.starts_with('/') && !path.starts_with("//") { path } else { "/" }
 }
 
-/// The page with the form. It leads on to `next`.
+/// The page with the login form. A successful login redirects to `next`.
 pub(crate) fn page(viewer: &Viewer, user: &str, next: &str, error: Option<&str>) -> Response {
     layout::plain_page(viewer, viewer.language.pick("Log in", "登录"), form(viewer, user, next, error))
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 const FAILURES_MAX: u32 = 10;
 /// After this time, one failure is forgotten.
 const FORGIVEN_AFTER: Duration = Duration::from_secs(6);
-/// How many addresses with failures are remembered. Beyond that, new ones have to wait.
+/// How many addresses with failures are remembered. Beyond that number, new addresses have to wait.
 const ADDRESSES_MAX: usize = 10_000;
 
 /// For each address, the time at which all its failures will be forgotten.
@@ -44,7 +44,8 @@ impl RateLimit {
     }
 }
 
-/// One IPv6 host commonly has a whole /64.
+/// The address under which failures are counted. For IPv6 it is the /64, because one host commonly has all of
+/// it.
 fn network_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

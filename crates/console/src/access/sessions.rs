@@ -24,7 +24,7 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    /// An empty `user` is the default user.
+    /// Creates credentials. An empty `user` is the default user.
     pub(super) fn new(user: &str, password: &str) -> Self {
         Self { user: if user.is_empty() { "default" } else { user }.into(), password: password.into() }
     }

@@ -9,7 +9,7 @@ use std::fmt::Write;
 /// The height of a plot, in SVG units. A point is one unit wide.
 const HEIGHT: f64 = 100.0;
 
-/// One chart. Its first line is the headline figure, and the second one stands beside it.
+/// One chart. Its first line gives the headline figure, and the second line's figure stands beside that.
 struct Chart {
     id: &'static str,
     title: &'static str,
@@ -29,7 +29,7 @@ enum Style {
     Tail,
     Errors,
     Bars,
-    /// A figure of another magnitude, which isn't plotted.
+    /// A line of another magnitude, which is shown as a number and isn't plotted.
     Figure,
 }
 
@@ -189,7 +189,7 @@ fn style_class(style: Style) -> &'static str {
     }
 }
 
-/// Draws one line. It has gaps where nothing was measured.
+/// Draws one line of a chart, with gaps where nothing was measured.
 fn plot(style: Style, values: &[Option<f64>], top: f64) -> Markup {
     let points =
         values.iter().enumerate().map(|(x, value)| value.map(|value| (x, HEIGHT * (1.0 - value / top))));

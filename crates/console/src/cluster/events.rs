@@ -1,5 +1,5 @@
-//! The list of recent events. Those that belong together share a line: a node's failure is seen by every
-//! peer, and causes an election in many shards.
+//! The list of recent events. Related events share a line, because a node's failure is seen by every peer,
+//! and causes an election in many shards.
 
 use crate::format::{self, plural};
 use crate::language::Language;
@@ -16,11 +16,11 @@ const LINES_MAX: usize = 40;
 
 /// Events of one kind about one node.
 struct Burst {
-    /// The latest of them.
+    /// The time of the latest event.
     at_ms: u64,
     kind: EventKind,
     subject: u32,
-    /// Their groups, or the nodes that saw them.
+    /// The events' groups, or the nodes that saw the events.
     details: BTreeSet<u32>,
 }
 

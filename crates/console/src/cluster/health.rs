@@ -82,7 +82,7 @@ impl Wording<'_> {
             Health::Down => self.sentence(&clause),
             _ => tr!(language, "Every shard serves, but {clause}.", "所有分片均可用，但{clause}。"),
         };
-        // A node often gives a reason for each shard. The first one stands for them all.
+        // A node often reports the same problem for each shard. The first finding stands for them all.
         let mut shown = vec![first];
         for finding in rest {
             if finding.problem == Problem::Warning || shown.iter().all(|it| it.problem != finding.problem) {
@@ -182,7 +182,7 @@ impl Wording<'_> {
         }
     }
 
-    /// What the problem means, and what to do about it.
+    /// The text that explains a problem, and says what to do about it.
     fn advice(&self, Finding { problem, text }: &Finding) -> String {
         let language = self.viewer.language;
         let reported = tr!(language, "Reported: {text}.", "报告：{text}。");
@@ -244,7 +244,7 @@ impl Wording<'_> {
         Vec::from_iter(sentences).join(language.pick(" ", ""))
     }
 
-    /// How to get a majority back.
+    /// The advice for getting a majority back.
     fn remedy(&self) -> String {
         let absent = self.report.nodes.iter().filter(|node| !node.linked).map(|node| node.id);
         match self.names(&Vec::from_iter(absent)) {

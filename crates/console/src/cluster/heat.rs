@@ -12,7 +12,7 @@ use std::fmt::Write;
 const SLOTS: usize = 16_384;
 /// The number of shades.
 const LEVELS: usize = 8;
-/// The last shade takes at least this many times the mean, so that even traffic doesn't look hot.
+/// The last shade needs at least this many times the mean traffic, so that even traffic doesn't look hot.
 const HOT_FACTOR: f64 = 8.0;
 
 pub(super) fn render(language: Language, series: &Series) -> Markup {

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 /// The number of points on a chart.
 pub(super) const POINTS: usize = 60;
-/// The time per point for five minutes, a quarter of an hour and an hour. The shortest that shows all samples
-/// is used, so that a new cluster's charts aren't empty.
+/// The time per point for charts of five minutes, a quarter of an hour and an hour. The shortest step that
+/// shows all samples is used, so that a new cluster's charts aren't empty.
 const STEPS_MS: [u64; 3] = [5_000, 15_000, 60_000];
 const HOUR_MS: u64 = SAMPLE_INTERVAL_MS * SAMPLES_MAX as u64;
 /// How many events of one node are kept.
@@ -24,7 +24,7 @@ pub(super) struct Histories(BTreeMap<u32, NodeHistory>);
 struct NodeHistory {
     samples: BTreeMap<u64, Sample>,
     events: Vec<Event>,
-    /// Everything before this time on the node's clock is here.
+    /// All samples and events before this time, on the node's clock, have been fetched.
     complete_ms: u64,
 }
 
@@ -41,22 +41,22 @@ pub(super) struct Series {
 /// The samples of all nodes during one step.
 #[derive(Clone, Default)]
 pub(super) struct Point {
-    /// The time that they cover.
+    /// The time that the samples cover.
     pub(super) seconds: f64,
     pub(super) commands: u64,
     pub(super) errors: u64,
     pub(super) elections: u64,
     pub(super) latency: Histogram,
     pub(super) fsync: Histogram,
-    /// Of the node that has most. A sum would count the engines of one process several times.
+    /// The memory of the node that uses most. A sum would count the engines of one process several times.
     pub(super) memory_bytes: u64,
     pub(super) log_bytes: u64,
-    /// Of the node that has least.
+    /// The free disk space of the node that has least.
     pub(super) disk_free_bytes: Option<u64>,
     pub(super) slots: Vec<u64>,
 }
 
-/// Counts by upper bound, in microseconds.
+/// A histogram of durations: the count of each bucket, by its upper bound in microseconds.
 #[derive(Clone, Default)]
 pub(super) struct Histogram(BTreeMap<u64, u64>);
 
@@ -109,7 +109,7 @@ impl NodeHistory {
         known.retain(|event| Some(event.at_ms) < first_ms || !history.events.contains(event));
         known.extend(history.events);
         known.drain(..known.len().saturating_sub(EVENTS_MAX));
-        // A sample appears shortly after the time that it bears.
+        // A sample is published shortly after its timestamp, so the last interval may be incomplete.
         self.complete_ms = now_ms.saturating_sub(SAMPLE_INTERVAL_MS);
     }
 }

@@ -9,9 +9,9 @@ use std::f64::consts::{PI, TAU};
 
 const WIDTH: f64 = 560.0;
 const HEIGHT: f64 = 380.0;
-/// With more nodes, only the viewpoint's links have room for a label.
+/// With more nodes than this, only the links of the console's own node have room for a label.
 const LABELLED_NODES_MAX: usize = 5;
-/// With more nodes, they are drawn smaller and without a caption.
+/// With more nodes than this, the nodes are drawn smaller and without a caption.
 const LARGE_NODES_MAX: usize = 12;
 
 #[derive(Clone, Copy)]
@@ -48,7 +48,7 @@ pub(crate) fn render(viewer: &Viewer, cluster: &Cluster, with_client: bool) -> M
     let count = cluster.members.len();
     let place =
         |node| position(cluster.members.iter().position(|member| member.id == node).unwrap_or(0), count);
-    // The viewpoint's links come last, so that no other crosses their labels.
+    // The links of the console's own node are drawn last, so that no other link crosses their labels.
     let mut links: Vec<&Link> = cluster.links.iter().collect();
     links.sort_by_key(|link| cluster.viewpoint.is_some_and(|own| own == link.ends.0 || own == link.ends.1));
     let label = viewer.language.pick("Map of the cluster", "集群拓扑图");
@@ -89,7 +89,7 @@ fn draw_link(viewer: &Viewer, cluster: &Cluster, link: &Link, from: Point, to: P
     let count = cluster.members.len();
     let is_own = cluster.viewpoint == Some(first) || cluster.viewpoint == Some(second);
     let is_minor = count > LABELLED_NODES_MAX && class == "up" && (!is_own || count > LARGE_NODES_MAX);
-    // The diagonals of a square cross in the middle.
+    // The diagonals of a square cross in the middle, where their labels would overlap.
     let is_diagonal = count == 4 && (from.x - to.x).abs() > 1.0 && (from.y - to.y).abs() > 1.0;
     let fraction = match cluster.viewpoint {
         _ if is_diagonal => 0.3,

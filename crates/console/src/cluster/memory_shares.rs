@@ -6,7 +6,7 @@ use crate::viewer::Viewer;
 use maud::{Markup, html};
 use status::json::MemoryShare;
 
-/// Empty if no node has a memory cap.
+/// Renders the table of memory shares, or nothing if no node has a memory cap.
 pub(super) fn render(viewer: &Viewer, cluster: &Cluster) -> Markup {
     let language = viewer.language;
     let capped = Vec::from_iter(cluster.members.iter().filter_map(|member| {

@@ -15,7 +15,7 @@ pub(crate) struct Cluster {
     /// The node whose console this is. The demo sees all nodes alike.
     pub(crate) viewpoint: Option<u32>,
     pub(crate) members: Vec<Member>,
-    /// One for each pair of members, in the order of their ends.
+    /// One link for each pair of members, in the order of their ends.
     pub(crate) links: Vec<Link>,
     /// All Raft groups, the meta group first.
     pub(crate) groups: Vec<Shard>,
@@ -25,19 +25,20 @@ pub(crate) struct Cluster {
 /// One node.
 pub(crate) struct Member {
     pub(crate) id: u32,
-    /// Its address for Redis clients.
+    /// The node's address for Redis clients.
     pub(crate) address: String,
     pub(crate) state: NodeState,
-    /// The number of shards that it leads.
+    /// The number of shards that the node leads.
     pub(crate) leads: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NodeState {
     Up,
-    /// No node that reported is in contact with it, since this many milliseconds.
+    /// No node that has reported is in contact with this node. The field is the length of its silence, in
+    /// milliseconds.
     Unreachable(u64),
-    /// Only the demo knows this and the next.
+    /// The process is paused. Only the demo knows the states `Paused` and `Killed`.
     Paused,
     Killed,
 }
@@ -50,10 +51,10 @@ pub(crate) struct Link {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LinkState {
-    /// With the round-trip time in microseconds, if it is known.
+    /// The link is up. The field is the round-trip time in microseconds, if it is known.
     Up(Option<u64>),
     Down,
-    /// The demo has cut it.
+    /// The demo has cut the link.
     Cut,
     /// Neither end has reported.
     Unknown,
@@ -62,15 +63,15 @@ pub(crate) enum LinkState {
 /// One Raft group.
 pub(crate) struct Shard {
     pub(crate) id: u32,
-    /// Inclusive ranges.
+    /// The shard's slots, as inclusive ranges.
     pub(crate) slots: Vec<(u16, u16)>,
     pub(crate) leader: Option<u32>,
     pub(crate) term: u64,
     pub(crate) replicas: Vec<Replica>,
     pub(crate) keys: Option<u64>,
-    /// The shard that is being split off it.
+    /// The child shard that is being split off this shard.
     pub(crate) splits_into: Option<u32>,
-    /// The nodes that are to get a replica, and those that are to lose theirs.
+    /// The nodes that are to get a replica. The nodes in `leaving` are to lose their replica.
     pub(crate) arriving: Vec<u32>,
     pub(crate) leaving: Vec<u32>,
 }
@@ -152,7 +153,7 @@ impl Cluster {
         Some((report, Assessment::of_borrowed(report, self.fresh(), &[])))
     }
 
-    /// The reports that have just been made.
+    /// The reports that were made for this request, as opposed to the cached reports of silent nodes.
     pub(crate) fn fresh(&self) -> impl Iterator<Item = &Report> {
         self.reports.iter().filter(|report| report.age_ms == 0).map(|report| &report.report)
     }
@@ -188,7 +189,7 @@ impl Cluster {
                 Some(&report.groups[index])
             })
         };
-        // A deposed leader may not know it yet; its successor has the higher term.
+        // A deposed leader may still claim to lead. Its successor has the higher term.
         let leaders = views().filter(|group| group.own.as_ref().is_some_and(|own| own.leads));
         let (best, leader) = match leaders.max_by_key(|group| group.term) {
             Some(group) => (group, group.leader),

@@ -71,13 +71,13 @@ fn row(viewer: &Viewer, cluster: &Cluster, member: &Member) -> Markup {
     }
 }
 
-/// A node's data against its limit.
+/// Shows the size of a node's data against its memory limit.
 fn data_of(viewer: &Viewer, report: &Report) -> Markup {
     let own = report.nodes.iter().find(|node| node.me);
     let Some((used, limit)) = own.and_then(|node| node.data_bytes.zip(node.capacity_bytes)) else {
         return html! { (format::bytes(report.machine.keyspace_bytes)) };
     };
-    // A cache that evicts is meant to be full.
+    // A cache that evicts is meant to be full, so the meter warns only while writes are refused.
     let high = if own.is_some_and(|node| node.refusing_writes) { 0 } else { limit };
     html! {
         (format::bytes(used)) " / " (format::bytes(limit)) " "

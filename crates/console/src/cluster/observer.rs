@@ -21,12 +21,12 @@ const DEMO_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(crate) struct Observer {
     connections: BTreeMap<Option<u32>, Connection>,
-    /// The user may not gather. Asking again would only fill the ACL log.
+    /// Whether the user may not run SIHAI GATHER. Asking again would only fill the ACL log.
     is_restricted: bool,
 }
 
 impl Observer {
-    /// Whether [`Self::cluster`] had to make do with the node's own status.
+    /// Whether [`Self::cluster`] has only the node's own status, because the user may not run SIHAI GATHER.
     pub(crate) fn is_restricted(&self) -> bool {
         self.is_restricted
     }

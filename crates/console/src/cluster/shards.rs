@@ -7,7 +7,7 @@ use crate::layout;
 use crate::viewer::Viewer;
 use maud::{Markup, html};
 
-/// With more shards, cells are too narrow for text.
+/// With more shards than this, the cells are too narrow for text.
 const WIDE_SHARDS_MAX: usize = 32;
 /// A replica that is this many entries behind its leader is marked. Under load, a few are always in flight.
 const LAG_MARKED_MIN: u64 = 100;
@@ -55,7 +55,7 @@ pub(super) fn render(viewer: &Viewer, cluster: &Cluster) -> Markup {
     layout::card("shards", title, legend, table)
 }
 
-/// The split or the move that a shard is in.
+/// Describes the shard's split or move in progress, if there is one.
 fn change(viewer: &Viewer, shard: &Shard) -> Option<String> {
     let (language, id) = (viewer.language, shard.id);
     let names = |nodes: &[u32]| format::list(language, nodes.iter().map(|node| viewer.node_name(*node)));
@@ -88,7 +88,7 @@ fn cell(language: Language, cluster: &Cluster, shard: &Shard, node: u32, is_wide
     let Some(replica) = shard.replicas.iter().find(|replica| replica.node == node) else {
         return html! { td {} };
     };
-    // A new leader knows nothing of a replica that hasn't answered it yet.
+    // A new leader doesn't know the lag of a replica that hasn't answered it yet.
     let lag = replica.lag.filter(|_| replica.durable > Some(0)).unwrap_or(0);
     let role = match () {
         _ if !cluster.is_up(node) => "lost",

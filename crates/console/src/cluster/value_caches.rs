@@ -5,7 +5,7 @@ use crate::format;
 use crate::viewer::Viewer;
 use maud::{Markup, html};
 
-/// Empty if no node has a value cache.
+/// Renders the table of value caches, or nothing if no node has a value cache.
 pub(super) fn render(viewer: &Viewer, cluster: &Cluster) -> Markup {
     let language = viewer.language;
     let caches = Vec::from_iter(cluster.members.iter().filter_map(|member| {

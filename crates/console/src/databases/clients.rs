@@ -7,7 +7,7 @@ use crate::{format, layout};
 use maud::{Markup, html};
 use status::gather::{Client, Clients};
 
-/// How many of the most recently active are shown.
+/// How many clients are shown. The most recently active clients are chosen.
 const ROWS_MAX: usize = 100;
 
 pub(super) fn render(viewer: &Viewer, cluster: &Cluster, topic: &Topic<Clients>) -> Markup {
@@ -25,7 +25,7 @@ pub(super) fn render(viewer: &Viewer, cluster: &Cluster, topic: &Topic<Clients>)
         }
         shown.sort_by_key(|(_, client)| client.idle_s);
         shown.truncate(ROWS_MAX);
-        // In an order that activity doesn't change, so that rows stay where the reader saw them.
+        // Activity doesn't change this order, so that rows stay where the reader saw them.
         shown.sort_by_key(|(node, client)| (is_monitor(client), *node, client.id));
         let connected: u64 = reports.iter().map(|it| it.report.count).sum();
         let (count, rows) = (format::count(connected), shown.len());
@@ -53,7 +53,7 @@ pub(super) fn render(viewer: &Viewer, cluster: &Cluster, topic: &Topic<Clients>)
     })
 }
 
-/// Whether it only watches the cluster, as open consoles do.
+/// Whether a client only watches the cluster, as an open console does.
 fn is_monitor(client: &Client) -> bool {
     client.command == "sihai|gather"
 }

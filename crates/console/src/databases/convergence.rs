@@ -90,7 +90,7 @@ fn verdict(viewer: &Viewer, cluster: &Cluster, lags: &Lags) -> Markup {
     let base = cluster.base().map_or(0, |base| base.node);
     let is_near = |id: &u32| *id == base || lags.get(base, *id).is_some_and(|lag| lag.is_current);
     let (near, far): (Vec<u32>, Vec<u32>) = ids().partition(is_near);
-    // Where both sides are seen, as in the demo, the smaller one is named.
+    // If both sides of a partition report, as in the demo, the smaller side is named.
     let apart = if far.len() > near.len() && far.iter().all(|id| cluster.is_up(*id)) { near } else { far };
     let backlog = lags.backlog();
     let (count, changes) = (format::count(backlog), format::plural(backlog, "change"));
@@ -137,7 +137,7 @@ fn verdict(viewer: &Viewer, cluster: &Cluster, lags: &Lags) -> Markup {
 
 fn totals(language: Language, cluster: &Cluster) -> Markup {
     let states = || cluster.fresh().flat_map(|report| &report.available);
-    // Every node sees the same conflict, but repairs only itself.
+    // Every node counts the same conflicts, but only its own repairs.
     let conflicts = states().map(|state| state.conflicts).max().unwrap_or(0);
     let repairs: u64 = states().map(|state| state.repairs).sum();
     let (conflict_text, repair_text) =
@@ -145,8 +145,8 @@ fn totals(language: Language, cluster: &Cluster) -> Markup {
     html! { (tr!(language, "{conflict_text} merged · {repair_text}", "已合并 {conflicts} 次并发写入 · 修复 {repairs} 次")) }
 }
 
-/// A row for each node that has changes, and a column for each that may lack them. The bars are drawn to the
-/// scale of `peak`, so they shrink as the nodes converge.
+/// The matrix of lags: a row for each node that has changes, and a column for each node that may lack them.
+/// The bars are drawn to the scale of `peak`, so they shrink as the nodes converge.
 fn matrix(viewer: &Viewer, cluster: &Cluster, lags: &Lags, peak: u64) -> Markup {
     let language = viewer.language;
     let caption = language.pick(

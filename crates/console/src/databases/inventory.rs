@@ -17,14 +17,14 @@ pub(super) enum Mode {
 /// One database.
 pub(super) struct Database {
     pub(super) index: u32,
-    /// Empty if it has none.
+    /// The database's name, or empty if it has none.
     pub(super) name: String,
     pub(super) mode: Mode,
     /// The nodes of a local database.
     pub(super) homes: Vec<u32>,
-    /// Its own memory limit, if it has one.
+    /// The database's own memory limit, if it has one.
     pub(super) limit: Option<Limit>,
-    /// It is being dropped, or is changing its mode.
+    /// Whether the database is being dropped, or is changing its mode.
     pub(super) is_closing: bool,
     pub(super) keys: KeyCount,
 }
@@ -32,7 +32,7 @@ pub(super) struct Database {
 /// A database's memory limit on each node.
 pub(super) struct Limit {
     pub(super) bytes: u64,
-    /// The most that it takes on one node.
+    /// The most memory that the database takes on one node.
     pub(super) used_bytes: u64,
     pub(super) policy: String,
 }
@@ -48,9 +48,10 @@ pub(super) enum KeyCount {
     Unknown,
 }
 
-/// Database 0, and those that are declared or have keys, by index.
+/// Lists database 0 and all databases that are declared or have keys, by index.
 pub(super) fn list(cluster: &Cluster) -> Vec<Database> {
-    // Only the nodes that hold its keys list an undeclared database. The base report overrides the others.
+    // Only the nodes with keys of an undeclared database list it. The base report overrides the other
+    // reports.
     let listed = cluster.fresh().chain(cluster.base()).flat_map(|report| &report.databases);
     let listed: BTreeMap<u32, &json::Database> = listed.map(|database| (database.index, database)).collect();
     let replicas = ShardReplicas::of(cluster);
@@ -105,9 +106,9 @@ fn range(counts: impl IntoIterator<Item = u64>) -> KeyCount {
 struct ShardReplicas(Vec<Option<ShardKeys>>);
 
 struct ShardKeys {
-    /// As the leader counts them, or else another replica.
+    /// The leader's count, or else another replica's.
     best: u64,
-    /// As each replica counts them.
+    /// The count of each replica that has reported.
     replicas: Vec<u64>,
 }
 

@@ -1,8 +1,8 @@
-//! How many of each node's changes each other node lacks.
+//! The lag between nodes in available databases: how many of each node's changes each other node lacks.
 //!
-//! A node knows a peer's progress only from their last exchange, so its own figure is an upper bound that may
-//! be seconds old, or never improve if their link is cut. Third nodes tighten it: C lacks no more of A's
-//! changes than B lacks of A's plus C lacks of B's.
+//! A node knows a peer's progress only from their last exchange. So its figure is an upper bound that may be
+//! seconds old, or never improve if their link is cut. Third nodes tighten the bound: C's lag behind A is at
+//! most B's lag behind A plus C's lag behind B.
 
 use crate::cluster::model::Cluster;
 use std::collections::BTreeMap;
@@ -10,9 +10,11 @@ use std::collections::BTreeMap;
 /// A peer's replication lag behind one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Lag {
-    /// At most this many changes; `None` before the two have compared.
+    /// An upper bound on the changes that the peer lacks; `None` before the two nodes have compared their
+    /// progress.
     pub(super) missing: Option<u64>,
-    /// The two are in contact, perhaps through others. Otherwise `missing` is the last figure known.
+    /// Whether the two nodes are in contact, perhaps through others. If not, `missing` is the last figure
+    /// known.
     pub(super) is_current: bool,
 }
 
@@ -32,22 +34,22 @@ impl Lags {
         Self(lags).tightened(&cluster.members.iter().map(|member| member.id).collect::<Vec<_>>())
     }
 
-    /// The lag of `peer` behind `holder`, if that has ever reported.
+    /// The lag of `peer` behind `holder`, if `holder` has ever reported.
     pub(super) fn get(&self, holder: u32, peer: u32) -> Option<Lag> {
         self.0.get(&(holder, peer)).copied()
     }
 
-    /// The most that any node lacks of another's changes.
+    /// The largest number of changes that any node lacks of another node's.
     pub(super) fn backlog(&self) -> u64 {
         self.0.values().filter_map(|lag| lag.missing).max().unwrap_or(0)
     }
 
-    /// Whether all nodes have compared.
+    /// Whether all nodes have compared their progress.
     pub(super) fn is_known(&self) -> bool {
         self.0.values().all(|lag| lag.missing.is_some())
     }
 
-    /// Shortest paths over the current lags (Floyd-Warshall).
+    /// Tightens each lag to the shortest path over the current lags (Floyd-Warshall).
     fn tightened(mut self, nodes: &[u32]) -> Self {
         for &via in nodes {
             for (&holder, &peer) in

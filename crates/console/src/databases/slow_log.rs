@@ -8,7 +8,7 @@ use maud::{Markup, html};
 use status::gather::SlowCommand;
 use std::cmp::Reverse;
 
-/// How many of the newest are shown.
+/// How many of the newest slow commands are shown.
 const ROWS_MAX: usize = 50;
 /// How many characters of a command's arguments are shown.
 const ARGUMENTS_CHARS_MAX: usize = 300;
@@ -63,7 +63,7 @@ fn row(viewer: &Viewer, node: u32, command: &SlowCommand) -> Markup {
     }
 }
 
-/// Each argument after a space, and in quotes if its bounds would be unclear.
+/// Formats arguments, each after a space, and in quotes if it is empty or has a space or a quote.
 fn arguments(arguments: &[String]) -> String {
     let show = |argument: &String| match argument.is_empty() || argument.contains([' ', '"']) {
         true => format!(" \"{}\"", format::visible(argument).replace('"', "\\\"")),

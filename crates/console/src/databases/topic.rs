@@ -18,7 +18,7 @@ pub(super) struct Topic<T> {
     also_needs: Option<[&'static str; 2]>,
     interval: Duration,
     fetched: Option<Instant>,
-    /// `None` if the user may not see them. Asking again would only fill the ACL log.
+    /// The reports, or `None` if the user may not see them. Asking again would only fill the ACL log.
     reports: Option<Vec<NodeReport<T>>>,
 }
 
@@ -51,7 +51,7 @@ impl<T: DeserializeOwned> Topic<T> {
         Ok(())
     }
 
-    /// A card with the reports' `content`, which names the nodes that gave none.
+    /// Renders a card with the reports' `content`. The card names the nodes that gave no report.
     pub(super) fn card(
         &self,
         viewer: &Viewer,

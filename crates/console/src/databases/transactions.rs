@@ -10,7 +10,7 @@ use status::gather::{NodeReport, Transaction};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many of the oldest are shown.
+/// How many of the oldest transactions are shown.
 const ROWS_MAX: usize = 50;
 
 /// One transaction, merged from the reports of its coordinator and its shards' leaders.
@@ -43,7 +43,7 @@ pub(super) fn render(viewer: &Viewer, cluster: &Cluster, topic: &Topic<Vec<Trans
     })
 }
 
-/// Oldest first.
+/// Merges the nodes' reports into one entry for each transaction, oldest first.
 fn merge(reports: &[NodeReport<Vec<Transaction>>]) -> Vec<InFlight<'_>> {
     let mut by_id = BTreeMap::new();
     for transaction in reports.iter().flat_map(|report| &report.report) {

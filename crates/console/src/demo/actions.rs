@@ -1,4 +1,5 @@
-//! The page's buttons. Their effects reach the page through its live views, so a response holds only errors.
+//! The handlers of the demo's buttons. Their effects reach the page through its live views, so a response
+//! holds only errors.
 
 use super::player::Pace;
 use super::scenes::Scene;
@@ -20,8 +21,8 @@ pub(super) fn routes() -> Router<Console> {
         .route("/demo/pace", post(pace))
 }
 
-/// Requires a user who may run administrative commands. While no node runs there is none to ask, and anyone
-/// may start one.
+/// Requires a user who may run administrative commands. While no node runs, the user can't be checked, and
+/// anyone may start a node.
 pub(super) async fn authorize(viewer: &Viewer) -> Result<(), Error> {
     let mut result = Ok(());
     for node in Demo::of(viewer).running() {

@@ -1,4 +1,5 @@
-//! A scene's connection to one brother, and the checks of its replies. Nothing here is recorded.
+//! A scene's connection to one node, and the checks of its replies. This module writes nothing to the
+//! transcript.
 
 use super::stage::Failure;
 use super::text::Text;
@@ -11,7 +12,7 @@ use serde::de::DeserializeOwned;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Longer than any command of a scene may wait on its node.
+/// The timeout for one reply. It is longer than any command of a scene may wait on its node.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A connection. Commands are given as words separated by spaces.
@@ -27,7 +28,7 @@ impl Client {
         Self { connection, caller, node, mode: None }
     }
 
-    /// The record of `commands` before their replies.
+    /// The transcript's entry for `commands`, with all replies pending.
     pub(super) fn exchange(&self, commands: &[&str]) -> Exchange {
         let lines = commands.iter().map(|command| Line { command: (*command).into(), reply: Reply::Pending });
         Exchange { caller: self.caller.clone(), node: self.node, mode: self.mode, lines: lines.collect() }
@@ -65,7 +66,7 @@ pub(super) struct Answer {
     node: u32,
     command: String,
     pub(super) frame: Frame,
-    /// When it arrived.
+    /// When the reply arrived.
     pub(super) at: Instant,
 }
 

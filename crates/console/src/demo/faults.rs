@@ -8,10 +8,10 @@ use resp::ErrorKind;
 use std::sync::Arc;
 use tokio::sync::{RwLock, watch};
 
-/// The way to the supervisor's actions.
+/// Applies the supervisor's actions, and announces their completion.
 pub(super) struct Faults {
     supervisor: Arc<dyn Supervisor>,
-    /// Shared by the actions that are under way.
+    /// Each running action holds a read lock, so that `repair` can wait for all of them.
     busy: Arc<RwLock<()>>,
     changed: watch::Sender<()>,
 }
@@ -39,7 +39,8 @@ impl Faults {
         task.await.unwrap_or_else(|error| Err(error.to_string())).map_err(Error::Input)
     }
 
-    /// Heals all links, starts all four nodes, and removes a fifth. Also ends the faults of DEBUG commands.
+    /// Heals all links, starts all four nodes, and removes a fifth node. Also ends the faults of DEBUG
+    /// commands.
     pub(super) async fn repair(&self, viewer: &Viewer) -> Result<(), Error> {
         // The action of a scene that was just stopped may still be under way.
         drop(self.busy.write().await);
@@ -64,7 +65,7 @@ async fn accept_all_peers(viewer: &Viewer, node: u32) -> Result<(), Error> {
     }
     for fault in ["ISOLATE", "DELAY"] {
         match connection.call(&["DEBUG", fault, "0"]).await {
-            // A node that has just started has neither.
+            // A node that is still loading has just started, so it has neither fault.
             Err(error) if !error.is(ErrorKind::Loading) => return Err(error),
             _ => {}
         }

@@ -1,5 +1,5 @@
-//! Runs one scene at a time in a background task. The cluster is repaired before and after it, however it
-//! ends.
+//! Runs one scene at a time in a background task. The cluster is repaired before and after each scene,
+//! however the scene ends.
 
 use super::Demo;
 use super::scenes::Scene;
@@ -34,9 +34,10 @@ impl Pace {
 pub(super) struct Player {
     transcript: watch::Sender<Transcript>,
     pace: watch::Sender<Pace>,
-    /// Signals to the scene that is playing, and to any that waits for its turn, that it should end.
+    /// Tells the playing scene, and any scene that waits for its turn, to end.
     stop: watch::Sender<()>,
-    /// A scene holds it alone. The buttons share it, since one restart may have to wait for another.
+    /// A scene holds this lock exclusively. The fault buttons share it, since one node's restart may have to
+    /// wait for another's.
     turn: RwLock<()>,
 }
 
@@ -51,7 +52,7 @@ impl Player {
         self.stop.send_replace(());
     }
 
-    /// Waits until no scene plays, and keeps the next from beginning.
+    /// Waits until no scene plays. The guard keeps the next scene from beginning.
     pub(super) async fn between_scenes(&self) -> RwLockReadGuard<'_, ()> {
         self.turn.read().await
     }
@@ -124,7 +125,7 @@ async fn perform(viewer: Viewer, scene: Scene, mut stop: watch::Receiver<()>) {
     player.record(|transcript| transcript.phase = outcome);
 }
 
-/// The scene's connections are closed, so no reply is still to come.
+/// Marks all pending replies as lost, because the scene's connections are closed.
 fn abandon_pending(entries: &mut [Entry]) {
     for entry in entries {
         let Entry::Exchanges(exchanges) = entry else { continue };

@@ -16,7 +16,7 @@ use crate::language::Language;
 use serde::Deserialize;
 use std::time::Duration;
 
-/// How many keys are tried for one that falls into a given shard.
+/// How many names `key_in` tries to find a key in a given shard.
 const KEY_SUFFIX_MAX: u32 = 10_000;
 
 /// One of the scenes.
@@ -33,7 +33,7 @@ pub(super) enum Scene {
 }
 
 impl Scene {
-    /// In the order of the story.
+    /// All scenes, in the order of the story.
     pub(super) const ALL: [Self; 7] = [
         Self::Messaging,
         Self::Partition,
@@ -44,7 +44,7 @@ impl Scene {
         Self::Distance,
     ];
 
-    /// Its name in forms.
+    /// The scene's name in forms.
     pub(super) fn id(self) -> &'static str {
         match self {
             Self::Messaging => "messaging",
@@ -69,7 +69,7 @@ impl Scene {
         }
     }
 
-    /// Its subject.
+    /// The technical subject of the scene, which is shown under its title.
     pub(super) fn subject(self, language: Language) -> &'static str {
         match self {
             Self::Messaging => language.pick("Unicast, broadcast and gossip", "单播、广播与 gossip"),
@@ -86,7 +86,7 @@ impl Scene {
         Self::ALL.into_iter().skip_while(|scene| *scene != self).nth(1)
     }
 
-    /// Plays the scene on a whole cluster, and returns its conclusion.
+    /// Plays the scene on a cluster without faults, and returns the scene's conclusion.
     pub(super) async fn play(self, stage: &Stage<'_>) -> Result<Text, Failure> {
         match self {
             Self::Messaging => messaging::play(stage).await,
@@ -106,7 +106,7 @@ fn key_in(cluster: &Cluster, shard: u32, name: &str) -> Option<String> {
     keys.find(|key| cluster.shard_of(key.as_bytes()).is_some_and(|found| found.id == shard))
 }
 
-/// A measured time.
+/// Formats a measured time for the narration.
 fn measured(time: Duration) -> String {
     crate::format::micros(time.as_micros() as u64)
 }

@@ -25,7 +25,8 @@ const BEAT: Duration = Duration::from_millis(900);
 const READING_PER_CHARACTER: Duration = Duration::from_millis(38);
 /// How long a message takes across the map, at the reading pace.
 const FLIGHT: Duration = Duration::from_millis(650);
-/// The same at the fast pace, where the scene doesn't wait for it.
+/// How long a message takes across the map at the fast pace, where the scene doesn't wait for all of its
+/// flight.
 const FAST_FLIGHT: Duration = Duration::from_millis(250);
 /// About how long the browser takes to play a trace.
 const TRACE_PLAYBACK: Duration = Duration::from_millis(4500);
@@ -34,9 +35,9 @@ const FLIGHTS_MAX: usize = 32;
 /// How long a scene waits for something that should happen within seconds.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a scene waits for the leaders to be spread evenly. It can do without.
+/// How long a scene waits for the leaders to be spread evenly. After that, the scene begins anyway.
 const BALANCE_TIMEOUT: Duration = Duration::from_secs(6);
-/// The available database of the scenes. Their consistent one is database 0.
+/// The available database of the scenes. Their consistent database is database 0.
 const AVAILABLE_DATABASE: &str = "market";
 
 /// Why a scene can't go on.
@@ -174,7 +175,7 @@ impl Stage<'_> {
         if is_available { Ok(()) } else { Err(info.unexpected()) }
     }
 
-    /// Connects to the database of a mode.
+    /// Connects to the scenes' database of this `mode`.
     pub(super) async fn caller_in(&self, mode: Mode, name: Text, node: u32) -> Result<Client, Failure> {
         let mut client = self.caller(name, node).await?;
         client.mode = Some(mode);
@@ -308,7 +309,7 @@ impl Stage<'_> {
         Ok(self.observer.lock().await.cluster(self.viewer).await?)
     }
 
-    /// Watches the cluster until `find` finds something.
+    /// Polls the cluster until `find` returns a value. `what` names the awaited state in the error message.
     pub(super) async fn watch<T>(
         &self,
         what: Text,
@@ -330,7 +331,7 @@ impl Stage<'_> {
             .await
     }
 
-    /// Waits until returned nodes have their leaderships back, so that none moves during a scene.
+    /// Waits until restarted nodes have their leaderships back, so that no leadership moves during a scene.
     pub(super) async fn await_balance(&self) -> Result<(), Failure> {
         let since = Instant::now();
         self.watch(text!("the cluster to recover", "集群恢复"), |cluster| {

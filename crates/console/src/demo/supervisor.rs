@@ -17,24 +17,24 @@ pub trait Supervisor: Send + Sync {
 /// One node of the demo.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DemoNode {
-    /// Its id in the cluster.
+    /// The node's id in the cluster.
     pub id: u32,
-    /// Its port for Redis clients.
+    /// The node's port for Redis clients.
     pub port: u16,
-    /// The state of its process.
+    /// The state of the node's process.
     pub process: Process,
-    /// Whether it was moved away.
+    /// Whether `Action::MoveAway` delays the node's messages.
     pub is_far: bool,
 }
 
 /// The state of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Process {
-    /// It runs.
+    /// The process runs.
     Running,
-    /// It was stopped with SIGSTOP.
+    /// The process was stopped with SIGSTOP.
     Paused,
-    /// It has ended.
+    /// The process has ended.
     Killed,
 }
 
@@ -53,10 +53,10 @@ pub enum Action {
     Heal(u32, u32),
     /// Delays all messages of a running node, until it restarts.
     MoveAway(u32),
-    /// Ends that delay.
+    /// Ends the delay of `MoveAway`.
     MoveBack(u32),
     /// Starts a fifth node with an empty directory, which joins the cluster.
     Join,
-    /// Removes that node, and waits until it has handed everything over.
+    /// Removes the fifth node, and waits until it has handed over all its replicas.
     Leave,
 }

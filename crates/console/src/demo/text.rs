@@ -32,7 +32,7 @@ impl Text {
     }
 }
 
-/// A brother's name.
+/// The name of a demo node.
 pub(super) fn name(node: u32, language: Language) -> String {
     super::brother(node, language).map_or_else(|| tr!(language, "Node {node}", "节点 {node}"), String::from)
 }

@@ -16,7 +16,7 @@ pub(super) struct Transcript {
     pub(super) scene: Option<Scene>,
     pub(super) phase: Phase,
     pub(super) entries: Vec<Entry>,
-    /// The messages of the latest moments.
+    /// The latest messages that were animated on the map.
     pub(super) flights: Vec<Flight>,
 }
 
@@ -28,11 +28,11 @@ pub(super) enum Phase {
     /// The cluster is being repaired before the scene.
     Preparing,
     Playing,
-    /// The cluster is being repaired after it.
+    /// The cluster is being repaired after the scene.
     Repairing,
-    /// With its conclusion.
+    /// The scene has ended, with this conclusion.
     Succeeded(Text),
-    /// With what was unexpected.
+    /// The scene has failed, for this reason.
     Failed(Text),
     Stopped,
 }
@@ -80,7 +80,7 @@ pub(super) enum Mode {
 pub(super) struct Exchange {
     pub(super) caller: Text,
     pub(super) node: u32,
-    /// Shown in the scenes where it matters.
+    /// The mode of the client's database, in the scenes where it matters.
     pub(super) mode: Option<Mode>,
     pub(super) lines: Vec<Line>,
 }
@@ -95,7 +95,7 @@ pub(super) struct Line {
 pub(super) enum Reply {
     Pending,
     Frame(Frame),
-    /// The connection ended first.
+    /// The connection ended before the reply.
     Lost,
 }
 
@@ -118,9 +118,9 @@ pub(super) fn caller_place(node: u32) -> String {
     format!("caller-{node}")
 }
 
-/// A message that has set off.
+/// A message whose animation has begun.
 pub(super) struct Flight {
-    /// Rises by one with each flight, so that a browser animates it once.
+    /// A number that rises by one with each flight, so that a browser animates each flight only once.
     pub(super) serial: u64,
     pub(super) message: Message,
     pub(super) since: Instant,
@@ -136,7 +136,7 @@ pub(super) fn abridged(frame: &Frame) -> String {
         Frame::Bulk(bytes) => format!("\"{}\"", text(bytes)),
         Frame::Integer(number) => number.to_string(),
         Frame::Array(items) => format!("[{}]", items.iter().map(abridged).collect::<Vec<_>>().join(", ")),
-        // The scenes speak RESP2, in which the rest are nulls.
+        // The scenes speak RESP2, in which all other frames are nulls.
         _ => "(nil)".into(),
     }
 }

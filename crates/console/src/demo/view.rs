@@ -1,4 +1,4 @@
-//! The page, and its two live views. The map has a stream of its own, so that a node that is slow to report
+//! The demo's page, and its two live views. The map has its own stream, so that a node that is slow to report
 //! never holds up the transcript.
 
 mod controls;

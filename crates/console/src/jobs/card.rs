@@ -68,7 +68,7 @@ fn button(language: Language, verb: Verb, name: &str) -> Markup {
             Some(tr!(language, "Delete the job “{name}” and its result?", "删除任务“{name}”及其结果？")),
         ),
     };
-    // With its key, a button never turns into another one while it has the focus.
+    // `data-key` keeps a live update from turning a focused button into another button.
     let verb = format!("{verb:?}");
     html! { button.small.danger[question.is_some()] name="verb" value=(verb) data-key=(verb) data-confirm=[question] { (label) } }
 }

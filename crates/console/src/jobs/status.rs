@@ -32,7 +32,7 @@ impl<'a> Fields<'a> {
         u64::try_from(*number).ok()
     }
 
-    /// A number that is always there.
+    /// A numeric field, or 0 if it is missing.
     pub(crate) fn count(self, name: &str) -> u64 {
         self.number(name).unwrap_or(0)
     }

@@ -1,4 +1,4 @@
-//! The view's state, which is the query of its URL.
+//! The state of the Keys view, which is the query of its URL.
 
 use serde::Deserialize;
 
@@ -15,7 +15,7 @@ pub(super) struct Address {
     pub(super) kind: String,
     /// Whether the form for a new key is open.
     pub(super) new: bool,
-    /// The open key. The empty name is a name too.
+    /// The name of the open key. `Some("")` is the key with the empty name.
     pub(super) key: Option<String>,
     /// The glob pattern for the collection's elements.
     pub(super) find: String,
@@ -25,7 +25,7 @@ pub(super) struct Address {
     pub(super) item: Option<String>,
     /// The index of the open field of a stream entry.
     pub(super) field: usize,
-    /// The value's format; empty for the one that suits it.
+    /// The format in which the value is shown; empty to choose the format from the value.
     pub(super) format: String,
     /// The first byte shown of a large value.
     pub(super) offset: usize,
@@ -34,7 +34,7 @@ pub(super) struct Address {
 }
 
 impl Address {
-    /// The same list, with no key open.
+    /// The state with the same list of keys, and no key open.
     pub(super) fn list(&self) -> Self {
         Self {
             db: self.db.clone(),
@@ -44,7 +44,7 @@ impl Address {
         }
     }
 
-    /// The same list, with this key open.
+    /// The state with the same list of keys, and this key open.
     pub(super) fn with_key(&self, key: &[u8]) -> Self {
         Self { key: Some(crate::format::escaped(key)), ..self.list() }
     }

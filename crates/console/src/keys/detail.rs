@@ -15,7 +15,7 @@ use crate::text;
 use base::database::Kind;
 use maud::{Markup, html};
 
-/// The pane for `address`. Errors are shown within it.
+/// Renders the pane of the key that `address` names. Errors are shown within the pane.
 pub(super) async fn render(session: &mut Session<'_>, address: &Address) -> Markup {
     let language = session.language;
     let content = match &address.key {
@@ -130,7 +130,7 @@ async fn document(session: &mut Session<'_>, key: &[u8], address: &Address) -> R
     Ok(editor(session.language, Kind::Json, &value, address))
 }
 
-/// A filter can't list its items, so it shows its parameters.
+/// Shows a Bloom filter's parameters, since a filter can't list its items.
 async fn filter(session: &mut Session<'_>, key: &[u8], address: &Address) -> Result<Markup, Error> {
     let language = session.language;
     let mut facts = Vec::new();
@@ -210,7 +210,7 @@ async fn element(
     })
 }
 
-/// Leads through the fields of a stream entry.
+/// The pager for the fields of a stream entry.
 fn field_pager(language: Language, address: &Address, id: &str, count: usize) -> Markup {
     let link = |field| Address { field, item: address.item.clone(), ..address.page(&address.at) };
     let number = address.field.saturating_add(1);

@@ -1,8 +1,9 @@
-//! Executes the forms.
+//! Executes the forms of the Keys view.
 //!
-//! An edit that depends on what is stored reads it again under WATCH, compares it with what the user saw, and
-//! writes in a transaction. An available database has no WATCH: there the comparison remains, but a change
-//! between it and the write goes unnoticed. No edit changes a TTL unless that is its purpose.
+//! An edit that depends on the stored value reads the value again under WATCH, compares it with what the user
+//! saw, and writes in a transaction. An available database has no WATCH. The comparison is still made there,
+//! but a change between the comparison and the write goes unnoticed. No edit changes a TTL unless that is its
+//! purpose.
 
 use super::address::Address;
 use super::elements::{self, Element};
@@ -18,7 +19,8 @@ use serde::Deserialize;
 
 /// How often a transaction is tried while other parts of its key change.
 const ATTEMPTS_MAX: usize = 8;
-/// The longest TTL, in seconds: a hundred years. Checked here, since a transaction isn't rolled back.
+/// The longest TTL, in seconds: a hundred years. The console checks the limit, because a failed EXPIRE
+/// wouldn't roll its transaction back.
 const TTL_SECONDS_MAX: u64 = 100 * 365 * 86_400;
 
 /// A form's fields. A stream entry repeats `field` and `value`.
@@ -117,7 +119,7 @@ impl Edit<'_> {
             if !is_watched && commands.len() == 1 {
                 return session.call(commands.remove(0)).await.map(drop);
             }
-            // Not in the pipeline: if MULTI is refused, the commands must not run.
+            // MULTI is sent before the pipeline: if MULTI is refused, the commands must not run.
             session.call(command!["MULTI"]).await?;
             commands.push(command!["EXEC"]);
             let mut results = Frame::Null;
@@ -155,7 +157,7 @@ impl Edit<'_> {
                 Ok(vec![self.insertion()?])
             }
             _ if kind == Kind::String => {
-                // One byte more than an editor holds, so a longer value can't equal it.
+                // This reads one byte more than an editor holds, so a longer value can't match the digest.
                 let value = session.call(command!["GETRANGE", key, "0", EDIT_BYTES_MAX.to_string()]).await?;
                 self.require_seen(&text::digest(value.bytes()))?;
                 Ok(vec![command!["SET", key, self.value()?, "KEEPTTL"]])
@@ -193,7 +195,7 @@ impl Edit<'_> {
         let key = &self.key;
         match element {
             Element::Field { name, .. } => vec![command!["HDEL", key, name]],
-            // No command removes by index, so the item gets a value that no other has.
+            // No command removes by index, so the item first gets a unique value, which LREM then removes.
             Element::Item { index, .. } => {
                 let marker = format!("removed:{}", text::nonce());
                 vec![command!["LSET", key, index.to_string(), marker], command!["LREM", key, "1", marker]]
@@ -217,7 +219,7 @@ impl Edit<'_> {
             Element::Member { name, .. } if *name == self.value()? => self.insertion()?,
             Element::Member { .. } => {
                 self.require_absent(session, self.value()?).await?;
-                // In this order the key never becomes empty, which would drop its TTL.
+                // Adding before removing keeps the key from becoming empty, which would drop its TTL.
                 return Ok([vec![self.insertion()?], self.removal(element)].concat());
             }
             Element::Entry { .. } => return self.refuse(Refusal::InvalidForm),
@@ -225,8 +227,8 @@ impl Edit<'_> {
         Ok(vec![command])
     }
 
-    /// Lists, streams and filters are often busy, and an addition overwrites nothing, so they need no
-    /// transaction.
+    /// Adds an element. Lists, streams and filters use no transaction, because they are often busy and an
+    /// addition overwrites nothing.
     async fn add(&self, session: &mut Session<'_>) -> Result<(), Error> {
         let command = match self.kind()? {
             Kind::List if self.action == "prepend" => command!["LPUSHX", self.key, self.value()?],
@@ -243,7 +245,7 @@ impl Edit<'_> {
         }
     }
 
-    /// Returns the new name.
+    /// Renames the key, unless the new name exists. Returns the new name.
     async fn rename(&self, session: &mut Session<'_>) -> Result<Vec<u8>, Error> {
         let name = new_name(self.language, self.input)?;
         if name == self.key {
@@ -317,7 +319,7 @@ impl Edit<'_> {
         self.decode(self.required("value")?)
     }
 
-    /// A textarea holds no CR, but a browser may send its line feeds as CRLF.
+    /// Decodes the text of a textarea. A textarea holds no CR, but a browser may send its line feeds as CRLF.
     fn decode(&self, value: &str) -> Result<Vec<u8>, Error> {
         let value = value.replace("\r\n", "\n");
         if self.input.get("escapes").is_some() {
@@ -338,7 +340,8 @@ impl Edit<'_> {
         Ok(words)
     }
 
-    /// Checked here, since a failed ZADD wouldn't stop the ZREM of its transaction.
+    /// The form's score. The console validates it, because a failed ZADD wouldn't stop the ZREM of its
+    /// transaction.
     fn score(&self) -> Result<String, Error> {
         let text = self.required("score")?.trim();
         let is_valid = |score: &f64| score.is_finite() || text.to_lowercase().contains("inf");

@@ -9,22 +9,24 @@ use crate::text::{self, NAME_BYTES_MAX};
 use base::database::Kind;
 use resp::Frame;
 
-/// The elements of a page. The smaller sizes are for elements so large that a reply would exceed its limit.
+/// The numbers of elements in a page, in the order in which they are tried. The smaller sizes are for
+/// elements so large that a reply would exceed its limit.
 const PAGE_SIZES: [usize; 3] = [50, 5, 1];
 /// A page reads a hash's values only up to this size.
 const PAGE_VALUE_BYTES_MAX: u64 = 32 << 10;
-/// Starts a reference by digest. It isn't a valid escape, so no name starts with it.
+/// The prefix of an element's reference by digest. It isn't a valid escape, so no escaped name starts with
+/// it.
 const DIGEST_PREFIX: &str = r"\#";
 
 /// An element of a collection.
 pub(super) enum Element {
-    /// Of a hash. In a page, `value` is empty if it is large.
+    /// A field of a hash. In a page, `value` is empty if the value is large.
     Field { name: Vec<u8>, value: Vec<u8>, length: u64, ttl_ms: Option<u64> },
-    /// Of a list. `list_length` is known only for an element that was read by itself.
+    /// An item of a list. `list_length` is known only for an item that was read by itself.
     Item { index: u64, value: Vec<u8>, list_length: Option<u64> },
-    /// Of a set, or with a score of a sorted set.
+    /// A member of a set, or with a score a member of a sorted set.
     Member { name: Vec<u8>, score: Option<String> },
-    /// Of a stream.
+    /// An entry of a stream.
     Entry { id: String, fields: Vec<(Vec<u8>, Vec<u8>)> },
 }
 
@@ -49,8 +51,8 @@ impl Element {
         }
     }
 
-    /// Changes when an edit of what the user saw would overwrite something else. A list's length is part of
-    /// it, since a push or a pop may move an equal value to this index.
+    /// A digest by which an edit notices that the element has changed since the user saw it. A list's length
+    /// is part of the digest, since a push or a pop may move an equal value to this index.
     pub(super) fn digest(&self) -> String {
         match self {
             Self::Field { value, .. } => text::digest(value),

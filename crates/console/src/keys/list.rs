@@ -1,5 +1,5 @@
 //! The filter and the list of keys. Each request takes one step of the scan; the script asks for the next
-//! while a page isn't full.
+//! step while a page isn't full.
 
 use super::address::Address;
 use super::scan::Scan;
@@ -17,11 +17,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The keys of one page.
+/// The number of keys in one page.
 const PAGE_KEYS: usize = 100;
-/// DBSIZE needs every shard, and the list is useful without it.
+/// How long the list waits for DBSIZE. DBSIZE needs every shard, and the list is useful without it.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The databases that exist without being declared.
+/// The number of databases that exist without being declared.
 const NUMBERED_DATABASES: u32 = 16;
 
 /// How far a scan has come. The browser sends it back.
@@ -31,9 +31,9 @@ pub(super) struct Progress {
     cursor: u64,
     examined: u64,
     found: u64,
-    /// The keys that the current page still lacks; 0 when it is full.
+    /// The number of keys that the current page still lacks; 0 when it is full.
     missing: usize,
-    /// The keys in the database, if the user may count them.
+    /// The number of keys in the database, if the user may count them.
     total: Option<u64>,
 }
 
@@ -186,7 +186,8 @@ fn is_name(pattern: &str) -> bool {
     !pattern.is_empty() && !pattern.contains(['*', '?', '[']) && text::unescape(pattern).is_some()
 }
 
-/// The row of the key whose name is the pattern itself. Names may hold wildcards too.
+/// The row of the key whose name is the pattern itself, if it exists. A key's name may contain wildcard
+/// characters.
 async fn exact_match(session: &mut Session<'_>, address: &Address) -> Result<Option<Markup>, Error> {
     let Some(key) = text::unescape(&address.pattern).filter(|key| !key.is_empty()) else { return Ok(None) };
     let summary = match summary::read(session, &key).await {
@@ -225,7 +226,7 @@ async fn scan_rows(
     keys.sort_unstable();
     keys.dedup();
     let lookups = summary::read_all(session, &keys).await?;
-    // Without TYPE, nothing shows which keys the user may read.
+    // If the user may not run TYPE, nothing shows which keys the user may read, so no key is listed.
     if let Some(Err(error)) =
         lookups.first().filter(|it| it.as_ref().is_err_and(|it| it.is(ErrorKind::CommandDenied)))
     {

@@ -13,7 +13,7 @@ const COUNT_MAX: usize = 2000;
 pub(super) struct Scan {
     /// The words before the cursor.
     pub(super) head: Command,
-    /// The words after it.
+    /// The words after the cursor and COUNT.
     pub(super) options: Command,
     /// The first COUNT, which is also about the most matches that one call should return.
     pub(super) count: usize,
@@ -29,7 +29,7 @@ pub(super) struct Step {
 }
 
 impl Scan {
-    /// Scans from `cursor` until `wanted` matches are found, the scan ends, or the step has done its share.
+    /// Scans from `cursor` until `wanted` matches are found, the scan ends, or `CALLS_MAX` calls were made.
     pub(super) async fn step(
         &self,
         session: &mut Session<'_>,
@@ -46,7 +46,8 @@ impl Scan {
             };
             let matches = matches.items();
             if count > self.count && matches.len() > 4 * self.count {
-                // Matches have become dense. None may be dropped, so this range is scanned again in parts.
+                // Too many matches came at once. None may be dropped, so the range is scanned again with a
+                // small COUNT.
                 count = self.count;
                 continue;
             }

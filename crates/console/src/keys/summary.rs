@@ -16,7 +16,7 @@ pub(super) const KINDS: [Kind; 8] =
 #[derive(Clone, Copy)]
 pub(super) struct Summary {
     pub(super) kind: Kind,
-    /// `None` if the user may not ask, `Some(None)` if the key doesn't expire.
+    /// The TTL: `None` if the user may not ask for it, `Some(None)` if the key doesn't expire.
     pub(super) ttl_ms: Option<Option<u64>>,
     /// The bytes of a string or a document, or the elements of a collection, if the user may ask.
     pub(super) length: Option<u64>,
@@ -61,7 +61,7 @@ pub(super) async fn read(session: &mut Session<'_>, key: &[u8]) -> Lookup {
     read_all(session, &[key]).await?.remove(0)
 }
 
-/// The type with this name in TYPE.
+/// The type that TYPE reports with this name.
 pub(super) fn kind_named(name: &str) -> Option<Kind> {
     KINDS.into_iter().find(|kind| kind.name() == name)
 }
@@ -108,7 +108,7 @@ pub(super) fn name_too_long(language: Language) -> String {
 }
 
 impl Summary {
-    /// `12 B`, `3 fields`.
+    /// Formats the key's length with its unit: `12 B`, `3 fields`.
     pub(super) fn size(&self, language: Language) -> Option<String> {
         let length = self.length?;
         let (english, chinese) = match self.kind {

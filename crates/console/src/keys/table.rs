@@ -12,9 +12,9 @@ use crate::text;
 use base::database::Kind;
 use maud::{Markup, html};
 
-/// The fields that a stream entry's row shows.
+/// The most fields that a stream entry's row shows.
 const ENTRY_FIELDS_MAX: usize = 8;
-/// The consumer groups that are shown.
+/// The most consumer groups that are shown.
 const GROUPS_MAX: usize = 100;
 
 /// The collection's toolbar, table and pager.
@@ -36,7 +36,7 @@ pub(super) async fn render(session: &mut Session<'_>, kind: Kind, key: &[u8], ad
     }
 }
 
-/// Why an element can't be shown.
+/// The message for an element that is too large to be shown.
 pub(super) fn too_large(language: Language) -> String {
     let limit = format::bytes(crate::connection::REPLY_BYTES_MAX as u64);
     tr!(

@@ -1,4 +1,4 @@
-//! Shows and edits one byte string. A large one is shown a part at a time, and a part is never editable.
+//! Shows and edits one byte string. A large string is shown a part at a time, and a part is never editable.
 
 use super::address::Address;
 use super::table::page_link;
@@ -9,7 +9,7 @@ use crate::session::{Reply, Session, command};
 use crate::text;
 use maud::{Markup, html};
 
-/// The bytes of a part.
+/// The size of one part of a large value.
 const PART_BYTES: usize = 32 << 10;
 /// The largest value that can be edited. Escaped and percent-encoded, it still fits a request.
 pub(super) const EDIT_BYTES_MAX: usize = 1 << 20;
@@ -18,7 +18,7 @@ const OVERLAP_BYTES: usize = 3;
 
 /// A value, or a part of it.
 pub(super) struct Value {
-    /// The bytes from `offset` on, with the overlap.
+    /// The bytes from `offset` on. A part includes `OVERLAP_BYTES` of the next part.
     bytes: Vec<u8>,
     offset: usize,
     total: usize,
@@ -82,7 +82,8 @@ impl Value {
         Self { bytes: bytes[offset..end].into(), offset, total, is_whole: false }
     }
 
-    /// The digest of what was read. Only that of a whole value can equal the stored value's.
+    /// The digest of the bytes that were read. It can equal the stored value's digest only if the value is
+    /// whole.
     pub(super) fn digest(&self) -> String {
         text::digest(&self.bytes)
     }
@@ -125,7 +126,8 @@ impl Value {
                     }
                 }
             }
-            // The HTML parser drops one line feed at the start of both elements.
+            // The HTML parser drops one line feed at the start of a `textarea` or a `pre`, so each gets an
+            // extra one.
             @if is_writable && self.has_editor(address) {
                 textarea.mono.value name="value" aria-labelledby="value-title" spellcheck="false" autocomplete="off" {
                     "\n" (content)
@@ -145,7 +147,7 @@ impl Value {
         }
     }
 
-    /// The formats that can show these bytes, and the one to use.
+    /// The formats that can show these bytes, and the format to use.
     fn formats(&self, address: &Address) -> (Vec<Format>, Format) {
         let plain = text::plain(self.characters());
         let formats = [

@@ -41,7 +41,7 @@ impl LiveView for IndexesView {
     }
 }
 
-/// The region before its first rendering.
+/// The placeholder for the list of indexes, before its first rendering.
 pub(super) fn loading(language: Language) -> Markup {
     card(language, html! { p.loading.muted { span.spinner {} (language.pick("Loading…", "正在加载……")) } })
 }
@@ -81,7 +81,7 @@ async fn list(session: &mut Session<'_>, address: &Address, names: &Frame) -> Re
     Ok(html! { ul.indexes { @for item in items { (item) } } })
 }
 
-/// A reply of FT.INFO, with at most `items_max` prefixes and as many fields.
+/// Renders a reply of FT.INFO, with at most `items_max` prefixes and as many fields.
 fn details(language: Language, info: &Frame, items_max: usize) -> Markup {
     if let Some(error) = info.error() {
         return layout::notice(Tone::Warn, &format::visible(&error));

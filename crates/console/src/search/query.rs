@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 const PAGE_RESULTS: u64 = 10;
 /// The most fields shown of a result. The Keys view has the rest.
 const FIELDS_MAX: usize = 16;
-/// A longer JSON array of numbers is probably a vector, and is shown as its length.
+/// A JSON array of more numbers than this is probably a vector, and is shown as its length.
 const NUMBERS_MAX: usize = 16;
 const EXAMPLES: [&str; 5] = ["red shoes", "sho*", "@name:shoes", "@price:[10 100]", "@color:{red|blue}"];
 
@@ -85,7 +85,7 @@ fn quoted(word: &[u8]) -> String {
     }
 }
 
-/// The reply is the total, and then each result's key, score and perhaps fields.
+/// Renders the reply of FT.SEARCH, which has the total, and then each result's key, score and perhaps fields.
 fn results(language: Language, address: &Address, reply: &Frame, has_fields: bool) -> Markup {
     let total = reply.items().first().and_then(Reply::count).unwrap_or_default();
     if total == 0 {

@@ -16,7 +16,7 @@ const SHORTEST_TIMEOUTS: [&[u8]; 2] = [b"0.001", b"1"];
 pub(super) struct Attempts {
     /// The command, with the shortest timeout in place of the user's.
     pub(super) args: Vec<Vec<u8>>,
-    /// When the user's timeout ends, if it does.
+    /// The end of the user's timeout, or `None` if the command waits forever.
     deadline: Option<Instant>,
 }
 
@@ -26,7 +26,8 @@ impl Attempts {
         let wanted_ms =
             timeout_ms(spec, args).filter(|wanted_ms| spec.is_write() && *wanted_ms != Some(1))?;
         let deadline = wanted_ms.and_then(|millis| Instant::now().checked_add(Duration::from_millis(millis)));
-        // The timeout is the argument whose replacement makes the command's own parser find one millisecond.
+        // To find the timeout, replace each argument in turn until the command's parser reads one
+        // millisecond.
         let mut changed = args.to_vec();
         for position in 1..args.len() {
             for shortest in SHORTEST_TIMEOUTS {

@@ -8,7 +8,8 @@ use maud::{Markup, html};
 
 const SUGGESTIONS_MAX: usize = 7;
 
-/// The region `help` for a line that is being typed: the commands that it may become, or the one that it is.
+/// The region `help` for a line that is being typed: the possible completions, or the help of a complete
+/// command.
 pub(super) fn render(language: Language, line: &str) -> Markup {
     let (suggestions, chosen) = lookup(line);
     html! {

@@ -17,9 +17,9 @@ pub(super) struct Prompt {
     queued: Option<Vec<Option<Vec<u8>>>>,
     /// Whether the connection watches a key.
     pub(super) is_watching: bool,
-    /// A reply is outstanding, or messages may come.
+    /// Whether a reply is outstanding, or messages may come.
     pub(super) is_waiting: bool,
-    /// The last command has failed, so the rest of a pasted block must not run.
+    /// Whether the last command has failed, so that the rest of a pasted block must not run.
     pub(super) has_failed: bool,
 }
 
@@ -47,7 +47,7 @@ impl Prompt {
         }
     }
 
-    /// Follows the reply to the command `name`.
+    /// Updates the prompt's state from the reply to the command `name`.
     pub(super) fn handle_reply(&mut self, name: &str, args: &[Vec<u8>], reply: &Frame) {
         let error = reply.error().map(|text| ErrorKind::of(&text));
         self.has_failed = error.is_some();
@@ -60,7 +60,8 @@ impl Prompt {
             ("discard", ..) => (self.queued, self.is_watching) = (None, false),
             ("watch" | "unwatch", _, None) => self.is_watching = name == "watch",
             (.., Some(queued)) if *reply == Frame::Simple(b"QUEUED".into()) => {
-                // An EXEC whose outcome is unknown may have changed the database, so it is selected again.
+                // An EXEC whose outcome is unknown may have changed the database, so even database 0 is
+                // selected again.
                 if selected.is_some() {
                     self.database.get_or_insert_with(|| b"0".into());
                 }

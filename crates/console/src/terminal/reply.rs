@@ -22,7 +22,7 @@ pub(crate) fn render(language: Language, reply: &Frame) -> Markup {
     }
 }
 
-/// A reply as lines. It ends early once it is too long to be shown.
+/// Formats a reply as lines. The text ends early once it is too long to be shown.
 pub(crate) fn text(reply: &Frame) -> String {
     let mut text = String::new();
     // Reports such as INFO are meant to be read as lines.

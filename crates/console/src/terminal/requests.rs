@@ -1,8 +1,8 @@
 //! The requests of a command line's page: a line to execute, a poll for more replies, or a stop.
 //!
 //! A response can get lost on its way, and may hold a popped element. So each request says how many responses
-//! of its session the page has seen. If the page has missed the last one, the request does nothing, and gets
-//! that response again.
+//! of its session the page has seen. If the page has missed the last response, the request does nothing, and
+//! gets that response again.
 
 use super::prompt::Prompt;
 use super::reply;
@@ -27,9 +27,9 @@ pub(super) struct Request {
     responses: u64,
     /// The database that the prompt shows, in the form of `format::escaped`; empty for database 0.
     database: String,
-    /// A command. A request without one asks for more replies to the last command.
+    /// The command line to execute. A request without a line asks for more replies to the last command.
     line: Option<String>,
-    /// Whether to stop waiting for those replies.
+    /// Whether to stop waiting for the replies to the last command.
     stop: bool,
 }
 
@@ -47,7 +47,7 @@ impl Dialog {
 }
 
 pub(super) async fn run(viewer: Viewer, Form(request): Form<Request>) -> Handled {
-    // A handler is cancelled when its browser disconnects. The task goes on, and keeps its response.
+    // A handler is cancelled when its browser disconnects. A spawned task goes on, and stores its response.
     let task = tokio::spawn(async move {
         match answer(&viewer, &request).await {
             Ok(response) => Ok(response),
@@ -58,7 +58,7 @@ pub(super) async fn run(viewer: Viewer, Form(request): Form<Request>) -> Handled
     task.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic())).map(layout::respond)
 }
 
-/// The page has been left.
+/// Closes the session of a page that the user has left.
 pub(super) async fn close(viewer: Viewer, Form(request): Form<Request>) -> StatusCode {
     viewer.console.terminals.close(&viewer, &request.session);
     StatusCode::NO_CONTENT
@@ -117,7 +117,7 @@ async fn answer(viewer: &Viewer, request: &Request) -> Result<Markup, Error> {
     Ok(dialog.last_response.clone())
 }
 
-/// Does what the request asks for, and returns the new entries of the log.
+/// Executes the request's line, poll or stop, and returns the new entries of the page's log.
 async fn execute(
     viewer: &Viewer,
     request: &Request,
@@ -151,7 +151,7 @@ fn response(log: Markup, prompt: Markup) -> Markup {
     html! { div data-append="log" { (log) } (prompt) }
 }
 
-/// The response after which there is no session. The prompt keeps only its database.
+/// The response when the session has ended. The new prompt keeps only the database.
 fn final_response(log: Markup, prompt: &Prompt, lost_session: &str) -> Markup {
     response(log, Prompt::new(prompt.database.clone()).render(lost_session, 0))
 }

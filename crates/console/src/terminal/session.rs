@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 /// How long one request waits for a reply.
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long it waits for further messages after the first.
+/// How long a request waits for further messages after the first message.
 const MESSAGE_LINGER: Duration = Duration::from_millis(100);
 /// How many messages one request returns.
 const MESSAGES_MAX: usize = 200;
@@ -26,7 +26,8 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(250);
 /// A connection that outlives its requests.
 pub(super) struct Session {
     connection: Connection,
-    /// Whether the user may run DEBUG. Inside MULTI, finding out would abort the transaction.
+    /// Whether the user may run DEBUG. It is checked in advance, because a refusal inside MULTI would abort
+    /// the transaction.
     may_trace: bool,
     prompt: Prompt,
     /// The command whose reply is awaited.
@@ -41,7 +42,7 @@ struct Pending {
     name: &'static str,
     args: Vec<Vec<u8>>,
     is_traced: bool,
-    /// Set for a blocking write, which is sent in this form instead.
+    /// The attempts that are sent instead of `args`, if the command is a blocking write.
     attempts: Option<Attempts>,
 }
 
@@ -95,7 +96,7 @@ impl Session {
         spare: &mut Connection,
     ) -> Result<Vec<Output>, Error> {
         let mut outputs = Vec::new();
-        // Finding a closed connection now tells the user that nothing was executed.
+        // A closed connection is detected before sending, so that the user learns that nothing was executed.
         while let Some(received) = self.connection.receive().now_or_never() {
             outputs.push(received.map_err(|_| Self::closed(language))?.into());
         }
@@ -120,7 +121,8 @@ impl Session {
         Frame::Error(reason.into_bytes()).into()
     }
 
-    /// Returns what arrives within [`POLL_TIMEOUT`], or the outcome of one attempt of a blocking write.
+    /// Returns the replies that arrive within [`POLL_TIMEOUT`], or the outcome of one attempt of a blocking
+    /// write.
     pub(super) async fn wait(&mut self) -> Result<Vec<Output>, Error> {
         if let Some(postponed) = self.postponed.take() {
             self.send(postponed).await?;
@@ -186,7 +188,8 @@ impl Session {
         let name = spec.map_or("", |spec| spec.name);
         match (self.prompt.is_in_multi(), name == "select") {
             (false, false) => self.select_again(language, outputs).await?,
-            // A mistyped SELECT would fail only during EXEC, and the commands after it would still run.
+            // Try the SELECT on `spare` first: in MULTI it would fail only at EXEC, and later commands would
+            // still run.
             (true, true) => drop(spare.call(&args).await?),
             _ => {}
         }
@@ -248,7 +251,8 @@ fn is_stream(name: &str) -> bool {
     name.ends_with("subscribe") || name == "monitor"
 }
 
-/// Whether the session must know of a command, so that it can't be left inside the user's DEBUG JOURNEY.
+/// Whether the session tracks a command's effect or its blocking, so that a DEBUG JOURNEY which the user has
+/// typed before it must be removed.
 fn is_followed(spec: &Spec) -> bool {
     spec.name == "select" || spec.group == Group::Transactions || spec.flags.has(Flags::BLOCKING)
 }
@@ -280,7 +284,8 @@ fn parse(language: Language, line: &str) -> Result<Vec<Vec<u8>>, String> {
             "Not executed: a quote isn't closed, or has no space after it.",
             "未执行：引号没有闭合，或其后缺少空格。"
         )),
-        // They would change the user behind the page's back, and guess passwords past the rate limit.
+        // These commands would change the user without the page's knowledge, and bypass the rate limit on
+        // passwords.
         ["auth" | "reset", ..] | ["hello", _, _, ..] => Err(tr!(
             language,
             "Not executed: to change the user, log out and in again.",

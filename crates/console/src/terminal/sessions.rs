@@ -16,8 +16,8 @@ use tokio::time::sleep;
 const SESSIONS_MAX: usize = 100;
 /// A session is closed after this long without a command.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
-/// A page asks without pause while its command waits. After this long without a request it counts as gone, so
-/// that the messages of its subscription don't pile up.
+/// The timeout of a session whose command is waiting. Its page polls without pause, so after this long
+/// without a request the page counts as gone. Otherwise the messages of its subscription would pile up.
 const WAITING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// All sessions, by id.
@@ -25,7 +25,7 @@ const WAITING_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct Terminals(Mutex<HashMap<String, Entry>>);
 
 struct Entry {
-    /// The login that opened it.
+    /// The token of the login that opened the session.
     owner: Option<String>,
     used: Instant,
     dialog: Arc<AsyncMutex<Dialog>>,

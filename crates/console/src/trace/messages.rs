@@ -1,16 +1,16 @@
-//! The messages that a trace shows to have travelled.
+//! Derives from a trace the messages between nodes that the map animates.
 
 use super::Trace;
 use serde::Serialize;
 
-/// A message between two places of the map, or work at one.
+/// A message between two places of the map, or work at one place.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Message {
     from: String,
     to: String,
     /// A class of `map.css`.
     kind: &'static str,
-    /// Microseconds. The client's own messages lie just outside the trace.
+    /// The start in microseconds. The client's own messages lie just outside the trace.
     start: i64,
     end: i64,
 }

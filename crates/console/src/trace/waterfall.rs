@@ -6,7 +6,7 @@ use crate::language::Language;
 use crate::viewer::Viewer;
 use maud::{Markup, html};
 
-/// A command over all shards may have hundreds of rows. The rest is in the raw trace.
+/// The most rows that are drawn. A command over all shards may have hundreds, and the raw trace has the rest.
 const ROWS_MAX: usize = 80;
 
 /// One bar, or a mark if it has no length.
@@ -62,7 +62,7 @@ fn rows(viewer: &Viewer, trace: &Trace) -> Vec<Row> {
     let (language, gateway) = (viewer.language, viewer.node_name(trace.gateway));
     let label = tr!(language, "Front end on {gateway}", "{gateway}的前端");
     let mut rows = vec![Row { depth: 0, label, kind: "request", start_us: 0, end_us: trace.total_us }];
-    // Each of the gateway's own events begins a phase, which has the shards' events up to the next one.
+    // Each of the gateway's own events begins a phase, which has the shards' events up to the next phase.
     let starts: Vec<usize> =
         (0..trace.events.len()).filter(|index| trace.events[*index].group.is_none()).collect();
     for (nth, start) in starts.iter().enumerate() {
@@ -105,7 +105,7 @@ fn phase(language: Language, trace: &Trace, index: usize, end_us: u64) -> Option
     Some(Row { depth: 0, label, kind, start_us: *at_us, end_us })
 }
 
-/// The row over all that one group did in a phase.
+/// The row that spans all events of one group in a phase.
 fn shard(viewer: &Viewer, trace: &Trace, group: u32, events: &[usize]) -> Row {
     let events = || events.iter().map(|index| &trace.events[*index]);
     let node = events().next_back().map_or(trace.gateway, |last| match last.kind.as_str() {

@@ -1,4 +1,5 @@
-//! Zhao Liu moves far away, and his clients and a near brother's time their commands in both modes.
+//! The scene on distance: one node, Zhao Liu, is moved far away. A client of that node and a client of a near
+//! node time their commands in a consistent and in an available database.
 
 use super::{key_in, measured};
 use crate::cluster::model::Cluster;
@@ -43,7 +44,8 @@ pub(super) async fn play(stage: &Stage<'_>) -> Result<Text, Failure> {
     ))
 }
 
-/// Returns how long a write takes at home and far away.
+/// Times a write and a read in a database of `mode`. Returns the write's time at the near and at the far
+/// node.
 async fn compare(stage: &Stage<'_>, mode: Mode, key: &str) -> Result<[Duration; 2], Failure> {
     let (mut facts, mut writes) = (Vec::new(), [Duration::ZERO; 2]);
     for (node, took) in [ZHANG, ZHAO].into_iter().zip(&mut writes) {

@@ -1,4 +1,4 @@
-//! The leader of a key's shard is killed, and returns.
+//! The scene on elections: the leader of a key's shard is killed, and returns.
 
 use super::measured;
 use crate::cluster::model::Cluster;
@@ -61,7 +61,7 @@ pub(super) async fn play(stage: &Stage<'_>) -> Result<Text, Failure> {
         .await;
     first.report(stage, None).await;
     let mut client = stage.client(leader).await?;
-    // An earlier run's value must not pass for this one's.
+    // The key is deleted first, so that an earlier run's value can't pass for this run's.
     client.call(&format!("DEL {KEY}")).await?.number()?;
     stage.trace(&mut client, &[], &format!("SET {KEY} signed")).await?.0.require("OK")?;
 
@@ -120,7 +120,7 @@ async fn sketch_votes(stage: &Stage<'_>, roles: &Roles, killed: u32) {
 async fn come_back(stage: &Stage<'_>, old: u32, roles: Roles) -> Result<(), Failure> {
     stage.heading(text!("The return", "归队"));
     let restarted = text!("{old} is restarted from his own disk.", "{old}从自己的磁盘重新启动。", old);
-    // He is watched while he starts, since he may be handed the lead again within a second.
+    // The node is watched while it starts, since it may get its leadership back within a second.
     let start = [Action::Start(old)];
     let ((), (leader, term)) = tokio::try_join!(stage.apply(&start, restarted), rejoin(stage, old, &roles))?;
     let back = Roles { leader, term, ..roles };
@@ -147,11 +147,11 @@ async fn come_back(stage: &Stage<'_>, old: u32, roles: Roles) -> Result<(), Fail
     Ok(())
 }
 
-/// The leader and the term that `node` reports first, once he has learnt of the election.
+/// The leader and the term that `node` reports first, once it has learned of the election.
 async fn rejoin(stage: &Stage<'_>, node: u32, roles: &Roles) -> Result<(u32, u64), Failure> {
     let wait = Wait::new(text!("{node} to rejoin", "{node}归队", node));
     loop {
-        // Until he has started, he refuses connections and commands.
+        // Until the node has started, it refuses connections and commands.
         if let Ok(mut client) = stage.client(node).await
             && let Ok(report) = client.call_json::<Report>("SIHAI STATUS").await
             && let Some(group) = report.groups.iter().find(|group| group.group == roles.shard)

@@ -1,4 +1,4 @@
-//! A fifth brother joins and takes over part of the shards, while a customer keeps ordering.
+//! The scene on growth: a fifth node joins and takes over part of the shards, while a client keeps writing.
 
 use super::key_in;
 use crate::cluster::model::{Cluster, Shard};
@@ -54,7 +54,7 @@ pub(super) async fn play(stage: &Stage<'_>) -> Result<Text, Failure> {
     ))
 }
 
-/// Adds an order to each key, which must then have `expected`.
+/// Increments each key, which must then have the value `expected`.
 async fn order(client: &mut Client, keys: &[String], expected: u64) -> Result<(), Failure> {
     for key in keys {
         let answer = client.call(&format!("INCR {key}")).await?;
@@ -65,7 +65,7 @@ async fn order(client: &mut Client, keys: &[String], expected: u64) -> Result<()
     Ok(())
 }
 
-/// The fifth brother and a shard that he leads, once nothing moves any more.
+/// The fifth node and a shard that it leads, once it has its share and no replica is moving.
 fn shard_of_guest(cluster: &Cluster) -> Option<(u32, u32)> {
     let guest = cluster.members.iter().rfind(|member| !NODES.contains(&member.id))?;
     let is_settled = cluster.shards().all(|shard| shard.leader.is_some() && shard.arriving.is_empty());

@@ -1,9 +1,11 @@
-//! Two-phase commit: once undisturbed, and once with the coordinator killed between the phases.
+//! The scene on two-phase commit: one transaction runs undisturbed, and one has its coordinator killed
+//! between the phases.
 //!
 //! Prepared shards begin to ask each other for the outcome after a fraction of a second, and a leader that is
-//! cut off yields to a better connected one. To hold the transaction for as long as a reader needs, the scene
-//! therefore splits the cluster in two, with a majority of one shard on each side. Only Zhang San's own
-//! messages still cross, so his prepare request arrives, but neither its reply nor a shard's query does.
+//! cut off yields to a better connected replica. To hold the transaction for as long as a reader needs, the
+//! scene therefore splits the cluster in two, with a majority of one shard on each side. Only the messages of
+//! the coordinator, Zhang San, still cross. So the prepare request arrives, but neither its reply nor a
+//! shard's query does.
 
 use super::{key_in, measured};
 use crate::cluster::model::Cluster;
@@ -21,12 +23,13 @@ use tokio::time::Instant;
 const SAVINGS: u64 = 500_000;
 const STAKE: u64 = 100_000;
 
-/// The three accounts. The company's shares a shard with Li Si's, so that there are two participants.
+/// The keys of the three accounts. The company's account is on Li Si's shard, so that there are two
+/// participants.
 struct Accounts {
     li: String,
     wang: String,
     company: String,
-    /// Li Si's shard and Wang Wu's.
+    /// The shard that Li Si leads, and the shard that Wang Wu leads.
     shards: [u32; 2],
 }
 
@@ -129,7 +132,8 @@ async fn interrupt(stage: &Stage<'_>, accounts: &Accounts) -> Result<(), Failure
         .await;
     let cut = text!("Li Si's links to Wang Wu and Zhao Liu are cut.", "李四与王五、赵六之间的链路被切断。");
     stage.apply(&[Action::Cut(LI, WANG), Action::Cut(LI, ZHAO)], cut).await?;
-    // A pipeline, because a deaf node soon forgets who leads.
+    // All commands go in one pipeline, because a node that drops its peers' messages soon forgets the
+    // leaders.
     let deafen = [WANG, ZHAO].map(|node| format!("DEBUG DROP {node} 1"));
     let queued = accounts.investment();
     let commands: Vec<&str> = deafen.iter().chain(&queued).map(String::as_str).chain(["EXEC"]).collect();
@@ -150,7 +154,7 @@ async fn interrupt(stage: &Stage<'_>, accounts: &Accounts) -> Result<(), Failure
     stage.apply(&[Action::Kill(ZHANG)], killed).await?;
     match client.receive("EXEC").await {
         Err(_) => stage.fill(opened, 0, Reply::Lost),
-        // He may have given up waiting just before.
+        // The coordinator may have given up waiting just before it was killed.
         Ok(answer) => {
             stage.fill(opened, 0, Reply::Frame(answer.frame.clone()));
             answer.require("UNKNOWN")?;

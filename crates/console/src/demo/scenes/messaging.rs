@@ -1,4 +1,4 @@
-//! Unicast, broadcast and gossip.
+//! The scene on messaging: unicast, broadcast and gossip.
 
 use super::{key_in, measured};
 use crate::demo::stage::{Failure, Stage, Wait};
@@ -39,7 +39,7 @@ async fn unicast(stage: &Stage<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The way of a write, in words. `None` if the trace has no log entry.
+/// Describes the path of a write, from its trace. `None` if the trace has no log entry.
 fn route(trace: &Trace) -> Option<Text> {
     let stored = || trace.events.iter().filter(|event| event.kind == "stored");
     let (gateway, leader, disks) = (trace.gateway, stored().next_back()?.node, stored().count());
@@ -89,7 +89,7 @@ async fn broadcast(stage: &Stage<'_>) -> Result<(), Failure> {
         answer.require(r#"["message", "family", "hello"]"#)?;
         messages.push(answer.frame);
     }
-    // PUBLISH goes straight to every peer, so what was received has come this way.
+    // PUBLISH goes straight to every peer, so the animation shows the real path of the messages.
     stage.animate([LI, WANG, ZHAO].map(|node| Message::new(ZHANG, node, "request")).into()).await;
     stage.animate(NODES.map(|node| Message::new(node, caller_place(node), "reply")).into()).await;
     let received = messages.len();

@@ -1,4 +1,5 @@
-//! Jack and Jim ask two brothers during a partition, in a consistent and an available database.
+//! The scene on CAP: during a partition, two clients, Jack and Jim, read from different sides, in a
+//! consistent and in an available database.
 
 use crate::cluster::model::Cluster;
 use crate::demo::client::{Answer, Client};
@@ -29,7 +30,7 @@ impl Books {
         answers.iter().try_for_each(|answer| answer.require(expected))
     }
 
-    /// Waits until the other three have this node's writes to the available database.
+    /// Waits until the other three nodes have this node's writes to the available database.
     async fn await_gossip(&mut self) -> Result<(), Failure> {
         self.available.call("WAIT 3 15000").await?.require("3")
     }
@@ -110,7 +111,7 @@ async fn ask_both(stage: &Stage<'_>, jack: &mut Books, jim: &mut Books) -> Resul
     stage.ask_each(clients, &format!("GET {KEY}")).await
 }
 
-/// `Some` once Zhang San has noticed the partition, and the others have a leader for the key.
+/// `Some` once Zhang San has noticed the partition, and the other nodes have a leader for the key's shard.
 fn has_split(cluster: &Cluster) -> Option<()> {
     let zhang = cluster.fresh().find(|report| report.node == ZHANG)?;
     let is_alone = zhang.nodes.iter().all(|node| node.me || !node.linked);

@@ -1,4 +1,4 @@
-//! The brothers share a job, and one of them is killed in the middle of it.
+//! The scene on jobs: the nodes share a job, and one node is killed in the middle of it.
 
 use crate::demo::Action;
 use crate::demo::client::Client;
@@ -11,7 +11,7 @@ use crate::layout::Tone;
 use resp::Frame;
 
 const CRATES: usize = 6000;
-/// The brother whom the client talks to, and the one who is killed.
+/// The node that the client talks to. `VICTIM` is the node that is killed.
 const GATEWAY: u32 = 1;
 const VICTIM: u32 = 3;
 
@@ -76,7 +76,7 @@ pub(super) async fn play(stage: &Stage<'_>) -> Result<Text, Failure> {
     ))
 }
 
-/// Polls the job's status until it is as wanted.
+/// Polls the job's status until `is_wanted` accepts it.
 async fn await_status(client: &mut Client, is_wanted: impl Fn(Fields<'_>) -> bool) -> Result<Frame, Failure> {
     let wait = Wait::new(text!("the job to make progress", "任务取得进展"));
     loop {

@@ -1,4 +1,4 @@
-//! The buttons: scenes, pace, nodes and links. A button that can't be used keeps its place and the focus.
+//! The demo's buttons: scenes, pace, nodes and links. A disabled button keeps its place and the focus.
 
 use crate::demo::player::Pace;
 use crate::demo::scenes::Scene;

@@ -8,7 +8,7 @@ use crate::language::Language;
 use maud::{Markup, html};
 use std::time::Duration;
 
-/// An older message isn't animated in a browser that has just connected.
+/// A message older than this isn't animated in a browser that has just connected.
 const FLIGHT_AGE_MAX: Duration = Duration::from_secs(1);
 /// The most characters of a reply that fit into a client's box.
 const REPLY_CHARACTERS_MAX: usize = 11;
@@ -28,7 +28,8 @@ pub(super) fn legend(language: Language) -> Markup {
     }
 }
 
-/// A box for the latest client of each node in the current part of the scene, centred on its origin.
+/// A box for the latest client of each node in the current part of the scene. Each box is centred on the
+/// origin of its coordinates, and `demo.js` moves it beside its node.
 pub(super) fn callers(language: Language, transcript: &Transcript) -> Markup {
     let entries = if matches!(transcript.phase, Phase::Playing) { &transcript.entries[..] } else { &[] };
     let latest = |node| {

@@ -1,7 +1,9 @@
 //! A node's replicas of all Raft groups, and the only way to reach them.
 //!
-//! The catalog and every shard are Raft groups. [`MultiRaft`] holds this node's replica of each, and takes a
-//! request to its group's leader, wherever that is. It does no I/O: effects leave through `env`.
+//! The catalog and every shard are Raft groups. [`MultiRaft`] holds this node's replica of each group, and
+//! takes a request to the group's leader, wherever that is. The crate does no I/O: effects leave through
+//! `env`. Inputs only mark replicas as dirty. A *flush* then proposes, persists and sends once for all inputs
+//! so far.
 //!
 //! # Entry points
 //!
@@ -17,7 +19,7 @@
 //! - A connection's requests to one group execute in order, and each write at most once, across leader
 //!   changes and broken links.
 //! - Reads are linearizable, unless their user has opted for bounded staleness.
-//! - Nothing here calls a layer above. Results wait in queues until that layer takes them.
+//! - Nothing here calls a layer above. Results wait in queues until the layer above takes them.
 //!
 //! # The path of a write
 //!
@@ -30,8 +32,17 @@
 //! | `flush` | flushes the replicas that inputs or timers have touched |
 //! | `peers` | dispatches peers' messages; links, heartbeats, leader hints and clock skew |
 //! | [`disk`] | hands the disk's completions to the replicas |
-//! | `completion` | delivers results, and forwards what a former leader hands back |
+//! | `completion` | delivers results, and forwards the requests that a former leader hands back |
 //! | `observers`, [`key_changes`] | record changes for tracking, keyspace events, streams and the slow log |
+//!
+//! # Reads
+//!
+//! | module | role |
+//! |---|---|
+//! | `confirmations` | holds a leader's read results until its leadership is confirmed |
+//! | `follower_reads` | reads at a follower, in a state that its leader grants |
+//! | `peek`, `local_state` | reads of a local replica that need no leader, and may be stale |
+//! | `values` | the value cache: loads cold values from the disk, and spills changed values |
 //!
 //! # State and life cycle
 //!
@@ -40,15 +51,14 @@
 //! | [`groups`] | the table of replicas and their life cycle, the catalog view and the local group |
 //! | `election_timeout` | follows a change of the cluster's election timeout |
 //! | `indexes` | defines, builds and forks the replicas' search indexes |
-//! | `follower_reads` | reads at a follower, in a state that its leader names |
-//! | `local_state` | reads of a local replica that need no leader |
 //! | `shared` | the settings and result queues that all replicas share |
 //! | [`bootstrap`], `startup` | a node's first WAL records, and recovery from them |
 //! | `tick` | timeouts, membership and leadership, for the groups in which something happens |
 //! | `per_group` | sets and sums that need no pass over all groups |
 //! | `load` | measures this node and the shards that it leads, for the balancer |
 //! | `snapshot` | creates, transfers, loads and repairs snapshots |
-//! | `service` | whether clients should use this node, and which other if not |
+//! | `faults` | detects this node's grey failures |
+//! | `service` | whether clients should use this node, and which node Sentinel clients are sent to |
 
 #![forbid(unsafe_code)]
 

@@ -7,10 +7,10 @@
 //! session waits for that write.
 //!
 //! A write passes `admission` and `locks`, joins the batch here, and is executed in `apply`. `read` serves
-//! reads, `participant` and `read_windows` cross-shard requests, and `wait_queue` and `wakeup` blocking
-//! commands. `time`, `expiry` and `membership` make the leader's own proposals, `upload` checks large writes,
-//! and `long_operations` moves slow ones off the engine's thread. `pause` and `backlog` serve backups, and
-//! `split` divides the shard.
+//! reads, `participant` and `read_windows` serve cross-shard requests, and `wait_queue` and `wakeup` serve
+//! blocking commands. `time`, `expiry` and `membership` make the leader's own proposals. `upload` checks
+//! large writes, and `long_operations` moves slow operations off the engine's thread. `pause` and `backlog`
+//! serve backups, and `split` divides the shard.
 
 use crate::forward::receiver::SessionState;
 use crate::memory::grants::Metering;
@@ -78,7 +78,7 @@ pub(crate) use admission::growth_of;
 const BATCH_BYTES: usize = 1 << 20;
 
 /// A batch with this many operations doesn't wait for group commit: the disk should write it while earlier
-/// ones are applied.
+/// batches are applied.
 const LINGER_OPS_MAX: usize = 48;
 
 /// Waiters' timeouts are checked only once the oldest proposal has been in flight for this long.
@@ -99,8 +99,8 @@ pub struct Replica {
     pub(crate) raft: Raft,
     /// The replicated state machine.
     pub(crate) machine: StateMachine,
-    /// The last term in which this replica began to serve as leader. It had applied its own first entry by
-    /// then, and so knew everything that was committed.
+    /// The last term in which this replica began to serve as leader. The replica had applied its own first
+    /// entry by then, and so knew everything that was committed.
     serving_term: Term,
     /// When this leader will begin to serve, while it waits for its clock to reach the shard's time.
     pub(crate) serves_at: Option<Time>,
@@ -108,7 +108,7 @@ pub struct Replica {
     last_time: UnixMillis,
     step_back: time::StepBack,
     pub(crate) split: split::SplitState,
-    /// The requests that it has served or proposed as leader.
+    /// The number of requests that this replica has served or proposed as leader.
     requests: u64,
     batch: BatchWriter,
     batch_waiters: Vec<Waiter>,
@@ -124,27 +124,29 @@ pub struct Replica {
     sync_through: Index,
     /// The memory effects of pending operations.
     pub(crate) admission: Admission,
-    /// Since when it has put off a new replica whose node must evict first.
+    /// Since when this leader has put off adding a replica, because the replica's node must evict keys first.
     awaits_room_since: Option<Time>,
     index_probes: index_probes::IndexProbes,
     commit_history: lag::CommitHistory,
-    /// The commits that it couldn't apply at once, in any role.
+    /// The recent commits that this replica couldn't apply at once, as leader or follower.
     unapplied_history: lag::CommitHistory,
     inflight: VecDeque<Inflight>,
-    /// Committed entries, the first of which takes several flushes to apply, or waits for its fork or values.
+    /// Committed entries that aren't applied yet. The first takes several flushes, or waits for its fork or
+    /// values.
     pub(crate) unapplied: VecDeque<Entry>,
-    /// Whether a backup's barrier keeps it from applying entries.
+    /// Whether a backup's barrier keeps this replica from applying entries.
     pause: pause::Pause,
-    /// Why this follower takes no entries, if its memory is the reason.
+    /// Why this follower takes no entries, if lack of memory is the reason.
     pub(crate) misfit: Option<crate::memory::catch_up::Misfit>,
     /// The applied entries that a continuous backup may lack.
     backlog: backlog::Backlog,
     pub(crate) values: crate::values::entries::ReplicaValues,
     /// When the fork of the last long write was started.
     forked_at: Time,
-    /// The reads that wait for a grant, while it follows.
+    /// The reads that wait for a grant, while this replica is a follower.
     pub(crate) read_queue: crate::follower_reads::queue::ReadQueue,
-    /// The end of what it has missed before its start, according to the leader of that term.
+    /// The end of the log that this replica missed before its start, according to the leader of the given
+    /// term.
     catch_up_index: Option<(Term, Index)>,
     /// The epoch of the last `Op::FenceMapping` that this leader has taken.
     proposed_fence: base::MappingEpoch,
@@ -159,7 +161,7 @@ pub struct Replica {
     effects: Outbox<Effect>,
     /// Log bytes since the last snapshot.
     pub(crate) log_bytes: u64,
-    /// The newest snapshot, and those in progress.
+    /// The newest snapshot, and the snapshots in progress.
     pub(crate) snapshots: Snapshots,
     /// Whether a configuration applied here has included this replica.
     pub(crate) was_member: bool,
@@ -169,7 +171,7 @@ pub struct Replica {
     backoff_until: Time,
     /// The term of the last entry applied.
     pub(crate) applied_term: Term,
-    /// Its position when a tick last looked at it.
+    /// The replica's position when a tick last looked at it.
     pub(crate) ticked_at: Position,
 }
 
@@ -187,7 +189,7 @@ struct Inflight {
     memory: PendingMemory,
     /// Whether the entry contains an expiry or a tick.
     has_maintenance: bool,
-    /// Whether subscribers were told that its keyspace events may be missing.
+    /// Whether subscribers were told that the entry's keyspace events may be missing.
     is_overdue: bool,
 }
 
@@ -271,7 +273,8 @@ impl Replica {
         &self.txns
     }
 
-    /// The requests that it has served or proposed as leader. A batch of transactions counts once.
+    /// The number of requests that this replica has served or proposed as leader. A batch of transactions
+    /// counts once.
     pub fn requests(&self) -> u64 {
         self.requests
     }
@@ -289,7 +292,7 @@ impl Replica {
         self.raft.is_leader() && self.serving_term == self.raft.term()
     }
 
-    /// The applied index. While a snapshot is being loaded, that of the state it replaces.
+    /// The applied index. While a snapshot is being loaded, this is the index of the state that it replaces.
     pub fn applied(&self) -> Index {
         if self.is_loading() { self.raft.applied_index() } else { self.machine.applied() }
     }
@@ -305,7 +308,7 @@ impl Replica {
         !self.batch.is_empty()
     }
 
-    /// Whether an expiry or a tick is batched or in flight. Only one may be at a time.
+    /// Whether an expiry or a tick is batched or in flight. Only one such operation may be pending at a time.
     pub(super) fn has_pending_maintenance(&self) -> bool {
         self.batch_has_maintenance || self.inflight.iter().any(|proposed| proposed.has_maintenance)
     }
@@ -324,7 +327,7 @@ impl Replica {
         self.add_waiter(cx, waiter);
     }
 
-    /// Adds an encoded operation to the open batch. `from` identifies it if it was forwarded.
+    /// Adds an encoded operation to the open batch. `from` identifies the operation if it was forwarded.
     pub(crate) fn write_encoded(
         &mut self,
         cx: &mut Context,
@@ -514,7 +517,8 @@ impl Replica {
             }
             Effect::Apply { entries } if self.is_applying() => self.unapplied.extend(entries),
             Effect::Apply { entries } => self.apply(cx, entries.into()),
-            // The replica has inherited its state since. An installation would reset the log that follows it.
+            // Ignore the offer: the replica has since inherited its state from a split, and an installation
+            // would reset the log that follows that state.
             Effect::Restore { index, .. } if !self.raft.awaits_snapshot(index) => {
                 base::mark!("offer_outdated_by_a_split")
             }
@@ -669,7 +673,7 @@ impl Replica {
     /// Releases applied log entries from memory once the cache exceeds its limit.
     pub(crate) fn trim_log_cache(&mut self, config: &Config) {
         let kept = self.raft.log_bytes() as u64;
-        // A sole replica has no follower to cache them for.
+        // A sole replica has no follower to cache entries for.
         if kept > config.log_cache_bytes || self.raft.progress().count() == 1 {
             self.raft.release_cached(self.machine.applied());
         }

@@ -1,7 +1,7 @@
 //! Whether clients should use this node, and which node Sentinel clients are sent to.
 //!
-//! Both are advice: any node answers any command correctly, or refuses it. So nodes may disagree for a
-//! moment, and nothing needs fencing.
+//! Both answers are only advice: any node answers any command correctly, or refuses it. So nodes may disagree
+//! for a moment, and nothing needs fencing.
 
 use crate::groups::MultiRaft;
 use base::{GroupId, NodeId, Time};
@@ -17,7 +17,7 @@ pub(crate) struct ServiceState {
 /// A period in which this node is cut off from its cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Outage {
-    /// When it was detected.
+    /// When the outage was detected.
     pub since: Time,
     /// A shard without a majority.
     pub shard: GroupId,
@@ -30,7 +30,7 @@ impl MultiRaft {
         self.shared.is_loaded = true;
     }
 
-    /// Begins a graceful shutdown: the node transfers its leaderships, and accepts no others.
+    /// Begins a graceful shutdown: the node transfers its leaderships, and accepts no new leaderships.
     pub fn stop(&mut self, env: &Env) {
         self.service.stopping_since.get_or_insert(env.now());
         // Send a heartbeat at once: a successor must know not to transfer leadership back.
@@ -63,7 +63,7 @@ impl MultiRaft {
         self.service.outage.is_some() || is_lost(&GroupId::META) && self.view.shards.iter().any(is_lost)
     }
 
-    /// Whether clients of consistent databases should use `node`, which may be this one.
+    /// Whether clients of consistent databases should use `node`, which may be this node.
     pub fn serves_clients(&self, env: &Env, node: NodeId) -> bool {
         if node != env.me() {
             return env.is_peer_serving(node);
@@ -74,8 +74,9 @@ impl MultiRaft {
             && env.refusal().is_none()
     }
 
-    /// The node for Sentinel clients: the recorded one while it serves, and otherwise the oldest that does.
-    /// Those in `leader-zone` come first, and then those near a quorum. A node that is cut off can't know.
+    /// The node for Sentinel clients. Among the serving nodes, the nodes in `leader-zone` come first, and
+    /// then the nodes near a quorum. Among equals, the recorded primary is chosen, or else the oldest node.
+    /// `None` while this node is cut off, because it can't know.
     pub fn primary(&self, env: &Env) -> Option<NodeId> {
         let catalog = self.catalog().filter(|_| self.service.outage.is_none())?;
         let serving = catalog.active().map(|(node, _)| node).filter(|node| self.serves_clients(env, *node));
@@ -85,8 +86,9 @@ impl MultiRaft {
         })
     }
 
-    /// A node that has lost some shards is cut off only if it has also lost the meta group. Otherwise no
-    /// node is better off, and sending all clients away would stop the remaining shards too.
+    /// Detects whether this node is cut off. A node that has lost only some shards is cut off only if it has
+    /// also lost the meta group. Otherwise no node is better off, and sending all clients away would stop the
+    /// remaining shards too.
     pub(crate) fn detect_outage(&mut self, env: &Env) {
         let mut lost = self.leaderless_shards().filter(|shard| self.lacks_majority(env, *shard));
         let since = self.service.outage.map_or(env.now(), |outage| outage.since);

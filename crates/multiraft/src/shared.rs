@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// Settings that all replicas read, and the queues in which they leave their results.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
-    /// No group begins a snapshot before this time, because the last one ran out of disk space.
+    /// No group begins a snapshot before this time, because the last snapshot ran out of disk space.
     pub(crate) snapshot_retry_at: Time,
     /// Leader hints, indexed by group.
     pub(crate) leaders: Vec<LeaderHint>,
@@ -39,9 +39,9 @@ pub(crate) struct Shared {
     /// Results waiting to be dispatched to their waiters.
     pub(crate) completions: VecDeque<(GroupId, Waiter, Outcome)>,
     /// Whether `completions` holds requests that a local replica couldn't propose. They must be resubmitted
-    /// before newer ones.
+    /// before newer requests.
     pub(crate) has_requeued: bool,
-    /// When the last renewal of a long freeze ends.
+    /// When the last renewal of a long script's locks ends.
     pub(crate) long_locks_until: base::Time,
     /// The new shards that depend on local replicas.
     pub(crate) children: crate::groups::children::Children,
@@ -51,7 +51,7 @@ pub(crate) struct Shared {
     pub(crate) commit_notify: CommitSubscribers,
     /// Keyspace events of local leaders, waiting to be published.
     pub(crate) keyspace_events: Vec<keyspace::keyspace::Event>,
-    /// The newest mapping by which the operations behind those events were routed.
+    /// The newest mapping epoch by which the operations behind `keyspace_events` were routed.
     pub(crate) events_epoch: base::MappingEpoch,
     /// Whether a replica can't emit the events of entries that it has proposed, and that may be committed.
     pub(crate) has_lost_events: bool,
@@ -63,7 +63,7 @@ pub(crate) struct Shared {
     pub(crate) encodings: keyspace::Encodings,
     /// The memory usage and limits of this node's replicas.
     pub(crate) memory: Memory,
-    /// Which shard may use most of the free memory.
+    /// The shards' reservations and claims on the free memory.
     pub(crate) turns: crate::memory::grants::Turns,
     /// Keys changed in local replicas, collected while `is_tracking`.
     pub(crate) key_changes: Vec<KeyChange>,
@@ -102,7 +102,7 @@ pub(crate) struct Shared {
     pub(crate) values: crate::values::Values,
     pub(crate) confirmations: crate::confirmations::Confirmations,
     pub(crate) follower_reads: crate::follower_reads::FollowerReads,
-    /// The index of the catalog that this node goes by.
+    /// The log index of the catalog that this node's view reflects.
     pub(crate) catalog_index: base::Index,
     pub(crate) access_reports: crate::memory::accesses::AccessReports,
 }
@@ -156,7 +156,7 @@ impl Context<'_> {
         match (waiter, outcome) {
             (Waiter::None, _) => {}
             (Waiter::Client(ticket), Outcome::Done(reply)) => self.replies.reply(ticket, &reply),
-            // A command can be routed again only once its dispatch has returned.
+            // A command that must be routed again is queued instead, because its dispatch must return first.
             (Waiter::Client(ticket), Outcome::Rejected(error)) if !error.is_repeated() => {
                 self.replies.reply(ticket, &error.to_resp())
             }

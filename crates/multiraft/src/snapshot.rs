@@ -1,6 +1,6 @@
-//! Snapshots: created here (`create`), fetched from a peer and installed (`fetch`, `install`), loaded from
-//! disk (`load`), repaired (`repair`) and kept for others to read (`export`, `backup`). This module holds
-//! their state and schedules their creation.
+//! Snapshots. They are created in `create`, fetched from a peer and installed in `fetch` and `install`,
+//! loaded from disk in `load`, repaired in `repair`, and kept for readers in `export` and `backup`. This
+//! module holds their state and schedules their creation.
 
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
@@ -26,9 +26,9 @@ mod repair;
 pub(crate) struct Snapshots {
     /// The snapshot being created.
     writer: Option<SnapshotWriter>,
-    /// Its chunks that aren't written yet, or those of a snapshot in memory.
+    /// The unwritten chunks of the snapshot being created, or the chunks of a snapshot in memory.
     queue: chunks::ChunkQueue,
-    /// The request that opens the newest snapshot for its values, and that file's number.
+    /// The disk request that opens the newest snapshot for reading cold values, and that file's number.
     adoption: Option<(storage::Token, keyspace::cold::FileId)>,
     /// The snapshot being installed.
     install: Option<SnapshotInstall>,
@@ -36,19 +36,19 @@ pub(crate) struct Snapshots {
     partial: Option<PartialSnapshot>,
     /// The newest durable snapshot. It has no chunks if there is none yet.
     newest: SnapshotRecord,
-    /// Its size in bytes.
+    /// The size of the newest snapshot in bytes.
     bytes: u64,
-    /// The state's memory use when that snapshot was recorded.
+    /// The state's memory use when the newest snapshot was recorded.
     memory_bytes: u64,
-    /// The most that it has used since the last snapshot began.
+    /// The state's peak size since the last snapshot began.
     peak_bytes: u64,
-    /// Fetches replacements for corrupt chunks of that snapshot.
+    /// Fetches replacements for corrupt chunks of the newest snapshot.
     repair: Option<ChunkFetcher>,
-    /// Whether that snapshot has corrupt chunks that no peer can supply.
+    /// Whether the newest snapshot has corrupt chunks that no peer can supply.
     is_corrupt: bool,
     /// Whether a newer snapshot has been requested.
     is_requested: bool,
-    /// Whether that snapshot is free of uncommitted changes of prepared transactions.
+    /// Whether the newest snapshot is free of uncommitted changes of prepared transactions.
     is_clean: bool,
     /// The index of an installation that must wait, for disk space or for a split. Raft hasn't been told yet.
     postponed_install: Option<Index>,
@@ -56,25 +56,25 @@ pub(crate) struct Snapshots {
     chunk_served_at: Time,
     /// The snapshot last taken for another node's export.
     lease: Option<SnapshotLease>,
-    /// Until when a full backup needs the newest snapshot, or the one being created.
+    /// Until when a full backup needs the newest snapshot, or the snapshot being created.
     pinned_until: Time,
 }
 
 impl MultiRaft {
-    /// Whether snapshots are on hold, because the last one ran out of disk space.
+    /// Whether snapshots are on hold, because the last snapshot ran out of disk space.
     pub fn are_snapshots_on_hold(&self, now: Time) -> bool {
         now < self.shared.snapshot_retry_at
     }
 
-    /// Advances the snapshot in progress, or starts the next one that is due. Only one runs at a time: all
-    /// groups' logs reach the threshold at about the same time, and their chunks together would block the
-    /// engine for as long as it takes to serialize all data.
+    /// Advances the snapshot in progress, or starts the next snapshot that is due. Only one snapshot runs at
+    /// a time. All groups' logs reach the threshold at about the same time, and their chunks together would
+    /// block the engine for as long as it takes to serialize all data.
     pub(crate) fn tick_snapshots(&mut self, io: &mut Io) {
         let log_bytes_max = io.env.config().log_bytes_max;
         let mut in_progress = false;
         for group in self.due_groups() {
             let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
-            // An export may have started several.
+            // An export may have started several snapshots.
             if !in_progress {
                 replica.advance_snapshot(&mut self.shared.context(io));
             }
@@ -101,8 +101,9 @@ impl MultiRaft {
         }
     }
 
-    /// Whether the WAL, which has just reached this many segments, is worth a round of snapshots. One
-    /// rewrites all data, so the WAL may first grow to half of that, unless it would take the room for them.
+    /// Whether the WAL, which has just reached this many segments, is worth a snapshot of every group. These
+    /// snapshots rewrite all data. So the WAL may first grow to half the data's size, unless the disk would
+    /// then lack room for the snapshots.
     pub(crate) fn is_wal_long(&self, env: &Env, segments: u32) -> bool {
         if segments <= env.config().log_segments_max {
             return false;
@@ -113,8 +114,9 @@ impl MultiRaft {
         !env.config().log_grows_with_data || lacks_room || full_bytes >= data_bytes / 2
     }
 
-    /// Whether snapshots may grow. The log is freed only when all groups have new ones; on a full disk, a
-    /// round that can't be completed would take the space that the smaller snapshots after a deletion need.
+    /// Whether a new snapshot may be larger than its predecessor. The log is freed only when all groups have
+    /// new snapshots. On a full disk, a round that can't be completed would take the space that the smaller
+    /// snapshots after a deletion need.
     fn snapshots_may_grow(&self, env: &Env) -> bool {
         let replicas = || self.replicas();
         let growth = || replicas().map(Replica::snapshot_growth).sum::<u64>();
@@ -166,7 +168,8 @@ impl Replica {
         self.snapshots.repair = None;
     }
 
-    /// Whether its next snapshot fits, and frees space without waiting for the other groups'.
+    /// Whether this replica's next snapshot fits on the disk, and frees spill files. That space returns
+    /// without waiting for the other groups' snapshots.
     fn frees_spill_files(&self, env: &Env) -> bool {
         self.spilled_bytes() > 0
             && self.machine.memory_bytes() <= env.system_stats().disk_free_bytes.unwrap_or(0)
@@ -176,7 +179,7 @@ impl Replica {
         self.machine.keyspace().map_or(0, keyspace::Keyspace::spilled_bytes)
     }
 
-    /// Asks for a new snapshot, even of the same state. Returns false if that was done before.
+    /// Asks for a new snapshot, even of the same state. Returns false if a snapshot was already requested.
     pub(crate) fn replace_snapshot(&mut self) -> bool {
         self.snapshots.is_corrupt |=
             self.machine.applied() == self.snapshots.newest.index && !self.is_inherited();
@@ -193,7 +196,7 @@ impl Replica {
         self.snapshots.peak_bytes = self.snapshots.peak_bytes.max(self.machine.data_bytes());
     }
 
-    /// How much more than this replica a new one would hold for a while, as it replays the log.
+    /// How many more bytes than this replica a new replica would hold for a while, as it replays the log.
     pub(crate) fn replay_excess_bytes(&self) -> u64 {
         self.snapshots.peak_bytes.saturating_sub(self.machine.data_bytes())
     }

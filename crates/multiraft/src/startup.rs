@@ -31,14 +31,14 @@ pub struct LoadingReplica {
 /// Where a replica gets its state at startup.
 #[derive(Debug)]
 pub(crate) enum Source {
-    /// From its snapshot.
+    /// From the replica's own snapshot.
     Snapshot(Box<SnapshotLoader>),
-    /// From its parent, when that replays the split.
+    /// From the parent shard, when the parent replays the split.
     Parent(SnapshotRecord),
 }
 
 impl ReplicaState {
-    /// Whether a start has yet to load its snapshot, or to replay its log.
+    /// Whether a starting node has yet to load this replica's snapshot, or to replay its log.
     pub fn is_starting(&self) -> bool {
         matches!(self, Self::Loading(_)) || self.active().is_some_and(|replica| replica.raft.is_replaying())
     }
@@ -165,7 +165,8 @@ impl MultiRaft {
         self.activate_replica(env, replica);
     }
 
-    /// Handles a failed read of a group's log. Returns whether its replay needed that.
+    /// Handles a failed read of a group's log. Returns whether the read was part of the group's replay at
+    /// startup.
     pub(crate) fn fail_replay(&mut self, io: &mut Io, group: GroupId, error: &ReadError) -> bool {
         let Some(id) = self.replica(group).filter(|it| it.raft.is_replaying()).map(Replica::id) else {
             return false;
@@ -178,8 +179,8 @@ impl MultiRaft {
         true
     }
 
-    /// Logs the seeds that have no effect; once per process, when its first engine has caught up with the
-    /// catalog.
+    /// Logs the configured seeds that have no effect. This happens once per process, when the first engine
+    /// has caught up with the catalog.
     pub fn warn_of_ignored_seeds(&mut self, env: &mut Env) {
         let config = env.config();
         let Some(catalog) = self.catalog().filter(|_| config.host.is_none()) else { return };

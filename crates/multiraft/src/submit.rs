@@ -2,8 +2,9 @@
 //! the group's forwarding session. `begin_local_read` is the fast path for reads, `one_phase` writes to
 //! several groups at once, and `upload` splits large writes.
 //!
-//! Invariant: requests to one group stay in the order of their submission, except that later ones overtake a
-//! large write. Its client is suspended meanwhile; any other waiter must itself hold back what has to follow.
+//! Invariant: requests to one group stay in the order of their submission, except that later requests
+//! overtake a large write. The client of a large write is suspended meanwhile. Any other waiter must itself
+//! hold back the requests that have to follow its large write.
 
 use crate::forward::Forwarder;
 use crate::groups::{MultiRaft, ReplicaState};
@@ -31,7 +32,8 @@ pub struct LocalRead {
 }
 
 impl LocalRead {
-    /// Whether its reply may be sent at once. Otherwise it must pass [`MultiRaft::hold_replies`].
+    /// Whether the read's reply may be sent at once. Otherwise the reply must pass
+    /// [`MultiRaft::hold_replies`].
     #[inline]
     pub fn is_confirmed(&self) -> bool {
         self.round.is_none()
@@ -80,8 +82,8 @@ impl MultiRaft {
         self.forward(io.env, group, waiter, Request::Write(bytes.into()));
     }
 
-    /// Whether `group` is the only shard of a single node, and takes requests straight into its log. One that
-    /// is being split may reject a request when those behind it are executed already.
+    /// Whether `group` is the only shard of a single node, and takes requests straight into its log. False
+    /// during a split, because the shard may then reject a request after later requests were executed.
     #[inline]
     pub fn is_sole_shard(&self, env: &Env, group: GroupId) -> bool {
         env.peers().is_empty()
@@ -132,16 +134,16 @@ impl MultiRaft {
         }
     }
 
-    /// Submits a read to the local replica only, which fails it unless it leads.
+    /// Submits a read to the local replica only. The read fails unless that replica leads.
     pub fn read_local(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, query: Bytes) {
         if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut) {
             replica.read(&mut self.shared.context(io), waiter, query, false, Confirmation::ByLeader);
         }
     }
 
-    /// The fast path for reads. Succeeds if the local replica leads, and nothing blocks the
-    /// read. Sets `yields` if the read must let a woken client go first, or is long: its client's next
-    /// commands should then wait for it.
+    /// The fast path for reads. Succeeds if the local replica leads, and nothing blocks the read. Sets
+    /// `yields` if the read must let a woken client go first, or is long. The client's next commands should
+    /// then wait for the read.
     #[inline]
     pub fn begin_local_read(
         &mut self,

@@ -20,7 +20,8 @@ const LINK_UPTIME_MIN: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(crate) struct Ticks {
     last_at: Option<Time>,
-    /// Outlasts the large write that set it: new segments and snapshots follow one.
+    /// Until when the disk counts as busy. This outlasts the large write that set it, because new segments
+    /// and snapshots follow such a write.
     disk_busy_until: Time,
     agenda: agenda::Agenda,
     idle_logs: reclaim::IdleLogs,
@@ -63,7 +64,7 @@ impl MultiRaft {
         io.env.retry_disk();
     }
 
-    /// Finds the shards whose time is far ahead, and steps it back.
+    /// Finds the shards whose time is far ahead of the clocks, and steps their time back.
     pub(crate) fn tick_shard_times(&mut self, io: &mut Io) {
         let mut is_ahead = false;
         for group in self.due_groups() {
@@ -76,7 +77,8 @@ impl MultiRaft {
         self.shared.has_time_ahead = is_ahead;
     }
 
-    /// Whether some shard has no leader among the members. A removed node may then have its only replica.
+    /// Whether some shard has no leader among the members. A removed node may then have that shard's only
+    /// replica.
     fn may_need_removed_node(&self, env: &Env) -> bool {
         let Some(catalog) = self.catalog().filter(|_| self.view.any_removed) else { return false };
         let mut leaders = self.view.shards.iter().map(|shard| self.leader_of(env, *shard));
@@ -86,7 +88,7 @@ impl MultiRaft {
     fn tick_replicas(&mut self, io: &mut Io) {
         let placements = Arc::clone(&self.view.placement);
         let stopping = self.is_stopping() || io.env.clock_skewed();
-        // While the primary stops, this is its successor already.
+        // While the primary is stopping, `primary` already returns its successor.
         let primary = self.view.leaders.together_on.and_then(|_| self.primary(io.env));
         for group in self.due_groups() {
             let (index, wanted) = (group.0 as usize, placements.get(&group));

@@ -1,9 +1,10 @@
 //! The value cache of a node (`docs/decisions/0059-cold-values.md`). This file starts the tasks that read and
-//! write cold values, and hands their results to what waits for them.
+//! write cold values, and hands each task's result to its waiter.
 //!
-//! `cache` keeps the replicas within the cache's size. `entries` loads values before they are applied, and
-//! `reads` and `read_queue` serve queries. `repair` replaces unreadable values, and `limits` and `fixing` say
-//! how much fits into memory and the disk. `catching_up` tells which replicas the disk holds back.
+//! `cache` keeps the replicas within the cache's size. `entries` loads values before their entries are
+//! applied, and `reads` and `read_queue` serve queries. `repair` replaces unreadable values, and `limits` and
+//! `fixing` say how much fits into memory and the disk. `catching_up` tells which replicas the disk holds
+//! back.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Context;
@@ -30,7 +31,7 @@ mod repair;
 /// The disk is suspected of a stall once a task has taken this long.
 const STALL_AFTER: Duration = Duration::from_secs(1);
 
-/// The state that a node's replicas share.
+/// The value cache's state that a node's replicas share.
 #[derive(Debug, Default)]
 pub(crate) struct Values {
     /// The tasks in flight or under repair, oldest first.
@@ -38,9 +39,9 @@ pub(crate) struct Values {
     last_id: u64,
     /// When a task has last returned.
     answered_at: Time,
-    /// The disk's free bytes, the bytes that had been spilled by then, and when that was.
+    /// The disk's free bytes at the last measurement, the bytes that had been spilled by then, and the time.
     last_measurement: (u64, u64, Time),
-    /// The disk counts as full until then.
+    /// The disk counts as full until this time.
     lacks_room_until: Time,
     cache: cache::Cache,
     reads: reads::Reads,
@@ -58,13 +59,14 @@ struct Task {
     purpose: Purpose,
 }
 
-/// What waits for a task.
+/// The waiter for a task's result.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Purpose {
     Spill,
     /// A query.
     Read(reads::Reader, read_queue::Size),
-    /// The replica itself: an entry, an index, or the check of a value that was unreadable. With its bytes.
+    /// The replica itself, for an entry, an index, or the check of a value that was unreadable. Holds the
+    /// load's size in bytes.
     Replica(u64),
     Chunk,
     /// A node's request for digests.
@@ -87,7 +89,8 @@ impl Values {
         self.last_id
     }
 
-    /// Whether the disk seems not to answer. Reads may queue for long while it does, but the others don't.
+    /// Whether the disk seems not to answer. Queries may queue for long while the disk does answer, but other
+    /// tasks don't.
     pub(crate) fn is_stalled(&self, now: Time) -> bool {
         let old = self.tasks.iter().take_while(|(_, task)| now.since(task.since) >= STALL_AFTER);
         old.filter(|(id, _)| !self.repairs.contains_key(id)).any(|(_, task)| {
@@ -97,7 +100,7 @@ impl Values {
     }
 }
 
-/// Opens a snapshot for its values, or without one a new spill file.
+/// Opens a snapshot for reading its values. Without a `snapshot`, opens a new spill file.
 pub(crate) fn open_file(env: &mut Env, purpose: DiskRead, snapshot: Option<(GroupId, SnapshotId)>) -> Token {
     let token = env.disk_token();
     env.disk_reads_mut().insert(token, purpose);
@@ -106,7 +109,7 @@ pub(crate) fn open_file(env: &mut Env, purpose: DiskRead, snapshot: Option<(Grou
 }
 
 impl ReplicaState {
-    /// Its keyspace, or the one that it is loading.
+    /// The replica's keyspace, or the keyspace that it is loading.
     fn keyspace_mut(&mut self) -> Option<&mut Keyspace> {
         match self.loader_mut().is_some() {
             true => self.loader_mut()?.machine_mut()?.keyspace_mut(),

@@ -157,7 +157,8 @@ impl MultiRaft {
         Some(ViewChange { new_shards, databases_changed: swapped })
     }
 
-    /// Lets the replicas of the shards and of the local group campaign, now that the cluster version allows it.
+    /// Lets the replicas of the shards and of the local group campaign, now that the cluster version allows
+    /// them to serve data.
     pub fn end_abstention(&mut self) {
         for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
             replica.raft.set_abstaining(false);

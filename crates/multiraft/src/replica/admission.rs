@@ -18,7 +18,7 @@ use shard::op::upload::{Piece, UploadOp};
 use shard::op::{Invocation, Op, Transaction};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The growth that one baseline of a flushed counter counts as, with its place in the delta.
+/// The growth that each counter's baseline counts as in a flush, including the baseline's place in the delta.
 const BASELINE_GROWTH_BYTES: usize = 200;
 
 const NO_ROOM_FOR_FLUSH: &[u8] = b"-OOM nothing was flushed: the nodes must remember each flushed counter that \
@@ -29,7 +29,7 @@ const NO_ROOM_FOR_FLUSH: &[u8] = b"-OOM nothing was flushed: the nodes must reme
 pub(crate) struct Admission {
     /// The memory effects of the open batch.
     pub(super) batch: PendingMemory,
-    /// Keys whose removal is pending, so that none is chosen twice.
+    /// Keys whose removal is pending, so that no key is chosen twice.
     removing: BTreeMap<DatabaseId, BTreeSet<Bytes>>,
     /// The number of keys evicted while this replica led.
     evicted: u64,
@@ -38,13 +38,13 @@ pub(crate) struct Admission {
 /// The memory effects of operations that are batched or in flight.
 #[derive(Debug, Default)]
 pub(crate) struct PendingMemory {
-    /// The estimated bytes that they add.
+    /// The estimated bytes that the operations add.
     pub(crate) growth: u64,
-    /// The bytes of the keys that they evict or expire.
+    /// The bytes of the keys that the operations evict or expire.
     pub(crate) freed: u64,
-    /// Those keys.
+    /// The keys that the operations evict or expire.
     keys: Vec<DatabaseKey>,
-    /// The bytes of stored values that their write sets send to the peers again.
+    /// The bytes of stored values that the operations' write sets send to the peers again.
     resent: u64,
     /// The parts of `growth` and `freed` in each database that has a limit.
     pub(crate) of_databases: BTreeMap<DatabaseId, (u64, u64)>,
@@ -108,7 +108,7 @@ impl Replica {
             self.reserve(cx, bytes, resent);
             return Ok(());
         };
-        // Like any other write, a large one is checked against `maxmemory` once, and may then exceed it.
+        // Like any other write, an upload is checked against `maxmemory` only once, at its first piece.
         let is_reserved = matches!(op, Op::Upload(UploadOp::Piece(Piece { offset: 1.., .. })));
         let group = self.group;
         let is_on_all_nodes = self.id().is_local() && growing_databases(op).into_iter().any(is_available);
@@ -139,8 +139,9 @@ impl Replica {
         cx.shared.memory.pending_growth += growth;
     }
 
-    /// Checks that the baselines fit which a flush of an available database leaves for the counters of other
-    /// nodes. They take more memory than those counters, on every node.
+    /// Checks that a flush of an available database fits into memory. A flush leaves a baseline for each
+    /// counter that another node has incremented, and a baseline takes more memory than its counter, on every
+    /// node.
     pub(super) fn check_flushes(&self, cx: &Context, op: &Op<'_>) -> Result<(), RequestError> {
         let Some((store, keyspace)) = self.machine.crdt_parts() else { return Ok(()) };
         let mut flushes = op.commands().iter().filter(|command| command.is_flush()).peekable();
@@ -157,9 +158,9 @@ impl Replica {
         }
     }
 
-    /// Checks the deltas of a script's writes to an available database, and returns the bytes that they send
-    /// again. A write set has no meter, so the leader holds those in flight to the growth that the commands
-    /// of one entry would be granted.
+    /// Checks the deltas of a script's writes to an available database, and returns the bytes that the deltas
+    /// send again. A write set has no meter. So the leader limits all write sets in flight to the growth that
+    /// it would grant to the commands of one entry.
     pub(super) fn check_deltas(&self, cx: &Context, op: &Op<'_>) -> Result<u64, RequestError> {
         let Op::Transaction(Transaction { write_set: Some(writes), .. }) = op else { return Ok(0) };
         let Some(least) = self.id().is_local().then(|| self.least_allowance(cx)).flatten() else {
@@ -176,8 +177,8 @@ impl Replica {
     }
 
     /// Checks an operation that a full node doesn't refuse, and returns the bytes that it adds under a memory
-    /// cap. As in Redis, a script that begins with a deletion is exempt, whatever it writes afterwards. Its
-    /// write set has no meter, so the leader holds it to the allowance that a metered command would have.
+    /// cap. As in Redis, a script that begins with a deletion is exempt, whatever it writes afterwards. A
+    /// write set has no meter, so the leader limits it to the allowance that a metered command would have.
     pub(super) fn check_exempt(&self, cx: &Context, op: &Op<'_>) -> Result<u64, RequestError> {
         self.check_fixed_values(cx, op)?;
         let Op::Transaction(Transaction { write_set: Some(writes), .. }) = op else { return Ok(0) };
@@ -190,7 +191,7 @@ impl Replica {
 
     /// The bytes of padding that SETBIT or SETRANGE adds when it writes past the end of a string.
     pub(crate) fn gap_bytes(&mut self, op: &Op<'_>) -> u64 {
-        // The largest, not the sum: a pipeline usually extends one string many times.
+        // Take the largest gap, not the sum: a pipeline usually extends one string many times.
         op.commands().iter().map(|it| self.gap_bytes_of(it.spec, it.database, &it.args)).max().unwrap_or(0)
     }
 
@@ -243,7 +244,7 @@ impl Replica {
         }
     }
 
-    /// Records that the next operation removes those of `keys` that have expired entirely.
+    /// Records that the next operation removes each of `keys` that has expired entirely.
     pub(super) fn mark_expired(
         &mut self,
         cx: &mut Context,
@@ -280,7 +281,7 @@ fn check_growth(bytes: u64, allowed_bytes: usize) -> Result<(), RequestError> {
 }
 
 /// The estimated bytes that an operation adds; `None` if it adds no data. An element that is handed to a
-/// blocked command only moves. The first piece of an upload reserves the memory for all.
+/// blocked command only moves. The first piece of an upload reserves the memory for all pieces.
 pub(crate) fn growth_of(op: &Op<'_>) -> Option<u64> {
     if let Op::Upload(UploadOp::Piece(piece)) = op {
         return piece.grows.then_some(if piece.offset == 0 { piece.total_bytes as u64 } else { 0 });

@@ -22,7 +22,7 @@ impl Replica {
         !self.unapplied.is_empty()
     }
 
-    /// Continues applying them.
+    /// Continues to apply the committed entries that had to wait.
     pub(crate) fn resume_apply(&mut self, cx: &mut Context) {
         let entries = std::mem::take(&mut self.unapplied);
         self.apply(cx, entries);
@@ -35,7 +35,8 @@ impl Replica {
         let mut has_events = leader_term.is_some();
         let is_serving = self.is_serving();
         if let Some((indexes, keyspace)) = self.machine.indexes_mut() {
-            // A former leader may be the only one to apply its last proposals with their pins.
+            // Keep pins while proposals are in flight: a former leader may be the only replica that applies
+            // its last proposals with their pins.
             indexes.ignore_pins(leader_term.is_none() && self.inflight.is_empty());
             keyspace.set_encodings(cx.shared.encodings);
             keyspace.watch_changes(cx.shared.is_tracking);
@@ -99,10 +100,10 @@ impl Replica {
                 self.backlog.push(entry);
             }
         }
-        // Until then, new values would count as fixed in memory.
+        // Track new values now. Until they are tracked, they would count as fixed in memory.
         self.machine.keyspace_mut().into_iter().for_each(Keyspace::track_changed_values);
-        // For the meta group too, so that a node that restarts alone still knows its databases and their
-        // modes.
+        // The meta group always persists its commit index, so that a node that restarts alone still knows its
+        // databases and their modes.
         if self.group.is_meta() || has_config_change {
             self.raft.persist_commit_index();
         }
@@ -117,8 +118,9 @@ impl Replica {
         }
     }
 
-    /// Keyspace events go to all nodes, so one replica emits them: the one that has proposed the entry, also
-    /// if it no longer leads. Returns whether that is this one.
+    /// Decides whether this replica emits an entry's keyspace events, and returns the decision. Events go to
+    /// all nodes, so only one replica emits them: the replica that has proposed the entry, even if it no
+    /// longer leads.
     fn listen_for_events(&mut self, cx: &mut Context, has_waiters: bool, leads_its_term: bool) -> bool {
         let Some(keyspace) = self.machine.keyspace_mut() else { return false };
         let is_own = has_waiters && !base::bug!(cx.env.config().bugs.former_leader_drops_events);

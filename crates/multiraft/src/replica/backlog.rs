@@ -1,7 +1,8 @@
 //! The backlog: applied entries that a replica keeps in memory until a continuous backup has stored them.
 //!
-//! Every replica keeps one, so the backup outlives any single node. It is bounded and independent of the WAL:
-//! a backup that falls behind loses entries, and never delays a write or a compaction.
+//! Every replica keeps a backlog, so the backup outlives any single node. The backlog is bounded and
+//! independent of the WAL: a backup that falls behind loses entries, and never delays a write or a
+//! compaction.
 
 use super::Replica;
 use crate::groups::MultiRaft;
@@ -25,7 +26,8 @@ impl Backlog {
         self.entries.push_back(entry);
     }
 
-    /// Drops the oldest entries for as long as `is_excess` holds for the first one and the total size.
+    /// Drops the oldest entries for as long as `is_excess` holds for the first entry's index and the total
+    /// size.
     fn trim(&mut self, is_excess: impl Fn(Index, u64) -> bool) {
         while let Some(first) = self.entries.pop_front_if(|first| is_excess(first.index, self.bytes)) {
             self.bytes -= cost(&first);
@@ -38,7 +40,7 @@ fn cost(entry: &Entry) -> u64 {
 }
 
 impl Replica {
-    /// The applied entries from `first` on, or `None` if that one has been dropped.
+    /// The applied entries from `first` on, or `None` if entry `first` has been dropped.
     pub fn backlog_from(&self, first: Index) -> Option<impl Iterator<Item = &Entry>> {
         let entries = &self.backlog.entries;
         let position = match entries.front() {
@@ -53,7 +55,8 @@ impl Replica {
 }
 
 impl MultiRaft {
-    /// Drops the entries that a backup has `shipped`, by group, and then the oldest beyond `bytes_max`.
+    /// Drops the entries that a backup has `shipped`, by group. Then drops the oldest entries until all
+    /// backlogs together fit into `bytes_max`.
     pub fn trim_backlogs(&mut self, shipped: &[Index], bytes_max: u64) {
         self.shared.skips_backlog = bytes_max == 0;
         for group in self.due_groups() {

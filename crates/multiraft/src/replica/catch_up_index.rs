@@ -1,18 +1,20 @@
-//! The catch-up index: what a follower must apply to have the writes that it missed before its start.
+//! The catch-up index: the index that a follower must apply to have the writes that it missed before its
+//! start.
 //!
-//! No commit index tells that. A heartbeat's is capped at what the follower has, and a new leader's may be
-//! old. So the follower asks for the leader's last index, with a `TailQuery`, which every release answers.
+//! No commit index can serve for that. A heartbeat's commit index is capped at what the follower has, and a
+//! new leader's commit index may be old. So the follower asks for the leader's last index, with a
+//! `TailQuery`.
 
 use super::Replica;
 use env::Env;
 use raft::{Body, Message};
 
 impl Replica {
-    /// Takes the catch-up index from a message, or asks its sender for it.
+    /// Takes the catch-up index from a message, or asks the message's sender for the index.
     #[inline]
     pub(super) fn learn_catch_up_index(&mut self, env: &mut Env, message: &Message) {
         let Message { from, to, term, ref body } = *message;
-        // A later leader's log may be shorter.
+        // Ask a later leader again, because its log may be shorter.
         let is_known = self.catch_up_index.is_some_and(|(of, index)| of >= term || self.applied() >= index);
         if is_known || term < self.raft.term() || to != self.id() || !self.is_shard() {
             return;
@@ -33,7 +35,7 @@ impl Replica {
         }
     }
 
-    /// Whether a shard's replica may have yet to apply those writes.
+    /// Whether a shard's replica may not yet have applied the writes that it missed before its start.
     pub fn may_lack_missed_writes(&self) -> bool {
         !self.is_serving() && self.catch_up_index.is_none_or(|(_, index)| self.applied() < index)
     }

@@ -1,7 +1,8 @@
 //! Ends the open batch early, where two operations must not share a log entry.
 //!
-//! Only an entry's first operation can be forked, so a long write begins one. All changes of an entry have
-//! one revision, so a read of a revision ends one: two holders of a lock must not get the same fencing token.
+//! Only an entry's first operation can be forked, so a long write begins a new entry. All changes of an entry
+//! have the same revision, so a read of a revision ends its entry: two holders of a lock must not get the
+//! same fencing token.
 
 use super::{BATCH_BYTES, Replica};
 use crate::shared::Context;
@@ -10,31 +11,32 @@ use shard::limits::WRITE_BYTES_MAX;
 use shard::op::upload::UploadOp;
 use shard::op::{Op, decode_op};
 
-/// Raft certainly accepts the open batch if it has room for a full one, and for the largest operation that
-/// could still join it.
+/// If Raft has this much room, it certainly accepts the open batch: a full batch, plus the largest operation
+/// that could still join it.
 pub(super) const HEADROOM_BYTES: usize = WRITE_BYTES_MAX + 2 * BATCH_BYTES;
 
 /// Whether the open batch takes more operations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum BatchEnd {
-    /// It does.
+    /// More operations may join the batch.
     #[default]
     Open,
-    /// It ends with the read of a revision, or needs many values that may be cold.
+    /// The batch must end: it ends with the read of a revision, or needs many values that may be cold.
     Due,
-    /// Raft had no room when it should have ended, so it is returned to its waiters.
+    /// Raft had no room when the batch should have ended, so the batch is returned to its waiters.
     Missed,
 }
 
 impl Replica {
-    /// Whether any operation that joins the open batch commits once the local disk has it.
+    /// Whether every operation that joins the open batch commits as soon as the local disk has it.
     #[inline]
     pub(crate) fn commits_alone(&self) -> bool {
         self.raft.commits_alone(HEADROOM_BYTES) && self.is_serving() && !self.misses_batch_end()
     }
 
-    /// Whether the next operation would be returned with the open batch. Ending a batch takes room in Raft:
-    /// a rejected one is forwarded, and that operation would overtake it.
+    /// Whether the open batch must end but can't, so that the next operation would be returned to its waiter
+    /// with the batch. Ending a batch takes room in Raft. If Raft rejected the batch, the batch would be
+    /// forwarded, and the next operation would overtake it.
     #[inline]
     pub(super) fn misses_batch_end(&self) -> bool {
         self.batch_end == BatchEnd::Missed
@@ -61,7 +63,7 @@ impl Replica {
             let is_local = self.id().is_local();
             let metering = self.batch_metering.get_or_insert_default();
             metering.has_prepare |= matches!(op, Op::Txn(_));
-            // An operation without commands, such as the end of an upload, may stand for any.
+            // An operation without commands, such as the end of an upload, may stand for any command.
             let commands = op.commands();
             metering.has_deltas |=
                 is_local && (commands.is_empty() || commands.iter().any(|it| is_available(it.database)));
@@ -93,7 +95,8 @@ pub(super) fn queries_revision(mut query: &[u8]) -> bool {
     decode_op(&mut query).is_ok_and(|op| may_read_revision(&op))
 }
 
-/// A Prepare needn't count: its locks keep other changes out of its entry.
+/// Whether an operation may read a revision. A Prepare needn't count, because its locks keep other changes
+/// out of its entry.
 #[inline]
 fn may_read_revision(op: &Op<'_>) -> bool {
     matches!(op, Op::Upload(UploadOp::Execute(_)))

@@ -1,7 +1,7 @@
 //! Orders a key's expiry after the cross-shard transactions that have read the key.
 //!
 //! A shared lock keeps a key from being deleted, but not from being hidden at its deadline. Another client
-//! could see it gone, and then reach the transaction's other shard before the transaction does.
+//! could see that the key is gone, and then reach the transaction's other shard before the transaction does.
 
 use super::Replica;
 use base::{DatabaseId, Duration, UnixMillis};
@@ -12,7 +12,7 @@ use shard::op::upload::UploadId;
 use twophase::{Lock, Locks, Mode, Prepare};
 
 impl Replica {
-    /// Makes a Prepare's locks exclusive on the keys that may expire before it is decided.
+    /// Makes a Prepare's locks exclusive on the keys that may expire before the transaction is decided.
     pub(super) fn lock_expiring_keys(&self, env: &Env, prepare: &mut Prepare) {
         let timeout = env.config().request_timeout;
         let is_expiring = |lock: &Lock| {
@@ -34,8 +34,9 @@ impl Replica {
         }
     }
 
-    /// A time no later than the first at which a key of a read expires. The read is at shard time `read_at`.
-    /// Its keys are looked up only if any key of the shard expires within its `window`.
+    /// A lower bound on the time at which the first key of a read expires. The read is at shard time
+    /// `read_at`. The read's keys are looked up only if any key of the shard expires within the read's
+    /// `window`.
     pub(super) fn first_expiry_of_part(
         &self,
         env: &Env,
@@ -71,7 +72,7 @@ impl Replica {
             && !base::bug!(self.machine.bugs().expiry_ignores_readers)
     }
 
-    /// The least time for which a key stays as it was at `read_at`, if it has a deadline.
+    /// The least time for which a key stays as it was at `read_at`, or `None` if the key has no deadline.
     fn time_left(
         &self,
         env: &Env,

@@ -11,8 +11,8 @@ use shard::op::{Op, encode_op};
 /// The maximum number of keys removed by one operation.
 const EXPIRE_KEYS_MAX: usize = 1000;
 
-/// Whether this node counts and publishes the expiry or eviction of a key. In an available database, every
-/// node sees it happen.
+/// Whether this node counts and publishes the expiry or eviction of a key. In an available database every
+/// node sees the removal, so only one node reports it.
 pub fn reports_removal(env: &Env, database: DatabaseId, key: &[u8]) -> bool {
     !is_available(database) || env.owns_key(key)
 }
@@ -30,7 +30,7 @@ impl Replica {
         let mut keys = self.machine.expired(wall, EXPIRE_KEYS_MAX);
         keys.retain(|(database, key)| self.may_remove_key(*database, key));
         if keys.is_empty() {
-            // All are locked by unresolved transactions.
+            // All expired keys are locked by unresolved transactions.
             self.backoff_until = cx.env.now() + PROPOSAL_BACKOFF;
             return;
         }
@@ -47,8 +47,8 @@ impl Replica {
         self.write_encoded(cx, Waiter::None, None, &bytes);
     }
 
-    /// Proposes the removal of all expired keys of local databases. They would reappear if the time went back
-    /// while they are only hidden.
+    /// Proposes the removal of all expired keys of local databases. Keys that are only hidden would reappear
+    /// if the time went back.
     pub(super) fn expire_all_local_keys(&mut self, cx: &mut Context) {
         let mut keys = self.machine.expired(self.last_time.max(self.machine.time()), usize::MAX);
         keys.retain(|(database, _)| !is_available(*database));
@@ -70,7 +70,7 @@ impl Replica {
         cx.shared.dirty.push(self.group);
     }
 
-    /// Whether this node's clock can be trusted to remove expired keys; until then they are only hidden. A
+    /// Whether this node's clock can be trusted to remove expired keys. Otherwise they are only hidden. A
     /// removal in an available database replicates everywhere, so the local group also needs most clocks to
     /// agree.
     fn may_expire(&self, env: &Env) -> bool {

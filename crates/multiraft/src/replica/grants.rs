@@ -1,5 +1,6 @@
-//! The leader's side of reads at followers. It treats a request for a point as a read. The follower's own
-//! acknowledgement or the lease confirms it at once, and otherwise a round does.
+//! The leader's side of follower reads. The leader treats a request for a point as a read, and so must
+//! confirm its leadership. The follower's own acknowledgement or the lease does that at once. Otherwise the
+//! grant waits for a round of heartbeats.
 
 use super::Replica;
 use crate::confirmations::HeldResult;
@@ -10,7 +11,8 @@ use env::wire::reads::{Grant, Point, ReadMessage, RequestId};
 use env::{Env, Io};
 
 impl MultiRaft {
-    /// Answers in one step, except for the shards that need a round.
+    /// Handles a follower's request for grants. All points are taken in one step and sent in one reply,
+    /// except for the shards that need a round of heartbeats.
     pub fn handle_grant_request(
         &mut self,
         io: &mut Io,
@@ -65,10 +67,11 @@ impl Replica {
         is_confirmed
     }
 
-    /// The point of a read whose leadership is confirmed, unless that would have to wait. The commit index
-    /// follows the grant, so that `follower` reaches the point and doesn't pass it first.
+    /// Takes the point for a read whose leadership is confirmed. Returns `None` if the read would have to
+    /// wait. The commit index is sent after the grant, so that `follower` reaches the point and doesn't pass
+    /// it first.
     pub(crate) fn take_point(&mut self, cx: &mut Context, follower: NodeId) -> Option<Point> {
-        // The locks that are being handed over are known only here.
+        // Only the leader knows the locks that are being handed over, so a follower couldn't respect them.
         if self.txns.participant.is_handing_over() {
             return None;
         }

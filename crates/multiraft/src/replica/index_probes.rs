@@ -1,5 +1,6 @@
 //! A leader that is about to hand over asks its followers for their search indexes, so that searches don't
-//! move to one that is still building them. This decides only who leads, never what a search returns.
+//! move to a follower that is still building them. The answers decide only who leads, never what a search
+//! returns.
 
 use super::Replica;
 use super::membership::CAUGHT_UP_ENTRIES;
@@ -11,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// An answer counts for this long. One that takes longer counts as no.
+/// An answer is valid for this long. A follower that takes longer to answer counts as lacking the indexes.
 const ANSWER_LIFETIME: Duration = Duration::from_secs(1);
 
 /// The recent probes of a leader.
@@ -21,7 +22,7 @@ pub(super) struct IndexProbes(BTreeMap<NodeId, Probe>);
 #[derive(Debug)]
 struct Probe {
     sent_at: Time,
-    /// When it was last answered, or else first sent.
+    /// When the probe was last answered, or else first sent.
     since: Time,
     built: Option<BTreeSet<u64>>,
 }
@@ -31,14 +32,16 @@ pub(super) fn probes_indexes(env: &Env) -> bool {
 }
 
 impl Replica {
-    /// Whether a follower can search all indexes that this replica can; `None` until it has answered.
+    /// Whether a follower has built all indexes that this replica has built; `None` until the follower has
+    /// answered.
     pub(super) fn has_own_indexes(&mut self, env: &mut Env, follower: ReplicaId) -> Option<bool> {
         let own = Vec::from_iter(self.machine.indexes().complete());
         let is_moot = own.is_empty() || follower == self.id() || !probes_indexes(env);
         if is_moot { Some(true) } else { self.has_indexes(env, follower, &own) }
     }
 
-    /// The same for the indexes with these ids. It asks the follower, and again if it is called again.
+    /// Whether a follower has built the indexes with these ids; `None` until the follower has answered. Sends
+    /// a probe, at most once in `PROBE_INTERVAL`.
     pub(super) fn has_indexes(&mut self, env: &mut Env, follower: ReplicaId, ids: &[u64]) -> Option<bool> {
         if !self.has_caught_up(env, follower) {
             self.index_probes.0.remove(&follower.node);

@@ -17,7 +17,8 @@ impl Replica {
         }
     }
 
-    /// Like `step`. An idle group's heartbeat needs no flush.
+    /// Steps Raft with a peer's message, unless this follower refuses the message's entries. An idle group
+    /// answers a heartbeat at once, without a flush.
     pub(crate) fn handle_message(&mut self, cx: &mut Context, message: raft::Message) {
         self.learn_catch_up_index(cx.env, &message);
         if self.refuses_message(cx.env, &message) || self.lacks_memory_for(&message) {

@@ -3,7 +3,7 @@
 use super::Replica;
 
 impl Replica {
-    /// Checks the invariants of the keyspace, which reads all of it.
+    /// Checks the invariants of the keyspace. This reads the whole keyspace.
     pub(crate) fn check_keys(&self) {
         if let Some(keyspace) = self.machine.keyspace() {
             keyspace.check();

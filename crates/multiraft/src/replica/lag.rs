@@ -1,5 +1,6 @@
-//! Tells which replicas are behind, by time: a count of entries says little, since rates differ. Only the
-//! leader knows of missing entries, because a follower hears of commits as late as of the entries.
+//! Tells which replicas are behind. Lag is measured in time, because rates differ and a count of entries says
+//! little. Only the leader knows that a follower lacks entries, because a follower hears of commits as late
+//! as it gets the entries.
 
 use super::Replica;
 use base::{Duration, Index, ReplicaId, Time};
@@ -12,7 +13,7 @@ const LAG_MAX: Duration = Duration::from_millis(950);
 /// The resolution of the history.
 const PERIOD: Duration = Duration::from_millis(50);
 
-/// A replica's recent commits: the start of each period that had any, and its last commit index.
+/// A replica's recent commits: the start of each period that had commits, and the period's last commit index.
 #[derive(Debug, Default)]
 pub(super) struct CommitHistory(VecDeque<(Time, Index)>);
 
@@ -48,7 +49,7 @@ impl Replica {
         }
     }
 
-    /// Whether it has known for a second that an entry is committed, and hasn't applied it.
+    /// Whether this replica has known for a second that an entry is committed, and hasn't applied the entry.
     pub(crate) fn applies_late(&self, now: Time) -> bool {
         self.applied() < self.unapplied_history.due(now)
     }

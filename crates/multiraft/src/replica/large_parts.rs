@@ -1,8 +1,9 @@
-//! Under a memory cap, a leader refuses the parts of cross-shard requests that their gateway has taken for
-//! small ones (`docs/decisions/0060-memory.md`). They can't wait, since their windows must overlap.
+//! Under a memory cap, a leader refuses a large part of a cross-shard request if the gateway has taken the
+//! part for a small one (`docs/decisions/0060-memory.md`). Such a part can't wait for memory, since the
+//! windows of all parts must overlap.
 //!
-//! The results of all parts of a read meet at one gateway, and share its allowance. The leading nodes divide
-//! that allowance evenly, and each node's parts use it up one after the other.
+//! The results of all parts of a read meet at one gateway, and share the gateway's allowance. The leading
+//! nodes divide that allowance evenly, and each node's parts use up the node's share one after the other.
 
 use super::large_reads::{ReadSize, whole_size};
 use crate::shared::Context;
@@ -18,7 +19,8 @@ use shard::state_machine::ReadInput;
 use std::collections::{BTreeMap, VecDeque};
 use twophase::{Progress, ReadId, Rejection, ReplyBody};
 
-/// A gateway that knows the sizes keeps about one window in flight, and shouldn't be refused.
+/// The reply windows that may wait for one link. A gateway that knows the sizes keeps about one window in
+/// flight, and shouldn't be refused.
 const WINDOWS_PER_LINK: u64 = 2;
 
 /// The number of large reads that a node remembers.
@@ -30,7 +32,7 @@ pub(crate) struct ServedReads {
     /// The last reads with large results, and the size of each shard's result. The other parts of these reads
     /// pass too, or a read that fills the link by itself would never succeed.
     recent: VecDeque<(ReadId, BTreeMap<GroupId, u64>)>,
-    /// The size of those that haven't reached a node's link yet.
+    /// For each gateway, the size of the large results that haven't reached its link yet.
     unsent_bytes: BTreeMap<NodeId, u64>,
 }
 
@@ -67,8 +69,8 @@ impl ServedReads {
     }
 }
 
-/// The inputs of a shard's part of a read. Its allowance is this node's share of what the read may use, less
-/// the results of the read's other parts on this node.
+/// The inputs of a shard's part of a read. The part's allowance is this node's share of what the read may
+/// use, less the results of the read's other parts on this node.
 pub(crate) fn input_of_part(
     cx: &mut Context,
     (group, part): (GroupId, ReadPart),
@@ -86,8 +88,8 @@ pub(crate) fn input_of_part(
     ReadInput { allowance: Some(Allowance { growth_bytes: 0, work_bytes }), shards: 1, ..input }
 }
 
-/// Whether the results for a read's node leave room for another. Those that wait for the disk count only
-/// against one that `is_cold` too.
+/// Whether the results that wait for a read's gateway leave room for another result. Parts that are waiting
+/// for the disk count only if the new part `is_cold`, and so needs the disk too.
 fn has_room(cx: &Context, read: ReadId, window: u64, is_cold: bool) -> bool {
     let (node, served) = (read.session.node, &cx.shared.served_reads);
     let queued = if is_cold { cx.shared.values.queued_part_bytes(node) } else { 0 };
@@ -95,7 +97,7 @@ fn has_room(cx: &Context, read: ReadId, window: u64, is_cold: bool) -> bool {
     cx.env.queued_reply_bytes(node) + unsent < WINDOWS_PER_LINK * window || served.results_of(read).is_some()
 }
 
-/// Whether a part belongs to a batch whose replies would be too large. That needs no execution.
+/// Whether a part belongs to a batch whose replies would be too large. The check needs no execution.
 pub(super) fn is_oversized_batch(
     machine: &mut StateMachine,
     env: &Env,
@@ -111,7 +113,7 @@ fn exceeds_batch(size: ReadSize) -> bool {
     size.bytes > BATCH_REPLIES_BYTES_MAX as u64
 }
 
-/// The reply that refuses a part of a read, if there is no room for its result.
+/// The reply that refuses a part of a read, if there is no room for the part's result.
 pub(super) fn refuse_read(
     machine: &mut StateMachine,
     cx: &Context,

@@ -1,4 +1,5 @@
-//! The sizes of reads, and which forwarded ones wait for memory (`docs/decisions/0060-memory.md`).
+//! Estimates the sizes of reads, and decides which forwarded reads must wait for memory
+//! (`docs/decisions/0060-memory.md`).
 
 use super::Replica;
 use crate::groups::MultiRaft;
@@ -11,19 +12,19 @@ use env::wire::{ForwardOp, ForwardRequest};
 use shard::StateMachine;
 use shard::op::{Invocation, Op, decode_op};
 
-/// The assumed size of a range of a large value, if only its command can tell how long it is.
+/// The assumed size of a range of a large value, if only executing the command can tell the real size.
 const RANGE_BYTES: u64 = 32 << 10;
 
-/// An estimate of a read's reply.
+/// An estimate of the size of a read's reply.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadSize {
-    /// About the bytes that it returns of the keys with a local replica.
+    /// The approximate bytes that the read returns for the keys that have a local replica.
     pub bytes: u64,
-    /// The number of those keys.
+    /// The number of the read's keys that have a local replica.
     pub known_keys: u64,
-    /// The number of the others.
+    /// The number of the read's keys that have no local replica.
     pub unknown_keys: u64,
-    /// The number of the known ones of which it returns a range, which may be far longer than assumed.
+    /// The number of known keys of which the read returns a range. A range may be far longer than assumed.
     pub range_keys: u64,
     /// Whether a value is cold at this node.
     pub is_cold: bool,
@@ -35,12 +36,12 @@ impl ReadSize {
         self.known_keys + self.unknown_keys
     }
 
-    /// Whether it takes turns with other reads.
+    /// Whether the read is large, and so takes turns with other large reads.
     pub(super) fn is_large(self, env: &Env) -> bool {
         self.range_keys > 0 || env.is_large_read(self.bytes)
     }
 
-    /// The excess of its ranges over what `bytes` assumes, if each has this size.
+    /// By how much the read's ranges exceed what `bytes` assumes, if each range has `each` bytes.
     pub fn range_bytes_beyond(self, each: u64) -> u64 {
         self.range_keys * each.saturating_sub(RANGE_BYTES)
     }
@@ -93,7 +94,7 @@ fn returned_keys<'a>(command: &Invocation<'a>) -> impl Iterator<Item = &'a [u8]>
     keys.into_iter().flatten().take(if returns_whole_values(spec) { usize::MAX } else { 1 })
 }
 
-/// The estimated size of a command's reply for one key, if that exists.
+/// The estimated size of a command's reply for one key, or `None` if the key doesn't exist.
 #[inline]
 fn size_at(machine: &mut StateMachine, command: &Invocation<'_>, key: &[u8]) -> Option<ReadSize> {
     let Invocation { spec, database, ref args, .. } = *command;
@@ -129,7 +130,7 @@ fn size_of_values(machine: &mut StateMachine, op: &Op<'_>, with_cold: bool) -> R
     size
 }
 
-/// Whether a query may return many bytes of resident values. That of a script is judged by the whole values.
+/// Whether a query may return many bytes of resident values. A script's query counts with the whole values.
 fn is_large(machine: &mut StateMachine, env: &Env, op: &Op<'_>) -> bool {
     // Cold values have their own queue.
     let mut size = size_of_values(machine, op, false);
@@ -142,7 +143,7 @@ fn is_large(machine: &mut StateMachine, env: &Env, op: &Op<'_>) -> bool {
     size.is_large(env)
 }
 
-/// Whether a request is a large read whose reply would join a full link. It then waits in its session.
+/// Whether a request is a large read whose reply would join a full link. Such a read waits in its session.
 #[inline]
 pub(crate) fn awaits_link(machine: &mut StateMachine, env: &Env, request: &ForwardRequest) -> bool {
     let ForwardOp::Read { query, .. } = &request.body else { return false };
@@ -150,8 +151,9 @@ pub(crate) fn awaits_link(machine: &mut StateMachine, env: &Env, request: &Forwa
         && decode_op(&mut &query[..]).is_ok_and(|op| is_large(machine, env, &op))
 }
 
-/// Whether a forwarded read that is due now must be repeated by its gateway. In its session it would make
-/// the others wait for the disk, or it has left that for a place in the log.
+/// Whether a forwarded read that is due now lacks memory, and so must be repeated by its gateway. The read
+/// can't wait in its session: it would make the session's other requests wait for the disk, or it has already
+/// left the session for a place in the log.
 #[inline]
 pub(super) fn lacks_memory(
     machine: &mut StateMachine,
@@ -160,10 +162,12 @@ pub(super) fn lacks_memory(
     op: &Op<'_>,
 ) -> bool {
     let Waiter::Forwarded { session, .. } = waiter else { return false };
-    // A client's read may have later commands behind it by now, and would then fail.
+    // Only a script's read is repeated for a full link. A client's read may have later commands behind it by
+    // now, and would then fail.
     let is_of_script = matches!(op, Op::Fetch(..) | Op::Evaluate(_));
     let fills_link = is_of_script && cx.env.is_link_full(session.node) && is_large(machine, cx.env, op);
-    // Otherwise clients' replies could come before every repetition, and fill the link again.
+    // Admit an extra read despite the full link. Otherwise clients' replies could fill the link again before
+    // every repetition.
     fills_link && !cx.env.admit_extra_read(session.node)
         || cx.shared.values.has_too_many_copies(cx.env) && cx.env.is_large_read(machine.cold_read_copies(op))
 }

@@ -2,8 +2,9 @@
 //!
 //! A command that meets a lock waits. A local client's command is parked here with its connection suspended,
 //! so that later commands can't overtake it. A forwarded request waits at the head of its session, because a
-//! lock rarely lasts longer than one entry. An old lock (its coordinator died, or a shard has no quorum) must
-//! not block a session, nor must that of a long script: the request is rejected, and its gateway retries it.
+//! lock rarely lasts longer than one entry. A session must not be blocked by an old lock (its coordinator
+//! died, or a shard has no quorum), or by a long script's lock. In those cases the request is rejected, and
+//! its gateway retries it.
 
 use super::Replica;
 use super::participant::TxnState;
@@ -21,18 +22,18 @@ use std::collections::VecDeque;
 use twophase::participant::Input;
 use twophase::{Lock, Locks, Mode};
 
-/// A forwarding session waits for a lock only if it is younger than this, plus `LOCK_ROUND_TRIPS`. That
+/// A forwarding session waits for a lock only if the lock is younger than this, plus `LOCK_ROUND_TRIPS`. That
 /// leaves time to resend a Prepare that has met the transfer of a leadership.
 const YOUNG_LOCK_AGE: Duration = Duration::from_millis(300);
 
 /// Without a fault, a transaction is decided within this many round trips to the farthest node.
 const LOCK_ROUND_TRIPS: u32 = 6;
 
-/// The maximum number of local commands waiting for locks. Further ones are rejected.
+/// The maximum number of local commands waiting for locks. Further commands are rejected.
 const PARKED_MAX: usize = 10_000;
 
-/// The maximum number of a blocked write's keys that are closed to new cross-shard reads: every such read is
-/// compared with them.
+/// The maximum number of a blocked write's keys that are closed to new cross-shard reads. The number is
+/// limited because every such read is compared with these keys.
 const STALLED_LOCKS_MAX: usize = 64;
 
 /// A local command that waits for locks.
@@ -61,8 +62,8 @@ impl Replica {
         })
     }
 
-    /// Like `lock_set::visit_locks`, but sees the operation that an upload holds. One that isn't here can't
-    /// be checked, and counts as needing every lock.
+    /// Like `lock_set::visit_locks`, but looks into the operation that an upload holds. An upload that is
+    /// missing can't be checked, and counts as needing every lock.
     fn visit_write_locks(
         &self,
         op: &Op<'_>,
@@ -101,8 +102,8 @@ impl Replica {
             || self.txns.participant.is_handing_over() && !self.locks_allow_ordered_read(op)
     }
 
-    /// Whether an encoded query must wait for a lock. If `ordered`, it is checked as executing after all
-    /// current proposals; otherwise against the applied state.
+    /// Whether an encoded query must wait for a lock. If `ordered`, the query is checked as if it executed
+    /// after all current proposals; otherwise it is checked against the applied state.
     pub(crate) fn blocks_query(&self, query: &[u8], ordered: bool) -> bool {
         if self.txns.lock_free {
             return false;
@@ -184,7 +185,8 @@ impl Replica {
         }
     }
 
-    /// Whether the commit of several clients' scripts has met a lock that no session would wait for.
+    /// Whether a parked command is the commit of a batch of scripts, and has met a lock that is too old or
+    /// too long for a session to wait for.
     fn holds_up_batch(&self, env: &Env, parked: &Parked) -> bool {
         matches!(parked, Parked { waiter: Waiter::Commit { client: None, .. }, request: Request::Write(op), .. }
             if self.lock_wait(env, op, true, true) == Some(false))

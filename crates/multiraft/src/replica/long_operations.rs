@@ -2,10 +2,10 @@
 //! (`docs/decisions/0036-long-operations.md`).
 //!
 //! A long read sees its keys as they were when it was forked, and holds nothing up. A long write pauses its
-//! shard: the entry and all later ones stay unapplied until the fork has run.
+//! shard: the write's entry and all later entries stay unapplied until the fork has run.
 //!
-//! Invariant: a paused shard serves no read. Its entry may be one part of a one-phase commit or of a pipeline
-//! whose other parts are visible already.
+//! Invariant: a paused shard serves no read. The paused entry may be one part of a one-phase commit or of a
+//! pipeline, whose other parts are visible already.
 
 use super::Replica;
 use crate::forward::without_attempt;
@@ -28,13 +28,14 @@ use shard::errors::RequestError;
 use shard::op::DigestRequest;
 use shard::state_machine::fork::Fork;
 
-/// A shorter pause fits into `request-timeout`.
+/// A long write extends timeouts once it has paused its shard for this long. A shorter pause fits into
+/// `request-timeout`.
 const HELD_UP_AFTER: Duration = Duration::from_secs(1);
 
 impl Replica {
     /// Whether a long write has paused this shard for so long that timeouts should allow for it.
     pub(crate) fn is_held_up(&self, now: Time) -> bool {
-        // Entries also wait for a backup's barrier, and for the disk. That excuses no late reply.
+        // Entries also wait for a backup's barrier, and for the disk. Those waits don't extend timeouts.
         let is_forked =
             self.is_applying() && self.pause != super::pause::Pause::Blocking && !self.split.awaits_disk;
         is_forked && !self.values.is_waiting() && now.since(self.forked_at) >= HELD_UP_AFTER
@@ -54,7 +55,7 @@ impl Replica {
 
     /// Starts to compute the digests that the last entry has asked for.
     pub(super) fn start_digests(&mut self, cx: &mut Context, request: DigestRequest) {
-        // Without a leader, the log is being replayed.
+        // Without a leader, the log is being replayed, and the request is old.
         let Some(fork) = self.raft.leader().and_then(|_| self.machine.fork_digests(request)) else { return };
         match self.machine.keyspace().and_then(|keyspace| fork.cold_values(keyspace)) {
             Some(load) => {
@@ -76,8 +77,8 @@ pub(crate) fn start_long_read(cx: &mut Context, group: GroupId, waiter: Waiter, 
     }
 }
 
-/// Tells a gateway that its read has been forked. Returns false if it was before: a gateway resends what
-/// takes long.
+/// Tells a gateway that its read has been forked. Returns false if the read was forked before, which happens
+/// because a gateway resends reads that take long.
 pub(crate) fn announce_long_read(cx: &mut Context, group: GroupId, waiter: Waiter) -> bool {
     if let Waiter::Forwarded { session, id } = waiter {
         if !cx.shared.long_reads.insert((group, session, without_attempt(id))) {
@@ -103,14 +104,14 @@ pub(crate) fn end_long_read(cx: &mut Context, group: GroupId, waiter: Waiter, ou
     cx.complete_long_read(group, waiter, outcome);
 }
 
-/// Whether a search's question is about a pinned fork. Its answer is the same under any leader, so it needs
-/// no confirmation.
+/// Whether a search's question is about a pinned fork. The answer to such a question is the same under any
+/// leader, so it needs no confirmation.
 pub(super) fn asks_pinned_fork(question: Bytes) -> bool {
     Question::from_bytes(question)
         .is_ok_and(|it| matches!(it.subject, Subject::Statistics(..) | Subject::Rows(..)))
 }
 
-/// Answers a search's question. Returns `None` if that takes long, and another thread does it.
+/// Answers a search's question. Returns `None` if the answer takes long, and another thread computes it.
 pub(super) fn answer_search(
     machine: &mut StateMachine,
     cx: &mut Context,
@@ -119,7 +120,7 @@ pub(super) fn answer_search(
     question: Bytes,
     time: UnixMillis,
 ) -> Option<Outcome> {
-    // The first attempt has taken the pin.
+    // Ignore a resent question: its first attempt has taken the pin, and is still running.
     if matches!(waiter, Waiter::Forwarded { session, id } if cx.shared.long_reads.contains(&(group, session, without_attempt(id))))
     {
         cx.shared.confirmations.forget_attempt(group, waiter);
@@ -132,7 +133,7 @@ pub(super) fn answer_search(
         && cx.shared.established_indexes.includes(question.index)
         && !cx.shared.lacks_index_memory(cx.env);
     let answer = match machine.answer_search(question, time) {
-        // Programs name new keys by the number of documents, so it must not fall.
+        // Programs name new keys by the number of documents, so that number must not fall during a rebuild.
         Ok(Answer::Status(status)) if needs_count && status.is_listing() => Answer::Retry.to_bytes(),
         Ok(answer) => answer.to_bytes(),
         Err(work) => match cx.shared.try_search(cx.env, *work) {

@@ -2,8 +2,8 @@
 //! promotes them in one joint-consensus step once they have caught up, and removes unwanted replicas.
 //!
 //! Invariant: only learners are removed. A removed replica is destroyed, but voters that have missed or
-//! forgotten the end of its vote may need it for an election. Once a later change is committed, a majority
-//! has that end on disk.
+//! forgotten its demotion may still need its vote for an election. Once a later change is committed, a
+//! majority has the demotion on disk.
 
 use super::Replica;
 use crate::shared::Context;
@@ -21,7 +21,8 @@ pub(super) const CAUGHT_UP_ENTRIES: u64 = 256;
 /// A replica that has been silent for this long counts as gone, as a removed node is once it has exited.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A new replica waits this long for a cache to make room. It may be needed to replace a lost one.
+/// A new replica waits at most this long for a cache to make room, because it may have to replace a lost
+/// replica.
 const ROOM_WAIT_MAX: Duration = Duration::from_secs(10);
 
 impl Replica {
@@ -30,7 +31,7 @@ impl Replica {
         self.raft.membership().voters.len() as u32 / 2 + 1
     }
 
-    /// Whether it leads, and the group's replicas are those of `wanted`.
+    /// Whether this replica leads, and the group's replicas match `wanted`.
     pub fn is_settled(&self, wanted: &Placement) -> bool {
         let members = self.raft.membership();
         self.is_serving()
@@ -46,8 +47,9 @@ impl Replica {
         wanted.replicas.iter().filter(|voter| !voters.contains(voter) && !self.stays_sole_voter(wanted))
     }
 
-    /// Whether it is the only voter, and `wanted` has only one, on this node. That has another generation if
-    /// a move was taken back, but nobody else could hold the data while it replaced this one.
+    /// Whether this replica is the only voter, and `wanted` has only one voter, on this node. The wanted
+    /// voter has another generation if a move was taken back. This replica stays anyway, because no other
+    /// replica could hold the data during the replacement.
     fn stays_sole_voter(&self, wanted: &Placement) -> bool {
         let members = self.raft.membership();
         matches!(wanted.replicas[..], [only] if only.node == self.id().node)
@@ -83,8 +85,9 @@ impl Replica {
         }
     }
 
-    /// Whether a change would send the shard to a node for which keys have yet to be evicted, or with a log
-    /// that would bring many removed keys back for a while. A new snapshot replaces that log.
+    /// Whether a change that adds a replica must wait for room on the replica's node. It waits while keys
+    /// have yet to be evicted for that node. It also waits for a new snapshot, if replaying the log would
+    /// bring many removed keys back for a while.
     fn waits_for_room(&mut self, cx: &Context, change: &ConfigChange) -> bool {
         let (now, memory) = (cx.env.now(), &cx.shared.memory);
         let mut targets = change.steps.iter().filter_map(|step| match *step {
@@ -105,8 +108,8 @@ impl Replica {
         self.awaits_room_since.is_some_and(|since| now.since(since) < ROOM_WAIT_MAX)
     }
 
-    /// Whether a change would replace working voters by ones that are still building search indexes. One that
-    /// adds redundancy never waits.
+    /// Whether a change must wait because it would replace working voters by voters that are still building
+    /// search indexes. A change that adds redundancy never waits.
     fn waits_for_indexes(&mut self, env: &mut Env, change: &ConfigChange) -> bool {
         let before = self.raft.membership().voters.clone();
         let mut after = Vec::from_iter(before.iter().copied());
@@ -132,9 +135,9 @@ impl Replica {
 
     fn next_change(&self, env: &Env, wanted: &Placement, needs_removed: bool) -> Option<ConfigChange> {
         let membership = self.raft.membership();
-        // A node has at most one replica of a group. If it is to get a new one, the old one keeps voting
-        // until all other replicas are in place, and is removed before the new one is added, which would
-        // otherwise replace it and lose its vote.
+        // A node has at most one replica of a group. If a node is to get a new replica, its old replica keeps
+        // voting until all other replicas are in place. The old replica is removed before the new replica is
+        // added, because the addition would otherwise replace the old replica and lose its vote.
         let old_replica = |new: &ReplicaId| membership.on_node(new.node).filter(|old| old != new);
         let stand_in =
             |new: &ReplicaId| old_replica(new).filter(|old| membership.is_voter(*old)).unwrap_or(*new);
@@ -177,7 +180,7 @@ impl Replica {
             if !new_voters.iter().all(|replica| self.has_caught_up(env, *replica)) {
                 return None;
             }
-            // If voters are only being removed, the remaining ones may be dead or far behind, and unable to
+            // If voters are only being removed, the remaining voters may be dead or far behind, and unable to
             // elect a leader.
             let is_ready =
                 |replica: &&ReplicaId| **replica == self.raft.id() || self.has_caught_up(env, **replica);
@@ -200,8 +203,8 @@ impl Replica {
         None
     }
 
-    /// Whether an unwanted replica of the meta group stays for now, so that its node learns from it that it
-    /// was removed and where its shards go, and exits.
+    /// Whether an unwanted replica of the meta group stays for now. Through this replica its node learns that
+    /// it was removed and where its shards go, and then exits.
     fn must_learn_removal(&self, env: &Env, wanted: &Placement, replica: ReplicaId, is_needed: bool) -> bool {
         let is_removed = self.group.is_meta() && wanted.on_node(replica.node).is_none();
         is_removed && (is_needed || replica == self.raft.id() || self.has_recent_contact(env, replica))

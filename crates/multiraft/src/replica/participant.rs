@@ -36,7 +36,8 @@ pub struct TxnState {
     /// The protocol state, which is active while this replica leads.
     pub(crate) participant: Participant,
     pub(super) effects: Outbox<Effect>,
-    /// No lock is held or promised and no read window is open, so single-shard commands skip the lock checks.
+    /// Whether no lock is held or promised and no read window is open. Single-shard commands then skip the
+    /// lock checks.
     pub(crate) lock_free: bool,
     /// Local commands waiting for locks, in arrival order.
     pub(super) parked: VecDeque<Parked>,
@@ -93,7 +94,8 @@ impl TxnState {
 }
 
 impl Replica {
-    /// The transactions that are prepared in this shard, with its id. Empty unless this replica leads.
+    /// The transactions that are prepared in this shard, each with the shard's id. Empty unless this replica
+    /// leads.
     pub fn prepared_transactions(&self) -> impl Iterator<Item = (GroupId, PendingTxn<'_>)> {
         self.txns.participant.prepared_transactions(self.machine.txns()).map(|txn| (self.group, txn))
     }
@@ -175,10 +177,11 @@ impl Replica {
         }
     }
 
-    /// Whether a transaction is prepared, and isn't a freeze, whose locks must pass to its successor.
+    /// Whether resolving transaction `id` frees its locks: the transaction is prepared, and isn't a freeze.
+    /// The locks of a freeze must pass to its successor.
     fn frees_locks(&self, id: TxId) -> bool {
         self.machine.txns().prepared_part(id).is_some_and(|(locks, result)| {
-            // The result of a freeze is one byte, but so is that of a write set.
+            // A one-byte result doesn't prove a freeze, because a write set's result is one byte too.
             result.len() > 1 || !locks.iter().any(twophase::Lock::is_update)
         })
     }
@@ -286,7 +289,7 @@ impl Replica {
         self.is_serving() && is_alone && !may_be_rerouted && (self.accepts_any_key() || is_free())
     }
 
-    /// Whether no lock, fence or split can make it reject an operation.
+    /// Whether no lock, fence or split can make this replica reject an operation.
     pub(super) fn accepts_any_key(&self) -> bool {
         self.txns.lock_free && !self.machine.checks_routing()
     }
@@ -325,7 +328,7 @@ impl MultiRaft {
         }
     }
 
-    /// Whether `Replica::is_locked_long` may hold for any key.
+    /// Whether a long script may hold locks here. If not, `Replica::is_locked_long` is false for every key.
     pub fn has_long_locks(&self, env: &Env) -> bool {
         env.now() < self.shared.long_locks_until
     }
@@ -348,8 +351,8 @@ impl MultiRaft {
         }
     }
 
-    /// Lets all coordinators catch up with a watermark that a wrong clock has raised. Below it, a shard can't
-    /// tell a new transaction from one that it has forgotten.
+    /// Lets all coordinators catch up with a watermark that a wrong clock has raised. Below its watermark, a
+    /// shard can't tell a new transaction from a transaction that it has forgotten.
     fn announce_watermark(&mut self, env: &Env) {
         let led = self.replicas().filter(|replica| replica.is_serving());
         let highest = led.map(|replica| (replica.machine.txns().low_watermark(), replica.group)).max();
@@ -363,7 +366,7 @@ impl MultiRaft {
         }
     }
 
-    /// Queues a message of the coordinator behind those of the participants.
+    /// Queues a message of the coordinator behind the participants' messages.
     pub fn queue_txn_message(&mut self, message: TxnMessage) {
         self.shared.txn_messages.push_back(message);
     }

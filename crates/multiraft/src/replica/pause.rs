@@ -1,5 +1,5 @@
-//! Pauses a shard for a backup's barrier. Its leader goes on replicating but applies nothing, so nobody
-//! learns of a change meanwhile.
+//! Pauses a shard for a backup's barrier. The shard's leader goes on replicating but applies nothing, so
+//! nobody learns of a change meanwhile.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use base::GroupId;
@@ -8,12 +8,12 @@ use env::Io;
 /// Whether a replica may apply entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Pause {
-    /// It may.
+    /// The replica applies entries as usual.
     #[default]
     Off,
-    /// It may not.
+    /// The replica must not apply entries.
     On,
-    /// It may not, and an entry is ready.
+    /// The replica must not apply entries, and a committed entry is waiting.
     Blocking,
 }
 

@@ -1,8 +1,8 @@
-//! Lets a batch of scripts read what this leader has proposed, and propose its writes right behind that
-//! (`docs/decisions/0056-pending-state.md`).
+//! Lets a batch of scripts read the values that this leader has proposed, and propose its own writes right
+//! behind those proposals (`docs/decisions/0056-pending-state.md`).
 //!
-//! Invariant: such writes are proposed here and now, or dropped. Under another leader, the same revision
-//! would mean another value.
+//! Invariant: such writes are proposed by this leader at once, or dropped. Under another leader, the same
+//! revision would mean another value.
 
 use super::entry_bounds::HEADROOM_BYTES;
 use super::validation::IsRead;
@@ -16,7 +16,7 @@ use shard::lock_set::DatabaseKey;
 use shard::op::Op;
 use shard::workspace::read_set::FetchedKey;
 
-/// With more bytes in flight than this, nothing is replayed.
+/// With more bytes in flight than this, the pending state isn't computed.
 const REPLAY_BYTES_MAX: usize = 1 << 20;
 
 impl MultiRaft {
@@ -25,8 +25,8 @@ impl MultiRaft {
         self.replica(group).is_some_and(|it| it.is_shard() && it.is_serving() && it.may_change(is_read))
     }
 
-    /// Proposes the open batch, and returns those keys that the entries in flight may write, as they will be
-    /// afterwards. `None` if that is in doubt.
+    /// Proposes the open batch. Returns each of `keys` that the entries in flight may write, with the value
+    /// that it will have afterwards. Returns `None` if these values are in doubt.
     pub fn peek_pending(
         &mut self,
         io: &mut Io,
@@ -54,7 +54,8 @@ impl MultiRaft {
         replica.machine.peek_pending(&entries, &keys, now, io.env.config().inline_work_bytes_max)
     }
 
-    /// Proposes a small write that rests on what `peek_pending` has just returned, or rejects it.
+    /// Proposes a small write that depends on the values which `peek_pending` has just returned, or rejects
+    /// the write.
     pub fn write_after_pending(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, op: &Op<'_>) {
         let cx = &mut self.shared.context(io);
         let replica = local_leader(&mut self.replicas, &self.forwarders, group);

@@ -24,7 +24,7 @@ use shard::state_machine::TIME_BOUND_AHEAD_MS;
 use shard::workspace::read_set::too_large;
 
 /// A read waits at most this many entries for an element that is moved from one blocked client to the next.
-/// After that it may see the element in transit.
+/// After that, the read may see the element in transit.
 const DEFERRALS_MAX: u8 = 4;
 
 /// A read that is executed after this many of a batch's operations. Later commands of its connection may be
@@ -38,7 +38,7 @@ pub(super) struct Read {
     pub(super) query: Bytes,
     /// How many more entries the read may be deferred by, to let woken consumers pop first.
     pub(super) deferrals_left: u8,
-    /// The round that confirms it, if it has been taken without a lease.
+    /// The round of heartbeats that confirms the read, if the read was taken without a lease.
     round: Option<Round>,
     confirmation: Confirmation,
 }
@@ -54,8 +54,8 @@ impl Read {
 }
 
 impl Replica {
-    /// The shard time for an immediate read, or `None` if the read must wait. `shows_time` is as for
-    /// `shard_time`.
+    /// The shard time for an immediate read, or `None` if the read must wait. `shows_time` says whether the
+    /// read's reply depends on the time.
     #[inline]
     pub(crate) fn read_time(
         &mut self,
@@ -102,8 +102,8 @@ impl Replica {
         self.machine.next_expiry().is_some() && self.time(env) > self.machine.time_bound()
     }
 
-    /// Whether reads wait for an entry. A committed one that isn't applied may be a split, whose new shard
-    /// takes writes already.
+    /// Whether reads must wait until an entry is applied. A committed entry that isn't applied may be a
+    /// split, whose new shard takes writes already.
     #[inline]
     pub(crate) fn must_apply_first(&self) -> bool {
         self.is_rewinding() || self.is_applying()
@@ -117,14 +117,15 @@ impl Replica {
         }
     }
 
-    /// Whether a read that began now would show a key that has long expired, if it ran at an entry's `time`.
-    /// That entry has then been in flight for long, or was proposed while this node doubted its clock.
+    /// Whether a new read would show a key that has long expired, if it ran at an entry's `time`. This
+    /// happens if the entry has been in flight for long, or was proposed while this node doubted its clock.
     fn is_outdated(&self, env: &Env, time: UnixMillis) -> bool {
         let now = self.time(env);
         time.until(now) > TIME_BOUND_AHEAD_MS && self.machine.next_expiry().is_some_and(|first| first <= now)
     }
 
-    /// Opens an entry with the present time, if a read would otherwise be placed behind an outdated one.
+    /// Opens an entry with the present time, if a read would otherwise be placed behind an entry with an
+    /// outdated time.
     fn renew_outdated_time(&mut self, cx: &mut Context) {
         if self.batch.is_empty()
             && self.inflight.back().is_some_and(|last| self.is_outdated(cx.env, last.time))
@@ -134,8 +135,8 @@ impl Replica {
         }
     }
 
-    /// Submits a read that can't be answered at once. If `ordered`, it executes after the writes in flight,
-    /// because some may be its own session's. A read that races with a pop always does.
+    /// Submits a read that can't be answered at once. If `ordered`, the read executes after the writes in
+    /// flight, because some may belong to its own session. A read that races with a pop is always ordered.
     pub(crate) fn read(
         &mut self,
         cx: &mut Context,
@@ -164,7 +165,7 @@ impl Replica {
         self.submit_read(cx, read, ordered);
     }
 
-    /// Resubmits a deferred read. Another woken consumer may go before it again.
+    /// Resubmits a deferred read. Another woken consumer may go before the read again.
     pub(crate) fn retry_read(&mut self, cx: &mut Context, (waiter, query, deferrals_left): DeferredRead) {
         self.submit_read(
             cx,
@@ -182,8 +183,8 @@ impl Replica {
             read.deferrals_left = 0;
         }
         let comes_last = ordered || races_pop;
-        // An earlier, still pending read of the same session would see newer state than this one, and may be
-        // the same client's.
+        // An earlier read of the same session that is still pending would see newer state than this read, and
+        // may belong to the same client.
         let earlier =
             read.gateway().filter(|_| !comes_last).and_then(|gateway| self.last_placed_read(gateway));
         let is_placed = (comes_last || earlier.is_some()) && !self.is_idle();
@@ -197,8 +198,8 @@ impl Replica {
             && !queries_revision(&read.query)
             && !self.inflight.get(entry).is_some_and(|it| self.is_outdated(cx.env, it.time))
         {
-            // Place it right after that read, not after everything since, or the reads of a busy session
-            // would wait for each other forever.
+            // Place this read right after the session's earlier read, not after everything since. Otherwise
+            // the reads of a busy session would wait for each other forever.
             self.confirm_for(cx, &mut read);
             let reads = self.inflight.get_mut(entry).map_or(&mut self.batch_reads, |entry| &mut entry.reads);
             reads.insert(pos + 1, (reads[pos].0, read));
@@ -211,7 +212,7 @@ impl Replica {
         }
     }
 
-    /// Gives a read the round that confirms it, unless it needs none.
+    /// Gives a read the round of heartbeats that confirms it, unless the read needs no round.
     fn confirm_for(&mut self, cx: &mut Context, read: &mut Read) {
         let is_confirmed = match (read.confirmation, read.gateway()) {
             (Confirmation::Waived, _) => true,
@@ -237,7 +238,7 @@ impl Replica {
         }
     }
 
-    /// Places a read after all pending operations and before any later ones.
+    /// Places a read after all pending operations and before any later operations.
     pub(super) fn place_read(&mut self, read: Read) {
         if let Some(last) =
             self.inflight.back_mut().filter(|_| base::bug!(self.machine.bugs().read_overtakes_held_batch))
@@ -261,7 +262,7 @@ impl Replica {
         })
     }
 
-    /// Parks a local read that met a lock. A forwarded one returns to the head of its session.
+    /// Parks a local read that has met a lock. A forwarded read returns to the head of its session instead.
     fn handle_locked_read(&mut self, cx: &mut Context, read: Read) {
         match read.waiter {
             Waiter::Forwarded { session, id } => self.requeue_read(cx, session, id, read.query),
@@ -275,7 +276,7 @@ impl Replica {
             Ok(Op::Command(command)) => shows_time(command.spec),
             _ => true,
         };
-        // An earlier read of its client may be waiting for a new bound, and must not be overtaken.
+        // An earlier read of the same client may be waiting for a new time bound, and must not be overtaken.
         let is_behind = !self.batch_reads.is_empty() || self.inflight.iter().any(|it| !it.reads.is_empty());
         let Some(time) = self.shard_time(cx, || is_behind || query_shows_time()) else {
             // An entry in the open batch or in flight raises the time's upper bound.
@@ -350,7 +351,7 @@ pub(super) fn execute_read(
     cx.shared.collect_events(cx.env, machine);
 }
 
-/// Runs the query of a read. Returns its outcome, unless another thread computes that.
+/// Runs the query of a read. Returns the outcome, or `None` if another thread computes it.
 fn run_query(
     machine: &mut StateMachine,
     cx: &mut Context,

@@ -1,5 +1,6 @@
-//! A shard's side of cross-shard reads: opens a read's window once the earlier proposals are applied,
-//! executes its part, and validates the window afterwards. The `twophase` participant keeps the locks.
+//! A shard's side of cross-shard reads. A read's *window* is the time during which its locks are held. This
+//! module opens the window once the earlier proposals are applied, executes the shard's part of the read, and
+//! validates the window afterwards. The `twophase` participant keeps the locks.
 
 use super::large_parts::{input_of_part, refuse_read};
 use super::{Inflight, Replica};
@@ -26,7 +27,8 @@ pub fn can_validate_windows(env: &Env) -> bool {
 }
 
 impl Replica {
-    /// Executes this shard's part of a cross-shard read. Returns the reply, if there is one already.
+    /// Executes this shard's part of a cross-shard read. Returns the reply, unless the part must wait for the
+    /// disk.
     pub(super) fn serve_part(
         &mut self,
         cx: &mut Context,
@@ -83,8 +85,8 @@ impl Replica {
         part.reply(Progress::Done(result))
     }
 
-    /// Answers the validation of a window whose locks have held. No read or write may have seen the shard at
-    /// the time `expires`, and this replica must still lead.
+    /// Answers the validation of a window whose locks have held. The window is valid if this replica still
+    /// leads, and no read or write has seen the shard at or after the time `expires`.
     pub(super) fn validate_window(
         &mut self,
         cx: &mut Context,

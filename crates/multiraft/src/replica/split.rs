@@ -1,4 +1,4 @@
-//! A replica's side of a split: the leader proposes it, and every replica applies it
+//! A replica's side of a split: the leader proposes the split, and every replica applies it
 //! (`docs/decisions/0046-splits.md`). `groups::children` turns the detached half into a replica.
 
 use super::Replica;
@@ -16,15 +16,17 @@ use shard::op::{Op, Split};
 /// A replica's state for splits.
 #[derive(Debug, Default)]
 pub(crate) struct SplitState {
-    /// Until then, the leader prepares no transaction and opens no read window.
+    /// Until this time, the leader prepares no transaction and opens no read window.
     quiet_until: Time,
-    /// Until then, no backup and no other node's export gets a snapshot, since that would end the attempt.
+    /// Until this time, no backup and no other node's export gets a snapshot, since that would end the
+    /// attempt to split.
     pub(crate) urgent_until: Time,
     /// The entry with the split that this leader has proposed.
     proposed: Index,
-    /// The next entry to apply is a split that isn't on the local disk yet.
+    /// Whether the next entry to apply is a split that isn't on the local disk yet.
     pub(super) awaits_disk: bool,
-    /// This replica has applied a split, and the new shard may still depend on the log before it.
+    /// Whether this replica has applied a split, and the new shard may still depend on the log before the
+    /// split.
     pub(crate) is_log_needed: bool,
 }
 
@@ -44,12 +46,12 @@ impl Replica {
             && !(self.is_inherited() || self.has_snapshot_lease(env.now()) || env.disk().lacks_space())
     }
 
-    /// Whether its state exists on this node's disk only as its parent's snapshot and log.
+    /// Whether this replica's state exists on this node's disk only as its parent's snapshot and log.
     pub fn is_inherited(&self) -> bool {
         self.snapshot().is_inherited()
     }
 
-    /// The shard that it has split off last.
+    /// The child that this shard has split off last.
     pub(crate) fn last_child(&self) -> Option<GroupId> {
         self.machine.ownership()?.last_child
     }
@@ -66,8 +68,9 @@ impl Replica {
         now < self.split.quiet_until || self.is_split_proposed()
     }
 
-    /// Proposes the split if all entries are applied and no transaction or cross-shard read holds a lock, and
-    /// returns whether it did. Otherwise admits no new ones before `until`.
+    /// Proposes the split if all entries are applied and no transaction or cross-shard read holds a lock.
+    /// Returns whether the split was proposed. If locks or entries are in the way, admits no new transactions
+    /// or reads before `until`.
     pub(crate) fn try_split(
         &mut self,
         cx: &mut Context,
@@ -83,7 +86,8 @@ impl Replica {
             return false;
         }
         if self.time_jump_ms(cx.env, self.time(cx.env)).is_some() {
-            // A jump is recorded at the end of its entry, which is too late for the new shard.
+            // Log a jump of the time first. A jump is recorded at the end of its entry, too late for the new
+            // shard.
             self.write(cx, Waiter::None, &Op::Tick);
         }
         self.propose(cx);
@@ -98,14 +102,14 @@ impl Replica {
         self.is_split_proposed()
     }
 
-    /// Estimates by their slots how many of its `bytes` belong to other shards, if it has yet to apply a
-    /// split that the catalog has finished.
+    /// Estimates how many of this replica's `bytes` belong to other shards, by their share of the slots.
+    /// `None` unless the replica has yet to apply a split that the catalog has finished.
     #[inline]
     pub(crate) fn part_to_split_off(&self, view: &CatalogView, bytes: u64) -> Option<u64> {
         if !view.slots.has_splits() {
             return None;
         }
-        // The local group has the id after those of the first shards.
+        // The local group's id follows the ids of the initial shards.
         let initial = || SlotMap::even_range(self.group, view.local_group.0 - 1);
         let held = self.machine.ownership().map(|own| own.slots).or_else(initial)?;
         let is_behind = view.slots.group_of(held.last) != self.group;
@@ -124,7 +128,7 @@ impl Replica {
         self.split.awaits_disk
     }
 
-    /// Applies a split that has waited for the disk, if it is there now.
+    /// Applies a split that has waited for the disk, if the split is on the disk now.
     #[inline]
     pub(super) fn resume_split(&mut self, cx: &mut Context) {
         let is_durable = |entry: &Entry| entry.index <= self.raft.durable_index();
@@ -134,7 +138,7 @@ impl Replica {
         }
     }
 
-    /// Hands over the half that the last entry has detached, if it has.
+    /// If `entry` was a split, hands the detached half over to `groups::children`.
     #[inline]
     pub(super) fn detach_half(&mut self, cx: &mut Context, entry: &Entry) {
         let Some(half) = self.machine.take_half() else { return };

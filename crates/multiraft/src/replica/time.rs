@@ -1,5 +1,5 @@
-//! The time that a leader gives its group: how it passes to the next leader, and how it is repaired after the
-//! clocks were wrongly ahead (`docs/decisions/0004-shard-time.md`).
+//! A group's time, which its leader sets. This module passes the time on to the next leader, and repairs it
+//! after the clocks were wrongly ahead (`docs/decisions/0004-shard-time.md`).
 
 use super::Replica;
 use crate::shared::Context;
@@ -14,23 +14,24 @@ use shard::op::{Invocation, Op, TimeChange};
 use shard::state_machine::TIME_BOUND_AHEAD_MS;
 use shard::state_machine::crdt::{CrdtOp, Rewrite};
 
-/// How long a shard's time must be far ahead of a majority's clocks before it steps back.
+/// How long a shard's time must be far ahead of a majority's clocks before the time steps back.
 const STEP_BACK_AFTER: Duration = Duration::from_secs(10);
-/// The wait if no recorded jump explains the distance. The clocks may then be wrongly behind, and a TTL that
-/// is set after the step would end as soon as they are corrected.
+/// The wait before a step back if no recorded jump explains why the time is ahead. The clocks may then be
+/// wrongly behind, and a TTL that is set after the step would end as soon as the clocks are corrected.
 const UNEXPLAINED_STEP_BACK_AFTER: Duration = Duration::from_secs(30);
-/// How long new transactions are refused for one attempt, and the interval between attempts.
+/// How long new transactions are refused for one attempt to step back. Attempts are `DRAIN_INTERVAL` apart.
 const DRAIN_TIME: Duration = Duration::from_millis(300);
 const DRAIN_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A leader's progress towards a step back.
+/// A leader's progress towards stepping its shard's time back.
 #[derive(Debug, Default)]
 pub(super) struct StepBack {
     /// When the next attempt may begin, while the time is ahead.
     due_at: Option<Time>,
-    /// Until then, no transaction is prepared.
+    /// Until this time, no transaction is prepared.
     drains_until: Time,
-    /// The entry with the step, and the time before it, until that entry is applied.
+    /// The index of the entry with the step, and the shard's time before the step, until that entry is
+    /// applied.
     proposed: Option<(Index, UnixMillis)>,
 }
 
@@ -52,8 +53,8 @@ impl Replica {
     }
 
     /// Handles this leader's first entry, which has moved the group's time to its upper bound. Keys would
-    /// expire early by that time, so the leader serves only once its clock has caught up. Any distance beyond
-    /// `TIME_BOUND_AHEAD_MS` comes from a difference between the clocks, and isn't waited for.
+    /// expire early by that time, so the leader serves only once its clock has caught up. The leader waits at
+    /// most `TIME_BOUND_AHEAD_MS`, because any further distance comes from a difference between the clocks.
     pub(super) fn take_over(&mut self, cx: &mut Context) {
         if self.id().is_local() {
             cx.env.start_local_clock(self.machine.time());
@@ -77,8 +78,9 @@ impl Replica {
         }
     }
 
-    /// Spares the next leader its wait, if the open batch becomes this leader's last entry. No read passes
-    /// the time of an entry in flight, so no client can have seen a later time than that of the batch.
+    /// Lowers the time bound, which spares the next leader its wait if the open batch becomes this leader's
+    /// last entry. That is safe because no read passes the time of an entry in flight, so no client can have
+    /// seen a later time than the batch's.
     pub(super) fn release_time_bound(&mut self, cx: &mut Context) {
         let is_bound_ahead = !self.is_idle() || self.machine.time_bound() > self.time(cx.env);
         if is_bound_ahead && cx.env.supports(Feature::TimeBoundRelease) {
@@ -101,8 +103,9 @@ impl Replica {
             && (self.machine.time() > env.agreed_wall().plus(GROSS_SKEW_MS) || self.is_rewinding())
     }
 
-    /// Whether the operation sets a TTL that the shard's time would falsify. While that time stands still, a
-    /// relative one ends at the wrong moment. Before a step back, a deadline seems to have passed.
+    /// Whether the operation sets a TTL that the shard's time would falsify. While the shard's time stands
+    /// still, a relative TTL ends at the wrong moment. Before a step back, an absolute deadline seems to have
+    /// passed.
     pub(super) fn lacks_time_for(&self, env: &Env, op: &Op<'_>) -> bool {
         let has = |ttl: fn(&Invocation<'_>) -> bool| op.commands().iter().any(ttl);
         let is_ahead = self.is_time_ahead(env);
@@ -122,7 +125,7 @@ impl Replica {
             && self.machine.next_expiry().is_some_and(|first| first <= env.wall())
     }
 
-    /// The span that this node's clock hasn't run through, if `time` is that far beyond the last entry's.
+    /// If `time` jumps far beyond the last entry's time, the span that this node's clock has skipped.
     #[inline]
     pub(super) fn time_jump_ms(&self, env: &Env, time: UnixMillis) -> Option<u64> {
         let before = self.inflight.back().map_or(self.machine.time(), |last| last.time);
@@ -132,7 +135,7 @@ impl Replica {
         Some(env.skipped_since(before)).filter(|it| *it > GROSS_SKEW_MS)
     }
 
-    /// Adds a record of such a jump to the open batch.
+    /// If `time` is a jump, adds a record of the jump to the open batch.
     #[inline]
     pub(super) fn record_time_jump(&mut self, env: &Env, time: UnixMillis) {
         if let Some(skipped_ms) = self.time_jump_ms(env, time) {
@@ -142,7 +145,7 @@ impl Replica {
         }
     }
 
-    /// Steps the time back when that is due. Returns whether it is ahead.
+    /// Steps the shard's time back when that is due. Returns whether the time is ahead of the clocks.
     pub(crate) fn tick_time(&mut self, cx: &mut Context) -> bool {
         let (now, is_ahead) = (cx.env.now(), self.is_time_ahead(cx.env));
         if !is_ahead || !cx.env.clock_agreement().agree {
@@ -161,7 +164,8 @@ impl Replica {
         true
     }
 
-    /// The step has an entry of its own, and all later ones carry the earlier time.
+    /// Proposes a step back of the shard's time. The step has an entry of its own, and all later entries
+    /// carry the earlier time.
     fn propose_step_back(&mut self, cx: &mut Context) {
         self.propose(cx);
         let (to, last) = (cx.env.agreed_wall(), self.raft.last_index());
@@ -178,7 +182,7 @@ impl Replica {
         }
     }
 
-    /// Ends a step back, if its entry was the last one applied. It may have been void.
+    /// Ends a step back once its entry is applied. The step may have had no effect.
     #[inline]
     pub(super) fn finish_step_back(&mut self, env: &mut Env) {
         let applied = self.machine.applied();
@@ -199,7 +203,7 @@ impl Replica {
         }
     }
 
-    /// Whether transactions must wait, so that a step back finds none prepared.
+    /// Whether transactions must wait, so that a step back finds no prepared transaction.
     pub(super) fn refuses_prepares(&self, now: Time) -> bool {
         now < self.step_back.drains_until
     }
@@ -209,7 +213,7 @@ impl Replica {
         self.machine.time_floor() <= env.agreed_wall()
     }
 
-    /// Whether it belongs to neither the meta group nor the local group.
+    /// Whether this replica belongs to a shard, that is, to neither the meta group nor the local group.
     pub(crate) fn is_shard(&self) -> bool {
         !self.group.is_meta() && !self.id().is_local()
     }

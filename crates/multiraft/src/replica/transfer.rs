@@ -7,12 +7,14 @@ use base::log::ConfigStep;
 use base::{ConfigChange, Duration, NodeId, ReplicaId, Time};
 use env::Env;
 
-/// The delay before another leadership transfer after a failed one: writes are blocked during a transfer.
+/// The delay before another leadership transfer after a failed transfer. Writes are blocked during a
+/// transfer.
 const TRANSFER_BACKOFF: Duration = Duration::from_secs(3);
 
 impl Replica {
-    /// Returns what this leader should propose of a change. If it removed its own vote, the group would be
-    /// without a leader for an election timeout. So it leaves that to a successor, unless a transfer fails.
+    /// Returns the steps of `change` that this leader should propose now, if any. If the leader removed its
+    /// own vote, the group would be without a leader for an election timeout. So the leader hands over and
+    /// leaves that step to its successor, unless a transfer fails.
     pub(super) fn hand_over_before(
         &mut self,
         cx: &mut Context,
@@ -24,7 +26,7 @@ impl Replica {
         }
         let mut staying = Vec::from_iter(self.raft.membership().voters.iter().copied().filter(stays));
         if staying.is_empty() {
-            // Its successor must become a voter first.
+            // The successor must become a voter first.
             change.steps.retain(|step| !demotes(step, self.id()));
             return Some(change);
         }
@@ -37,8 +39,8 @@ impl Replica {
         None
     }
 
-    /// Transfers leadership to the preferred replica if it is ready or, during a partial partition, to a
-    /// better connected one. A slow node gives it to any that isn't.
+    /// Transfers leadership to the preferred replica if that is ready. During a partial partition, transfers
+    /// to a better connected replica instead. A slow node transfers to any replica that isn't slow.
     pub(crate) fn tick_leadership(
         &mut self,
         cx: &mut Context,
@@ -55,7 +57,8 @@ impl Replica {
                 .filter(|voter| !cx.env.is_slow(voter.node) || !cx.env.partitioned().is_empty())
                 .filter(|voter| self.is_eligible(cx.env, *voter))
                 .collect();
-            // Slow searches are better than none.
+            // Without a partition, transfer only to a node with the indexes: slow searches are better than
+            // none.
             if let Some(&successor) = self.with_most_indexes(cx.env, eligible).first()
                 && (!cx.env.partitioned().is_empty() || self.has_own_indexes(cx.env, successor) == Some(true))
             {
@@ -86,7 +89,7 @@ impl Replica {
     }
 
     /// Transfers leadership to a voter that has the indexes which this replica is rebuilding. An election
-    /// doesn't consider them.
+    /// doesn't consider indexes.
     pub(crate) fn yield_while_rebuilding(&mut self, cx: &mut Context, rebuilding: &[u64]) {
         if rebuilding.is_empty() || !self.may_transfer(cx.env) || !probes_indexes(cx.env) {
             return;
@@ -113,8 +116,8 @@ impl Replica {
             && self.has_caught_up(env, voter)
     }
 
-    /// Those voters that have this replica's indexes, or all if none has. It is empty until all have
-    /// answered.
+    /// The `voters` that have this replica's indexes, or all `voters` if none has them. The result is empty
+    /// until all have answered.
     fn with_most_indexes(&mut self, env: &mut Env, voters: Vec<ReplicaId>) -> Vec<ReplicaId> {
         let answers = Vec::from_iter(voters.iter().map(|voter| self.has_own_indexes(env, *voter)));
         let best = Some(answers.contains(&Some(true)));
@@ -142,7 +145,7 @@ impl Replica {
     }
 
     /// Transfers leadership to any eligible, caught-up voter, for example before shutdown, and if possible to
-    /// `favored`. Returns whether there is one.
+    /// `favored`. Returns whether there is such a voter.
     pub(crate) fn transfer_to_any(&mut self, cx: &mut Context, favored: Option<NodeId>) -> bool {
         if !self.raft.is_leader() {
             return false;

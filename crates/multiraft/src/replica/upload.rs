@@ -1,6 +1,6 @@
 //! The leader's side of uploads. To the leader, pieces are ordinary writes. An operation or a Prepare that
-//! refers to an upload is checked as what it stands for: its gateway sends it only after all pieces were
-//! applied, so the leader's state has them.
+//! refers to an upload is checked as if it contained the upload's content. The leader's state has that
+//! content, because the gateway sends the reference only after all pieces were applied.
 
 use super::Replica;
 use crate::shared::Context;
@@ -12,7 +12,7 @@ use shard::state_machine::uploads::UPLOAD_LOST;
 use twophase::{Locks, Operation, Prepare};
 
 impl Replica {
-    /// Admission control for an uploaded operation. Its first piece has reserved the memory for its
+    /// Admission control for an uploaded operation. The upload's first piece has reserved the memory for the
     /// arguments.
     pub(super) fn admit_uploaded(&mut self, cx: &mut Context, id: UploadId) -> Result<(), RequestError> {
         let Some(content) = self.machine.uploads().content(id).cloned() else { return Ok(()) };
@@ -28,8 +28,8 @@ impl Replica {
         self.reserve_uploaded(cx, &op, gap_bytes)
     }
 
-    /// Gives a Prepare that refers to an upload the locks of the uploaded part, which the participant needs
-    /// for admission; or else turns it into a rejection.
+    /// If a Prepare refers to an upload, adds the uploaded part's locks, which the participant needs for
+    /// admission. If the upload is lost or isn't admitted, turns the Prepare into a rejection.
     pub(super) fn add_uploaded_locks(&mut self, cx: &mut Context, prepare: &mut Prepare) {
         let Some(id) = UploadId::of_part(&prepare.operations) else { return };
         let Some(part) = self.machine.uploads().part(id) else {
@@ -64,7 +64,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Proposes an entry if that would drop an abandoned upload. An idle shard would keep it forever.
+    /// Proposes an entry if that would drop an abandoned upload. An idle shard would keep the upload forever.
     pub(crate) fn drop_abandoned_uploads(&mut self, cx: &mut Context) {
         if self.machine.uploads().has_abandoned(self.time(cx.env))
             && self.may_evict(cx.env)
@@ -74,7 +74,7 @@ impl Replica {
         }
     }
 
-    /// Removes what `add_uploaded_locks` has added, before the operation is logged.
+    /// Removes the locks that `add_uploaded_locks` has added, before the operation is logged.
     pub(super) fn without_uploaded_locks(&self, mut operation: Operation) -> Operation {
         if let Operation::Prepare(prepare) = &mut operation
             && let Some(id) = UploadId::of_part(&prepare.operations)

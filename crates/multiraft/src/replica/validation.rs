@@ -11,8 +11,8 @@ use twophase::Mode;
 pub(crate) type IsRead<'a> = &'a dyn Fn(DatabaseId, &[u8]) -> bool;
 
 impl Replica {
-    /// Whether the watched keys of `part` would be found unchanged if it were proposed now, and this replica
-    /// alone decides that.
+    /// Whether the watched keys of `part` would be found unchanged if `part` were proposed now. False unless
+    /// this replica commits alone.
     pub(crate) fn is_current(&mut self, env: &Env, part: &Transaction<'_>, is_read: IsRead<'_>) -> bool {
         if !self.is_serving() || !self.raft.commits_alone(0) || self.is_applying() || self.may_change(is_read)
         {

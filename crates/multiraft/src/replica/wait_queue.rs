@@ -1,14 +1,15 @@
 //! The leader's queue of blocked commands, from all gateways. It is held in memory only: gateways repeat
 //! their registrations to every new leader, so no client loses its position when a leader fails.
 //!
-//! When a key changes, as many of its first consumers are woken as it has elements for. Each *claims* the
-//! elements that it may take, until its attempt ends. A claim only limits the wake-ups: the attempt is an
-//! ordinary operation of the group, executed once whatever fails. Readers take nothing from others, and are
-//! all woken at once. A waiter is woken only if the key satisfies its condition: a stream always exists, and
-//! a hundred idle consumers would keep the log busy.
+//! When a key changes, as many of its first consumers are woken as the key has elements for. Each woken
+//! consumer *claims* the elements that it may take, until its attempt ends. A claim only limits the wake-ups:
+//! the attempt is an ordinary operation of the group, executed once whatever fails. Readers take nothing from
+//! others, and are all woken at once. A waiter is woken only if the key satisfies the waiter's condition.
+//! Otherwise a hundred idle consumers of a stream, which always exists, would keep the log busy.
 //!
 //! Waiters are ordered by the time at which they blocked, by their gateways' clocks. Attempts from different
-//! gateways race to the log, so with few elements a consumer is woken only once those before it have arrived.
+//! gateways race to the log. So with few elements, a consumer is woken only once the attempts of the earlier
+//! consumers have arrived.
 //!
 //! No operation here costs time for a waiter that stays asleep, except for the readers of a changed key.
 
@@ -27,11 +28,12 @@ mod swaps;
 #[cfg(test)]
 mod tests;
 
-/// A consumer that is still registered this long after its wake-up is woken again: the message may be lost.
+/// A consumer that is still registered this long after its wake-up is woken again, in case the message was
+/// lost.
 const WAKEUP_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Up to this many unclaimed elements go to their consumers in exact order, which takes a message round trip
-/// for each change of gateway. With more, all their consumers are woken at once.
+/// for each change of gateway. With more elements, all their consumers are woken at once.
 const ORDERED_ELEMENTS_MAX: u64 = 16;
 
 /// The blocked commands of one group.
@@ -56,19 +58,19 @@ struct Registration {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// In the queues of its keys.
+    /// The waiter is in the queues of its keys.
     Queued,
-    /// Its attempt is pending.
+    /// The waiter was woken, and its attempt is pending.
     Woken {
-        /// The index of the key whose elements it claims.
+        /// The index of the key whose elements the waiter claims.
         claim: usize,
         /// `WaitQueue::changes` at the wake-up.
         changes: u64,
-        /// Whether its attempt is expected in this shard's log, and hasn't arrived.
+        /// Whether the attempt is expected in this shard's log, and hasn't arrived.
         in_transit: bool,
     },
-    /// Its attempt has ended it. It stays registered until its gateway cancels it, so that both agree on the
-    /// session's digest at all times.
+    /// The waiter's attempt has succeeded. The waiter stays registered until its gateway cancels it, so that
+    /// the leader and the gateway agree on the session's digest at all times.
     Served,
 }
 
@@ -77,12 +79,13 @@ impl Registration {
         self.request.key_names().next().map(|(database, _)| *database)
     }
 
-    /// The keys that its attempt may change.
+    /// The keys that the waiter's attempt may change.
     fn written_keys(&self) -> impl Iterator<Item = &DatabaseKey> {
         self.request.key_names().chain(&self.demand.destination)
     }
 
-    /// Enters the queues of its keys. It isn't woken for a key that it has `tried`, until that changes.
+    /// Adds the waiter to the queues of its keys. A consumer isn't woken for a key that it has `tried`, until
+    /// that key changes.
     fn enqueue(&mut self, token: WaitToken, keys: &mut KeyTable, tried: &[DatabaseKey]) {
         let position = (self.request.since, token);
         for (key, condition) in &self.request.keys {
@@ -95,7 +98,7 @@ impl Registration {
         self.state = State::Queued;
     }
 
-    /// Leaves the queues of its keys, or gives up its claim.
+    /// Removes the waiter from the queues of its keys, or gives up its claim.
     fn withdraw(&mut self, token: WaitToken, keys: &mut KeyTable) {
         self.end_transit(token, keys);
         match std::mem::replace(&mut self.state, State::Served) {
@@ -113,7 +116,7 @@ impl Registration {
         }
     }
 
-    /// Leaves the queues of its keys, and claims elements of the one with this index.
+    /// Removes the waiter from the queues of its keys, and claims elements of the key at index `claim`.
     fn wake(&mut self, token: WaitToken, keys: &mut KeyTable, claim: usize, changes: u64) {
         let ((key, condition), in_transit) = (&self.request.keys[claim], !self.demand.cross_shard);
         let queue = keys.entry(key).consumers_mut(condition);
@@ -126,7 +129,7 @@ impl Registration {
         self.state = State::Woken { claim, changes, in_transit };
     }
 
-    /// Stops holding back the next consumers. Returns their key, if it did.
+    /// Stops holding back the next consumers. Returns their key, if this waiter was holding them back.
     fn end_transit(&mut self, token: WaitToken, keys: &mut KeyTable) -> Option<&DatabaseKey> {
         let State::Woken { claim, in_transit: in_transit @ true, .. } = &mut self.state else { return None };
         *in_transit = false;
@@ -164,8 +167,8 @@ impl WaitQueue {
         self.keys.names_in(database)
     }
 
-    /// Whether a new consumer must queue behind others with the same condition. It needn't if all are woken,
-    /// and the key has `spare` elements more than they claim.
+    /// Whether a new consumer must queue behind other consumers with the same condition. It needn't queue if
+    /// all of them are woken, and the key has `spare` elements more than they claim.
     pub(crate) fn is_contended(
         &self,
         (database, key): (DatabaseId, &[u8]),
@@ -177,8 +180,8 @@ impl WaitQueue {
         consumers.is_some_and(|queue| queue.has_queued() || available() < queue.claimed + spare)
     }
 
-    /// Adds a registration, and returns the keys for which consumers may now be woken; `None` if it is a
-    /// repetition.
+    /// Adds a registration, and returns the keys for which consumers may now be woken. Returns `None` if the
+    /// same registration exists already.
     pub(crate) fn register(
         &mut self,
         token: WaitToken,
@@ -230,7 +233,8 @@ impl WaitQueue {
         self.swap_pause.poll(now).into_iter().flat_map(|database| self.keys.names_in(database)).collect()
     }
 
-    /// Doubles the claim of a woken consumer, so that it outlasts the consumer.
+    /// A planted bug for the simulator: doubles the claim of a woken consumer, so that the claim outlasts the
+    /// consumer.
     pub(crate) fn leak_claim(&mut self, token: WaitToken) {
         if let Some(Registration { request, demand, state: State::Woken { claim, .. } }) =
             self.waiters.get(&token)
@@ -252,8 +256,8 @@ impl WaitQueue {
         waiters.readers().filter(|(_, condition)| is_met(condition)).map(|(token, _)| token).collect()
     }
 
-    /// Chooses the consumers of `key` to wake, in order: the first of each queue, until they claim all the
-    /// elements that are `available` for its condition.
+    /// Chooses the consumers of `key` to wake. They are taken from the front of each queue, until they claim
+    /// all the elements that are `available` for the queue's condition.
     pub(crate) fn wake_consumers(
         &mut self,
         key: &DatabaseKey,
@@ -288,12 +292,13 @@ impl WaitQueue {
     }
 
     /// Records that a woken consumer's attempt has arrived, or is overdue. Returns the key whose next
-    /// consumers it has held back.
+    /// consumers were held back for that attempt.
     pub(crate) fn end_transit(&mut self, token: WaitToken) -> Option<DatabaseKey> {
         self.waiters.get_mut(&token)?.end_transit(token, &mut self.keys).cloned()
     }
 
-    /// Ends a consumer's attempt, and returns its keys. If it has found nothing, it returns to its position.
+    /// Ends a consumer's attempt, and returns the consumer's keys. A consumer that has found nothing returns
+    /// to its position in the queues.
     pub(crate) fn finish_attempt(&mut self, token: WaitToken, served: bool, now: Time) -> Vec<DatabaseKey> {
         let waiter = self.waiters.get_mut(&token).filter(|waiter| waiter.request.exclusive);
         let Some(waiter) = waiter.filter(|waiter| served || waiter.state != State::Queued) else {
@@ -325,7 +330,7 @@ impl WaitQueue {
         stale
     }
 
-    /// Renews a session's registrations if they have this digest. Returns whether they do.
+    /// Renews a session's registrations. Returns whether they match `digest`.
     pub(crate) fn renew(&mut self, session: SessionId, digest: WaitDigest, now: Time) -> bool {
         self.leases.renew(session, digest, now)
     }

@@ -1,5 +1,6 @@
-//! The leader's side of blocking commands: takes their registrations, decides whether a new one must queue,
-//! and after a batch is applied wakes those that wait for the keys it changed.
+//! The leader's side of blocking commands. The leader takes their registrations, and decides whether a new
+//! command must queue. After a batch is applied, the leader wakes the commands that wait for the changed
+//! keys.
 
 use super::Replica;
 use crate::groups::{MultiRaft, ReplicaState};
@@ -19,9 +20,9 @@ use shard::state_machine::ApplyResult;
 use shard::wait::{Demand, WaitDigest, WaitRequest, WaitToken, available, awaited_keys, wait_conditions};
 use std::collections::BTreeSet;
 
-/// A new consumer may go before woken ones if the key has this many elements beyond all that they and the
-/// operations in flight may take. Otherwise workers that once had to wait would queue behind each other for
-/// as long as there are elements.
+/// A new consumer may go before woken consumers if the key has this many elements beyond all that the woken
+/// consumers and the operations in flight may take. Otherwise workers that once had to wait would queue
+/// behind each other for as long as there are elements.
 const BACKLOG_MIN: u64 = 64;
 
 /// The reply to a probe whose command needn't queue.
@@ -30,11 +31,11 @@ pub(super) const ATTEMPT_REPLY: &[u8] = b"+ATTEMPT\r\n";
 /// An applied operation's result, as far as it matters to blocked commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Executed {
-    /// It wasn't executed by this entry.
+    /// The operation wasn't executed by this entry.
     No,
-    /// It has found nothing.
+    /// The operation has found nothing.
     Nil,
-    /// It has any other reply.
+    /// The operation has any other reply.
     Yes,
 }
 
@@ -54,7 +55,7 @@ impl Replica {
         if !self.is_serving() {
             return;
         }
-        // Data may have arrived between its first attempt and this registration.
+        // Data may have arrived between the command's first attempt and this registration.
         let is_ready_reader = !request.exclusive
             && request.keys.iter().any(|((database, key), condition)| {
                 view(&mut self.machine, *database).is_some_and(|db| condition.is_met(&db, key))
@@ -78,8 +79,8 @@ impl Replica {
         self.wake_consumers(cx, keys);
     }
 
-    /// Renews a session's registrations. If they differ from its gateway's, a message was lost: they are
-    /// dropped, and the result is false.
+    /// Renews a session's registrations. If they differ from the gateway's `digest`, a message was lost: the
+    /// registrations are dropped, and the result is false.
     fn renew_waiters(&mut self, cx: &mut Context, session: SessionId, digest: WaitDigest) -> bool {
         if !self.is_serving() || self.wait_queue.renew(session, digest, cx.env.now()) {
             return true;
@@ -89,7 +90,7 @@ impl Replica {
         false
     }
 
-    /// Removes the blocked commands of a node whose link broke. It will register them again.
+    /// Removes the blocked commands of a node whose link broke. That node will register them again.
     pub(crate) fn release_waiters_of(&mut self, cx: &mut Context, node: NodeId) {
         self.release_waiters(cx, self.wait_queue.of_node(node));
     }
@@ -107,8 +108,8 @@ impl Replica {
         }
     }
 
-    /// Called before an operation joins the batch. After a woken consumer's attempt, the next consumers can't
-    /// overtake it any more.
+    /// If `op` is a woken consumer's attempt, wakes the next consumers, which can't overtake that attempt any
+    /// more. Call this before an operation joins the batch.
     #[inline]
     pub(crate) fn record_attempt(&mut self, cx: &mut Context, op: &Op<'_>) {
         if let Op::Wakeup { token, .. } = op {
@@ -188,8 +189,9 @@ impl Replica {
         is_woken
     }
 
-    /// Completes the attempts in an applied batch, and wakes the waiters of the keys that it has changed.
-    /// `results` are those of its operations. `keys` and `databases` have changed besides.
+    /// Completes the attempts in an applied batch, and wakes the waiters of the keys that the batch has
+    /// changed. `results` are the results of the batch's operations. `keys` and `databases` have changed in
+    /// addition.
     pub(super) fn wake_after_batch(
         &mut self,
         cx: &mut Context,
@@ -260,8 +262,8 @@ impl MultiRaft {
         }
     }
 
-    /// Renews this node's registrations with a leader. Returns false if that is this node, and has lost them.
-    /// Another node says so with `WaitMessage::Lost`.
+    /// Renews this node's registrations with a leader. Returns false if the leader is this node, and has lost
+    /// them. A leader on another node reports that with `WaitMessage::Lost`.
     pub fn renew_waits(&mut self, io: &mut Io, leader: NodeId, group: GroupId, digest: WaitDigest) -> bool {
         let session = io.env.session();
         if leader != io.env.me() {

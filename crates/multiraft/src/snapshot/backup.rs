@@ -15,8 +15,9 @@ impl Replica {
         SnapshotId { index: self.machine.applied(), term: self.applied_term }
     }
 
-    /// Whether a pinned snapshot could probably begin now. The first snapshot of a new shard isn't replaced:
-    /// its parent can take none before, so every barrier would fail and begin it again.
+    /// Whether a pinned snapshot could probably begin now. The first snapshot of a new shard isn't replaced,
+    /// because the parent can take no snapshot before it is complete. Every barrier would then fail, and
+    /// begin the first snapshot again.
     pub fn can_pin_snapshot(&self, env: &Env) -> bool {
         let (now, served_at) = (env.now(), self.snapshots.chunk_served_at);
         let is_read = served_at != Time::ZERO && now.since(served_at) < CATCH_UP_GRACE;
@@ -49,8 +50,8 @@ impl MultiRaft {
         !env.disk().lacks_space() && free_bytes.is_none_or(|free| self.disk.log_bytes < free)
     }
 
-    /// Begins a snapshot of a group's current state in place of any routine one, and pins it. Returns false
-    /// if that isn't possible now, for example while somebody reads the last one.
+    /// Begins a snapshot of a group's current state in place of any routine snapshot, and pins it. Returns
+    /// false if that isn't possible now, for example while somebody reads the last snapshot.
     pub fn begin_pinned_snapshot(&mut self, env: &mut Env, group: GroupId) -> bool {
         self.replica_mut(group).is_some_and(|replica| replica.begin_pinned_snapshot(env))
     }
@@ -64,7 +65,7 @@ impl MultiRaft {
         }
     }
 
-    /// Keeps a snapshot for another moment, and returns its state.
+    /// Keeps a snapshot pinned for a while longer, and returns the snapshot's state.
     pub fn renew_pin(&mut self, env: &Env, group: GroupId, id: SnapshotId) -> SnapshotState {
         let has_room = self.has_room_for_pins(env);
         let Some(replica) = self.replica_mut(group).filter(|_| has_room) else { return SnapshotState::Gone };
@@ -80,7 +81,8 @@ impl MultiRaft {
         state
     }
 
-    /// Requests a chunk of a pinned snapshot. One of this node arrives as `DiskEvent::BackupChunk`.
+    /// Requests a chunk of a pinned snapshot from node `from`. A chunk of this node arrives as
+    /// `DiskEvent::BackupChunk`.
     pub fn request_chunk(&self, env: &mut Env, from: NodeId, chunk: ChunkId) {
         match from == env.me() {
             true => serve_chunk(env, from, chunk),

@@ -1,4 +1,4 @@
-//! The chunks that a snapshot's walk has made, in their order, while other threads fill in their cold values.
+//! Keeps a snapshot's chunks in order while other threads fill in their cold values.
 
 use crate::values::{Purpose, Values};
 use base::GroupId;
@@ -7,7 +7,7 @@ use keyspace::cold::OpenChunk;
 use shard::state_machine::cold::task::ValueTask;
 use std::collections::VecDeque;
 
-/// A complete chunk, or why a value of it is unreadable.
+/// A complete chunk, or the reason why one of its values is unreadable.
 pub(crate) type Filled = Result<Vec<u8>, String>;
 
 #[derive(Debug, Default)]
@@ -15,7 +15,7 @@ pub(super) struct ChunkQueue(VecDeque<Queued>);
 
 #[derive(Debug)]
 enum Queued {
-    /// With the id of its task.
+    /// The chunk's cold values are being read by the task with this id.
     Loading(u64),
     Filled(Filled),
 }
@@ -34,7 +34,7 @@ impl ChunkQueue {
         });
     }
 
-    /// The task may be that of an abandoned snapshot.
+    /// Stores the chunk that `task` has filled. A task of an abandoned snapshot is ignored.
     pub(super) fn handle_filled(&mut self, task: u64, filled: Filled) {
         if let Some(queued) = self.0.iter_mut().find(|it| matches!(it, Queued::Loading(id) if *id == task)) {
             *queued = Queued::Filled(filled);

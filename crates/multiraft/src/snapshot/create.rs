@@ -23,18 +23,18 @@ use storage::{ChunkInfo, DiskRequest, Op as DiskOp, SnapshotId, SnapshotRecord, 
 /// The maximum number of chunk writes in flight. Serializing a chunk blocks the engine, and WAL writes queue
 /// behind it.
 const WRITES_MAX: usize = 1;
-/// The same with a value cache, where chunks first wait for their values: usually, and while the snapshot is
-/// less than twice as fast as the log.
+/// The maximum number of chunks in flight with a value cache, where chunks first wait for their values. The
+/// second limit applies while the snapshot is written less than twice as fast as the log.
 const COLD_CHUNKS_MAX: [usize; 2] = [4, 24];
 /// A chunk is large if its cold values have this many times the usual size of a chunk.
 const LARGE_CHUNK_FACTOR: usize = 4;
 
-/// The log's index takes memory for each write. With a value cache, a snapshot is due after this many
-/// entries, or one for this many bytes of data.
+/// With a value cache, a snapshot is due after this many entries, or after one entry per `BYTES_PER_ENTRY` of
+/// data if that is more. The log's index takes memory for each write.
 const ENTRIES_MIN: u64 = 256 << 10;
 const BYTES_PER_ENTRY: u64 = 4 << 10;
 
-/// A state that has shrunk by less than this fraction of the longest log isn't worth a snapshot.
+/// A state that has shrunk by less than `1 / SHRUNK_PER_LOG` of `log_bytes_max` isn't worth a snapshot.
 const SHRUNK_PER_LOG: u64 = 4;
 
 /// For this long after contact with a follower that is catching up, the current snapshot isn't replaced,
@@ -47,18 +47,19 @@ pub(super) struct SnapshotWriter {
     id: SnapshotId,
     membership: Membership,
     chunks: Vec<ChunkInfo>,
-    /// Their size.
+    /// The total size of `chunks`.
     bytes: u64,
-    /// The end of the last chunk with large cold values, in chunks. Until that is written, no other begins.
+    /// The number of chunks up to the last chunk with large cold values. No further chunk begins until these
+    /// chunks are written.
     large_chunk_end: usize,
-    /// The number of its file, if values will be read from it.
+    /// The number of the snapshot's file, if cold values will be read from that file.
     file: Option<FileId>,
     /// Chunk writes in flight.
     writing: Vec<Token>,
     complete: bool,
-    /// The state had no uncommitted changes of prepared transactions when the snapshot began.
+    /// Whether the state had no uncommitted changes of prepared transactions when the snapshot began.
     is_clean: bool,
-    /// The manifest and its write, once that is submitted.
+    /// The manifest and the token of its write, once that write is submitted.
     sealed: Option<(Token, SnapshotRecord)>,
 }
 
@@ -68,8 +69,8 @@ impl Replica {
         self.snapshots.writer.is_some()
     }
 
-    /// Begins a snapshot if the log is long enough or one is needed for another reason. Returns whether it
-    /// did.
+    /// Begins a snapshot if the log is long enough, or if a snapshot is needed for another reason. Returns
+    /// whether a snapshot has begun.
     pub(super) fn begin_snapshot_if_due(
         &mut self,
         cx: &mut Context,
@@ -108,7 +109,8 @@ impl Replica {
         self.replay_excess_bytes() > self.machine.data_bytes().max(log_bytes_max / SHRUNK_PER_LOG)
     }
 
-    /// Whether its spill files, its deleted values or its log's index are worth a snapshot.
+    /// Whether this replica's spill files, deleted values or log index are large enough to be worth a
+    /// snapshot.
     fn has_cache_garbage(&self, log_bytes_max: u64) -> bool {
         let entries = self.machine.applied().0.saturating_sub(self.snapshots.newest.index.0);
         let deleted_bytes = || self.snapshots.memory_bytes.saturating_sub(self.machine.memory_bytes());
@@ -262,7 +264,8 @@ impl Replica {
         self.advance_snapshot(cx);
     }
 
-    /// Reads values from the newest snapshot from now on. If it couldn't be opened, the older files stay.
+    /// Reads cold values from the newest snapshot from now on. If that file couldn't be opened, the older
+    /// files stay in use.
     pub(crate) fn adopt_snapshot(&mut self, token: Token, handle: Option<Arc<dyn ValueFile>>) {
         let adoption = self.snapshots.adoption.take_if(|(request, _)| *request == token);
         if let (Some((_, file)), Some(handle), Some(keyspace)) =
@@ -273,10 +276,10 @@ impl Replica {
     }
 
     /// Handles a completed chunk or manifest write, of a snapshot being created or installed. Writes are
-    /// matched by token, because those of an aborted snapshot may still be in flight.
+    /// matched by token, because the writes of an aborted snapshot may still be in flight.
     pub(crate) fn handle_snapshot_write(&mut self, cx: &mut Context, token: Token) {
         if self.handle_install_write(cx.env, token) {
-            // It may have dropped the old state.
+            // The installation may have dropped the old state.
             cx.shared.wake(self.group);
             return;
         }
@@ -309,8 +312,8 @@ impl Replica {
         followers.map(|(_, progress)| progress.matched().next()).min().unwrap_or(Index(u64::MAX))
     }
 
-    /// Under a memory cap, repeats a snapshot later if a repair of the available databases is replacing much
-    /// of its data. The snapshot would keep all the old values.
+    /// Under a memory cap, postpones a snapshot if a repair of the available databases is replacing much of
+    /// the snapshot's data. The snapshot would keep all the old values in memory.
     pub(crate) fn postpone_snapshot_for_repair(&mut self, env: &mut Env) {
         let store = self.machine.available().map(|it| it.store()).filter(|it| it.is_committing_repair());
         if store
@@ -322,8 +325,8 @@ impl Replica {
         }
     }
 
-    /// Aborts the snapshot being created, unless its manifest is already being written: then it is as good as
-    /// complete.
+    /// Aborts the snapshot being created, unless its manifest is already being written. Such a snapshot is as
+    /// good as complete.
     pub(crate) fn abort_snapshot(&mut self, env: &mut Env) {
         if let Some(writer) = self.snapshots.writer.take_if(|writer| writer.sealed.is_none()) {
             self.machine.abandon_snapshot();

@@ -30,8 +30,8 @@ impl Replica {
         self.machine.keyspace().is_some_and(Keyspace::has_expiring_fields)
     }
 
-    /// Whether the keyspace has a running snapshot that belongs to an export. An ordinary one has left the
-    /// keyspace when it is sealed.
+    /// Whether the keyspace has a running snapshot that belongs to an export and stays in memory. An ordinary
+    /// snapshot has left the keyspace by the time it is sealed.
     pub fn has_diskless_snapshot(&self) -> bool {
         self.machine.keyspace().is_some_and(Keyspace::snapshot_running)
             && self.snapshots.writer.as_ref().is_none_or(SnapshotWriter::is_sealed)
@@ -119,7 +119,7 @@ impl MultiRaft {
         self.replica_mut(request.group)?.grant_snapshot_lease(env, to, request, is_exporting)
     }
 
-    /// Begins a snapshot that stays in memory, in place of any that is being written.
+    /// Begins a snapshot that stays in memory, in place of any snapshot that is being written.
     pub fn begin_diskless_snapshot(&mut self, env: &mut Env, group: GroupId) {
         let Some(replica) = self.replica_mut(group) else { return };
         replica.postpone_snapshot(env);
@@ -129,8 +129,8 @@ impl MultiRaft {
         }
     }
 
-    /// The next chunk of a snapshot in memory, or `None` after its last. It is pending while its cold values
-    /// are read, or while a flush awaits its outcome.
+    /// The next chunk of a snapshot in memory, or `None` after the last chunk. The result is pending while
+    /// the chunk's cold values are read, or while a flush awaits its outcome.
     pub fn poll_diskless_chunk(&mut self, env: &mut Env, group: GroupId) -> Poll<Option<Filled>> {
         let Some(replica) = self.replicas[group.0 as usize].active_mut() else { return Poll::Ready(None) };
         let (queue, bytes) = (&mut replica.snapshots.queue, env.config().snapshot_chunk_bytes);

@@ -1,5 +1,5 @@
-//! Fetches the chunks of a snapshot from peers. Each chunk is requested from one replica at a time: the most
-//! likely source first, then the next if that one is silent or doesn't have it.
+//! Fetches the chunks of a snapshot from peers. Each chunk is requested from one replica at a time: first
+//! from the most likely source, and then from the next if a source is silent or lacks the chunk.
 //!
 //! `ChunkFetcher` only requests and verifies. The caller stores the chunks, and limits how many are in
 //! flight.
@@ -28,8 +28,9 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// an element of a collection whole, however large.
 const LONG_CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The shorter timeout when all reachable nodes say that they don't have the snapshot. The node that offered
-/// it has replaced it or is gone, and the group may need this replica to continue from another snapshot.
+/// The shorter timeout of a fetch when all reachable nodes say that they don't have the snapshot. The
+/// offering node has replaced the snapshot or is gone, and the group may need this replica to continue from
+/// another snapshot.
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The outstanding chunks of one snapshot.
@@ -53,7 +54,7 @@ pub(super) struct ChunkFetcher {
 /// A requested chunk.
 #[derive(Debug)]
 struct PendingChunk {
-    /// When it was first requested.
+    /// When the chunk was first requested.
     since: Time,
     /// The node currently asked, or `None` if no possible source is reachable.
     source: Option<NodeId>,
@@ -177,7 +178,8 @@ impl ChunkFetcher {
     }
 
     /// Retries late chunks from other sources. Returns false if the fetch has failed: all sources have denied
-    /// a chunk, or none has arrived for too long (sooner if no reachable node has it).
+    /// a chunk, or no chunk has arrived for too long. That timeout is shorter if no reachable node has the
+    /// chunk.
     pub(super) fn tick(&mut self, env: &mut Env) -> bool {
         if self.in_flight.values().any(|pending| self.should_give_up(env, pending)) {
             return false;
@@ -219,7 +221,7 @@ impl ChunkFetcher {
 }
 
 impl PendingChunk {
-    /// Whether its source is in the middle of a long frame.
+    /// Whether the chunk's source is in the middle of a long frame, which may be the chunk.
     fn may_be_arriving(&self, env: &Env) -> bool {
         let long_frame_at = self.source.and_then(|node| env.peers().get(&node)?.long_frame_at());
         long_frame_at.is_some_and(|at| env.now().since(at) <= CHUNK_TIMEOUT)

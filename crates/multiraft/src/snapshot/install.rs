@@ -1,10 +1,10 @@
 //! Installs a snapshot that the leader has offered.
 //!
 //! Each chunk is verified against the manifest and written to disk as it arrives, in any order, without being
-//! loaded. Once all chunks and the manifest are durable, the current state is dropped and the new one is
-//! loaded from disk, as at startup: the two are never in memory together. Chunks on disk survive a broken
-//! link, an aborted fetch and a restart, so if the same snapshot is offered again, only the missing ones are
-//! fetched.
+//! loaded. Once all chunks and the manifest are durable, the current state is dropped and the new state is
+//! loaded from disk, as at startup. The two states are never in memory together. Chunks on disk survive a
+//! broken link, an aborted fetch and a restart, so if the same snapshot is offered again, only the missing
+//! chunks are fetched.
 
 use super::fetch::{CHUNKS_IN_FLIGHT_MAX, ChunkFetcher};
 use super::load::SnapshotLoader;
@@ -36,7 +36,7 @@ const FIND_BYTES: u64 = 2 << 20;
 /// A partial snapshot is deleted if its fetch isn't resumed within this time.
 const PARTIAL_TTL: Duration = Duration::from_secs(60);
 
-/// The delay before the next snapshot after one found the disk full.
+/// The delay before the next snapshot, after a snapshot has found the disk full.
 const DISK_FULL_BACKOFF: Duration = Duration::from_secs(10);
 
 /// A snapshot installation in progress.
@@ -128,7 +128,7 @@ impl Replica {
         self.advance_fetch(cx.env);
     }
 
-    /// Asks the disk which of the next chunks, starting at `from`, it has.
+    /// Asks the disk which of the next chunks it already has, starting at chunk `from`.
     fn find_chunks(&self, env: &mut Env, record: &SnapshotRecord, from: u32) -> Stage {
         let mut bytes = 0;
         let all = record.chunks.iter().zip(0..).skip(from as usize).take(FIND_CHUNKS);
@@ -218,13 +218,13 @@ impl Replica {
         self.advance_fetch(cx.env);
     }
 
-    /// Handles a completed write of a chunk or the manifest. Returns false if it doesn't belong to the
+    /// Handles a completed write of a chunk or the manifest. Returns false if the write doesn't belong to the
     /// installation.
     pub(super) fn handle_install_write(&mut self, env: &mut Env, token: Token) -> bool {
         let Some(install) = &mut self.snapshots.install else { return false };
         if matches!(install.stage, Stage::Sealing(sealing) if sealing == token) {
-            // Drop the old state before any of the new one is in memory. The old log is gone from disk too;
-            // Raft still has it, but appends nothing until it learns that the snapshot is installed.
+            // Drop the old state before any of the new state is in memory. The old log is gone from disk too.
+            // Raft still has that log, but appends nothing until it learns that the snapshot is installed.
             self.machine = StateMachine::new(State::Blank);
             self.unapplied.clear();
             (self.values, self.snapshots.adoption) = Default::default();
@@ -254,12 +254,14 @@ impl Replica {
         self.snapshots.install.is_some()
     }
 
-    /// Whether it lacks committed entries until a snapshot has arrived, which may wait for disk space.
+    /// Whether this replica lacks committed entries until a snapshot has arrived. The snapshot may be waiting
+    /// for disk space.
     pub fn awaits_snapshot(&self) -> bool {
         self.is_installing() || self.snapshots.postponed_install.is_some()
     }
 
-    /// Whether it is blank, and no snapshot is about to change that.
+    /// Whether this replica can take the half of a split shard: it is blank, and no snapshot is about to
+    /// replace its state.
     pub(crate) fn can_inherit(&self) -> bool {
         let is_fetching =
             |install: &SnapshotInstall| matches!(install.stage, Stage::Finding { .. } | Stage::Fetching);
@@ -327,7 +329,7 @@ impl Replica {
             self.machine.abandon_snapshot();
             self.snapshots.is_requested = true;
         } else {
-            // It was already aborted.
+            // The snapshot was already aborted.
             return true;
         }
         cx.shared.snapshot_retry_at = cx.env.now() + DISK_FULL_BACKOFF;

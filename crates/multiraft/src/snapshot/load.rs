@@ -1,5 +1,6 @@
-//! Loads a snapshot from disk into a state machine, one chunk in memory at a time. Both startup and snapshot
-//! installation use it. A chunk that can't be read is fetched from another replica with the same snapshot.
+//! Loads a snapshot from disk into a state machine, with one chunk in memory at a time. Both startup and
+//! snapshot installation use this module. A chunk that can't be read is fetched from another replica with the
+//! same snapshot.
 //!
 //! A loading replica neither serves nor applies, and none of its earlier state is in memory.
 
@@ -29,7 +30,7 @@ pub(crate) struct SnapshotLoader {
     record: SnapshotRecord,
     next: u32,
     machine: Option<Box<StateMachine>>,
-    /// The number of its file, if values stay in it.
+    /// The number of the snapshot's file, if cold values stay in that file.
     file: Option<FileId>,
     /// The disk request in flight.
     reading: Option<Token>,
@@ -75,7 +76,8 @@ impl SnapshotLoader {
         self.machine.as_deref_mut()
     }
 
-    /// Handles the opening of the file for its values. Without it, they are spilled.
+    /// Handles the opening of the snapshot's file for cold values. If the file couldn't be opened, the values
+    /// are spilled instead.
     pub(crate) fn handle_opened(&mut self, token: Token, handle: Option<Arc<dyn ValueFile>>) -> LoadProgress {
         let machine = self.reading.take_if(|reading| *reading == token).and(self.machine.as_mut());
         if let Some((keyspace, handle)) = machine.and_then(|it| it.keyspace_mut()).zip(handle) {
@@ -140,7 +142,7 @@ impl SnapshotLoader {
         let (snapshot, number) = (self.record.id(), self.next);
         let op = DiskOp::SnapshotChunk { group: self.group, snapshot, number, bytes: bytes.clone() };
         env.append_to_wal(op);
-        // The open file has the corrupt version.
+        // Don't leave values in the open file, which still has the corrupt version of this chunk.
         self.load_chunk(env, bytes, None)
     }
 

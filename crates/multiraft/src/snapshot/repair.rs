@@ -1,5 +1,5 @@
-//! Repairs corrupt chunks of a replica's newest snapshot from other replicas. If none has them, a new
-//! snapshot takes its place.
+//! Repairs corrupt chunks of a replica's newest snapshot from other replicas. If no replica has the chunks, a
+//! new snapshot replaces the corrupt snapshot.
 
 use super::create::SnapshotWriter;
 use super::fetch::{CHUNKS_IN_FLIGHT_MAX, ChunkFetcher};
@@ -13,8 +13,8 @@ use env::wire::ChunkId;
 use storage::{Op as DiskOp, SnapshotId};
 
 impl Replica {
-    /// A chunk that a peer requested is corrupt on disk. If it belongs to the newest snapshot, fetches it
-    /// from other replicas.
+    /// Handles a chunk that a peer has requested, and that is corrupt on disk. If the chunk belongs to the
+    /// newest snapshot, fetches it from other replicas.
     pub(crate) fn handle_corrupt_chunk(&mut self, env: &mut Env, chunk: ChunkId) {
         let id = SnapshotId { index: chunk.index, term: chunk.term };
         if self.snapshots.newest.id() != id || self.snapshots.install.is_some() || self.snapshots.is_corrupt {

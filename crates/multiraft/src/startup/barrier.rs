@@ -1,5 +1,5 @@
-//! The catalog read barrier at startup. A restarted node's stored catalog may be stale, so the node asks the
-//! meta group's leader for its index, and waits until its own view has reached it.
+//! The catalog read barrier at startup. A restarted node's stored catalog may be stale. So the node asks the
+//! meta group's leader for its applied index, and waits until its own view has reached that index.
 
 use crate::groups::MultiRaft;
 use base::{GroupId, Index};

@@ -16,23 +16,24 @@ use storage::{Identity, Op as DiskOp};
 /// The minimum number of heartbeats per election timeout.
 const HEARTBEATS_MIN: u32 = 4;
 
-/// Stands for no group, and precedes `LocalMetadata::silent_since`.
+/// A group number that stands for no group. In the encoding, it precedes `LocalMetadata::silent_since`.
 const SILENT: u32 = u32::MAX;
-/// The same for `LocalMetadata::election_timeout`.
+/// A group number that stands for no group. In the encoding, it precedes `LocalMetadata::election_timeout`.
 const ELECTION_TIMEOUT: u32 = u32::MAX - 1;
 
 /// The metadata in the identity record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct LocalMetadata {
-    /// The newest generation of every group that has had a replica here, including destroyed ones.
+    /// The newest generation of every group that has had a replica here, including destroyed replicas.
     generations: BTreeMap<GroupId, u32>,
     /// The cluster's lease timing, once it is known.
     timing: Option<Timing>,
-    /// The other members. A node that has lost its catalog, or never had one, needs a peer to get it from.
+    /// The other members. A node that has lost its catalog, or never had one, needs a peer to get the catalog
+    /// from.
     peers: Vec<PeerAddress>,
     /// The groups whose replica a leader has contradicted.
     quarantined: BTreeSet<GroupId>,
-    /// No incarnation from this one on has published a message.
+    /// Neither this incarnation nor any later incarnation has published a message.
     silent_since: Option<u64>,
     /// The election timeout, if it has changed since the cluster was created.
     election_timeout: Option<Duration>,
@@ -81,8 +82,8 @@ impl MultiRaft {
         })
     }
 
-    /// Adopts and persists the timing that the catalog says the cluster was created with. Its present
-    /// election timeout follows in steps.
+    /// Adopts and persists the timing that the cluster was created with, according to the catalog. The
+    /// cluster's present election timeout is then adopted in steps, by `tick_election_timeout`.
     pub(crate) fn update_timing(&mut self, env: &mut Env, (timing, election_timeout): (Timing, Duration)) {
         self.election_timeout.wanted = Some(election_timeout);
         if self.timing != Some(timing) {
@@ -91,8 +92,9 @@ impl MultiRaft {
         }
     }
 
-    /// All replicas of a group must use the same timing, or one grants a shorter lease than another relies
-    /// on. A node's own flags therefore count only when it bootstraps a cluster.
+    /// Applies the cluster's timing. All replicas of a group must use the same timing, or one replica grants
+    /// a shorter lease than another relies on. A node's own flags therefore count only when it bootstraps a
+    /// cluster.
     fn apply_timing(&mut self, env: &mut Env, timing: Timing) {
         self.timing = Some(timing);
         let Timing { election_timeout, clock_drift_permille } = timing;
@@ -152,7 +154,7 @@ impl LocalMetadata {
         bytes.into()
     }
 
-    /// Records of earlier builds end after the generations or after the timing.
+    /// Decodes the metadata. Records of earlier releases end after the generations or after the timing.
     fn decode(settings: Bytes) -> Result<Self, DecodeError> {
         let mut from = Decoder::new(settings);
         let mut metadata = Self::default();

@@ -7,7 +7,7 @@ use env::api::Level;
 use keyspace::cold::VALUE_BYTES_MIN;
 use storage::RecoveredGroup;
 
-/// The interval between two lines in the log.
+/// The interval between two progress reports in the node's log.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The progress of a start.
@@ -24,7 +24,8 @@ impl StartProgress {
         Self { total_bytes, loaded_bytes: 0, report_at: now + REPORT_INTERVAL }
     }
 
-    /// Fails if the snapshots can't fit under the memory cap. Whether the log adds to them is unknown.
+    /// Fails if the snapshots can't fit under the memory cap. The log isn't counted, because it is unknown
+    /// whether its entries add data.
     pub(super) fn check_memory<'a>(
         &self,
         env: &mut Env,
@@ -66,7 +67,7 @@ fn snapshot_bytes(group: &RecoveredGroup) -> u64 {
 }
 
 impl MultiRaft {
-    /// The bytes that the start has loaded, and those that it must.
+    /// The bytes that the starting node has loaded, and the total bytes that it must load.
     pub fn start_progress(&self) -> (u64, u64) {
         (self.start_progress.loaded_bytes, self.start_progress.total_bytes)
     }

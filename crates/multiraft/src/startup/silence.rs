@@ -11,29 +11,30 @@ use env::wal::DiskWrite;
 /// The state of this node's own publishing.
 #[derive(Debug, Default)]
 pub(crate) struct Silence {
-    /// The record: no incarnation from this one on has published.
+    /// The record on disk: neither this incarnation nor any later incarnation has published.
     pub(super) since: Option<u64>,
-    /// The record that this incarnation has found.
+    /// The record that the current incarnation found at its start.
     pub(super) restored: Option<u64>,
-    /// Whether this incarnation may have published.
+    /// Whether the current incarnation may have published.
     has_ended: bool,
     /// Whether the record's removal is on its way to the disk.
     pub(crate) is_removing: bool,
 }
 
 impl MultiRaft {
-    /// The first of the incarnations before this one that have all published nothing.
+    /// The first of the earlier incarnations since which this node has published nothing.
     pub fn silent_since(&self) -> Option<u64> {
         self.silence.restored
     }
 
-    /// Whether `end_silence` has nothing left to do.
+    /// Whether this node may publish: `end_silence` was called, and the record of silence is gone from the
+    /// disk.
     #[inline]
     pub fn may_publish(&self) -> bool {
         self.silence.has_ended && !self.silence.is_removing
     }
 
-    /// Removes the record, because this node is about to publish.
+    /// Removes the record of silence, because this node is about to publish.
     pub fn end_silence(&mut self, env: &mut Env) {
         self.silence.has_ended = true;
         if self.silence.since.take().is_some() {
@@ -42,7 +43,8 @@ impl MultiRaft {
         }
     }
 
-    /// Follows the catalog. The local group publishes keyspace events, as a shard's replica does.
+    /// Writes or removes the record of silence after a change of the catalog. The local group publishes
+    /// keyspace events, as a shard's replica does.
     pub(crate) fn refresh_silence(&mut self, env: &mut Env) {
         if self.silence.has_ended {
             return;

@@ -3,8 +3,8 @@
 //! locks, undo record or outcome entry; an atomic batch marker in the WAL makes the entries count all or none
 //! (`docs/decisions/0022-one-phase-commit.md`).
 //!
-//! Invariant: no shard is given its part unless every shard is certain to execute its own. Everything that
-//! could reject a part is checked first; in case of doubt, 2PC is used.
+//! Invariant: no shard is given its part unless every shard is certain to execute its own part. Everything
+//! that could reject a part is checked first; in case of doubt, two-phase commit is used.
 
 use crate::groups::MultiRaft;
 use crate::replica::validation::IsRead;
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 /// Each shard's part: an encoded, unconditional transaction.
 pub type Parts = BTreeMap<GroupId, Vec<u8>>;
 
-/// Whether a part's write set can be logged without the rest of it.
+/// Whether a part's write set can be logged without the rest of the part.
 fn is_plain(part: &Transaction<'_>) -> bool {
     part.listings.is_empty()
         && part.commands.is_empty()
@@ -36,8 +36,9 @@ impl MultiRaft {
                 || self.admit_parts(io, parts) && self.can_commit_parts(io.env, parts))
     }
 
-    /// The parts of an optimistic transaction without their conditions, if those are certain to hold and the
-    /// parts to be executed. `is_read` tells which keys it has read.
+    /// Validates an optimistic transaction for a one-phase commit. Returns its parts without their
+    /// conditions, if the conditions are certain to hold and the parts are certain to be executed. `is_read`
+    /// tells which keys the transaction has read.
     pub fn validate_for_one_phase(
         &mut self,
         io: &mut Io,
@@ -73,7 +74,7 @@ impl MultiRaft {
     }
 
     fn can_commit_parts(&self, env: &Env, parts: &Parts) -> bool {
-        // A metered command may overdraw on one shard only.
+        // A metered command might overdraw its allowance on one shard and succeed on the others.
         let is_metered = |part: &Vec<u8>| decode_op(&mut &part[..]).is_ok_and(|op| op.may_be_metered());
         if self.shared.may_grant(env) && parts.values().any(is_metered) {
             return false;

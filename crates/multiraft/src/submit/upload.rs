@@ -1,11 +1,12 @@
 //! The gateway's side of large writes (`docs/decisions/0034-large-operations.md`).
 //!
 //! A large operation is *uploaded*: its encoding goes to the shard in pieces, each an ordinary write with its
-//! own timeout. A last, small write then executes it. The large parts of a cross-shard transaction are
-//! uploaded likewise, before two-phase commit begins. `sender` keeps track of one upload.
+//! own timeout. A last, small write then executes the operation. The large parts of a cross-shard transaction
+//! are also uploaded, before two-phase commit begins. A *transfer* is all uploads of one write or
+//! transaction, one for each shard. `sender` keeps track of one upload.
 //!
 //! Invariants: nothing takes effect before the last write, so a failure until then is never `UNKNOWN`. Only a
-//! few pieces are in flight, so that other writes don't queue behind a large one.
+//! few pieces are in flight, so that other writes don't queue behind a large write.
 
 use crate::groups::MultiRaft;
 use crate::replica::growth_of;
@@ -26,22 +27,25 @@ use twophase::Part;
 
 mod sender;
 
-/// The pieces in flight to a leader on another node. They must leave room in the forwarding window.
+/// The most pieces in flight to a leader on another node. They must leave room in the forwarding window.
 const FORWARDED_PIECES_MAX: usize = 3;
 
-/// The pieces in flight to a leader on this node.
+/// The most pieces in flight to a leader on this node.
 const LOCAL_PIECES_MAX: usize = 8;
 
-/// The pieces in flight to all groups, which may end up in one disk write. Each group may always have one.
+/// The most pieces in flight to all groups together, since they may end up in one disk write. Each group may
+/// always have one piece in flight.
 const PIECES_MAX: usize = 16;
 
-/// An upload under locks has priority for this long. One that takes longer shares the link.
+/// An upload under locks has priority for this long. After that, it shares the link with the other uploads.
 const PRIORITY_TIME: Duration = Duration::from_millis(300);
 
-/// The rate at which a slow machine executes an upload. The timeout of its last step is extended by that.
+/// The rate at which a slow machine executes an upload. The timeout of an upload's last step is extended by
+/// the execution time at this rate.
 const EXECUTED_BYTES_PER_MS: usize = 128 << 10;
 
-/// The longest such extension. A transaction's deadline must stay within `watermark_lag`.
+/// The longest extension of a timeout for executing an upload. A transaction's deadline must stay within
+/// `watermark_lag`.
 const EXECUTION_TIME_MAX: Duration = Duration::from_secs(4);
 
 /// The large writes of this node.
@@ -51,7 +55,7 @@ pub(crate) struct Uploads {
     windows: BTreeMap<GroupId, Window>,
     /// The uploads to drop from their shards.
     discards: Vec<(GroupId, UploadId)>,
-    /// Numbers both transfers and uploads.
+    /// The last number given out. Transfers and uploads share one sequence of numbers.
     last_number: u64,
     /// Counts the pieces sent, so that uploads take turns.
     turns: u64,
@@ -76,13 +80,14 @@ struct Transfer {
 enum Purpose {
     /// The operation is executed, and the waiter gets its outcome.
     Execute { persistent: bool },
-    /// The waiter is notified, and commits the parts. It may hold locks on their keys already.
+    /// The waiter is notified, and commits the parts. The waiter may hold locks on the parts' keys already.
     Prepare { holds_locks: bool },
 }
 
 impl Transfer {
-    /// Transfers of a lower rank go first, and equal ones take turns. Those under locks have priority, the
-    /// smallest first: they hold up other clients, and must start over if their locks expire.
+    /// Transfers of a lower rank go first, and transfers of equal rank take turns. Transfers under locks have
+    /// priority, the smallest first, because they hold up other clients and must start over if their locks
+    /// expire.
     fn rank(&self, now: Time) -> usize {
         match self.purpose {
             Purpose::Prepare { holds_locks: true } if now.since(self.since) < PRIORITY_TIME => {
@@ -101,11 +106,11 @@ struct Window {
     progress_at: Time,
 }
 
-/// The uploaded parts of a transaction. The shards keep them until [`MultiRaft::discard_parts`].
+/// The uploaded parts of a transaction. The shards keep the parts until [`MultiRaft::discard_parts`].
 #[derive(Debug)]
 pub struct UploadedParts {
     transfer: u64,
-    /// The time that the shards may need to execute them, beyond the request timeout.
+    /// The time that the shards may need to execute the parts, beyond the request timeout.
     pub execution_time: Duration,
 }
 
@@ -135,7 +140,8 @@ impl Uploads {
 }
 
 impl MultiRaft {
-    /// Takes a write over if it is too large for one log entry. Returns false if it must be submitted whole.
+    /// Starts to upload a write if it is too large for one log entry. Returns false if the caller must submit
+    /// the write whole.
     #[inline]
     pub(super) fn upload_if_large(
         &mut self,
@@ -184,9 +190,9 @@ impl MultiRaft {
         true
     }
 
-    /// Uploads those parts of a transaction that are larger than `bytes_max`, and replaces them with
-    /// references. `waiter` gets an empty reply once the transaction can be prepared. `None` if no part is
-    /// that large.
+    /// Uploads the parts of a transaction that are larger than `bytes_max`, and replaces them with
+    /// references. `waiter` gets an empty reply once the transaction can be prepared. Returns `None` if no
+    /// part is that large.
     pub fn upload_parts(
         &mut self,
         io: &mut Io,
@@ -253,7 +259,8 @@ impl MultiRaft {
         }
     }
 
-    /// The transfer and the position of the upload whose turn it is, among those with room in their window.
+    /// The transfer and the position of the upload whose turn it is, among the uploads with room in their
+    /// window.
     fn next_sender(&self, now: Time) -> Option<(u64, usize)> {
         let in_flight: usize = self.uploads.windows.values().map(|window| window.in_flight).sum();
         let has_room = |group| {
@@ -295,7 +302,7 @@ impl MultiRaft {
             transfer.senders.iter_mut().for_each(Sender::release);
             return self.shared.context(io).complete(group, waiter, Outcome::Done(Bytes::new()));
         };
-        // An earlier command of the connection that is resent or retried must not come after this one.
+        // An earlier command of the connection that is resent or retried must not come after this write.
         if waiter.client().is_some_and(|client| self.forwarders[group.0 as usize].has_request_of(client)) {
             base::mark!("upload_waits_for_earlier_command");
             return;
@@ -349,7 +356,7 @@ impl MultiRaft {
             Outcome::Done(reply) if reply == UPLOAD_LOST => Outcome::Rejected(RequestError::Other(reply)),
             outcome => outcome,
         };
-        // Its execution has removed the upload.
+        // Executing the operation has already removed the upload from the shard.
         let is_executed = matches!(outcome, Outcome::Done(_));
         let transfer =
             if is_executed { self.uploads.transfers.remove(&id) } else { self.uploads.discard(id) };
@@ -366,7 +373,7 @@ impl MultiRaft {
         self.shared.context(io).complete(group, waiter, outcome);
     }
 
-    /// Resumes the uploads that have lost a piece, and fails those that make no progress.
+    /// Resumes the uploads that have lost a piece, and fails the uploads that make no progress.
     pub(crate) fn tick_uploads(&mut self, io: &mut Io) {
         for group in self.due_groups() {
             let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
@@ -388,8 +395,8 @@ impl MultiRaft {
         }
     }
 
-    /// Without a majority, a transfer fails at once like any other write, unless a shard has taken some of
-    /// it: a brief outage shouldn't waste that.
+    /// The shard and the error if a transfer must fail. Without a majority, a transfer fails at once like any
+    /// other write, unless a shard has taken some pieces: a brief outage shouldn't waste that progress.
     fn failure_of(&self, env: &Env, transfer: &Transfer) -> Option<(GroupId, RequestError)> {
         let has_progressed = transfer.senders.iter().any(Sender::has_progressed);
         transfer.senders.iter().filter(|sender| !sender.has_arrived()).find_map(
@@ -413,7 +420,7 @@ impl MultiRaft {
     }
 }
 
-/// About the size of a part in a Prepare.
+/// The approximate size of a part in a Prepare.
 fn part_bytes(part: &Part) -> usize {
     let locks = part.locks.iter().map(|lock| lock.key.as_ref().map_or(0, Bytes::len));
     let checks = part.checks.iter().map(|check| check.key.len());

@@ -1,7 +1,8 @@
 //! Chooses the groups that a tick looks at, so that its cost follows the work and not the number of groups.
 //!
 //! A group is *awake* while something is under way in it, and for a moment after. Each tick also looks at a
-//! few of the others in turn. So a reason to wake a group that is missing here only delays its periodic work.
+//! few idle groups in turn. So if a reason to wake a group is missing here, the group's periodic work is only
+//! delayed.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
@@ -11,27 +12,27 @@ use env::Env;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How long a group stays awake. It outlasts the timeouts after which a silent leader counts as lost.
+/// How long a group stays awake. This outlasts the timeouts after which a silent leader counts as lost.
 const AWAKE_TIME: Duration = Duration::from_secs(1);
 
 /// The groups that ticks look at.
 #[derive(Debug, Default)]
 pub(crate) struct Agenda {
     awake_until: BTreeMap<GroupId, Time>,
-    /// The next of the groups that are looked at in turn.
+    /// The next idle group to be looked at in turn.
     next_idle: usize,
-    /// Those of the current tick, in order.
+    /// The groups of the current tick, in order.
     due: Arc<[GroupId]>,
     /// The members that were in contact at the last tick.
     peers: Vec<NodeId>,
 }
 
-/// A replica's place in its group. Any change of it wakes the group.
+/// A replica's last index, applied index, term and leader. Any change of these wakes the group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Position(Index, Index, Term, Option<ReplicaId>);
 
 impl MultiRaft {
-    /// Chooses the groups of this tick. It must be the tick's first step.
+    /// Chooses the groups of this tick. This must be the tick's first step.
     pub fn plan_tick(&mut self, env: &Env) {
         if self.ticks.agenda.peers.iter().copied().ne(env.active_peers()) || self.is_troubled(env) {
             self.ticks.agenda.peers = env.active_peers().collect();
@@ -77,7 +78,7 @@ impl MultiRaft {
         (0..due.len()).map(move |at| due[at])
     }
 
-    /// Their active replicas.
+    /// The active replicas of the current tick's groups.
     pub(crate) fn due_replicas(&self) -> impl Iterator<Item = &Replica> {
         self.ticks.agenda.due.iter().filter_map(|group| self.replica(*group))
     }
@@ -87,12 +88,12 @@ impl MultiRaft {
         !self.ticks.agenda.awake_until.is_empty()
     }
 
-    /// For a change that concerns every group.
+    /// Wakes all groups, after a change that concerns every group.
     pub(crate) fn wake_all(&mut self) {
         (0..self.replicas.len()).for_each(|index| self.shared.wake(GroupId(index as u32)));
     }
 
-    /// Whether every leader here may have to act.
+    /// Whether this node has a problem on which every local leader may have to act.
     fn is_troubled(&self, env: &Env) -> bool {
         self.is_stopping()
             || env.clock_skewed()
@@ -103,7 +104,7 @@ impl MultiRaft {
 }
 
 impl Shared {
-    /// Has the next ticks look at a group, and its memory counted again.
+    /// Makes the next ticks look at a group, and count its memory again.
     #[inline]
     pub(crate) fn wake(&mut self, group: GroupId) {
         self.woken.insert(group);
@@ -112,7 +113,8 @@ impl Shared {
 }
 
 impl Replica {
-    /// Whether it has changed since a tick has looked at it, or something in it waits for time to pass.
+    /// Whether this replica has changed since a tick last looked at it, or has work that waits for time to
+    /// pass.
     #[inline]
     pub(crate) fn is_busy(&self) -> bool {
         self.position() != self.ticked_at

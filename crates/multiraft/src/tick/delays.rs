@@ -4,12 +4,13 @@ use crate::groups::{MultiRaft, ReplicaState};
 use base::Duration;
 use env::Env;
 
-/// A longer gap between two ticks is a stall. This much of it still counts, so that even a node that stalls
-/// all the time detects a dead leader.
+/// A longer gap between two ticks is a stall. This much of every gap still counts towards timeouts, so that
+/// even a node that stalls all the time detects a dead leader.
 const TICK_GAP_MAX: Duration = Duration::from_millis(50);
 
 impl MultiRaft {
-    /// Must run before the replicas check their timers. A tick is the first work of a flush after a stall.
+    /// Discounts this node's own delays from its timeouts. This must run before the replicas check their
+    /// timers. After a stall, a tick is the first work of a flush.
     pub(super) fn discount_delays(&mut self, env: &mut Env) {
         let now = env.now();
         let gap = self.ticks.last_at.replace(now).map_or(Duration::ZERO, |last| now.since(last));

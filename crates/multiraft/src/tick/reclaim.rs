@@ -7,26 +7,27 @@ use base::{Duration, GroupId, Index, Time};
 use env::Env;
 use env::api::Effect;
 
-/// The number of deleted entries that a replica frees in one step, besides those that each write frees.
+/// The number of deleted entries that a replica frees in one step, besides the entries that each write frees.
 const STEP_ENTRIES: usize = 5_000;
-/// The steps of all replicas in one tick, and for MEMORY PURGE.
+/// The most steps of all replicas together in one tick. `STEPS_PER_PURGE` is the limit for MEMORY PURGE.
 const STEPS_PER_TICK: usize = 16;
 const STEPS_PER_PURGE: usize = 1_000;
 
-/// A group whose log hasn't grown for this long has no follower that lags only slightly.
+/// A group counts as idle if its log hasn't grown for this long. No follower then lags only slightly.
 const IDLE_AFTER: Duration = Duration::from_secs(2);
-/// A smaller log cache isn't worth a later read from the disk.
+/// An idle group keeps a log cache up to this size: freeing it isn't worth a later read from the disk.
 const IDLE_CACHE_BYTES_MAX: usize = 64 << 10;
 
 /// Finds the groups whose logs have stopped growing.
 #[derive(Debug, Default)]
 pub(super) struct IdleLogs {
-    /// Each group's last index, and since when it has been that.
+    /// Each group's last index, and since when that index hasn't changed.
     last_indexes: Vec<(Index, Time)>,
 }
 
 impl MultiRaft {
-    /// MEMORY PURGE: frees at once what ticks would, and has the driver return it to the system.
+    /// MEMORY PURGE: frees at once the memory that ticks would free, and has the driver return it to the
+    /// system.
     pub fn purge_memory(&mut self, env: &mut Env) {
         self.free_deleted((0..self.replicas.len() as u32).map(GroupId), STEPS_PER_PURGE);
         self.replicas.iter_mut().filter_map(ReplicaState::active_mut).for_each(release_log_cache);

@@ -1,5 +1,5 @@
-//! Keeps the eligible values of all replicas within the cache's size. One search for victims goes round
-//! through all shards, so a busy shard gets the memory of an idle one.
+//! Keeps the values that may become cold within the cache's size, across all replicas. One search for victims
+//! goes round through all shards, so a busy shard gets the memory of an idle shard.
 //!
 //! While too many victims wait for their spill, no replica applies an entry or loads a chunk.
 
@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::ReadError;
 
-/// A search frees up to this much more than it must, so that spills are large.
+/// A search for victims frees up to this much more than it must, so that spills are large.
 const HEADROOM_BYTES_MAX: u64 = 256 << 10;
 /// The pause after a spill has failed.
 const RETRY: Duration = Duration::from_secs(1);
@@ -29,26 +29,28 @@ pub(super) struct Cache {
     leaving: Totals,
     /// The groups whose sizes may have changed since they were counted.
     touched: BTreeSet<GroupId>,
-    /// The group in which the search continues.
+    /// The group in which the search for victims continues.
     hand: usize,
     /// The groups for which a spill file is being created.
     opening: BTreeSet<GroupId>,
-    /// Those that wait for spills.
+    /// The groups that wait for spills.
     waiting: BTreeSet<GroupId>,
-    /// The size of the loads for entries, and the groups that wait for one of those to end.
+    /// The size of the replicas' own loads in flight. `awaiting_loads` are the groups that wait for such a
+    /// load to end.
     loading_bytes: u64,
     awaiting_loads: BTreeSet<GroupId>,
-    /// Set while spills fail.
+    /// While spills fail, the time of the next attempt.
     retry_at: Option<Time>,
 }
 
 impl Values {
-    /// Has a group's values counted in this flush.
+    /// Makes this flush count a group's values again.
     pub(crate) fn touch(&mut self, group: GroupId) {
         self.cache.touched.insert(group);
     }
 
-    /// Whether a group must add no values for now. If so, it is resumed later.
+    /// Whether a group must add no values for now, because too many victims wait for their spill. If so, the
+    /// group is resumed later.
     pub(crate) fn await_spills(&mut self, env: &Env, group: GroupId) -> bool {
         let lags = env.config().value_cache.is_some_and(|settings| self.cache.lags(settings));
         self.cache.waiting.extend(lags.then_some(group));
@@ -59,7 +61,8 @@ impl Values {
         self.cache.loading_bytes
     }
 
-    /// Like `await_spills`, while the other groups are loading too much.
+    /// Whether a group must begin no load for now, because the other groups are loading too much. If so, the
+    /// group is resumed later.
     pub(super) fn await_loads(&mut self, env: &Env, group: GroupId) -> bool {
         let is_full = env.config().value_cache.is_some_and(|it| self.cache.loading_bytes > it.queue_bytes);
         self.cache.awaiting_loads.extend(is_full.then_some(group));
@@ -75,14 +78,15 @@ impl Values {
         self.cache.waiting.append(&mut self.cache.awaiting_loads);
     }
 
-    /// The victims that stay in memory because spills fail.
+    /// The size of the victims that stay in memory because spills fail.
     pub(super) fn unspillable_bytes(&self) -> u64 {
         self.cache.retry_at.map_or(0, |_| self.cache.leaving.sum())
     }
 }
 
 impl Cache {
-    /// Spills that fail hold up nothing: deletions must go on.
+    /// Whether too many victims wait for their spill. Spills that fail hold up nothing, because deletions
+    /// must go on.
     fn lags(&self, settings: ValueCache) -> bool {
         self.retry_at.is_none() && self.leaving.sum() > settings.queue_bytes
     }
@@ -105,7 +109,8 @@ impl Cache {
 }
 
 impl MultiRaft {
-    /// Drops and spills what exceeds the cache, and resumes what has waited for that.
+    /// Drops and spills the values that exceed the cache's size, and resumes the groups that have waited for
+    /// that.
     #[inline]
     pub(crate) fn flush_values(&mut self, io: &mut Io) {
         let Some(settings) = io.env.config().value_cache else { return };
@@ -127,7 +132,8 @@ impl MultiRaft {
         }
     }
 
-    /// The rounds are bounded, since pinned values never leave.
+    /// Chooses values to leave memory until `target_bytes` remain. The rounds are bounded, since pinned
+    /// values never leave.
     fn choose_victims(&mut self, env: &mut Env, target_bytes: u64) {
         for _ in 0..self.replicas.len() * (ROUNDS_SURVIVED_MAX + 2) {
             let cache = &mut self.shared.values.cache;
@@ -152,7 +158,8 @@ impl MultiRaft {
         if let Some(keyspace) = self.replicas[group.0 as usize].keyspace_mut() {
             keyspace.track_changed_values();
             if values.cache.retry_at.is_none_or(|at| at <= env.now()) {
-                // The reserve is for the deletions and snapshots that free the spill files.
+                // Don't spill into the disk's reserve, which is for the deletions and snapshots that free the
+                // spill files.
                 if env.disk().uses_reserve() && keyspace.value_sizes().leaving_bytes > 0 {
                     values.cache.record_result(env, Err("the disk is full".into()));
                 } else if let Some(spill) = keyspace.begin_spill() {

@@ -1,5 +1,5 @@
-//! Replicas that have their entries, but need the disk to apply them. A few small entries may load gigabytes,
-//! so a complete log doesn't mean that a replica could serve.
+//! Detects replicas that have their entries, but need the disk to apply them. A few small entries may load
+//! gigabytes, so a complete log doesn't mean that a replica could serve.
 
 use super::entries::{ENTRIES_AHEAD, Wait};
 use crate::groups::MultiRaft;
@@ -16,13 +16,14 @@ impl Replica {
         self.raft.commit_index().0.saturating_sub(self.applied().0)
     }
 
-    /// Whether many committed entries, or late ones, wait for loads or spills.
+    /// Whether committed entries wait for loads or spills, and are either many or late.
     pub(crate) fn has_apply_backlog(&self, now: Time) -> bool {
         matches!(self.values.wait, Some(Wait::Room | Wait::Loads))
             && (self.unapplied_entries() > BACKLOG_ENTRIES || self.applies_late(now))
     }
 
-    /// Whether it should let another replica lead. An election considers only the logs.
+    /// Whether this replica should let another replica lead, because its entries are late waiting for the
+    /// disk. An election considers only the logs.
     pub(crate) fn is_slow_to_take_over(&self, now: Time) -> bool {
         !self.is_serving() && self.values.is_waiting() && self.applies_late(now)
     }
@@ -43,8 +44,8 @@ impl MultiRaft {
             && self.replica(group).is_some_and(is_due)
     }
 
-    /// The node whose replica of a group is still applying its log, which is the leader or this one, and
-    /// whether the group has been waiting for that for longer than an election takes.
+    /// The node whose replica of a group is still applying its log: the leader or this node. The flag says
+    /// whether the group has been waiting for that node for longer than an election takes.
     pub fn find_backlog(&self, env: &Env, group: GroupId) -> Option<(NodeId, bool)> {
         let own = self.replica(group).filter(|it| self.has_value_caches() && it.is_shard())?;
         let (leader, term, hint) = (own.raft.leader()?.node, own.raft.term(), self.leader_state(group)?);

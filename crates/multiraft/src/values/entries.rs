@@ -1,7 +1,8 @@
-//! Loads the values that a replica's entries and indexes need. An entry's loads begin when it is appended, so
-//! they overlap its fsync. If a value is still missing when its turn comes, the shard pauses.
+//! Loads the values that a replica's entries and indexes need. An entry's loads begin when the entry is
+//! appended, so they overlap its fsync. If a value is still missing when the entry's turn comes, the shard
+//! pauses.
 //!
-//! Invariant: the values of the entry that waits are pinned, so it is applied whatever the cache's size.
+//! Invariant: the values of the waiting entry are pinned, so the entry is applied whatever the cache's size.
 
 use super::Purpose;
 use super::repair::{Damage, RETRY};
@@ -17,7 +18,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// An entry's values are divided among this many tasks, which read in parallel.
 const TASKS_PER_ENTRY: usize = 8;
-/// Values are loaded for this many entries behind the one that waits.
+/// Values are loaded ahead for this many entries beyond the applied index.
 pub(super) const ENTRIES_AHEAD: u64 = 16;
 
 const INDEX_WAITS: &str = "the keys of its search indexes don't fit into memory, so their build waits. Remove one with FT.DROPINDEX, delete keys, or raise the memory cap";
@@ -28,13 +29,13 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) struct ReplicaValues {
     /// What the next entry waits for.
     pub(super) wait: Option<Wait>,
-    /// Its loads in flight: each for an entry, or for another purpose.
+    /// The replica's loads in flight, by task id, each with its entry. `None` is a load for another purpose.
     loads: BTreeMap<u64, Option<Index>>,
     /// The last entry whose loads were begun ahead of its turn.
     prefetched: Index,
-    /// The eligible values that the open batch needs.
+    /// The size of the values that the open batch needs and that may be cold.
     pub(crate) batch_bytes: u64,
-    /// After a failed load, the next one for an index waits until then.
+    /// After a failed load, the next load for an index waits until this time.
     index_retry_at: Time,
     /// When an index that waits for memory is logged again.
     index_warning_at: Time,
@@ -43,7 +44,7 @@ pub(crate) struct ReplicaValues {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Wait {
-    /// For spills, or for the other shards' loads.
+    /// The entry waits for spills, or for the other shards' loads.
     Room,
     Loads,
     /// A value is unreadable, as this text says.
@@ -56,14 +57,14 @@ impl ReplicaValues {
         self.wait.is_some()
     }
 
-    /// Whether a load is in flight for this entry, or without one, for another purpose.
+    /// Whether a load is in flight for `entry`. With `None`, whether a load is in flight for another purpose.
     pub(super) fn is_loading(&self, entry: Option<Index>) -> bool {
         self.loads.values().any(|of| *of == entry)
     }
 }
 
 impl Replica {
-    /// Whether `entry` can't be applied yet. If so, the replica is resumed later.
+    /// Whether `entry` must wait for values before it is applied. If so, the replica is resumed later.
     #[inline]
     pub(crate) fn awaits_values(&mut self, cx: &mut Context, entry: &Entry, later: &VecDeque<Entry>) -> bool {
         self.machine.keyspace().is_some_and(Keyspace::has_value_cache)
@@ -108,7 +109,7 @@ impl Replica {
         let Some(settings) = cx.env.config().value_cache else { return };
         let last = self.machine.applied().0.saturating_add(ENTRIES_AHEAD);
         for entry in entries.take_while(|entry| entry.index.0 <= last) {
-            // More would push each other out of the cache.
+            // More values would push each other out of the cache.
             if cx.shared.values.loading_bytes() > settings.queue_bytes.min(settings.bytes / 4) {
                 return;
             }
@@ -177,8 +178,9 @@ impl Replica {
         }
     }
 
-    /// Whether a follower drops this message, because it can't apply the entries that it has. Its leader
-    /// sends them again, and if it needs this follower, its writers wait. A transfer of leadership fails.
+    /// Whether a follower drops this message, because it can't apply the entries that it already has. The
+    /// leader sends dropped entries again, and if the leader needs this follower, its writers wait. A
+    /// transfer of leadership to this follower fails.
     #[inline]
     pub(crate) fn refuses_message(&self, env: &Env, message: &raft::Message) -> bool {
         let Some((wait, settings)) = self.values.wait.as_ref().zip(env.config().value_cache) else {

@@ -1,5 +1,5 @@
-//! Keeps cold values from filling the memory without adding data. A field TTL or an index fixes a value in
-//! memory, and so does any change while spills fail.
+//! Keeps cold values from filling the memory without adding data. A field TTL or an index *fixes* a value:
+//! the value can't leave memory any more. While spills fail, any change fixes a value.
 
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
@@ -12,7 +12,7 @@ use shard::state_machine::cold::effects::effects_on_values;
 use std::collections::BTreeSet;
 
 impl Replica {
-    /// Rejects a write that would keep values in memory where that is full.
+    /// Rejects a write that would fix values in memory on a node whose memory is full.
     pub(crate) fn check_fixed_values(&self, cx: &Context, op: &Op<'_>) -> Result<(), RequestError> {
         let Some(keyspace) = self.machine.keyspace().filter(|_| self.is_shard()) else { return Ok(()) };
         let values = &cx.shared.values;
@@ -40,7 +40,8 @@ impl Replica {
 }
 
 impl MultiRaft {
-    /// Says why an index of the keys that it `covers` wouldn't fit, judging by this node's replicas.
+    /// Says why a new index wouldn't fit into memory, judging by this node's replicas. `covers` selects the
+    /// index's keys.
     pub fn index_shortage(
         &self,
         env: &mut Env,

@@ -1,4 +1,4 @@
-//! What a value cache changes about limits. A memory cap counts the data that is fixed in memory, and the
+//! The limits of a node with a value cache. A memory cap counts the data that is fixed in memory, and the
 //! cache's size. The disk must have room for the next snapshot, and an entry's values must fit into memory.
 
 use super::Values;
@@ -17,18 +17,19 @@ use shard::state_machine::cold::uses_values;
 use shard::workspace::read_set::LoadedValues;
 use std::collections::BTreeSet;
 
-/// An operation is rejected if it needs more of the eligible values (`loaded-bytes-max`), or more than this
-/// fraction of a memory cap: they are copied a few times on their way.
+/// An operation is rejected if it needs more than this many bytes of values that may be cold
+/// (`loaded-bytes-max`). Under a memory cap, the limit is at most `1 / LOADS_PER_CAP` of the cap, because the
+/// values are copied a few times on their way.
 const LOADED_BYTES_MAX: u64 = 256 << 20;
 const LOADS_PER_CAP: u64 = 10;
-/// A leader ends an entry that needs this fraction of that limit, resident or not.
+/// A leader ends an entry that needs `1 / ENTRIES_PER_LIMIT` of `loaded-bytes-max`, resident or not.
 const ENTRIES_PER_LIMIT: u64 = 4;
-/// The shards of a transaction divide the limit into at most this many parts.
+/// The shards of a transaction divide `loaded-bytes-max` into at most this many parts.
 pub(super) const PARTS_MAX: usize = 16;
 
 /// The driver measures the free space at least this often.
 const MEASURED_EVERY: Duration = Duration::from_secs(2);
-/// The log grows by whole segments, so half its size is kept free for that, up to this.
+/// The log grows by whole segments, so half the log's size is kept free on the disk, up to this many bytes.
 const LOG_MARGIN_BYTES_MAX: u64 = 128 << 20;
 
 const NEEDS_OLD_VALUES: &str = "It commits under locks, as it must across shards or after conflicts, so it keeps the old values of all keys that it changes. ";
@@ -40,7 +41,8 @@ impl Values {
         self.cached_nodes.values().copied().min().unwrap_or(u64::MAX)
     }
 
-    /// Rejects one of an operation's `parts`, if it needs too much.
+    /// Rejects one of an operation's `parts` if it needs more than its share of `loaded-bytes-max`. A single
+    /// key is never rejected.
     pub(super) fn check_size(
         &self,
         (keys, bytes): (usize, u64),
@@ -60,7 +62,7 @@ impl Values {
 }
 
 impl Shared {
-    /// The data that can't leave memory.
+    /// The size of the data that can't leave memory.
     fn fixed_bytes(&self) -> u64 {
         self.memory.used.saturating_sub(self.memory.movable.sum())
     }
@@ -75,7 +77,7 @@ impl Shared {
 }
 
 impl Replica {
-    /// The number and size of the eligible values that an operation needs.
+    /// The number and size of the values that an operation needs and that may be cold.
     fn needed_values(&self, op: &Op<'_>, is_prepared: bool) -> (usize, u64) {
         let (Some(keyspace), mut bytes, mut seen) = (self.machine.keyspace(), 0, BTreeSet::new()) else {
             return (0, 0);
@@ -93,8 +95,8 @@ impl Replica {
         self.values.batch_bytes > values.loaded_bytes_max() / ENTRIES_PER_LIMIT
     }
 
-    /// Rejects an operation whose values are too large to load, or known to be unreadable. A Prepare has a
-    /// number of `participants`.
+    /// Rejects an operation whose values are too large to load, or known to be unreadable. `participants` is
+    /// set if the operation needs the old values for an undo log, as a Prepare does.
     pub(crate) fn check_values(
         &self,
         values: &Values,
@@ -159,7 +161,7 @@ impl MultiRaft {
         Some(stats)
     }
 
-    /// What its peers must know of it.
+    /// The usage of this node's value cache, as reported to its peers. `None` if the node has no value cache.
     pub(crate) fn cache_usage(&self, env: &Env) -> Option<CacheUsage> {
         // Without a cap, data may take half of the memory that the cache leaves.
         let cache_bytes = env.config().value_cache?.bytes;
@@ -171,8 +173,8 @@ impl MultiRaft {
         Some(CacheUsage { fixed_bytes: self.shared.fixed_bytes(), room_bytes, loaded_bytes_max })
     }
 
-    /// The full size of the data that a node with a cache may hold, if more of it resembles what the cluster
-    /// has.
+    /// The full size of the data that a node with a value cache may hold, assuming that further data
+    /// resembles the cluster's present data.
     pub(crate) fn capacity_with_cache(&self, env: &Env, own: CacheUsage) -> u64 {
         let used = self.shared.memory.used;
         let peers = self.usage_reports.of_peers(env.me()).map(|(_, it)| (it.used_bytes(), it.cache));
@@ -188,8 +190,8 @@ impl MultiRaft {
         used.saturating_add(more).min(u64::MAX >> 16)
     }
 
-    /// Only a snapshot frees the log and the spill files, so the disk counts as full before none fits any
-    /// more.
+    /// Marks the disk as full before it lacks room for the next snapshot, because only a snapshot frees the
+    /// log and the spill files.
     pub(super) fn tick_disk_room(&mut self, env: &mut Env) {
         let Some(measured) = env.system_stats().disk_free_bytes else { return };
         let spilled = env.counters().values.written_bytes;
@@ -197,7 +199,7 @@ impl MultiRaft {
         if last.0 != measured || env.now().since(last.2) > MEASURED_EVERY {
             *last = (measured, spilled, env.now());
         }
-        // What was spilled since then is in the log, too.
+        // The values spilled since the measurement count twice, because they are in the log too.
         let free_bytes = measured.saturating_sub(2 * spilled.saturating_sub(last.1));
         if free_bytes / 2 > self.shared.memory.used + LOG_MARGIN_BYTES_MAX && !env.disk().lacks_space() {
             return;
@@ -217,7 +219,8 @@ impl MultiRaft {
         }
         // The margin is for the writes in flight, and for deletions.
         if free_bytes < largest + largest / 4 {
-            // The estimate jumps with each measurement, and the state shouldn't.
+            // Stay full for a while: the estimate jumps with each measurement, and the disk's state
+            // shouldn't.
             self.shared.values.lacks_room_until = env.now() + MEASURED_EVERY;
         }
         let lacks_room = env.now() < self.shared.values.lacks_room_until;

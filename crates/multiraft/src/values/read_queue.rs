@@ -1,5 +1,6 @@
-//! Under a memory cap, large cold reads take turns: each holds its values several times until its reply is
-//! sent (`docs/decisions/0060-memory.md`). They are forked already, so their order doesn't matter.
+//! Under a memory cap, large cold reads take turns, because each read holds its values several times until
+//! its reply is sent (`docs/decisions/0060-memory.md`). The reads are forked already, so their order doesn't
+//! matter.
 
 use super::reads::Reader;
 use super::{Purpose, Values};
@@ -10,15 +11,15 @@ use shard::state_machine::cold::task::ValueTask;
 use std::collections::VecDeque;
 use twophase::ReadId;
 
-/// The forks of large reads may hold this many windows of resident values.
+/// The forks of large reads may hold this many reply windows of resident values.
 const COPIED_WINDOWS_MAX: u64 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct ReadQueue {
     waiting: VecDeque<Waiting>,
-    /// The size of the large reads that have had their turn.
+    /// The size of the large reads that are running.
     running_bytes: u64,
-    /// The resident values that they and the waiting ones have copied.
+    /// The size of the resident values that the running and the waiting reads have copied.
     copied_bytes: u64,
 }
 
@@ -28,7 +29,8 @@ struct Waiting {
     reader: Reader,
     size: Size,
     since: Time,
-    /// A part of a cross-shard read waits until its window is released or over: another shard may yet refuse.
+    /// When the read may start. A part of a cross-shard read waits until its window is released or over,
+    /// because another shard may yet refuse the read.
     due_at: Time,
     read: ColdRead,
 }
@@ -49,7 +51,7 @@ impl Size {
 }
 
 impl Waiting {
-    /// The cross-shard read that it is a part of.
+    /// The cross-shard read that this read is a part of.
     fn part_of(&self) -> Option<ReadId> {
         if let Reader::Coordinator(part) = self.reader { Some(part.read) } else { None }
     }
@@ -92,7 +94,7 @@ impl Values {
         parts.for_each(|it| it.due_at = env.now());
     }
 
-    /// Starts the oldest due reads whose links aren't full, until they fill a window.
+    /// Starts the oldest due reads whose links aren't full, until the running reads fill a reply window.
     pub(crate) fn start_queued_reads(&mut self, env: &mut Env) {
         let mut pos = 0;
         while let Some(next) = self.read_queue.waiting.get(pos)
@@ -130,7 +132,7 @@ impl Values {
 }
 
 impl ReadQueue {
-    /// Call when a read that was started has ended.
+    /// Releases the memory of a read that was started and has ended.
     pub(super) fn release(&mut self, size: Size) {
         if size.is_large {
             self.running_bytes -= size.loaded_bytes + size.copied_bytes;
@@ -138,12 +140,12 @@ impl ReadQueue {
         }
     }
 
-    /// The readers that wait.
+    /// The recipients of the waiting reads.
     pub(super) fn readers(&self) -> impl Iterator<Item = (GroupId, Reader)> {
         self.waiting.iter().map(|it| (it.group, it.reader))
     }
 
-    /// Takes out the parts of a cross-shard read that wait, and returns their sizes.
+    /// Takes out the waiting parts of a cross-shard read, and returns their sizes.
     pub(super) fn take_parts(&mut self, read: ReadId) -> Vec<Size> {
         Vec::from_iter(self.take_if(|it| it.part_of() == Some(read)).into_iter().map(|(.., size)| size))
     }

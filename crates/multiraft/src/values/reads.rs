@@ -1,5 +1,5 @@
-//! Queries that need cold values. They wait for the disk alone, and hold up neither their shard nor other
-//! clients.
+//! Queries that need cold values. Such a query waits for the disk alone, and holds up neither its shard nor
+//! other clients.
 
 use super::limits::PARTS_MAX;
 use super::read_queue::Size;
@@ -23,10 +23,11 @@ use shard::state_machine::cold::read::{ColdRead, ReadContext, ReadResult};
 use std::collections::BTreeSet;
 use twophase::{Progress, ReadId, Rejection, Reply, ReplyBody, Requester};
 
-/// About the memory of a read, without its values.
+/// The approximate memory of a read, without its values.
 const READ_BYTES: u64 = 4 << 10;
 
-/// Beyond this many requests to one leader, its cold reads count for admission control again.
+/// Beyond this many pending requests to one leader, cold reads at that leader count for admission control
+/// again.
 const FORWARDED_READS_MAX: usize = 2048;
 
 /// A coordinator is told this often that a part of its read is still loading.
@@ -38,13 +39,14 @@ const DISK_LATE: &[u8] = b"-TRYAGAIN not executed: the disk didn't return a cold
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     bytes: u64,
-    /// The clients that have begun one in this flush.
+    /// The clients that have begun a cold read in this flush.
     started: Vec<ReplyTicket>,
-    /// When the oldest one has last returned. The others queue behind it, so their timeouts count from then.
+    /// When the oldest cold read last returned. The other reads queue behind it, so their timeouts count from
+    /// then.
     advanced_at: Time,
-    /// The optimistic transactions for which another node has begun one.
+    /// The optimistic transactions for which another node has begun a cold read.
     cold_fetches: BTreeSet<u64>,
-    /// When coordinators were last told of their parts.
+    /// When coordinators were last told that their parts are still loading.
     reported_at: Time,
 }
 
@@ -60,7 +62,7 @@ pub(crate) enum Reader {
 pub(crate) struct ReadPart {
     pub(crate) to: Requester,
     pub(crate) read: ReadId,
-    /// How long its locks are held, and how much of that time its coordinator may rely on.
+    /// How long the part's locks are held. `hold` is how much of that time the coordinator may rely on.
     pub(crate) window: Duration,
     pub(crate) hold: Duration,
     /// `None` below cluster version 26. The load must then end within the window.
@@ -80,7 +82,7 @@ impl Reader {
 }
 
 impl ReadPart {
-    /// The reply that reports its progress, if its coordinator knows one.
+    /// The reply that reports the part's progress, or `None` if the request's form has no such reply.
     pub(crate) fn reply(self, progress: Progress) -> Option<ReplyBody> {
         let Self { read, hold, shards, token, .. } = self;
         match (shards, progress) {
@@ -100,7 +102,8 @@ impl ReadPart {
 }
 
 impl Reads {
-    /// Admission control must not make other clients wait for these.
+    /// Releases the admission shares of the clients that have begun a cold read. Admission control must not
+    /// make other clients wait for these reads.
     pub(super) fn release_shares(&mut self, replies: &mut dyn ReplySink) {
         self.started.drain(..).for_each(|ticket| replies.release_share(ticket));
     }
@@ -115,7 +118,7 @@ impl Values {
         }
     }
 
-    /// Call when a read has returned.
+    /// Records that a cold read has returned.
     pub(super) fn record_read(&mut self, id: u64, now: Time) {
         if !self.tasks.range(..id).any(|(_, task)| matches!(task.purpose, Purpose::Read(..))) {
             self.reads.advanced_at = now;
@@ -124,7 +127,8 @@ impl Values {
 }
 
 impl MultiRaft {
-    /// A leader has begun a forwarded read on a fork. It may wait for a disk there, as a local one does here.
+    /// Handles the notice that a leader has begun a forwarded read on a fork. The read may wait for a disk
+    /// there, as a local cold read does here.
     pub(crate) fn handle_read_started(&mut self, io: &mut Io, from: NodeId, group: GroupId, id: u64) {
         let started =
             self.forwarders.get_mut(group.0 as usize).and_then(|it| it.handle_read_started(from, id));
@@ -143,7 +147,7 @@ impl MultiRaft {
     }
 }
 
-/// Starts a read on the present state if it needs a cold value, and returns whether it does.
+/// Starts a read on the present state if it needs a cold value. Returns whether it needs a cold value.
 #[inline]
 pub(crate) fn start_if_cold(
     machine: &mut StateMachine,
@@ -166,7 +170,7 @@ pub(crate) fn start_if_cold(
         Reader::Coordinator(part) => part.shards.map_or(PARTS_MAX, |shards| shards as usize),
     };
     match cx.shared.values.check_size(read.size(), parts, false) {
-        // A page has its own bound.
+        // A page isn't rejected, because it has its own bound.
         Err(error) if read.fills_cache() => reply(cx, group, reader, Outcome::Rejected(error)),
         _ => start(cx, group, reader, read),
     }
@@ -221,7 +225,7 @@ fn reply(cx: &mut Context, group: GroupId, reader: Reader, outcome: Outcome) {
     let message = match (reader, outcome) {
         (Reader::Waiter(waiter), outcome) => return end_long_read(cx, group, waiter, outcome),
         (Reader::Coordinator(part), Outcome::Done(result)) => part.report(group, Progress::Done(result)),
-        // It returns as a Prepare, whose error names the limit, and divides a batch.
+        // The read then comes back as a Prepare, whose error names the limit and divides a batch.
         (Reader::Coordinator(part), _) => {
             Some(part.message(group, ReplyBody::ReadRejected { read: part.read, rejection: Rejection::Busy }))
         }
@@ -248,7 +252,7 @@ pub(super) fn tick(cx: &mut Context) {
     }
 }
 
-/// Fails the reads whose disk doesn't answer.
+/// Fails the reads that the disk doesn't answer in time.
 fn time_out(cx: &mut Context) {
     let (now, timeout) = (cx.env.now(), cx.env.config().request_timeout);
     let (values, is_late) = (&mut cx.shared.values, |since| now.since(since) >= timeout);

@@ -1,8 +1,9 @@
-//! Replaces values that no mirror can read: from this replica's memory, or from a peer, by key and checksum.
-//! A new snapshot then replaces the bad file.
+//! Replaces cold values that no mirror can read, from this replica's memory or from a peer, by key and
+//! checksum. A new snapshot then replaces the bad file.
 //!
 //! If no peer has the value that an entry needs, the replica stops applying, and asks its leader for a
-//! snapshot. It keeps its log and its vote meanwhile, so any number of replicas may be in that state.
+//! snapshot. The replica keeps its log and its vote meanwhile, so any number of replicas may be in that
+//! state.
 
 use super::Purpose;
 use super::entries::Wait;
@@ -24,11 +25,11 @@ use shard::op::Op;
 use shard::state_machine::cold::task::ValueTask;
 use std::collections::BTreeMap;
 
-/// How long peers may take to answer, and how much longer for each MiB.
+/// How long peers may take to answer. They get this much longer for each MiB that is requested.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause before an unreadable value is tried again.
 pub(super) const RETRY: Duration = Duration::from_millis(500);
-/// A replica remembers and logs this many unreadable keys, and tries so many of them at a time.
+/// A replica remembers and logs this many unreadable keys, and retries `RETRIED_KEYS_MAX` of them at a time.
 const KNOWN_KEYS_MAX: usize = 16_384;
 const RETRIED_KEYS_MAX: usize = 64;
 
@@ -45,10 +46,10 @@ pub(super) struct Repair {
 /// The values that a replica has failed to repair.
 #[derive(Debug, Default)]
 pub(super) struct Damage {
-    /// Each with its checksum, and its error.
+    /// The keys with unreadable values, each with the value's checksum and the error.
     keys: BTreeMap<DatabaseKey, (u64, String)>,
     retry_at: Time,
-    /// Whether a file with such a value is still in use, so that a restart would meet it.
+    /// Whether a file with an unreadable value is still in use, so that a restart would meet that value.
     has_bad_file: bool,
 }
 
@@ -148,12 +149,13 @@ impl Replica {
         !self.values.damage.keys.is_empty() || self.is_stopped_by_value()
     }
 
-    /// Whether it has such a value, or has had one since its last snapshot.
+    /// Whether this replica has an unreadable value, or has had one since its last snapshot.
     pub(crate) fn has_bad_file(&self) -> bool {
         self.values.damage.has_bad_file || self.has_unreadable_value()
     }
 
-    /// Whether its next snapshot can replace that file, because no key has an unreadable value any more.
+    /// Whether the next snapshot can replace a file with an unreadable value, because no key has an
+    /// unreadable value any more.
     pub fn can_replace_bad_file(&self) -> bool {
         let Damage { keys, has_bad_file, .. } = &self.values.damage;
         *has_bad_file
@@ -161,24 +163,26 @@ impl Replica {
             && keys.keys().all(|(database, key)| self.damage_error(*database, key).is_none())
     }
 
-    /// Call when a snapshot is complete: that has verified all its values.
+    /// Forgets the file with an unreadable value. Call this when a snapshot is complete, which has verified
+    /// all values.
     pub(crate) fn forget_bad_file(&mut self) {
         self.values.damage.has_bad_file = false;
     }
 
-    /// Whether the next entry needs such a value.
+    /// Whether this replica has stopped applying, because the next entry needs an unreadable value.
     pub fn is_stopped_by_value(&self) -> bool {
         matches!(self.values.wait, Some(Wait::Repair(_)))
     }
 
-    /// The error for all requests, if no other replica can take over from a stopped one.
+    /// The error for all requests, if this replica has stopped at an unreadable value and no other can take
+    /// over.
     pub(crate) fn stop_error(&self) -> Option<RequestError> {
         let Some(Wait::Repair(why)) = &self.values.wait else { return None };
         let text = || format!("-ERR not executed: {} has stopped at a write, because {why}\r\n", self.group);
         self.is_only_copy().then(|| RequestError::Other(text().into()))
     }
 
-    /// Before a stop: warns if the next start may fail.
+    /// Warns if the next start may fail because of an unreadable value. Call this before the node stops.
     pub fn warn_of_bad_file(&self, env: &mut Env) {
         if self.has_bad_file() && self.is_only_copy() {
             let text = "no snapshot has replaced the file with its corrupt value. Unless that is a spill file, the next start will ask for `sihai recover`";
@@ -190,7 +194,8 @@ impl Replica {
         self.raft.progress().count() == 1
     }
 
-    /// The error for a write that would stop the shard, since it needs the value of this key.
+    /// The error for a write that needs this key's value, if the value is unreadable. The write would stop
+    /// the shard.
     pub(super) fn damage_error(&self, database: base::DatabaseId, key: &[u8]) -> Option<RequestError> {
         let (checksum, why) = self.values.damage.keys.get(&(database, Bytes::copy_from_slice(key)))?;
         let is_current = self.machine.keyspace()?.cold_value(database, key)?.checksum() == *checksum;
@@ -203,7 +208,7 @@ impl Replica {
             return;
         }
         cx.env.counters_mut().values.damaged_loads += u64::from(load.has_met_damage);
-        // A snapshot may have replaced their files meanwhile.
+        // A snapshot may have replaced the values' files meanwhile.
         let Some(keyspace) = self.machine.keyspace() else { return };
         let values = Vec::from_iter(load.values().iter().filter(|value| keyspace.uses_file_of(value)));
         if values.is_empty() {
@@ -287,7 +292,7 @@ impl Replica {
     }
 
     fn offer_snapshot(&mut self, cx: &mut Context, to: NodeId, index: Index) {
-        // A follower that has all entries could be made the leader.
+        // Log an entry first, because a follower that has all entries could be made the leader.
         if self.raft.last_index() <= index {
             self.write(cx, Waiter::None, &Op::Tick);
         }

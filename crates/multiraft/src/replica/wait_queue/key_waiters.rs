@@ -7,7 +7,8 @@ use shard::lock_set::DatabaseKey;
 use shard::wait::{Position, WaitToken};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The keys that matter to blocked commands. Nested, so that a write looks up its key without a copy.
+/// The keys that matter to blocked commands. The maps are nested so that a write looks up its key without a
+/// copy.
 #[derive(Debug, Default)]
 pub(super) struct KeyTable(BTreeMap<DatabaseId, BTreeMap<Bytes, KeyWaiters>>);
 
@@ -18,7 +19,7 @@ pub(super) struct KeyWaiters {
     consumers: Vec<Consumers>,
     /// The number of woken consumers whose attempt may change the key.
     pub(super) woken: usize,
-    /// The number of the key's last change.
+    /// The value of `WaitQueue::changes` at the key's last change.
     changed_at: u64,
 }
 
@@ -26,14 +27,14 @@ pub(super) struct KeyWaiters {
 #[derive(Debug)]
 pub(super) struct Consumers {
     condition: WaitCondition,
-    /// Those that may be woken.
+    /// The consumers that may be woken.
     ready: BTreeSet<Position>,
-    /// Those that have found nothing since the key's last change, perhaps because it has another type.
-    /// Waking them again would never end.
+    /// The consumers that have found nothing since the key's last change, perhaps because the key has another
+    /// type. Waking them again would never end.
     tried: BTreeSet<Position>,
-    /// The number of elements that woken ones may take.
+    /// The number of elements that the woken consumers may take.
     pub(super) claimed: u64,
-    /// The woken ones whose attempts are on their way to the log, counted by gateway.
+    /// The number of woken consumers whose attempts are on their way to the log, by gateway.
     in_transit: BTreeMap<SessionId, usize>,
 }
 
@@ -51,7 +52,7 @@ impl KeyTable {
         self.0.entry(*database).or_default().entry(key.clone()).or_default()
     }
 
-    /// Changes a key's waiters, and drops what is then empty.
+    /// Changes a key's waiters, and drops the queues and entries that are then empty.
     pub(super) fn update(&mut self, (database, key): &DatabaseKey, change: impl FnOnce(&mut KeyWaiters)) {
         let Some(keys) = self.0.get_mut(database) else { return };
         let Some(waiters) = keys.get_mut(key) else { return };
@@ -90,7 +91,7 @@ impl KeyWaiters {
         self.consumers.iter().find(|queue| queue.condition == *condition)
     }
 
-    /// The consumers with a condition, whose queue is created if there are none.
+    /// The queue of the consumers with this condition, which is created if necessary.
     pub(super) fn consumers_mut(&mut self, condition: &WaitCondition) -> &mut Consumers {
         let at = self.consumers.iter().position(|queue| queue.condition == *condition).unwrap_or_else(|| {
             let (ready, tried, claimed, in_transit) = Default::default();
@@ -137,12 +138,12 @@ impl Consumers {
         if has_tried { &mut self.tried } else { &mut self.ready }.insert(position);
     }
 
-    /// The next one to wake.
+    /// The next consumer to wake.
     pub(super) fn first(&self) -> Option<Position> {
         self.ready.first().copied()
     }
 
-    /// Whether an attempt from this gateway might reach the log before that of an earlier consumer.
+    /// Whether an attempt from this gateway might reach the log before an earlier consumer's attempt.
     pub(super) fn may_overtake(&self, session: SessionId) -> bool {
         self.in_transit.keys().any(|other| *other != session)
     }
@@ -158,7 +159,7 @@ impl Consumers {
         }
     }
 
-    /// Whether any of them is not woken.
+    /// Whether any of these consumers is not woken.
     pub(super) fn has_queued(&self) -> bool {
         !self.ready.is_empty() || !self.tried.is_empty()
     }

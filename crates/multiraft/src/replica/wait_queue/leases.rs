@@ -4,7 +4,7 @@ use base::{Duration, SessionId, Time};
 use shard::wait::{WaitDigest, WaitToken};
 use std::collections::BTreeMap;
 
-/// A registration that isn't renewed within this time expires: its gateway is gone.
+/// A registration that isn't renewed within this time expires, because its gateway is presumed gone.
 const REGISTRATION_TTL: Duration = Duration::from_secs(3);
 
 /// One lease for each gateway's session that has registrations.
@@ -39,7 +39,7 @@ impl Leases {
         }
     }
 
-    /// Renews a session's lease. Returns whether its registrations have this digest.
+    /// Renews a session's lease. Returns whether the session's registrations match `digest`.
     pub(super) fn renew(&mut self, session: SessionId, digest: WaitDigest, now: Time) -> bool {
         let Some(lease) = self.sessions.get_mut(&session) else { return digest == WaitDigest::default() };
         lease.renewed_at = now;

@@ -1,5 +1,6 @@
-//! Keeps the order of consumers that follow a SWAPDB. Each gateway registers its own for the other database
-//! when it learns of the swap, so the first to arrive must wait for the others.
+//! Keeps the order of blocked consumers across a SWAPDB. Each gateway moves its own consumers to the other
+//! database when it learns of the swap. So the first consumers to arrive must wait for the other gateways'
+//! consumers.
 
 use super::{Registration, WAKEUP_TIMEOUT};
 use base::{DatabaseId, Time};
@@ -42,7 +43,8 @@ impl SwapPause {
         self.awaited.remove(&token);
     }
 
-    /// Ends the pause if nobody is awaited or a gateway is late, and then returns its databases.
+    /// Ends the pause if no consumer is awaited any more, or if a gateway is late. Returns the databases
+    /// whose pause has ended.
     pub(super) fn poll(&mut self, now: Time) -> BTreeSet<DatabaseId> {
         let is_over = self.awaited.is_empty() || now.since(self.since) > WAKEUP_TIMEOUT;
         if is_over { std::mem::take(self).databases } else { BTreeSet::new() }

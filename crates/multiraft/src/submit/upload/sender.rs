@@ -1,5 +1,6 @@
-//! The sending of one upload, by go-back-N. The reply to a piece says how much the shard has. After a piece
-//! is lost, the sender waits for the others in flight, and continues from there at the next tick.
+//! Sends one upload, by go-back-N. The reply to a piece says how many bytes the shard has. After a piece is
+//! lost, the sender waits for the other pieces in flight, and continues from the shard's offset at the next
+//! tick.
 
 use base::{Duration, GroupId, Time};
 use bytes::Bytes;
@@ -7,8 +8,8 @@ use env::Env;
 use shard::op::upload::{Piece, UploadId};
 use shard::state_machine::uploads::ABANDONED_AFTER_MS;
 
-/// A complete upload that waits for the others of its transfer gets an empty piece this often, or its shard
-/// would drop it.
+/// A complete upload that waits for the other uploads of its transfer gets an empty piece this often, or its
+/// shard would drop it.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(ABANDONED_AFTER_MS / 6);
 
 /// The gateway's state of one upload.
@@ -22,14 +23,14 @@ pub(super) struct Sender {
     grows: bool,
     /// The offset of the next piece.
     sent: usize,
-    /// What the shard had at the last reply, and the most that it ever had.
+    /// The bytes that the shard had at the last reply. `received_max` is the most that the shard ever had.
     received: usize,
     received_max: usize,
     in_flight: usize,
-    /// A piece was lost, so later ones would have no effect.
+    /// Whether a piece was lost, so that later pieces would have no effect.
     has_gap: bool,
     needs_keep_alive: bool,
-    /// The turn and the time of the last piece. Turns count from 1.
+    /// The turn of the last piece, which was sent at `sent_at`. Turns count from 1.
     turn: u64,
     sent_at: Time,
 }
@@ -81,12 +82,13 @@ impl Sender {
         self.received_max > 0
     }
 
-    /// Whether the shard has everything.
+    /// Whether the shard has the whole upload.
     pub(super) fn has_arrived(&self) -> bool {
         self.received == self.total_bytes()
     }
 
-    /// Whether, besides, no piece is in flight. One could begin the upload again after its execution.
+    /// Whether the shard has the whole upload, and no piece is in flight. A piece in flight could begin the
+    /// upload again after its execution.
     pub(super) fn is_complete(&self) -> bool {
         self.has_arrived() && self.in_flight == 0
     }
@@ -112,8 +114,8 @@ impl Sender {
         OwnedPiece { empty, bytes }
     }
 
-    /// Handles the reply to the piece that ends at `end`: what the shard has, if that is known. Returns
-    /// whether the upload has made progress.
+    /// Handles the reply to the piece that ends at `end`. `received` is the number of bytes that the shard
+    /// has, if known. Returns whether the upload has made progress.
     pub(super) fn handle_reply(&mut self, end: usize, received: Option<usize>) -> bool {
         self.in_flight -= 1;
         self.has_gap |= received.is_none_or(|received| received < end);

@@ -73,7 +73,7 @@ pub enum Action {
     Set {
         /// The key.
         key: KeyIndex,
-        /// Its new value.
+        /// The key's new value.
         value: Vec<u8>,
         /// NX or XX.
         condition: Condition,
@@ -194,7 +194,7 @@ pub struct Operation<A> {
 /// A key that is written once and never changed.
 #[derive(Clone, Debug)]
 pub struct WriteOnceKey {
-    /// When its SET was sent.
+    /// When the key's SET was sent.
     pub called: u64,
     /// When the outcome was recorded.
     pub returned: u64,
@@ -207,24 +207,24 @@ pub struct WriteOnceKey {
 /// A key that is written once with a TTL, and read from time to time.
 #[derive(Clone, Debug)]
 pub struct TtlKey {
-    /// When its SET was sent.
+    /// When the key's SET was sent.
     pub called: u64,
     /// When the outcome was recorded.
     pub returned: u64,
     /// The outcome of the SET.
     pub outcome: Outcome,
-    /// Its TTL, in milliseconds.
+    /// The key's TTL, in milliseconds.
     pub millis: u64,
-    /// Its reads, as (called, returned, key existed).
+    /// The reads of the key, as (called, returned, key existed).
     pub reads: Vec<(u64, u64, bool)>,
 }
 
 /// A completed iteration over all keys, by SCAN or KEYS.
 #[derive(Clone, Debug)]
 pub struct Scan {
-    /// When its first command was sent.
+    /// When the iteration's first command was sent.
     pub began: u64,
-    /// When its last reply arrived.
+    /// When the iteration's last reply arrived.
     pub ended: u64,
     /// The numbers of the write-once keys that it returned.
     pub write_once: Vec<u32>,
@@ -349,13 +349,13 @@ pub enum Status {
 /// A list-append transaction.
 #[derive(Clone, Debug)]
 pub struct ListTxn {
-    /// Its operations, in order.
+    /// The transaction's operations, in order.
     pub ops: Vec<MicroOp>,
-    /// When it was sent.
+    /// When the transaction was sent.
     pub called: u64,
-    /// When its reply arrived, if it committed.
+    /// When the reply arrived, if the transaction committed.
     pub returned: Option<u64>,
-    /// Its outcome.
+    /// The transaction's outcome.
     pub status: Status,
 }
 
@@ -382,9 +382,9 @@ pub struct AvailableOp {
     pub action: AvailableAction,
     /// The host that it was sent to.
     pub host: usize,
-    /// When it was sent.
+    /// When the write was sent.
     pub called: u64,
-    /// Its outcome.
+    /// The write's outcome.
     pub outcome: Outcome,
 }
 
@@ -570,18 +570,18 @@ pub struct PubSubHistory {
 pub struct Published {
     /// The index of the subscriber that published it; `None` for a keyspace event.
     pub by: Option<usize>,
-    /// When it was sent.
+    /// When the message was sent.
     pub called: u64,
-    /// Its outcome.
+    /// The outcome of the command that published the message.
     pub status: Status,
 }
 
 /// A connection that is subscribed, and caches the values it reads.
 #[derive(Clone, Debug, Default)]
 pub struct Subscriber {
-    /// When its subscription was confirmed.
+    /// When the subscription was confirmed.
     pub since: u64,
-    /// True if it was still connected at the end of the run.
+    /// True if the subscriber was still connected at the end of the run.
     pub stayed: bool,
     /// The messages, in order of arrival.
     pub received: Vec<usize>,

@@ -19,7 +19,7 @@ pub mod capacity;
 pub mod checkers;
 /// Requests from the command table, and their model.
 pub mod commands;
-/// The same requests on real nodes and a real Redis.
+/// Sends the same requests to real nodes and to a real Redis, and compares the replies.
 pub mod comparison;
 /// The world of each seed.
 pub mod deployment;
@@ -39,7 +39,7 @@ pub mod run;
 pub mod scale;
 /// Seed parsing.
 pub mod seed;
-/// The same clients on real sockets.
+/// Runs the simulated clients against real nodes, over real sockets.
 pub mod sockets;
 mod tolerance;
 /// Simulated clients.

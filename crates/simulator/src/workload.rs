@@ -16,7 +16,7 @@ pub mod client;
 pub mod codec;
 /// All commands, in all forms.
 pub mod commands;
-/// What clients ask of the simulation.
+/// The actions that clients ask the simulation to perform.
 mod effect;
 /// Flushes of databases with a search index.
 pub mod flushes;

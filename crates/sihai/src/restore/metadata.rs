@@ -25,7 +25,7 @@ const JOB_STOP_SECONDS: &[u8] = b"20";
 
 const MAXMEMORY: &str = "maxmemory";
 
-/// What the operator must know about the metadata.
+/// The notes and omissions that the operator must be told about after the metadata is restored.
 #[derive(Debug, Default)]
 pub(super) struct Remarks {
     notes: Vec<String>,

@@ -39,7 +39,7 @@ pub trait Model {
 pub struct Call<A, R> {
     /// When the command was sent.
     pub called: u64,
-    /// When its reply arrived; `None` if its outcome is unknown.
+    /// When the command's reply arrived; `None` if the outcome is unknown.
     pub returned: Option<u64>,
     /// The command.
     pub action: A,

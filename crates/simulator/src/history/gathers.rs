@@ -18,11 +18,11 @@ pub enum Topic {
 /// A SIHAI GATHER that was answered.
 #[derive(Clone, Debug)]
 pub struct Gather {
-    /// Its topic.
+    /// The command's topic.
     pub topic: Topic,
-    /// When it was sent.
+    /// When the command was sent.
     pub called: u64,
-    /// When its reply arrived.
+    /// When the reply arrived.
     pub returned: u64,
     /// The reply.
     pub json: Vec<u8>,

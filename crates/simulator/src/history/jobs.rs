@@ -18,9 +18,9 @@ pub struct Call {
     pub kind: Kind,
     /// The host that it was sent to.
     pub host: usize,
-    /// When it was sent.
+    /// When the command was sent.
     pub called: u64,
-    /// Its outcome.
+    /// The command's outcome.
     pub status: Status,
 }
 

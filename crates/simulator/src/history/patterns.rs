@@ -20,7 +20,7 @@ pub enum Pattern {
     Tokens,
 }
 
-/// What a command does to an item.
+/// The effect of a command on an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Adds the item: an increment, a session, a member, a bit or a field.
@@ -44,11 +44,11 @@ pub struct PatternOp {
     pub step: Step,
     /// The host that it was sent to.
     pub host: usize,
-    /// When it was sent.
+    /// When the write was sent.
     pub called: u64,
-    /// When it was answered.
+    /// When the write was answered.
     pub returned: u64,
-    /// Its outcome.
+    /// The write's outcome.
     pub outcome: Outcome,
 }
 

@@ -35,6 +35,6 @@ pub struct Observation {
     pub read: CommandId,
     /// When the read was sent.
     pub called: u64,
-    /// When its reply arrived.
+    /// When the read's reply arrived.
     pub returned: u64,
 }

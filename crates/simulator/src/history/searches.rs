@@ -25,9 +25,9 @@ pub struct Write {
     pub writer: usize,
     /// The documents that exist after the transaction, in order. There is at least one.
     pub documents: Vec<usize>,
-    /// When it was sent.
+    /// When the transaction was sent.
     pub called: u64,
-    /// When it was acknowledged.
+    /// When the transaction was acknowledged.
     pub acknowledged: Option<u64>,
     /// True if the transaction certainly has no effect.
     pub is_rejected: bool,
@@ -38,15 +38,15 @@ pub struct Write {
 pub struct Search {
     /// The worker that sent the search.
     pub client: usize,
-    /// When it was sent.
+    /// When the search was sent.
     pub called: u64,
-    /// When its reply arrived.
+    /// When the reply arrived.
     pub returned: u64,
     /// If the search was the last command of a transaction, the version that this transaction wrote.
     pub follows: Option<usize>,
     /// The total in its reply.
     pub total: usize,
-    /// Its results.
+    /// The results of the search.
     pub found: Vec<Found>,
 }
 

@@ -12,7 +12,7 @@ pub struct Operation {
     pub key: usize,
     /// Whether the command is an INCR.
     pub writes: bool,
-    /// When it was sent.
+    /// When the command was sent.
     pub called: u64,
     /// The time of the reply, and the counter's value in it.
     pub reply: Option<(u64, i64)>,

@@ -5,11 +5,11 @@
 pub struct Request {
     /// The round of its counters.
     pub round: usize,
-    /// Its commands, in order.
+    /// The request's commands, in order.
     pub steps: Vec<Step>,
-    /// When it was sent.
+    /// When the request was sent.
     pub called: u64,
-    /// Its result.
+    /// The request's outcome.
     pub outcome: Outcome,
 }
 

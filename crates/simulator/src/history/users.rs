@@ -1,6 +1,6 @@
 //! The ACL users that were created and deleted.
 
-/// What the clients know about the users.
+/// The clients' knowledge of the ACL users.
 #[derive(Clone, Debug, Default)]
 pub struct Users {
     /// For each user's number: whether that user must exist, or `None` if that is unknown.

@@ -32,9 +32,9 @@ pub struct Client<P> {
 /// A command in flight.
 #[derive(Clone, Debug)]
 pub struct Pending<P> {
-    /// Its purpose.
+    /// The command's purpose.
     pub purpose: P,
-    /// When it was sent.
+    /// When the command was sent.
     pub sent: u64,
 }
 

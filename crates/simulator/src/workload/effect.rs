@@ -1,4 +1,4 @@
-//! What clients ask of the simulation.
+//! The actions that clients ask the simulation to perform.
 
 /// An action that a client asks the simulation to perform.
 #[derive(Debug)]

@@ -2,8 +2,8 @@
 //!
 //! The catalog and every shard are Raft groups. [`MultiRaft`] holds this node's replica of each group, and
 //! takes a request to the group's leader, wherever that is. The crate does no I/O: effects leave through
-//! `env`. Inputs only mark replicas as dirty. A *flush* then proposes, persists and sends once for all inputs
-//! so far.
+//! `env`. Most inputs only mark a replica as dirty. A *flush* then proposes, persists and sends once for all
+//! of them.
 //!
 //! # Entry points
 //!

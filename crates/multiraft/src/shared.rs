@@ -41,7 +41,7 @@ pub(crate) struct Shared {
     /// Whether `completions` holds requests that a local replica couldn't propose. They must be resubmitted
     /// before newer requests.
     pub(crate) has_requeued: bool,
-    /// When the last renewal of a long script's locks ends.
+    /// When the last renewal of the locks of a long script or a large commit ends.
     pub(crate) long_locks_until: base::Time,
     /// The new shards that depend on local replicas.
     pub(crate) children: crate::groups::children::Children,

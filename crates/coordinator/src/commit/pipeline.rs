@@ -46,8 +46,8 @@ const RETURNING_MAX: usize = 512;
 /// A pipeline is full once its reads are expected to return this many bytes.
 const REPLY_BYTES_MAX: u64 = 2 << 20;
 
-/// A pipeline on a single shard is full once it reads this many values of unknown size, because a single
-/// shard can't have the pipeline divided.
+/// A pipeline on a single shard is full once it reads this many values of unknown size. Only a cross-shard
+/// pipeline can be refused and divided if its replies turn out to be too large.
 const GUESSED_VALUES_MAX: u64 = 32;
 
 /// A connection's consecutive requests.

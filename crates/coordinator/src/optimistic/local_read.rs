@@ -11,7 +11,8 @@ use shard::op::{FetchKey, FetchLevel};
 use shard::workspace::read_set::FetchedKey;
 use twophase::Mode;
 
-/// After this many attempts in which the local replica had another version, a transaction asks only leaders.
+/// After this many attempts in which the local replica had another version, a transaction fetches large
+/// values from their leaders too.
 pub(super) const MISSES_MAX: u32 = 6;
 
 /// Whether a local follower has a value of at least `bytes_min` bytes under this key.

@@ -120,7 +120,7 @@ pub(super) fn refuse_read(
     part: ReadPart,
     query: &[u8],
 ) -> Option<ReplyBody> {
-    // Older coordinators don't know these replies.
+    // A request without `shards` has the format from before cluster version 26, which has no refusals.
     let window = part.shards.and_then(|_| cx.env.reply_window_bytes())?;
     let is_batch = lock_set::condition_of(query) == Some(CommitCondition::Batch);
     if !is_batch && has_room(cx, part.read, window, true) {

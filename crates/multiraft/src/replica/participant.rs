@@ -328,7 +328,8 @@ impl MultiRaft {
         }
     }
 
-    /// Whether a long script may hold locks here. If not, `Replica::is_locked_long` is false for every key.
+    /// Whether a long script or a large commit may hold locks here. If not, `Replica::is_locked_long` is
+    /// false for every key.
     pub fn has_long_locks(&self, env: &Env) -> bool {
         env.now() < self.shared.long_locks_until
     }

@@ -27,8 +27,8 @@ pub fn can_validate_windows(env: &Env) -> bool {
 }
 
 impl Replica {
-    /// Executes this shard's part of a cross-shard read. Returns the reply, unless the part must wait for the
-    /// disk.
+    /// Executes this shard's part of a cross-shard read. Returns the reply if there is one already. A part
+    /// that waits for the disk replies later.
     pub(super) fn serve_part(
         &mut self,
         cx: &mut Context,

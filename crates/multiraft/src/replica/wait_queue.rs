@@ -69,8 +69,8 @@ enum State {
         /// Whether the attempt is expected in this shard's log, and hasn't arrived.
         in_transit: bool,
     },
-    /// The waiter's attempt has succeeded. The waiter stays registered until its gateway cancels it, so that
-    /// the leader and the gateway agree on the session's digest at all times.
+    /// The waiter's attempt has ended its command. The waiter stays registered until its gateway cancels it,
+    /// so that the leader and the gateway agree on the session's digest at all times.
     Served,
 }
 

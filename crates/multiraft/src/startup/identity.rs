@@ -33,7 +33,7 @@ struct LocalMetadata {
     peers: Vec<PeerAddress>,
     /// The groups whose replica a leader has contradicted.
     quarantined: BTreeSet<GroupId>,
-    /// Neither this incarnation nor any later incarnation has published a message.
+    /// The first incarnation since which this node has published no message.
     silent_since: Option<u64>,
     /// The election timeout, if it has changed since the cluster was created.
     election_timeout: Option<Duration>,
@@ -154,7 +154,7 @@ impl LocalMetadata {
         bytes.into()
     }
 
-    /// Decodes the metadata. Records of earlier releases end after the generations or after the timing.
+    /// Decodes the metadata. Older records end after the generations or after the timing.
     fn decode(settings: Bytes) -> Result<Self, DecodeError> {
         let mut from = Decoder::new(settings);
         let mut metadata = Self::default();

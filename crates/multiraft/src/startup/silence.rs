@@ -11,9 +11,9 @@ use env::wal::DiskWrite;
 /// The state of this node's own publishing.
 #[derive(Debug, Default)]
 pub(crate) struct Silence {
-    /// The record on disk: neither this incarnation nor any later incarnation has published.
+    /// The record of silence: the first incarnation since which this node has published nothing.
     pub(super) since: Option<u64>,
-    /// The record that the current incarnation found at its start.
+    /// The record of silence that the current incarnation found at its start.
     pub(super) restored: Option<u64>,
     /// Whether the current incarnation may have published.
     has_ended: bool,

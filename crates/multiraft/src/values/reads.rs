@@ -65,7 +65,8 @@ pub(crate) struct ReadPart {
     /// How long the part's locks are held. `hold` is how much of that time the coordinator may rely on.
     pub(crate) window: Duration,
     pub(crate) hold: Duration,
-    /// `None` below cluster version 26. The load must then end within the window.
+    /// The number of shards that the read spans. `None` only in the request format from before cluster
+    /// version 26, which no supported node sends. The load would then have to end within the window.
     pub(crate) shards: Option<u32>,
     pub(crate) token: u64,
 }

@@ -1,4 +1,4 @@
-"""Runs real processes for `.ci/long.d`, `bench`, `python/tests` and `deploy/tests`. Needs Linux and Python 3.11.
+"""Runs real processes for `system-tests`, `bench`, `python/tests` and `deploy/tests`. Needs Linux and Python 3.11.
 
 checks     failures, waiting, and the selection of a script's checks
 ports      free ports on loopback
@@ -15,9 +15,6 @@ servers    what a node and a peer have in common
 nodes      Sihai nodes and clusters
 peers      Redis, Valkey and etcd
 writes     random runs of every write command, and the comparison of their results
-survival   capped nodes, and the judge of their replies and their survival
-recipes    requests that need much memory, with their right replies
-overloads  the cases of `.ci/long.d/memory`; `available_overloads` has those for available databases
 
 Whatever takes an `ExitStack` ends with that stack. A process also ends with its script, even if that is killed.
 """

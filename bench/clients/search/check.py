@@ -1,6 +1,6 @@
 """The libraries that need search, and the search examples, on three nodes. All but the scenarios kill one.
 
-`.ci/long.d/search` prepares the environment and runs this. Arguments select checks by a part of their name.
+`system-tests/search` prepares the environment and runs this. Arguments select checks by a part of their name.
 """
 
 import sys

@@ -1,6 +1,6 @@
 """Runs the programs in `apps`, each of which takes one library from an index's creation to its drop, on three nodes.
 
-`.ci/long.d/search` installs the libraries in SCENARIO_LIBRARIES. Arguments select scenarios by a part of their name.
+`system-tests/search` installs the libraries in SCENARIO_LIBRARIES. Arguments select scenarios by a part of their name.
 """
 
 import os

@@ -1,4 +1,4 @@
-//! Writes that are split over several log entries. The pieces are small here; `.ci/long.d/large` has the real
+//! Writes that are split over several log entries. The pieces are small here; `system-tests/large` has the real
 //! sizes.
 
 use crate::common::{Connection, World, config, receive, request};

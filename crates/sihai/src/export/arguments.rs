@@ -21,8 +21,10 @@ Examples:
 ///
 /// With --dir, it reads the files of a stopped node instead, even damaged files, and connects to no node.
 ///
-/// The exit status is 0 if the file holds everything, 3 if it lacks local databases of other nodes or data
-/// that is unreadable, which are listed, and 1 if no file was written.
+/// The exit status is 0 if the file holds everything, and 1 if no file was written. It is 3 if the file lacks
+/// local databases of other nodes, or if the cluster reports that replicas differ, so that the file may have
+/// the wrong data. With --dir, 3 means that data is missing or unreadable, or that a transaction may be torn.
+/// The output names each case.
 #[derive(Args, Debug)]
 #[command(after_help = EXPORT_EXAMPLES)]
 pub struct Export {
